@@ -1,1 +1,1 @@
-"""Tests; packages at every level so that no test folder shadows a real one."""
+"""Stead's tests. Every directory is a package, so that none shadows a source package."""

@@ -15,8 +15,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.suites import SUITES, find_suite
-from tests.support.network_isolation import Isolation, possible
-from tests.support.temporary_files import MEMORY, in_memory
+from tests.support.network_isolation import Isolation, create_isolation
+from tests.support.temporary_files import TMPFS, is_tmpfs_usable
 
 pytest_plugins = ["pytester", "tests.support.skips"]
 
@@ -35,7 +35,7 @@ settings.register_profile(
 settings.load_profile("short")
 
 ISOLATION = pytest.StashKey[Isolation | None]()
-RESOLVE = socket.getaddrinfo
+REAL_GETADDRINFO = socket.getaddrinfo
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -45,17 +45,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     # A shell starts background jobs with SIGINT ignored, which tested programs would inherit.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    config.stash[ISOLATION] = possible()
+    config.stash[ISOLATION] = create_isolation()
     os.environ["STEAD_IMAGE_BUILDER"] = "none"  # Tests that need a builder select their own.
-    if config.getoption("suite") == "fast" and in_memory():
-        os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY))
+    if config.getoption("suite") == "fast" and is_tmpfs_usable():
+        os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(TMPFS))
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Iterator[None]:
-    """Thousands of tests stay until the end: the garbage collector need not look at them again and
-    again.
-    """
+    """Exclude the collected tests from garbage collection, because they live until the end."""
     gc.disable()
     try:
         return (yield)
@@ -76,8 +74,8 @@ def pytest_collection_modifyitems(
 
 
 def get_timeout_s(item: pytest.Item) -> int:
-    own = item.get_closest_marker("timeout")
-    return own.args[0] if own is not None else int(item.config.getini("timeout"))
+    marker = item.get_closest_marker("timeout")
+    return marker.args[0] if marker is not None else int(item.config.getini("timeout"))
 
 
 def select_suite(name: str, config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -115,14 +113,16 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
-    """Fixtures too are made in the namespace of the test that asks for them first."""
+    """Run each test and its fixtures in the isolated network, unless it is marked `network`."""
     isolation = item.config.stash[ISOLATION]
     if isolation is None:
         return (yield)
     if item.get_closest_marker("network"):
-        from tests.support.conda_solver import solving_outside  # py-rattler is slow to import.
+        from tests.support.conda_solver import (
+            solving_in_child_process,  # py-rattler is slow to import.
+        )
 
-        with solving_outside(isolation):
+        with solving_in_child_process(isolation):
             return (yield)
     with isolation.entered():
         return (yield)
@@ -130,49 +130,49 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
-    """After the last test of a file, nothing of a simulation is left for those of other files."""
+    """After the last test of a file, check that the simulation has undone its patches."""
     yield
     simulation = sys.modules.get("tests.support.supervisor.simulated_supervisor")
     if (
         simulation is not None
         and (nextitem is None or nextitem.path != item.path)
-        and (left := simulation.still_replaced())
+        and (leaked := simulation.still_replaced())
     ):
         pytest.fail(
-            f"{', '.join(left)} stays replaced: patch it inside `simulated` with "
+            f"{', '.join(leaked)} stays replaced: patch it inside `simulated` with "
             "monkeypatch.context()"
         )
 
 
-def resolve(host: Any, *details: Any, **more: Any) -> Any:
-    """As a system without name servers: addresses and this host's names are known."""
+def resolve_without_dns(host: Any, *args: Any, **kwargs: Any) -> Any:
+    """Resolve only IP addresses and this host's own names, like a system without DNS."""
     name = host.decode() if isinstance(host, bytes) else host
     if name not in (None, "", "localhost", socket.gethostname()):
         try:
             ip_address(name.partition("%")[0])
         except ValueError:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known") from None
-    return RESOLVE(host, *details, **more)
+    return REAL_GETADDRINFO(host, *args, **kwargs)
 
 
 @pytest.fixture(autouse=True)
-def _stays_here(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """No name server is asked, and a packet to another machine fails the test in which it was
-    sent.
-    """
+def _forbid_external_traffic(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[None]:
+    """Disable DNS lookups, and fail the test if it sends a packet to another machine."""
     if not request.node.get_closest_marker("network"):
-        monkeypatch.setattr(socket, "getaddrinfo", resolve)
-        # http.server asks for its own name
+        monkeypatch.setattr(socket, "getaddrinfo", resolve_without_dns)
+        # http.server looks up the host's fully qualified name.
         monkeypatch.setattr(socket, "getfqdn", lambda name="": name or socket.gethostname())
     yield
     isolation = request.config.stash[ISOLATION]
-    if isolation is not None and (sent := isolation.sent()):
-        pytest.fail(f"sent beyond this machine: {', '.join(sent)}")
+    if isolation is not None and (destinations := isolation.sent()):
+        pytest.fail(f"the test sent packets to other machines: {', '.join(destinations)}")
 
 
 @pytest.fixture
 def isolation(request: pytest.FixtureRequest) -> Isolation:
-    found = request.config.stash[ISOLATION]
-    if found is None:
-        pytest.skip("only root makes network namespaces")
-    return found
+    namespace = request.config.stash[ISOLATION]
+    if namespace is None:
+        pytest.skip("network namespaces require root")
+    return namespace

@@ -1,4 +1,4 @@
-"""Documents name commands, options and files that exist."""
+"""Check that the documentation matches the code: its commands, paths, links and examples."""
 
 import re
 import tomllib
@@ -10,7 +10,7 @@ from builder.plan.plan_toml import PLACES, read_plan
 from depot.routes import proxy_said
 from hart.checks.core.check_file import read_checks
 from hart.checks.core.kinds import COMMON_SETTINGS, KINDS, TEXT_OPERATORS
-from tests.support.documented_commands import commands_exist
+from tests.support.documented_commands import assert_commands_exist
 from tests.support.paths import PROJECT
 
 DOCUMENTS = [
@@ -25,12 +25,12 @@ DOCUMENTS = [
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(PROJECT)))
 def test_commands_in_documents_exist(document: Path) -> None:
-    commands_exist(document.read_text())
+    assert_commands_exist(document.read_text())
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(PROJECT)))
 def test_files_and_links_in_documents_exist(document: Path) -> None:
-    """A path of the project in back-ticks, or the target of a relative link."""
+    """This covers repository paths in backticks, relative links and their anchors."""
     text = document.read_text()
     for name in re.findall(
         r"`((?:hart|builder|depot|supervisor|steadlib|stead(?=/(?:cli|aws|project))|tests|examples|docs|plans|requirements)/[\w./-]*)`",
@@ -40,11 +40,11 @@ def test_files_and_links_in_documents_exist(document: Path) -> None:
     for target, anchor in re.findall(r"\]\(([^)#:]*)(?:#([^)]*))?\)", text):
         page = document.parent / target if target else document
         assert page.exists(), target
-        assert not anchor or anchor in anchors(page.read_text()), f"{target}#{anchor}"
+        assert not anchor or anchor in list_anchors(page.read_text()), f"{target}#{anchor}"
 
 
-def anchors(text: str) -> set[str]:
-    """What GitHub makes of a page's headings."""
+def list_anchors(text: str) -> set[str]:
+    """Return the anchors that GitHub generates for a page's headings."""
     headings = re.findall(
         r"^#+ (.*)$",
         re.sub(r"^```.*?^```$", "", text, flags=re.MULTILINE | re.DOTALL),
@@ -53,9 +53,8 @@ def anchors(text: str) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-def test_pages_that_the_source_names_exist() -> None:
-    """A comment or message that refers to a page helps only while the page is there."""
-    folders = (
+def test_pages_mentioned_in_the_source_exist() -> None:
+    directories = (
         "hart",
         "builder",
         "depot",
@@ -69,24 +68,24 @@ def test_pages_that_the_source_names_exist() -> None:
     )
     files = [
         PROJECT / "pyproject.toml",
-        *(file for folder in folders for file in (PROJECT / folder).rglob("*.*")),
+        *(file for directory in directories for file in (PROJECT / directory).rglob("*.*")),
     ]
-    named = {
+    mentioned = {
         (page, str(file.relative_to(PROJECT)))
         for file in files
         if file.suffix in (".py", ".toml", ".bash", ".service", ".md")
         for page in re.findall(r"\bdocs/[\w/-]+\.md\b", file.read_text())
     }
-    assert [(page, file) for page, file in sorted(named) if not (PROJECT / page).exists()] == []
+    assert [(page, file) for page, file in sorted(mentioned) if not (PROJECT / page).exists()] == []
 
 
-def test_files_that_the_source_names_exist() -> None:
-    """`release.py` of the same project, by the end of its path."""
+def test_python_files_mentioned_in_the_source_exist() -> None:
+    """A mention such as `release.py` must match the end of a path in the repository."""
     source = [
         *(
             file
-            for folder in ("hart", "builder", "depot", "supervisor", "stead", "steadlib")
-            for file in (PROJECT / folder).rglob("*.py")
+            for directory in ("hart", "builder", "depot", "supervisor", "stead", "steadlib")
+            for file in (PROJECT / directory).rglob("*.py")
         ),
     ]
     known = (
@@ -96,17 +95,17 @@ def test_files_that_the_source_names_exist() -> None:
         )
         + "\n"
     )
-    named = {
+    mentioned = {
         (name, str(file.relative_to(PROJECT)))
         for file in source
-        # they name files of others
+        # These modules mention files of other projects.
         if "detect" not in file.parts
         and file.name != "build_tools.py"
         and file.parent.name not in ("lock", "packaged_python")
         for name in re.findall(r"(?<![\w.])[a-z_]+(?:/[a-z_]+)*\.py\b", file.read_text())
     }
     known += "/os.py\n/_manylinux.py\n"  # These are in the library of a packaged Python.
-    assert [each for each in sorted(named) if f"/{each[0]}\n" not in known] == []
+    assert [mention for mention in sorted(mentioned) if f"/{mention[0]}\n" not in known] == []
 
 
 def test_the_index_lists_every_page() -> None:
@@ -120,41 +119,38 @@ def test_the_index_lists_every_page() -> None:
     ] == []
 
 
-def test_the_architecture_lists_every_folder() -> None:
-    """A folder without a row in its component's table is not found by a newcomer."""
+def test_architecture_page_lists_every_directory() -> None:
+    """New contributors rely on these tables to find code."""
     page = (PROJECT / "docs" / "internals" / "architecture.md").read_text()
     tables = {
         rows[0]: rows[1]
         for rows in re.findall(r"^\| `(\w+)/` \| Contains \|\n((?:\|.*\n)+)", page, re.MULTILINE)
     }
     for component in ("hart", "builder", "depot", "supervisor", "stead", "steadlib"):
-        named = {
+        mentioned = {
             name
             for row in tables[component].splitlines()
             for name in re.findall(r"`(\w+)/`", row.split("|")[1])
         }
-        folders = {file.parent.name for file in (PROJECT / component).glob("*/*.py")}
-        assert folders - named == set(), component
+        directories = {file.parent.name for file in (PROJECT / component).glob("*/*.py")}
+        assert directories - mentioned == set(), component
 
 
-def test_the_proxy_in_the_manual_has_every_setting_that_messages_advise() -> None:
-    """Without them nginx refuses uploads above 1 MiB, and gives up while the depot verifies a large
-    one.
-    """
+def test_nginx_example_has_every_setting_that_error_messages_recommend() -> None:
+    """Without them, nginx rejects uploads above 1 MiB and times out during long verifications."""
     proxy, *_ = re.findall(
         r"^```nginx\n(.*?)^```$",
         (PROJECT / "docs/reference/depot-server.md").read_text(),
         re.MULTILINE | re.DOTALL,
     )
-    advised = [
+    recommended = [
         proxy_said(status, "nginx")[1].partition("(nginx: ")[2].rstrip(")") for status in (413, 504)
     ]
-    assert all(advised)
-    assert [setting for setting in advised if f"{setting};" not in proxy] == []
+    assert all(recommended)
+    assert [setting for setting in recommended if f"{setting};" not in proxy] == []
 
 
-def test_plans_in_the_manual_are_plans_and_show_every_key() -> None:
-    """The reader takes each example; a new key of plan.toml needs a line in the reference."""
+def test_plan_examples_are_valid_and_every_key_is_documented() -> None:
     page = (PROJECT / "docs/reference/plan.md").read_text()
     plans = [
         block
@@ -170,18 +166,18 @@ def test_plans_in_the_manual_are_plans_and_show_every_key() -> None:
             ).service
             is not None
         )
-    named = set(re.findall(r"\w+", page + (PROJECT / "docs/reference/building.md").read_text()))
-    assert not PLACES.keys() - named
+    mentioned = set(re.findall(r"\w+", page + (PROJECT / "docs/reference/building.md").read_text()))
+    assert not PLACES.keys() - mentioned
 
 
 def test_check_files_in_the_manual_are_valid_and_show_every_key() -> None:
-    checks_of_aws = (
+    aws_section = (
         (PROJECT / "docs/reference/aws-integration.md")
         .read_text()
         .partition("\n## Checks\n")[2]
         .partition("\n## ")[0]
     )
-    page = (PROJECT / "docs/reference/checks.md").read_text() + checks_of_aws
+    page = (PROJECT / "docs/reference/checks.md").read_text() + aws_section
     for text in re.findall(r"^```toml\n(.*?)^```$", page, re.MULTILINE | re.DOTALL):
         read_checks(text, thing="docs/reference/checks.md")
     keys = {key for kind in KINDS.values() for key in (*kind.compared, *kind.settings)} | {
@@ -193,13 +189,13 @@ def test_check_files_in_the_manual_are_valid_and_show_every_key() -> None:
 
 
 def test_no_page_or_message_installs_stead_by_its_name() -> None:
-    """A package index has a foreign package of this name, so each command names a file."""
+    """An unrelated package has this name on the package index, so commands must install a file."""
     files = [
         *DOCUMENTS,
         *(
             file
-            for folder in ("hart", "builder", "depot", "supervisor", "stead", "steadlib")
-            for file in (PROJECT / folder).rglob("*.py")
+            for directory in ("hart", "builder", "depot", "supervisor", "stead", "steadlib")
+            for file in (PROJECT / directory).rglob("*.py")
         ),
     ]
     by_name = re.compile(
@@ -209,13 +205,13 @@ def test_no_page_or_message_installs_stead_by_its_name() -> None:
     assert by_name.search("pip install 'stead[aws]' in the environment")
     assert by_name.search("`pipx install --force stead`")
     assert {
-        str(file.relative_to(PROJECT)): found[0]
+        str(file.relative_to(PROJECT)): match[0]
         for file in files
-        if (found := by_name.search(file.read_text()))
+        if (match := by_name.search(file.read_text()))
     } == {}
 
 
-def test_the_manual_lists_every_extra_and_messages_name_those_that_exist() -> None:
+def test_extras_in_the_manual_and_in_messages_match_pyproject() -> None:
     declared = tomllib.loads((PROJECT / "pyproject.toml").read_text())["project"][
         "optional-dependencies"
     ].keys() - {"aws-test", "dev"}
@@ -232,8 +228,8 @@ def test_the_manual_lists_every_extra_and_messages_name_those_that_exist() -> No
     } == declared
     source = [
         file.read_text()
-        for folder in ("hart", "builder", "depot", "supervisor", "stead", "steadlib")
-        for file in (PROJECT / folder).rglob("*.py")
+        for directory in ("hart", "builder", "depot", "supervisor", "stead", "steadlib")
+        for file in (PROJECT / directory).rglob("*.py")
     ]
-    advised = {name for text in source for name in re.findall(r"advise_extra\(.(\w+).\)", text)}
-    assert advised == declared
+    recommended = {name for text in source for name in re.findall(r"advise_extra\(.(\w+).\)", text)}
+    assert recommended == declared

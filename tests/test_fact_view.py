@@ -1,4 +1,8 @@
-"""Code reads the members' facts only through supervisor/model/groups/fact_view.py."""
+"""Enforce that code reads facts only through supervisor/model/groups/fact_view.py.
+
+A fact is a replicated record that a host publishes about itself. The view hides a host's facts
+about service groups that it has no permit (an operator's signed permission) to run.
+"""
 
 import re
 from pathlib import Path
@@ -10,7 +14,7 @@ from supervisor.model.groups.release_hooks import RELEASE_HOOKS
 from tests.support.ring.records import PEER, records_with
 
 SOURCE = Path(__file__).parent.parent / "supervisor"
-# The ways to get at an unfiltered fact, or to check a permit separately.
+# This matches code that reads unfiltered facts or checks permits itself.
 RAW_ACCESS = re.compile(
     r'fact_prefix|fact_key\(|"member/|facts_of\(|iter_all\(|\.keys\(""\)|iter_service_facts|\.may_run\('
 )
@@ -27,7 +31,7 @@ EXEMPT_FILES = {
 }
 
 
-def test_no_other_module_reads_facts_past_the_view():
+def test_only_exempt_modules_bypass_the_view():
     names = (path.relative_to(SOURCE).as_posix() for path in SOURCE.rglob("*.py"))
     readers = {
         name
@@ -39,6 +43,6 @@ def test_no_other_module_reads_facts_past_the_view():
 
 
 @pytest.mark.parametrize("name", [RELEASE_HOOKS, "change/web.default", "a-new-fact"])
-def test_a_fact_needs_a_permit_unless_it_is_declared_to_need_none(name):
+def test_read_host_fact_rejects_facts_that_are_not_exempt_from_permits(name):
     with pytest.raises(AssertionError):
         read_host_fact(records_with([]), PEER.id, name)

@@ -1,4 +1,4 @@
-"""A command in a fork of the tests answers as the installed program does."""
+"""Tests for tests/support/forked.py, which runs `stead` commands in a fork of the test process."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support import forked
 
 
 @pytest.mark.parametrize(
-    ("typed", "stdin"),
+    ("command_line", "stdin"),
     [
         ("--version", ""),
         ("svc status --root=ROOT", ""),
@@ -22,13 +22,13 @@ from tests.support import forked
         ("config apply --help", ""),
     ],
 )
-def test_a_command_answers_as_the_installed_program_does(
-    tmp_path: Path, typed: str, stdin: str
+def test_forked_command_behaves_like_the_installed_program(
+    tmp_path: Path, command_line: str, stdin: str
 ) -> None:
-    words = typed.replace("ROOT", str(tmp_path)).split()
+    arguments = command_line.replace("ROOT", str(tmp_path)).split()
     env = {**os.environ, "COLUMNS": "80"}
-    real = subprocess.run(
-        [forked.STEAD, *words],
+    expected = subprocess.run(
+        [forked.STEAD, *arguments],
         env=env,
         input=stdin,
         capture_output=True,
@@ -36,17 +36,17 @@ def test_a_command_answers_as_the_installed_program_does(
         timeout=60,
         check=False,
     )
-    for _ in ("what it needs is imported in the child", "and then it is there"):
-        done = forked.stead(*words, env=env, stdin=stdin)
-        assert (done.returncode, done.stdout, done.stderr) == (
-            real.returncode,
-            real.stdout,
-            real.stderr,
+    for _ in range(2):  # The first fork imports its modules, and the second inherits them.
+        result = forked.stead(*arguments, env=env, stdin=stdin)
+        assert (result.returncode, result.stdout, result.stderr) == (
+            expected.returncode,
+            expected.stdout,
+            expected.stderr,
         )
 
 
 @pytest.mark.slow
-def test_a_command_that_waits_too_long_is_ended(tmp_path: Path) -> None:
+def test_hanging_command_times_out(tmp_path: Path) -> None:
     fifo = tmp_path / "fifo"
     os.mkfifo(fifo)
     with pytest.raises(subprocess.TimeoutExpired):

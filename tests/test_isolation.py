@@ -1,4 +1,4 @@
-"""The guard that keeps tests on this machine can see what would leave it."""
+"""Tests for the network isolation that detects when a test sends packets to another machine."""
 
 import socket
 import subprocess
@@ -8,10 +8,12 @@ from contextlib import closing
 
 import pytest
 
-from tests.support.network_isolation import Isolation, destination, possible
+from tests.support.network_isolation import Isolation, create_isolation, parse_destination
 
-SEND = "import socket; socket.socket(type=socket.SOCK_DGRAM).sendto(b'x', ('192.0.2.7', 9000))"
-NEIGHBOUR = """
+SEND_SCRIPT = (
+    "import socket; socket.socket(type=socket.SOCK_DGRAM).sendto(b'x', ('192.0.2.7', 9000))"
+)
+NEIGHBOUR_SCRIPT = """
 import socket, subprocess, sys
 print("here", flush=True)
 sys.stdin.readline()
@@ -23,7 +25,7 @@ with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as receiver:
         receiver.recv(1)
         print("received", flush=True)
 """
-ADDRESSES = """
+NEIGHBOUR_SETUP = """
 ip link set nowhere up
 ip addr add 192.0.2.7/24 dev nowhere
 ip -6 addr add 2001:db8::7/64 dev nowhere nodad
@@ -31,27 +33,29 @@ ip -6 addr add 2001:db8::7/64 dev nowhere nodad
 
 
 @pytest.fixture
-def cable() -> Iterator[tuple[Isolation, "subprocess.Popen[str]"]]:
-    """A guard of its own, and a host that this test makes at the far end of its cable: another
-    network namespace.
-    """
-    own = possible()
-    if own is None:
-        pytest.skip("only root can make network namespaces")
-    command = ["unshare", "--net", sys.executable, "-c", NEIGHBOUR, ADDRESSES]
+def two_hosts() -> Iterator[tuple[Isolation, "subprocess.Popen[str]"]]:
+    """Yield a new isolated namespace, and a process in a second one that acts as a remote host."""
+    namespace = create_isolation()
+    if namespace is None:
+        pytest.skip("network namespaces require root")
+    command = ["unshare", "--net", sys.executable, "-c", NEIGHBOUR_SCRIPT, NEIGHBOUR_SETUP]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with closing(own), own.entered(), subprocess.Popen(command, text=True, **pipes) as neighbour:
+    with (
+        closing(namespace),
+        namespace.entered(),
+        subprocess.Popen(command, text=True, **pipes) as neighbour,
+    ):
         try:
-            yield own, neighbour
+            yield namespace, neighbour
         finally:
             neighbour.kill()
 
 
 def test_a_packet_to_another_host_is_detected(
-    cable: tuple[Isolation, "subprocess.Popen[str]"],
+    two_hosts: tuple[Isolation, "subprocess.Popen[str]"],
 ) -> None:
-    """From this process and its children."""
-    own, neighbour = cable
+    """Packets are detected whether this process or a child process sends them."""
+    namespace, neighbour = two_hosts
     assert neighbour.stdin is not None
     assert neighbour.stdout is not None
     assert neighbour.stdout.readline() == "here\n"
@@ -63,14 +67,14 @@ def test_a_packet_to_another_host_is_detected(
     with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as sender:
         sender.sendto(b"x", ("2001:db8::7", 9000))
     assert neighbour.stdout.readline() == "received\n"
-    assert own.sent() == ["UDP [2001:db8::7]:9000"]
-    subprocess.run([sys.executable, "-c", SEND], check=True, timeout=20)
+    assert namespace.sent() == ["UDP [2001:db8::7]:9000"]
+    subprocess.run([sys.executable, "-c", SEND_SCRIPT], check=True, timeout=20)
     assert neighbour.stdout.readline() == "received\n"
-    assert own.sent() == ["UDP 192.0.2.7:9000"]
+    assert namespace.sent() == ["UDP 192.0.2.7:9000"]
 
 
-def test_what_stays_here_is_not_reported(isolation: Isolation) -> None:
-    """Loopback, and the host's own address."""
+def test_local_traffic_is_not_reported(isolation: Isolation) -> None:
+    """Local traffic goes to the loopback address or to the host's own address."""
     with (
         socket.socket(type=socket.SOCK_DGRAM) as receiver,
         socket.socket(type=socket.SOCK_DGRAM) as sender,
@@ -83,6 +87,5 @@ def test_what_stays_here_is_not_reported(isolation: Isolation) -> None:
 
 
 @pytest.mark.parametrize("packet", [b"", b"\x45", bytes(40), b"\x60" + bytes(39)])
-def test_what_is_no_whole_packet_names_nothing(packet: bytes) -> None:
-    """Kernel chatter and fragments."""
-    assert destination(packet) == ""
+def test_truncated_and_non_tcp_udp_packets_have_no_destination(packet: bytes) -> None:
+    assert parse_destination(packet) == ""

@@ -1,4 +1,7 @@
-"""On macOS a command works, or says that it needs Linux. It does not crash."""
+"""On macOS, every command either works or reports that it needs Linux.
+
+The tests simulate macOS with tests/support/macos.py.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +21,9 @@ from tests.support.supervisor.real_depot import depot
 pytestmark = pytest.mark.slow
 
 
-def on_macos(directory: Path, *words: str) -> subprocess.CompletedProcess[str]:
+def run_on_macos(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     environ = {**os.environ, "PYTHONPATH": str(PROJECT), "STEAD_ROOT": str(directory / "root")}
-    command = [sys.executable, "-m", "tests.support.macos", *words]
+    command = [sys.executable, "-m", "tests.support.macos", *arguments]
     return subprocess.run(
         command,
         cwd=directory,
@@ -33,7 +36,7 @@ def on_macos(directory: Path, *words: str) -> subprocess.CompletedProcess[str]:
 
 
 def test_every_command_can_be_loaded(tmp_path: Path) -> None:
-    result = on_macos(tmp_path, "--import-all")
+    result = run_on_macos(tmp_path, "--import-all")
     assert result.returncode == 0, result.stderr
 
 
@@ -49,16 +52,16 @@ def test_every_command_can_be_loaded(tmp_path: Path) -> None:
         "doctor",
     ],
 )
-def test_a_command_that_needs_linux_says_so(line: str, tmp_path: Path) -> None:
-    result = on_macos(tmp_path, *line.split())
+def test_linux_only_command_reports_that_it_needs_linux(line: str, tmp_path: Path) -> None:
+    result = run_on_macos(tmp_path, *line.split())
     assert (result.returncode, "needs Linux" in result.stderr) == (2, True), result.stderr
 
 
-def test_such_a_command_still_has_help(tmp_path: Path) -> None:
-    assert "Usage: stead pkg build" in on_macos(tmp_path, "pkg", "build", "--help").stdout
+def test_linux_only_command_still_shows_its_help(tmp_path: Path) -> None:
+    assert "Usage: stead pkg build" in run_on_macos(tmp_path, "pkg", "build", "--help").stdout
 
 
-def test_a_depot_can_be_asked(tmp_path: Path) -> None:
+def test_packages_can_be_searched_and_downloaded(tmp_path: Path) -> None:
     with depot(tmp_path / "depot") as server:
         server.publish("t/web/1.0/20260101000000")
         server.trusted_by(Root(tmp_path / "root"))
@@ -66,7 +69,7 @@ def test_a_depot_can_be_asked(tmp_path: Path) -> None:
             "pkg search web",
             "pkg download t/web --target x86_64-linux --download-directory copy",
         ):
-            result = on_macos(tmp_path, *line.split(), "--url", server.url)
+            result = run_on_macos(tmp_path, *line.split(), "--url", server.url)
             assert (result.returncode, "t/web" in result.stdout + result.stderr) == (0, True), (
                 result.stderr
             )
@@ -79,5 +82,5 @@ def test_a_package_can_be_verified_and_converted(tmp_path: Path) -> None:
     ).path
     shutil.copytree(workshop.options.keys.path, tmp_path / "root/cache/keys", dirs_exist_ok=True)
     for line in (f"pkg verify {artifact}", f"pkg convert {artifact} converted --format stead"):
-        result = on_macos(tmp_path, *line.split())
+        result = run_on_macos(tmp_path, *line.split())
         assert result.returncode == 0, result.stderr

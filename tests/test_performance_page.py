@@ -1,4 +1,4 @@
-"""`make benchmarks`: what counts as worse, and the page that it writes."""
+"""Tests for `make benchmarks`: regression detection and the generated performance page."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from benchmarks.report.figure import OUTPUT_FILE_VARIABLE, Measurement, record
 from benchmarks.report.programs import PROGRAMS, Program
 from tests.support.paths import PROJECT
 
-FIGURE = Measurement(
+BASELINE = Measurement(
     name="install",
     unit="s",
     median=1.4,
@@ -32,39 +32,42 @@ RESULT = page.Result(
     machine="one",
     elapsed_s=9,
     processor_s=12,
-    figures=(FIGURE,),
+    figures=(BASELINE,),
 )
 
 
-def at(median, **more):
-    return replace(FIGURE, median=median, low=median - 0.05, high=median + 0.05, **more)
+def with_median(median, **fields):
+    """Return a copy of the baseline with a narrow range around another median."""
+    return replace(BASELINE, median=median, low=median - 0.05, high=median + 0.05, **fields)
 
 
-def test_a_figure_is_worse_only_beyond_its_range() -> None:
-    assert [at(median).is_worse_than(FIGURE) for median in (1.0, 1.55, 1.65)] == [
+def test_measurement_is_a_regression_only_outside_the_baseline_range() -> None:
+    assert [with_median(median).is_worse_than(BASELINE) for median in (1.0, 1.55, 1.65)] == [
         False,
         False,
         True,
     ]
-    assert [at(median, at_least=0).is_worse_than(FIGURE) for median in (1.0, 1.25, 1.65)] == [
+    assert [
+        with_median(median, at_least=0).is_worse_than(BASELINE) for median in (1.0, 1.25, 1.65)
+    ] == [
         True,
         False,
         False,
     ]
 
 
-def test_a_single_sample_has_a_range_too() -> None:
+def test_single_sample_is_compared_with_a_tolerance() -> None:
     before, near, far = (
-        replace(FIGURE, median=each, low=each, high=each, count=1) for each in (100, 105, 120)
+        replace(BASELINE, median=value, low=value, high=value, count=1) for value in (100, 105, 120)
     )
     assert not near.is_worse_than(before)
     assert far.is_worse_than(before)
 
 
-def test_losses_name_both_figures_and_another_machine() -> None:
+def test_regression_message_shows_both_values_and_the_previous_machine() -> None:
     assert not list(page.describe_regressions(None, RESULT))
     assert not list(page.describe_regressions(RESULT, RESULT))
-    worse = replace(RESULT, machine="two", figures=(at(2.0, load=3.0),))
+    worse = replace(RESULT, machine="two", figures=(with_median(2.0, load=3.0),))
     assert list(page.describe_regressions(RESULT, worse)) == [
         "install: 2 s at load 3; previously 1.4 s at load 0.5, on one"
     ]
@@ -74,35 +77,44 @@ def test_losses_name_both_figures_and_another_machine() -> None:
 
 
 def test_the_page_keeps_its_introduction_and_marks_a_missed_goal() -> None:
-    written = page.render_page(
+    rendered = page.render_page(
         f"# Performance\n\n{page.GENERATED_MARKER}\n## Earlier\n", {"packages": RESULT}
     )
-    assert written.startswith(f"# Performance\n\n{page.GENERATED_MARKER}\n## Packages\n")
-    assert written.endswith(
+    assert rendered.startswith(f"# Performance\n\n{page.GENERATED_MARKER}\n## Packages\n")
+    assert rendered.endswith(
         "| install | 1.4 s | 1.3 to 1.5 | 7 | ≤ 1.25, **missed** | 210 ms | 0.5 |\n"
     )
-    assert page.render_page(written, page.loads(page.dumps({"packages": RESULT}))) == written
+    assert page.render_page(rendered, page.loads(page.dumps({"packages": RESULT}))) == rendered
 
 
-def test_a_benchmark_hands_over_median_and_range(tmp_path, monkeypatch) -> None:
+def test_record_writes_the_median_and_the_range(tmp_path, monkeypatch) -> None:
     monkeypatch.setenv(OUTPUT_FILE_VARIABLE, str(tmp_path / "figures"))
     record("start", [3.0, 1.0, 11.0], "ms")
-    figure = Measurement(**json.loads((tmp_path / "figures").read_text()))
-    assert (figure.median, figure.low, figure.high, figure.count) == (3, 1, 11, 3)
+    measurement = Measurement(**json.loads((tmp_path / "figures").read_text()))
+    assert (measurement.median, measurement.low, measurement.high, measurement.count) == (
+        3,
+        1,
+        11,
+        3,
+    )
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("goal", "code", "counts"), [(2, 0, True), (2, 1, False), (0.5, 2, True)])
-def test_the_figures_of_a_program_that_fails_do_not_count(goal, code, counts) -> None:
+@pytest.mark.parametrize(
+    ("goal", "exit_code", "is_accepted"), [(2, 0, True), (2, 1, False), (0.5, 2, True)]
+)
+def test_measurements_of_a_failed_benchmark_are_discarded(goal, exit_code, is_accepted) -> None:
     text = (
         f"from benchmarks.report.figure import record; record('a', [1], 's', at_most={goal}); "
-        f"exit({code})"
+        f"exit({exit_code})"
     )
     result = run.measure(Program("Title", f'-c "{text}"'))
-    assert (result and [figure.name for figure in result.figures]) == (["a"] if counts else None)
+    assert (result and [measurement.name for measurement in result.figures]) == (
+        ["a"] if is_accepted else None
+    )
 
 
-def test_the_page_has_the_stored_figures() -> None:
+def test_page_matches_the_stored_results() -> None:
     text, stored = (
         (PROJECT / run.PAGE).read_text(),
         page.loads((PROJECT / run.RESULTS_FILE).read_text()),
@@ -112,7 +124,7 @@ def test_the_page_has_the_stored_figures() -> None:
     assert all(result.title == PROGRAMS[name].title for name, result in stored.items())
 
 
-def test_each_program_is_in_the_list() -> None:
+def test_every_benchmark_program_is_registered() -> None:
     programs = {
         str(path.relative_to(PROJECT))
         for path in (PROJECT / "benchmarks").rglob("*.py")
@@ -128,11 +140,11 @@ def test_a_program_that_misses_a_goal_and_then_crashes_has_failed() -> None:
     text = (
         "from benchmarks.report.figure import record; record('a', [1], 's', at_most=0.5); exit(1)"
     )
-    before = replace(RESULT, figures=(replace(FIGURE, name="a"), FIGURE))
+    before = replace(RESULT, figures=(replace(BASELINE, name="a"), BASELINE))
     assert run.measure(Program("Title", f'-c "{text}"'), before=before) is None
 
 
-def test_the_page_says_when_the_machine_was_not_quiet() -> None:
+def test_page_reports_cpu_steal_time() -> None:
     assert "steal time" not in page.format_section(RESULT)
     assert "12 s of CPU time. CPU steal time was 4 s." in page.format_section(
         replace(RESULT, stolen_s=4)

@@ -1,4 +1,4 @@
-"""Scrambling breaks exactly the code that depends on Stead's own wording."""
+"""Tests for the scrambler, which alters Stead's messages to expose code that parses them."""
 
 import pytest
 
@@ -16,7 +16,7 @@ from tests.support.scramble import Scrambler
         ("command == 'deploy status'", True),
     ],
 )
-def test_a_decision_by_wording_fails_after_scrambling(expression, survives):
+def test_scrambling_breaks_only_code_that_matches_on_message_text(expression, survives):
     source = f"""
 import os
 message, error, command = f"{{os.name}} is switching", ValueError("stead deploy skip web"), "deploy status"

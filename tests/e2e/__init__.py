@@ -1,1 +1,1 @@
-"""Tests; packages at every level so that no test folder shadows a real one."""
+"""End-to-end tests, which run real supervisors, depots and services."""

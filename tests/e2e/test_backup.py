@@ -1,5 +1,7 @@
-"""docs/reference/operations.md, Backup: its commands, typed on a host and then on an empty one,
-with packages from a depot.
+"""Run the backup and restore commands from docs/reference/operations.md.
+
+The test backs up a host that has a service and a secret, and restores it into an empty root
+directory. The packages come from a depot.
 """
 
 from __future__ import annotations
@@ -12,9 +14,9 @@ import pytest
 from tests.support.fleet.demo_stages import running_under
 from tests.support.paths import PROJECT
 from tests.support.ports import free_port
-from tests.support.tutorials import blocks, missing, typed
+from tests.support.tutorials import blocks, find_missing_lines, run_shell_script
 
-BEFORE = """
+SET_UP_HOST = """
 export STEAD_ORIGIN=me
 stead origin key generate me
 stead plan init hello && stead pkg build hello
@@ -28,11 +30,11 @@ stead svc load me/hello --wait 60
 echo first-secret | stead config apply --secret hello.default message --for "$(hostname)"
 stead svc status --wait 60
 """
-BETWEEN = """
+SWITCH_TO_EMPTY_HOST = """
 stead sup term
 export STEAD_ROOT=$PWD/empty
 """
-AFTER = """
+VERIFY_AND_STOP = """
 stead svc status
 until stead svc logs hello | grep first-secret; do sleep 0.1; done
 stead sup term
@@ -42,23 +44,30 @@ wait
 
 
 @pytest.mark.slow
-def test_the_backup_of_a_host_restores_it_on_an_empty_one(tmp_path: Path) -> None:
-    """As the page says it, without a step that it does not have."""
+def test_documented_backup_restores_onto_an_empty_host(tmp_path: Path) -> None:
+    """The documented commands must be sufficient, without any additional step."""
     page = (PROJECT / "docs/reference/operations.md").read_text()
     (section,) = re.findall(r"^## Backup\n(.*?)(?=^## |\Z)", page, re.MULTILINE | re.DOTALL)
     (export, _), (restore, _) = blocks(section)
     port = free_port()
-    script = "set -eu\n" + BEFORE.format(port=port) + export + BETWEEN + restore + AFTER
-    code, shown = typed(
+    script = (
+        "set -eu\n"
+        + SET_UP_HOST.format(port=port)
+        + export
+        + SWITCH_TO_EMPTY_HOST
+        + restore
+        + VERIFY_AND_STOP
+    )
+    code, output = run_shell_script(
         script,
         tmp_path,
         timeout_s=110,
         STEAD_DEPOT_URL=f"http://127.0.0.1:{port}",
         STEAD_ROOT=str(tmp_path / "root"),
     )
-    assert code == 0, shown
-    assert not missing(
+    assert code == 0, output
+    assert not find_missing_lines(
         ["+ restore key me-…", "+ restore secret message…", "hello …ready…", "…first-secret…"],
-        shown.splitlines(),
-    ), shown
-    assert not running_under(tmp_path), "left running"
+        output.splitlines(),
+    ), output
+    assert not running_under(tmp_path), "processes are still running"

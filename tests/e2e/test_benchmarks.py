@@ -1,4 +1,4 @@
-"""Each command of benchmarks/README.md works, so that its figures can be measured again."""
+"""Run every command in benchmarks/README.md, so that the results stay reproducible."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ import pytest
 from tests.suites import SUITES
 from tests.support.paths import PROJECT
 
-PARTS = (PROJECT / "benchmarks" / "README.md").read_text().split("\n## ")
-OTHERS = ("demo", *(f"test-{name}" for name in SUITES))  # The suites run these targets.
+SECTIONS = (PROJECT / "benchmarks" / "README.md").read_text().split("\n## ")
+EXCLUDED_TARGETS = ("demo", *(f"test-{name}" for name in SUITES))  # The suites run these targets.
 FETCHING_COMMANDS = (
     "benchmarks/large/bundle.py --baseline 89ebd8b4",
     "benchmarks/large/image_update.py",
@@ -23,24 +23,23 @@ FETCHING_COMMANDS = (
 )  # These download sources to build packages.
 
 
-def commands(page: str) -> Iterator[str]:
-    """Programs of `benchmarks/` with their options, also where the page gives one a short name, and
-    what make and pytest run.
-    """
-    short = dict(re.findall(r"`(\w+)` is `(benchmarks/\w+\.py)`", page))
+def find_commands(page: str) -> Iterator[str]:
+    """Yield the benchmark, make and pytest commands in a text, expanding any aliases it defines."""
+    aliases = dict(re.findall(r"`(\w+)` is `(benchmarks/\w+\.py)`", page))
     for span in dict.fromkeys(re.findall(r"`([^`\n]+)`", page)):
-        first, _, options = span.partition(" ")
-        if first in short and options:
-            yield f"{short[first]} {options}"
-        elif (first.startswith("benchmarks/") and first not in short.values()) or (
-            first in ("make", "-m") and options not in OTHERS
+        program, _, options = span.partition(" ")
+        if program in aliases and options:
+            yield f"{aliases[program]} {options}"
+        elif (program.startswith("benchmarks/") and program not in aliases.values()) or (
+            program in ("make", "-m") and options not in EXCLUDED_TARGETS
         ):
             yield span
 
 
-def argv(command: str) -> list[str]:
-    """The arguments of Python for a command, with the smallest sizes. Test commands only collect
-    their tests, because the suites run them.
+def build_quick_arguments(command: str) -> list[str]:
+    """Return the Python arguments that run a command with its smallest workload.
+
+    Test commands only collect their tests, because the suites already run them.
     """
     words = shlex.split(command)
     if words[0] == "make":
@@ -63,7 +62,7 @@ def test_commands_are_found_with_their_options() -> None:
         "`sim` is `benchmarks/s.py`: `sim speed --x`. `benchmarks/p.py` and `benchmarks/p.py --y`; "
         "`make z`, not `make demo` or `sim`."
     )
-    assert list(commands(page)) == [
+    assert list(find_commands(page)) == [
         "benchmarks/s.py speed --x",
         "benchmarks/p.py",
         "benchmarks/p.py --y",
@@ -77,8 +76,8 @@ def test_commands_are_found_with_their_options() -> None:
     "command",
     [
         pytest.param(command, marks=[pytest.mark.network] if command in FETCHING_COMMANDS else [])
-        for command in sorted({each for part in PARTS for each in commands(part)})
+        for command in sorted({line for section in SECTIONS for line in find_commands(section)})
     ],
 )
 def test_a_documented_command_works(command: str) -> None:
-    subprocess.run([sys.executable, *argv(command)], cwd=PROJECT, check=True)
+    subprocess.run([sys.executable, *build_quick_arguments(command)], cwd=PROJECT, check=True)

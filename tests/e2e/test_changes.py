@@ -1,5 +1,8 @@
-"""Changes with real processes, under 200 requests a second: the good goes out and nothing is lost,
-the bad stops where it is met.
+"""End-to-end tests of rollouts with real supervisors.
+
+A good release must reach every host without a failed request, and a bad release must be rolled
+back. `Traffic` sends 200 requests per second through a load balancer. In the rollout status, each
+row describes a host, and `because` explains the result.
 """
 
 from __future__ import annotations
@@ -19,56 +22,54 @@ from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.slow
 
-FIRST = "t/web/1.0/20260101000001"
+FIRST_RELEASE = "t/web/1.0/20260101000001"
 
 
-def went_back(
-    made: Fleet, found: dict[str, object], traffic: Traffic, *, gate: str, word: str = ""
+def assert_rolled_back(
+    cluster: Fleet, status: dict[str, object], traffic: Traffic, *, reason: str, detail: str = ""
 ) -> None:
-    """Rolled back in the first batch, everybody on the first release, nobody has noticed."""
-    assert found["result"] == "rolled back", made.told()
-    rows = found["rows"]
+    """Assert that the first batch failed and was rolled back without a failed request."""
+    assert status["result"] == "rolled back", cluster.told()
+    rows = status["rows"]
     assert isinstance(rows, list)
     failed = [row for row in rows if row["step"] == "failed"]
     assert [row["turn"] for row in failed] == [1], rows
     assert {row["step"] for row in rows} == {"failed", "unchanged"}
-    because = str(found["because"])
-    assert failed[0]["host"] in because
-    assert gate in because, because
-    assert word in because, because
-    made.until("all serve again", lambda: made.all_serve(FIRST))
+    explanation = str(status["because"])
+    assert failed[0]["host"] in explanation
+    assert reason in explanation, explanation
+    assert detail in explanation, explanation
+    cluster.until("all members serve the first release", lambda: cluster.all_serve(FIRST_RELEASE))
     assert traffic.report.failed == []
     assert traffic.report.most_away <= 1
 
 
-def test_a_good_release_goes_out_to_nine_members_one_at_a_time(tmp_path: Path) -> None:
-    """No request is lost, at most one member is away at any sample, and the history says who, what
-    and how it ended on each host.
-    """
-    with fleet(tmp_path, 9) as made:
-        good = made.lay(2)
-        with Traffic(made.gateways, members=9) as traffic:
-            made.deploy(good, why="a release")
-            found = made.until_over(within_s=90)
-        assert found["result"] == "done", made.told()
-        assert made.all_serve(good)
+def test_good_release_rolls_out_to_nine_members_one_at_a_time(tmp_path: Path) -> None:
+    """No request fails, and the history records the author, the reason and each host's result."""
+    with fleet(tmp_path, 9) as cluster:
+        good_release = cluster.lay(2)
+        with Traffic(cluster.gateways, members=9) as traffic:
+            cluster.deploy(good_release, why="a release")
+            status = cluster.until_over(within_s=90)
+        assert status["result"] == "done", cluster.told()
+        assert cluster.all_serve(good_release)
         assert traffic.report.failed == []
         assert traffic.report.most_away <= 1
         assert traffic.report.releases.keys() == {1, 2}, "requests went to one release only"
         assert min(traffic.report.releases.values()) > 50
-        made.until_over(made.members[3])  # it hears of the end a little later
-        (row,) = made.members[3].ask("deploy history", group=GROUP)["rows"]
+        cluster.until_over(cluster.members[3])  # This member learns the result slightly later.
+        (row,) = cluster.members[3].ask("deploy history", group=GROUP)["rows"]
         assert (row["result"], row["why"], row["by"].partition("@")[0], len(row["hosts"])) == (
             "done",
             "a release",
             "ann",
             9,
         )
-        assert {each["step"] for each in row["hosts"]} == {"done"}
+        assert {member["step"] for member in row["hosts"]} == {"done"}
 
 
 @pytest.mark.parametrize(
-    ("nature", "deadline", "gate", "word"),
+    ("behaviour", "deadline", "reason", "detail"),
     [
         ({"fails": "crash"}, "40s", "exited with code 1", "no such table"),
         ({"fails": "never ready"}, "4s", "did not pass its health-check period within 4 s", "503"),
@@ -77,201 +78,219 @@ def test_a_good_release_goes_out_to_nine_members_one_at_a_time(tmp_path: Path) -
     ],
     ids=["crashes", "never-ready", "sickens", "hangs-in-init"],
 )
-def test_a_bad_release_stops_in_the_first_batch_and_undoes_itself(
-    tmp_path: Path, nature: dict[str, object], deadline: str, gate: str, word: str
+def test_bad_release_is_rolled_back_in_the_first_batch(
+    tmp_path: Path, behaviour: dict[str, object], deadline: str, reason: str, detail: str
 ) -> None:
-    """The status names host, gate and last log lines; the release is in quarantine, and a retry is
-    what takes it out.
-    """
-    with fleet(tmp_path, 4, deadline=deadline, min_healthy_time="3s") as made:
-        bad = made.lay(2, **nature)
-        with Traffic(made.gateways, members=4) as traffic:
-            made.deploy(bad)
-            found = made.until_over()
-            went_back(made, found, traffic, gate=gate, word=word)
+    """The status names the host, the failed check and its output. The release is quarantined."""
+    with fleet(tmp_path, 4, deadline=deadline, min_healthy_time="3s") as cluster:
+        bad_release = cluster.lay(2, **behaviour)
+        with Traffic(cluster.gateways, members=4) as traffic:
+            cluster.deploy(bad_release)
+            status = cluster.until_over()
+            assert_rolled_back(cluster, status, traffic, reason=reason, detail=detail)
         with pytest.raises(ConflictError, match="quarantine"):
-            made.deploy(bad)
-        assert found["quarantine"][0]["release"] == bad
+            cluster.deploy(bad_release)
+        assert status["quarantine"][0]["release"] == bad_release
 
 
-def test_a_release_that_sickens_after_it_was_done_is_undone_everywhere(tmp_path: Path) -> None:
-    """Health is not read once: whoever was done goes back too, the last first."""
-    with fleet(tmp_path, 4, min_healthy_time="0.5s") as made:
-        bad = made.lay(2, fails="sickens", after_s=3.0)
-        made.deploy(bad)
-        found = made.until_over()
-        assert found["result"] == "rolled back", made.told()
-        made.until("all serve again", lambda: made.all_serve(FIRST))
+def test_release_that_becomes_unhealthy_later_is_rolled_back_on_all_hosts(tmp_path: Path) -> None:
+    """Health is monitored throughout the rollout, also on hosts that are already updated."""
+    with fleet(tmp_path, 4, min_healthy_time="0.5s") as cluster:
+        bad_release = cluster.lay(2, fails="sickens", after_s=3.0)
+        cluster.deploy(bad_release)
+        status = cluster.until_over()
+        assert status["result"] == "rolled back", cluster.told()
+        cluster.until(
+            "all members serve the first release", lambda: cluster.all_serve(FIRST_RELEASE)
+        )
 
 
-def test_a_host_that_is_rebooted_in_the_middle_is_waited_for_and_keeps_what_it_had(
+def test_rollout_waits_for_a_rebooting_host_and_then_completes(
     tmp_path: Path,
 ) -> None:
-    """A goodbye is no departure: nobody else goes away meanwhile, and there is one change, not a
-    second one to bring it along.
+    """A stopped host counts as unavailable, so no other host is updated until it returns.
+
+    The host keeps its new release and does not need a second rollout.
     """
-    with fleet(tmp_path, 3, min_healthy_time="2s") as made:
-        good = made.lay(2)
-        made.deploy(good)
-        made.until("one is done", lambda: "done" in [row["step"] for row in made.status()["rows"]])
-        host = made.named(
-            next(row["host"] for row in made.status()["rows"] if row["step"] == "done")
+    with fleet(tmp_path, 3, min_healthy_time="2s") as cluster:
+        good_release = cluster.lay(2)
+        cluster.deploy(good_release)
+        cluster.until(
+            "one member is updated",
+            lambda: "done" in [row["step"] for row in cluster.status()["rows"]],
+        )
+        host = cluster.named(
+            next(row["host"] for row in cluster.status()["rows"] if row["step"] == "done")
         )
         host.stop()
-        made.until(
-            "the others wait for it",
-            lambda: "was stopped" in made.told() or "not serving" in made.told(),
+        cluster.until(
+            "the rollout waits for the stopped host",
+            lambda: "was stopped" in cluster.told() or "not serving" in cluster.told(),
         )
-        running = [each for each in made.members if each is not host]
-        made.until("who had its turn ends it", lambda: not made.switching())
+        running = [member for member in cluster.members if member is not host]
+        cluster.until("no member is being updated", lambda: not cluster.switching())
         time.sleep(2.0)
-        assert not made.switching()
-        assert all(each.row("web")["state"] == "ready" for each in running)
-        made.boot(host)
-        assert made.until_over()["result"] == "done", made.told()
-        assert made.all_serve(good)
-        assert len(made.watcher.ask("deploy history", group=GROUP)["rows"]) == 1
+        assert not cluster.switching()
+        assert all(member.row("web")["state"] == "ready" for member in running)
+        cluster.boot(host)
+        assert cluster.until_over()["result"] == "done", cluster.told()
+        assert cluster.all_serve(good_release)
+        assert len(cluster.watcher.ask("deploy history", group=GROUP)["rows"]) == 1
 
 
-def test_a_bad_value_is_refused_by_schema_and_another_undone_by_health(tmp_path: Path) -> None:
-    """Nothing starts anywhere for the one; the other stops in its first batch, and the version
-    before counts again.
-    """
-    with fleet(tmp_path, 3, deadline="20s", min_healthy_time="1.5s") as made:
-        apply = made.members[0].ask
-        pids = [host.row("web")["pid"] for host in made.members]
+def test_invalid_configuration_is_rejected_and_unhealthy_one_is_rolled_back(tmp_path: Path) -> None:
+    """A schema violation restarts nothing. A failed health check restores the previous version."""
+    with fleet(tmp_path, 3, deadline="20s", min_healthy_time="1.5s") as cluster:
+        send = cluster.members[0].ask
+        pids = [host.row("web")["pid"] for host in cluster.members]
         with pytest.raises(InputError, match="wrod"):
-            apply("config apply", group=GROUP, body=b'wrod = "x"\n', by="ann")
-        assert [host.row("web")["pid"] for host in made.members] == pids
-        with Traffic(made.gateways, members=3) as traffic:
-            done = apply(
+            send("config apply", group=GROUP, body=b'wrod = "x"\n', by="ann")
+        assert [host.row("web")["pid"] for host in cluster.members] == pids
+        with Traffic(cluster.gateways, members=3) as traffic:
+            response = send(
                 "config apply", group=GROUP, body=b'word = "second"\n', by="ann", wait_s=60
             )
-            assert done["change"]["result"] == "done", made.told()
-            made.until(
-                "all run with it",
-                lambda: [host.row("web")["config"] for host in made.members] == [1, 1, 1],
+            assert response["change"]["result"] == "done", cluster.told()
+            cluster.until(
+                "all members use the new configuration",
+                lambda: [host.row("web")["config"] for host in cluster.members] == [1, 1, 1],
             )
             with pytest.raises(ServiceError, match="rolled back"):
-                apply("config apply", group=GROUP, body=b"poison = true\n", by="ann", wait_s=60)
-            made.until(
-                "all run with the one before",
-                lambda: [host.row("web")["config"] for host in made.members] == [1, 1, 1],
+                send("config apply", group=GROUP, body=b"poison = true\n", by="ann", wait_s=60)
+            cluster.until(
+                "all members use the previous configuration",
+                lambda: [host.row("web")["config"] for host in cluster.members] == [1, 1, 1],
             )
         assert traffic.report.failed == []
         assert traffic.report.most_away <= 1
-        shown = apply("config show", target=GROUP)
-        assert (shown["config"]["word"], shown["config"]["poison"]) == ("second", False)
-        apply("config apply", group=GROUP, body=b'word = "third"\n', by="ann", wait_s=60)
-        shown = apply("config show", target=GROUP)
-        # not merged into what was undone
-        assert (shown["config"]["word"], shown["config"]["poison"]) == ("third", False)
+        current = send("config show", target=GROUP)
+        assert (current["config"]["word"], current["config"]["poison"]) == ("second", False)
+        send("config apply", group=GROUP, body=b'word = "third"\n', by="ann", wait_s=60)
+        current = send("config show", target=GROUP)
+        # The new value is not merged into the version that was rolled back.
+        assert (current["config"]["word"], current["config"]["poison"]) == ("third", False)
 
 
-def test_a_release_and_the_configuration_that_it_needs_are_one_change(tmp_path: Path) -> None:
-    """Both halves go out together, and both go back together."""
-    with fleet(tmp_path, 3, deadline="40s", min_healthy_time="1s") as made:
+def test_release_and_configuration_roll_out_and_roll_back_together(tmp_path: Path) -> None:
+    with fleet(tmp_path, 3, deadline="40s", min_healthy_time="1s") as cluster:
         text = b'word = "both"\ncolour = "red"\n'
         with pytest.raises(InputError, match="colour"):
-            made.members[0].ask("config apply", group=GROUP, body=text, by="ann")
-        bad = made.lay(2, fails="crash", knows=("colour",))
-        with Traffic(made.gateways, members=3) as traffic:
-            made.members[0].ask("deploy start", group=GROUP, release=bad, body=text, by="ann")
-            found = made.until_over(made.members[0])
-            went_back(made, found, traffic, gate="exited with code 1")
-        assert [host.row("web")["config"] for host in made.members] == [0, 0, 0]
-        good = made.lay(3, knows=("colour",))
-        found = made.members[1].ask(
-            "deploy start", group=GROUP, release=good, body=text, by="ann", wait_s=60
+            cluster.members[0].ask("config apply", group=GROUP, body=text, by="ann")
+        bad_release = cluster.lay(2, fails="crash", extra_keys=("colour",))
+        with Traffic(cluster.gateways, members=3) as traffic:
+            cluster.members[0].ask(
+                "deploy start", group=GROUP, release=bad_release, body=text, by="ann"
+            )
+            status = cluster.until_over(cluster.members[0])
+            assert_rolled_back(cluster, status, traffic, reason="exited with code 1")
+        assert [host.row("web")["config"] for host in cluster.members] == [0, 0, 0]
+        good_release = cluster.lay(3, extra_keys=("colour",))
+        status = cluster.members[1].ask(
+            "deploy start", group=GROUP, release=good_release, body=text, by="ann", wait_s=60
         )
-        # also where its proposal and the end of the change before it were written at once
-        assert found["result"] == "done", made.told()
-        assert made.all_serve(good)
+        # This must succeed even if the request races with the end of the previous rollout.
+        assert status["result"] == "done", cluster.told()
+        assert cluster.all_serve(good_release)
         assert [
-            host.ask("config show", target=GROUP)["config"]["colour"] for host in made.members
+            host.ask("config show", target=GROUP)["config"]["colour"] for host in cluster.members
         ] == ["red"] * 3
 
 
 @pytest.mark.parametrize(
-    "victim", ["the member in its turn", "the proposer", "the whole member in its turn"]
+    "victim", ["updating supervisor", "initiating supervisor", "updating host"]
 )
-def test_whoever_is_killed_the_change_ends_and_nothing_is_lost(tmp_path: Path, victim: str) -> None:
-    """There is no coordinator to lose: the supervisor is back and goes on where it was."""
-    with fleet(tmp_path, 4) as made:
-        good = made.lay(2)
-        with Traffic(made.gateways, members=4) as traffic:
-            made.members[0].ask("deploy start", group=GROUP, release=good, by="ann")
-            made.until("somebody has its turn", made.switching)
-            host = made.members[0] if victim == "the proposer" else made.named(made.switching())
-            if victim == "the whole member in its turn":
-                service = host.row("web")["pid"]
+def test_rollout_survives_a_killed_supervisor_or_host(tmp_path: Path, victim: str) -> None:
+    """A rollout has no coordinator, so a restarted supervisor resumes where it stopped.
+
+    If a whole host is killed, the rollout stays open and reports the host as unreachable.
+    """
+    with fleet(tmp_path, 4) as cluster:
+        good_release = cluster.lay(2)
+        with Traffic(cluster.gateways, members=4) as traffic:
+            cluster.members[0].ask("deploy start", group=GROUP, release=good_release, by="ann")
+            cluster.until("a member is being updated", cluster.switching)
+            host = (
+                cluster.members[0]
+                if victim == "initiating supervisor"
+                else cluster.named(cluster.switching())
+            )
+            if victim == "updating host":
+                service_pid = host.row("web")["pid"]
                 os.kill(host.ask("sup status")["holder_pid"], signal.SIGKILL)
                 host.process.wait(timeout=DEADLINE_S)
-                # it may just be between two processes
+                # The service may be restarting and have no process.
                 with suppress(ProcessLookupError, TypeError):
-                    os.kill(service, signal.SIGKILL)
-                made.until(
-                    "it is missed",
+                    os.kill(service_pid, signal.SIGKILL)
+                cluster.until(
+                    "the host is reported as unreachable",
                     lambda: (
-                        "has been unreachable" in str(made.status()["because"])
-                        or not made.status()["open"]
+                        "has been unreachable" in str(cluster.status()["because"])
+                        or not cluster.status()["open"]
                     ),
                     within_s=60,
                 )
-                assert made.status()["open"]
+                assert cluster.status()["open"]
                 return
             kill_supervisor(host)
-            found = made.until_over()
-        assert found["result"] == "done", made.told()
-        assert made.all_serve(good)
+            status = cluster.until_over()
+        assert status["result"] == "done", cluster.told()
+        assert cluster.all_serve(good_release)
         assert traffic.report.failed == []
         assert traffic.report.most_away <= 1
 
 
-def test_commands_steer_a_change_from_any_member(tmp_path: Path) -> None:
-    """Pause, resume, abort, retry, hold and lift; each says what it did."""
-    with fleet(tmp_path, 3) as made:
-        good, one, two = made.lay(2), made.members[0].ask, made.members[1].ask
-        one("deploy hold", group=GROUP, by="ann", why="a match")
-        one("deploy start", group=GROUP, release=good, by="ann")
-        made.until("it waits for the hold", lambda: "frozen by ann" in made.told())
-        made.until(
-            "the other one has heard of it", lambda: two("deploy status", group=GROUP)["frozen"]
+def test_rollout_can_be_controlled_from_any_member(tmp_path: Path) -> None:
+    """Two members alternately send hold, lift, pause, abort, retry and rollback commands."""
+    with fleet(tmp_path, 3) as cluster:
+        good_release, send_to_first, send_to_second = (
+            cluster.lay(2),
+            cluster.members[0].ask,
+            cluster.members[1].ask,
         )
-        two("deploy lift", group=GROUP, by="bob")
-        made.until("somebody has its turn", made.switching)
-        two("deploy pause", group=GROUP, by="bob")
-        made.until(
-            "it stands",
+        send_to_first("deploy hold", group=GROUP, by="ann", why="a match")
+        send_to_first("deploy start", group=GROUP, release=good_release, by="ann")
+        cluster.until("the hold blocks the rollout", lambda: "frozen by ann" in cluster.told())
+        cluster.until(
+            "the second member sees the hold",
+            lambda: send_to_second("deploy status", group=GROUP)["frozen"],
+        )
+        send_to_second("deploy lift", group=GROUP, by="bob")
+        cluster.until("a member is being updated", cluster.switching)
+        send_to_second("deploy pause", group=GROUP, by="bob")
+        cluster.until(
+            "the rollout is paused",
             lambda: (
-                "done" in made.told()
-                and not made.switching()
-                and made.status()["result"] == "paused"
+                "done" in cluster.told()
+                and not cluster.switching()
+                and cluster.status()["result"] == "paused"
             ),
         )
         time.sleep(1.0)
-        steps = [row["step"] for row in made.status()["rows"]]
+        steps = [row["step"] for row in cluster.status()["rows"]]
         assert steps.count("done") == 1, steps
         with pytest.raises(ConflictError, match="already paused"):
-            one("deploy pause", group=GROUP, by="ann")
-        one("deploy abort", group=GROUP, by="ann", why="no")
-        found = made.until_over(made.members[0])
-        assert (found["result"], "aborted by ann" in found["because"]) == ("aborted", True)
-        made.until("all are back", lambda: made.all_serve(FIRST))
-        one("deploy retry", group=GROUP, by="ann")
-        assert made.until_over(made.members[0])["result"] == "done"
-        assert made.all_serve(good)
-        # which may not have heard yet that it is over
-        two("deploy rollback", group=GROUP, by="bob")
-        assert made.until_over(made.members[1])["result"] == "rolled back"
-        assert made.all_serve(FIRST)
-        with pytest.raises(ConflictError, match="already rolled back"):
-            two("deploy rollback", group=GROUP, by="ann")
-
-        def story() -> list[str]:
-            return [row["result"] for row in two("deploy history", group=GROUP)["rows"]]
-
-        made.until(
-            "all hosts know how each ended", lambda: story() == ["rolled back", "done", "aborted"]
+            send_to_first("deploy pause", group=GROUP, by="ann")
+        send_to_first("deploy abort", group=GROUP, by="ann", why="no")
+        status = cluster.until_over(cluster.members[0])
+        assert (status["result"], "aborted by ann" in status["because"]) == ("aborted", True)
+        cluster.until(
+            "all members serve the first release", lambda: cluster.all_serve(FIRST_RELEASE)
         )
-        assert two("deploy history", group=GROUP)["rows"][1]["members"] == "3 done"
+        send_to_first("deploy retry", group=GROUP, by="ann")
+        assert cluster.until_over(cluster.members[0])["result"] == "done"
+        assert cluster.all_serve(good_release)
+        # The second member may not know yet that the rollout has finished.
+        send_to_second("deploy rollback", group=GROUP, by="bob")
+        assert cluster.until_over(cluster.members[1])["result"] == "rolled back"
+        assert cluster.all_serve(FIRST_RELEASE)
+        with pytest.raises(ConflictError, match="already rolled back"):
+            send_to_second("deploy rollback", group=GROUP, by="ann")
+
+        def list_results() -> list[str]:
+            return [row["result"] for row in send_to_second("deploy history", group=GROUP)["rows"]]
+
+        cluster.until(
+            "the history has all three results",
+            lambda: list_results() == ["rolled back", "done", "aborted"],
+        )
+        assert send_to_second("deploy history", group=GROUP)["rows"][1]["members"] == "3 done"

@@ -1,5 +1,7 @@
-"""Changes that follow a real depot's channel: one host asks, demotions go back, what joins starts
-the last good release.
+"""End-to-end tests of rollouts that follow a channel in a real depot.
+
+One host polls the depot for its service group. Promoting a release to the channel rolls it out, and
+demoting it returns the group to the previous release.
 """
 
 from __future__ import annotations
@@ -25,171 +27,177 @@ from tests.support.waiting import DEADLINE_S
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
-def results(host: Supervised) -> list[str]:
+def list_rollout_results(host: Supervised) -> list[str]:
     return [row["result"] for row in host.ask("deploy history", group=GROUP)["rows"]]
 
 
 @contextmanager
-def ring(tmp_path: Path, count: int, **options: Any) -> Iterator[Ring]:
-    with depot(tmp_path / "depot") as place, ExitStack() as stack:
-        place.publish(FIRST)
-        made = Ring(tmp_path, stack, place)
+def running_ring(tmp_path: Path, count: int, **options: Any) -> Iterator[Ring]:
+    with depot(tmp_path / "depot") as depot_server, ExitStack() as stack:
+        depot_server.publish(FIRST)
+        ring = Ring(tmp_path, stack, depot_server)
         for _ in range(count):
-            made.add(**options)
-        made.until_all_run(FIRST)
-        yield made
+            ring.add(**options)
+        ring.until_all_run(FIRST)
+        yield ring
 
 
-def test_the_group_follows_its_channel_there_and_back(tmp_path: Path) -> None:
-    """Promote: all update. Demote: all go back, and a later promotion still works (reference 10.1:
-    7 and 8).
-    """
-    with ring(tmp_path, 3) as made:
-        made.depot.publish(SECOND)
-        made.until_all_run(SECOND)
-        made.hosts[1].ask("deploy rollback", group=GROUP, by="ann", wait_s=60)
+def test_group_follows_promotions_and_demotions(tmp_path: Path) -> None:
+    """A promotion still works after a manual rollback, a retry and a demotion."""
+    with running_ring(tmp_path, 3) as ring:
+        ring.depot.publish(SECOND)
+        ring.until_all_run(SECOND)
+        ring.hosts[1].ask("deploy rollback", group=GROUP, by="ann", wait_s=60)
         time.sleep(3)  # None of the next three polls may retry the rolled-back release.
-        made.until_all_run(FIRST)
+        ring.until_all_run(FIRST)
         with pytest.raises(
             NotFoundError, match="not installed on this host and is not in the depot"
         ):
-            made.hosts[0].ask("deploy start", group=GROUP, release=f"{FIRST[:-4]}7777", by="ann")
-        made.hosts[2].ask("deploy retry", group=GROUP, by="ann")
-        made.until_all_run(SECOND)
-        asked = [host for host in made.hosts if "channel stable" in str(host.row("web")["update"])]
-        assert len(asked) == 1, "more than one host asks the depot"
-        made.depot.demote(SECOND)
-        made.until_all_run(FIRST)
-        made.depot.publish(THIRD)
-        made.until_all_run(THIRD)
-        story = ["done", "done", "done", "rolled back", "done"]
-        made.hosts[1].until(
-            f"it is history everywhere: {results(made.hosts[1])}",
-            lambda: results(made.hosts[1]) == story,
+            ring.hosts[0].ask("deploy start", group=GROUP, release=f"{FIRST[:-4]}7777", by="ann")
+        ring.hosts[2].ask("deploy retry", group=GROUP, by="ann")
+        ring.until_all_run(SECOND)
+        polling_hosts = [
+            host for host in ring.hosts if "channel stable" in str(host.row("web")["update"])
+        ]
+        assert len(polling_hosts) == 1, "more than one host polls the depot"
+        ring.depot.demote(SECOND)
+        ring.until_all_run(FIRST)
+        ring.depot.publish(THIRD)
+        ring.until_all_run(THIRD)
+        expected_results = ["done", "done", "done", "rolled back", "done"]
+        ring.hosts[1].until(
+            f"the history is replicated: {list_rollout_results(ring.hosts[1])}",
+            lambda: list_rollout_results(ring.hosts[1]) == expected_results,
         )
 
 
-def test_a_channel_that_is_demoted_in_the_middle_supersedes_and_wedges_nothing(
+def test_demotion_during_a_rollout_supersedes_the_rollout(
     tmp_path: Path,
 ) -> None:
-    """The change ends with a named result, all on the channel's head."""
-    slow = {**OPTIONS, "policy": {"min_healthy_time": "4s", "deadline": "30s"}}
-    with ring(tmp_path, 3, **slow) as made:
-        made.depot.publish(SECOND)
-        made.hosts[0].until(
-            "one is done", lambda: any(row["step"] == "done" for row in made.status()["rows"])
+    """All hosts end up on the latest release that remains in the channel."""
+    options = {**OPTIONS, "policy": {"min_healthy_time": "4s", "deadline": "30s"}}
+    with running_ring(tmp_path, 3, **options) as ring:
+        ring.depot.publish(SECOND)
+        ring.hosts[0].until(
+            "one host is updated",
+            lambda: any(row["step"] == "done" for row in ring.status()["rows"]),
         )
-        made.depot.demote(SECOND)
-        made.hosts[0].until(
-            "it is superseded",
-            lambda: made.status()["to"].startswith(FIRST) and not made.status()["open"],
+        ring.depot.demote(SECOND)
+        ring.hosts[0].until(
+            "the rollout is superseded",
+            lambda: ring.status()["to"].startswith(FIRST) and not ring.status()["open"],
         )
-        made.until_all_run(FIRST)
-        made.hosts[2].until(
-            "it is history everywhere", lambda: results(made.hosts[2]) == ["done", "superseded"]
+        ring.until_all_run(FIRST)
+        ring.hosts[2].until(
+            "the history is replicated",
+            lambda: list_rollout_results(ring.hosts[2]) == ["done", "superseded"],
         )
 
 
-def test_the_depot_may_be_killed_when_all_have_prepared(tmp_path: Path) -> None:
-    """Neither forward nor back needs it."""
-    slow = {**OPTIONS, "policy": {"min_healthy_time": "2s", "deadline": "30s"}}
-    with ring(tmp_path, 3, **slow) as made:
-        made.depot.publish(SECOND)
-        made.hosts[0].until(
-            "one has its turn",
-            lambda: any(row["step"] == "switching" for row in made.status()["rows"]),
+def test_rollout_completes_without_the_depot_once_all_hosts_have_prepared(tmp_path: Path) -> None:
+    """Every host downloads the release before the first host is updated."""
+    options = {**OPTIONS, "policy": {"min_healthy_time": "2s", "deadline": "30s"}}
+    with running_ring(tmp_path, 3, **options) as ring:
+        ring.depot.publish(SECOND)
+        ring.hosts[0].until(
+            "a host is being updated",
+            lambda: any(row["step"] == "switching" for row in ring.status()["rows"]),
         )
-        made.depot.process.kill()
-        made.until_all_run(SECOND)
-        assert made.status()["result"] in ("done", "rolling")
+        ring.depot.process.kill()
+        ring.until_all_run(SECOND)
+        assert ring.status()["result"] in ("done", "rolling")
 
 
-def test_a_host_that_joins_during_a_change_starts_the_last_good_release(tmp_path: Path) -> None:
-    """The channel's head is a release that is just being tried, and it fails."""
-    bad = {
+def test_host_that_joins_during_a_rollout_starts_the_last_good_release(tmp_path: Path) -> None:
+    """The channel's latest release is still unproven, and later turns out to crash."""
+    crashing_files = {
         "default.toml": 'word = "bad"\ncrash = true\nstubborn = false\npython = "/usr/bin/false"\n'
     }
-    careful = {**OPTIONS, "policy": {"min_healthy_time": "6s", "deadline": "40s"}}
-    with ring(tmp_path, 2, **careful) as made:
-        made.hosts[0].ask("deploy hold", group=GROUP, by="ann")
-        made.depot.publish(SECOND, files=bad)
-        made.hosts[0].until(
-            "all have prepared",
-            lambda: [row["step"] for row in made.status()["rows"]] == ["prepared"] * 2,
+    options = {**OPTIONS, "policy": {"min_healthy_time": "6s", "deadline": "40s"}}
+    with running_ring(tmp_path, 2, **options) as ring:
+        ring.hosts[0].ask("deploy hold", group=GROUP, by="ann")
+        ring.depot.publish(SECOND, files=crashing_files)
+        ring.hosts[0].until(
+            "all hosts have prepared the release",
+            lambda: [row["step"] for row in ring.status()["rows"]] == ["prepared"] * 2,
         )
-        joined = made.add_loaded()
-        joined.until_listed("web", "ready")
-        assert joined.row("web")["release"] == FIRST
-        assert f"of {SECOND} is up" not in joined.log(), "not even for a moment"
-        made.hosts[1].ask("deploy lift", group=GROUP, by="ann")
-        made.hosts[0].until("it was turned back", lambda: made.status()["result"] == "rolled back")
-        made.until_all_run(FIRST)
+        new_host = ring.add_loaded()
+        new_host.until_listed("web", "ready")
+        assert new_host.row("web")["release"] == FIRST
+        assert f"of {SECOND} is up" not in new_host.log(), "the new host started the bad release"
+        ring.hosts[1].ask("deploy lift", group=GROUP, by="ann")
+        ring.hosts[0].until(
+            "the release is rolled back", lambda: ring.status()["result"] == "rolled back"
+        )
+        ring.until_all_run(FIRST)
         time.sleep(3)  # None of the next three polls may retry the rolled-back release.
-        assert made.status()["result"] == "rolled back"
+        assert ring.status()["result"] == "rolled back"
 
 
 def test_a_release_that_is_promoted_again_is_tried_again(tmp_path: Path) -> None:
-    """The channel had another one in between, which ends the quarantine on every host."""
-    bad = {
+    """Demoting a failed release lifts its quarantine on every host."""
+    crashing_files = {
         "default.toml": 'word = "bad"\ncrash = true\nstubborn = false\npython = "/usr/bin/false"\n'
     }
-    with ring(tmp_path, 2) as made:
-        made.depot.publish(SECOND, files=bad)
-        made.hosts[0].until("it was turned back", lambda: made.status()["result"] == "rolled back")
-        assert made.status()["quarantine"]
-        made.depot.demote(SECOND)
-        for host in made.hosts:
+    with running_ring(tmp_path, 2) as ring:
+        ring.depot.publish(SECOND, files=crashing_files)
+        ring.hosts[0].until(
+            "the release is rolled back", lambda: ring.status()["result"] == "rolled back"
+        )
+        assert ring.status()["quarantine"]
+        ring.depot.demote(SECOND)
+        for host in ring.hosts:
             host.until(
                 "the quarantine ends",
                 lambda host=host: not host.ask("deploy status", group=GROUP)["quarantine"],
             )
-        made.until_all_run(FIRST)
-        made.depot.stead("pkg", "promote", SECOND, "stable")
-        made.hosts[0].until(
-            "it is tried again", lambda: results(made.hosts[0]).count("rolled back") == 2
+        ring.until_all_run(FIRST)
+        ring.depot.stead("pkg", "promote", SECOND, "stable")
+        ring.hosts[0].until(
+            "the release is tried again",
+            lambda: list_rollout_results(ring.hosts[0]).count("rolled back") == 2,
         )
 
 
-def test_another_host_asks_when_the_depot_does_not_answer_the_first(tmp_path: Path) -> None:
-    """One broken route must not keep a whole group from its updates."""
-    with ring(tmp_path, 2) as made:
-        first = min(made.hosts, key=lambda host: host.ask("sup status")["member_id"])
+def test_another_host_polls_when_the_first_cannot_reach_the_depot(tmp_path: Path) -> None:
+    """One host's broken connection must not block updates for the whole group."""
+    with running_ring(tmp_path, 2) as ring:
+        first = min(ring.hosts, key=lambda host: host.ask("sup status")["member_id"])
         first.load("t/web", wait_s=0, force=True, url=f"http://127.0.0.1:{free_port()}")
-        made.depot.publish(SECOND)
-        other = next(host for host in made.hosts if host is not first)
+        ring.depot.publish(SECOND)
+        other = next(host for host in ring.hosts if host is not first)
         other.until(
-            "the other one asks", lambda: "starting a rollout" in str(other.row("web")["update"])
+            "the other host finds the release",
+            lambda: "starting a rollout" in str(other.row("web")["update"]),
         )
 
 
-def test_a_promotion_is_noticed_at_once_through_a_proxy_and_after_a_restart(tmp_path: Path) -> None:
-    """The hosts ask at intervals of 100 s, so only an answer that waits for the channel can tell
-    them in time. A proxy ends each request after some seconds.
-    """
+def test_long_polling_survives_proxy_timeouts_and_a_depot_restart(tmp_path: Path) -> None:
+    """The regular polling interval exceeds the test's deadline, so only a long poll is in time."""
     was_cut = threading.Event()
     with (
-        depot(tmp_path / "depot") as place,
-        cutting_proxy(place.url, 6.0, was_cut) as url,
+        depot(tmp_path / "depot") as depot_server,
+        cutting_proxy(depot_server.url, 6.0, was_cut) as url,
         ExitStack() as stack,
     ):
-        place.publish(FIRST)
-        made = Ring(tmp_path, stack, place)
-        made.update_period_s = 600
+        depot_server.publish(FIRST)
+        ring = Ring(tmp_path, stack, depot_server)
+        ring.update_period_s = 600
         for _ in range(2):
-            made.add(url=url)
-        made.until_all_run(FIRST)
+            ring.add(url=url)
+        ring.until_all_run(FIRST)
         was_cut.clear()
         assert was_cut.wait(DEADLINE_S), "the proxy did not cut any request"
-        place.publish(SECOND)
-        made.until_all_run(SECOND)
-        place.restart()
-        place.publish(THIRD)
-        made.until_all_run(THIRD)
+        depot_server.publish(SECOND)
+        ring.until_all_run(SECOND)
+        depot_server.restart()
+        depot_server.publish(THIRD)
+        ring.until_all_run(THIRD)
 
 
 @contextmanager
 def cutting_proxy(url: str, after_s: float, was_cut: threading.Event) -> Iterator[str]:
-    """The URL of a proxy in front of a depot that closes every connection after `after_s`."""
+    """Run a proxy that closes every connection after `after_s` seconds, and yield its URL."""
     port = int(url.rsplit(":", 1)[1])
 
     async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -199,14 +207,14 @@ def cutting_proxy(url: str, after_s: float, was_cut: threading.Event) -> Iterato
         writer.close()
 
     async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        ends = [writer]
+        writers = [writer]
         with suppress(OSError, TimeoutError):
             async with asyncio.timeout(after_s) as timeout:
-                answers, requests = await asyncio.open_connection("127.0.0.1", port)
-                ends.append(requests)
-                await asyncio.gather(copy(reader, requests), copy(answers, writer))
-        for end in ends:
-            end.close()
+                depot_reader, depot_writer = await asyncio.open_connection("127.0.0.1", port)
+                writers.append(depot_writer)
+                await asyncio.gather(copy(reader, depot_writer), copy(depot_reader, writer))
+        for stream in writers:
+            stream.close()
         if timeout.expired():
             was_cut.set()
 
@@ -226,20 +234,19 @@ def cutting_proxy(url: str, after_s: float, was_cut: threading.Event) -> Iterato
         loop.close()
 
 
-def test_an_approval_is_waited_for(tmp_path: Path) -> None:
-    """The channel's head is named, with what to type."""
-    careful = {**OPTIONS, "policy": {"min_healthy_time": "0.5s", "approve": True}}
-    with ring(tmp_path, 2, **careful) as made:
-        made.depot.publish(SECOND)
-        for host in made.hosts:  # whichever of them asks the depot
+def test_rollout_waits_for_manual_approval(tmp_path: Path) -> None:
+    options = {**OPTIONS, "policy": {"min_healthy_time": "0.5s", "approve": True}}
+    with running_ring(tmp_path, 2, **options) as ring:
+        ring.depot.publish(SECOND)
+        for host in ring.hosts:  # Every host reports this, not only the one that polls.
             host.until(
-                "it says so",
+                "the status asks for approval",
                 lambda host=host: (
                     "requires manual approval"
                     in str(host.ask("deploy status", group=GROUP)["channel"])
                 ),
             )
-        assert made.status()["result"] == "never changed"
-        made.hosts[1].ask("deploy start", group=GROUP, by="ann")
-        made.until_all_run(SECOND)
-        made.hosts[0].until("nothing waits", lambda: not made.status()["channel"])
+        assert ring.status()["result"] == "never changed"
+        ring.hosts[1].ask("deploy start", group=GROUP, by="ann")
+        ring.until_all_run(SECOND)
+        ring.hosts[0].until("no approval is pending", lambda: not ring.status()["channel"])

@@ -1,6 +1,4 @@
-"""A disk that is full when its host has its turn: nothing that serves is stopped, everybody is
-told, and it goes on when there is room.
-"""
+"""A rollout waits while a host's disk is full, and the running service stays up."""
 
 from __future__ import annotations
 
@@ -16,27 +14,27 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def small(tmp_path: Path) -> Iterator[Path]:
-    """The root of the first host, with room for its packages and for preparing."""
-    with small_disk(tmp_path / "h1", "192m") as place:
-        yield place
+def small_root(tmp_path: Path) -> Iterator[Path]:
+    """Mount a small file system as the first host's root, with enough space for its packages."""
+    with small_disk(tmp_path / "h1", "192m") as path:
+        yield path
 
 
-def test_a_turn_waits_for_room_on_the_disk(tmp_path: Path, small: Path) -> None:
-    """The step is not taken before it is durable; the other hosts' status names host and cause."""
-    with fleet(tmp_path, 2) as made:
-        good = made.lay(2)
-        made.watcher.ask("deploy hold", group=GROUP, by="ann")
-        made.deploy(good)
-        made.until(
-            "both have prepared",
-            lambda: [row["step"] for row in made.status()["rows"]] == ["prepared"] * 2,
+def test_rollout_waits_for_free_disk_space(tmp_path: Path, small_root: Path) -> None:
+    """A host must persist each step before taking it. Other hosts report why it is waiting."""
+    with fleet(tmp_path, 2) as cluster:
+        release = cluster.lay(2)
+        cluster.watcher.ask("deploy hold", group=GROUP, by="ann")
+        cluster.deploy(release)
+        cluster.until(
+            "both hosts have prepared the release",
+            lambda: [row["step"] for row in cluster.status()["rows"]] == ["prepared"] * 2,
         )
-        hog = fill(small / "hog")
-        made.watcher.ask("deploy lift", group=GROUP, by="ann")
-        made.until("all are told", lambda: "no space left" in made.told())
-        full = made.members[0]
-        assert (full.row("web")["state"], made.status()["open"]) == ("ready", True)
-        hog.unlink()
-        assert made.until_over()["result"] == "done", made.told()
-        assert made.all_serve(good)
+        filler_file = fill(small_root / "hog")
+        cluster.watcher.ask("deploy lift", group=GROUP, by="ann")
+        cluster.until("the status reports the full disk", lambda: "no space left" in cluster.told())
+        full_host = cluster.members[0]
+        assert (full_host.row("web")["state"], cluster.status()["open"]) == ("ready", True)
+        filler_file.unlink()
+        assert cluster.until_over()["result"] == "done", cluster.told()
+        assert cluster.all_serve(release)

@@ -1,6 +1,4 @@
-"""A ring that is cut in two in the middle of a change: nothing goes further than it may, and it
-ends by itself after the cut is mended.
-"""
+"""Test a rollout during a network partition, with one network namespace per supervisor."""
 
 from __future__ import annotations
 
@@ -20,21 +18,22 @@ from tests.support.waiting import until
 
 GROUP = "web.default"
 KEY = generate_ring_key("prod", "20260101000000")
-CUT_S = float(os.environ.get("STEAD_CUT_S", "20"))  # 120 before a release
+PARTITION_S = float(os.environ.get("STEAD_CUT_S", "20"))  # Use 120 seconds before a release.
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(300 + CUT_S),
-    pytest.mark.skipif(bool(why := possible()), reason=why),
+    pytest.mark.timeout(300 + PARTITION_S),
+    pytest.mark.skipif(bool(skip_reason := possible()), reason=skip_reason),
 ]
 
 
-def steps(host: Supervised) -> list[str]:
+def list_steps(host: Supervised) -> list[str]:
     return [row["step"] for row in host.ask("deploy status", group=GROUP)["rows"]]
 
 
-def test_four_and_five_of_nine_cannot_hear_each_other_for_a_while(tmp_path: Path) -> None:
-    """At most one is away at any moment on both sides together; the status names who is not heard;
-    all end on the target.
+def test_rollout_waits_during_a_partition_and_completes_after_it_heals(tmp_path: Path) -> None:
+    """Nine hosts are split into groups of five and four.
+
+    At most one host is unavailable across both sides, and the status reports unreachable hosts.
     """
     with network(9) as net, ExitStack() as stack:
         hosts = []
@@ -59,7 +58,7 @@ def test_four_and_five_of_nine_cannot_hear_each_other_for_a_while(tmp_path: Path
                 )
             )
         hosts[0].until(
-            "all know all",
+            "all hosts have joined the ring",
             lambda: all(host.ask("ring status")["counts"]["alive"] == 9 for host in hosts),
         )
         for host in hosts:
@@ -70,39 +69,50 @@ def test_four_and_five_of_nine_cannot_hear_each_other_for_a_while(tmp_path: Path
                 policy={"min_healthy_time": "1.5s", "deadline": "30s"},
             )
         hosts[0].until(
-            "all serve", lambda: all(host.row("web")["state"] == "ready" for host in hosts)
+            "all services are ready",
+            lambda: all(host.row("web")["state"] == "ready" for host in hosts),
         )
-        hosts[0].until("all are known", lambda: len(hosts[0].ask("deploy status")["groups"]) == 1)
         hosts[0].until(
-            "nine are counted", lambda: hosts[0].ask("deploy status")["groups"][0]["serving"] == 9
+            "the service group is known", lambda: len(hosts[0].ask("deploy status")["groups"]) == 1
+        )
+        hosts[0].until(
+            "nine members are serving",
+            lambda: hosts[0].ask("deploy status")["groups"][0]["serving"] == 9,
         )
         ident = {lay_web(host.root, 2) for host in hosts}.pop()
         hosts[0].ask("deploy start", group=GROUP, release=ident, by="ann")
-        hosts[0].until("two are done", lambda: steps(hosts[0]).count("done") >= 2)
-        assert "prepared" in steps(hosts[0]), "there is nothing left to be cut"
+        hosts[0].until("two hosts are updated", lambda: list_steps(hosts[0]).count("done") >= 2)
+        assert "prepared" in list_steps(hosts[0]), "the rollout finished before the partition"
         net.part([5, 6, 7, 8])
-        cut_at, most_away, named = time.monotonic(), 0, False
-        while (passed := time.monotonic() - cut_at) < CUT_S or (not named and passed < CUT_S + 90):
-            away = sum(host.row("web")["state"] != "ready" for host in hosts)
-            most_away = max(most_away, away)
-            named = named or "has been unreachable" in str(
+        partitioned_at, max_unavailable, is_reported = time.monotonic(), 0, False
+        while (elapsed_s := time.monotonic() - partitioned_at) < PARTITION_S or (
+            not is_reported and elapsed_s < PARTITION_S + 90
+        ):
+            unavailable = sum(host.row("web")["state"] != "ready" for host in hosts)
+            max_unavailable = max(max_unavailable, unavailable)
+            is_reported = is_reported or "has been unreachable" in str(
                 hosts[0].ask("deploy status", group=GROUP)["because"]
             )
             time.sleep(0.1)
-        assert hosts[0].ask("deploy status", group=GROUP)["open"], "half a ring went its own way"
-        assert named, "the unreachable host is not named"
+        assert hosts[0].ask("deploy status", group=GROUP)["open"], (
+            "one side finished the rollout alone"
+        )
+        assert is_reported, "the unreachable host is not named"
         net.heal()
 
         def are_all_updated() -> bool:
-            nonlocal most_away
+            nonlocal max_unavailable
             if all(host.row("web")["release"] == ident for host in hosts):
                 return True
-            most_away = max(most_away, sum(host.row("web")["state"] != "ready" for host in hosts))
+            max_unavailable = max(
+                max_unavailable, sum(host.row("web")["state"] != "ready" for host in hosts)
+            )
             return False
 
         until("all hosts are updated", are_all_updated, within_s=240, retry_on=(), interval_s=0.1)
         hosts[0].until(
-            "it is done", lambda: hosts[0].ask("deploy status", group=GROUP)["result"] == "done"
+            "the rollout is done",
+            lambda: hosts[0].ask("deploy status", group=GROUP)["result"] == "done",
         )
         assert all(host.row("web")["release"] == ident for host in hosts)
-        assert most_away <= 1
+        assert max_unavailable <= 1

@@ -1,6 +1,4 @@
-"""Requests that come while a rollout goes back: they start afterwards, and the way back waits for
-no lost host.
-"""
+"""A change that is requested during a rollback is queued, and starts after the rollback."""
 
 from __future__ import annotations
 
@@ -14,47 +12,51 @@ from tests.support.fleet.fleet import GROUP, fleet
 
 pytestmark = pytest.mark.slow
 
-FIRST = "t/web/1.0/20260101000001"
+FIRST_RELEASE = "t/web/1.0/20260101000001"
 
 
-def test_configuration_that_comes_during_a_way_back_starts_afterwards(tmp_path: Path) -> None:
-    """One host is lost in its turn. The others serve the last good release meanwhile, and the
-    request is not lost.
-    """
-    with fleet(tmp_path, 3, deadline="20s", min_healthy_time="0.5s") as made:
-        bad = made.lay(2, fails="sickens", after_s=4.0)
-        made.deploy(bad)
-        made.until(
-            "the second has its turn",
-            lambda: [row["step"] for row in made.status()["rows"]][:2] == ["done", "switching"],
+def test_configuration_applied_during_a_rollback_is_rolled_out_afterwards(tmp_path: Path) -> None:
+    """One host crashes while it is being updated. The rollback does not wait for that host."""
+    with fleet(tmp_path, 3, deadline="20s", min_healthy_time="0.5s") as cluster:
+        bad_release = cluster.lay(2, fails="sickens", after_s=4.0)
+        cluster.deploy(bad_release)
+        cluster.until(
+            "the second host is being updated",
+            lambda: [row["step"] for row in cluster.status()["rows"]][:2] == ["done", "switching"],
         )
-        lost = made.named(made.status()["rows"][1]["host"])
-        crash(lost)
-        living = [host for host in made.members if host is not lost]
-        made.until("it goes back", lambda: made.status(living[0])["result"] == "turning back")
+        crashed_host = cluster.named(cluster.status()["rows"][1]["host"])
+        crash(crashed_host)
+        survivors = [host for host in cluster.members if host is not crashed_host]
+        cluster.until(
+            "the rollback has started",
+            lambda: cluster.status(survivors[0])["result"] == "turning back",
+        )
 
-        said = living[0].ask(
+        response = survivors[0].ask(
             "config apply", group=GROUP, body=b'word = "later"\n', by="ann", wait_s=0
         )
-        assert said["change"]["result"] == "turning back"
-        assert said["change"]["next"].startswith("configuration 1, requested by ann@")
+        assert response["change"]["result"] == "turning back"
+        assert response["change"]["next"].startswith("configuration 1, requested by ann@")
         with pytest.raises(ConflictError, match="is quarantined"):
-            living[1].ask("deploy start", group=GROUP, release=bad, by="bob")
-        made.until(
-            "the living serve the first release",
-            lambda: {host.row("web")["release"] for host in living} == {FIRST},
+            survivors[1].ask("deploy start", group=GROUP, release=bad_release, by="bob")
+        cluster.until(
+            "the survivors run the first release",
+            lambda: {host.row("web")["release"] for host in survivors} == {FIRST_RELEASE},
         )
-        made.until("they are ready", lambda: all(host.row("web")["ready"] for host in living))
+        cluster.until(
+            "the survivors are ready", lambda: all(host.row("web")["ready"] for host in survivors)
+        )
 
-        made.until(
-            "the request has begun", lambda: made.status()["to"] == f"{FIRST} with configuration 1"
+        cluster.until(
+            "the queued change has started",
+            lambda: cluster.status()["to"] == f"{FIRST_RELEASE} with configuration 1",
         )
-        assert made.status()["next"] is None
-        made.boot(lost)
-        assert made.until_over()["result"] == "done", made.told()
-        assert made.all_serve(FIRST)
+        assert cluster.status()["next"] is None
+        cluster.boot(crashed_host)
+        assert cluster.until_over()["result"] == "done", cluster.told()
+        assert cluster.all_serve(FIRST_RELEASE)
         assert [
-            host.ask("config show", target=GROUP)["config"]["word"] for host in made.members
+            host.ask("config show", target=GROUP)["config"]["word"] for host in cluster.members
         ] == ["later"] * 3
-        history = made.watcher.ask("deploy history", group=GROUP)["rows"]
+        history = cluster.watcher.ask("deploy history", group=GROUP)["rows"]
         assert [row["result"] for row in history] == ["done", "rolled back"]

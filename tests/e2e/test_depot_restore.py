@@ -1,5 +1,6 @@
-"""The backup by cron and the restore of two servers, as docs/reference/depot-server.md has them:
-with PostgreSQL and an object store.
+"""Run the depot's backup and restore commands from docs/reference/depot-server.md.
+
+The depot stores its data in PostgreSQL and an object store, and is restored onto two servers.
 """
 
 from __future__ import annotations
@@ -27,27 +28,31 @@ from tests.support.paths import PROJECT
 
 pytestmark = pytest.mark.slow
 PAGE = (PROJECT / "docs/reference/depot-server.md").read_text()
-DATA, SAVED = "/var/lib/stead-depot", "/backup/depot"
+DOCUMENTED_DATA_DIR, DOCUMENTED_BACKUP_DIR = "/var/lib/stead-depot", "/backup/depot"
 
 
-def block(heading: str, containing: str) -> list[str]:
-    """The lines of the code block with this text below a heading, without comments."""
+def read_code_block(heading: str, containing: str) -> list[str]:
+    """Return the lines, without comments, of the section's code block that contains a text."""
     section = PAGE.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
     (code,) = (
-        found
-        for found in re.findall(r"^```\w*\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
-        if containing in found
+        candidate
+        for candidate in re.findall(r"^```\w*\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
+        if containing in candidate
     )
     return [line.partition("  #")[0].strip() for line in code.splitlines()]
 
 
 def run(line: str, env: dict[str, str], **paths: Path) -> str:
-    """A documented command, with other directories, and no other variables."""
+    """Run a documented command with the test's directories and only the variables in `env`."""
     words = [
-        str(paths.get({DATA: "data", SAVED: "saved"}.get(word, ""), word))
+        str(
+            paths.get(
+                {DOCUMENTED_DATA_DIR: "data", DOCUMENTED_BACKUP_DIR: "saved"}.get(word, ""), word
+            )
+        )
         for word in shlex.split(line)
     ]
-    done = subprocess.run(
+    result = subprocess.run(
         [STEAD, *words[1:], "--json"],
         env=env,
         capture_output=True,
@@ -55,15 +60,15 @@ def run(line: str, env: dict[str, str], **paths: Path) -> str:
         timeout=300,
         check=False,
     )
-    assert done.returncode == 0, f"{line}\n{done.stdout}{done.stderr}"
-    return done.stdout
+    assert result.returncode == 0, f"{line}\n{result.stdout}{result.stderr}"
+    return result.stdout
 
 
-def variables(lines: list[str], **values: str) -> dict[str, str]:
-    """Those that the page names, with the values of this test."""
-    named = re.findall(r"\b([A-Z][A-Z_]+)=", "\n".join(lines))
-    assert set(named) == set(values)
-    return {name: values[name] for name in named}
+def build_environment(lines: list[str], **values: str) -> dict[str, str]:
+    """Return `values` after checking that the documented lines set exactly these variables."""
+    names = re.findall(r"\b([A-Z][A-Z_]+)=", "\n".join(lines))
+    assert set(names) == set(values)
+    return {name: values[name] for name in names}
 
 
 @pytest.fixture
@@ -79,55 +84,62 @@ def test_the_documented_backup_and_restore_work_for_two_servers(
     databases: list[str],
     bucket_url: str,  # noqa: F811
 ) -> None:
-    """Only the variables of the page are set. Both servers then have the package and the stored
-    secret key.
-    """
-    lost, saved, servers = (
+    """The documented variables suffice to restore the package and the origin's secret key."""
+    original_dir, backup_dir, servers = (
         tmp_path / "lost",
         tmp_path / "saved",
         [tmp_path / "one", tmp_path / "two"],
     )
     keys = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
-    lost.mkdir()
-    locations.save_locations(lost, StorageLocations(databases[0], bucket_url))
-    made, owner = asyncio.run(fill(lost, tmp_path / "w"))
+    original_dir.mkdir()
+    locations.save_locations(original_dir, StorageLocations(databases[0], bucket_url))
+    package, owner_token = asyncio.run(populate_depot(original_dir, tmp_path / "w"))
 
-    cron = block("Backup", "0 3 * * *")
+    cron = read_code_block("Backup", "0 3 * * *")
     command = cron.pop().partition("/opt/stead/bin/")[2]
     run(
         command,
-        variables(cron, STEAD_DEPOT_CATALOG=databases[0], **keys),
-        data=lost,
-        saved=saved,
+        build_environment(cron, STEAD_DEPOT_CATALOG=databases[0], **keys),
+        data=original_dir,
+        saved=backup_dir,
     )
 
     lines = [
         line
-        for line in block("Restore", "createdb")
+        for line in read_code_block("Restore", "createdb")
         if not line.startswith(("systemctl", "createdb"))
     ]
     *exports, restore = lines
-    empty = bucket_url.replace("?", "/new?")
-    env = variables(exports, STEAD_DEPOT_CATALOG=databases[1], STEAD_DEPOT_BLOBS=empty, **keys)
+    empty_bucket_url = bucket_url.replace("?", "/new?")
+    env = build_environment(
+        exports, STEAD_DEPOT_CATALOG=databases[1], STEAD_DEPOT_BLOBS=empty_bucket_url, **keys
+    )
     for server in servers:
-        found = json.loads(run(restore, env, data=server, saved=saved))
-        assert (found["catalog"], found["packages"]) == (databases[1], empty.partition("?")[0])
-    asyncio.run(check(servers, made.checksum, owner))
+        report = json.loads(run(restore, env, data=server, saved=backup_dir))
+        assert (report["catalog"], report["packages"]) == (
+            databases[1],
+            empty_bucket_url.partition("?")[0],
+        )
+    asyncio.run(assert_restored(servers, package.checksum, owner_token))
 
 
-async def fill(data: Path, workspace: Path) -> tuple[object, str]:
+async def populate_depot(data: Path, workspace: Path) -> tuple[object, str]:
     async with running_depot(data) as depot:
-        owner, made = await depot.acme(), artifact(workspace)
-        assert (await depot.upload(made, owner)).status == 201
-        assert (await depot.ask(routes.KEY_GENERATE, token=owner, origin="acme")).status == 201
-    return made, owner
+        owner_token, package = await depot.acme(), artifact(workspace)
+        assert (await depot.upload(package, owner_token)).status == 201
+        assert (
+            await depot.ask(routes.KEY_GENERATE, token=owner_token, origin="acme")
+        ).status == 201
+    return package, owner_token
 
 
-async def check(servers: list[Path], checksum: str, owner: str) -> None:
+async def assert_restored(servers: list[Path], checksum: str, owner_token: str) -> None:
     async with running_depot(servers[0]) as one, running_depot(servers[1]) as two:
         for depot in (one, two):
             assert (
-                await depot.ask(routes.SECRET_KEY_LATEST, token=owner, origin="acme")
+                await depot.ask(routes.SECRET_KEY_LATEST, token=owner_token, origin="acme")
             ).status == 200
-            got = await depot.ask(routes.DOWNLOAD, **parts(artifact(servers[0].parent / "w").ident))
-            assert (got.status, got.headers[routes.X_CHECKSUM]) == (200, checksum)
+            response = await depot.ask(
+                routes.DOWNLOAD, **parts(artifact(servers[0].parent / "w").ident)
+            )
+            assert (response.status, response.headers[routes.X_CHECKSUM]) == (200, checksum)

@@ -1,5 +1,6 @@
-"""Graphs, the log's filter and the form for a configuration in a browser, on the pages of a host
-that runs no service.
+"""Browser tests of the web UI's metrics graphs, configuration form and log filter.
+
+The pages are served by the watcher, a supervisor that runs no service itself.
 """
 
 from __future__ import annotations
@@ -18,40 +19,44 @@ from tests.support.ring.large_ring import busy_figures
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.asyncio, needs_chromium]
 
-SOON_MS = 60_000
+TIMEOUT_MS = 60_000
 
 
 @pytest.fixture
-def made(tmp_path: Path) -> Iterator[Fleet]:
+def cluster(tmp_path: Path) -> Iterator[Fleet]:
+    """Yield a fleet whose hosts have sample metrics."""
     key = generate_ring_key("prod", "20260101000000").text()
-    with fleet(tmp_path, 2, environ=lambda _: {"STEAD_RING_KEY": key}, more=["--no-mdns"]) as found:
-        for host in (*found.members, found.watcher):
+    with fleet(
+        tmp_path, 2, environ=lambda _: {"STEAD_RING_KEY": key}, extra_arguments=["--no-mdns"]
+    ) as hosts:
+        for host in (*hosts.members, hosts.watcher):
             busy_figures(host.settings.metrics_path, [GROUP])
-        yield found
+        yield hosts
 
 
-async def sign_in(page: Page, made: Fleet) -> None:
-    token = made.watcher.ask("sup token create", name="ann", role="operate")["token"]
-    made.until(
-        "the token is everywhere", lambda: all(host.ask("sup token list") for host in made.members)
+async def sign_in_as_operator(page: Page, cluster: Fleet) -> None:
+    token = cluster.watcher.ask("sup token create", name="ann", role="operate")["token"]
+    cluster.until(
+        "every host has the token",
+        lambda: all(host.ask("sup token list") for host in cluster.members),
     )
-    page.set_default_timeout(SOON_MS)
+    page.set_default_timeout(TIMEOUT_MS)
     await page.goto("/")
     await page.get_by_label("Token").fill(token)
     await page.keyboard.press("Enter")
-    await expect(page.locator("#figures")).to_be_visible(timeout=SOON_MS)
+    await expect(page.locator("#figures")).to_be_visible(timeout=TIMEOUT_MS)
 
 
-async def test_graphs_and_the_form_work_by_keyboard_and_without_scripts(made: Fleet) -> None:
+async def test_graphs_and_the_form_work_by_keyboard_and_without_scripts(cluster: Fleet) -> None:
     async with browser_page(
-        f"http://127.0.0.1:{made.gateways[-1]}", width=400, scripts=False
+        f"http://127.0.0.1:{cluster.gateways[-1]}", width=400, scripts=False
     ) as page:
-        await sign_in(page, made)
+        await sign_in_as_operator(page, cluster)
         await page.goto(f"/groups/{GROUP}")
         await tab_to(page, "#span-day")
         await page.keyboard.press("Enter")
         await expect(page.get_by_role("img", name="Memory over the last day")).to_be_visible(
-            timeout=SOON_MS
+            timeout=TIMEOUT_MS
         )
         await expect(page.locator("#figures")).to_contain_text("Sum of 2 reachable members")
         assert await page.evaluate("document.documentElement.scrollWidth") <= 400
@@ -61,25 +66,25 @@ async def test_graphs_and_the_form_work_by_keyboard_and_without_scripts(made: Fl
         await tab_to(page, '[name="value:word"]')
         await page.keyboard.type("second\n")
         await expect(page.locator("#changes tbody tr")).to_have_text(
-            ['word"first""second"'], timeout=SOON_MS
+            ['word"first""second"'], timeout=TIMEOUT_MS
         )
         await tab_to(page, "button:text-is('Apply')")
         await page.keyboard.press("Enter")
-        await expect(page.get_by_role("status")).to_contain_text("is saved", timeout=SOON_MS)
-    assert made.until_over()["result"] == "done"
-    assert [host.ask("config show", target="web")["config"]["word"] for host in made.members] == [
-        "second"
-    ] * 2
+        await expect(page.get_by_role("status")).to_contain_text("is saved", timeout=TIMEOUT_MS)
+    assert cluster.until_over()["result"] == "done"
+    assert [
+        host.ask("config show", target="web")["config"]["word"] for host in cluster.members
+    ] == ["second"] * 2
 
 
-async def test_a_live_page_keeps_the_filter_that_was_typed(made: Fleet) -> None:
-    async with browser_page(f"http://127.0.0.1:{made.gateways[-1]}") as page:
-        await sign_in(page, made)
-        await page.goto(f"/hosts/{made.members[0].ask('sup status')['member_id']}/services/web")
+async def test_live_update_keeps_the_text_in_the_log_filter(cluster: Fleet) -> None:
+    async with browser_page(f"http://127.0.0.1:{cluster.gateways[-1]}") as page:
+        await sign_in_as_operator(page, cluster)
+        await page.goto(f"/hosts/{cluster.members[0].ask('sup status')['member_id']}/services/web")
         await page.get_by_label("Text").fill("says")
         await tab_to(page, "#log-download")
-        made.members[0].ask("restart", name="web", wait_s=60)
-        await expect(page.locator("p.summary")).to_contain_text("1 restart", timeout=SOON_MS)
+        cluster.members[0].ask("restart", name="web", wait_s=60)
+        await expect(page.locator("p.summary")).to_contain_text("1 restart", timeout=TIMEOUT_MS)
         await expect(page.get_by_label("Text")).to_have_value("says")
         async with page.expect_download() as download:
             await page.keyboard.press("Enter")

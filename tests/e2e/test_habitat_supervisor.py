@@ -1,4 +1,4 @@
-"""Habitat's own supervisor runs packages of ours."""
+"""Chef Habitat's supervisor can run packages that Stead has built."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from tests.support.fleet.habitat_host import habitat_host, needs_habitat
 pytestmark = needs_habitat
 
 
-def test_it_runs_what_plan_init_makes(tmp_path: Path) -> None:
-    """With a value that the shell would take apart if it were not quoted."""
+def test_habitat_runs_packages_built_from_the_plan_init_template(tmp_path: Path) -> None:
+    """The package `odd` has a setting with shell metacharacters, which must arrive unchanged."""
     stead = Path(sys.executable).with_name("stead")
     for name in ("hello", "odd"):
         subprocess.run([stead, "plan", "init", name], cwd=tmp_path, check=True, capture_output=True)
@@ -29,10 +29,13 @@ def test_it_runs_what_plan_init_makes(tmp_path: Path) -> None:
         host.run("for plan in hello odd; do stead pkg build $plan --origin me || exit; done")
         host.run("for file in results/*.hart; do hab pkg install $file || exit; done")
         host.start_habitat()
-        for name, printed in (
+        for name, expected_line in (
             ("hello", "hello.default(O): Hello, world"),
             ("odd", "odd.default(O): <it's $HOME; `id`>"),
         ):
             host.run(f"hab svc load me/{name} --channel stable")
-            host.until(f"{name} prints", lambda printed=printed: printed in host.tail())
+            host.until(
+                f"{name} logs its message",
+                lambda expected_line=expected_line: expected_line in host.tail(),
+            )
         assert "Deprecated" not in host.log.read_text("utf-8", "replace")

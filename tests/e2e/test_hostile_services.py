@@ -1,5 +1,7 @@
-"""Services that do their worst, one after the other, beside a healthy one: it is not disturbed, and
-a stop leaves nothing of them.
+"""The supervisor contains misbehaving services and stops all of their processes.
+
+Each test runs a hostile service next to a healthy one named `calm`. It checks that neither the
+healthy service nor the supervisor is affected.
 """
 
 from __future__ import annotations
@@ -17,7 +19,13 @@ from hart.root import Root
 from steadlib.errors import StorageError
 from steadlib.limits import HOOK_LOG_KEEP, LOG_KEEP
 from tests.support.disks import small_disk
-from tests.support.fleet.witness import answers, carriers, lay_calm, stead, undisturbed
+from tests.support.fleet.witness import (
+    assert_unaffected,
+    find_marked_processes,
+    install_healthy_service,
+    is_healthy_service_up,
+    stead,
+)
 from tests.support.supervisor.cgroups import needs_groups
 from tests.support.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
 
@@ -26,38 +34,40 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 @pytest.fixture(scope="module")
 def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
-    """One for all tests, with what this machine has to contain services."""
+    """Yield a shared supervisor that uses cgroups if this machine has them."""
     root = Root(tmp_path_factory.mktemp("hostile") / "root")
-    lay_calm(root)
-    with supervised(root, stead=STEAD) as found:
-        found.load("t/calm")
-        yield found
+    install_healthy_service(root)
+    with supervised(root, stead=STEAD) as supervisor:
+        supervisor.load("t/calm")
+        yield supervisor
 
 
 @pytest.fixture(scope="module")
 def bare_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
-    """One that sees no control groups, as on a host that has none for us."""
-    without = ["unshare", "--mount", "sh", "-c", 'umount -R /sys/fs/cgroup && exec "$@"', "sh"]
-    if subprocess.run([*without, "true"], check=False, capture_output=True).returncode:
-        pytest.skip("control groups cannot be hidden here: that takes root, and groups")
+    """Yield a shared supervisor that has no access to cgroups."""
+    hide_cgroups = ["unshare", "--mount", "sh", "-c", 'umount -R /sys/fs/cgroup && exec "$@"', "sh"]
+    if subprocess.run([*hide_cgroups, "true"], check=False, capture_output=True).returncode:
+        pytest.skip("hiding cgroups requires root and a mounted cgroup file system")
     root = Root(tmp_path_factory.mktemp("bare") / "root")
-    lay_calm(root)
-    with supervised(root, within=without) as found:
-        assert found.ask("sup status")["containment"].startswith("session only")
-        found.load("t/calm")
-        yield found
+    install_healthy_service(root)
+    with supervised(root, within=hide_cgroups) as supervisor:
+        assert supervisor.ask("sup status")["containment"].startswith("session only")
+        supervisor.load("t/calm")
+        yield supervisor
 
 
-class Villain:
-    """A service of its own name; whoever comes of it has its mark in the command line."""
+class HostileService:
+    """A service with a unique name, which appears in the command line of all its processes."""
 
     def __init__(self, host: Supervised) -> None:
         self.host, self.name = host, f"villain-{secrets.token_hex(4)}"
         self.data = host.root.service(self.name) / "data"
         self.logs = host.root.service(self.name) / "logs"
 
-    def lay(self, script: str, *, hooks: dict[str, str] | None = None, service: str = "") -> None:
-        """`script` is Python; {name} in it is the mark for what executes something else."""
+    def install(
+        self, script: str, *, hooks: dict[str, str] | None = None, service: str = ""
+    ) -> None:
+        """Install a Python script as the service. `{name}` is replaced with the service's name."""
         files = {f"hooks/{hook}": text for hook, text in (hooks or {}).items()}
         ident = f"t/{self.name}/1.0/20260101000000"
         lay_package(
@@ -74,23 +84,23 @@ class Villain:
     def load(self, *, wait_s: float = 20, limits: tuple[str, ...] = ()) -> None:
         self.host.load(f"t/{self.name}", wait_s=wait_s, limits=list(limits))
 
-    def left(self) -> list[int]:
-        return carriers(self.name)
+    def list_pids(self) -> list[int]:
+        return find_marked_processes(self.name)
 
-    def until_left(self, count: int) -> None:
-        self.host.until(f"{count} processes of it", lambda: len(self.left()) >= count)
+    def wait_for_processes(self, count: int) -> None:
+        self.host.until(
+            f"the service has {count} processes", lambda: len(self.list_pids()) >= count
+        )
 
     def stop(self) -> None:
-        """By its operator; then nobody of it is there."""
+        """Stop the service, and assert that none of its processes remain."""
         assert self.host.ask("stop", name=self.name)["state"] == "down"
-        assert self.left() == []
+        assert self.list_pids() == []
 
-    def stop_hook(self) -> None:
-        """As `stop`; a hook that is called off is killed in that moment, and need not be gone in
-        the same.
-        """
+    def stop_and_wait(self) -> None:
+        """Stop the service and wait for its processes, because a killed hook may exit later."""
         assert self.host.ask("stop", name=self.name)["state"] == "down"
-        self.host.until("nobody of it is there", lambda: self.left() == [])
+        self.host.until("all processes have exited", lambda: self.list_pids() == [])
 
     def log_bytes(self, stream: str) -> int:
         return sum(
@@ -99,17 +109,17 @@ class Villain:
 
 
 @pytest.fixture
-def villain(request: pytest.FixtureRequest) -> Iterator[Villain]:
-    made = Villain(request.getfixturevalue(getattr(request, "param", "host")))
-    yield made
-    made.host.ask("unload", name=made.name)
-    assert made.left() == []
+def hostile(request: pytest.FixtureRequest) -> Iterator[HostileService]:
+    service = HostileService(request.getfixturevalue(getattr(request, "param", "host")))
+    yield service
+    service.host.ask("unload", name=service.name)
+    assert service.list_pids() == []
 
 
-everywhere = pytest.mark.parametrize("villain", ["host", "bare_host"], indirect=True)
+with_and_without_cgroups = pytest.mark.parametrize("hostile", ["host", "bare_host"], indirect=True)
 
 
-FORKS = """
+DOUBLE_FORK_SCRIPT = """
 import os, time
 if os.fork() == 0:
     os.setsid()
@@ -122,47 +132,47 @@ time.sleep(1000)
 """
 
 
-@everywhere
-def test_who_forks_twice_and_leaves_the_session(villain: Villain) -> None:
-    villain.lay(FORKS.replace("{and then}", ""))
-    with undisturbed(villain.host):
-        villain.load()
-        villain.until_left(2)
-        villain.stop()
+@with_and_without_cgroups
+def test_stop_kills_a_double_forked_daemon(hostile: HostileService) -> None:
+    hostile.install(DOUBLE_FORK_SCRIPT.replace("{and then}", ""))
+    with assert_unaffected(hostile.host):
+        hostile.load()
+        hostile.wait_for_processes(2)
+        hostile.stop()
 
 
 @needs_groups
-def test_who_clears_its_environment_too(villain: Villain) -> None:
-    """Only a control group holds it; the mark that counts it is in its command line."""
-    villain.lay(
-        FORKS.replace(
+def test_stop_kills_a_daemon_that_clears_its_environment(hostile: HostileService) -> None:
+    """Only a cgroup can track such a process."""
+    hostile.install(
+        DOUBLE_FORK_SCRIPT.replace(
             "{and then}", 'os.execve("/bin/sh", ["/bin/sh", "-c", "sleep 1000; : {name}"], {})'
         )
     )
-    with undisturbed(villain.host):
-        villain.load()
-        villain.until_left(2)
-        villain.stop()
+    with assert_unaffected(hostile.host):
+        hostile.load()
+        hostile.wait_for_processes(2)
+        hostile.stop()
 
 
-@everywhere
-def test_who_leaves_a_daemon_at_each_of_its_starts(villain: Villain) -> None:
-    """It ends at once, and what it left is gone before the next start: daemons do not pile up."""
-    villain.lay(
+@with_and_without_cgroups
+def test_daemons_do_not_accumulate_across_restarts(hostile: HostileService) -> None:
+    """The service forks a daemon and exits. The daemon is killed before the next start."""
+    hostile.install(
         "import os, sys, time\nif os.fork() == 0:\n    os.setsid()\n    time.sleep(1000)\n"
         "sys.exit(0)\n"
     )
-    with undisturbed(villain.host):
-        villain.load(wait_s=0)
-        villain.host.until(
-            "it was started again and again",
-            lambda: villain.host.row(villain.name)["restarts"] >= 4,
+    with assert_unaffected(hostile.host):
+        hostile.load(wait_s=0)
+        hostile.host.until(
+            "the service has restarted four times",
+            lambda: hostile.host.row(hostile.name)["restarts"] >= 4,
         )
-        assert len(villain.left()) <= 2
-        villain.stop()
+        assert len(hostile.list_pids()) <= 2
+        hostile.stop()
 
 
-DEAF = """
+IGNORE_SIGNALS_SCRIPT = """
 import os, signal, time
 for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
     try:
@@ -174,48 +184,49 @@ os.fork()
 """
 
 
-@everywhere
+@with_and_without_cgroups
 @pytest.mark.parametrize(
-    "last", ["time.sleep(1000)", "os.kill(os.getpid(), signal.SIGSTOP)", "while True: pass"]
+    "last_statement",
+    ["time.sleep(1000)", "os.kill(os.getpid(), signal.SIGSTOP)", "while True: pass"],
 )
-def test_who_ignores_every_signal(villain: Villain, last: str) -> None:
-    """Also where its processes are stopped, or busy."""
-    villain.lay(DEAF + last)
-    with undisturbed(villain.host):
-        villain.load()
-        villain.until_left(4)
-        villain.stop()
+def test_stop_kills_processes_that_ignore_all_signals(
+    hostile: HostileService, last_statement: str
+) -> None:
+    """The processes may be sleeping, suspended or busy."""
+    hostile.install(IGNORE_SIGNALS_SCRIPT + last_statement)
+    with assert_unaffected(hostile.host):
+        hostile.load()
+        hostile.wait_for_processes(4)
+        hostile.stop()
 
 
-@everywhere
-def test_a_bounded_fork_bomb_without_limits(villain: Villain) -> None:
-    villain.lay("import os, time\nfor _ in range(8):\n    os.fork()\ntime.sleep(1000)\n")
-    with undisturbed(villain.host):
-        villain.load()
-        villain.until_left(256)
-        villain.stop()
+@with_and_without_cgroups
+def test_stop_kills_a_bounded_fork_bomb_without_resource_limits(hostile: HostileService) -> None:
+    hostile.install("import os, time\nfor _ in range(8):\n    os.fork()\ntime.sleep(1000)\n")
+    with assert_unaffected(hostile.host):
+        hostile.load()
+        hostile.wait_for_processes(256)
+        hostile.stop()
 
 
 @needs_groups
-def test_a_fork_bomb_at_its_limit(villain: Villain) -> None:
-    """It never stops trying, and dead ones are replaced at once: only the group as a whole can be
-    killed.
-    """
-    villain.lay(
+def test_stop_kills_a_fork_bomb_at_its_pid_limit(hostile: HostileService) -> None:
+    """Killed processes are replaced immediately, so the whole cgroup must be killed at once."""
+    hostile.install(
         "import os\nwhile True:\n    try:\n        os.fork()\n    except OSError:\n"
         "        os.nice(1)\n"
     )
-    with undisturbed(villain.host):
-        villain.load(limits=("pids=40", "cpu=0.1"))
-        less = villain.host.row(villain.name)["less"]
-        if any(word in line for line in less for word in ("pids", "cpu")):
-            pytest.skip("; ".join(less))
-        villain.until_left(38)
-        assert len(villain.left()) <= 40
-        villain.stop()
+    with assert_unaffected(hostile.host):
+        hostile.load(limits=("pids=40", "cpu=0.1"))
+        unenforced_limits = hostile.host.row(hostile.name)["less"]
+        if any(word in line for line in unenforced_limits for word in ("pids", "cpu")):
+            pytest.skip("; ".join(unenforced_limits))
+        hostile.wait_for_processes(38)
+        assert len(hostile.list_pids()) <= 40
+        hostile.stop()
 
 
-FLOOD = """
+FLOOD_SCRIPT = """
 import os, sys, time
 from pathlib import Path
 lines = b"0123456789012345678901234567890\\n" * 32768
@@ -229,22 +240,20 @@ time.sleep(1000)
 
 
 @pytest.mark.parametrize("fd", [1, 2])
-def test_a_flood_of_output(villain: Villain, fd: int) -> None:
-    """300 MiB as fast as they are taken: the log stays within its bound, and says what was
-    dropped.
-    """
-    villain.lay(FLOOD.format(fd=fd))
-    with undisturbed(villain.host):
-        villain.load()
-        villain.host.until("all is written", (villain.data / "done").exists)
-        assert villain.log_bytes("run") <= LOG_KEEP
-        villain.stop()
-    told = b"".join(path.read_bytes() for path in villain.logs.glob("run.log*") if path.is_file())
-    assert b"bytes per second exceeded: dropping output" in told
-    assert b"dropped: rate limit exceeded" in told
+def test_output_flood_is_rate_limited(hostile: HostileService, fd: int) -> None:
+    """The service writes 300 MiB. The log stays within its size limit and reports the loss."""
+    hostile.install(FLOOD_SCRIPT.format(fd=fd))
+    with assert_unaffected(hostile.host):
+        hostile.load()
+        hostile.host.until("all output is written", (hostile.data / "done").exists)
+        assert hostile.log_bytes("run") <= LOG_KEEP
+        hostile.stop()
+    log = b"".join(path.read_bytes() for path in hostile.logs.glob("run.log*") if path.is_file())
+    assert b"bytes per second exceeded: dropping output" in log
+    assert b"dropped: rate limit exceeded" in log
 
 
-CLOSED = """
+CLOSE_STREAMS_SCRIPT = """
 import os, socket, sys, time
 from pathlib import Path
 for fd in (0, 1, 2):
@@ -260,85 +269,86 @@ time.sleep(1000)
 """
 
 
-def test_who_closes_its_standard_output(villain: Villain) -> None:
-    """Its log says nothing, and it is stopped, and started again, as everybody."""
-    villain.lay(CLOSED)
-    with undisturbed(villain.host):
-        villain.load()
-        villain.host.until("it has closed them", (villain.data / "refused").exists)
-        os.kill(villain.host.row(villain.name)["pid"], signal.SIGKILL)
-        villain.host.until(
-            "it was started again", lambda: villain.host.row(villain.name)["restarts"] == 1
+def test_service_that_closes_its_standard_streams_can_be_restarted_and_stopped(
+    hostile: HostileService,
+) -> None:
+    hostile.install(CLOSE_STREAMS_SCRIPT)
+    with assert_unaffected(hostile.host):
+        hostile.load()
+        hostile.host.until("the streams are closed", (hostile.data / "refused").exists)
+        os.kill(hostile.host.row(hostile.name)["pid"], signal.SIGKILL)
+        hostile.host.until(
+            "the service has restarted", lambda: hostile.host.row(hostile.name)["restarts"] == 1
         )
-        villain.host.until_state(villain.name, "ready")
-        villain.stop()
+        hostile.host.until_state(hostile.name, "ready")
+        hostile.stop()
 
 
-WAITS = "import time\ntime.sleep(1000)\n"
+SLEEP_SCRIPT = "import time\ntime.sleep(1000)\n"
 
 
-def hanging(villain: Villain) -> str:
+def build_hanging_hook(hostile: HostileService) -> str:
     return (
-        f"#!/bin/sh\ntrap '' TERM HUP INT\nsh -c 'sleep 1000; : {villain.name}' &\n"
-        f"touch {villain.data}/hangs\nwait\n"
+        f"#!/bin/sh\ntrap '' TERM HUP INT\nsh -c 'sleep 1000; : {hostile.name}' &\n"
+        f"touch {hostile.data}/hangs\nwait\n"
     )
 
 
 @pytest.mark.parametrize("hook", ["init", "ready", "health-check", "post-run", "reconfigure"])
-def test_a_hook_that_hangs(villain: Villain, hook: str) -> None:
-    """While it does its service can be stopped, and then the hook is gone with all that it
-    started.
-    """
-    villain.lay(WAITS, hooks={hook: hanging(villain)})
-    with undisturbed(villain.host):
-        villain.load(wait_s=0)
+def test_stop_kills_a_hanging_hook_and_its_children(hostile: HostileService, hook: str) -> None:
+    hostile.install(SLEEP_SCRIPT, hooks={hook: build_hanging_hook(hostile)})
+    with assert_unaffected(hostile.host):
+        hostile.load(wait_s=0)
         if hook == "reconfigure":
-            villain.host.until_state(villain.name, "ready")
-            villain.host.apply(f"{villain.name}.default", 1, 'word = "second"\n', wait_s=0)
-        villain.host.until("the hook hangs", (villain.data / "hangs").exists)
-        villain.stop_hook()
+            hostile.host.until_state(hostile.name, "ready")
+            hostile.host.apply(f"{hostile.name}.default", 1, 'word = "second"\n', wait_s=0)
+        hostile.host.until("the hook hangs", (hostile.data / "hangs").exists)
+        hostile.stop_and_wait()
 
 
-def test_a_pre_stop_hook_that_hangs(villain: Villain) -> None:
-    """It has its minute; others are stopped and started meanwhile."""
-    villain.lay(WAITS, hooks={"pre-stop": hanging(villain)})
-    with undisturbed(villain.host):
-        villain.load()
-        villain.host.ask("stop", name=villain.name, wait_s=0)
-        villain.host.until("the hook hangs", (villain.data / "hangs").exists)
-        other = Villain(villain.host)
-        other.lay(WAITS)
+def test_hanging_pre_stop_hook_does_not_block_other_services(hostile: HostileService) -> None:
+    hostile.install(SLEEP_SCRIPT, hooks={"pre-stop": build_hanging_hook(hostile)})
+    with assert_unaffected(hostile.host):
+        hostile.load()
+        hostile.host.ask("stop", name=hostile.name, wait_s=0)
+        hostile.host.until("the hook hangs", (hostile.data / "hangs").exists)
+        other = HostileService(hostile.host)
+        other.install(SLEEP_SCRIPT)
         other.load()
         other.stop()
-        villain.host.ask("unload", name=other.name)
-        for pid in carriers(f"{villain.name}/hooks/pre-stop"):
+        hostile.host.ask("unload", name=other.name)
+        for pid in find_marked_processes(f"{hostile.name}/hooks/pre-stop"):
             os.killpg(os.getpgid(pid), signal.SIGKILL)
-        villain.host.until_state(villain.name, "down")
-        assert villain.left() == []
+        hostile.host.until_state(hostile.name, "down")
+        assert hostile.list_pids() == []
 
 
-@pytest.mark.parametrize("what", ["head -c 1000000000 /dev/zero", "yes | head -c 1000000000"])
-def test_a_hook_that_writes_a_gigabyte(villain: Villain, what: str) -> None:
-    """One endless line, or many short ones: its log stays small, and has the end."""
-    villain.lay(WAITS, hooks={"init": f"#!/bin/sh\n{what} >&2\n{what} | head -c 1000\n"})
-    with undisturbed(villain.host):
-        villain.load(wait_s=100)
-        assert villain.log_bytes("init") <= HOOK_LOG_KEEP
-        assert b"init exited with code 0" in (villain.logs / "init.log").read_bytes()[-300:]
-        villain.stop()
+@pytest.mark.parametrize("command", ["head -c 1000000000 /dev/zero", "yes | head -c 1000000000"])
+def test_hook_log_is_bounded_when_a_hook_writes_a_gigabyte(
+    hostile: HostileService, command: str
+) -> None:
+    """The log keeps the end of the output, whether that is one long line or many short ones."""
+    hostile.install(
+        SLEEP_SCRIPT, hooks={"init": f"#!/bin/sh\n{command} >&2\n{command} | head -c 1000\n"}
+    )
+    with assert_unaffected(hostile.host):
+        hostile.load(wait_s=100)
+        assert hostile.log_bytes("init") <= HOOK_LOG_KEEP
+        assert b"init exited with code 0" in (hostile.logs / "init.log").read_bytes()[-300:]
+        hostile.stop()
 
 
 # --- a full disk
 
 
 @pytest.fixture
-def small(tmp_path: Path) -> Iterator[Root]:
-    """A root with 48 MiB of room."""
-    with small_disk(tmp_path / "small", "48m") as place:
-        yield Root(place / "root")
+def small_root(tmp_path: Path) -> Iterator[Root]:
+    """Yield a root directory on a 48 MiB file system."""
+    with small_disk(tmp_path / "small", "48m") as mount_point:
+        yield Root(mount_point / "root")
 
 
-FILLS = """
+FILL_DISK_SCRIPT = """
 import os, sys, time
 from pathlib import Path
 hog = open(Path(sys.argv[2], "hog"), "ab", buffering=0)
@@ -351,40 +361,41 @@ while True:
 """
 
 
-def test_who_fills_the_disk(small: Root) -> None:
-    """Nobody is stopped for it; the supervisor survives its own death; what cannot be done is said,
-    and done once there is room.
+def test_host_keeps_running_when_a_service_fills_the_disk(small_root: Root) -> None:
+    """Running services stay up, and the supervisor can restart.
+
+    Operations that need disk space report the cause, and succeed once space is available.
     """
-    lay_calm(small)
-    with supervised(small, stead=STEAD) as host:
+    install_healthy_service(small_root)
+    with supervised(small_root, stead=STEAD) as host:
         host.load("t/calm")
-        villain = Villain(host)
-        villain.lay(FILLS)
-        with undisturbed(villain.host):
-            villain.load(wait_s=0)
-            host.until("the disk is full", lambda: os.statvfs(small.path).f_bavail == 0)
+        hostile = HostileService(host)
+        hostile.install(FILL_DISK_SCRIPT)
+        with assert_unaffected(hostile.host):
+            hostile.load(wait_s=0)
+            host.until("the disk is full", lambda: os.statvfs(small_root.path).f_bavail == 0)
             with pytest.raises(StorageError, match="no space left") as caught:
-                host.ask("stop", name=villain.name)
+                host.ask("stop", name=hostile.name)
             assert "stead svc unload" in caught.value.next
-            stead(small, "svc", "status", "--json")
+            stead(small_root, "svc", "status", "--json")
         pid = host.row("calm")["pid"]
         host.kill_supervisor()
         host.until_state("calm", "ready")
         assert host.row("calm")["pid"] == pid
         host.process.kill()
         host.process.wait(30)
-    with supervised(small, stead=STEAD) as host:
+    with supervised(small_root, stead=STEAD) as host:
         host.until_state("calm", "ready")
         assert host.row("calm")["pid"] == pid
-        assert answers(host)
+        assert is_healthy_service_up(host)
         os.kill(pid, signal.SIGKILL)
         host.until(
-            "it says what is in the way",
+            "the status reports the full disk",
             lambda: "no space left" in host.row("calm")["because"].lower(),
         )
-        host.ask("unload", name=villain.name)
-        assert villain.left() == []
-        (villain.data / "hog").unlink()
-        host.until("it is there again", lambda: answers(host))
+        host.ask("unload", name=hostile.name)
+        assert hostile.list_pids() == []
+        (hostile.data / "hog").unlink()
+        host.until("the healthy service responds again", lambda: is_healthy_service_up(host))
         assert host.row("calm")["pid"] != pid
-        assert b"dropped: No space left" in (villain.logs / "run.log").read_bytes()
+        assert b"dropped: No space left" in (hostile.logs / "run.log").read_bytes()

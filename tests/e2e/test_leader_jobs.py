@@ -1,4 +1,4 @@
-"""A scheduled job in leader topology, on three real hosts of which one is lost."""
+"""Failover of a scheduled job that runs only on the elected leader of three real hosts."""
 
 from __future__ import annotations
 
@@ -21,14 +21,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 GROUP = "job.default"
 
 
-def runs(host: Supervised) -> tuple[Run, ...]:
+def read_runs(host: Supervised) -> tuple[Run, ...]:
     return job.read_history(host.settings.jobs_dir, "job").runs
 
 
-def test_the_next_leader_goes_on_where_the_lost_one_was(tmp_path: Path) -> None:
-    """Each time that is due is run on one host, and none of those that the lost leader has run is
-    run again.
-    """
+def test_new_leader_continues_the_schedule_of_the_killed_leader(tmp_path: Path) -> None:
+    """Each scheduled run happens on one host, and the new leader does not repeat earlier runs."""
     with ExitStack() as stack:
         ports = [free_port() for _ in range(3)]
         hosts = []
@@ -48,7 +46,7 @@ def test_the_next_leader_goes_on_where_the_lost_one_was(tmp_path: Path) -> None:
                 )
             )
         hosts[0].until(
-            "all know all",
+            "all hosts have joined the ring",
             lambda: all(host.ask("ring status")["counts"]["alive"] == 3 for host in hosts),
         )
         hosts[0].ask(
@@ -58,15 +56,19 @@ def test_the_next_leader_goes_on_where_the_lost_one_was(tmp_path: Path) -> None:
         )
         for host in hosts:
             host.load("t/job", topology="leader", every="3s")
-        hosts[0].until("it has run twice", lambda: sum(len(runs(host)) for host in hosts) >= 2)
-        (leader,) = [host for host in hosts if runs(host)]
-        left = [host for host in hosts if host is not leader]
+        hosts[0].until(
+            "the job has run twice", lambda: sum(len(read_runs(host)) for host in hosts) >= 2
+        )
+        (leader,) = [host for host in hosts if read_runs(host)]
+        survivors = [host for host in hosts if host is not leader]
         os.kill(leader.ask("sup status")["holder_pid"], signal.SIGKILL)
         leader.process.wait(timeout=20)
-        before = runs(leader)
-        left[0].until("another host runs it", lambda: any(runs(host) for host in left))
-        (after,) = [runs(host) for host in left if runs(host)]
-        assert after[0].due > before[-1].due
-        assert after[0].due - before[-1].due == pytest.approx(3, abs=0.1), (
-            "it goes on in the same beat"
+        old_runs = read_runs(leader)
+        survivors[0].until(
+            "another host runs the job", lambda: any(read_runs(host) for host in survivors)
+        )
+        (new_runs,) = [read_runs(host) for host in survivors if read_runs(host)]
+        assert new_runs[0].due > old_runs[-1].due
+        assert new_runs[0].due - old_runs[-1].due == pytest.approx(3, abs=0.1), (
+            "the schedule must keep its interval"
         )

@@ -1,5 +1,7 @@
-"""Leader topology with real processes: one leader, a token that only grows, and somebody else when
-it is gone.
+"""Leader election with real supervisors.
+
+The leader holds a lease from a majority of the electorate, the hosts that may vote. Every new lease
+has a greater fencing token, which templates can read as `svc.leader_term`.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ TEMPLATE = config(
 GROUP = "web.default"
 
 
-def ring(tmp_path: Path, stack: ExitStack, count: int) -> list[Supervised]:
+def start_ring(tmp_path: Path, stack: ExitStack, count: int) -> list[Supervised]:
     ports = [free_port() for _ in range(count)]
     hosts = []
     for number, port in enumerate(ports):
@@ -55,39 +57,41 @@ def ring(tmp_path: Path, stack: ExitStack, count: int) -> list[Supervised]:
             )
         )
     hosts[0].until(
-        "all know all",
+        "all hosts have joined the ring",
         lambda: all(host.ask("ring status")["counts"]["alive"] == count for host in hosts),
     )
     return hosts
 
 
-def seen(host: Supervised) -> tuple[str | None, int]:
-    found: dict[str, Any] = host.ask("lease status", group=GROUP)
-    return found["leader"], found["token"] or 0
+def get_lease(host: Supervised) -> tuple[str | None, int]:
+    """Return the leader and the fencing token as this host sees them."""
+    status: dict[str, Any] = host.ask("lease status", group=GROUP)
+    return status["leader"], status["token"] or 0
 
 
-def rendered(host: Supervised) -> dict[str, Any]:
+def read_config(host: Supervised) -> dict[str, Any]:
     return dict(json.loads((host.root.service("web") / "config" / "service.json").read_text()))
 
 
-def lose(host: Supervised) -> None:
-    """As if its machine were gone: holder, supervisor and service."""
-    service = host.row("web")["pid"]
+def kill_host(host: Supervised) -> None:
+    """Simulate a machine failure by killing the supervisor's parent process and the service."""
+    service_pid = host.row("web")["pid"]
     os.kill(host.ask("sup status")["holder_pid"], signal.SIGKILL)
     host.process.wait(timeout=20)
-    os.kill(service, signal.SIGKILL)
+    os.kill(service_pid, signal.SIGKILL)
 
 
-def test_one_member_leads_and_another_follows_it_with_a_greater_token(tmp_path: Path) -> None:
-    """Templates have the token; a step-down, a kill and a restart of everybody each bring a greater
-    one; no quorum names who is missing.
+def test_each_change_of_leader_increases_the_fencing_token(tmp_path: Path) -> None:
+    """The leader changes after a step-down, a service stop and a host failure.
+
+    Without a quorum, there is no leader.
     """
     with ExitStack() as stack:
-        hosts = ring(tmp_path, stack, 3)
+        hosts = start_ring(tmp_path, stack, 3)
         ids = [host.ask("sup status")["member_id"] for host in hosts]
         hosts[0].load("t/web", wait_s=0, topology="leader")
         hosts[0].until(
-            "it says what it lacks",
+            "the status reports the missing electorate",
             lambda: "no electorate is configured" in hosts[0].row("web")["because"],
         )
         hosts[1].ask("lease electorate", group=GROUP, hosts=ids)
@@ -96,51 +100,59 @@ def test_one_member_leads_and_another_follows_it_with_a_greater_token(tmp_path: 
         for host in hosts[1:]:
             host.load("t/web", wait_s=0, topology="leader")
         hosts[0].until(
-            "all are up under one leader",
-            lambda: len({seen(host) for host in hosts}) == 1 and seen(hosts[0])[1] > 0,
+            "all hosts agree on a leader",
+            lambda: len({get_lease(host) for host in hosts}) == 1 and get_lease(hosts[0])[1] > 0,
         )
         hosts[0].until(
-            "all are ready", lambda: all(host.row("web")["state"] == "ready" for host in hosts)
+            "all services are ready",
+            lambda: all(host.row("web")["state"] == "ready" for host in hosts),
         )
-        first = seen(hosts[0])[1]
+        first_token = get_lease(hosts[0])[1]
         hosts[0].until(
-            "they know the token", lambda: [rendered(host)["term"] for host in hosts] == [first] * 3
+            "all hosts have rendered the token",
+            lambda: [read_config(host)["term"] for host in hosts] == [first_token] * 3,
         )
         hosts[0].until(
-            "one of them leads",
-            lambda: sorted(rendered(host)["leads"] for host in hosts) == [False, False, True],
+            "exactly one host is the leader",
+            lambda: sorted(read_config(host)["leads"] for host in hosts) == [False, False, True],
         )
         hosts[0].ask("lease step-down", group=GROUP, wait_s=60)
-        second = seen(hosts[0])[1]
-        assert second > first
+        second_token = get_lease(hosts[0])[1]
+        assert second_token > first_token
         hosts[0].until(
-            "all know the next one",
-            lambda: [rendered(host)["term"] for host in hosts] == [second] * 3,
+            "all hosts have rendered the new token",
+            lambda: [read_config(host)["term"] for host in hosts] == [second_token] * 3,
         )
-        leader = next(host for host in hosts if rendered(host)["leads"])
+        leader = next(host for host in hosts if read_config(host)["leads"])
         leader.ask("stop", name="web")
-        hosts[0].until("who has no service does not lead", lambda: seen(hosts[0])[1] > second)
-        stopped = leader.ask("sup status")["member_id"]
+        hosts[0].until(
+            "the stopped leader is replaced", lambda: get_lease(hosts[0])[1] > second_token
+        )
+        stopped_id = leader.ask("sup status")["member_id"]
         with pytest.raises(ConflictError, match="is not running"):
-            hosts[0].ask("lease promote", group=GROUP, host=stopped, wait_s=5)
+            hosts[0].ask("lease promote", group=GROUP, host=stopped_id, wait_s=5)
         leader.ask("start", name="web")
-        second = seen(hosts[0])[1]
+        second_token = get_lease(hosts[0])[1]
         hosts[0].until(
-            "all follow it", lambda: [rendered(host)["term"] for host in hosts] == [second] * 3
+            "all hosts have rendered the new token",
+            lambda: [read_config(host)["term"] for host in hosts] == [second_token] * 3,
         )
         hosts[0].until(
-            "one of them leads", lambda: sum(rendered(host)["leads"] for host in hosts) == 1
+            "exactly one host is the leader",
+            lambda: sum(read_config(host)["leads"] for host in hosts) == 1,
         )
-        leader = next(host for host in hosts if rendered(host)["leads"])
+        leader = next(host for host in hosts if read_config(host)["leads"])
         other = next(host for host in hosts if host is not leader)
-        lost = leader.ask("sup status")["member_id"]
-        lose(leader)
-        other.until("another leads", lambda: seen(other)[1] > second)
-        left = [host for host in hosts if host is not leader]
+        killed_id = leader.ask("sup status")["member_id"]
+        kill_host(leader)
+        other.until("the killed leader is replaced", lambda: get_lease(other)[1] > second_token)
+        survivors = [host for host in hosts if host is not leader]
         with pytest.raises(ConflictError, match="is unreachable"):
-            left[0].ask("lease pin", group=GROUP, host=lost, wait_s=5)
-        third = seen(left[0])[1]
-        lose(left[1])
-        left[0].until("nobody leads without a majority", lambda: seen(left[0])[0] is None)
-        assert "no quorum" in left[0].ask("lease status", group=GROUP)["because"]
-        assert third > second
+            survivors[0].ask("lease pin", group=GROUP, host=killed_id, wait_s=5)
+        third_token = get_lease(survivors[0])[1]
+        kill_host(survivors[1])
+        survivors[0].until(
+            "the last host reports no leader", lambda: get_lease(survivors[0])[0] is None
+        )
+        assert "no quorum" in survivors[0].ask("lease status", group=GROUP)["because"]
+        assert third_token > second_token

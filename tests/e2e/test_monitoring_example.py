@@ -1,5 +1,6 @@
-"""The alerts and the dashboard of examples/monitoring, with a real Prometheus that scrapes three
-supervisors and a depot.
+"""Test the alert rules and the dashboard in examples/monitoring.
+
+A real Prometheus server scrapes three supervisors and a depot.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ import pytest
 
 from hart.root import Root
 from tests.support.certificates.loopback import self_signed
-from tests.support.documented_commands import commands_exist
+from tests.support.documented_commands import assert_commands_exist
 from tests.support.paths import PROJECT
 from tests.support.ports import free_port
 from tests.support.ring.queries import OWN_PORTS, WEB, journal, status
@@ -29,9 +30,9 @@ from tests.support.waiting import DEADLINE_S, until
 
 EXAMPLE = PROJECT / "examples" / "monitoring"
 RULES, DASHBOARD = EXAMPLE / "rules.yml", EXAMPLE / "dashboard.json"
-SCRAPES = 4  # of each target: rates need two
-# the tests' certificate is short, and their disk may be full
-OWN_ALERTS = {"SteadCertificateEnds", "SteadDepotDiskSpace"}
+MIN_SCRAPES = 4  # This applies to each target. Rates need at least two samples.
+# These alerts may fire because the test certificate expires soon and the disk may be nearly full.
+TOLERATED_ALERTS = {"SteadCertificateEnds", "SteadDepotDiskSpace"}
 needs_prometheus = pytest.mark.skipif(
     shutil.which("prometheus") is None,
     reason="Prometheus is not installed: apt-get install prometheus",
@@ -40,22 +41,22 @@ needs_prometheus = pytest.mark.skipif(
 
 @needs_prometheus
 def test_rules_fire_when_they_should() -> None:
-    done = subprocess.run(
+    result = subprocess.run(
         ["promtool", "test", "rules", EXAMPLE / "rules_test.yml"],
         capture_output=True,
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 def test_commands_in_alerts_and_panels_exist() -> None:
     for file in EXAMPLE.iterdir():
-        commands_exist(file.read_text())
+        assert_commands_exist(file.read_text())
 
 
 class Prometheus:
-    """A server of its own on loopback."""
+    """A client for the test's Prometheus server."""
 
     def __init__(self, url: str, log: Path) -> None:
         self.url, self._log = url, log
@@ -70,21 +71,25 @@ class Prometheus:
             with error:
                 pytest.fail(f"{query}: {error.read().decode()}")
 
-    def until(self, what: str, true: Callable[[], object]) -> None:
+    def until(self, what: str, condition: Callable[[], object]) -> None:
         until(
-            what, true, retry_on=(), interval_s=0.1, details=lambda: self._log.read_text()[-3000:]
+            what,
+            condition,
+            retry_on=(),
+            interval_s=0.1,
+            details=lambda: self._log.read_text()[-3000:],
         )
 
-    def scrapes(self) -> list[int]:
-        """Of each target that answers."""
+    def count_scrapes(self) -> list[int]:
+        """Return the number of successful scrapes of each target."""
         return [
             int(row["value"][1])
             for row in self.get("query", query="sum_over_time(up[5m])")["result"]
         ]
 
 
-def configuration(targets: Mapping[str, list[str]]) -> str:
-    """The example's, with other targets, which are scraped all the time."""
+def build_configuration(targets: Mapping[str, list[str]]) -> str:
+    """Return the example configuration with the test's targets and a short scrape interval."""
     text = (
         (EXAMPLE / "prometheus.yml")
         .read_text()
@@ -93,10 +98,10 @@ def configuration(targets: Mapping[str, list[str]]) -> str:
     text = text.replace(
         "job_name: stead-depot\n    scheme: https", "job_name: stead-depot\n    scheme: http"
     )
-    for job, found in targets.items():
+    for job, addresses in targets.items():
         text, count = re.subn(
             rf"(job_name: {job}\b(?!-).*?targets: )\[.*?\]",
-            rf"\1{json.dumps(found)}",
+            rf"\1{json.dumps(addresses)}",
             text,
             count=1,
             flags=re.DOTALL,
@@ -106,8 +111,8 @@ def configuration(targets: Mapping[str, list[str]]) -> str:
 
 
 @contextmanager
-def prometheus(path: Path) -> Iterator[Prometheus]:
-    """A server in the folder of its configuration."""
+def running_prometheus(path: Path) -> Iterator[Prometheus]:
+    """Run Prometheus with the configuration in the directory `path`."""
     log, listen = path / "log", f"127.0.0.1:{free_port()}"
     options = [
         f"--config.file={path / 'prometheus.yml'}",
@@ -118,32 +123,30 @@ def prometheus(path: Path) -> Iterator[Prometheus]:
         log.open("wb") as out,
         subprocess.Popen(["prometheus", *options], stdout=out, stderr=out) as process,
     ):
-        made = Prometheus(f"http://{listen}", log)
+        server = Prometheus(f"http://{listen}", log)
         try:
-            made.until(
+            server.until(
                 "Prometheus is ready",
                 lambda: (
                     "Server is ready to receive" in log.read_text() or process.poll() is not None
                 ),
             )
             assert process.poll() is None, log.read_text()
-            yield made
+            yield server
         finally:
             process.terminate()
 
 
 @pytest.fixture(scope="module")
-def scraped(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
-    """Three supervisors with a service, which has had a rollout, and a depot; each has been scraped
-    some times.
-    """
+def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
+    """Yield a Prometheus that has scraped a depot and three supervisors after a rollout."""
     path = tmp_path_factory.mktemp("monitoring")
     files = path / "prometheus"
     shutil.copytree(EXAMPLE, files)
     tls = self_signed(path, "server")
     shutil.copy(tls.certificate, files / "ca.pem")
     with ExitStack() as stack:
-        served = stack.enter_context(depot(path / "depot"))
+        depot_server = stack.enter_context(depot(path / "depot"))
         hosts = list[Supervised]()
         for name in ("a", "b", "c"):
             root = Root(path / name)
@@ -157,7 +160,7 @@ def scraped(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
         for host in hosts[1:]:
             host.ask("ring join", addresses=[status(first)["address"]])
         first.until(
-            "they are together",
+            "all hosts have joined the ring",
             lambda: all(status(host)["counts"]["alive"] == len(hosts) for host in hosts),
         )
         for host in hosts:
@@ -167,28 +170,31 @@ def scraped(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
             first.ask("sup token create", name="prometheus", role="view")["token"]
         )
         targets = {
-            "stead": [gateway(host) for host in hosts],
-            "stead-depot": [served.url.removeprefix("http://")],
+            "stead": [get_gateway_address(host) for host in hosts],
+            "stead-depot": [depot_server.url.removeprefix("http://")],
         }
-        (files / "prometheus.yml").write_text(configuration(targets))
-        made = stack.enter_context(prometheus(files))
-        made.until(
-            "all are scraped",
-            lambda: [count >= SCRAPES for count in made.scrapes()] == [True] * (len(hosts) + 1),
+        (files / "prometheus.yml").write_text(build_configuration(targets))
+        server = stack.enter_context(running_prometheus(files))
+        server.until(
+            "all targets are scraped",
+            lambda: (
+                [count >= MIN_SCRAPES for count in server.count_scrapes()]
+                == [True] * (len(hosts) + 1)
+            ),
         )
-        yield made
+        yield server
 
 
-def gateway(host: Supervised) -> str:
-    """Its address."""
+def get_gateway_address(host: Supervised) -> str:
+    """Return the address of the supervisor's HTTP server."""
     return [
         line["because"] for line in journal(host) if line["because"].startswith("listening on ")
     ][-1].rpartition("/")[2]
 
 
 def panel_queries() -> Iterator[str]:
-    board = json.loads(DASHBOARD.read_text())
-    for panel in board["panels"]:
+    dashboard = json.loads(DASHBOARD.read_text())
+    for panel in dashboard["panels"]:
         for target in panel.get("targets", ()):
             yield (
                 target["expr"]
@@ -198,50 +204,57 @@ def panel_queries() -> Iterator[str]:
             )
 
 
-def selectors(query: str) -> set[str]:
-    """The series that a query reads: their names, and the labels that must have a given value."""
-    found = set()
+def extract_selectors(query: str) -> set[str]:
+    """Return the series selectors in a query, keeping only exact label matches."""
+    result = set()
     for name, labels in re.findall(r"\b((?:stead|process)_\w+|up\b)(\{[^}]*\})?", query):
-        fixed = re.findall(r'\w+="[^"]*"', labels)
-        found.add(f"{name}{{{', '.join(fixed)}}}")
-    return found
+        exact_labels = re.findall(r'\w+="[^"]*"', labels)
+        result.add(f"{name}{{{', '.join(exact_labels)}}}")
+    return result
 
 
-def missing(scraped: Prometheus, queries: Iterable[str]) -> list[str]:
-    """What they read and no scrape has. A counter without events has a description only."""
-    read, described = (
-        set[str]().union(*map(selectors, queries)),
-        {f"{name}{{}}" for name in scraped.get("metadata")},
+def find_missing_series(prometheus: Prometheus, queries: Iterable[str]) -> list[str]:
+    """Return the selectors in the queries that match no scraped series.
+
+    A counter that was never incremented has only metadata, which counts as a match.
+    """
+    used, described = (
+        set[str]().union(*map(extract_selectors, queries)),
+        {f"{name}{{}}" for name in prometheus.get("metadata")},
     )
     return [
-        each for each in sorted(read - described) if not scraped.get("series", **{"match[]": each})
+        selector
+        for selector in sorted(used - described)
+        if not prometheus.get("series", **{"match[]": selector})
     ]
 
 
 @needs_prometheus
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_every_panel_shows_something(scraped: Prometheus) -> None:
+def test_every_dashboard_panel_has_data(prometheus: Prometheus) -> None:
     """A renamed metric or label leaves a panel empty, without an error."""
-    empty = [query for query in panel_queries() if not scraped.get("query", query=query)["result"]]
+    empty = [
+        query for query in panel_queries() if not prometheus.get("query", query=query)["result"]
+    ]
     assert empty == []
-    assert missing(scraped, panel_queries()) == []
+    assert find_missing_series(prometheus, panel_queries()) == []
 
 
 @needs_prometheus
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_rules_read_metrics_that_exist_and_a_healthy_ring_causes_no_alert(
-    scraped: Prometheus,
+    prometheus: Prometheus,
 ) -> None:
-    rules = [rule for group in scraped.get("rules")["groups"] for rule in group["rules"]]
+    rules = [rule for group in prometheus.get("rules")["groups"] for rule in group["rules"]]
     assert len(rules) == RULES.read_text().count("- alert:")
     assert [rule["lastError"] for rule in rules if rule["health"] == "err"] == []
-    assert missing(scraped, (rule["query"] for rule in rules)) == []
-    scraped.until(
-        "only these are left",
+    assert find_missing_series(prometheus, (rule["query"] for rule in rules)) == []
+    prometheus.until(
+        "only tolerated alerts remain",
         lambda: (
-            {alert["labels"]["alertname"] for alert in scraped.get("alerts")["alerts"]}
-            <= OWN_ALERTS
+            {alert["labels"]["alertname"] for alert in prometheus.get("alerts")["alerts"]}
+            <= TOLERATED_ALERTS
         ),
     )

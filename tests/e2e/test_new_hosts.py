@@ -1,4 +1,7 @@
-"""A new host serves its group's desired state during and after each kind of failed rollout."""
+"""Test hosts that join a service group during or after a failed rollout.
+
+A new host must start the group's desired state: the last release and configuration that worked.
+"""
 
 from __future__ import annotations
 
@@ -65,9 +68,7 @@ def assert_serves_desired_state(host: Supervised) -> None:
 
 @pytest.mark.parametrize("fault", ["unknown key", "missing bind", "crash", "bad configuration"])
 def test_new_hosts_join_during_and_after_a_failed_rollout(tmp_path: Path, fault: str) -> None:
-    """Without automatic rollback, the rollout stays open while a prepared member waits for its
-    turn.
-    """
+    """Automatic rollback is disabled, so the failed rollout stays open until it is aborted."""
     with real_depot.depot(tmp_path / "depot") as depot, ExitStack() as stack:
         depot.publish(FIRST)
         ring = Ring(tmp_path, stack, depot)
@@ -82,10 +83,10 @@ def test_new_hosts_join_during_and_after_a_failed_rollout(tmp_path: Path, fault:
 
         start_bad_rollout(ring, fault)
         first.until("the rollout has begun", lambda: ring.status()["change"] != previous)
-        # The key may still arrive.
+        # A host keeps retrying with an unknown signing key, because the key may still arrive.
         stuck_step = "preparing" if fault == "unknown key" else "failed"
         first.until(
-            "it is stuck",
+            "the rollout is stuck",
             lambda: {row["step"] for row in ring.status()["rows"]} == {stuck_step, "prepared"},
         )
         assert_serves_desired_state(join_by_apply(ring))

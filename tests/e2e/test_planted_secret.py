@@ -1,5 +1,7 @@
-"""Secrets are planted in configuration and in the supervisor's environment; then everything that
-anybody may see is searched for them.
+"""Check that secrets do not leak from a running supervisor.
+
+The tests put marked secrets into a service's configuration and the supervisor's environment. They
+then search command output, HTTP responses, process information and files for the marker.
 """
 
 from __future__ import annotations
@@ -33,21 +35,21 @@ from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-MARK = f"planted-{secrets.token_hex(8)}-"
-USER, RING, ENVIRONMENT, TOKEN, GATEWAY, WRONG, QUOTED = (
-    f"{MARK}{word}"
+MARKER = f"planted-{secrets.token_hex(8)}-"
+USER_SECRET, RING_SECRET, ENV_SECRET, TOKEN, GATEWAY_TOKEN, INVALID_SECRET, REQUEST_SECRET = (
+    f"{MARKER}{word}"
     for word in ("user", "ring", "environment", "token", "gateway", "wrong", "quoted")
 )
 WEB = "t/web/1.0/20260101000000"
-SECRET = {"type": "string", "secret": True, "maxLength": 60, "pattern": "^[a-z0-9-]*$"}
+SECRET_SCHEMA = {"type": "string", "secret": True, "maxLength": 60, "pattern": "^[a-z0-9-]*$"}
 SCHEMA = {
     "type": "object",
     "properties": {
         **{name: {"type": "string"} for name in ("word", "python")},
         **{name: {"type": "boolean"} for name in ("crash", "stubborn", "indiscreet")},
-        "password": SECRET,
-        "api": {"type": "object", "properties": {"key": SECRET, "url": {"type": "string"}}},
-        "tokens": {"type": "array", "items": SECRET},
+        "password": SECRET_SCHEMA,
+        "api": {"type": "object", "properties": {"key": SECRET_SCHEMA, "url": {"type": "string"}}},
+        "tokens": {"type": "array", "items": SECRET_SCHEMA},
         "choice": {"enum": ["a", "b"], "secret": True},
         "list": {"type": "array", "secret": True},
     },
@@ -59,8 +61,8 @@ DEFAULT = (
     'crash = false\nindiscreet = false\nword = "first"\npassword = "none"\ntokens = []\nlist = []\n'
     '[api]\nkey = "none"\nurl = "none"\n'
 )
-# What a hook says is its own; so that it is quoted it fails with the secret in its last line, where
-# its configuration tells it to.
+# With `indiscreet = true`, this hook prints the secrets and fails, which makes the supervisor quote
+# the hook's last line in its messages.
 HOOK = """#!/bin/sh
 cat /proc/self/environ /proc/self/cmdline > {{pkg.svc_data_path}}/$(basename $0)
 {{#if cfg.indiscreet}}echo "cannot log in with $(tr -d ' \\n' < {{pkg.svc_config_path}}/service.json)"; exit 3{{/if}}
@@ -92,9 +94,9 @@ def web_files() -> dict[str, str]:
     }
 
 
-HERE = ("svc status", "svc status web", "config show web --origins", "why web")
-EVERYWHERE = (
-    *HERE,
+SERVICE_COMMANDS = ("svc status", "svc status web", "config show web --origins", "why web")
+ALL_COMMANDS = (
+    *SERVICE_COMMANDS,
     *(
         "sup status",
         "why",
@@ -115,30 +117,32 @@ EVERYWHERE = (
 )
 
 
-class Searched:
-    """One host, and all that was seen of it."""
+class LeakScanner:
+    """A collector of one host's observable output, which it searches for secrets."""
 
     def __init__(self, host: Supervised) -> None:
         self.host, self.root = host, host.root
-        self.seen: dict[str, bytes] = {}
+        self.outputs: dict[str, bytes] = {}
 
-    def see(self, where: str, what: bytes) -> None:
-        self.seen[where] = self.seen.get(where, b"") + what
+    def record(self, source: str, content: bytes) -> None:
+        self.outputs[source] = self.outputs.get(source, b"") + content
 
-    def command(self, *arguments: str, stdin: str = "") -> int:
-        done = forked.stead(*arguments, f"--root={self.root.path}", stdin=stdin)
-        self.see(f"stead {' '.join(arguments)}", f"{done.stdout}{done.stderr}".encode())
-        return done.returncode
+    def run(self, *arguments: str, stdin: str = "") -> int:
+        result = forked.stead(*arguments, f"--root={self.root.path}", stdin=stdin)
+        self.record(f"stead {' '.join(arguments)}", f"{result.stdout}{result.stderr}".encode())
+        return result.returncode
 
-    def write_user(self, *lines: str) -> None:
-        write_user(self.root, *lines)
+    def write_user_config(self, *lines: str) -> None:
+        write_user_config(self.root, *lines)
 
-    def look(self, *, everywhere: bool = False) -> None:
-        """At the answers of command line, control socket and gateway, and at every process."""
-        for words in EVERYWHERE if everywhere else HERE:
-            for form in ((), ("--json",)):
-                if words != "export" or not form:
-                    self.command(*words.split(), *form)
+    def collect(self, *, all_commands: bool = False) -> None:
+        """Collect command output, HTTP responses, and the arguments and environment of
+        processes.
+        """
+        for words in ALL_COMMANDS if all_commands else SERVICE_COMMANDS:
+            for format_options in ((), ("--json",)):
+                if words != "export" or not format_options:
+                    self.run(*words.split(), *format_options)
         gateway = (
             next(line for line in self.host.log().splitlines() if "listening on http://" in line)
             .split("listening on ")[1]
@@ -153,83 +157,97 @@ class Searched:
             "/metrics",
             "/nothing",
         ):
-            for token in (GATEWAY, "another"):
+            for token in (GATEWAY_TOKEN, "another"):
                 request = urllib.request.Request(
                     f"{gateway}{path}", headers={"Authorization": f"Bearer {token}"}
                 )
                 try:
-                    with urllib.request.urlopen(request, timeout=DEADLINE_S) as answer:
-                        self.see(path, answer.read() + str(answer.headers).encode())
+                    with urllib.request.urlopen(request, timeout=DEADLINE_S) as response:
+                        self.record(path, response.read() + str(response.headers).encode())
                 except urllib.error.HTTPError as error:
                     with error:
-                        self.see(path, error.read() + str(error.headers).encode())
-        own = {self.host.ask("sup status")[name] for name in ("pid", "holder_pid")}
-        mark = str(self.root.path).encode()
+                        self.record(path, error.read() + str(error.headers).encode())
+        supervisor_pids = {self.host.ask("sup status")[name] for name in ("pid", "holder_pid")}
+        root_path = str(self.root.path).encode()
         for pid in procfs.iter_pids():
-            if mark in (
+            if root_path in (
                 words := procfs.read_proc_file(f"/proc/{pid}/cmdline")
-            ) or mark in procfs.read_proc_file(f"/proc/{pid}/environ"):
-                self.see(f"cmdline of {words!r}", words)
-                if pid not in own and pid != os.getpid():
-                    self.see(f"environ of {words!r}", procfs.read_proc_file(f"/proc/{pid}/environ"))
+            ) or root_path in procfs.read_proc_file(f"/proc/{pid}/environ"):
+                self.record(f"cmdline of {words!r}", words)
+                if pid not in supervisor_pids and pid != os.getpid():
+                    self.record(
+                        f"environ of {words!r}", procfs.read_proc_file(f"/proc/{pid}/environ")
+                    )
 
-    def assert_hidden(self, allowed: Iterable[str]) -> None:
-        """In what was seen, and in every file but those that begin so; what is allowed is read by
-        nobody but its owner and group.
+    def assert_no_leaks(self, allowed: Iterable[str]) -> None:
+        """Assert that no collected output and no file contains a secret.
+
+        Files whose path starts with an `allowed` prefix are exempt, unless other users can access
+        them.
         """
         allowed = tuple(allowed)
-        hits = [f"{where}: {excerpt(what)}" for where, what in self.seen.items() if excerpt(what)]
+        leaks = [
+            f"{source}: {find_secret(content)}"
+            for source, content in self.outputs.items()
+            if find_secret(content)
+        ]
         for path in self.root.path.rglob("*"):
             if not path.is_file() or path.is_symlink():
                 continue
             name = str(path.relative_to(self.root.path))
-            found = excerpt(path.read_bytes())
-            if found and name.startswith(allowed) and not path.stat().st_mode & 0o007:
+            leak = find_secret(path.read_bytes())
+            if leak and name.startswith(allowed) and not path.stat().st_mode & 0o007:
                 continue
-            if found:
-                hits.append(f"{name} ({path.stat().st_mode & 0o777:o}): {found}")
-        assert hits == []
+            if leak:
+                leaks.append(f"{name} ({path.stat().st_mode & 0o777:o}): {leak}")
+        assert leaks == []
 
 
-def excerpt(what: bytes) -> str:
-    """Around the first secret in it, as it is or in base64 or hex."""
-    for form in (MARK.encode(), MARK.encode().hex().encode(), base64.b64encode(MARK.encode())[:24]):
-        if (at := what.find(form)) >= 0:
-            return repr(what[max(0, at - 120) : at + 60])
+def find_secret(content: bytes) -> str:
+    """Return the text around the first plain, hex or base64 secret, or an empty string."""
+    for form in (
+        MARKER.encode(),
+        MARKER.encode().hex().encode(),
+        base64.b64encode(MARKER.encode())[:24],
+    ):
+        if (at := content.find(form)) >= 0:
+            return repr(content[max(0, at - 120) : at + 60])
     return ""
 
 
-def write_user(root: Root, *lines: str) -> None:
-    """This host's own configuration, which no rollback of the group's touches."""
-    root.user_config("web").write_text("\n".join((*lines, f'password = "{USER}"', "")))
+def write_user_config(root: Root, *lines: str) -> None:
+    """Write the host's user.toml, which is not affected by rollbacks of the group's settings."""
+    root.user_config("web").write_text("\n".join((*lines, f'password = "{USER_SECRET}"', "")))
 
 
 @pytest.fixture
-def searched(tmp_path: Path) -> Iterator[Searched]:
+def scanner(tmp_path: Path) -> Iterator[LeakScanner]:
     root = Root(tmp_path / "root")
     lay_package(root, WEB, files={**web_files(), "service.toml": ""})
     user = root.user_config("web")
     user.parent.mkdir(parents=True)
     user.touch(0o600)
-    write_user(root)
+    write_user_config(root)
     env = {
-        "STEAD_WEB": f'tokens = ["{ENVIRONMENT}"]',
+        "STEAD_WEB": f'tokens = ["{ENV_SECRET}"]',
         "STEAD_TOKEN": TOKEN,
         "HAB_AUTH_TOKEN": TOKEN,
-        "STEAD_GATEWAY_AUTH_TOKEN": GATEWAY,
+        "STEAD_GATEWAY_AUTH_TOKEN": GATEWAY_TOKEN,
         "AWS_SECRET_ACCESS_KEY": TOKEN,
     }
-    dumps = [
+    enable_core_dumps = [
         "sh",
         "-c",
         f'cd {tmp_path} && mkdir -p root/cores && cd root/cores && ulimit -c unlimited; exec "$@"',
         "sh",
     ]
-    with supervised(root, f"--listen-http=127.0.0.1:{free_port()}", env=env, within=dumps) as host:
-        yield Searched(host)
+    with supervised(
+        root, f"--listen-http=127.0.0.1:{free_port()}", env=env, within=enable_core_dumps
+    ) as host:
+        yield LeakScanner(host)
 
 
-MEANT = (
+ALLOWED_PATHS = (
     "svc/web/config/",
     "user/web/config/user.toml",
     "sup/default/ring/documents/",
@@ -237,98 +255,103 @@ MEANT = (
 )
 
 
-def test_what_is_secret_is_nowhere_but_where_it_is_meant_to_be(searched: Searched) -> None:
-    """Start, reconfigure, refused values, a crash loop, requests of wrong shapes, a killed, an
-    aborted and a crashed supervisor.
-    """
-    host = searched.host
+def test_secrets_appear_only_in_the_files_that_need_them(scanner: LeakScanner) -> None:
+    """The scenario covers reconfiguration, invalid input, a crash loop and supervisor crashes."""
+    host = scanner.host
     host.load("t/web")
     assert (
-        searched.command(
+        scanner.run(
             "config",
             "apply",
             "web.default",
             "-m",
             "rotated",
-            stdin=f'list = ["{RING}"]\n[api]\nkey = "{RING}"\n',
+            stdin=f'list = ["{RING_SECRET}"]\n[api]\nkey = "{RING_SECRET}"\n',
         )
         == 0
     )
-    rendered = (searched.root.service("web") / "config/service.json").read_text()
-    assert [text in rendered for text in (USER, RING, ENVIRONMENT)] == [True] * 3, (
-        "they are in force"
+    rendered = (scanner.root.service("web") / "config/service.json").read_text()
+    assert [text in rendered for text in (USER_SECRET, RING_SECRET, ENV_SECRET)] == [True] * 3, (
+        "the secrets must reach the service"
     )
     assert (
-        searched.command(
-            "config", "apply", "web.default", "--dry-run", stdin=f'password = "{RING}-next"\n'
+        scanner.run(
+            "config",
+            "apply",
+            "web.default",
+            "--dry-run",
+            stdin=f'password = "{RING_SECRET}-next"\n',
         )
         == 0
     )
-    searched.look()
-    for wrong in refused():
-        assert searched.command("config", "apply", "web.default", stdin=wrong) != 0, wrong
-        searched.command("config", "apply", "web.default", "--dry-run", "--json", stdin=wrong)
-    searched.root.user_config("web").write_text(f'password = "{USER}-{"x" * 60}"\n')
-    host.until("it cannot be taken", lambda: host.row("web")["degraded"])
-    searched.look()
-    searched.root.user_config("web").write_text(f"password = {USER}\n")
-    host.until("it cannot be read", lambda: "user.toml" in host.row("web")["degraded"])
-    searched.look()
-    searched.write_user()
-    host.until("it can again", lambda: not host.row("web")["degraded"])
-    ask_in_wrong_shapes(host)
-    searched.write_user("crash = true")
+    scanner.collect()
+    for invalid_config in list_invalid_configs():
+        assert scanner.run("config", "apply", "web.default", stdin=invalid_config) != 0, (
+            invalid_config
+        )
+        scanner.run("config", "apply", "web.default", "--dry-run", "--json", stdin=invalid_config)
+    scanner.root.user_config("web").write_text(f'password = "{USER_SECRET}-{"x" * 60}"\n')
+    host.until("the overlong value is rejected", lambda: host.row("web")["degraded"])
+    scanner.collect()
+    scanner.root.user_config("web").write_text(f"password = {USER_SECRET}\n")
+    host.until("the syntax error is reported", lambda: "user.toml" in host.row("web")["degraded"])
+    scanner.collect()
+    scanner.write_user_config()
+    host.until("the configuration is valid again", lambda: not host.row("web")["degraded"])
+    send_malformed_requests(host)
+    scanner.write_user_config("crash = true")
     host.until_state("web", "crash-looping")
-    searched.look()
+    scanner.collect()
     for number in (signal.SIGKILL, signal.SIGABRT, signal.SIGSEGV, signal.SIGINT):
         pid = host.ask("sup status")["pid"]
         os.kill(pid, number)
         host.until(
-            "another supervisor answers", lambda pid=pid: host.ask("sup status")["pid"] != pid
+            "the supervisor has restarted", lambda pid=pid: host.ask("sup status")["pid"] != pid
         )
-    host.until("the service is there", lambda: host.row("web"))
-    searched.look(everywhere=True)
-    searched.command("svc", "logs", "web", "--all")
-    searched.command("svc", "stop", "web")
-    searched.assert_hidden(MEANT)
+    host.until("the service is listed", lambda: host.row("web"))
+    scanner.collect(all_commands=True)
+    scanner.run("svc", "logs", "web", "--all")
+    scanner.run("svc", "stop", "web")
+    scanner.assert_no_leaks(ALLOWED_PATHS)
 
 
-def refused() -> list[str]:
-    """Configurations that cannot be right, each with a secret at the place that is wrong."""
+def list_invalid_configs() -> list[str]:
+    """Return invalid configurations that have a secret at the position of the error."""
     return [
-        f'password = "{WRONG}',
-        f"password = {WRONG}",
-        f'password = "{WRONG}"\npassword = "{WRONG}"\n',
-        f'password = "{WRONG}{"x" * 60}"\n',
-        f'password = ["{WRONG}"]\n',
-        f'password = {{ value = "{WRONG}" }}\n',
-        f'pasword = "{WRONG}"\n',
-        f'api = "{WRONG}"\n',
-        f'api = {{ kye = "{WRONG}" }}\n',
-        f'tokens = ["{WRONG}", [5]]\n',
-        f'tokens = ["{WRONG}{"x" * 60}"]\n',
-        f'tokens = "{WRONG}"\n',
-        f'choice = "{WRONG}"\n',
-        f'list = "{WRONG}"\n',
-        f'list = [nan, "{WRONG}"]\n',
+        f'password = "{INVALID_SECRET}',
+        f"password = {INVALID_SECRET}",
+        f'password = "{INVALID_SECRET}"\npassword = "{INVALID_SECRET}"\n',
+        f'password = "{INVALID_SECRET}{"x" * 60}"\n',
+        f'password = ["{INVALID_SECRET}"]\n',
+        f'password = {{ value = "{INVALID_SECRET}" }}\n',
+        f'pasword = "{INVALID_SECRET}"\n',
+        f'api = "{INVALID_SECRET}"\n',
+        f'api = {{ kye = "{INVALID_SECRET}" }}\n',
+        f'tokens = ["{INVALID_SECRET}", [5]]\n',
+        f'tokens = ["{INVALID_SECRET}{"x" * 60}"]\n',
+        f'tokens = "{INVALID_SECRET}"\n',
+        f'choice = "{INVALID_SECRET}"\n',
+        f'list = "{INVALID_SECRET}"\n',
+        f'list = [nan, "{INVALID_SECRET}"]\n',
     ]
 
 
-def ask_in_wrong_shapes(host: Supervised) -> None:
-    """Whatever a request breaks, its values are not told on the terminal. Some ask a depot that is
-    not there: many at a time.
+def send_malformed_requests(host: Supervised) -> None:
+    """Send malformed requests that contain secrets, which the supervisor must not log.
+
+    The requests run concurrently because some of them wait for an unreachable depot.
     """
     with ThreadPoolExecutor(16) as pool:
-        list(pool.map(partial(ask_in_vain, host), requests_of_wrong_shapes()))
+        list(pool.map(partial(send_ignoring_errors, host), generate_malformed_requests()))
 
 
-def ask_in_vain(host: Supervised, request: tuple[str, dict[str, Any]]) -> None:
+def send_ignoring_errors(host: Supervised, request: tuple[str, dict[str, Any]]) -> None:
     command, fields = request
     with suppress(SteadError, UnavailableError):
         host.ask(command, **fields)
 
 
-def requests_of_wrong_shapes() -> Iterator[tuple[str, dict[str, Any]]]:
+def generate_malformed_requests() -> Iterator[tuple[str, dict[str, Any]]]:
     for command in sorted(set(HANDLERS) - {"term"}):
         for field in (
             "group",
@@ -345,12 +368,12 @@ def requests_of_wrong_shapes() -> Iterator[tuple[str, dict[str, Any]]]:
             "args",
         ):
             if field == "why" and command in ("deploy hold", "deploy lift"):
-                continue  # nothing is wrong with that: a person's words for the history are told
+                continue  # This field is an operator's comment, which is meant to be shown.
             for value in (
-                f'password = "{QUOTED}"',
-                [QUOTED],
-                {"password": QUOTED},
-                QUOTED.encode(),
+                f'password = "{REQUEST_SECRET}"',
+                [REQUEST_SECRET],
+                {"password": REQUEST_SECRET},
+                REQUEST_SECRET.encode(),
             ):
                 fields: dict[str, Any] = {
                     "group": "web.default",
@@ -363,22 +386,24 @@ def requests_of_wrong_shapes() -> Iterator[tuple[str, dict[str, Any]]]:
                     yield command, fields
 
 
-def test_what_a_service_says_of_its_secrets_is_quoted_without_them(searched: Searched) -> None:
-    """Its own log has what it says. What is quoted of it, in states, reasons, journal, ring and on
-    the terminal, has not.
-    """
-    host = searched.host
+def test_secrets_are_redacted_when_service_output_is_quoted(scanner: LeakScanner) -> None:
+    """Only the service's own log may contain the secrets that the service prints."""
+    host = scanner.host
     host.load("t/web")
-    host.apply("web.default", 1, f'list = ["{RING}"]\n[api]\nkey = "{RING}"\n', wait_s=60)
-    searched.write_user("indiscreet = true")
-    host.until("a hook has spoken", lambda: "exited with code 3" in str(host.row("web")))
-    searched.look()
-    searched.write_user("indiscreet = true", "crash = true")
-    host.until("it crashes", lambda: host.row("web")["failures"] > 2)
-    searched.look()
+    host.apply(
+        "web.default", 1, f'list = ["{RING_SECRET}"]\n[api]\nkey = "{RING_SECRET}"\n', wait_s=60
+    )
+    scanner.write_user_config("indiscreet = true")
+    host.until(
+        "a hook has printed the secrets", lambda: "exited with code 3" in str(host.row("web"))
+    )
+    scanner.collect()
+    scanner.write_user_config("indiscreet = true", "crash = true")
+    host.until("the service crashes", lambda: host.row("web")["failures"] > 2)
+    scanner.collect()
     host.kill_supervisor()
-    host.until("the service is there", lambda: host.row("web"))
-    searched.look()
-    searched.command("svc", "stop", "web")
-    searched.look(everywhere=True)
-    searched.assert_hidden((*MEANT, "svc/web/logs/"))
+    host.until("the service is listed", lambda: host.row("web"))
+    scanner.collect()
+    scanner.run("svc", "stop", "web")
+    scanner.collect(all_commands=True)
+    scanner.assert_no_leaks((*ALLOWED_PATHS, "svc/web/logs/"))

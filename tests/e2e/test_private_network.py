@@ -1,4 +1,8 @@
-"""The private network between real supervisors, each in a network namespace of its own."""
+"""End-to-end tests of the private network, a WireGuard tunnel between supervisors.
+
+Each host has its own network namespace. FRONT runs the reverse proxy, BACK runs the application
+`shop`, and OUTSIDER runs a proxy without a tunnel.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +37,7 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.network,
     pytest.mark.timeout(1400),
-    pytest.mark.skipif(os.geteuid() != 0, reason="only root makes network namespaces"),
+    pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces require root"),
 ]
 
 APPLICATION = """
@@ -60,6 +64,7 @@ def ring(tmp_path: Path) -> Iterator[Ring]:
 
 
 def read_bound_address(host: Supervised) -> str:
+    """Return the address of `shop` in the rendered configuration of the client service."""
     return json.loads((host.root.service("client") / "config/service.json").read_text())["shop"]
 
 
@@ -70,8 +75,14 @@ def test_traffic_moves_into_the_tunnel_and_out_of_it_without_a_failed_request(ri
 
     with ring.requests():
         ring.move_traffic(is_used=True)
-        front.until("the bind has moved", lambda: read_bound_address(front) == TUNNEL_ADDRESSES[1])
-        back.until("shop has moved", lambda: back.row("shop")["address"] == TUNNEL_ADDRESSES[1])
+        front.until(
+            "the client uses the tunnel address",
+            lambda: read_bound_address(front) == TUNNEL_ADDRESSES[1],
+        )
+        back.until(
+            "shop has the tunnel address",
+            lambda: back.row("shop")["address"] == TUNNEL_ADDRESSES[1],
+        )
         back.kill_supervisor()
         for host in (front, back):
             pid = host.row(NETWORK_SERVICE)["pid"]
@@ -88,10 +99,13 @@ def test_traffic_moves_into_the_tunnel_and_out_of_it_without_a_failed_request(ri
 
     with ring.requests():
         ring.move_traffic(is_used=False)
-        front.until("the bind is back", lambda: read_bound_address(front) == ring.net.address(BACK))
+        front.until(
+            "the client uses the public address",
+            lambda: read_bound_address(front) == ring.net.address(BACK),
+        )
         front.ask("config apply", group=NETWORK_GROUP, body=b"", replace=True)
         listing = ["ip", "-n", ring.net.space(FRONT), "route", "show", "root", "10.213.0.0/20"]
-        front.until("nothing remains", lambda: not subprocess.check_output(listing))
+        front.until("the tunnel routes are removed", lambda: not subprocess.check_output(listing))
 
 
 def test_a_broken_link_is_diagnosed_and_reported_until_it_is_repaired(ring: Ring) -> None:
@@ -107,14 +121,18 @@ def test_a_broken_link_is_diagnosed_and_reported_until_it_is_repaired(ring: Ring
         ("udp dport 9639", "unreachable"),
     ):
         ring.await_link("up")
-        front.until("all is well", lambda: not front.row(NETWORK_SERVICE)["degraded"])
+        front.until(
+            "the network service is healthy", lambda: not front.row(NETWORK_SERVICE)["degraded"]
+        )
         rules = f"table ip t {{ chain c {{ type filter hook input priority 0; {match} drop; }}; }}"
         subprocess.run([*ring.net.within(BACK), "nft", rules], check=True)
         broken_at = time.monotonic()
-        front.until("it is noticed", lambda: ring.list_link_states() != ["up"])
+        front.until("the broken link is detected", lambda: ring.list_link_states() != ["up"])
         assert time.monotonic() - broken_at < 10
         ring.await_link(state)
-        front.until("the status says so", lambda: front.row(NETWORK_SERVICE)["degraded"])
+        front.until(
+            "the network service is degraded", lambda: front.row(NETWORK_SERVICE)["degraded"]
+        )
         subprocess.run([*ring.net.within(BACK), "nft", "delete table ip t"], check=True)
     ring.await_link("up")
     assert ring.post(FRONT)[0] == TUNNEL_ADDRESSES[FRONT]

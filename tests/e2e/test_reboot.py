@@ -1,5 +1,6 @@
-"""A host that lost its power, or whose pids came round again: old records name strangers, who must
-not notice.
+"""Test recovery from stale process records after a power loss or PID reuse.
+
+A recorded PID may now belong to an unrelated process, which must not be adopted or signalled.
 """
 
 from __future__ import annotations
@@ -23,66 +24,66 @@ from tests.support.supervisor.real_supervisor import lay_package, supervised
 pytestmark = pytest.mark.slow
 
 WEB = "t/web/1.0/20260101000000"
-STRANGER = """
+BYSTANDER_SCRIPT = """
 import os, signal, sys
-told = open(sys.argv[1], "ab", buffering=0)
+log = open(sys.argv[1], "ab", buffering=0)
 for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
-    signal.signal(number, lambda number, _: told.write(b"%d\\n" % number))
-told.write(b"here\\n")
+    signal.signal(number, lambda number, _: log.write(b"%d\\n" % number))
+log.write(b"here\\n")
 while True:
     signal.pause()
 """
 
 
-class Stranger:
-    """A process of a session of its own that notes every signal."""
+class Bystander:
+    """An unrelated process in its own session that logs every signal it receives."""
 
-    def __init__(self, notes: Path, **env: str) -> None:
-        self.notes = notes
+    def __init__(self, signal_log: Path, **env: str) -> None:
+        self.signal_log = signal_log
         self.process = subprocess.Popen(
-            [sys.executable, "-c", STRANGER, str(notes)],
+            [sys.executable, "-c", BYSTANDER_SCRIPT, str(signal_log)],
             env={"PATH": os.environ["PATH"], **env},
             start_new_session=True,
         )
-        while not (notes.exists() and notes.read_text()):
+        while not (signal_log.exists() and signal_log.read_text()):
             assert self.process.poll() is None
 
     @property
     def start_time(self) -> int:
-        found = procfs.read_stat(self.process.pid)
-        assert found is not None
-        return found.start_time
+        stat = procfs.read_stat(self.process.pid)
+        assert stat is not None
+        return stat.start_time
 
     def assert_undisturbed(self) -> None:
-        assert (self.process.poll(), self.notes.read_text()) == (None, "here\n")
+        assert (self.process.poll(), self.signal_log.read_text()) == (None, "here\n")
 
 
 @contextmanager
-def stranger(notes: Path, **env: str) -> Iterator[Stranger]:
-    made = Stranger(notes, **env)
+def running_bystander(signal_log: Path, **env: str) -> Iterator[Bystander]:
+    bystander = Bystander(signal_log, **env)
     try:
-        yield made
+        yield bystander
     finally:
-        made.process.kill()
-        made.process.wait()
+        bystander.process.kill()
+        bystander.process.wait()
 
 
 def lose_power(root: Root) -> dict[Path, dict[str, Any]]:
-    """Run a service, and kill everything at once; the records that are left."""
+    """Start a service, kill all processes at once, and return the stale process records."""
     with supervised(root) as host:
         pids = [host.load("t/web")["pid"], host.ask("sup status")["pid"]]
-        held = [procfs.read_stat(pid) for pid in pids]
+        processes = [procfs.read_stat(pid) for pid in pids]
         host.process.kill()
         for pid in pids:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         host.process.wait(30)
-    for found in held:
-        assert found is not None
+    for process in processes:
+        assert process is not None
         while (
-            (now := procfs.read_stat(found.pid))
-            and now.start_time == found.start_time
-            and not now.is_dead
+            (current := procfs.read_stat(process.pid))
+            and current.start_time == process.start_time
+            and not current.is_dead
         ):
             pass
     return {
@@ -92,54 +93,57 @@ def lose_power(root: Root) -> dict[Path, dict[str, Any]]:
 
 
 @contextmanager
-def in_groups(pid: int, groups: list[str]) -> Iterator[None]:
-    """Where the machine has them: the groups of an old record are somebody else's now."""
-    for group in groups:
-        Path(group).mkdir(parents=True, exist_ok=True)
-        Path(group, "cgroup.procs").write_text(str(pid))
+def in_cgroups(pid: int, cgroups: list[str]) -> Iterator[None]:
+    """Temporarily move a process into the cgroups that a stale record lists, if any."""
+    for cgroup in cgroups:
+        Path(cgroup).mkdir(parents=True, exist_ok=True)
+        Path(cgroup, "cgroup.procs").write_text(str(pid))
     try:
         yield
     finally:
-        for group in groups:
-            Path(group).parents[2].joinpath("cgroup.procs").write_text(str(pid))
+        for cgroup in cgroups:
+            Path(cgroup).parents[2].joinpath("cgroup.procs").write_text(str(pid))
             with suppress(OSError):
-                for directory in (Path(group), *Path(group).parents[:2]):
+                for directory in (Path(cgroup), *Path(cgroup).parents[:2]):
                     directory.rmdir()
 
 
-@pytest.mark.parametrize("other", ["boot", "start time"])
-def test_old_records_are_of_the_dead_and_what_is_wanted_runs_once(
-    tmp_path: Path, other: str
+@pytest.mark.parametrize("mismatch", ["boot", "start time"])
+def test_stale_records_are_ignored_and_the_service_starts_once(
+    tmp_path: Path, mismatch: str
 ) -> None:
-    """After a reboot all of a record may fit but the boot: pid, start time, mark and group. Before
-    one, a pid alone says nothing.
+    """After a reboot, everything in a record except the boot ID may match an unrelated process.
+
+    Without a reboot, the start time distinguishes a process that has reused the PID.
     """
     root = Root(tmp_path / "root")
     lay_package(root, WEB)
     records = lose_power(root)
     with ExitStack() as stack:
-        strangers = []
+        bystanders = []
         for path, record in records.items():
             held = record["held"]
-            marks = {"STEAD_START_ID": held["start_id"]} if other == "boot" else {}
-            found = stack.enter_context(stranger(tmp_path / f"{path.stem}.signals", **marks))
-            strangers.append(found)
-            held["pid"] = found.process.pid
-            if other == "boot":
+            env = {"STEAD_START_ID": held["start_id"]} if mismatch == "boot" else {}
+            bystander = stack.enter_context(
+                running_bystander(tmp_path / f"{path.stem}.signals", **env)
+            )
+            bystanders.append(bystander)
+            held["pid"] = bystander.process.pid
+            if mismatch == "boot":
                 held |= {
                     "boot_id": "00000000-0000-4000-8000-000000000000",
-                    "start_time": found.start_time,
+                    "start_time": bystander.start_time,
                 }
-                stack.enter_context(in_groups(found.process.pid, record.get("groups", [])))
+                stack.enter_context(in_cgroups(bystander.process.pid, record.get("groups", [])))
             path.write_text(json.dumps(record))
         with supervised(root) as host:
             pid = host.until_listed("web", "ready")["pid"]
-            assert pid not in [found.process.pid for found in strangers]
+            assert pid not in [bystander.process.pid for bystander in bystanders]
             assert host.notes("web") == ["start first", "start first"]
             os.kill(pid, signal.SIGKILL)
-            host.until("it was started again", lambda: host.row("web")["restarts"] > 0)
+            host.until("the service has restarted", lambda: host.row("web")["restarts"] > 0)
             host.until_state("web", "ready")
             host.kill_supervisor()
             assert host.ask("stop", name="web")["state"] == "down"
-        for found in strangers:
-            found.assert_undisturbed()
+        for bystander in bystanders:
+            bystander.assert_undisturbed()

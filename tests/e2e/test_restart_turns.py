@@ -1,4 +1,8 @@
-"""Three real supervisors under load lose no request, whatever makes their service restart."""
+"""The members of a service group restart one at a time, so that no request fails.
+
+Restarts are caused by new releases, secrets, uploaded files, and changes in a bind (another service
+group that the service depends on).
+"""
 
 import json
 from contextlib import ExitStack
@@ -19,7 +23,7 @@ pytestmark = pytest.mark.slow
 DATABASES = '"databases": {{#if bind.db}}{{len bind.db.members}}{{else}}0{{/if}}, '
 
 
-def lay_release_with_bind(hosts, number):
+def install_release_with_bind(hosts, number):
     release = hosts.lay(number, start_s=0.5)
     for host in hosts.members:
         package = host.root.pkgs / release
@@ -48,11 +52,11 @@ def set_secret(hosts, value, *options):
     until_applied(hosts, word=value)
 
 
-def test_no_request_fails_through_each_cause_of_a_restart(tmp_path):
+def test_no_request_fails_for_any_cause_of_a_restart(tmp_path):
     with fleet(tmp_path, 3, hostnames=["h1", "h2", "h3", "watcher"]) as hosts:
         first, second, _ = hosts.members
         start_database(first)
-        hosts.deploy(lay_release_with_bind(hosts, 2))
+        hosts.deploy(install_release_with_bind(hosts, 2))
         assert hosts.until_over()["result"] == "done"
         for host in hosts.members:
             host.load("t/web", force=True, binds=["db:db.default"])
@@ -64,7 +68,7 @@ def test_no_request_fails_through_each_cause_of_a_restart(tmp_path):
             set_secret(hosts, "two")
             first.ask("file upload", group=GROUP, name="site.pem", data=b"certificate")
 
-            release = lay_release_with_bind(hosts, 3)
+            release = install_release_with_bind(hosts, 3)
             hosts.deploy(release)
             assert stead(second.root, "svc", "stop", "db").returncode == 0
             assert hosts.until_over()["result"] == "done"
@@ -75,7 +79,7 @@ def test_no_request_fails_through_each_cause_of_a_restart(tmp_path):
         assert (traffic.report.failed, traffic.report.most_away) == ([], 1)
 
 
-def test_a_secret_changes_in_a_ring_with_a_version_that_takes_no_turns(tmp_path):
+def test_secret_reaches_an_older_version_that_does_not_coordinate_restarts(tmp_path):
     older = (python_for(code_of("d3c39a4f", tmp_path), tmp_path / "python"), *STEAD)
     ports = {name: free_port() for name in ("h1", "h2", "h3")}
     with ExitStack() as stack:
@@ -90,15 +94,16 @@ def test_a_secret_changes_in_a_ring_with_a_version_that_takes_no_turns(tmp_path)
             hosts[-1].load("t/web", strategy="rolling", policy={"min_healthy_time": "1s"})
         first = hosts[0]
         first.until(
-            "all are known", lambda: first.ask("deploy status")["groups"][0]["members"] == 3
+            "all members are known", lambda: first.ask("deploy status")["groups"][0]["members"] == 3
         )
-        # The first value is rolled out. The second takes turns, and h3 cannot confirm it.
+        # The first value starts a rollout. The second only causes coordinated restarts, which the
+        # older host h3 cannot confirm.
         for value, exit_code in (("one", 0), ("two", 7)):
             arguments = ("config", "apply", "--secret", GROUP, "word", "--for", "h1,h2,h3")
             result = stead(first.root, *arguments, stdin=value)
             assert result.returncode == exit_code, result.stderr
             for host in hosts:
                 host.until(
-                    f"it starts with {value}",
+                    f"the service starts with {value}",
                     lambda host=host, value=value: host.notes("web")[-1] == f"start {value}",
                 )

@@ -1,4 +1,4 @@
-"""Real hosts back to a moment in the past, without their depot."""
+"""End-to-end tests of point-in-time restore, which must work without the depot."""
 
 from __future__ import annotations
 
@@ -21,10 +21,8 @@ from tests.support.supervisor.real_supervisor import supervised
 pytestmark = pytest.mark.slow
 
 
-def test_the_ring_completes_a_restore_whose_host_is_lost(tmp_path: Path) -> None:
-    """The host that was asked hangs right after its answer. Another one stores the end, and can
-    undo it.
-    """
+def test_restore_completes_when_the_initiating_host_hangs(tmp_path: Path) -> None:
+    """Another host records the result, and can undo the restore."""
     with changed_fleet(tmp_path, 2, min_healthy_time="1s") as fleet:
         member, watcher = fleet.members[0], fleet.watcher
         assert fleet.answers() == [(3, "now")] * 2
@@ -36,14 +34,15 @@ def test_the_ring_completes_a_restore_whose_host_is_lost(tmp_path: Path) -> None
         pid = watcher.ask("sup status")["pid"]
         watcher.ask("deploy restore", at=fleet.moment)
         member.until(
-            "it has the restore", lambda: member.ask("ring records", prefix="ring/restore")["rows"]
+            "the member has received the restore request",
+            lambda: member.ask("ring records", prefix="ring/restore")["rows"],
         )
         os.kill(pid, signal.SIGSTOP)
         try:
             assert member.ask("deploy restore status", wait_s=120)["result"] == "done"
             assert fleet.answers() == [(1, "then")] * 2
             member.until(
-                "a member has stored the end",
+                "a member has recorded the result",
                 lambda: (
                     "h2"
                     not in member.ask("ring records", prefix="ring/restore")["rows"][0]["author"]
@@ -57,7 +56,7 @@ def test_the_ring_completes_a_restore_whose_host_is_lost(tmp_path: Path) -> None
 
 @needs_chromium
 @pytest.mark.asyncio
-async def test_the_page_shows_the_difference_and_restores_without_scripts(tmp_path: Path) -> None:
+async def test_web_ui_previews_and_runs_a_restore_without_javascript(tmp_path: Path) -> None:
     root, port = Root(tmp_path), free_port()
     lay(root, "web", 1)
     with supervised(
@@ -68,11 +67,11 @@ async def test_the_page_shows_the_difference_and_restores_without_scripts(tmp_pa
     ) as host:
         host.load("t/web", strategy="rolling", policy={"min_healthy_time": "0s"})
         host.until(
-            "its history has begun",
+            "the group has a history",
             lambda: host.ask("ring records", prefix="ring/history/")["rows"],
         )
-        moment = int(clock.wall()) + 1
-        host.until("the moment is over", lambda: clock.wall() > moment)
+        restore_time = int(clock.wall()) + 1
+        host.until("the restore time is in the past", lambda: clock.wall() > restore_time)
         host.ask(
             "deploy start",
             group="web",
@@ -88,7 +87,7 @@ async def test_the_page_shows_the_difference_and_restores_without_scripts(tmp_pa
             )
             await page.get_by_role("button", name="Sign in").click()
             await page.get_by_role("link", name="Point-in-time restore").click()
-            await page.get_by_label("Time").fill(clock.format_timestamp(moment))
+            await page.get_by_label("Time").fill(clock.format_timestamp(restore_time))
             await page.get_by_role("button", name="Preview changes").click()
             await expect(page.get_by_text("everything is frozen")).to_be_visible()
             await expect(page.get_by_role("cell", name=ident("web", 1))).to_be_visible()

@@ -1,5 +1,7 @@
-"""The whole path on real software, a test for each step of the demo. Stages are shared, so any
-order works.
+"""Test each step of the demo, which builds, publishes and runs Redis and a guestbook app.
+
+The attributes of the `demo` fixture are cached stages. Reading one runs that stage and all earlier
+ones, so the tests work in any order.
 """
 
 import os
@@ -10,121 +12,114 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.fleet.demo_stages import Story, running_under, stead
+from tests.support.fleet.demo_stages import DemoScenario, running_under, stead
 from tests.support.paths import PROJECT
 
 pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module")
-def story(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
-    made = Story(tmp_path_factory.mktemp("story"))
-    yield made
-    made.close()
-    assert not running_under(made.home), "something is left running"
+def demo(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DemoScenario]:
+    scenario = DemoScenario(tmp_path_factory.mktemp("story"))
+    yield scenario
+    scenario.close()
+    assert not running_under(scenario.home), "something is left running"
 
 
-def test_an_origin_key_is_made_with_safe_modes(story: Story) -> None:
-    """The secret key is readable by its owner only; the fingerprint is shown."""
-    assert story.key
-    (secret,) = (story.home / "build/cache/keys").glob("tale-*.sig.key")
+def test_secret_origin_key_is_readable_only_by_its_owner(demo: DemoScenario) -> None:
+    assert demo.key
+    (secret,) = (demo.home / "build/cache/keys").glob("tale-*.sig.key")
     assert stat.S_IMODE(secret.stat().st_mode) == 0o400
 
 
-def test_redis_is_packaged_from_its_lock(story: Story) -> None:
-    """The artifact verifies, and depends on the locked server."""
-    done = story.ok("pkg", "verify", story.redis["artifact"], env=story.build_env)
-    assert "tale/redis/7.2.11" in done.out + done.err
-    info = story.ok("pkg", "info", story.redis["artifact"], "--json", env=story.build_env).data
+def test_redis_package_verifies_and_depends_on_the_locked_version(demo: DemoScenario) -> None:
+    result = demo.ok("pkg", "verify", demo.redis["artifact"], env=demo.build_env)
+    assert "tale/redis/7.2.11" in result.out + result.err
+    info = demo.ok("pkg", "info", demo.redis["artifact"], "--json", env=demo.build_env).data
     assert info["is_a_service"] is True
     assert "tale/conda-redis-server/7.2.11-" in str(info)
 
 
-def test_the_web_application_carries_its_dependencies(story: Story) -> None:
-    """Ten packages of the Python index are inside, and nothing names the place where it was
-    built.
-    """
-    info = story.ok("pkg", "info", story.guestbook["artifact"], "--json", env=story.build_env).data
+def test_web_application_package_is_relocatable(demo: DemoScenario) -> None:
+    """The package bundles its PyPI dependencies, and none of them refers to the build directory."""
+    info = demo.ok("pkg", "info", demo.guestbook["artifact"], "--json", env=demo.build_env).data
     assert info["relocatable"] is True
 
 
-def test_the_checks_of_both_plans_pass(story: Story) -> None:
-    """`stead plan test` takes what was built, and runs redis for the guestbook."""
-    for plan, built in (("redis", story.redis), ("guestbook", story.guestbook)):
+def test_the_checks_of_both_plans_pass(demo: DemoScenario) -> None:
+    """`stead plan test` reuses the built packages, and starts Redis for the guestbook."""
+    for plan, built in (("redis", demo.redis), ("guestbook", demo.guestbook)):
         assert built
-        done = story.ok(
-            "plan", "test", str(PROJECT / "plans" / plan), "--json", env=story.build_env
+        result = demo.ok(
+            "plan", "test", str(PROJECT / "plans" / plan), "--json", env=demo.build_env
         )
-        assert "building" not in done.err
-        assert done.data["passed"], done.out
+        assert "building" not in result.err
+        assert result.data["passed"], result.out
 
 
-def test_the_depot_needs_a_token_to_publish(story: Story) -> None:
-    """Without one: exit code 8 and the way to get one; nothing is stored."""
-    anonymous = {name: value for name, value in story.depot.items() if name != "STEAD_TOKEN"}
-    done = stead("pkg", "upload", story.redis["artifact"], env=anonymous)
-    assert done.code == 8, done.err
-    assert "token" in done.err
+def test_upload_without_a_token_is_denied(demo: DemoScenario) -> None:
+    anonymous = {name: value for name, value in demo.depot.items() if name != "STEAD_TOKEN"}
+    result = stead("pkg", "upload", demo.redis["artifact"], env=anonymous)
+    assert result.code == 8, result.err
+    assert "token" in result.err
 
 
-def test_both_packages_are_unstable_and_stable(story: Story) -> None:
+def test_promoted_packages_are_in_the_unstable_and_stable_channels(demo: DemoScenario) -> None:
     """Every upload lands in unstable; promotion adds stable."""
-    assert story.stable == {"redis": {"unstable", "stable"}, "guestbook": {"unstable", "stable"}}
+    assert demo.published_channels == {
+        "redis": {"unstable", "stable"},
+        "guestbook": {"unstable", "stable"},
+    }
 
 
-def test_a_host_without_the_key_refuses_to_install(story: Story, tmp_path: Path) -> None:
+def test_a_host_without_the_key_refuses_to_install(demo: DemoScenario, tmp_path: Path) -> None:
     """Keys are pinned: the error names the command that fetches the key."""
-    assert story.stable
-    env = {"STEAD_ROOT": str(tmp_path), "STEAD_DEPOT_URL": story.depot["STEAD_DEPOT_URL"]}
-    done = stead("pkg", "install", "tale/redis", env=env)
-    assert done.code == 4, done.err
-    assert "stead origin key download tale" in done.err
+    assert demo.published_channels
+    env = {"STEAD_ROOT": str(tmp_path), "STEAD_DEPOT_URL": demo.depot["STEAD_DEPOT_URL"]}
+    result = stead("pkg", "install", "tale/redis", env=env)
+    assert result.code == 4, result.err
+    assert "stead origin key download tale" in result.err
     assert not list((tmp_path / "pkgs").glob("*/*/*/*"))
 
 
-def test_a_bound_service_waits_for_its_producer(story: Story) -> None:
-    """The guestbook was loaded first: it says what it waits for, and starts when redis is there."""
-    assert story.loaded
-    assert "redis" in story.before_bind["because"], story.before_bind
+def test_service_waits_for_the_service_that_it_binds_to(demo: DemoScenario) -> None:
+    """The guestbook is loaded before Redis, and its status reports what it is waiting for."""
+    assert demo.loaded_services
+    assert "redis" in demo.status_before_redis["because"], demo.status_before_redis
 
 
-def test_both_services_get_ready_and_healthy(story: Story) -> None:
-    """Ready and healthy are what probes said, not that a process exists."""
-    for row in story.loaded.values():
+def test_both_services_get_ready_and_healthy(demo: DemoScenario) -> None:
+    for row in demo.loaded_services.values():
         assert row["ready"] is True
         assert row["pid"] > 0
 
 
-def test_the_application_writes_to_redis_and_reads_it_back(story: Story) -> None:
-    """Redis itself has what the page shows."""
-    assert story.used["entries"] == ["Ada"]
-    query = ("redis-cli", "-p", str(story.ports["redis"]), "lrange", "guestbook:entries", "0", "-1")
-    # the order of tests is random; after the last stage redis is gone, and rightly so
-    if "stopped" not in vars(story):
-        assert (
-            story.ok("pkg", "exec", "tale/redis", *query, env=story.host_env).out.strip() == "Ada"
-        )
+def test_the_application_writes_to_redis_and_reads_it_back(demo: DemoScenario) -> None:
+    assert demo.page_with_entry["entries"] == ["Ada"]
+    query = ("redis-cli", "-p", str(demo.ports["redis"]), "lrange", "guestbook:entries", "0", "-1")
+    # Tests run in random order, so the final stage may already have stopped Redis.
+    if "shutdown_exit_code" not in vars(demo):
+        assert demo.ok("pkg", "exec", "tale/redis", *query, env=demo.host_env).out.strip() == "Ada"
 
 
-def test_a_config_change_reaches_the_running_process(story: Story) -> None:
-    """The reconfigure hook hands it over: same process, new title."""
-    assert story.reconfigured["title"] == "Renamed"
-    before, after = story.reconfigured["pids"]
+def test_a_config_change_reaches_the_running_process(demo: DemoScenario) -> None:
+    """The reconfigure hook applies the new title without a restart."""
+    assert demo.reconfigured_page["title"] == "Renamed"
+    before, after = demo.reconfigured_page["pids"]
     assert before == after
 
 
-def test_a_second_release_is_taken_from_the_channel(story: Story) -> None:
-    """The old release stays installed; data and configuration stay."""
-    assert story.second["entries"] == ["Ada"]
-    assert story.second["title"] == "Renamed"
-    assert len(story.second["installed"]) == 2
+def test_service_updates_to_a_new_release_in_its_channel(demo: DemoScenario) -> None:
+    """The update keeps the data, the configuration and the old release."""
+    assert demo.updated_page["entries"] == ["Ada"]
+    assert demo.updated_page["title"] == "Renamed"
+    assert len(demo.updated_page["installed"]) == 2
 
 
-def test_everything_stops_and_nothing_is_left(story: Story) -> None:
-    """Exit 0, ports closed, no process, and no privileged file was needed."""
-    assert story.stopped == 0
-    for port in story.ports.values():
+def test_shutdown_leaves_no_process_or_open_port(demo: DemoScenario) -> None:
+    assert demo.shutdown_exit_code == 0
+    for port in demo.ports.values():
         with socket.socket() as probe:
             assert probe.connect_ex(("127.0.0.1", port)) != 0
-    assert not running_under(story.home / "host")
-    assert (story.home / "host").stat().st_uid == os.getuid()
+    assert not running_under(demo.home / "host")
+    assert (demo.home / "host").stat().st_uid == os.getuid()

@@ -1,6 +1,6 @@
-"""The tutorials and the README's tour are run as a person would type them.
+"""Run the commands in the tutorials and in the README's tour.
 
-Every `sh` block in order in one shell; every `text` block must show.
+The `sh` blocks of a page run in order in one shell. The `text` blocks are the expected output.
 """
 
 import socket
@@ -10,23 +10,27 @@ import pytest
 
 from tests.support.fleet.demo_stages import running_under
 from tests.support.paths import PROJECT
-from tests.support.tutorials import WITH_HOSTS, blocks, missing, type_page, typed
+from tests.support.tutorials import (
+    WITH_HOSTS,
+    blocks,
+    find_missing_lines,
+    run_shell_script,
+    type_page,
+)
 
 TUTORIALS = sorted({*(PROJECT / "docs" / "tutorials").glob("*.md")} - {WITH_HOSTS})
 
 
-def test_an_expected_line_that_is_not_shown_is_found() -> None:
-    """The check itself: order matters, `…` stands for anything, white space does not matter."""
-    assert missing(["a … c", "d"], ["x", "a  b c", "d"]) == []
-    assert missing(["d", "a … c"], ["a b c", "d"]) == ["a … c"]
-    assert missing(["e"], ["d"]) == ["e"]
+def test_output_comparison_reports_missing_lines() -> None:
+    """Order matters, `…` is a wildcard, and the amount of whitespace is ignored."""
+    assert find_missing_lines(["a … c", "d"], ["x", "a  b c", "d"]) == []
+    assert find_missing_lines(["d", "a … c"], ["a b c", "d"]) == ["a … c"]
+    assert find_missing_lines(["e"], ["d"]) == ["e"]
 
 
 @pytest.mark.slow
-def test_the_tour_of_the_readme_works_typed_at_once(tmp_path: Path) -> None:
-    """No line waits for a person: the servers are asked the moment they were started. Only the
-    depot's port is another one.
-    """
+def test_readme_tour_works_without_pauses_between_commands(tmp_path: Path) -> None:
+    """Commands must tolerate servers that are still starting. Only the depot's port is changed."""
     (tour,) = (
         body for body, _ in blocks((PROJECT / "README.md").read_text()) if "stead plan init" in body
     )
@@ -39,8 +43,10 @@ def test_the_tour_of_the_readme_works_typed_at_once(tmp_path: Path) -> None:
         + tour.replace("stead depot serve ", f"stead depot serve --port {port} ")
         + "\nwait\n"
     )
-    code, shown = typed(script, tmp_path, timeout_s=90, STEAD_DEPOT_URL=f"http://127.0.0.1:{port}")
-    assert code == 0, shown
+    code, output = run_shell_script(
+        script, tmp_path, timeout_s=90, STEAD_DEPOT_URL=f"http://127.0.0.1:{port}"
+    )
+    assert code == 0, output
     expected = [
         "building me/hello/0.1.0/… for …",
         "…, in channel stable",
@@ -48,13 +54,13 @@ def test_the_tour_of_the_readme_works_typed_at_once(tmp_path: Path) -> None:
         "… Hello, world",
         "stopped hello",
     ]
-    assert not missing(expected, shown.splitlines()), shown
-    assert not running_under(tmp_path), "left running"
+    assert not find_missing_lines(expected, output.splitlines()), output
+    assert not running_under(tmp_path), "processes are still running"
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("page", TUTORIALS, ids=lambda page: page.stem)
-def test_a_tutorial_does_what_it_says(page: Path, tmp_path: Path) -> None:
-    """Typed from top to bottom in an empty folder, which is also the home directory."""
+def test_tutorial_prints_the_documented_output(page: Path, tmp_path: Path) -> None:
+    """The tutorial runs in an empty directory, which is also the home directory."""
     type_page(page, tmp_path, timeout_s=300)

@@ -1,4 +1,8 @@
-"""The packaged web server in front of real services: no change makes a request fail."""
+"""End-to-end tests of Stead's reverse proxy, the Caddy-based package `web-server`.
+
+A real supervisor runs the proxy in front of two applications, `shop` and `blog`. By default, they
+respond with their name, the request path and the forwarded protocol.
+"""
 
 from __future__ import annotations
 
@@ -109,10 +113,10 @@ class Server(http.server.ThreadingHTTPServer):
 server = Server(("127.0.0.1", int(sys.argv[2])), Handler)
 signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.shutdown).start())
 server.serve_forever()
-server.server_close()  # when the requests in progress have ended
+server.server_close()  # This waits for the requests in progress.
 """
 SCRIPTS = ("public/{}.js", "public/{}.js.map", "public/.{}.js")
-UPLOAD = 50_000_000
+UPLOAD_BYTES = 50_000_000
 RUN = '#!/bin/sh\nexec python3 {{pkg.path}}/server.py "{{cfg.word}}" {{cfg.port}}\n'
 READY = "[ready]\nhttp = 'http://127.0.0.1:{{cfg.port}}/'\ninterval_s = 0.1\n"
 
@@ -124,15 +128,15 @@ def proxy() -> Path:
 
 @pytest.fixture
 def root(proxy: Path, tmp_path: Path) -> Root:
-    """A root with the web server and two applications."""
-    found = Root(tmp_path / "root")
-    InstalledTree(found).install(proxy / "web-server.hart", KeyCache(proxy / "keys").public)
+    """Return a root directory in which the proxy and both applications are installed."""
+    stead_root = Root(tmp_path / "root")
+    InstalledTree(stead_root).install(proxy / "web-server.hart", KeyCache(proxy / "keys").public)
     for name in ("shop", "blog"):
-        lay_application(found, name)
-    return found
+        install_application(stead_root, name)
+    return stead_root
 
 
-def lay_application(root: Root, name: str, version: int = 0) -> Path:
+def install_application(root: Root, name: str, version: int = 0) -> Path:
     scripts = dict.fromkeys(
         (*(name.format(version) for name in SCRIPTS), "private.js"), f"script {version}"
     )
@@ -155,52 +159,56 @@ def lay_application(root: Root, name: str, version: int = 0) -> Path:
 
 
 class Clients:
-    """Each asks again and again on one connection, as browsers do, and opens another one only when
-    the server has closed it.
+    """Threads that send requests continuously on keep-alive connections, like browsers.
+
+    `responses` counts the responses by application name, and the failures by exception.
     """
 
     def __init__(self, port: int, *domains: str) -> None:
-        self.port, self.domains, self.answers, self.over = (
+        self.port, self.domains, self.responses, self.stopped = (
             port,
             domains,
             Counter[str](),
             threading.Event(),
         )
 
-    def ask(self, domain: str) -> None:
+    def send_requests(self, domain: str) -> None:
         with closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)) as connection:
-            while not self.over.is_set():
+            while not self.stopped.is_set():
                 try:
                     connection.request("GET", "/", headers={"Host": domain})
-                    answer = connection.getresponse()
-                    self.answers[answer.read().decode().split()[0]] += 1
+                    response = connection.getresponse()
+                    self.responses[response.read().decode().split()[0]] += 1
                 except (OSError, http.client.HTTPException) as error:
-                    self.answers[repr(error)] += 1
+                    self.responses[repr(error)] += 1
                     connection.close()
                 time.sleep(0.005)
 
     @contextmanager
-    def asking(self) -> Iterator[Counter[str]]:
-        threads = [threading.Thread(target=self.ask, args=(domain,)) for domain in self.domains * 4]
+    def running(self) -> Iterator[Counter[str]]:
+        threads = [
+            threading.Thread(target=self.send_requests, args=(domain,))
+            for domain in self.domains * 4
+        ]
         for thread in threads:
             thread.start()
         try:
-            yield self.answers
+            yield self.responses
         finally:
-            self.over.set()
+            self.stopped.set()
             for thread in threads:
                 thread.join()
 
 
 @contextmanager
-def served(root: Root, more: str = "") -> Iterator[tuple[Supervised, int, int]]:
-    """The web server with its ports for http and https."""
-    port, secure = free_port(), free_port()
+def running_proxy(root: Root, extra_config: str = "") -> Iterator[tuple[Supervised, int, int]]:
+    """Run the proxy and both applications. Yield the host, the HTTP port and the HTTPS port."""
+    port, https_port = free_port(), free_port()
     with supervised(root, "--own-user") as host:
         host.ask(
             "config apply",
             group="web-server.default",
-            body=f"http-port = {port}\nhttps-port = {secure}\n{more}".encode(),
+            body=f"http-port = {port}\nhttps-port = {https_port}\n{extra_config}".encode(),
         )
         for name in ("stead/web-server", "t/shop", "t/blog"):
             host.load(name, warm_up_s=0)
@@ -210,37 +218,36 @@ def served(root: Root, more: str = "") -> Iterator[tuple[Supervised, int, int]]:
                 group=f"{name}.default",
                 body=f'web.domains = "{name}.example.org"\n'.encode(),
             )
-        yield host, port, secure
+        yield host, port, https_port
 
 
-def certify(root: Root, domain: str, days: int = 2) -> Path:
-    """A certificate for a domain, where the web server looks for it. Returns the authority's, for
-    clients.
-    """
-    folder = root.service("web-server") / "data" / "certificates" / domain.replace("*", "_")
-    folder.mkdir(parents=True)
-    key, begin = (
+def install_certificate(root: Root, domain: str, days: int = 2) -> Path:
+    """Install a self-signed certificate in the proxy, and return its path for clients to trust."""
+    directory = root.service("web-server") / "data" / "certificates" / domain.replace("*", "_")
+    directory.mkdir(parents=True)
+    key, not_before = (
         ec.generate_private_key(ec.SECP256R1()),
         datetime.fromtimestamp(clock.wall(), UTC) - timedelta(days=10),
     )
-    name, end = (
+    name, not_after = (
         x509.Name.from_rfc4514_string("CN=test"),
         datetime.fromtimestamp(clock.wall(), UTC) + timedelta(days=days),
     )
-    made = x509.CertificateBuilder(
-        name, name, key.public_key(), x509.random_serial_number(), begin, end
+    certificate_builder = x509.CertificateBuilder(
+        name, name, key.public_key(), x509.random_serial_number(), not_before, not_after
     )
-    signed = made.add_extension(
+    certificate = certificate_builder.add_extension(
         x509.SubjectAlternativeName([x509.DNSName(domain)]), critical=False
     ).sign(key, hashes.SHA256())
-    (folder / "privkey.pem").write_bytes(
+    (directory / "privkey.pem").write_bytes(
         key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     )
-    (folder / "fullchain.pem").write_bytes(signed.public_bytes(Encoding.PEM))
-    return folder / "fullchain.pem"
+    (directory / "fullchain.pem").write_bytes(certificate.public_bytes(Encoding.PEM))
+    return directory / "fullchain.pem"
 
 
 def get(port: int, domain: str, path: str = "/", **headers: str) -> tuple[int, str]:
+    """Send a GET request, and return the status with the redirect location or the body."""
     with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
         connection.request(
             "GET",
@@ -248,8 +255,8 @@ def get(port: int, domain: str, path: str = "/", **headers: str) -> tuple[int, s
             headers={"Host": domain}
             | {name.replace("_", "-"): value for name, value in headers.items()},
         )
-        answer = connection.getresponse()
-        return answer.status, answer.getheader("Location") or answer.read().decode()
+        response = connection.getresponse()
+        return response.status, response.getheader("Location") or response.read().decode()
 
 
 def until_served(host: Supervised, port: int) -> None:
@@ -261,65 +268,69 @@ def until_served(host: Supervised, port: int) -> None:
     )
 
 
-def test_requests_are_counted_for_the_figures_of_their_group(root: Root) -> None:
-    with served(root) as (host, port, _):
+def test_requests_and_errors_are_counted_per_service_group(root: Root) -> None:
+    with running_proxy(root) as (host, port, _):
         until_served(host, port)
         assert get(port, "shop.example.org", "/breaks")[0] == 502
         assert get(port, "blog.example.org", "/js/missing")[0] == 404
         with pytest.raises(http.client.HTTPException):
             get(port, "shop.example.org", "/truncated")
-        assert get(port, "blog.example.org", "/polls")[0] == 200  # Its clients may give up.
-        for name, patience_s in (("shop", 0.2), ("shop", 5.5), ("blog", 5.5)):
+        # After this slow success, a client that gives up on `blog` does not count as an error.
+        assert get(port, "blog.example.org", "/polls")[0] == 200
+        for name, wait_s in (("shop", 0.2), ("shop", 5.5), ("blog", 5.5)):
             with socket.create_connection(("127.0.0.1", port)) as client:
                 client.sendall(f"GET /hangs HTTP/1.1\r\nHost: {name}.example.org\r\n\r\n".encode())
-                time.sleep(patience_s)
-        host.ask("stop", name="web-server", wait_s=60)  # it writes its counts when it ends
+                time.sleep(wait_s)
+        host.ask("stop", name="web-server", wait_s=60)  # The proxy writes its counters on exit.
         (counts,) = read_request_counts(root.service("web-server") / REQUEST_COUNTERS_DIR).values()
-        assert {group: each["errors"] for group, each in counts.items()} == {
+        assert {group: counters["errors"] for group, counters in counts.items()} == {
             "shop.default": 3,
             "blog.default": 0,
         }
-        assert all(each["requests"] >= 2 and each["waited_s"] > 0 for each in counts.values())
+        assert all(
+            counters["requests"] >= 2 and counters["waited_s"] > 0 for counters in counts.values()
+        )
 
 
-def test_changes_of_services_and_of_the_web_server_fail_no_request(root: Root) -> None:
-    with served(root) as (host, port, _):
+def test_restarts_and_configuration_changes_fail_no_request(root: Root) -> None:
+    with running_proxy(root) as (host, port, _):
         until_served(host, port)
         assert get(port, "other.example.org")[0] == 404
         clients = Clients(port, "shop.example.org", "blog.example.org")
-        with clients.asking() as answers:
+        with clients.running() as responses:
 
-            def goes_on() -> None:
-                before = Counter(answers)
+            def wait_for_traffic() -> None:
+                before = Counter(responses)
                 host.until(
-                    "both are asked",
-                    lambda: all(answers[name] > before[name] + 20 for name in ("shop", "blog")),
+                    "both applications have served more requests",
+                    lambda: all(responses[name] > before[name] + 20 for name in ("shop", "blog")),
                 )
 
-            goes_on()
+            wait_for_traffic()
             host.ask("restart", name="shop", wait_s=60)
-            goes_on()
+            wait_for_traffic()
             host.ask(
                 "config apply",
                 group="blog.default",
                 body=b'web.domains = ["blog.example.org", "www.example.org"]\n',
             )
             host.until(
-                "it has another domain",
+                "the new domain is served",
                 lambda: get(port, "www.example.org") == (200, "blog / http"),
             )
             host.ask("restart", name="web-server", wait_s=60)
-            goes_on()
+            wait_for_traffic()
             host.ask("config apply", group="web-server.default", body=b"access-log = false\n")
-            goes_on()
+            wait_for_traffic()
             host.kill_supervisor()
-            goes_on()
-            assert set(answers) == {"shop", "blog"}, answers
+            wait_for_traffic()
+            assert set(responses) == {"shop", "blog"}, responses
             os.kill(host.row("web-server")["pid"], signal.SIGKILL)
-            goes_on()
-        failed = sum(count for name, count in answers.items() if name not in ("shop", "blog"))
-        assert failed <= len(clients.domains) * 4, answers  # those in progress
-        assert not any("refused" in name for name in answers), answers
+            wait_for_traffic()
+        failed = sum(count for name, count in responses.items() if name not in ("shop", "blog"))
+        # Only the requests that were in progress when the proxy was killed may fail.
+        assert failed <= len(clients.domains) * 4, responses
+        assert not any("refused" in name for name in responses), responses
 
 
 def test_expelling_one_of_ten_hosts_fails_no_request(root: Root, tmp_path: Path) -> None:
@@ -345,55 +356,58 @@ def test_expelling_one_of_ten_hosts_fails_no_request(root: Root, tmp_path: Path)
         request = {"command": "ring expel", "member": "h9"}
         hosts[0].load("stead/web-server")
         for host in hosts[1:]:
-            lay_application(host.root, "shop")
+            install_application(host.root, "shop")
             host.load("t/shop")
-        hosts[0].until("it is served", lambda: get(port, "shop.example.org")[0] == 200)
-        with Clients(port, "shop.example.org").asking() as answers:
+        hosts[0].until("the application is served", lambda: get(port, "shop.example.org")[0] == 200)
+        with Clients(port, "shop.example.org").running() as responses:
             started_at = time.monotonic()
             reply = hosts[2].ask(
                 "remote", call={"token": token, "on": "h1", "id": "0" * 32, "request": request}
             )
             elapsed_s = time.monotonic() - started_at
             hosts[9].until(
-                "it is cut off", lambda: hosts[9].ask("ring status")["counts"]["suspect"]
+                "the expelled host is disconnected",
+                lambda: hosts[9].ask("ring status")["counts"]["suspect"],
             )
-        print(f"expelled in {elapsed_s:.1f} s; {answers}")
-        assert (len(reply["members"]), set(answers)) == (9, {"shop"})
+        print(f"expelled in {elapsed_s:.1f} s; {responses}")
+        assert (len(reply["members"]), set(responses)) == (9, {"shop"})
         assert all(host.ask("ring status")["counts"]["alive"] == 9 for host in hosts[:9])
 
 
-def test_streams_and_large_uploads_pass_as_they_come(root: Root) -> None:
-    with served(root) as (host, port, _):
+def test_upgrades_event_streams_and_large_uploads_pass_through(root: Root) -> None:
+    with running_proxy(root) as (host, port, _):
         until_served(host, port)
         head = "GET /{} HTTP/1.1\r\nHost: shop.example.org\r\nAccept-Encoding: identity\r\n{}\r\n"
         with (
-            socket.create_connection(("127.0.0.1", port), timeout=60) as plain,
-            plain.makefile("rb") as answer,
+            socket.create_connection(("127.0.0.1", port), timeout=60) as tcp_socket,
+            tcp_socket.makefile("rb") as response,
         ):
-            plain.sendall(head.format("chat", "Connection: Upgrade\r\nUpgrade: chat\r\n").encode())
-            assert b" 101 " in answer.readline()
-            assert list(iter(answer.readline, b"\r\n"))
-            plain.sendall(b"hello\n")
-            assert answer.readline() == b"HELLO\n"
+            tcp_socket.sendall(
+                head.format("chat", "Connection: Upgrade\r\nUpgrade: chat\r\n").encode()
+            )
+            assert b" 101 " in response.readline()
+            assert list(iter(response.readline, b"\r\n"))
+            tcp_socket.sendall(b"hello\n")
+            assert response.readline() == b"HELLO\n"
         with (
-            socket.create_connection(("127.0.0.1", port), timeout=60) as plain,
-            plain.makefile("rb") as answer,
+            socket.create_connection(("127.0.0.1", port), timeout=60) as tcp_socket,
+            tcp_socket.makefile("rb") as response,
         ):
-            plain.sendall(head.format("events", "").encode())
-            assert any(line == b"data: first\n" for line in iter(answer.readline, b""))
+            tcp_socket.sendall(head.format("events", "").encode())
+            assert any(line == b"data: first\n" for line in iter(response.readline, b""))
             assert get(port, "shop.example.org", "/continue")[0] == 200
-            assert any(line == b"data: last\n" for line in iter(answer.readline, b""))
+            assert any(line == b"data: last\n" for line in iter(response.readline, b""))
         with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
             connection.request(
-                "POST", "/", body=bytes(UPLOAD), headers={"Host": "shop.example.org"}
+                "POST", "/", body=bytes(UPLOAD_BYTES), headers={"Host": "shop.example.org"}
             )
-            assert connection.getresponse().read() == str(UPLOAD).encode()
+            assert connection.getresponse().read() == str(UPLOAD_BYTES).encode()
 
 
 def test_a_service_can_respond_while_the_upload_is_running(root: Root) -> None:
     lines = (b"data: first\n", b"data: last\n")
     chunks = [b"%x\r\n%b\r\n" % (len(line), line) for line in lines]
-    with served(root) as (host, port, _):
+    with running_proxy(root) as (host, port, _):
         until_served(host, port)
         for headers, first, last in (
             ({"Content-Length": str(sum(map(len, lines)))}, *lines),
@@ -414,22 +428,24 @@ def test_a_service_can_respond_while_the_upload_is_running(root: Root) -> None:
                     assert (response.read(), response.will_close) == (lines[1], True)
 
 
-def test_a_certificate_is_used_as_soon_as_it_is_there(root: Root) -> None:
-    """Then http leads to https, but not for requests that a balancer has received by https."""
-    with served(root, 'trusted-proxies = ["127.0.0.0/8"]\n') as (host, port, secure):
+def test_new_certificate_is_used_without_a_restart(root: Root) -> None:
+    """HTTP then redirects to HTTPS, unless a trusted load balancer has already terminated TLS."""
+    with running_proxy(root, 'trusted-proxies = ["127.0.0.0/8"]\n') as (host, port, https_port):
         until_served(host, port)
-        authority = certify(root, "shop.example.org")
-        host.until("http leads to https", lambda: get(port, "shop.example.org", "/a?b=1")[0] == 308)
+        ca_file = install_certificate(root, "shop.example.org")
+        host.until(
+            "HTTP redirects to HTTPS", lambda: get(port, "shop.example.org", "/a?b=1")[0] == 308
+        )
         assert get(port, "shop.example.org", "/a?b=1") == (
             308,
-            f"https://shop.example.org:{secure}/a?b=1",
+            f"https://shop.example.org:{https_port}/a?b=1",
         )
         assert get(port, "shop.example.org", X_Forwarded_Proto="https") == (200, "shop / https")
         assert get(port, "blog.example.org") == (200, "blog / http")
-        context = ssl.create_default_context(cafile=str(authority))
+        context = ssl.create_default_context(cafile=str(ca_file))
         with (
-            socket.create_connection(("127.0.0.1", secure), timeout=60) as plain,
-            context.wrap_socket(plain, server_hostname="shop.example.org") as connection,
+            socket.create_connection(("127.0.0.1", https_port), timeout=60) as tcp_socket,
+            context.wrap_socket(tcp_socket, server_hostname="shop.example.org") as connection,
         ):
             connection.sendall(
                 b"GET /x HTTP/1.1\r\nHost: shop.example.org\r\nConnection: close\r\n\r\n"
@@ -446,46 +462,50 @@ def test_a_certificate_is_used_as_soon_as_it_is_there(root: Root) -> None:
             200,
             "blog /.well-known/acme-challenge/none http",
         )
-        certify(root, "*.example.org")
-        host.until("the other domain has one, too", lambda: get(port, "blog.example.org")[0] == 308)
+        install_certificate(root, "*.example.org")
+        host.until(
+            "the wildcard certificate is used", lambda: get(port, "blog.example.org")[0] == 308
+        )
 
 
-def test_a_certificate_that_has_ended_gives_way_to_a_valid_one(root: Root) -> None:
-    certify(root, "shop.example.org", days=-1)
-    context = ssl.create_default_context(cafile=str(certify(root, "*.example.org")))
+def test_valid_wildcard_certificate_is_preferred_to_an_expired_one(root: Root) -> None:
+    install_certificate(root, "shop.example.org", days=-1)
+    context = ssl.create_default_context(cafile=str(install_certificate(root, "*.example.org")))
     with (
-        served(root) as (_, _, secure),
-        socket.create_connection(("127.0.0.1", secure), timeout=60) as plain,
-        context.wrap_socket(plain, server_hostname="shop.example.org") as connection,
+        running_proxy(root) as (_, _, https_port),
+        socket.create_connection(("127.0.0.1", https_port), timeout=60) as tcp_socket,
+        context.wrap_socket(tcp_socket, server_hostname="shop.example.org") as connection,
     ):
         assert connection.getpeercert()["subjectAltName"] == (("DNS", "*.example.org"),)
 
 
-def test_requests_move_to_the_next_copy_of_a_service(root: Root, tmp_path: Path) -> None:
-    """Also those that a web server must not repeat, and although the program ends at once at its
-    signal.
-    """
+def test_requests_move_to_the_new_instance_of_a_restarted_service(
+    root: Root, tmp_path: Path
+) -> None:
+    """No request fails or needs a retry, even though the application exits without draining."""
     application = Application("python", tmp_path, free_port(), drain_s=5)
     application.install_release(root)
-    with served(root) as (host, port, _):
+    with running_proxy(root) as (host, port, _):
         host.ask("unload", name="shop")
         host.load("bench/web", warm_up_s=0)
         host.ask("config apply", group="web.default", body=b'web.domains = "shop.example.org"\n')
-        host.until("it is served", lambda: get(port, "shop.example.org") == (200, "ok"))
+        host.until(
+            "the application is served", lambda: get(port, "shop.example.org") == (200, "ok")
+        )
         load = LoadGenerator(port, rate=100, upload_s=1)
         with load.running():
             host.until("a WebSocket is open", lambda: load.websocket_connect_times_s)
-            for _ in range(2):  # the second one ends the trial of the first one
+            for _ in range(2):  # The second restart ends the first one's health-check period.
                 host.ask("restart", name="web", wait_s=60)
             host.until(
-                "it was closed, and opened again", lambda: len(load.websocket_connect_times_s) > 1
+                "the WebSocket has reconnected", lambda: len(load.websocket_connect_times_s) > 1
             )
         assert load.failed == {}
         assert load.results[RETRIED] == 0
 
 
-def test_an_error_names_its_setting(root: Root) -> None:
-    with served(root, "wait-s = 1\nheader-kb = 8\nupload-mb = 1\n") as (host, port, _):
+def test_error_response_names_the_relevant_setting(root: Root) -> None:
+    with running_proxy(root, "wait-s = 1\nheader-kb = 8\nupload-mb = 1\n") as (host, port, _):
         until_served(host, port)
         status, text = get(port, "shop.example.org", Cookie="x" * 9000)
         assert (status, "are 9 KiB, more than 8 (header-kb of the web server)" in text) == (
@@ -498,29 +518,31 @@ def test_an_error_names_its_setting(root: Root) -> None:
             (1 + (1 << 20), True, 413),
         ):
             with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
-                with suppress(ConnectionError):  # the answer comes before the end of the upload
+                with suppress(ConnectionError):  # The proxy responds before the upload ends.
                     connection.request(
                         "POST",
                         "/",
                         body=iter([bytes(size)]) if chunked else bytes(size),
                         headers={"Host": "shop.example.org"},
                     )
-                answer = connection.getresponse()
-                assert (answer.status, b"upload-mb" in answer.read()) == (status, status == 413)
+                response = connection.getresponse()
+                assert (response.status, b"upload-mb" in response.read()) == (status, status == 413)
         status, text = get(port, "shop.example.org", "/breaks")
         assert (status, "closed the connection" in text) == (502, True), text
         host.ask("stop", name="shop", wait_s=60)
-        host.until("no member answers", lambda: get(port, "shop.example.org")[0] == 503)
+        host.until(
+            "the application is unavailable", lambda: get(port, "shop.example.org")[0] == 503
+        )
         assert "within 1 s (wait-s of the web server)" in get(port, "shop.example.org")[1]
         log = root.service("web-server")
         host.until(
-            "the log has it",
-            lambda: any("header-kb" in each.read_text() for each in log.glob("logs/*.log")),
+            "the error is logged",
+            lambda: any("header-kb" in path.read_text() for path in log.glob("logs/*.log")),
         )
 
 
 def test_a_request_cannot_leave_the_published_paths(root: Root) -> None:
-    with served(root) as (host, port, _):
+    with running_proxy(root) as (host, port, _):
         until_served(host, port)
         host.ask("config apply", group="shop.default", body=b'web.paths = "/public"\n')
         host.until(
@@ -545,10 +567,10 @@ def test_a_request_cannot_leave_the_published_paths(root: Root) -> None:
 def test_logs_contain_neither_query_strings_nor_headers(root: Root) -> None:
     """A truncated response is logged twice: in the access log, and as a warning."""
 
-    def logged() -> str:
+    def read_logs() -> str:
         return "".join(path.read_text() for path in root.service("web-server").glob("logs/*.log"))
 
-    with served(root) as (host, port, _):
+    with running_proxy(root) as (host, port, _):
         until_served(host, port)
         assert get(port, "shop.example.org", "/reset?token=S3CRET") == (
             200,
@@ -557,9 +579,10 @@ def test_logs_contain_neither_query_strings_nor_headers(root: Root) -> None:
         with suppress(http.client.HTTPException, ConnectionError):
             get(port, "shop.example.org", "/truncated?S3CRET", X_Api_Key="S3CRET")
         host.until(
-            "all are logged", lambda: "/reset" in logged() and logged().count("/truncated") >= 2
+            "all requests are logged",
+            lambda: "/reset" in read_logs() and read_logs().count("/truncated") >= 2,
         )
-        assert "S3CRET" not in logged()
+        assert "S3CRET" not in read_logs()
 
 
 def test_the_etag_of_a_compressed_response_works_in_if_match(root: Root) -> None:
@@ -569,7 +592,7 @@ def test_the_etag_of_a_compressed_response_works_in_if_match(root: Root) -> None
             response = connection.getresponse()
             return response.getheader("ETag"), response.read()
 
-    with served(root) as (host, port, _):
+    with running_proxy(root) as (host, port, _):
         until_served(host, port)
         for encoding in ("gzip", "zstd"):
             etag, _ = send("GET", {"Accept-Encoding": encoding})
@@ -581,21 +604,25 @@ def test_the_etag_of_a_compressed_response_works_in_if_match(root: Root) -> None
         )
 
 
-def test_open_pages_find_the_scripts_of_the_release_before_for_an_hour(root: Root) -> None:
-    with served(root) as (host, port, _):
+def test_assets_of_the_previous_release_are_served_for_an_hour(root: Root) -> None:
+    """Pages that were opened before an update may still request the old scripts."""
+    with running_proxy(root) as (host, port, _):
         until_served(host, port)
         assert get(port, "shop.example.org", "/js/0.js")[0] == 404, (
-            "what the service refuses of its own release stays refused"
+            "the proxy must not serve assets of the current release itself"
         )
-        former = root.path / "pkgs/t/shop/1.0/20260101000000"
-        (former / "public" / "link.js").symlink_to("../private.js")
-        lay_application(root, "shop", 1)
+        old_package = root.path / "pkgs/t/shop/1.0/20260101000000"
+        (old_package / "public" / "link.js").symlink_to("../private.js")
+        install_application(root, "shop", 1)
         host.load("t/shop", force=True)
         host.until(
-            "it is replaced", lambda: get(port, "shop.example.org", "/js/0.js") == (200, "script 0")
+            "the old asset is served",
+            lambda: get(port, "shop.example.org", "/js/0.js") == (200, "script 0"),
         )
         host.ask("restart", name="web-server", wait_s=60)
-        host.until("its next copy serves", lambda: "earlier" not in host.row("web-server"))
+        host.until(
+            "the old proxy instance has exited", lambda: "earlier" not in host.row("web-server")
+        )
         assert get(port, "shop.example.org", "/js/0.js") == (200, "script 0")
         for path in ("0.js.map", ".0.js", "../private.js", "%2e%2e/private.js", "link.js"):
             assert get(port, "shop.example.org", f"/js/{path}")[0] == 404, path
@@ -606,8 +633,8 @@ def test_open_pages_find_the_scripts_of_the_release_before_for_an_hour(root: Roo
         record.write_text(
             json.dumps(
                 [
-                    each | {"ended": earlier} if "ended" in each else each
-                    for each in json.loads(record.read_text())
+                    entry | {"ended": earlier} if "ended" in entry else entry
+                    for entry in json.loads(record.read_text())
                 ]
             )
         )
@@ -616,10 +643,10 @@ def test_open_pages_find_the_scripts_of_the_release_before_for_an_hour(root: Roo
         assert get(port, "shop.example.org", "/js/0.js")[0] == 404
 
 
-def test_http_3_is_offered_and_its_requests_outlast_a_copy_of_the_web_server(
+def test_http3_is_advertised_and_its_requests_survive_a_proxy_restart(
     root: Root, tmp_path: Path
 ) -> None:
-    """The kernel gives their packets to the next copy."""
+    """The upload must complete even though the kernel delivers its packets to the new instance."""
     client, server = (
         tmp_path / "client",
         Path(builder.runtimes.included.__file__).with_name("plans") / "web-server" / "server",
@@ -638,53 +665,57 @@ def test_http_3_is_offered_and_its_requests_outlast_a_copy_of_the_web_server(
         check=True,
         env=os.environ | {"CGO_ENABLED": "0"},
     )
-    authority = certify(root, "shop.example.org")
-    with served(root, "redirect-to-https = false\n") as (host, port, secure):
+    ca_file = install_certificate(root, "shop.example.org")
+    with running_proxy(root, "redirect-to-https = false\n") as (host, port, https_port):
         until_served(host, port)
         with (
-            socket.create_connection(("127.0.0.1", secure), timeout=60) as plain,
-            ssl.create_default_context(cafile=str(authority)).wrap_socket(
-                plain, server_hostname="shop.example.org"
+            socket.create_connection(("127.0.0.1", https_port), timeout=60) as tcp_socket,
+            ssl.create_default_context(cafile=str(ca_file)).wrap_socket(
+                tcp_socket, server_hostname="shop.example.org"
             ) as connection,
         ):
             connection.sendall(b"GET / HTTP/1.1\r\nHost: shop.example.org\r\n\r\n")
-            assert f'Alt-Svc: h3=":{secure}"'.encode() in connection.recv(10_000)
-        asks, body = (
-            [client, authority, f"127.0.0.1:{secure}", "https://shop.example.org/", "1000000"],
+            assert f'Alt-Svc: h3=":{https_port}"'.encode() in connection.recv(10_000)
+        command, body = (
+            [client, ca_file, f"127.0.0.1:{https_port}", "https://shop.example.org/", "1000000"],
             "x" * 1_000_000,
         )
         with subprocess.Popen(
-            asks, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         ) as upload:
             assert upload.stdout.readline() == "connected\n"
             host.ask("restart", name="web-server", wait_s=60)
             host.until(
-                "the earlier copy is to stop",
+                "the old proxy instance is stopping",
                 lambda: host.row("web-server").get("earlier", {}).get("state") == "stopping",
             )
-            assert subprocess.check_output(asks, input=body, text=True) == "connected\n1000000"
+            assert subprocess.check_output(command, input=body, text=True) == "connected\n1000000"
             assert (upload.communicate(body)[0], upload.returncode) == ("1000000", 0)
 
 
-def test_a_name_without_a_certificate_is_refused_and_no_authority_is_asked(root: Root) -> None:
-    with served(root) as (host, port, secure):
+def test_unknown_tls_name_is_rejected_without_requesting_a_certificate(root: Root) -> None:
+    with running_proxy(root) as (host, port, https_port):
         until_served(host, port)
         with (
-            socket.create_connection(("127.0.0.1", secure), timeout=60) as plain,
+            socket.create_connection(("127.0.0.1", https_port), timeout=60) as tcp_socket,
             pytest.raises(ssl.SSLError, match="alert"),
         ):
-            ssl.create_default_context().wrap_socket(plain, server_hostname="other.example.org")
+            ssl.create_default_context().wrap_socket(
+                tcp_socket, server_hostname="other.example.org"
+            )
         assert not any(
-            "obtain" in each.read_text() for each in root.service("web-server").glob("logs/*.log")
+            "obtain" in path.read_text() for path in root.service("web-server").glob("logs/*.log")
         )
 
 
-def test_a_setting_that_caddy_refuses_gets_no_requests(root: Root) -> None:
-    with served(root) as (host, port, secure):
-        settings = f'http-port = {port}\nhttps-port = {secure}\ntrusted-proxies = ["10.0.0.0/33"]\n'
+def test_configuration_that_caddy_rejects_is_rolled_back_before_serving(root: Root) -> None:
+    with running_proxy(root) as (host, port, https_port):
+        settings = (
+            f'http-port = {port}\nhttps-port = {https_port}\ntrusted-proxies = ["10.0.0.0/33"]\n'
+        )
         with suppress(SteadError):
             host.ask("config apply", group="web-server.default", body=settings.encode())
-        host.until("it is rolled back", lambda: "rolled back" in host.log())
+        host.until("the configuration is rolled back", lambda: "rolled back" in host.log())
         assert [
             line
             for line in host.log().splitlines()
@@ -698,8 +729,8 @@ def set_rules(host: Supervised, rules: str) -> None:
     host.ask("config apply", group="web-server.default", body=body, wait_s=60)
 
 
-def test_visitors_stay_until_the_canonical_domain_has_a_certificate(root: Root) -> None:
-    with served(root) as (host, port, secure):
+def test_https_redirect_to_the_canonical_domain_waits_for_its_certificate(root: Root) -> None:
+    with running_proxy(root) as (host, port, https_port):
         domains = b'web.domains = "shop.example.org,www.example.org"'
         host.ask("config apply", group="shop.default", body=domains, wait_s=60)
         set_rules(host, 'canonical-domain = "www.example.org"')
@@ -708,21 +739,21 @@ def test_visitors_stay_until_the_canonical_domain_has_a_certificate(root: Root) 
             host.until(location, lambda: get(port, "shop.example.org") == (308, location))
 
         await_redirect("http://www.example.org/")
-        certify(root, "shop.example.org")
-        await_redirect(f"https://shop.example.org:{secure}/")
-        certify(root, "www.example.org")
-        await_redirect(f"https://www.example.org:{secure}/")
+        install_certificate(root, "shop.example.org")
+        await_redirect(f"https://shop.example.org:{https_port}/")
+        install_certificate(root, "www.example.org")
+        await_redirect(f"https://www.example.org:{https_port}/")
 
 
 def test_a_site_has_a_canonical_domain_access_rules_and_a_maintenance_page(root: Root) -> None:
-    with served(root) as (host, port, _):
+    with running_proxy(root) as (host, port, _):
         until_served(host, port)
         pid = host.row("web-server")["pid"]
         domains = b'web.domains = "shop.example.org,www.example.org"'
         host.ask("config apply", group="shop.default", body=domains, wait_s=60)
         set_rules(host, 'canonical-domain = "shop.example.org"')
         redirect = (308, "http://shop.example.org/a?b")
-        host.until("it redirects", lambda: get(port, "www.example.org", "/a?b") == redirect)
+        host.until("the proxy redirects", lambda: get(port, "www.example.org", "/a?b") == redirect)
 
         set_rules(host, 'allow-from = ["192.0.2.0/24"]')
         assert get(port, "shop.example.org", X_Forwarded_For="192.0.2.1")[0] == 403

@@ -1,4 +1,8 @@
-"""Changes and rollbacks complete in a ring that mixes this version with the previous release."""
+"""Test rollouts and rollbacks in a ring (cluster) that mixes two versions of Stead.
+
+One supervisor runs the current code and the other runs the previous release. Each test runs twice,
+so that each version sends the commands once.
+"""
 
 import json
 import os
@@ -51,7 +55,7 @@ class MixedRing:
             host.until(what, lambda host=host: condition(host))
 
     def until_serving(self, **values):
-        """Wait for processes that were started after their files got these values."""
+        """Wait until the service has restarted with these configuration values on every host."""
 
         def is_serving(host):
             path = host.root.path / "svc/web/config/service.json"
@@ -62,7 +66,7 @@ class MixedRing:
                 and host.row("web")["ready"]
             )
 
-        self.until_all(f"it serves {values}", is_serving)
+        self.until_all(f"the service uses {values}", is_serving)
 
 
 @pytest.fixture(params=["new", "old"])
@@ -82,9 +86,12 @@ def ring(request, tmp_path, strategy):
             hosts[name] = stack.enter_context(supervised(root, *options, stead=program))
             hosts[name].load("t/web", strategy=strategy, policy={"min_healthy_time": "1s"})
         ring = MixedRing(list(hosts.values()), hosts[request.param], programs[request.param])
-        ring.until_all("the trial has passed", lambda host: host.row("web")["has_served"])
         ring.until_all(
-            "both are known", lambda host: host.ask("deploy status")["groups"][0]["members"] == 2
+            "the health-check period has passed", lambda host: host.row("web")["has_served"]
+        )
+        ring.until_all(
+            "both members are known",
+            lambda host: host.ask("deploy status")["groups"][0]["members"] == 2,
         )
         yield ring
         assert [host.ask("ring conflicts") for host in ring.hosts] == [[], []]
@@ -113,7 +120,7 @@ def test_configurations_secrets_files_and_restarts_complete(ring, tmp_path):
     ring.run("config", "apply", GROUP, "crash=true", code=ServiceError.exit_code)
     ring.until_serving(word="good", crash=False)
 
-    # The older member does not report on a replaced secret, and unknown is never shown as good.
+    # The older member cannot confirm a replaced secret, so the current client reports an error.
     unconfirmed = UnavailableError.exit_code if ring.program == STEAD else 0
     for password, code in (("first secret", 0), ("second secret", unconfirmed)):
         ring.run(
@@ -131,13 +138,13 @@ def test_configurations_secrets_files_and_restarts_complete(ring, tmp_path):
     (tmp_path / "motd").write_text("hello")
     ring.run("file", "upload", GROUP, str(tmp_path / "motd"))
     ring.until_all(
-        "it has the file",
+        "the host has the file",
         lambda host: (host.root.path / "svc/web/files/motd").read_text() == "hello",
     )
 
     pids = {host: host.row("web")["pid"] for host in ring.hosts}
     token = ring.run("sup", "token", "create", "--role", "operate").strip()
-    ring.until_all("it has the token", lambda host: host.ask("sup token list"))
+    ring.until_all("the host has the token", lambda host: host.ask("sup token list"))
     ring.run("--on", "all", "svc", "restart", "web", STEAD_SUP_TOKEN=token)
     assert all(host.row("web")["pid"] not in (pid, None) for host, pid in pids.items())
     ring.until_serving(word="good", password=password)

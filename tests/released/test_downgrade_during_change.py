@@ -1,5 +1,7 @@
-"""The way back to a release that knows one copy of a service only, while two run: the one that
-serves is not killed.
+"""Test downgrading Stead during a zero-downtime update of a service.
+
+Two instances of the service run during such an update, but the older Stead supports only one. The
+downgrade must not kill the instance that is serving.
 """
 
 from __future__ import annotations
@@ -20,104 +22,105 @@ from tests.support.supervisor.real_supervisor import Supervised, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-ONE_COPY = "6e80becf"
+SINGLE_INSTANCE_RELEASE = "6e80becf"
 OPTIONS = ("--own-user", "--no-mdns", "--http-disable")
-# at each request, as for a DNS request
-BINDS = '    socket.create_server(("127.0.0.1", 0)).close()\n    status ='
+# This patch makes the server bind a socket for every request, as a DNS lookup would.
+BIND_SOCKET_PATCH = '    socket.create_server(("127.0.0.1", 0)).close()\n    status ='
 
 
 @pytest.fixture(scope="module")
-def earlier(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """The Python of that release."""
-    folder = tmp_path_factory.mktemp("code")
-    return python_for(code_of(ONE_COPY, folder), folder / "python")
+def old_python(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """Return the Python interpreter of the older release."""
+    directory = tmp_path_factory.mktemp("code")
+    return python_for(code_of(SINGLE_INSTANCE_RELEASE, directory), directory / "python")
 
 
-def begin_change(host: Supervised, port: int, listen: str) -> Path:
-    """Until the second release starts beside the first. It goes on when the returned file is
-    there.
-    """
-    package, goes_on = (
+def start_blocked_update(host: Supervised, port: int, listen: str) -> Path:
+    """Start an update whose new instance blocks until the returned file is created."""
+    package, unblock_file = (
         host.root.package(Ident.parse(release(host.root, 1, "two", port, listen=listen, slow=0))),
         host.root.path / "goes-on",
     )
     for name, old, new in (
-        ("hooks/run", "exec ", f"until test -e {goes_on}; do sleep 0.1; done\nexec "),
+        ("hooks/run", "exec ", f"until test -e {unblock_file}; do sleep 0.1; done\nexec "),
         ("service.toml", "deadline_s = 8", "deadline_s = 300"),
-        ("server.py", "    status =", BINDS),
+        ("server.py", "    status =", BIND_SOCKET_PATCH),
     ):
         (package / name).write_text((package / name).read_text().replace(old, new))
     host.load("t/web", force=True, wait_s=0)
-    host.until("two copies run", (host.root.sup / "held" / "web._next.json").exists)
-    return goes_on
+    host.until("two instances are running", (host.root.sup / "held" / "web._next.json").exists)
+    return unblock_file
 
 
 def switch_to(program: str, root: Root) -> subprocess.CompletedProcess[str]:
-    """By the command of that version."""
+    """Switch the supervisor to another version with that version's `sup upgrade` command."""
     command = [program, *STEAD, "sup", "upgrade", f"--root={root.path}", f"--python={program}"]
     return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
 
 
 @pytest.mark.parametrize("listen", [LISTEN, ""], ids=["listen", "own-ports"])
-def test_a_downgrade_during_a_change_fails_no_request(
-    tmp_path: Path, earlier: str, listen: str
+def test_downgrade_during_an_update_fails_no_request(
+    tmp_path: Path, old_python: str, listen: str
 ) -> None:
-    """It is refused while the earlier copy serves, which that version would stop to go on with the
-    change. Later it stops the other.
+    """The downgrade is refused while the old instance serves, because it would stop that one.
+
+    Once the new instance serves, the downgrade succeeds and stops the old instance.
     """
-    root, port, present = (
+    root, port, current_python = (
         Root(tmp_path / "root"),
         free_port(),
         python_for(PROJECT, tmp_path / "python"),
     )
     release(root, 0, "one", port, listen=listen, slow=0)
-    with supervised(root, *OPTIONS, stead=(present, *STEAD)) as host:
-        first = host.load("t/web")["pid"]
-        with clients(port) as answers:
-            goes_on = begin_change(host, port, listen)
-            refused = switch_to(earlier, root)
+    with supervised(root, *OPTIONS, stead=(current_python, *STEAD)) as host:
+        old_pid = host.load("t/web")["pid"]
+        with clients(port) as responses:
+            unblock_file = start_blocked_update(host, port, listen)
+            refused = switch_to(old_python, root)
             assert refused.returncode != 0
             assert "stead svc status web" in refused.stderr
-            assert host.row("web")["pid"] == first
-            goes_on.touch()
+            assert host.row("web")["pid"] == old_pid
+            unblock_file.touch()
             host.until(
-                "the next copy serves", lambda: answers["two"] and host.row("web")["pid"] != first
+                "the new instance serves",
+                lambda: responses["two"] and host.row("web")["pid"] != old_pid,
             )
-            second = host.row("web")["pid"]
-            assert switch_to(earlier, root).returncode == 0
+            new_pid = host.row("web")["pid"]
+            assert switch_to(old_python, root).returncode == 0
             host.until(
-                "one copy is left", lambda: not procfs.is_alive(first) and listeners(port) == 1
+                "one instance is left",
+                lambda: not procfs.is_alive(old_pid) and listeners(port) == 1,
             )
-            before = answers["two"]
-            host.until("it answers", lambda: answers["two"] > before + 20)
-        assert set(answers) <= {"one", "two"}, answers
-        assert host.row("web")["pid"] == second
+            before = responses["two"]
+            host.until(
+                "the new instance has served more requests", lambda: responses["two"] > before + 20
+            )
+        assert set(responses) <= {"one", "two"}, responses
+        assert host.row("web")["pid"] == new_pid
         host.ask("stop", name="web", wait_s=60)
-        host.until("the holder has not kept the port", lambda: is_free(port))
+        host.until("the port is released", lambda: is_free(port))
 
 
-def test_after_a_crash_the_earlier_version_finds_the_copy_that_serves(
-    tmp_path: Path, earlier: str
+def test_older_version_adopts_the_serving_instance_after_a_crash(
+    tmp_path: Path, old_python: str
 ) -> None:
-    """It goes on with the change in its own way: that copy gets the stop signal before the next one
-    starts.
-    """
+    """The older version completes the update by stopping that instance and starting a new one."""
     root, port = Root(tmp_path / "root"), free_port()
     release(root, 0, "one", port, listen="", slow=0)
     with supervised(root, *OPTIONS) as host:
-        first = host.load("t/web")["pid"]
-        goes_on = begin_change(host, port, "")
+        old_pid = host.load("t/web")["pid"]
+        unblock_file = start_blocked_update(host, port, "")
         host.process.kill()
         host.process.wait()
-        with supervised(root, *OPTIONS, stead=(earlier, *STEAD)) as host_before:
-            host_before.until(
-                "the first copy has stopped",
-                lambda: "web: stopping" in host_before.log() and not procfs.is_alive(first),
+        with supervised(root, *OPTIONS, stead=(old_python, *STEAD)) as downgraded_host:
+            downgraded_host.until(
+                "the old instance has stopped",
+                lambda: "web: stopping" in downgraded_host.log() and not procfs.is_alive(old_pid),
             )
             assert (
-                f"process {first} of t/web/1.0/20260101000000 was found running"
-                in host_before.log()
+                f"process {old_pid} of t/web/1.0/20260101000000 was found running"
+                in downgraded_host.log()
             )
-            goes_on.touch()
-            assert host_before.until_again("web", first)["release"].startswith("t/web/1.1/")
+            unblock_file.touch()
+            assert downgraded_host.until_again("web", old_pid)["release"].startswith("t/web/1.1/")
             assert listeners(port) == 1

@@ -1,4 +1,4 @@
-"""Variables that a release has read are still read, each in both of its forms."""
+"""Environment variables of earlier releases still work, with the prefixes STEAD_ and HAB_."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from depot.cli.binlink import choose_link_directory
 from hart.root import Root
 from supervisor.cli.sup_options import build_http_settings, build_ring_settings
 
-RING = {
+RING_OPTIONS = {
     "ring": None,
     "listen_gossip": None,
     "local_gossip": False,
@@ -21,7 +21,7 @@ RING = {
     "sources": (),
     "no_mdns": True,
 }
-HTTP = {
+HTTP_OPTIONS = {
     "no_http": False,
     "listen_http": None,
     "http_open": True,
@@ -32,19 +32,21 @@ HTTP = {
 
 
 @pytest.mark.parametrize("prefix", ["STEAD", "HAB"])
-def test_where_a_supervisor_listens(prefix: str, tmp_path: Path) -> None:
+def test_listen_addresses_are_read_from_the_environment(prefix: str, tmp_path: Path) -> None:
     gossip = build_ring_settings(
-        Root(tmp_path), {f"{prefix}_LISTEN_GOSSIP": "127.0.0.1:1234"}, **RING, network=None
+        Root(tmp_path), {f"{prefix}_LISTEN_GOSSIP": "127.0.0.1:1234"}, **RING_OPTIONS, network=None
     )
     assert gossip.listen == ("127.0.0.1", 1234)
-    assert build_http_settings({f"{prefix}_LISTEN_HTTP": "127.0.0.1:4321"}, **HTTP).listen == (
+    assert build_http_settings(
+        {f"{prefix}_LISTEN_HTTP": "127.0.0.1:4321"}, **HTTP_OPTIONS
+    ).listen == (
         "127.0.0.1",
         4321,
     )
 
 
 @pytest.mark.parametrize("prefix", ["STEAD", "HAB"])
-def test_where_programs_are_linked(
+def test_binlink_directory_is_read_from_the_environment(
     prefix: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv(f"{prefix}_BINLINK_DIR", str(tmp_path))
@@ -58,11 +60,17 @@ def test_where_programs_are_linked(
         ("pkg build", "compression", {"STEAD_COMPRESSION", "HAB_HART_COMPRESSION_LEVEL"}),
     ],
 )
-def test_options_with_a_variable(verb: str, option: str, variables: set[str]) -> None:
-    found = next(
-        each
-        for each in stead.load(verb).params
-        if isinstance(each, click.Option) and each.name == option
+def test_options_keep_their_environment_variables(
+    verb: str, option: str, variables: set[str]
+) -> None:
+    parameter = next(
+        candidate
+        for candidate in stead.load(verb).params
+        if isinstance(candidate, click.Option) and candidate.name == option
     )
-    named = found.envvar or ()
-    assert variables <= {named, *named} if isinstance(named, str) else variables <= set(named)
+    declared = parameter.envvar or ()
+    assert (
+        variables <= {declared, *declared}
+        if isinstance(declared, str)
+        else variables <= set(declared)
+    )

@@ -1,4 +1,8 @@
-"""Isolation with the supervisor or the holder of a release that does not have it."""
+"""Test service isolation (`--isolate`) together with older releases of Stead.
+
+An isolated service has its own user and a restricted view of the file system. The holder is the
+parent process that starts services and outlives supervisor upgrades.
+"""
 
 from __future__ import annotations
 
@@ -20,8 +24,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.mark.parametrize("release", ["79fb560", "6e80becf", "ef783e63", "d3c39a4f"])
-def test_an_older_supervisor_is_not_asked_to_isolate(release: str, tmp_path: Path) -> None:
-    """It would ignore the option, so the command must fail before anything runs."""
+def test_isolate_option_is_rejected_for_an_older_supervisor(release: str, tmp_path: Path) -> None:
+    """The supervisor would ignore the option, so the command must fail before anything runs."""
     old_root = Root(tmp_path / "root")
     lay_package(old_root, "t/web/1/20260101000000")
     (tmp_path / "host.toml").write_text('[service.web]\nident = "t/web"\nisolate = true\n')
@@ -37,7 +41,7 @@ def test_an_older_supervisor_is_not_asked_to_isolate(release: str, tmp_path: Pat
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="creating users requires root")
 @pytest.mark.parametrize("release", ["ef783e63", "d3c39a4f", "89ebd8b4"])
-def test_a_service_gets_its_view_from_an_older_holder(
+def test_service_is_isolated_under_an_older_holder(
     release: str,
     root: Root,  # noqa: F811
     tmp_path: Path,

@@ -1,4 +1,9 @@
-"""A locked ring survives an upgrade, and a release that cannot read its state refuses it."""
+"""Test upgrades and downgrades of Stead in a locked ring.
+
+A locked ring is a cluster that accepts only changes that are signed by a listed operator. A host
+needs a signed permit to run a service group. Releases that predate locking must refuse such a
+ring's state. The `operators` fixture manages the operators' keys.
+"""
 
 from contextlib import ExitStack
 from pathlib import Path
@@ -7,13 +12,13 @@ import pytest
 
 from steadlib.errors import DeniedError, FormatError, ServiceError, UnavailableError
 from supervisor.holder.state_format import get_marker_path
-from tests.support.released.locked_hosts import PRESENT, PREVIOUS, Installations, Machine
+from tests.support.released.locked_hosts import CURRENT, PREVIOUS, Installations, Machine
 from tests.support.ring.operator_keys import People
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
-WITHOUT_LOCK = ("79fb560", "6e80becf", "ef783e63", "d3c39a4f")
-OLDER = WITHOUT_LOCK[-1]
+RELEASES_WITHOUT_LOCKING = ("79fb560", "6e80becf", "ef783e63", "d3c39a4f")
+OLDER = RELEASES_WITHOUT_LOCKING[-1]
 GROUP = "web.default"
 REFUSED = FormatError.exit_code
 ROLLING = {"strategy": "rolling", "policy": {"min_healthy_time": "1s"}}
@@ -25,7 +30,7 @@ def pythons(tmp_path_factory):
 
 
 @pytest.fixture
-def people(tmp_path, monkeypatch):
+def operators(tmp_path, monkeypatch):
     return People(tmp_path / "people", monkeypatch)
 
 
@@ -42,57 +47,61 @@ def launch(tmp_path, pythons):
         yield launch
 
 
-def lock_between_changes(machine, people):
+def lock_between_changes(machine, operators):
+    """Apply an unsigned configuration, lock the ring, and then apply a signed configuration."""
     machine.host.load("t/web")
     machine.host.apply(GROUP, 1, 'word = "outdated"', wait_s=0)
-    machine.run("ring", "lock", people.write_file("ann"))
+    machine.run("ring", "lock", operators.write_file("ann"))
     machine.run("config", "apply", GROUP, "word=current", "--no-wait")
     machine.until_serving("web", "current")
 
 
-def await_marker(machine):
-    machine.host.until("the format is raised", Path(get_marker_path(machine.root.sup)).exists)
+def wait_for_format_marker(machine):
+    """Wait for the marker file that makes older releases refuse this root directory."""
+    machine.host.until("the format marker exists", Path(get_marker_path(machine.root.sup)).exists)
 
 
 def read_state(machine):
-    """Return the stored files, except the one in which every holder notes its PID."""
+    """Return the contents of the supervisor's files, except LOCK, which changes on every start."""
     files = (path for path in machine.root.sup.rglob("*") if path.is_file())
     return {path: path.read_bytes() for path in files if path.name != "LOCK"}
 
 
-def test_older_releases_refuse_a_root_that_the_previous_release_has_locked(launch, people):
+def test_older_releases_refuse_a_root_that_the_previous_release_has_locked(launch, operators):
     machine = launch("a", PREVIOUS)
-    lock_between_changes(machine, people)
-    machine.switch(PRESENT)
-    await_marker(machine)
+    lock_between_changes(machine, operators)
+    machine.switch(CURRENT)
+    wait_for_format_marker(machine)
     pids = machine.host.ask("sup status")["pid"], machine.host.row("web")["pid"]
-    for release in WITHOUT_LOCK:
-        machine.switch(release, client=PRESENT, code=REFUSED)
+    for release in RELEASES_WITHOUT_LOCKING:
+        machine.switch(release, client=CURRENT, code=REFUSED)
     # A released client has only one exit code for all refusals of the holder.
     machine.switch(OLDER, code=ServiceError.exit_code)
     assert (machine.host.ask("sup status")["pid"], machine.host.row("web")["pid"]) == pids
 
     machine.host.stop()
     state = read_state(machine)
-    for release in WITHOUT_LOCK:
+    for release in RELEASES_WITHOUT_LOCKING:
         machine.run("sup", "run", *machine.options, version=release, code=REFUSED)
     assert read_state(machine) == state
     machine.run("sup", "run", "t/web", *machine.options, version=OLDER, code=REFUSED)
-    machine.boot(PRESENT)
+    machine.boot(CURRENT)
     machine.until_serving("web", "current")
 
 
-def test_an_unlocked_ring_and_its_snapshot_are_still_refused(launch, people, tmp_path):
-    machine = launch("a", PRESENT)
+def test_older_release_refuses_state_and_snapshots_of_a_formerly_locked_ring(
+    launch, operators, tmp_path
+):
+    machine = launch("a", CURRENT)
     machine.host.apply("db.default", 1, 'word = "plain"', wait_s=0)
     machine.run("ring", "snapshot", "save", tmp_path / "plain")
-    lock_between_changes(machine, people)
+    lock_between_changes(machine, operators)
     machine.run("ring", "unlock")
     machine.run("ring", "snapshot", "save", tmp_path / "proven")
-    late = launch("b", PRESENT, peer=machine)
-    for member in (late, machine):
-        await_marker(member)
-        member.switch(OLDER, client=PRESENT, code=REFUSED)
+    new_member = launch("b", CURRENT, peer=machine)
+    for member in (new_member, machine):
+        wait_for_format_marker(member)
+        member.switch(OLDER, client=CURRENT, code=REFUSED)
         member.host.stop()
 
     older = launch("c", OLDER, peer=machine)
@@ -102,29 +111,31 @@ def test_an_unlocked_ring_and_its_snapshot_are_still_refused(launch, people, tmp
 
 
 @pytest.mark.parametrize("is_option", [False, True])
-def test_a_pinned_host_is_refused(launch, people, is_option):
-    path = people.write_file("ann")
-    machine = launch("a", PRESENT, *([f"--operators={path}"] if is_option else []))
+def test_host_with_pinned_operators_cannot_downgrade_to_a_release_without_locking(
+    launch, operators, is_option
+):
+    path = operators.write_file("ann")
+    machine = launch("a", CURRENT, *([f"--operators={path}"] if is_option else []))
     if not is_option:
         machine.run("ring", "lock", "--pin", path)
-    await_marker(machine)
-    machine.switch(OLDER, client=PRESENT, code=REFUSED)
+    wait_for_format_marker(machine)
+    machine.switch(OLDER, client=CURRENT, code=REFUSED)
 
 
-def test_a_locked_host_returns_to_the_previous_release(launch, people):
+def test_locked_host_can_downgrade_to_the_previous_release(launch, operators):
     machine = launch("a", PREVIOUS)
-    lock_between_changes(machine, people)
+    lock_between_changes(machine, operators)
     pid = machine.host.row("web")["pid"]
-    machine.switch(PRESENT)
-    await_marker(machine)
-    machine.run("ring", "lock", people.write_file("ann", "bob"))
+    machine.switch(CURRENT)
+    wait_for_format_marker(machine)
+    machine.run("ring", "lock", operators.write_file("ann", "bob"))
     permits = list_permit_tables(machine)
     machine.switch(PREVIOUS)
-    machine.run("ring", "lock", people.write_file("ann"))
+    machine.run("ring", "lock", operators.write_file("ann"))
     assert machine.host.row("web")["pid"] == pid
     machine.host.stop()
 
-    machine.fail_to_boot(PRESENT)
+    machine.fail_to_boot(CURRENT)
     machine.boot(PREVIOUS)
     machine.until_serving("web", "current")
     assert list_permit_tables(machine) == permits != []
@@ -136,8 +147,8 @@ def list_permit_tables(machine):
     return [row["key"] for row in rows]
 
 
-def await_members(machines, **counts):
-    """Wait until all hosts have one list, and accept this many members of each group."""
+def wait_for_members(machines, **counts):
+    """Wait until all hosts agree on the operators and see the given number of members per group."""
 
     def has_members(host):
         lock, groups = host.ask("ring operators"), host.ask("deploy status")["groups"]
@@ -145,7 +156,9 @@ def await_members(machines, **counts):
         return counts.items() <= members.items() and not lock["unpermitted"] + lock["unconfirmed"]
 
     for machine in machines:
-        machine.host.until(f"it has {counts}", lambda host=machine.host: has_members(host))
+        machine.host.until(
+            f"the member counts are {counts}", lambda host=machine.host: has_members(host)
+        )
 
 
 def list_pids(machines):
@@ -154,53 +167,53 @@ def list_pids(machines):
     ]
 
 
-def test_a_locked_ring_is_upgraded_host_by_host_and_keeps_its_permits(launch, people, tmp_path):
+def test_a_locked_ring_is_upgraded_host_by_host_and_keeps_its_permits(launch, operators, tmp_path):
     a = launch("a", PREVIOUS)
     machines = _, b, c = a, launch("b", PREVIOUS, peer=a), launch("c", PREVIOUS, peer=a)
     for machine in machines:
         machine.host.load("t/web", **ROLLING)
     c.host.load("t/idle", **ROLLING)
     c.host.ask("stop", name="idle")
-    await_members(machines, web=3)
-    a.run("ring", "lock", people.write_file("ann", "bob", extra="any-host open.default"))
+    wait_for_members(machines, web=3)
+    a.run("ring", "lock", operators.write_file("ann", "bob", extra="any-host open.default"))
     tokens = {}  # That release stores no issuer, so only its name ties a token to an operator.
     for name in ("ann", "bob"):
-        people.log_in(name)
+        operators.log_in(name)
         tokens[name] = a.run("sup", "token", "create", "--name", name).strip()
     c.run("svc", "load", "t/db", "--strategy", "rolling")
-    await_members(machines, web=3, db=1)
+    wait_for_members(machines, web=3, db=1)
 
     # Changes go through a new host, an old one, and a host of the completely upgraded ring.
     for upgraded, sender, word in ((a, a, "one"), (b, c, "two"), (c, b, "three")):
         pids = list_pids(machines)
-        upgraded.switch(PRESENT)
-        await_members(machines, web=3, db=1)
+        upgraded.switch(CURRENT)
+        wait_for_members(machines, web=3, db=1)
         assert list_pids(machines) == pids
         sender.run("config", "apply", GROUP, f"word={word}")
         for machine in machines:
             machine.until_serving("web", word)
         if upgraded is a:
             a.run("svc", "load", "t/idle", "--strategy", "rolling")
-            await_members(machines, idle=1)
+            wait_for_members(machines, idle=1)
             a.run("ring", "snapshot", "save", tmp_path / "snapshot")
             c.run("ring", "snapshot", "restore", tmp_path / "snapshot")
 
     c.host.stop()
-    people.log_in("ann")
+    operators.log_in("ann")
     pids = list_pids((a, b))
-    a.run("ring", "lock", people.write_file("ann"), code=UnavailableError.exit_code)
-    c.boot(PRESENT)
-    await_members(machines, web=3, db=1, idle=1)
+    a.run("ring", "lock", operators.write_file("ann"), code=UnavailableError.exit_code)
+    c.boot(CURRENT)
+    wait_for_members(machines, web=3, db=1, idle=1)
     assert list_pids((a, b)) == pids
 
-    people.log_in("bob")
+    operators.log_in("bob")
     c.run("config", "apply", GROUP, "word=denied", code=DeniedError.exit_code)
     for name, code in (("ann", 0), ("bob", DeniedError.exit_code)):
         b.run("--on", "c", "svc", "status", code=code, STEAD_SUP_TOKEN=tokens[name])
     c.run("svc", "start", "idle")
     b.run("svc", "load", "t/open", "--strategy", "rolling")
-    await_members(machines, web=3, db=1, idle=2, open=1)
-    people.log_in("ann")
+    wait_for_members(machines, web=3, db=1, idle=2, open=1)
+    operators.log_in("ann")
     b.run("config", "apply", GROUP, "word=last")
     for machine in machines:
         machine.until_serving("web", "last")
@@ -208,22 +221,22 @@ def test_a_locked_ring_is_upgraded_host_by_host_and_keeps_its_permits(launch, pe
 
 @pytest.mark.parametrize("is_other_down", [False, True])
 def test_an_operator_leaves_while_one_host_still_runs_the_previous_release(
-    launch, people, is_other_down
+    launch, operators, is_other_down
 ):
     a = launch("a", PREVIOUS)
     b = launch("b", PREVIOUS, peer=a)
     b.host.load("t/web", **ROLLING)
-    await_members((a, b), web=1)
-    a.run("ring", "lock", people.write_file("ann", "bob"))
-    people.log_in("bob")
+    wait_for_members((a, b), web=1)
+    a.run("ring", "lock", operators.write_file("ann", "bob"))
+    operators.log_in("bob")
     b.run("svc", "load", "t/db", "--strategy", "rolling")
-    a.switch(PRESENT)
-    await_members((a, b), web=1, db=1)
-    people.log_in("ann")
+    a.switch(CURRENT)
+    wait_for_members((a, b), web=1, db=1)
+    operators.log_in("ann")
     if is_other_down:
         b.host.stop()
-        a.run("ring", "lock", people.write_file("ann"), code=UnavailableError.exit_code)
+        a.run("ring", "lock", operators.write_file("ann"), code=UnavailableError.exit_code)
         b.boot(PREVIOUS)
     else:
-        a.run("ring", "lock", people.write_file("ann"))
-    await_members((a, b), web=1, db=1)
+        a.run("ring", "lock", operators.write_file("ann"))
+    wait_for_members((a, b), web=1, db=1)

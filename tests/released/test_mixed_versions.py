@@ -1,5 +1,6 @@
-"""The released version in one ring with this one: an option that it does not know is never ignored
-silently.
+"""Test rings (clusters) that mix the current version of Stead with earlier releases.
+
+An option that an older member does not support must never be ignored silently.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from tests.support.aws.fixtures import aws, front  # noqa: F401  fixtures
 from tests.support.ports import free_port
 from tests.support.released.releases import RELEASES as VERSIONS
 
-# the fixture
+# `first_release` is a fixture.
 from tests.support.released.releases import STEAD, code_of, first_release, python_for  # noqa: F401
 from tests.support.supervisor.real_supervisor import RUN, Supervised, lay_package, supervised
 
@@ -27,13 +28,14 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 RELEASES = [f"t/web/1.0/2026010100000{number}" for number in range(2)]
 
 
-def test_no_alarm_is_ignored_by_an_older_member(
+def test_rollout_with_alarms_is_blocked_if_a_member_does_not_support_them(
     first_release: Path,  # noqa: F811
     tmp_path: Path,
     aws: Front,  # noqa: F811
 ) -> None:
-    """It refuses the start; where the older host itself starts the rollout, that is paused before a
-    newer one is updated.
+    """The newer host refuses to start the rollout.
+
+    If the older host starts it, the rollout is paused before the newer host is updated.
     """
     port = free_port()
     with ExitStack() as stack:
@@ -47,12 +49,16 @@ def test_no_alarm_is_ignored_by_an_older_member(
             )
 
         new = start("new", f"--listen-gossip=127.0.0.1:{port}")
-        beside = [f"--listen-gossip=127.0.0.1:{free_port()}", f"--peer=127.0.0.1:{port}"]
-        old = start("old", *beside, stead=(python_for(first_release, tmp_path / "python"), *STEAD))
+        join_options = [f"--listen-gossip=127.0.0.1:{free_port()}", f"--peer=127.0.0.1:{port}"]
+        old = start(
+            "old", *join_options, stead=(python_for(first_release, tmp_path / "python"), *STEAD)
+        )
         policy: dict[str, Any] = {"min_healthy_time": "1s"}
         new.load("t/web", strategy="rolling", policy={**policy, "alarms": ["errors"]})
         old.load("t/web", strategy="rolling", policy=policy)
-        new.until("both are known", lambda: new.ask("deploy status")["groups"][0]["members"] == 2)
+        new.until(
+            "both members are known", lambda: new.ask("deploy status")["groups"][0]["members"] == 2
+        )
 
         with pytest.raises(ConflictError, match="which ignores --alarm") as caught:
             new.ask("deploy start", group="web.default", release=RELEASES[0], by="ann")
@@ -63,30 +69,28 @@ def test_no_alarm_is_ignored_by_an_older_member(
 
         old.ask("deploy start", group="web.default", release=RELEASES[0], by="ann")
         new.until(
-            "it is paused",
+            "the rollout is paused",
             lambda: new.ask("deploy status", group="web.default")["result"] == "paused",
         )
-        found = new.ask("deploy status", group="web.default")
+        status = new.ask("deploy status", group="web.default")
         assert (
             "which ignores --alarm; next: run stead sup upgrade on that host, then stead rollout "
-            "resume web.default" in found["because"]
+            "resume web.default" in status["because"]
         )
-        assert "alarms errors" in found["policy"]
+        assert "alarms errors" in status["policy"]
         assert new.row("web")["release"] == RELEASES[1]
         new.until(
-            "the older host sees it",
+            "the older host sees the pause",
             lambda: old.ask("deploy status", group="web.default")["result"] == "paused",
         )
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_a_request_during_a_way_back_reaches_older_members_too(
+def test_change_requested_during_a_rollback_reaches_older_members(
     version: str, tmp_path: Path
 ) -> None:
-    """They know nothing of kept requests. Each member ends on the good release with the new
-    configuration.
-    """
-    port, bad = free_port(), "t/web/1.1/20260102000000"
+    """Older members may not support queued changes, but must still get the new configuration."""
+    port, bad_release = free_port(), "t/web/1.1/20260102000000"
     older = (python_for(code_of(version, tmp_path), tmp_path / "python"), *STEAD)
     with ExitStack() as stack:
 
@@ -101,22 +105,29 @@ def test_a_request_during_a_way_back_reaches_older_members_too(
             )
             lay_package(
                 root,
-                bad,
+                bad_release,
                 files={"hooks/run": RUN.replace("exec ", "(sleep 4; kill $$) &\nexec ", 1)},
             )
             return host
 
         new = start("new", f"--listen-gossip=127.0.0.1:{port}")
-        beside = [f"--listen-gossip=127.0.0.1:{free_port()}", f"--peer=127.0.0.1:{port}"]
+        join_options = [f"--listen-gossip=127.0.0.1:{free_port()}", f"--peer=127.0.0.1:{port}"]
         hosts = [
             new,
-            start("old", *beside, stead=older),
-            start("old-too", *beside[1:], f"--listen-gossip=127.0.0.1:{free_port()}", stead=older),
+            start("old", *join_options, stead=older),
+            start(
+                "old-too",
+                *join_options[1:],
+                f"--listen-gossip=127.0.0.1:{free_port()}",
+                stead=older,
+            ),
         ]
-        new.until("all are known", lambda: new.ask("deploy status")["groups"][0]["members"] == 3)
-        new.ask("deploy start", group="web.default", release=bad, by="ann")
         new.until(
-            "it goes back",
+            "all members are known", lambda: new.ask("deploy status")["groups"][0]["members"] == 3
+        )
+        new.ask("deploy start", group="web.default", release=bad_release, by="ann")
+        new.until(
+            "the rollback has started",
             lambda: (
                 new.ask("deploy status", group="web.default")["result"]
                 in ("turning back", "rolled back")
@@ -124,7 +135,7 @@ def test_a_request_during_a_way_back_reaches_older_members_too(
         )
         new.ask("config apply", group="web.default", body=b'word = "second"\n', by="ann", wait_s=0)
 
-        def settled(host: Supervised) -> bool:
+        def is_up_to_date(host: Supervised) -> bool:
             row = host.row("web")
             return (row["release"], row["ready"], host.notes("web")[-1]) == (
                 RELEASES[0],
@@ -132,8 +143,14 @@ def test_a_request_during_a_way_back_reaches_older_members_too(
                 "start second",
             )
 
-        new.until("all have both", lambda: all(map(settled, hosts)))
-        new.until("it is over", lambda: not new.ask("deploy status", group="web.default")["open"])
+        new.until(
+            "all hosts have the good release and the new configuration",
+            lambda: all(map(is_up_to_date, hosts)),
+        )
+        new.until(
+            "the rollout has finished",
+            lambda: not new.ask("deploy status", group="web.default")["open"],
+        )
         assert [
             row["result"] for row in new.ask("deploy history", group="web.default")["rows"]
         ] == ["done", "rolled back"]
@@ -158,7 +175,7 @@ def test_tokens_and_configuration_work_on_both_versions(
             options.append(f"--listen-gossip=127.0.0.1:{own_port}")
             return stack.enter_context(supervised(root, *options, stead=stead))
 
-        def until_all_list(*names: str) -> None:
+        def wait_for_tokens(*names: str) -> None:
             for host in (new, old):
                 host.until(
                     f"the tokens are {names}",
@@ -170,22 +187,25 @@ def test_tokens_and_configuration_work_on_both_versions(
         new, old = start("new", port), start("old", free_port(), older)
         old.load("t/web")
         first = new.ask("sup token create", name="ann")
-        until_all_list("ann")
+        wait_for_tokens("ann")
         second = old.ask("sup token create", name="bob")
-        until_all_list("ann", "bob")
+        wait_for_tokens("ann", "bob")
         unconfirmed = new.ask("sup token revoke", id=second["id"])["unconfirmed"]
         assert len(unconfirmed) == (0 if confirms_revocations else 1)
         assert all(host.startswith("old") for host in unconfirmed)
-        until_all_list("ann")
+        wait_for_tokens("ann")
         old.ask("sup token revoke", id=first["id"])
-        until_all_list()
+        wait_for_tokens()
 
         for host, word in ((new, "one"), (old, "two"), (new, "three")):
             host.ask("config apply", group="web.default", body=f'word = "{word}"'.encode())
-            old.until("it is applied", lambda word=word: old.notes("web")[-1] == f"start {word}")
+            old.until(
+                "the configuration is applied",
+                lambda word=word: old.notes("web")[-1] == f"start {word}",
+            )
         new.ask("ring token create")
         new.ask("incident silence", matchers=["host=*"], for_s=600)
-        old.until("it has both", lambda: old.ask("incident list")["silences"])
+        old.until("the older host has the silence", lambda: old.ask("incident list")["silences"])
         assert len(old.ask("ring token list")["rows"]) == 1
         assert new.ask("ring conflicts") == []
         if not confirms_revocations:  # These releases do not support expulsion either.

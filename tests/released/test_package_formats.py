@@ -1,5 +1,7 @@
-"""Stead's package format among hosts, clients and depots of the released version, which do not know
-it.
+"""Test package formats with hosts, clients and depots of Stead's first release.
+
+That release reads only Habitat's format (HART-1), and not Stead's own (HART-2). A package can be
+published in both formats.
 """
 
 from __future__ import annotations
@@ -37,16 +39,21 @@ OPTIONS = {
 Run = Callable[..., subprocess.CompletedProcess[str]]
 
 
-def runner(program: str, env: Mapping[str, str]) -> Run:
-    """Runs commands of one version."""
-    kept = {
+def make_runner(program: str, env: Mapping[str, str]) -> Run:
+    """Return a function that runs `stead` commands with the given Python interpreter."""
+    inherited = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
 
     def run(*arguments: str) -> subprocess.CompletedProcess[str]:
         command = [program, *STEAD, *arguments]
         return subprocess.run(
-            command, env={**kept, **env}, capture_output=True, text=True, timeout=120, check=False
+            command,
+            env={**inherited, **env},
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=False,
         )
 
     return run
@@ -56,16 +63,16 @@ def test_a_group_of_old_and_new_hosts_completes_a_rollout(
     first_release: Path,  # noqa: F811
     tmp_path: Path,
 ) -> None:
-    """Each installs the format that it reads, whichever of them asks the depot for the group."""
+    """Each host installs the format that it supports, regardless of which host polls the depot."""
     old_stead = (python_for(first_release, tmp_path / "python"), *STEAD)
-    with depot(tmp_path / "depot") as place, ExitStack() as stack:
-        place.publish(FIRST, both=True)
+    with depot(tmp_path / "depot") as depot_server, ExitStack() as stack:
+        depot_server.publish(FIRST, both=True)
         port = free_port()
         hosts: dict[str, Supervised] = {}
         for name, stead in (("old", old_stead), ("new", ())):
             root = Root(tmp_path / name)
-            place.trusted_by(root)
-            ring = [
+            depot_server.trusted_by(root)
+            ring_options = [
                 f"--listen-gossip=127.0.0.1:{free_port() if hosts else port}",
                 *([f"--peer=127.0.0.1:{port}"] if hosts else []),
             ]
@@ -74,52 +81,57 @@ def test_a_group_of_old_and_new_hosts_completes_a_rollout(
                 "--no-mdns",
                 "--http-disable",
                 "--update-period=1",
-                f"--url={place.url}",
+                f"--url={depot_server.url}",
             ]
-            hosts[name] = host = stack.enter_context(supervised(root, *ring, *options, stead=stead))
+            hosts[name] = host = stack.enter_context(
+                supervised(root, *ring_options, *options, stead=stead)
+            )
             host.until(
-                "it is in the ring",
+                "the host has joined the ring",
                 lambda host=host: host.ask("ring status")["counts"]["alive"] == len(hosts),
             )
-            host.load("t/web", wait_s=0, url=place.url, **OPTIONS)
+            host.load("t/web", wait_s=0, url=depot_server.url, **OPTIONS)
         for release in (FIRST, SECOND):
             if release == SECOND:
-                place.publish(SECOND, both=True)
+                depot_server.publish(SECOND, both=True)
             ready = ("ready", release)
             for host in hosts.values():
                 host.until(
-                    f"it runs {release}",
+                    f"the host runs {release}",
                     lambda host=host, ready=ready: (
                         (host.row("web")["state"], host.row("web")["release"]) == ready
                     ),
                 )
             artifact = Ident.parse(release).archive_name(str(host_target()))
-            begins = {
+            magic_bytes = {
                 name: (host.root.artifacts / artifact).read_bytes()[:6]
                 for name, host in hosts.items()
             }
-            assert begins == {"old": b"HART-1", "new": b"HART-2"}
+            assert magic_bytes == {"old": b"HART-1", "new": b"HART-2"}
         hosts["new"].until(
             "the rollout is done",
             lambda: hosts["new"].ask("deploy status", group="web.default")["result"] == "done",
         )
 
 
-def test_an_older_client_says_what_to_do(first_release: Path, tmp_path: Path) -> None:  # noqa: F811
-    """It shows what the depot says about a release that is there in Stead's format only, and that
-    works.
-    """
-    with depot(tmp_path / "depot") as place:
-        parsed = lay_package(place.bench, FIRST, metafiles={"RELOCATABLE": "yes\n"})
-        place.stead("pkg", "upload", str(place.pack_in_stead(parsed)), "--channel", "stable")
-        root = Root(tmp_path / "host")
-        place.trusted_by(root)
-        old = runner(
-            python_for(first_release, tmp_path / "python"),
-            {**place.env, "STEAD_ROOT": str(root.path)},
+def test_older_client_shows_how_to_convert_an_unsupported_package(
+    first_release: Path,  # noqa: F811
+    tmp_path: Path,
+) -> None:
+    """The advice comes from the depot, and following it makes the installation succeed."""
+    with depot(tmp_path / "depot") as depot_server:
+        ident = lay_package(depot_server.bench, FIRST, metafiles={"RELOCATABLE": "yes\n"})
+        depot_server.stead(
+            "pkg", "upload", str(depot_server.pack_in_stead(ident)), "--channel", "stable"
         )
-        for wanted in ("t/web", FIRST):
-            refused = old("pkg", "install", wanted)
+        root = Root(tmp_path / "host")
+        depot_server.trusted_by(root)
+        run_old = make_runner(
+            python_for(first_release, tmp_path / "python"),
+            {**depot_server.env, "STEAD_ROOT": str(root.path)},
+        )
+        for requested in ("t/web", FIRST):
+            refused = run_old("pkg", "install", requested)
             assert refused.returncode == 3
             assert (
                 "is published only in Stead's package format, which this client does not support"
@@ -129,86 +141,95 @@ def test_an_older_client_says_what_to_do(first_release: Path, tmp_path: Path) ->
                 "stead pkg convert FILE DIR --format habitat, then stead pkg upload DIR/FILE"
                 in refused.stderr
             )
-        place.stead(
+        depot_server.stead(
             "pkg",
             "convert",
-            str(place.pack_in_stead(parsed)),
+            str(depot_server.pack_in_stead(ident)),
             str(root.path),
             "--format",
             "habitat",
         )
-        place.stead("pkg", "upload", str(root.path / parsed.archive_name(str(host_target()))))
-        assert old("pkg", "install", "t/web").returncode == 0
+        depot_server.stead("pkg", "upload", str(root.path / ident.archive_name(str(host_target()))))
+        assert run_old("pkg", "install", "t/web").returncode == 0
 
 
 @contextmanager
 def old_depot(
-    run: list[str], env: Mapping[str, str], directory: Path, *options: str
+    command: list[str], env: Mapping[str, str], directory: Path, *options: str
 ) -> Iterator[str]:
-    """A depot of the released version; its URL."""
+    """Run a depot of the old release, and yield its URL."""
     log = directory / "old-depot.log"
     with log.open("wb") as out:
         process = subprocess.Popen(
-            [*run, "depot", "serve", "--port=0", *options],
+            [*command, "depot", "serve", "--port=0", *options],
             env={**os.environ, **env},
             stdout=out,
             stderr=out,
         )
     try:
         until("the old depot serves", lambda: re.search(r"http://[\w.:]+", log.read_text()))
-        found = re.search(r"http://[\w.:]+", log.read_text())
-        assert found is not None
-        yield found[0]
+        match = re.search(r"http://[\w.:]+", log.read_text())
+        assert match is not None
+        yield match[0]
     finally:
         process.terminate()
         process.wait(timeout=60)
 
 
-def test_an_older_depot_gets_the_format_that_it_reads(first_release: Path, tmp_path: Path) -> None:  # noqa: F811
-    """An upload of both succeeds, and one of Stead's alone names the command for the other one."""
+def test_upload_to_an_older_depot_uses_the_habitat_format(
+    first_release: Path,  # noqa: F811
+    tmp_path: Path,
+) -> None:
+    """If only Stead's format is available, the error suggests the conversion command."""
     program, env = (
         python_for(first_release, tmp_path / "python"),
         {"STEAD_ROOT": str(tmp_path / "root")},
     )
-    old = runner(program, env)
-    token = json.loads(old("depot", "token", "create", "--account=me", "--json").stdout)["token"]
+    run_old = make_runner(program, env)
+    token = json.loads(run_old("depot", "token", "create", "--account=me", "--json").stdout)[
+        "token"
+    ]
     KeyCache(Root(tmp_path / "root").keys).store(KEY.public)
-    with old_depot([program, *STEAD], env, tmp_path) as url, depot(tmp_path / "bench") as place:
-        new = runner(sys.executable, {**place.env, "STEAD_DEPOT_URL": url, "STEAD_TOKEN": token})
-        assert new("origin", "create", "t").returncode == 0
-        place.publish(FIRST, both=True)
+    with (
+        old_depot([program, *STEAD], env, tmp_path) as url,
+        depot(tmp_path / "bench") as depot_server,
+    ):
+        run_new = make_runner(
+            sys.executable, {**depot_server.env, "STEAD_DEPOT_URL": url, "STEAD_TOKEN": token}
+        )
+        assert run_new("origin", "create", "t").returncode == 0
+        depot_server.publish(FIRST, both=True)
         name = Ident.parse(FIRST).archive_name(str(host_target()))
         for _ in range(2):
-            refused = new("pkg", "upload", str(place.bench.path / "stead" / name))
+            refused = run_new("pkg", "upload", str(depot_server.bench.path / "stead" / name))
             assert refused.returncode == 3
             assert (
-                f"stead pkg convert {place.bench.path / 'stead' / name} DIR --format habitat"
+                f"stead pkg convert {depot_server.bench.path / 'stead' / name} DIR --format habitat"
                 in refused.stderr
             )
-            both = new("pkg", "upload", str(place.bench.path / name), "--channel=stable", "--json")
-            assert both.returncode == 0, both.stderr
-            assert json.loads(both.stdout)[0]["formats"] == ["habitat"]
-        host = runner(sys.executable, {**env, "STEAD_DEPOT_URL": url})
-        assert host("pkg", "install", "t/web").returncode == 0
+            result = run_new(
+                "pkg", "upload", str(depot_server.bench.path / name), "--channel=stable", "--json"
+            )
+            assert result.returncode == 0, result.stderr
+            assert json.loads(result.stdout)[0]["formats"] == ["habitat"]
+        run_on_host = make_runner(sys.executable, {**env, "STEAD_DEPOT_URL": url})
+        assert run_on_host("pkg", "install", "t/web").returncode == 0
 
 
-def test_an_older_depot_opens_the_data_and_gives_it_back(
+def test_depot_downgrade_and_upgrade_keeps_both_formats(
     first_release: Path,  # noqa: F811
     tmp_path: Path,
 ) -> None:
-    """A depot can go back to the released version and come forward again, with both files of each
-    release.
-    """
-    with depot(tmp_path / "depot") as place:
-        place.publish(FIRST, both=True)
+    with depot(tmp_path / "depot") as depot_server:
+        depot_server.publish(FIRST, both=True)
     program, data = (
         python_for(first_release, tmp_path / "python"),
         f"--data={tmp_path / 'depot' / 'data'}",
     )
-    old, new = runner(program, {}), runner(sys.executable, {})
-    assert old("depot", "verify", data).returncode == 0
+    run_old, run_new = make_runner(program, {}), make_runner(sys.executable, {})
+    assert run_old("depot", "verify", data).returncode == 0
     with old_depot([program, *STEAD], {}, tmp_path, data):
         pass
-    checked = new("depot", "verify", data, "--json")
-    assert checked.returncode == 0, checked.stdout
+    result = run_new("depot", "verify", data, "--json")
+    assert result.returncode == 0, result.stdout
     assert len(list((tmp_path / "depot" / "data" / "blobs").glob("*/*"))) == 2

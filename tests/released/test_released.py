@@ -1,5 +1,7 @@
-"""What a release offered keeps working, and what it stored opens completely:
-docs/reference/compatibility.md.
+"""Test the backward compatibility that docs/reference/compatibility.md promises.
+
+This directory has three recordings of each release: `surface-*` lists its commands, routes and
+Python API, `observed-*` has the keys and types of its output, and `stored-*` has data it wrote.
 """
 
 from __future__ import annotations
@@ -10,57 +12,60 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.released.observe import missing, observe
+from tests.support.released.observe import find_shape_changes, observe
 from tests.support.released.releases import RELEASES
 from tests.support.released.stored import StoredData, matches
-from tests.support.released.surface import Row, broken_call, faults, stable_modules, surface
+from tests.support.released.surface import (
+    Row,
+    describe_signature_change,
+    find_breaking_changes,
+    list_surface,
+    stable_modules,
+)
 
 HERE = Path(__file__).parent
 
 
-def release_of(path: Path) -> str:
+def get_release_name(path: Path) -> str:
     return path.stem.partition("-")[2]
 
 
-CORRECTED = {  # what was wrong
-    # a relocatable package named its builder's root; without the file it is /hab
+ALLOWED_DIFFERENCES = {  # These differences are intentional bug fixes.
+    # Relocatable packages used to record their build root. Without the file, it defaults to /hab.
     ".package.files.BUILD_ROOT: is gone",
 }
 
 
 @pytest.fixture(scope="module")
 def current_surface() -> list[Row]:
-    return surface()
+    return list_surface()
 
 
-@pytest.mark.parametrize("release", sorted(HERE.glob("surface-*.jsonl")), ids=release_of)
-def test_commands_routes_and_python_names_of_a_release_can_be_used(
+@pytest.mark.parametrize("release", sorted(HERE.glob("surface-*.jsonl")), ids=get_release_name)
+def test_released_commands_routes_and_python_api_are_still_compatible(
     release: Path, current_surface: list[Row]
 ) -> None:
-    """With the arguments that they took then."""
     released = [json.loads(line) for line in release.read_text().splitlines()]
     assert len(released) > 1000
-    assert faults(released, current_surface) == []
+    assert find_breaking_changes(released, current_surface) == []
 
 
-def test_the_manual_lists_the_modules_whose_names_a_release_promised() -> None:
-    """And no others. What a module is called now counts: its former path leads there, and a package
-    is the path of several.
-    """
-    named = {
+def test_manual_lists_exactly_the_released_public_modules() -> None:
+    """A moved module is listed under its current name. Modules that became packages are ignored."""
+    released_names = {
         row["name"].partition(":")[0]
         for file in HERE.glob("surface-*.jsonl")
         for row in map(json.loads, file.read_text().splitlines())
         if row["kind"] in ("class", "function")
     }
-    now = [import_module(module) for module in named]
+    modules = [import_module(module) for module in released_names]
     assert {
-        module.__name__ for module in now if not hasattr(module, "__path__")
+        module.__name__ for module in modules if not hasattr(module, "__path__")
     } == stable_modules()
 
 
 @pytest.mark.parametrize(
-    ("was", "now", "why"),
+    ("old", "new", "reason"),
     [
         ([["a", 1, False]], [["a", 1, False], ["b", 1, True]], ""),
         ([["a", 1, False]], [["a", 1, False], ["b", 1, False]], "needs b now"),
@@ -75,18 +80,21 @@ def test_the_manual_lists_the_modules_whose_names_a_release_promised() -> None:
         ([["a", 1, False]], [["args", 2, False], ["kwargs", 4, False]], ""),
     ],
 )
-def test_a_changed_signature_is_found_where_a_caller_would_fail(
-    was: list[object], now: list[object], why: str
+def test_incompatible_signature_changes_are_detected(
+    old: list[object], new: list[object], reason: str
 ) -> None:
-    """Optional additions are fine."""
-    assert broken_call(was, now) == why
+    """Each parameter is written as [name, kind, has_default]."""
+    assert describe_signature_change(old, new) == reason
 
 
-def test_a_lost_key_and_another_type_are_found() -> None:
-    """More keys are fine, and a value that is null now was allowed to be."""
+def test_removed_keys_and_changed_types_are_detected() -> None:
+    """Additional keys and null values are compatible."""
     released = {"a": "str", "b": [{"c": "number"}]}
-    assert missing(released, {"a": "null", "b": [{"c": "number", "d": "str"}], "e": "str"}) == []
-    assert missing(released, {"b": [{"c": "str"}]}) == [
+    assert (
+        find_shape_changes(released, {"a": "null", "b": [{"c": "number", "d": "str"}], "e": "str"})
+        == []
+    )
+    assert find_shape_changes(released, {"b": [{"c": "str"}]}) == [
         ".a: is gone",
         ".b[].c: is str instead of number",
     ]
@@ -94,44 +102,46 @@ def test_a_lost_key_and_another_type_are_found() -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_programs_see_what_they_saw_of_a_release(
+def test_machine_readable_output_is_compatible_with_every_release(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Exit codes, JSON keys, the depot's and the gateway's answers, metafiles, plan fields,
-    template data, hooks with their variables.
-    """
+    """This covers exit codes, JSON, HTTP responses, metadata, template data and hook variables."""
     # In every release, `pkg.env` omits the values that the supervisor's own environment has.
     for name in ("USER", "LOGNAME", "SHELL"):
         monkeypatch.delenv(name, raising=False)
-    present = observe(tmp_path)
+    current = observe(tmp_path)
     for release in HERE.glob("observed-*.json"):
-        lost = missing(json.loads(release.read_text()), json.loads(json.dumps(present)))
-        assert [each for each in lost if each not in CORRECTED] == [], release.name
+        differences = find_shape_changes(
+            json.loads(release.read_text()), json.loads(json.dumps(current))
+        )
+        assert [
+            difference for difference in differences if difference not in ALLOWED_DIFFERENCES
+        ] == [], release.name
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("questions", sorted(HERE.glob("stored-*.toml")), ids=release_of)
-def test_stored_data_of_a_release_opens_completely(questions: Path, tmp_path: Path) -> None:
-    """Depots, roots of supervisors, documents of the ring, keys and backups."""
-    StoredData(questions, tmp_path).open()
+@pytest.mark.parametrize("checks_file", sorted(HERE.glob("stored-*.toml")), ids=get_release_name)
+def test_data_stored_by_a_release_is_still_readable(checks_file: Path, tmp_path: Path) -> None:
+    """The data includes depots, supervisor state, replicated records, keys and backups."""
+    StoredData(checks_file, tmp_path).run_all_checks()
 
 
-def test_each_release_has_all_files() -> None:
-    """One that lacks a file would not be checked."""
-    for kind, ending in (
+def test_each_release_has_all_recordings() -> None:
+    """A missing file would silently disable the checks for that release."""
+    for kind, extension in (
         ("surface", "jsonl"),
         ("observed", "json"),
         ("stored", "toml"),
         ("stored", "tar.xz"),
     ):
-        assert {path.name for path in HERE.glob(f"{kind}-*.{ending}")} == {
-            f"{kind}-{release}.{ending}" for release in RELEASES
+        assert {path.name for path in HERE.glob(f"{kind}-*.{extension}")} == {
+            f"{kind}-{release}.{extension}" for release in RELEASES
         }
 
 
 @pytest.mark.parametrize(
-    ("answer", "wanted", "fits"),
+    ("actual", "pattern", "is_match"),
     [
         ({"a": 1, "b": 2}, {"a": 1}, True),
         ({"a": 1}, {"a": 1, "b": 2}, False),
@@ -145,5 +155,5 @@ def test_each_release_has_all_files() -> None:
         (88, {"at_least": 89}, False),
     ],
 )
-def test_a_part_of_an_answer_is_compared(answer: object, wanted: object, fits: bool) -> None:
-    assert matches(answer, wanted) is fits
+def test_pattern_matching_of_results(actual: object, pattern: object, is_match: bool) -> None:
+    assert matches(actual, pattern) is is_match

@@ -1,4 +1,8 @@
-"""The files of a project that a release has written open completely."""
+"""The current code can read the project files that earlier releases of Stead have written.
+
+Each archive contains a deployed project, `greeter`: its stead.toml, the state of its host and of
+the developer's laptop, and its backups.
+"""
 
 from __future__ import annotations
 
@@ -34,14 +38,14 @@ def release(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture(scope="module")
-def stored(release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def data_dir(release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("stored")
     extract(HERE / f"stored-{release}.tar.xz", directory)
     return directory
 
 
-def test_the_project_file_keeps_its_meaning(release: str, stored: Path) -> None:
-    text = (stored / "project/stead.toml").read_text()
+def test_the_project_file_keeps_its_meaning(release: str, data_dir: Path) -> None:
+    text = (data_dir / "project/stead.toml").read_text()
     production, staging = parse(text, "production"), parse(text, "staging")
     assert [str(login) for login in production.hosts] == ["deploy@web1.test"]
     assert (production.service, list(production.domains)) == ("greeter", ["greeter.test"])
@@ -57,41 +61,43 @@ def test_the_project_file_keeps_its_meaning(release: str, stored: Path) -> None:
     )
 
 
-def test_no_value_of_the_project_record_is_lost(stored: Path) -> None:
-    written = json.loads((stored / "root/projects/greeter/record.json").read_text())
+def test_no_value_of_the_project_record_is_lost(data_dir: Path) -> None:
+    written = json.loads((data_dir / "root/projects/greeter/record.json").read_text())
     assert matches(json.loads(json.dumps(to_plain(Record.from_wire(written)))), written)
 
 
-def test_no_value_of_the_backup_state_is_lost(stored: Path) -> None:
-    written = json.loads((stored / "root/projects/greeter/backup.json").read_text())
+def test_no_value_of_the_backup_state_is_lost(data_dir: Path) -> None:
+    written = json.loads((data_dir / "root/projects/greeter/backup.json").read_text())
     assert matches(to_plain(BackupState.from_wire(written)), written)
 
 
-def test_the_laptop_finds_its_backup_key(stored: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("XDG_STATE_HOME", str(stored / "laptop"))
-    assert read_local_keys("greeter") == [(stored / "root/projects/greeter/backup.key").read_text()]
+def test_the_laptop_finds_its_backup_key(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(data_dir / "laptop"))
+    assert read_local_keys("greeter") == [
+        (data_dir / "root/projects/greeter/backup.key").read_text()
+    ]
 
 
-def test_metrics_have_the_values_that_the_release_showed(release: str, stored: Path) -> None:
+def test_metrics_have_the_values_that_the_release_showed(release: str, data_dir: Path) -> None:
     """`stead figures` shows only the last week, so the test reads the file for a fixed time."""
     step = HOUR.step_at(datetime.fromisoformat(RECORDINGS[release].metrics_at).timestamp())
     (cell,) = read_cells(
-        stored / "root/sup/default/figures.bin", HOUR, range(step, step + 1), "greeter.default"
+        data_dir / "root/sup/default/figures.bin", HOUR, range(step, step + 1), "greeter.default"
     )
-    shown = RECORDINGS[release].metrics
-    assert {name: METRICS[name].compute_value(cell) for name in shown} == shown
+    expected = RECORDINGS[release].metrics
+    assert {name: METRICS[name].compute_value(cell) for name in expected} == expected
 
 
 @pytest.mark.slow
-def test_the_backups_can_be_read(release: str, stored: Path, tmp_path: Path) -> None:
+def test_the_backups_can_be_read(release: str, data_dir: Path, tmp_path: Path) -> None:
     """Loading the PostgreSQL dump needs a host: see tests/e2e/projects/test_upgrade.py."""
     restic = shutil.which("restic")
     if restic is None:
         pytest.skip("restic is not installed")
     repository = Repository(
         program=Path(restic),
-        address=str(stored / "backups/greeter"),
-        password=(stored / "root/projects/greeter/backup.key").read_text(),
+        address=str(data_dir / "backups/greeter"),
+        password=(data_dir / "root/projects/greeter/backup.key").read_text(),
         project_dir=tmp_path,
     )
     backup_ids = [backup.id for backup in repository.list_snapshots() if backup.is_complete]

@@ -1,4 +1,4 @@
-"""A running supervisor of a release switches to this version and back, and no service notices."""
+"""Upgrade a running supervisor from each earlier release and back, without service restarts."""
 
 from __future__ import annotations
 
@@ -21,52 +21,58 @@ from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-PRESENT = "present"
-TOML = (
+CURRENT = "present"
+TOML_PLAN = (
     '[package]\nname = "NAME"\nversion = "1"\norigin = "t"\n[service]\nuser = "root"\n'
     'group = "root"\n'
 )
-BASH = (
+BASH_PLAN = (
     "pkg_name=NAME\npkg_origin=t\npkg_version=1\npkg_svc_user=root\npkg_svc_group=root\n"
     "do_build() { :; }\ndo_install() { :; }\n"
 )
-RUN = '#!/bin/sh\necho {{sh pkg.path}} {{sh cfg.word}} "{{sh cfg.plain}}"\nexec sleep 100000\n'
-BOUND = {
-    "hooks/run": RUN.replace(
+RUN_HOOK = '#!/bin/sh\necho {{sh pkg.path}} {{sh cfg.word}} "{{sh cfg.plain}}"\nexec sleep 100000\n'
+FILES_WITH_BIND = {
+    "hooks/run": RUN_HOOK.replace(
         "exec", "echo {{sh bind.source.first.cfg.word}} {{sh bind.source.first.sys.ip}}\nexec"
     )
 }
 PLANS = {
-    "toml": {"plan.toml": TOML},
-    "bash": {"plan.sh": BASH},
-    "bound-toml": {"plan.toml": f'{TOML}[binds]\nsource = ["word"]\n', **BOUND},
-    "bound-bash": {"plan.sh": f"{BASH}pkg_binds=([source]=word)\n", **BOUND},
+    "toml": {"plan.toml": TOML_PLAN},
+    "bash": {"plan.sh": BASH_PLAN},
+    "bound-toml": {"plan.toml": f'{TOML_PLAN}[binds]\nsource = ["word"]\n', **FILES_WITH_BIND},
+    "bound-bash": {"plan.sh": f"{BASH_PLAN}pkg_binds=([source]=word)\n", **FILES_WITH_BIND},
 }
 FILES = {
     "default.toml": 'word = "two words"\nplain = "word"\n',
-    "hooks/run": RUN,
+    "hooks/run": RUN_HOOK,
     "config/words.sh": "WORDS={{sh cfg.word}}\nPLAIN={{sh cfg.plain}}\n",
     "config/all.json": "{{toJson this}}\n",
 }
 
 
-def stead(program: str, *arguments: str, cwd: Path, **env: str) -> str:
-    kept = {
+def stead(python: str, *arguments: str, cwd: Path, **env: str) -> str:
+    inherited = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
-    command = [program, *STEAD, *arguments]
-    done = subprocess.run(
-        command, env=kept | env, cwd=cwd, capture_output=True, text=True, timeout=120, check=False
+    command = [python, *STEAD, *arguments]
+    result = subprocess.run(
+        command,
+        env=inherited | env,
+        cwd=cwd,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
     )
-    assert done.returncode == 0, f"{' '.join(arguments)}\n{done.stdout}\n{done.stderr}"
-    return done.stdout
+    assert result.returncode == 0, f"{' '.join(arguments)}\n{result.stdout}\n{result.stderr}"
+    return result.stdout
 
 
 @contextmanager
-def running(program: str, *arguments: str) -> Iterator[None]:
-    """A command that waits, ended afterwards."""
+def running(python: str, *arguments: str) -> Iterator[None]:
+    """Run a command in the background, and kill it when the block exits."""
     with subprocess.Popen(
-        [program, *STEAD, *arguments], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        [python, *STEAD, *arguments], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     ) as command:
         try:
             yield
@@ -75,85 +81,87 @@ def running(program: str, *arguments: str) -> Iterator[None]:
 
 
 @pytest.fixture(scope="module")
-def programs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """The Python of each release, and of this version."""
-    folder = tmp_path_factory.mktemp("code")
-    found = {
-        release: python_for(code_of(release, folder), folder / f"python-{release}")
+def pythons(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+    """Map each release, and the current version, to its Python interpreter."""
+    directory = tmp_path_factory.mktemp("code")
+    released = {
+        release: python_for(code_of(release, directory), directory / f"python-{release}")
         for release in RELEASES
     }
-    return found | {PRESENT: python_for(PROJECT, folder / "python")}
+    return released | {CURRENT: python_for(PROJECT, directory / "python")}
 
 
 @pytest.fixture(scope="module")
-def built(programs: Mapping[str, str], tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A root with the packages that each builder makes of a plan.toml and a plan.sh."""
+def build_root(pythons: Mapping[str, str], tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Build every plan with every version, and return the root that contains the packages."""
     work = tmp_path_factory.mktemp("built")
     env = {"STEAD_ROOT": str(work / "root"), "HOME": str(work)}
-    stead(programs[PRESENT], "origin", "key", "generate", "t", cwd=work, **env)
-    for version, program in programs.items():
+    stead(pythons[CURRENT], "origin", "key", "generate", "t", cwd=work, **env)
+    for version, python in pythons.items():
         for kind, plan in PLANS.items():
             name = f"{kind}-{version}"
             for path, text in {**FILES, **plan}.items():
                 file = work / name / path
                 file.parent.mkdir(parents=True, exist_ok=True)
                 file.write_text(text.replace("NAME", name))
-            stead(program, "pkg", "build", name, cwd=work, **env)
+            stead(python, "pkg", "build", name, cwd=work, **env)
     return work / "root"
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_no_service_restarts_on_the_way_to_this_version_and_back(
-    release: str, programs: Mapping[str, str], built: Path, tmp_path: Path
+def test_upgrade_and_downgrade_restart_no_service(
+    release: str, pythons: Mapping[str, str], build_root: Path, tmp_path: Path
 ) -> None:
-    """Whichever builder has made its package, also with a bind and a changed configuration, also a
-    job that runs once, and also if this version has started it meanwhile.
+    """This holds regardless of which version built or started the service.
+
+    It includes services with binds or a changed configuration, and running one-off jobs.
     """
     root = Root(tmp_path / "root")
-    shutil.copytree(built / "cache/keys", root.path / "cache/keys")
-    artifacts = sorted((built / "cache/artifacts").glob("*.hart"))
+    shutil.copytree(build_root / "cache/keys", root.path / "cache/keys")
+    artifacts = sorted((build_root / "cache/artifacts").glob("*.hart"))
     stead(
-        programs[release],
+        pythons[release],
         "pkg",
         "install",
         *map(str, artifacts),
         f"--root={root.path}",
         cwd=tmp_path,
     )
-    names = [f"{kind}-{version}" for version in programs for kind in PLANS]
+    names = [f"{kind}-{version}" for version in pythons for kind in PLANS]
 
     def switch_to(version: str) -> None:
-        program = programs[version]
+        python = pythons[version]
         change = json.loads(
             stead(
-                program,
+                python,
                 "sup",
                 "upgrade",
                 "--json",
                 f"--root={root.path}",
-                f"--python={program}",
+                f"--python={python}",
                 cwd=tmp_path,
             )
         )
         assert (change["holder_pid"], change["services"], change["ended"]) == (
-            holder,
+            holder_pid,
             len(pids) + 2,
             [],
         )
 
-    def undisturbed() -> dict[str, int]:
-        """The processes, once the supervisor acts on changes: a change of another service has
-        restarted that one.
+    def collect_pids() -> dict[str, int]:
+        """Return the services' PIDs once the supervisor is processing changes.
+
+        The restart of a reconfigured canary service shows that it has reached this point.
         """
         before = host.row("canary")["pid"]
-        host.apply("canary.default", next(versions), f'word = "{before}"\n')
+        host.apply("canary.default", next(config_versions), f'word = "{before}"\n')
         host.until_again("canary", before)
         return {
             name: host.until_state(name, "running" if name.startswith("job") else "ready")["pid"]
             for name in pids
         }
 
-    versions = itertools.count(1)
+    config_versions = itertools.count(1)
     lay_package(root, "t/canary/1.0/20260101000000")
     lay_package(root, "t/source/1.0/20260101000000", metafiles={"EXPORTS": "word=word\n"})
     options = (
@@ -163,10 +171,10 @@ def test_no_service_restarts_on_the_way_to_this_version_and_back(
         f"--listen-gossip=127.0.0.1:{free_port()}",
     )
     with (
-        supervised(root, *options, stead=(programs[release], *STEAD)) as host,
+        supervised(root, *options, stead=(pythons[release], *STEAD)) as host,
         ExitStack() as stack,
     ):
-        holder = host.ask("sup status")["holder_pid"]
+        holder_pid = host.ask("sup status")["holder_pid"]
         host.load("t/canary")
         host.load("t/source")
         pids = {}
@@ -179,7 +187,7 @@ def test_no_service_restarts_on_the_way_to_this_version_and_back(
                 job = f"job-{name}"
                 stack.enter_context(
                     running(
-                        programs[release],
+                        pythons[release],
                         "svc",
                         "run-once",
                         f"t/{name}",
@@ -188,29 +196,29 @@ def test_no_service_restarts_on_the_way_to_this_version_and_back(
                     )
                 )
                 pids[job] = host.until_listed(job, "running")["pid"]
-        switch_to(PRESENT)
-        assert undisturbed() == pids
+        switch_to(CURRENT)
+        assert collect_pids() == pids
         for name in names[::3]:
             host.ask("restart", name=name)
             pids[name] = host.until_again(name, pids[name])["pid"]
-        for version in (release, PRESENT):
+        for version in (release, CURRENT):
             switch_to(version)
-            assert undisturbed() == pids
+            assert collect_pids() == pids
 
 
 @pytest.mark.parametrize(
     ("client", "server"),
-    [*((PRESENT, release) for release in RELEASES), ("ef783e63", PRESENT), ("89ebd8b4", PRESENT)],
+    [*((CURRENT, release) for release in RELEASES), ("ef783e63", CURRENT), ("89ebd8b4", CURRENT)],
 )
 def test_the_service_commands_work_with_a_supervisor_of_another_version(
-    client: str, server: str, programs: Mapping[str, str], tmp_path: Path
+    client: str, server: str, pythons: Mapping[str, str], tmp_path: Path
 ) -> None:
     root = Root(tmp_path / "root")
     lay_package(root, "t/web/1.0/20260101000000")
     lay_package(root, "t/job/1.0/20260101000000", files={"hooks/run": "#!/bin/sh\necho done\n"})
 
     def run(line: str) -> str:
-        return stead(programs[client], *line.split(), cwd=tmp_path, STEAD_ROOT=str(root.path))
+        return stead(pythons[client], *line.split(), cwd=tmp_path, STEAD_ROOT=str(root.path))
 
     options = (
         "--own-user",
@@ -218,7 +226,7 @@ def test_the_service_commands_work_with_a_supervisor_of_another_version(
         "--http-disable",
         f"--listen-gossip=127.0.0.1:{free_port()}",
     )
-    with supervised(root, *options, stead=(programs[server], *STEAD)):
+    with supervised(root, *options, stead=(pythons[server], *STEAD)):
         assert json.loads(run("svc load t/web --shutdown-timeout 2 --canary 1 --wait 60 --json"))[
             "ready"
         ]

@@ -1,4 +1,4 @@
-"""Debian's Chromium for tests of web pages. It reaches this host only."""
+"""A headless Chromium for tests of web pages. It can only connect to 127.0.0.1."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ CHROMIUM = shutil.which("chromium")
 needs_chromium = pytest.mark.skipif(
     CHROMIUM is None, reason="Chromium is not installed: apt-get install chromium"
 )
-QUIET = (
+CHROMIUM_ARGUMENTS = (
     "--no-sandbox",
     "--disable-background-networking",
     "--disable-component-update",
@@ -28,38 +28,44 @@ QUIET = (
 async def browser_page(
     url: str, *, width: int = 1200, scripts: bool = True, expected: str = ""
 ) -> AsyncIterator[Page]:
-    """An empty page for a site. Afterwards: no error in its console, and no request to another
-    site. `expected`: a part of an error that the test causes.
+    """Yield a blank page whose base URL is `url`.
+
+    On exit, assert that the page logged no errors and sent no requests to other sites. Errors that
+    contain the text `expected` are ignored.
     """
     from playwright.async_api import (
-        async_playwright,  # takes long, and files with fast tests import this one
+        async_playwright,  # Imported lazily, so that it does not slow down the fast tests.
     )
 
-    complaints = list[str]()
+    errors = list[str]()
     async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(executable_path=CHROMIUM, args=QUIET)
+        browser = await playwright.chromium.launch(
+            executable_path=CHROMIUM, args=CHROMIUM_ARGUMENTS
+        )
         try:
-            yield await _page(browser, url, width, complaints, scripts=scripts)
+            yield await _open_page(browser, url, width, errors, scripts=scripts)
         finally:
             await browser.close()
-    assert not [each for each in complaints if not (expected and expected in each)], complaints
+    assert not [error for error in errors if not (expected and expected in error)], errors
 
 
-async def _page(
-    browser: Browser, url: str, width: int, complaints: list[str], *, scripts: bool
+async def _open_page(
+    browser: Browser, url: str, width: int, errors: list[str], *, scripts: bool
 ) -> Page:
     context = await browser.new_context(
         base_url=url, viewport={"width": width, "height": 900}, java_script_enabled=scripts
     )
     page = await context.new_page()
-    page.on("console", lambda said: complaints.append(said.text) if said.type == "error" else None)
-    page.on("pageerror", lambda error: complaints.append(str(error)))
+    page.on(
+        "console", lambda message: errors.append(message.text) if message.type == "error" else None
+    )
+    page.on("pageerror", lambda error: errors.append(str(error)))
     page.on(
         "request",
-        lambda asked: (
+        lambda request: (
             None
-            if asked.url.startswith((url, "data:"))
-            else complaints.append(f"asked {asked.url}")
+            if request.url.startswith((url, "data:"))
+            else errors.append(f"external request to {request.url}")
         ),
     )
     return page

@@ -20,7 +20,8 @@ from steadlib.errors import SteadError
 
 
 @contextmanager
-def solving_outside(isolation):
+def solving_in_child_process(isolation):
+    """Run the conda solver in child processes, outside the isolated network namespace."""
     with isolation.entered():
         asyncio.run(rattler.solve([], []))  # This starts the threads.
     with patch.object(solve, "solve", solve_in_child):

@@ -1,5 +1,7 @@
-"""Deadlines of programs that pass when the program is where the test wants it, however long a busy
-machine takes for that.
+"""Trigger timeouts at a chosen point, regardless of how slow the machine is.
+
+A test configures a long timeout and makes the clock jump once the program under test has reached
+the state in which it should time out.
 """
 
 from __future__ import annotations
@@ -14,19 +16,19 @@ import pytest
 HOUR_S = 3600.0
 
 
-def pass_when(monkeypatch: pytest.MonkeyPatch, true: Callable[[], bool]) -> None:
-    """As soon as this is true, an hour passes between any two looks at the clock."""
-    real, passed_s = time.monotonic, 0.0
+def pass_when(monkeypatch: pytest.MonkeyPatch, condition: Callable[[], bool]) -> None:
+    """Advance the monotonic clock by an hour on every read once the condition is true."""
+    real_monotonic, offset_s = time.monotonic, 0.0
 
     def now() -> float:
-        nonlocal passed_s
-        passed_s += HOUR_S if true() else 0.0
-        return real() + passed_s
+        nonlocal offset_s
+        offset_s += HOUR_S if condition() else 0.0
+        return real_monotonic() + offset_s
 
     monkeypatch.setattr(time, "monotonic", now)
     monkeypatch.setattr(subprocess, "_time", now)
 
 
 def written(path: Path) -> Callable[[], bool]:
-    """Whether a file has a whole line."""
+    """Return a condition that is true once the file ends with a complete line."""
     return lambda: path.exists() and path.read_text().endswith("\n")

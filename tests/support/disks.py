@@ -1,4 +1,4 @@
-"""Small file systems of our own, to be filled to the last byte."""
+"""Small temporary file systems for tests of full disks."""
 
 from __future__ import annotations
 
@@ -12,25 +12,23 @@ import pytest
 
 
 @contextmanager
-def small_disk(place: Path, size: str) -> Iterator[Path]:
-    """Create and mount `place` with this size (in mount's notation); skips the test without the
-    right to mount.
-    """
-    place.mkdir()
-    mount = ["mount", "-t", "tmpfs", "-o", f"size={size}", "stead-test", str(place)]
+def small_disk(mount_point: Path, size: str) -> Iterator[Path]:
+    """Mount a tmpfs of the given size, such as "48m". Skip the test if mounting is not allowed."""
+    mount_point.mkdir()
+    mount = ["mount", "-t", "tmpfs", "-o", f"size={size}", "stead-test", str(mount_point)]
     if os.geteuid() != 0 or subprocess.run(mount, check=False).returncode:
-        pytest.skip("a file system of our own takes root")
+        pytest.skip("mounting a file system requires root")
     try:
-        yield place
+        yield mount_point
     finally:
-        subprocess.run(["umount", "--lazy", str(place)], check=True)
+        subprocess.run(["umount", "--lazy", str(mount_point)], check=True)
 
 
-def fill(hog: Path) -> Path:
-    """A file that takes all that is left of its file system, to the last byte."""
-    with hog.open("ab", buffering=0) as file:
+def fill(path: Path) -> Path:
+    """Append to the file at `path` until its file system is completely full, and return `path`."""
+    with path.open("ab", buffering=0) as file:
         for size in (1 << 20, 1 << 12, 1):
-            with suppress(OSError):  # no space left: that is the aim
+            with suppress(OSError):  # Write until ENOSPC.
                 while True:
                     file.write(bytes(size))
-    return hog
+    return path

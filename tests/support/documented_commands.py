@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Check that the `stead` commands and options that a Markdown text mentions exist."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import stead
 
 
-def commands(text: str) -> Iterator[str]:
-    """`stead …` in code: in blocks line by line, and in back-ticks."""
+def find_commands(text: str) -> Iterator[str]:
+    """Yield the arguments of each `stead` command in code blocks and inline code."""
     fenced = re.findall(r"^```(\w*)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
     blocks = [code for kind, code in fenced if kind in ("", "sh", "ini")]
     blocks += [
@@ -24,14 +24,17 @@ def commands(text: str) -> Iterator[str]:
     for code in [*blocks, *indented, *inline]:
         for line in code.replace("\\\n", " ").splitlines():
             for part in re.split(r"&&|\|\||[|;&()]", line.split(" #")[0]):
-                found = re.search(r"(?:^|[\s/])stead ([a-z].*)", part)
-                if found:
-                    yield found[1].strip()
+                match = re.search(r"(?:^|[\s/])stead ([a-z].*)", part)
+                if match:
+                    yield match[1].strip()
 
 
-def commands_exist(text: str) -> None:
-    """Every verb, and every option of a verb; `svc …` and the like name a group."""
-    for command in commands(text):
+def assert_commands_exist(text: str) -> None:
+    """Assert that every command in the text exists and accepts the options that are shown.
+
+    A command group without a subcommand, such as `stead svc …`, is also accepted.
+    """
+    for command in find_commands(text):
         words = command.partition(" -- ")[0].split()  # Later options are those of another program.
         verb = next(
             (" ".join(words[:n]) for n in (3, 2, 1) if " ".join(words[:n]) in stead.VERBS), None
@@ -46,11 +49,11 @@ def commands_exist(text: str) -> None:
                 "--help",
             ), f"stead {command}"
             continue
-        known = {
+        known_options = {
             option
             for parameter in stead.load(verb).params
             for option in (*parameter.opts, *parameter.secondary_opts)
         } | {"--help"}
-        given = {word.split("=")[0] for word in words if re.match(r"--?[a-z]", word)}
+        used_options = {word.split("=")[0] for word in words if re.match(r"--?[a-z]", word)}
         if verb not in ("pkg exec", "svc exec", "run"):
-            assert given <= known, f"stead {command}"
+            assert used_options <= known_options, f"stead {command}"

@@ -1,10 +1,9 @@
-"""Stead's own programs as forks of the tests' process: what they need is imported once, not for
-each command and each supervisor.
+"""Run Stead's programs as forks of the test process, to avoid the cost of repeated imports.
 
-They are processes as ever, with their own environment, descriptors and signals, and may be killed.
-What differs: `/proc/PID/cmdline` and `environ` are those of the tests. tests/test_forked.py
-compares them with the installed program, and every test that looks at the start of a process, at
-its end, or at its memory starts that one.
+A fork has its own environment, file descriptors and signal handlers, and can be killed. However,
+`/proc/PID/cmdline` and `/proc/PID/environ` still show the values of the test process. Tests of
+process startup, exit or memory use must therefore run the installed program. tests/test_forked.py
+checks that both produce the same output.
 """
 
 from __future__ import annotations
@@ -36,14 +35,14 @@ from steadlib.about import build
 from steadlib.linux.system_calls import memfd_create, pidfd_open
 
 STEAD = str(Path(sys.executable).with_name("stead"))
-OURS = ("hart.", "builder.", "depot.", "supervisor.", "stead.", "steadlib.")
+STEAD_MODULE_PREFIXES = ("hart.", "builder.", "depot.", "supervisor.", "stead.", "steadlib.")
 HOLDER, SUPERVISOR = "supervisor.holder.main", "supervisor.run"
-NEEDED = {
+PRELOADED_MODULES = {
     "sup": ("supervisor.cli.sup_run", "depot.client.transport", HOLDER, SUPERVISOR),
     "depot": ("depot.cli.server", "depot.server.app"),
     "pkg": ("depot.cli.install", "depot.client.install"),
 }
-LOADED = 3  # where a command writes which modules it has imported
+MODULES_FD = 3  # The descriptor on which a command reports the modules that it imported.
 EXECVE = os.execve
 
 
@@ -54,28 +53,31 @@ def stead(
     cwd: Path | None = None,
     timeout_s: int = 60,
 ) -> subprocess.CompletedProcess[str]:
-    """As `subprocess.run([STEAD, *arguments], …)`: the same text and exit code. `env`: the whole
-    environment, else that of the tests.
+    """Run a command in a fork, with the same result as `subprocess.run([STEAD, *arguments])`.
+
+    If `env` is given, it replaces the whole environment.
     """
-    given, out, err, loaded = (
+    stdin_fd, stdout_fd, stderr_fd, modules_fd = (
         memfd_create(name) for name in ("stdin", "stdout", "stderr", "loaded")
     )
     try:
-        os.write(given, stdin.encode())
-        os.lseek(given, 0, os.SEEK_SET)
+        os.write(stdin_fd, stdin.encode())
+        os.lseek(stdin_fd, 0, os.SEEK_SET)
 
         def command() -> None:
             faulthandler.register(signal.SIGALRM, chain=True)  # Show where a command hangs.
             signal.alarm(timeout_s)
             os.chdir(cwd or ".")
-            before = set(sys.modules)
+            preloaded = set(sys.modules)
             try:
-                _program(arguments)
+                _run_cli(arguments)
             finally:
                 os.write(
-                    LOADED,
+                    MODULES_FD,
                     " ".join(
-                        name for name in sys.modules if name not in before and name.startswith(OURS)
+                        name
+                        for name in sys.modules
+                        if name not in preloaded and name.startswith(STEAD_MODULE_PREFIXES)
                     ).encode(),
                 )
 
@@ -83,44 +85,49 @@ def stead(
             command,
             [STEAD, *arguments],
             dict(os.environ if env is None else env),
-            (given, out, err, loaded),
+            (stdin_fd, stdout_fd, stderr_fd, modules_fd),
         ).wait()
         if code == -signal.SIGALRM:
-            print(_text(err), file=sys.stderr)
-            raise subprocess.TimeoutExpired([STEAD, *arguments], timeout_s, _text(out), _text(err))
+            print(_read_text(stderr_fd), file=sys.stderr)
+            raise subprocess.TimeoutExpired(
+                [STEAD, *arguments], timeout_s, _read_text(stdout_fd), _read_text(stderr_fd)
+            )
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
-            for name in _text(loaded).split():
-                import_module(name)  # the next command finds it here
-        return subprocess.CompletedProcess([STEAD, *arguments], code, _text(out), _text(err))
+            for name in _read_text(modules_fd).split():
+                import_module(name)  # Later forks inherit the module.
+        return subprocess.CompletedProcess(
+            [STEAD, *arguments], code, _read_text(stdout_fd), _read_text(stderr_fd)
+        )
     finally:
-        for file in (given, out, err, loaded):
-            os.close(file)
+        for fd in (stdin_fd, stdout_fd, stderr_fd, modules_fd):
+            os.close(fd)
 
 
-def _text(file: int) -> str:
-    return os.pread(file, os.fstat(file).st_size, 0).decode()
+def _read_text(fd: int) -> str:
+    return os.pread(fd, os.fstat(fd).st_size, 0).decode()
 
 
 def start(arguments: Sequence[str], env: Mapping[str, str], log: int) -> Forked:
-    """A command that stays or is killed, in a session of its own. Holder and supervisor of `sup
-    run` are forks too.
+    """Start a long-running command in a new session.
+
+    For `sup run`, the supervisor and its parent process, the holder, are also forks.
     """
-    for name in NEEDED[arguments[0]]:
+    for name in PRELOADED_MODULES[arguments[0]]:
         import_module(name)
-    build()  # reads all files of the program, once
+    build()  # Cache the build ID, which is computed from all source files.
 
     def command() -> None:
         os.setsid()
-        os.execve = partial(_become, (HOLDER, SUPERVISOR))
-        _program(arguments)
+        os.execve = partial(_fake_execve, (HOLDER, SUPERVISOR))
+        _run_cli(arguments)
 
-    with open(os.devnull, "rb") as nothing:
-        return Forked(command, [STEAD, *arguments], dict(env), (nothing.fileno(), log, log))
+    with open(os.devnull, "rb") as devnull:
+        return Forked(command, [STEAD, *arguments], dict(env), (devnull.fileno(), log, log))
 
 
 class Forked:
-    """A child with what the tests use of a Popen."""
+    """A forked child process with the subset of the Popen interface that the tests use."""
 
     def __init__(
         self,
@@ -131,7 +138,8 @@ class Forked:
     ) -> None:
         self.returncode: int | None = None
         with warnings.catch_warnings():
-            # in the child they are no errors; and Python 3.12 warns of a fork beside threads
+            # Warnings must not be errors in the child. Python 3.12 also warns about forking a
+            # process that has threads.
             warnings.simplefilter("ignore")
             self.pid = os.fork()
             if self.pid == 0:
@@ -167,11 +175,11 @@ class Forked:
         self.send_signal(signal.SIGKILL)
 
 
-def _program(arguments: Sequence[str]) -> None:
+def _run_cli(arguments: Sequence[str]) -> None:
     load = index.load
 
     def load_new(name: str) -> Any:
-        """A command keeps the help option of its first use, which may have been a test's."""
+        """Load a command and clear the help option that an earlier test may have cached."""
         command = load(name)
         command._help_option = None
         return command
@@ -180,29 +188,30 @@ def _program(arguments: Sequence[str]) -> None:
     main(list(arguments))
 
 
-def _become(
+def _fake_execve(
     programs: tuple[str, ...], path: str, argv: Sequence[str], env: Mapping[str, str]
 ) -> None:
-    """In place of `os.execve`: one of these programs begins here, any other as ever."""
+    """Replace `os.execve`: run the modules in `programs` in-process, and exec anything else."""
     module = argv[3] if len(argv) > 3 and list(argv[:3]) == [sys.executable, "-P", "-m"] else ""
     if module not in programs:
         EXECVE(path, argv, env)
-    os.execve = partial(_become, (SUPERVISOR,)) if module == HOLDER else EXECVE
+    os.execve = partial(_fake_execve, (SUPERVISOR,)) if module == HOLDER else EXECVE
     _run(lambda: sys.exit(import_module(module).main()), [module, *argv[4:]], dict(env), (0, 1, 2))
 
 
 def _run(
     program: Callable[[], Any], argv: list[str], env: dict[str, str], streams: tuple[int, ...]
 ) -> NoReturn:
-    """As in a new interpreter; never returns to the test."""
+    """Run `program` as if in a new interpreter, and then exit the process."""
     code = 1
     try:
-        # objects of the tests stay: their ends would close descriptors that are others' by now
+        # Keep inherited objects alive, because their finalizers would close descriptor numbers that
+        # have been reused.
         gc.freeze()
-        _forget_the_tests()
-        for number, file in enumerate(streams):
-            os.dup2(file, number)
-        _close_as_exec()
+        _reset_interpreter_state()
+        for number, fd in enumerate(streams):
+            os.dup2(fd, number)
+        _close_cloexec_descriptors()
         sys.stdin = io.TextIOWrapper(io.BufferedReader(io.FileIO(0, closefd=False)))
         sys.stdout = io.TextIOWrapper(io.BufferedWriter(io.FileIO(1, "w", closefd=False)))
         sys.stderr = io.TextIOWrapper(
@@ -215,25 +224,29 @@ def _run(
         sys.argv = argv
         try:
             program()
-        except SystemExit as ended:
-            code = ended.code if isinstance(ended.code, int) else int(ended.code is not None)
+        except SystemExit as exit_request:
+            code = (
+                exit_request.code
+                if isinstance(exit_request.code, int)
+                else int(exit_request.code is not None)
+            )
         sys.stdout.flush()
-    except BaseException:  # noqa: BLE001  as the interpreter does
+    except BaseException:  # noqa: BLE001  Print any error, like the interpreter.
         traceback.print_exc()
     finally:
-        with suppress(ValueError):  # it may be closed
+        with suppress(ValueError):  # The stream may be closed.
             sys.stderr.flush()
         os._exit(code)
 
 
-def _close_as_exec() -> None:
-    for name in os.listdir("/proc/self/fd"):  # noqa: PTH208  numbers
-        with suppress(OSError):  # the listing's own
+def _close_cloexec_descriptors() -> None:
+    for name in os.listdir("/proc/self/fd"):  # noqa: PTH208  The names are descriptor numbers.
+        with suppress(OSError):  # The descriptor that listdir used is already closed.
             if fcntl.fcntl(int(name), fcntl.F_GETFD) & fcntl.FD_CLOEXEC:
                 os.close(int(name))
 
 
-def _forget_the_tests() -> None:
+def _reset_interpreter_state() -> None:
     faulthandler.disable()
     for number in signal.valid_signals():
         if callable(signal.getsignal(number)):

@@ -1,4 +1,4 @@
-"""A small HTTP proxy on loopback, which remembers what it was asked for."""
+"""A small HTTP forward proxy on loopback that records its requests."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ from urllib.parse import urlsplit
 
 
 class ForwardProxy(ThreadingHTTPServer):
-    """`names`: where it finds the hosts that only it can resolve. `status`: what it refuses with,
-    if any.
+    """A proxy server that records each request line and Proxy-Authorization header.
+
+    `names` maps hostnames that only the proxy can resolve to addresses. If `status` is set, the
+    proxy rejects every request with that status.
     """
 
     daemon_threads = True
@@ -35,24 +37,24 @@ class _Handler(BaseHTTPRequestHandler):
     server: ForwardProxy
     protocol_version = "HTTP/1.1"  # git sends the password on the same connection
 
-    def answer(self) -> None:
-        """A request for a whole URL."""
+    def forward(self) -> None:
+        """Forward a plain HTTP request, whose target is an absolute URL."""
         parts = urlsplit(self.path)
-        if not self._noted():
+        if not self._admit_request():
             return
         host, port = self.server.names.get(parts.hostname or "", (parts.hostname, parts.port or 80))
         connection = HTTPConnection(host, port, timeout=20)
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
-        kept = {
+        headers = {
             name: value
             for name, value in self.headers.items()
             if not name.lower().startswith("proxy-")
         }
-        connection.request(self.command, f"{parts.path}?{parts.query}".rstrip("?"), body, kept)
-        found = connection.getresponse()
-        content = found.read()
-        self.send_response(found.status)
-        for name, value in found.getheaders():
+        connection.request(self.command, f"{parts.path}?{parts.query}".rstrip("?"), body, headers)
+        response = connection.getresponse()
+        content = response.read()
+        self.send_response(response.status)
+        for name, value in response.getheaders():
             if name not in ("Content-Length", "Date", "Server"):
                 self.send_header(name, value)
         self.send_header("Content-Length", str(len(content)))
@@ -60,24 +62,25 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(content)
         connection.close()
 
-    do_GET = do_POST = answer
+    do_GET = do_POST = forward
 
     def do_CONNECT(self) -> None:
-        if not self._noted():
+        if not self._admit_request():
             return
         host, _, port = self.path.rpartition(":")
         with socket.create_connection(self.server.names.get(host, (host, int(port))), 20) as server:
             self.send_response(200)
             self.end_headers()
-            ends = {self.connection: server, server: self.connection}
+            peers = {self.connection: server, server: self.connection}
             while True:
-                for end in select.select(list(ends), [], [], 20)[0]:
-                    if not (data := end.recv(65536)):
+                for source in select.select(list(peers), [], [], 20)[0]:
+                    if not (data := source.recv(65536)):
                         self.close_connection = True
                         return
-                    ends[end].sendall(data)
+                    peers[source].sendall(data)
 
-    def _noted(self) -> bool:
+    def _admit_request(self) -> bool:
+        """Record the request and reject it if so configured. Return whether to forward it."""
         self.server.asked.append(f"{self.command} {self.path}")
         self.server.logins.append(self.headers.get("Proxy-Authorization"))
         if self.server.status:
@@ -87,7 +90,7 @@ class _Handler(BaseHTTPRequestHandler):
             self.end_headers()
         return not self.server.status
 
-    # the name that http.server uses
+    # The base class determines the parameter name `format`.
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002
         pass
 

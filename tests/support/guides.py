@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from tests.support.paths import PROJECT
-from tests.support.tutorials import typed
+from tests.support.tutorials import run_shell_script
 
 PRELUDE = """
 set -Eeu
@@ -49,5 +49,5 @@ def write_file(path: str, text: str) -> str:
 
 
 def run_script(script: str, home: Path, *, timeout_s: float = 300, **variables: str) -> None:
-    code, output = typed(PRELUDE + script, home, timeout_s=timeout_s, **variables)
+    code, output = run_shell_script(PRELUDE + script, home, timeout_s=timeout_s, **variables)
     assert code == 0, output

@@ -1,7 +1,7 @@
-"""Runs `stead` in a Python that looks like the one of macOS: `python -m tests.support.macos ARGUMENTS`.
+"""Run `stead` in a Python that simulates macOS: `python -m tests.support.macos ARGUMENTS`.
 
-It lacks the Linux-only names of the standard library and cannot open /proc. With the single
-argument `--import-all` it imports every module that a command is declared in.
+The simulation removes the Linux-only names from the standard library and hides /proc. The single
+argument `--import-all` imports the module of every command instead of running one.
 """
 
 from __future__ import annotations

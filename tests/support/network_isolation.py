@@ -1,9 +1,9 @@
-"""Tests stay on this machine: those that are not marked `network` run in a network namespace, and a
-packet that leaves it is a failure.
+"""Network isolation, which prevents tests from contacting other machines.
 
-The namespace has loopback and one cable to nowhere, with addresses for documentation and the
-default routes. A packet socket sees what is sent there. Only root can make namespaces; tests of
-other users run without.
+Tests without the `network` mark run in a network namespace. Its default routes point to an
+unconnected veth pair with addresses from the documentation ranges. A packet socket captures
+everything that is sent there, and any such packet fails the test. Namespaces require root, so other
+users run the tests without isolation.
 """
 
 from __future__ import annotations
@@ -20,7 +20,8 @@ from pathlib import Path
 
 CLONE_NEWNET = 0x40000000
 ETH_P_ALL = 3
-PROTOCOLS = {6: "TCP", 17: "UDP"}  # all else is the kernel's own: multicast memberships, neighbours
+# Other packets come from the kernel, for example for neighbour discovery.
+PROTOCOLS = {6: "TCP", 17: "UDP"}
 SETUP = """
 sysctl -q net.ipv6.conf.default.accept_dad=0 net.ipv6.conf.default.router_solicitations=0
 ip link set lo up
@@ -37,84 +38,83 @@ ip -6 route add default via 2001:db8::1
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 
-def _call(name: str, *arguments: int) -> None:
+def _call_libc(name: str, *arguments: int) -> None:
     if getattr(LIBC, name)(*arguments) != 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), name)
 
 
 class Isolation:
-    """Two namespaces and the way between them, for the thread that calls. OSError where this system
-    has none.
+    """An isolated network namespace that the calling thread can enter and leave.
+
+    The constructor raises OSError if the namespace cannot be created.
     """
 
     def __init__(self) -> None:
-        self._usual = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
-        _call("unshare", CLONE_NEWNET)
-        self._own = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+        self._original_fd = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+        _call_libc("unshare", CLONE_NEWNET)
+        self._isolated_fd = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
         try:
             subprocess.run(["sh", "-e", "-c", SETUP], check=True, capture_output=True, timeout=20)
-            self._watch = socket.socket(
+            self._packet_socket = socket.socket(
                 socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(ETH_P_ALL)
             )
-            self._watch.bind(("outside", ETH_P_ALL))
-            self._watch.setblocking(False)
+            self._packet_socket.bind(("outside", ETH_P_ALL))
+            self._packet_socket.setblocking(False)
         except subprocess.SubprocessError as error:
             raise OSError(f"the namespace cannot be set up: {error}") from error
         finally:
-            _call("setns", self._usual, CLONE_NEWNET)
+            _call_libc("setns", self._original_fd, CLONE_NEWNET)
 
     @contextmanager
     def entered(self) -> Iterator[None]:
-        """What is started here can reach this machine only."""
-        _call("setns", self._own, CLONE_NEWNET)
+        """Run the block, and any processes that it starts, in the isolated namespace."""
+        _call_libc("setns", self._isolated_fd, CLONE_NEWNET)
         try:
             yield
         finally:
-            _call("setns", self._usual, CLONE_NEWNET)
+            _call_libc("setns", self._original_fd, CLONE_NEWNET)
 
     def close(self) -> None:
-        self._watch.close()
-        os.close(self._usual)
-        os.close(self._own)
+        self._packet_socket.close()
+        os.close(self._original_fd)
+        os.close(self._isolated_fd)
 
     def sent(self) -> list[str]:
-        """Where packets went since the last look, beyond this machine."""
-        found = list[str]()
+        """Return the external destinations of the packets that were sent since the last call."""
+        destinations = list[str]()
         while True:
             try:
-                packet = self._watch.recv(2048)
+                packet = self._packet_socket.recv(2048)
             except BlockingIOError:
-                return sorted(set(found))
-            if where := destination(packet):
-                found.append(where)
+                return sorted(set(destinations))
+            if address := parse_destination(packet):
+                destinations.append(address)
 
 
 @contextmanager
 def loopback_only() -> Iterator[None]:
-    """A new namespace for what this thread starts: each has loopback addresses of its own, and
-    there is no way out.
-    """
-    usual = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
-    _call("unshare", CLONE_NEWNET)
+    """Move this thread into a new network namespace that has only a loopback interface."""
+    original = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+    _call_libc("unshare", CLONE_NEWNET)
     try:
         subprocess.run(
             ["ip", "link", "set", "lo", "up"], check=True, capture_output=True, timeout=20
         )
         yield
     finally:
-        _call("setns", usual, CLONE_NEWNET)
-        os.close(usual)
+        _call_libc("setns", original, CLONE_NEWNET)
+        os.close(original)
 
 
 @contextmanager
 def entered(namespace: Path) -> Iterator[None]:
-    """This thread is in the network of another process."""
-    with open("/proc/thread-self/ns/net", "rb") as usual, namespace.open("rb") as other:
-        _call("setns", other.fileno(), CLONE_NEWNET)
+    """Move this thread into an existing network namespace for the duration of the block."""
+    with open("/proc/thread-self/ns/net", "rb") as original, namespace.open("rb") as other:
+        _call_libc("setns", other.fileno(), CLONE_NEWNET)
         try:
             yield
         finally:
-            _call("setns", usual.fileno(), CLONE_NEWNET)
+            _call_libc("setns", original.fileno(), CLONE_NEWNET)
 
 
 @contextmanager
@@ -142,27 +142,30 @@ def capture(interface: str) -> Iterator[list[bytes]]:
             thread.join()
 
 
-def destination(packet: bytes) -> str:
-    """`UDP 192.0.2.9:53` of an IP packet; empty for the kernel's own packets."""
+def parse_destination(packet: bytes) -> str:
+    """Return an IP packet's destination, such as `UDP 192.0.2.9:53`.
+
+    The result is empty if the packet is truncated or is neither TCP nor UDP.
+    """
     version = packet[0] >> 4 if packet else 0
     if version == 4 and len(packet) >= 20:
-        protocol, address, rest = (
+        protocol, address, payload = (
             packet[9],
             ip_address(packet[16:20]),
             packet[(packet[0] & 15) * 4 :],
         )
     elif version == 6 and len(packet) >= 40:
-        protocol, address, rest = packet[6], ip_address(packet[24:40]), packet[40:]
+        protocol, address, payload = packet[6], ip_address(packet[24:40]), packet[40:]
     else:
         return ""
-    if protocol not in PROTOCOLS or len(rest) < 4:
+    if protocol not in PROTOCOLS or len(payload) < 4:
         return ""
-    port = int.from_bytes(rest[2:4])
+    port = int.from_bytes(payload[2:4])
     return f"{PROTOCOLS[protocol]} {f'[{address}]' if version == 6 else address}:{port}"
 
 
-def possible() -> Isolation | None:
-    """Where this user and this system can."""
+def create_isolation() -> Isolation | None:
+    """Create an isolated namespace, or return None if this user or system cannot."""
     if os.geteuid() != 0 or not Path("/proc/thread-self/ns/net").exists():
         return None
     try:

@@ -1,8 +1,7 @@
-"""What every page must offer at each width and in both colour schemes: it fits, axe finds no fault,
-and the keyboard reaches all of it.
+"""Layout, accessibility and keyboard checks for web pages.
 
-STEAD_TEST_PICTURES names a folder that gets a picture of each page in each combination, to be
-looked at.
+The checks run at phone and desktop widths, in light and dark mode. Set STEAD_TEST_PICTURES to a
+directory to save a screenshot of each combination.
 """
 
 from __future__ import annotations
@@ -18,78 +17,85 @@ from playwright.async_api import Page
 
 SCHEMES: tuple[Literal["light", "dark"], ...] = ("light", "dark")
 WIDTHS = (400, 1280)
-PICTURES = os.environ.get("STEAD_TEST_PICTURES")
+SCREENSHOT_DIR = os.environ.get("STEAD_TEST_PICTURES")
 TABS_MAX = 200
 CONTRAST = {"runOnly": ["color-contrast"], "resultTypes": ["violations"]}
-OPEN_QUESTIONS = "document.querySelectorAll('details').forEach(each => each.open = true)"
+EXPAND_DETAILS_JS = "document.querySelectorAll('details').forEach(element => element.open = true)"
 CONTROLS = """[...document.querySelectorAll('a[href], button, input, select, textarea, summary, [tabindex="0"]')]
-    .filter(each => each.checkVisibility())"""  # noqa: E501
-FOCUS = f"""() => {{
+    .filter(element => element.checkVisibility())"""  # noqa: E501
+INSPECT_FOCUS_JS = f"""() => {{
     const found = document.activeElement, box = found.getBoundingClientRect(), style = getComputedStyle(found);
     const seen = box.right > 0 && box.left < innerWidth && box.bottom > 0 && box.top < innerHeight;
     return [{CONTROLS}.indexOf(found), seen && style.outlineStyle != 'none' && parseFloat(style.outlineWidth) >= 2];
 }}"""  # noqa: E501
-CUT_OFF = """[...document.querySelectorAll('html, main *')]
-    .filter(each => each.scrollWidth > each.clientWidth + 1 && each.clientWidth)
-    .filter(each => !each.matches('input, textarea, .values, pre:not(.command *)'))
-    .filter(each => each.matches('html') || getComputedStyle(each).overflowX != 'visible').map(each => each.outerHTML.slice(0, 120))"""  # noqa: E501
+FIND_OVERFLOW_JS = """[...document.querySelectorAll('html, main *')]
+    .filter(element => element.scrollWidth > element.clientWidth + 1 && element.clientWidth)
+    .filter(element => !element.matches('input, textarea, .values, pre:not(.command *)'))
+    .filter(element => element.matches('html') || getComputedStyle(element).overflowX != 'visible').map(element => element.outerHTML.slice(0, 120))"""  # noqa: E501
 
 
-async def faults_without_scripts(page: Page, name: str) -> list[str]:
-    """Of the page that is open, in a browser without scripts. Only tables of figures, logs and
-    files may scroll sideways.
+async def find_usability_problems(page: Page, name: str) -> list[str]:
+    """Return the overflow and keyboard problems of the current page.
+
+    These checks work with JavaScript disabled. Only metrics tables, logs and file contents may
+    scroll horizontally.
     """
-    found = []
+    problems = []
     for width, scheme in product(WIDTHS, SCHEMES):
-        await show_as(page, width, scheme)
-        if PICTURES:
+        await set_display(page, width, scheme)
+        if SCREENSHOT_DIR:
             await page.screenshot(
-                path=Path(PICTURES) / f"{name}-{width}-{scheme}.png", full_page=True
+                path=Path(SCREENSHOT_DIR) / f"{name}-{width}-{scheme}.png", full_page=True
             )
-    await page.evaluate(OPEN_QUESTIONS)
-    # colours change neither the layout nor the order
+    await page.evaluate(EXPAND_DETAILS_JS)
+    # The colour scheme affects neither layout nor tab order, so one scheme per width is enough.
     for width, scheme in zip(WIDTHS, SCHEMES, strict=True):
-        await show_as(page, width, scheme)
-        found += [f"{name}, {width}: is cut off: {each}" for each in await page.evaluate(CUT_OFF)]
-        found += [f"{name}, {width}: {each}" for each in await keyboard_faults(page)]
-        if PICTURES:
-            await page.screenshot(path=Path(PICTURES) / f"{name}-{width}-open.png", full_page=True)
-    return found
+        await set_display(page, width, scheme)
+        problems += [
+            f"{name}, {width}: is cut off: {problem}"
+            for problem in await page.evaluate(FIND_OVERFLOW_JS)
+        ]
+        problems += [
+            f"{name}, {width}: {problem}" for problem in await find_keyboard_problems(page)
+        ]
+        if SCREENSHOT_DIR:
+            await page.screenshot(
+                path=Path(SCREENSHOT_DIR) / f"{name}-{width}-open.png", full_page=True
+            )
+    return problems
 
 
-async def faults_by_axe(page: Page, name: str) -> list[str]:
-    """Of the page that is open, in a browser with scripts: axe is one."""
-    found = []
-    await page.evaluate(OPEN_QUESTIONS)
+async def find_axe_violations(page: Page, name: str) -> list[str]:
+    """Return the accessibility violations that axe finds. JavaScript must be enabled."""
+    problems = []
+    await page.evaluate(EXPAND_DETAILS_JS)
     for width, scheme in product(WIDTHS, SCHEMES):
-        await show_as(page, width, scheme)
+        await set_display(page, width, scheme)
         result = await (Axe().run(page) if scheme == "light" else Axe().run(page, options=CONTRAST))
-        found += (
+        problems += (
             [f"{name}, {width}, {scheme}: {result.generate_report()}"]
             if result.violations_count
             else []
         )
-    return found
+    return problems
 
 
-async def show_as(page: Page, width: int, scheme: Literal["light", "dark"]) -> None:
+async def set_display(page: Page, width: int, scheme: Literal["light", "dark"]) -> None:
     await page.set_viewport_size({"width": width, "height": 900})
     await page.emulate_media(color_scheme=scheme)
 
 
-async def keyboard_faults(page: Page) -> list[str]:
-    """Tab leads from the first control through all others in the order of the page, and each shows
-    that it has the focus.
-    """
-    controls = await page.evaluate(f"{CONTROLS}.map(each => each.outerHTML.slice(0, 120))")
+async def find_keyboard_problems(page: Page) -> list[str]:
+    """Check that Tab visits every control in document order, with a visible focus outline."""
+    controls = await page.evaluate(f"{CONTROLS}.map(element => element.outerHTML.slice(0, 120))")
     await page.evaluate(f"{CONTROLS}[0].focus()")
-    for place, control in enumerate(controls[1:], 1):
+    for index, control in enumerate(controls[1:], 1):
         await page.keyboard.press("Tab")
-        reached, shown = await page.evaluate(FOCUS)
-        if reached != place or not shown:
+        focused_index, is_focus_visible = await page.evaluate(INSPECT_FOCUS_JS)
+        if focused_index != index or not is_focus_visible:
             return [
                 f"Tab does not reach {control}"
-                if reached != place
+                if focused_index != index
                 else f"the focus is not visible on {control}"
             ]
     return []
@@ -103,7 +109,7 @@ async def tab_to(page: Page, selector: str) -> None:
     pytest.fail(f"the keyboard does not reach {selector}")
 
 
-async def enter(page: Page, selector: str) -> None:
-    """Follow a link, or press a button, by keyboard."""
+async def press_enter_on(page: Page, selector: str) -> None:
+    """Tab to a link or button and press Enter."""
     await tab_to(page, selector)
     await page.keyboard.press("Enter")

@@ -1,4 +1,4 @@
-"""Where the project and the data of its tests are, whatever folder a test is in."""
+"""The paths of the repository root and of the test vectors."""
 
 from pathlib import Path
 from typing import Final

@@ -18,7 +18,7 @@ SOURCES = (
     *("stead", "depot", "supervisor", "plans", "requirements"),
     *("pyproject.toml", "hatch_build.py", ".commit-time", "README.md", "LICENSE"),
 )
-# All builds share downloads and Go's compiler cache. They are of one kind, so they take turns.
+# All builds share downloads and Go's compiler cache. Using one cache kind serializes them.
 KIND = "releases"
 COMPILER_CACHE = ROOT / "compiler"
 

@@ -48,7 +48,7 @@ class Scrambler(ast.NodeVisitor):
             self.generic_visit(node)
 
     def visit_ClassDef(self, node):
-        is_enum = any(ast.unparse(base).endswith("Enum") for base in node.controllers_by_directory)
+        is_enum = any(ast.unparse(base).endswith("Enum") for base in node.bases)
         for statement in node.body:
             if not (is_enum and isinstance(statement, ast.Assign)):  # Enum values are wire names.
                 self.visit(statement)

@@ -1,31 +1,32 @@
-"""Where tests keep their files: fast ones in memory, where `fsync` waits for no disk."""
+"""Helpers for temporary directories. The fast suite uses a tmpfs, where `fsync` is free."""
 
 from __future__ import annotations
 
 import os
 from pathlib import Path
 
-MEMORY = Path("/dev/shm")
-ENOUGH = 1 << 30  # bytes; a run of all fast tests takes a tenth
+TMPFS = Path("/dev/shm")
+MIN_FREE_BYTES = 1 << 30  # The fast suite uses about a tenth of this.
 
 
-def in_memory(place: Path = MEMORY) -> bool:
-    """Whether tests can work there: containers often have 64 MiB, and some systems run no program
-    from it.
+def is_tmpfs_usable(path: Path = TMPFS) -> bool:
+    """Return whether the tmpfs is writable, large enough, and allows executables.
+
+    Containers often limit it to 64 MiB, and some systems mount it with `noexec`.
     """
     try:
-        found = os.statvfs(place)
+        stats = os.statvfs(path)
     except OSError:
         return False
     return (
-        os.access(place, os.W_OK)
-        and not found.f_flag & os.ST_NOEXEC
-        and found.f_bavail * found.f_frsize >= ENOUGH
+        os.access(path, os.W_OK)
+        and not stats.f_flag & os.ST_NOEXEC
+        and stats.f_bavail * stats.f_frsize >= MIN_FREE_BYTES
     )
 
 
 def let_others_reach(directory: Path) -> None:
-    """pytest closes its directories to other users."""
+    """Make a temporary directory accessible to other users, which pytest prevents by default."""
     for path in (directory, *directory.parents):
         if "/pytest-of-" in str(path):
             path.chmod(0o755)

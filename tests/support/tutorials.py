@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Run the shell blocks of a Markdown tutorial, and compare their output with the page."""
 
 from __future__ import annotations
 
@@ -13,56 +13,55 @@ from pathlib import Path
 from tests.support.fleet.demo_stages import running_under
 from tests.support.paths import PROJECT
 
-WITH_HOSTS = PROJECT / "docs/tutorials/own-hosts.md"  # tests/e2e/projects/test_release.py types it
-MARK = "=== block {} ends ==="
+# This tutorial needs SSH hosts, so tests/e2e/projects/test_release.py runs it.
+WITH_HOSTS = PROJECT / "docs/tutorials/own-hosts.md"
+BLOCK_END_MARKER = "=== block {} ends ==="
 
 
 def blocks(text: str) -> list[tuple[str, list[str]]]:
-    """(commands, expected lines) for each `sh` block; the `text` block that may follow it says what
-    it prints.
-    """
-    found: list[tuple[str, list[str]]] = []
+    """Return the commands of each `sh` block with the expected lines from the next `text` block."""
+    steps: list[tuple[str, list[str]]] = []
     for kind, body in re.findall(r"^```(sh|text)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL):
         if kind == "sh":
-            found.append((body, []))
+            steps.append((body, []))
         else:
-            assert found, "a text block before any sh block"
-            found[-1][1].extend(body.splitlines())
-    return found
+            assert steps, "a text block before any sh block"
+            steps[-1][1].extend(body.splitlines())
+    return steps
 
 
-def matches(expected: str, shown: str) -> bool:
-    """Whether a shown line is the expected one; `…` stands for anything."""
+def matches(expected: str, output: str) -> bool:
+    """Return whether an output line matches the expected line, in which `…` is a wildcard."""
     pattern = ".*".join(re.escape(" ".join(part.split())) for part in expected.split("…"))
-    return re.fullmatch(pattern, " ".join(shown.split())) is not None
+    return re.fullmatch(pattern, " ".join(output.split())) is not None
 
 
-def missing(expected: list[str], shown: list[str]) -> list[str]:
-    """Expected lines that do not appear in order."""
-    rest = iter(shown)
+def find_missing_lines(expected: list[str], output: list[str]) -> list[str]:
+    """Return the expected lines that do not appear in the output in the given order."""
+    remaining = iter(output)
     return [
         line
         for line in expected
-        if line.strip() and not any(matches(line, candidate) for candidate in rest)
+        if line.strip() and not any(matches(line, candidate) for candidate in remaining)
     ]
 
 
-def typed(script: str, folder: Path, *, timeout_s: float, **more: str) -> tuple[int, str]:
-    """What one shell that is fed the script ends with and shows. What it started and did not stop
-    is stopped.
-    """
-    kept = {
+def run_shell_script(
+    script: str, directory: Path, *, timeout_s: float, **variables: str
+) -> tuple[int, str]:
+    """Run a Bash script, stop any processes that it leaves, and return its exit code and output."""
+    inherited = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
     env = (
-        kept
-        | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "HOME": str(folder)}
-        | more
+        inherited
+        | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "HOME": str(directory)}
+        | variables
     )
-    with (folder / "shown").open("wb") as out:
+    with (directory / "shown").open("wb") as out:
         shell = subprocess.Popen(
             ["bash", "-c", script],
-            cwd=folder,
+            cwd=directory,
             env=env,
             stdin=subprocess.DEVNULL,
             stdout=out,
@@ -74,28 +73,35 @@ def typed(script: str, folder: Path, *, timeout_s: float, **more: str) -> tuple[
     finally:
         shell.kill()
         shell.wait()
-        # the servers that the shell started; none when all went well
-        for line in running_under(folder):
+        # Stop the servers that a failed script has left running.
+        for line in running_under(directory):
             with suppress(ProcessLookupError):
                 os.kill(int(line.split()[0]), signal.SIGTERM)
-    return code, (folder / "shown").read_text()
+    return code, (directory / "shown").read_text()
 
 
 def type_page(
-    page: Path, folder: Path, *, timeout_s: float, before: str = "", **variables: str
+    page: Path, directory: Path, *, timeout_s: float, before: str = "", **variables: str
 ) -> None:
-    """Type all blocks of a page in one shell: no command fails, each shows what the page says, and
-    nothing is left running.
+    """Run all `sh` blocks of a page in one shell.
+
+    Assert that every command succeeds, prints the documented output, and leaves no process running.
     """
-    found = blocks(page.read_text())
+    steps = blocks(page.read_text())
     script = f"set -eu\n{before}\n" + "".join(
-        f"{commands}\necho '{MARK.format(number)}'\n" for number, (commands, _) in enumerate(found)
+        f"{commands}\necho '{BLOCK_END_MARKER.format(number)}'\n"
+        for number, (commands, _) in enumerate(steps)
     )
-    code, shown = typed(script, folder, timeout_s=timeout_s, **variables)
-    assert code == 0, shown
-    for number, (commands, expected) in enumerate(found):
-        part = shown.split(MARK.format(number))[0].rsplit("=== block ", 1)[-1].splitlines()
-        assert not missing(expected, part), (
-            f"after\n{commands}\nnot shown:\n{missing(expected, part)}\nbut\n" + "\n".join(part)
+    code, output = run_shell_script(script, directory, timeout_s=timeout_s, **variables)
+    assert code == 0, output
+    for number, (commands, expected) in enumerate(steps):
+        block_output = (
+            output.split(BLOCK_END_MARKER.format(number))[0]
+            .rsplit("=== block ", 1)[-1]
+            .splitlines()
         )
-    assert not running_under(folder), "left running"
+        assert not find_missing_lines(expected, block_output), (
+            f"after\n{commands}\nmissing lines:\n{find_missing_lines(expected, block_output)}\n"
+            "output:\n" + "\n".join(block_output)
+        )
+    assert not running_under(directory), "processes are still running"

@@ -1,6 +1,8 @@
-"""A small load balancer that follows a group's census through a supervisor's gateway, or a function
-that returns ports; a client that keeps asking through it, and a count of who was away meanwhile.
-All in one thread with its own loop, beside the test.
+"""Send HTTP traffic through a small load balancer to detect downtime during rollouts.
+
+The balancer gets its backends from the census (the list of a service group's members that a
+supervisor serves over HTTP) or from a function that returns ports. The balancer and its client run
+in a background thread.
 """
 
 from __future__ import annotations
@@ -16,31 +18,33 @@ from typing import Any, Self
 from steadlib.server.listening import stop_listening
 from tests.support.waiting import until
 
-FOLLOW_S = 0.05
-SAMPLE_S = 0.05
-ANSWER_S = 5.0
+REFRESH_INTERVAL_S = 0.05
+SAMPLE_INTERVAL_S = 0.05
+RESPONSE_TIMEOUT_S = 5.0
 
 
 @dataclass(slots=True)
 class Report:
-    """What the client saw. `away`: at each sample, how many members were not sent anything. `lost`:
-    by port, broken connections.
+    """The results of a traffic run.
+
+    `lost` counts broken connections per backend port, and `releases` counts responses per release
+    number. `unavailable_samples` records periodically how many members were out of rotation.
     """
 
     answered: int = 0
     failed: list[str] = field(default_factory=list)
     lost: dict[int, int] = field(default_factory=dict)
     releases: dict[int, int] = field(default_factory=dict)
-    away: list[int] = field(default_factory=list)
+    unavailable_samples: list[int] = field(default_factory=list)
 
     @property
     def most_away(self) -> int:
-        return max(self.away, default=0)
+        return max(self.unavailable_samples, default=0)
 
 
 async def get(host: str, port: int, path: str) -> bytes:
-    """One request on a connection of its own; OSError when it is not answered with 200."""
-    async with asyncio.timeout(ANSWER_S):
+    """Send a GET request on a new connection. Raise OSError unless the status is 200."""
+    async with asyncio.timeout(RESPONSE_TIMEOUT_S):
         reader, writer = await asyncio.open_connection(host, port)
         try:
             writer.write(
@@ -56,7 +60,7 @@ async def get(host: str, port: int, path: str) -> bytes:
 
 
 class Traffic:
-    """Use it in a `with`: requests flow until the end; `report` is complete then."""
+    """A context manager that sends `rate` requests per second. `report` is complete on exit."""
 
     def __init__(
         self,
@@ -71,11 +75,11 @@ class Traffic:
         self.report = Report()
         self._ports = ports
         self.backends: list[int] = []
-        self._turn = 0
+        self._request_count = 0
         self._stop = threading.Event()
         self._thread = threading.Thread(target=lambda: asyncio.run(self._main()), daemon=True)
         self._port = 0
-        self._all = asyncio.Event()  # everybody serves: it begins
+        self._all_serving = asyncio.Event()  # Traffic starts when this is set.
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -95,58 +99,58 @@ class Traffic:
         server = await asyncio.start_server(self._proxy, "127.0.0.1", 0, backlog=512)
         self._port = server.sockets[0].getsockname()[1]
         async with asyncio.TaskGroup() as tasks:
-            works = [
-                tasks.create_task(self._follow()),
-                tasks.create_task(self._sample()),
-                tasks.create_task(self._ask(tasks)),
+            workers = [
+                tasks.create_task(self._refresh_backends()),
+                tasks.create_task(self._sample_availability()),
+                tasks.create_task(self._send_requests(tasks)),
             ]
             await asyncio.to_thread(self._stop.wait)
-            for work in works:
-                work.cancel()
+            for worker in workers:
+                worker.cancel()
         await stop_listening(server)
 
-    async def _follow(self) -> None:
+    async def _refresh_backends(self) -> None:
         while True:
-            found = (
-                await self._serving()
+            ports = (
+                await self._fetch_serving_ports()
                 if self._ports is None
                 else await asyncio.to_thread(self._ports)
             )
-            if found is not None:
-                self.backends = found
+            if ports is not None:
+                self.backends = ports
             if len(self.backends) >= self.members:
-                self._all.set()
-            await asyncio.sleep(FOLLOW_S)
+                self._all_serving.set()
+            await asyncio.sleep(REFRESH_INTERVAL_S)
 
-    async def _serving(self) -> list[int] | None:
-        """The ports in the census; whoever answers first is believed. None: nobody does."""
+    async def _fetch_serving_ports(self) -> list[int] | None:
+        """Return the serving ports from the first gateway that responds, or None if none does."""
         for gateway in list(self.gateways):
             try:
                 census: Any = json.loads(await get("127.0.0.1", gateway, "/v1/census"))
             except (OSError, ValueError):
                 self.gateways.append(self.gateways.pop(0))
                 continue
-            found = census["groups"].get(self.group, {"members": []})["members"]
-            return [each["exports"]["port"] for each in found if each["serving"]]
+            members = census["groups"].get(self.group, {"members": []})["members"]
+            return [member["exports"]["port"] for member in members if member["serving"]]
         return None
 
-    async def _sample(self) -> None:
-        await self._all.wait()
+    async def _sample_availability(self) -> None:
+        await self._all_serving.wait()
         while True:
-            self.report.away.append(self.members - len(self.backends))
-            await asyncio.sleep(SAMPLE_S)
+            self.report.unavailable_samples.append(self.members - len(self.backends))
+            await asyncio.sleep(SAMPLE_INTERVAL_S)
 
     async def _proxy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One request to one member; nothing is tried twice."""
+        """Forward one request to the next backend, without retries."""
         backend = 0
         try:
             await reader.readuntil(b"\r\n\r\n")
-            self._turn += 1
-            backend = self.backends[self._turn % len(self.backends)]
+            self._request_count += 1
+            backend = self.backends[self._request_count % len(self.backends)]
             body = await get("127.0.0.1", backend, "/")
             writer.write(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" + body)
         except (OSError, ZeroDivisionError, asyncio.IncompleteReadError) as error:
-            if not isinstance(error, TimeoutError):  # of a busy machine
+            if not isinstance(error, TimeoutError):  # A timeout only indicates a busy machine.
                 self.report.lost[backend] = self.report.lost.get(backend, 0) + 1
             writer.write(
                 (
@@ -156,15 +160,15 @@ class Traffic:
         finally:
             writer.close()
 
-    async def _ask(self, tasks: asyncio.TaskGroup) -> None:
-        await self._all.wait()
-        following = asyncio.get_running_loop().time()
+    async def _send_requests(self, tasks: asyncio.TaskGroup) -> None:
+        await self._all_serving.wait()
+        next_request_at = asyncio.get_running_loop().time()
         while True:
-            tasks.create_task(self._one())
-            following += 1 / self.rate
-            await asyncio.sleep(max(0.0, following - asyncio.get_running_loop().time()))
+            tasks.create_task(self._send_request())
+            next_request_at += 1 / self.rate
+            await asyncio.sleep(max(0.0, next_request_at - asyncio.get_running_loop().time()))
 
-    async def _one(self) -> None:
+    async def _send_request(self) -> None:
         try:
             body = await get("127.0.0.1", self._port, "/")
             number = json.loads(body)["release"]

@@ -1,4 +1,7 @@
-"""DESCRIBE ME."""
+"""A ring (cluster) of real supervisors whose service follows a channel of a real depot.
+
+Publishing a release of `t/web` to the depot starts a rolling update on the hosts.
+"""
 
 from __future__ import annotations
 
@@ -21,28 +24,30 @@ OPTIONS = {
 
 
 class Ring:
-    """Hosts of one ring and their depot."""
+    """The supervisors of one ring, and the depot from which they install packages."""
 
-    def __init__(self, tmp_path: Path, stack: ExitStack, place: TestDepot) -> None:
-        self.tmp_path, self.stack, self.depot = tmp_path, stack, place
+    def __init__(self, tmp_path: Path, stack: ExitStack, depot: TestDepot) -> None:
+        self.tmp_path, self.stack, self.depot = tmp_path, stack, depot
         self.ports: list[int] = []
         self.hosts: list[Supervised] = []
         self.update_period_s = 1
 
     def add_loaded(self) -> Supervised:
-        """As a host of an autoscaling group boots: one command, and its service is there."""
+        """Start a host that loads the service from its command line, as autoscaled hosts do."""
         return self.start("t/web", "--strategy=rolling", "--min-healthy-time=6s", "--deadline=40s")
 
     def add(self, **options: Any) -> Supervised:
+        """Start a host, wait until it has joined the ring, and load the service."""
         host = self.start()
         host.until(
-            "it is in the ring",
+            "the host has joined the ring",
             lambda: host.ask("ring status")["counts"]["alive"] == len(self.hosts),
         )
         host.load("t/web", wait_s=0, **{**OPTIONS, "url": self.depot.url, **options})
         return host
 
-    def start(self, *more: str) -> Supervised:
+    def start(self, *extra_arguments: str) -> Supervised:
+        """Start a supervisor that joins the ring through the first host."""
         root = Root(self.tmp_path / f"h{len(self.hosts)}")
         root.path.mkdir()
         self.depot.trusted_by(root)
@@ -54,22 +59,25 @@ class Ring:
             "--http-disable",
             f"--update-period={self.update_period_s}",
             f"--url={self.depot.url}",
-            *more,
+            *extra_arguments,
         ]
         host = self.stack.enter_context(supervised(root, *arguments))
         self.hosts.append(host)
         return host
 
     def status(self) -> dict[str, Any]:
-        found: dict[str, Any] = self.hosts[0].ask("deploy status", group=GROUP)
-        return found
+        """Return the group's rollout status as the first host sees it."""
+        status: dict[str, Any] = self.hosts[0].ask("deploy status", group=GROUP)
+        return status
 
     def until_all_run(self, ident: str) -> None:
+        """Wait until every host runs the release `ident` and no rollout is in progress."""
+
         def all_run() -> bool:
             rows = [host.row("web") for host in self.hosts]
-            there = all((row["state"], row["release"]) == ("ready", ident) for row in rows)
-            return there and not any(
+            are_ready = all((row["state"], row["release"]) == ("ready", ident) for row in rows)
+            return are_ready and not any(
                 host.ask("deploy status", group=GROUP)["open"] for host in self.hosts
             )
 
-        self.hosts[0].until(f"all run {ident}: {self.status().get('because')}", all_run)
+        self.hosts[0].until(f"all hosts run {ident}: {self.status().get('because')}", all_run)

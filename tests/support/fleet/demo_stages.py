@@ -1,5 +1,7 @@
-"""The story of the demo in stages, each built on the one before and run once per session, in
-whatever order the tests ask.
+"""The demo scenario, split into cached stages that tests can request in any order.
+
+The scenario builds Redis and a guestbook application, publishes them to a depot, runs them under a
+supervisor, reconfigures and updates the guestbook, and stops everything.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ STEAD = str(Path(sys.executable).with_name("stead"))
 
 @dataclass
 class Done:
-    """How one command ended."""
+    """The exit code and output of a command."""
 
     code: int
     out: str
@@ -40,50 +42,58 @@ class Done:
 def stead(
     *args: str, env: dict[str, str], stdin: str = "", cwd: Path | None = None, timeout: float = 300
 ) -> Done:
-    kept = {
+    """Run the installed `stead` program without the caller's STEAD_* and HAB_* variables."""
+    inherited = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
-    done = subprocess.run(
+    result = subprocess.run(
         [STEAD, *args],
         input=stdin,
         capture_output=True,
         text=True,
-        env=kept | env,
+        env=inherited | env,
         cwd=cwd,
         check=False,
         timeout=timeout,
     )
-    return Done(done.returncode, done.stdout, done.stderr)
+    return Done(result.returncode, result.stdout, result.stderr)
 
 
-def ask(url: str, form: dict[str, str] | None = None, *, token: str = "") -> dict[str, Any]:
+def fetch_json(url: str, form: dict[str, str] | None = None, *, token: str = "") -> dict[str, Any]:
+    """Send a GET request, or a POST request if `form` is given, and return the JSON response."""
     data = urllib.parse.urlencode(form).encode() if form is not None else None
     request = urllib.request.Request(
         url, data, headers={"Authorization": f"Bearer {token}"} if token else {}
     )
-    with urllib.request.urlopen(request, timeout=DEADLINE_S) as answer:
-        page: dict[str, Any] = json.load(answer)
+    with urllib.request.urlopen(request, timeout=DEADLINE_S) as response:
+        page: dict[str, Any] = json.load(response)
         return page
 
 
-def running_under(*places: Path) -> list[str]:
-    """Command lines of processes that name one of these directories, or stand in one."""
-    found = []
+def running_under(*directories: Path) -> list[str]:
+    """List the processes whose command line or working directory is in one of the directories."""
+    processes = []
     for process in Path("/proc").glob("[0-9]*"):
         try:
-            words = (process / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
-            where = (process / "cwd").readlink()
+            command_line = (
+                (process / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
+            )
+            cwd = (process / "cwd").readlink()
         except OSError:
             continue
-        if any(str(place) in words or where.is_relative_to(place) for place in places):
-            found.append(f"{process.name} {words}")
-    return found
+        if any(
+            str(directory) in command_line or cwd.is_relative_to(directory)
+            for directory in directories
+        ):
+            processes.append(f"{process.name} {command_line}")
+    return processes
 
 
 @dataclass
-class Story:
-    """One origin, one depot, one host. Each stage is a property: asking for it makes all that come
-    before it true.
+class DemoScenario:
+    """The state of the scenario, which has one origin, one depot and one host.
+
+    Each stage is a cached property. Reading it first runs the stages that it depends on.
     """
 
     home: Path
@@ -93,7 +103,7 @@ class Story:
         self.ports = {"redis": free_port(), "guestbook": free_port()}
         self.page = f"http://127.0.0.1:{self.ports['guestbook']}/"
 
-    # --- places and commands
+    # --- Environments and commands
 
     @property
     def build_env(self) -> dict[str, str]:
@@ -104,14 +114,15 @@ class Story:
         return {"STEAD_ROOT": str(self.home / "host")}
 
     def ok(self, *args: str, env: dict[str, str], stdin: str = "") -> Done:
-        done = stead(*args, env=env, stdin=stdin, cwd=self.home)
-        assert done.code == 0, (
-            f"stead {' '.join(args)} ended with {done.code}\n{done.out}\n{done.err}"
+        """Run a `stead` command and assert that it succeeds."""
+        result = stead(*args, env=env, stdin=stdin, cwd=self.home)
+        assert result.code == 0, (
+            f"stead {' '.join(args)} exited with {result.code}\n{result.out}\n{result.err}"
         )
-        return done
+        return result
 
     def spawn(self, *args: str, env: dict[str, str], log: str) -> subprocess.Popen[bytes]:
-        kept = {
+        inherited = {
             name: value
             for name, value in os.environ.items()
             if not name.startswith(("STEAD_", "HAB_"))
@@ -122,7 +133,7 @@ class Story:
                 stdin=subprocess.DEVNULL,
                 stdout=out,
                 stderr=out,
-                env=kept | env,
+                env=inherited | env,
                 cwd=self.home,
             )
         self.children.append(child)
@@ -145,11 +156,11 @@ class Story:
                 child.kill()
                 child.wait()
 
-    # --- stages
+    # --- Stages
 
     @cached_property
     def key(self) -> str:
-        """The origin's fingerprint."""
+        """Generate the origin's signing key and return its fingerprint."""
         self.ok("origin", "key", "generate", "tale", env=self.build_env)
         (fingerprint,) = {
             row["fingerprint"]
@@ -157,22 +168,24 @@ class Story:
         }
         return str(fingerprint)
 
-    def built(self, plan: Path) -> dict[str, Any]:
+    def build(self, plan: Path) -> dict[str, Any]:
         assert self.key
-        made: dict[str, Any] = self.ok("pkg", "build", str(plan), "--json", env=self.build_env).data
-        return made
+        package: dict[str, Any] = self.ok(
+            "pkg", "build", str(plan), "--json", env=self.build_env
+        ).data
+        return package
 
     @cached_property
     def redis(self) -> dict[str, Any]:
-        return self.built(PROJECT / "plans" / "redis")
+        return self.build(PROJECT / "plans" / "redis")
 
     @cached_property
     def guestbook(self) -> dict[str, Any]:
-        return self.built(PROJECT / "plans" / "guestbook")
+        return self.build(PROJECT / "plans" / "guestbook")
 
     @cached_property
     def depot(self) -> dict[str, str]:
-        """The environment of a publisher."""
+        """Start the depot and return the environment variables for publishing to it."""
         url = f"http://127.0.0.1:{free_port()}"
         data = str(self.home / "depot")
         self.spawn(
@@ -186,7 +199,7 @@ class Story:
             log="depot.log",
         )
         until(
-            "the depot answers",
+            "the depot responds",
             lambda: urllib.request.urlopen(f"{url}/v1/status", timeout=5).status == 200,
         )
         create = (
@@ -206,24 +219,24 @@ class Story:
         self.ok("origin", "create", "tale", env=env)
         return env
 
-    def published(self, made: dict[str, Any]) -> set[str]:
-        """The channels that a package is in after upload and promotion."""
-        self.ok("pkg", "upload", made["artifact"], env=self.depot)
-        self.ok("pkg", "promote", made["ident"], "stable", env=self.depot)
+    def publish(self, package: dict[str, Any]) -> set[str]:
+        """Upload a package, promote it to stable, and return the names of its channels."""
+        self.ok("pkg", "upload", package["artifact"], env=self.depot)
+        self.ok("pkg", "promote", package["ident"], "stable", env=self.depot)
         return {
             row["name"]
-            for row in self.ok("pkg", "channels", made["ident"], "--json", env=self.depot).data
+            for row in self.ok("pkg", "channels", package["ident"], "--json", env=self.depot).data
         }
 
     @cached_property
-    def stable(self) -> dict[str, set[str]]:
-        return {"redis": self.published(self.redis), "guestbook": self.published(self.guestbook)}
+    def published_channels(self) -> dict[str, set[str]]:
+        return {"redis": self.publish(self.redis), "guestbook": self.publish(self.guestbook)}
 
     @cached_property
     def host(self) -> subprocess.Popen[bytes]:
-        """A supervisor that trusts the origin's key."""
+        """Start a supervisor that trusts the origin's key."""
         url = self.depot["STEAD_DEPOT_URL"]
-        assert self.stable
+        assert self.published_channels
         self.ok("origin", "key", "download", "tale", "--url", url, env=self.host_env)
         child = self.spawn(
             "sup",
@@ -240,8 +253,8 @@ class Story:
         return child
 
     @cached_property
-    def loaded(self) -> dict[str, dict[str, Any]]:
-        """Both services ready and healthy."""
+    def loaded_services(self) -> dict[str, dict[str, Any]]:
+        """Load both services, wait until they are healthy, and return their status."""
         assert self.host
         for name, port in self.ports.items():
             self.ok(
@@ -270,34 +283,35 @@ class Story:
             "redis:redis.default",
             env=self.host_env,
         )
-        self.before_bind = self.services()["guestbook"]
+        self.status_before_redis = self.services()["guestbook"]
         self.ok("svc", "load", "tale/redis", *load, env=self.host_env)
         until(
-            "both are healthy",
+            "both services are healthy",
             lambda: [row["health"] for row in self.services().values()] == ["healthy"] * 2,
         )
         return self.services()
 
     @cached_property
-    def used(self) -> dict[str, Any]:
-        assert self.loaded
-        ask(self.page, {"name": "Ada"})
-        return ask(self.page)
+    def page_with_entry(self) -> dict[str, Any]:
+        """Add a guestbook entry and return the resulting page."""
+        assert self.loaded_services
+        fetch_json(self.page, {"name": "Ada"})
+        return fetch_json(self.page)
 
     @cached_property
-    def reconfigured(self) -> dict[str, Any]:
-        """The page after a change of its title, and the process ids before and after."""
-        assert self.used
+    def reconfigured_page(self) -> dict[str, Any]:
+        """Change the title. Return the new page and the PIDs before and after the change."""
+        assert self.page_with_entry
         before = self.services()["guestbook"]["pid"]
         text = f'port = {self.ports["guestbook"]}\ntitle = "Renamed"\n'
         self.ok("config", "apply", "guestbook.default", "2", "-", env=self.host_env, stdin=text)
-        until("the title is new", lambda: ask(self.page)["title"] == "Renamed")
-        return ask(self.page) | {"pids": (before, self.services()["guestbook"]["pid"])}
+        until("the title is new", lambda: fetch_json(self.page)["title"] == "Renamed")
+        return fetch_json(self.page) | {"pids": (before, self.services()["guestbook"]["pid"])}
 
     @cached_property
-    def second(self) -> dict[str, Any]:
-        """What the page shows after a second release was promoted."""
-        assert self.reconfigured
+    def updated_page(self) -> dict[str, Any]:
+        """Publish a second release, wait for the update, and return the resulting page."""
+        assert self.reconfigured_page
         plan = self.home / "plans" / "guestbook"
         shutil.copytree(
             PROJECT / "plans" / "guestbook", plan, ignore=shutil.ignore_patterns("results")
@@ -305,20 +319,23 @@ class Story:
         text = (plan / "plan.toml").read_text()
         assert 'version = "1.0.0"' in text
         (plan / "plan.toml").write_text(text.replace('version = "1.0.0"', 'version = "1.1.0"'))
-        made = self.built(plan)
-        self.published(made)
-        release = "/".join(made["ident"].split("/")[2:])
+        package = self.build(plan)
+        self.publish(package)
+        release = "/".join(package["ident"].split("/")[2:])
         until(
-            "the page comes from the second release", lambda: ask(self.page)["release"] == release
+            "the page comes from the second release",
+            lambda: fetch_json(self.page)["release"] == release,
         )
-        until("it is healthy", lambda: self.services()["guestbook"]["health"] == "healthy")
-        return ask(self.page) | {
+        until(
+            "the guestbook is healthy", lambda: self.services()["guestbook"]["health"] == "healthy"
+        )
+        return fetch_json(self.page) | {
             "installed": self.ok("pkg", "list", "tale/guestbook", "--json", env=self.host_env).data
         }
 
     @cached_property
-    def stopped(self) -> int:
-        """The supervisor's exit code after everything was stopped."""
-        assert self.second
+    def shutdown_exit_code(self) -> int:
+        """Stop the supervisor and return its exit code."""
+        assert self.updated_page
         self.ok("sup", "term", env=self.host_env)
         return self.host.wait(timeout=60)

@@ -1,4 +1,7 @@
-"""A fleet of real supervisors of one ring on loopback, that run one group of the test service."""
+"""A ring (cluster) of real supervisors on loopback, for end-to-end tests of rollouts.
+
+The hosts run the HTTP service from web_service.py as the service group `web.default`.
+"""
 
 from __future__ import annotations
 
@@ -20,8 +23,10 @@ GROUP = "web.default"
 
 
 class Fleet:
-    """`hosts` in the order in which they were started; the last one is `watcher`, which runs no
-    service.
+    """The running supervisors of one ring.
+
+    `members` run the service. `watcher` runs no service, and is used to start and observe rollouts.
+    `gateways` lists the supervisors' HTTP ports, with the watcher's last.
     """
 
     def __init__(
@@ -31,47 +36,57 @@ class Fleet:
         self.gateways, self._start = gateways, start
 
     def boot(self, host: Supervised) -> Supervised:
-        """Start one again that was stopped."""
+        """Restart a stopped member."""
         number = self.members.index(host)
         self.members[number] = self._start(number)
         return self.members[number]
 
-    def lay(self, number: int, **nature: Any) -> str:
-        """Install a release everywhere."""
-        return {lay_web(host.root, number, **nature) for host in self.members}.pop()
+    def lay(self, number: int, **behaviour: Any) -> str:
+        """Install release `number` on every member, and return its ident."""
+        return {lay_web(host.root, number, **behaviour) for host in self.members}.pop()
 
     def status(self, host: Supervised | None = None) -> dict[str, Any]:
-        found: dict[str, Any] = (host or self.watcher).ask("deploy status", group=GROUP)
-        return found
+        """Return the rollout status as `host` sees it. The default is the watcher."""
+        status: dict[str, Any] = (host or self.watcher).ask("deploy status", group=GROUP)
+        return status
 
     def deploy(self, ident: str, **fields: Any) -> dict[str, Any]:
-        found: dict[str, Any] = self.watcher.ask(
+        """Start a rollout of a release from the watcher."""
+        status: dict[str, Any] = self.watcher.ask(
             "deploy start", group=GROUP, release=ident, by="ann", **fields
         )
-        return found
+        return status
 
-    def until(self, what: str, true: Callable[[], object], *, within_s: float = DEADLINE_S) -> None:
-        until(what, true, within_s=within_s, retry_on=(SteadError,), details=self.told)
+    def until(
+        self, what: str, condition: Callable[[], object], *, within_s: float = DEADLINE_S
+    ) -> None:
+        until(what, condition, within_s=within_s, retry_on=(SteadError,), details=self.told)
 
     def until_over(
         self, host: Supervised | None = None, *, within_s: float = DEADLINE_S
     ) -> dict[str, Any]:
-        """The status when the change is over, as this host sees it: the one that was asked to begin
-        it knows of it at once.
+        """Wait until the rollout has finished, and return its status.
+
+        Pass the host that started the rollout, because other hosts may not know about it yet.
         """
-        self.until("the change is over", lambda: not self.status(host)["open"], within_s=within_s)
+        self.until(
+            "the rollout has finished", lambda: not self.status(host)["open"], within_s=within_s
+        )
         return self.status(host)
 
     def told(self) -> str:
+        """Format the rollout status for a failure message."""
         try:
-            found = self.status()
+            status = self.status()
         except SteadError as error:
             return str(error)
-        rows = "\n".join(f"  {row['host']} {row['step']} {row['because']}" for row in found["rows"])
-        return f"{found['result']}: {found.get('because')}\n{rows}"
+        rows = "\n".join(
+            f"  {row['host']} {row['step']} {row['because']}" for row in status["rows"]
+        )
+        return f"{status['result']}: {status.get('because')}\n{rows}"
 
     def releases(self) -> list[str]:
-        """What each member runs: the last digits of its release."""
+        """Return the last four digits of the release that each member runs."""
         return [str(host.row("web")["release"])[-4:] for host in self.members]
 
     def all_serve(self, ident: str) -> bool:
@@ -81,8 +96,9 @@ class Fleet:
         )
 
     def named(self, name: str) -> Supervised:
-        """The member that a status calls so: its host's name with the first digits of its id, for
-        all have one name here.
+        """Return the member for a host name in the rollout status.
+
+        All members have the same hostname, so the status adds a prefix of the member ID.
         """
         for host in self.members:
             if host.ask("sup status")["member_id"][:8] in name:
@@ -90,14 +106,14 @@ class Fleet:
         raise LookupError(name)
 
     def switching(self) -> str:
-        """Who has its turn, or nothing."""
+        """Return the name of the host that is being updated, or an empty string."""
         return next(
             (row["host"] for row in self.status()["rows"] if row["step"] == "switching"), ""
         )
 
 
 def kill_supervisor(host: Supervised) -> None:
-    """The supervisor alone; its holder starts another."""
+    """Kill only the supervisor process. Its parent, the holder, then restarts it."""
     os.kill(host.ask("sup status")["pid"], signal.SIGKILL)
 
 
@@ -109,12 +125,14 @@ def fleet(
     strategy: str = "rolling",
     options: dict[str, Any] | None = None,
     environ: Callable[[int], dict[str, str]] = lambda _: {},
-    more: Sequence[str] = (),
+    extra_arguments: Sequence[str] = (),
     hostnames: Sequence[str] = (),
     **policy: Any,
 ) -> Iterator[Fleet]:
-    """So many members, all serving release 1, and one host that only watches. `more`: arguments of
-    `sup run`.
+    """Start `count` members that serve release 1, and a watcher.
+
+    `environ` returns the environment variables for a host's index. `options` are the load options
+    of the service, and any other keyword arguments override its rollout policy.
     """
     names = [f"h{number + 1}" for number in range(count)] + ["watcher"]
     ports = [free_port() for _ in names]
@@ -127,7 +145,7 @@ def fleet(
                 f"--listen-gossip=127.0.0.1:{ports[number]}",
                 *peers,
                 f"--listen-http=127.0.0.1:{gateways[number]}",
-                *more,
+                *extra_arguments,
             ]
             if hostnames:
                 arguments.append(f"--hostname={hostnames[number]}")
@@ -143,9 +161,9 @@ def fleet(
         for name in names[:-1]:
             lay_web(Root(tmp_path / name), 1)
             give_port(Root(tmp_path / name), free_port())
-        made = Fleet([start(number) for number in range(len(names))], gateways, start)
-        hosts = [*made.members, made.watcher]
-        for host in made.members:
+        cluster = Fleet([start(number) for number in range(len(names))], gateways, start)
+        hosts = [*cluster.members, cluster.watcher]
+        for host in cluster.members:
             host.load(
                 "t/web",
                 wait_s=0,
@@ -153,11 +171,12 @@ def fleet(
                 policy={"min_healthy_time": "1s", "deadline": "60s", **policy},
                 **(options or {}),
             )
-        made.until(
-            "all serve", lambda: all(host.row("web")["state"] == "ready" for host in made.members)
+        cluster.until(
+            "all members are ready",
+            lambda: all(host.row("web")["state"] == "ready" for host in cluster.members),
         )
-        made.until(
-            "all know all",
+        cluster.until(
+            "every host knows all members",
             lambda: all(
                 sum(
                     row["key"].endswith("/service/web.default")
@@ -167,4 +186,4 @@ def fleet(
                 for host in hosts
             ),
         )
-        yield made
+        yield cluster

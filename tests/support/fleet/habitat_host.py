@@ -1,5 +1,6 @@
-"""A host for Habitat's own supervisor and Stead's, one after the other: namespaces with loopback
-only, and a /hab of its own.
+"""A sandboxed host on which tests can alternate between Chef Habitat's supervisor and Stead's.
+
+The sandbox is a set of Linux namespaces with a private /hab and only a loopback network.
 """
 
 from __future__ import annotations
@@ -22,26 +23,24 @@ needs_habitat = [
     pytest.mark.skipif(
         not all(map(shutil.which, PROGRAMS)), reason="Habitat's own programs are not on PATH"
     ),
-    pytest.mark.skipif(os.geteuid() != 0, reason="only root makes namespaces"),
-    pytest.mark.skipif(
-        shutil.which("bwrap") is None, reason="bwrap makes the namespaces, and is not on PATH"
-    ),
+    pytest.mark.skipif(os.geteuid() != 0, reason="creating namespaces requires root"),
+    pytest.mark.skipif(shutil.which("bwrap") is None, reason="bwrap is not on PATH"),
 ]
-SHELL = "any/shell/1/20260101000000"  # Habitat wants a package for the interpreter of hooks
+SHELL = "any/shell/1/20260101000000"  # Habitat requires an interpreter package for hooks.
 
 
 class HabitatHost:
-    """Commands are typed in `base`, which is the home directory too."""
+    """A running sandbox. `base` is the working directory and home directory of its commands."""
 
-    def __init__(self, base: Path, first: int, environ: Mapping[str, str]) -> None:
+    def __init__(self, base: Path, init_pid: int, environ: Mapping[str, str]) -> None:
         self.base, self.hab, self.log = base, base / "hab", base / "log"
-        self._first, self._environ = first, dict(environ)
+        self._init_pid, self._environ = init_pid, dict(environ)
 
-    def _words(self, line: str) -> list[str]:
+    def _build_command(self, line: str) -> list[str]:
         return [
             "nsenter",
             "--target",
-            str(self._first),
+            str(self._init_pid),
             "--mount",
             "--net",
             "--pid",
@@ -51,9 +50,9 @@ class HabitatHost:
         ]
 
     def run(self, line: str, code: int = 0) -> str:
-        """Type a line, wait for its end, and return what it printed."""
-        done = subprocess.run(
-            self._words(line),
+        """Run a shell command, check its exit code, and return its output."""
+        result = subprocess.run(
+            self._build_command(line),
             env=self._environ,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -61,19 +60,17 @@ class HabitatHost:
             timeout=DEADLINE_S,
             check=False,
         )
-        printed = done.stdout + done.stderr
-        assert done.returncode == code, (
-            f"{line}: exit code {done.returncode}\n{printed}\n{self.tail()}"
+        output = result.stdout + result.stderr
+        assert result.returncode == code, (
+            f"{line}: exit code {result.returncode}\n{output}\n{self.tail()}"
         )
-        return printed
+        return output
 
     def start(self, line: str) -> None:
-        """Type a line in another terminal, whose output goes to the log. The end of the namespaces
-        ends it.
-        """
+        """Start a background command that writes to the log and exits with the sandbox."""
         with self.log.open("ab") as out:
             subprocess.Popen(
-                self._words(f"{line} &"),
+                self._build_command(f"{line} &"),
                 env=self._environ,
                 stdin=subprocess.DEVNULL,
                 stdout=out,
@@ -83,51 +80,49 @@ class HabitatHost:
     def start_habitat(self) -> None:
         self.start("hab sup run --no-color")
         self.until(
-            "Habitat's supervisor answers",
+            "Habitat's supervisor responds",
             lambda: self.run("hab svc status >/dev/null 2>&1; echo $?") == "0\n",
         )
 
     def tail(self) -> str:
         return self.log.read_text("utf-8", "replace")[-6000:] if self.log.exists() else ""
 
-    def until(self, what: str, true: Callable[[], object]) -> None:
-        until(what, true, retry_on=(), interval_s=0.1, details=self.tail)
+    def until(self, what: str, condition: Callable[[], object]) -> None:
+        until(what, condition, retry_on=(), interval_s=0.1, details=self.tail)
 
-    def lay(self, ident: str, files: Mapping[str, str]) -> None:
-        """Install a package as both supervisors find it."""
-        usual = {
+    def install_package(self, ident: str, files: Mapping[str, str]) -> None:
+        """Install a package in a layout that both supervisors can read."""
+        default_files = {
             "IDENT": f"{ident}\n",
             "TARGET": "x86_64-linux\n",
             "TYPE": "Standalone\n",
             "SVC_USER": "hab\n",
             "SVC_GROUP": "hab\n",
         }
-        for name, text in {**usual, **files}.items():
+        for name, text in {**default_files, **files}.items():
             file = self.hab / "pkgs" / ident / name
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_text(text)
 
 
-def namespaces(base: Path) -> list[str]:
-    """The command that runs another one in a copy of this system with its own /hab, users and
-    network. Its child is process 1 there.
-    """
-    words = ["bwrap", "--tmpfs", "/"]
+def build_sandbox_command(base: Path) -> list[str]:
+    """Return a bwrap command prefix for a sandbox with its own /hab, users, PIDs and network."""
+    command = ["bwrap", "--tmpfs", "/"]
     for entry in sorted(Path("/").iterdir()):
         if entry.is_symlink():
-            words += ["--symlink", str(entry.readlink()), str(entry)]
+            command += ["--symlink", str(entry.readlink()), str(entry)]
         elif entry.name not in ("hab", "proc"):
-            words += ["--dev-bind", str(entry), str(entry)]
+            command += ["--dev-bind", str(entry), str(entry)]
     for name, line in (("passwd", "hab:x:4242:4242::/:/bin/sh"), ("group", "hab:x:4242:")):
-        kept = [
+        other_entries = [
             entry
             for entry in Path("/etc", name).read_text().splitlines()
             if not entry.startswith("hab:")
         ]
-        (base / name).write_text("\n".join([*kept, line, ""]))
-        words += ["--bind", str(base / name), f"/etc/{name}"]
+        (base / name).write_text("\n".join([*other_entries, line, ""]))
+        command += ["--bind", str(base / name), f"/etc/{name}"]
     return [
-        *words,
+        *command,
         "--proc",
         "/proc",
         "--bind",
@@ -154,22 +149,24 @@ def habitat_host(base: Path) -> Iterator[HabitatHost]:
         "HAB_LAUNCH_BINARY": programs["hab-launch"],
         "HAB_SUP_BINARY": programs["hab-sup"],
     }
-    inside = [
-        *namespaces(base),
+    command = [
+        *build_sandbox_command(base),
         "--die-with-parent",
         "bash",
         "-c",
         "echo ready; exec sleep infinity",
     ]
     process = subprocess.Popen(
-        inside, cwd=base, env=environ, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True
+        command, cwd=base, env=environ, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True
     )
     try:
         assert process.stdout is not None
         assert process.stdout.readline() == "ready\n"
-        first = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()[0])
-        host = HabitatHost(base, first, environ)
-        host.lay(SHELL, {})
+        init_pid = int(
+            Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()[0]
+        )
+        host = HabitatHost(base, init_pid, environ)
+        host.install_package(SHELL, {})
         yield host
     finally:
         process.kill()

@@ -1,5 +1,6 @@
-"""Network namespaces, one for each host, on bridges of their own: a partition is a host's cable in
-another bridge. Needs root.
+"""A virtual network with one namespace per host, for tests of partitions. It requires root.
+
+A veth pair connects each host to a bridge. A partition moves some hosts to a second bridge.
 """
 
 from __future__ import annotations
@@ -10,26 +11,26 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 
-def ip(*words: str) -> None:
-    subprocess.run(["ip", *words], check=True, capture_output=True, timeout=20)
+def ip(*arguments: str) -> None:
+    subprocess.run(["ip", *arguments], check=True, capture_output=True, timeout=20)
 
 
 class Network:
-    """`within(n)` is the command that runs a program in the namespace of host n; its address is
-    `address(n)`.
-    """
+    """The namespaces and bridges for `count` hosts, which are numbered from 0."""
 
     def __init__(self, count: int) -> None:
-        self.mark = f"s{os.getpid() % 10_000}"
+        self.mark = f"s{os.getpid() % 10_000}"  # The prefix of all namespace and link names.
         self.count = count
 
     def space(self, number: int) -> str:
+        """Return the name of a host's namespace."""
         return f"{self.mark}n{number}"
 
     def address(self, number: int) -> str:
         return f"10.199.{os.getpid() % 250}.{number + 1}"
 
     def within(self, number: int) -> Sequence[str]:
+        """Return the command prefix that runs a program in a host's namespace."""
         return "ip", "netns", "exec", self.space(number)
 
     def build(self) -> None:
@@ -37,20 +38,31 @@ class Network:
             ip("link", "add", f"{self.mark}b{side}", "type", "bridge")
             ip("link", "set", f"{self.mark}b{side}", "up")
         for number in range(self.count):
-            space, cable, plug = (
+            namespace, bridge_end, host_end = (
                 self.space(number),
                 f"{self.mark}v{number}",
                 f"{self.mark}p{number}",
             )
-            ip("netns", "add", space)
-            ip("link", "add", cable, "type", "veth", "peer", "name", plug, "netns", space)
-            ip("link", "set", cable, "master", f"{self.mark}b0", "up")
-            ip("-n", space, "addr", "add", f"{self.address(number)}/24", "dev", plug)
-            ip("-n", space, "link", "set", plug, "up")
-            ip("-n", space, "link", "set", "lo", "up")
+            ip("netns", "add", namespace)
+            ip(
+                "link",
+                "add",
+                bridge_end,
+                "type",
+                "veth",
+                "peer",
+                "name",
+                host_end,
+                "netns",
+                namespace,
+            )
+            ip("link", "set", bridge_end, "master", f"{self.mark}b0", "up")
+            ip("-n", namespace, "addr", "add", f"{self.address(number)}/24", "dev", host_end)
+            ip("-n", namespace, "link", "set", host_end, "up")
+            ip("-n", namespace, "link", "set", "lo", "up")
 
     def part(self, others: Sequence[int]) -> None:
-        """These hosts are on the other side from now on."""
+        """Disconnect the hosts in `others` from the remaining hosts."""
         for number in range(self.count):
             ip(
                 "link",
@@ -75,14 +87,14 @@ class Network:
 
 
 def possible() -> str:
-    """Why there can be no namespaces here; empty when there can."""
+    """Return why network namespaces are unavailable, or an empty string if they work."""
     if os.geteuid() != 0:
-        return "only root makes network namespaces"
+        return "network namespaces require root"
     network = Network(1)
     try:
         network.build()
     except (OSError, subprocess.SubprocessError) as error:
-        return f"this system makes no network namespaces: {error}"
+        return f"cannot create network namespaces: {error}"
     finally:
         network.remove()
     return ""
@@ -90,9 +102,9 @@ def possible() -> str:
 
 @contextmanager
 def network(count: int) -> Iterator[Network]:
-    made = Network(count)
+    net = Network(count)
     try:
-        made.build()
-        yield made
+        net.build()
+        yield net
     finally:
-        made.remove()
+        net.remove()

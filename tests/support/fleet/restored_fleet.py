@@ -1,4 +1,4 @@
-"""Real hosts that got their releases from a real depot, with a history to go back in."""
+"""Real supervisors with a history of rollouts, for tests of point-in-time restore."""
 
 from __future__ import annotations
 
@@ -20,14 +20,16 @@ from tests.support.supervisor.real_depot import TestDepot, depot
 from tests.support.supervisor.real_supervisor import Supervised, supervised
 
 GROUP = "web.default"
-# of the rollouts that make the history
-FAST = {"max_unavailable": "100%", "min_healthy_time": "0s"}
+# The policy for the rollouts that create the history.
+FAST_POLICY = {"max_unavailable": "100%", "min_healthy_time": "0s"}
 
 
 @dataclass(frozen=True, slots=True)
 class ChangedFleet:
-    """At `moment` all ran release 1 and said "then"; now they run release 3 and say "now".
-    `watcher` runs no service.
+    """Hosts whose service has been updated since the timestamp `moment`.
+
+    At that time, the members ran release 1 with the setting `word = "then"`. They now run release 3
+    with `word = "now"`. `watcher` runs no service.
     """
 
     members: list[Supervised]
@@ -36,55 +38,55 @@ class ChangedFleet:
     moment: str
 
     def answers(self) -> list[tuple[int, str]]:
-        """The release and the word of each service, as its clients get them."""
-        found = []
+        """Return the release number and the `word` that each member serves over HTTP."""
+        responses = []
         for port in self.ports:
             with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
                 f"http://127.0.0.1:{port}/", timeout=10
-            ) as answer:
-                said = json.load(answer)
-            found.append((said["release"], said["word"]))
-        return found
+            ) as response:
+                body = json.load(response)
+            responses.append((body["release"], body["word"]))
+        return responses
 
 
-def publish(store: TestDepot, number: int) -> str:
-    """Upload a release with the default drain."""
-    release = lay_web(store.bench, number)
-    package = store.bench.package(Ident.parse(release))
+def publish(depot_server: TestDepot, number: int) -> str:
+    """Upload a release that uses the default drain settings, and return its ident."""
+    release = lay_web(depot_server.bench, number)
+    package = depot_server.bench.package(Ident.parse(release))
     settings = package / "service.toml"
     settings.write_text(settings.read_text().replace("[drain]\nwait_s = 2\n", ""))
     (package / "RELOCATABLE").write_text("yes\n")
-    store.upload(Ident.parse(release), "unstable")
+    depot_server.upload(Ident.parse(release), "unstable")
     return release
 
 
 @contextmanager
 def changed_fleet(path: Path, count: int, *, min_healthy_time: str) -> Iterator[ChangedFleet]:
-    """The depot is stopped."""
-    gossip, ports, hosts = (
+    """Start the hosts, roll out three releases, and stop the depot before yielding."""
+    gossip_ports, ports, hosts = (
         [free_port() for _ in range(count + 1)],
         [free_port() for _ in range(count)],
         list[Supervised](),
     )
     with ExitStack() as stack:
-        with depot(path / "depot") as store:
-            store.stead("pkg", "promote", publish(store, 1), "stable")
-            for number, port in enumerate(gossip):
+        with depot(path / "depot") as depot_server:
+            depot_server.stead("pkg", "promote", publish(depot_server, 1), "stable")
+            for number, port in enumerate(gossip_ports):
                 root = Root(path / f"h{number}")
-                store.trusted_by(root)
-                ring = [
+                depot_server.trusted_by(root)
+                ring_options = [
                     f"--listen-gossip=127.0.0.1:{port}",
-                    f"--peer=127.0.0.1:{gossip[0 if number else 1]}",
+                    f"--peer=127.0.0.1:{gossip_ports[0 if number else 1]}",
                     "--no-mdns",
                 ]
                 hosts.append(
                     stack.enter_context(
                         supervised(
                             root,
-                            *ring,
+                            *ring_options,
                             "--http-disable",
                             f"--hostname=h{number}",
-                            f"--url={store.url}",
+                            f"--url={depot_server.url}",
                         )
                     )
                 )
@@ -97,36 +99,41 @@ def changed_fleet(path: Path, count: int, *, min_healthy_time: str) -> Iterator[
                 host.load(
                     "t/web",
                     strategy="rolling",
-                    url=store.url,
+                    url=depot_server.url,
                     policy={"min_healthy_time": min_healthy_time},
                 )
             first = hosts[0]
             first.until(
-                "all serve", lambda: first.ask("deploy status")["groups"][0]["serving"] == count
+                "all members are serving",
+                lambda: first.ask("deploy status")["groups"][0]["serving"] == count,
             )
             first.ask(
                 "config apply",
                 group=GROUP,
                 body=b'word = "then"\nweb.domains = ["then.example.org"]\n',
-                policy=FAST,
+                policy=FAST_POLICY,
             )
             moment = math.ceil(clock.wall())
             time.sleep(moment - clock.wall())
             first.ask(
-                "deploy start", group=GROUP, release=publish(store, 2), policy=FAST, wait_s=120
+                "deploy start",
+                group=GROUP,
+                release=publish(depot_server, 2),
+                policy=FAST_POLICY,
+                wait_s=120,
             )
             body = b'word = "now"\nweb.domains = ["now.example.org"]\n'
             first.ask(
                 "deploy start",
                 group=GROUP,
-                release=(last := publish(store, 3)),
+                release=(last := publish(depot_server, 3)),
                 body=body,
-                policy=FAST,
+                policy=FAST_POLICY,
                 wait_s=120,
             )
-            store.stead("pkg", "promote", last, "stable")
+            depot_server.stead("pkg", "promote", last, "stable")
         hosts[-1].until(
-            "it knows the end",
+            "the watcher sees that the rollout is done",
             lambda: hosts[-1].ask("deploy status", group=GROUP)["result"] == "done",
         )
         yield ChangedFleet(hosts[:-1], hosts[-1], ports, clock.format_timestamp(moment))

@@ -41,7 +41,7 @@ def capture_fleet(directory: Path) -> None:
             directory,
             3,
             environ=lambda _: environ,
-            more=["--no-mdns", "--own-user"],
+            extra_arguments=["--no-mdns", "--own-user"],
             hostnames=names,
         ) as hosts:
             for host in (*hosts.members, hosts.watcher):

@@ -1,4 +1,8 @@
-"""DESCRIBE ME."""
+"""Three real supervisors in network namespaces, for tests of Stead's private network.
+
+The private network is a WireGuard tunnel between two hosts: FRONT, which runs the reverse proxy,
+and BACK, which runs the application `shop`. OUTSIDER runs a proxy but has no tunnel.
+"""
 
 from __future__ import annotations
 
@@ -64,6 +68,7 @@ class Ring:
         return self.hosts[number].ask("sup status")["member_id"]
 
     def configure(self, *, is_used: bool) -> None:
+        """Configure the tunnel. `is_used` selects whether traffic to `shop` goes through it."""
         ids = [self.get_id(FRONT), self.get_id(BACK)]
         hosts = {
             ids[number]: {"address": address, "public-key": self.read_status(number)["public_key"]}
@@ -80,9 +85,12 @@ class Ring:
         self.hosts[FRONT].until(f"the link is {state}", lambda: self.list_link_states() == [state])
 
     def move_traffic(self, *, is_used: bool) -> None:
+        """Move the traffic into or out of the tunnel, and wait until the proxy follows."""
         self.configure(is_used=is_used)
         source = TUNNEL_ADDRESSES[FRONT] if is_used else self.net.address(FRONT)
-        self.hosts[FRONT].until("the proxy has moved", lambda: self.post(FRONT)[0] == source)
+        self.hosts[FRONT].until(
+            "the proxy uses the new route", lambda: self.post(FRONT)[0] == source
+        )
 
     def connect(self, number: int, address: str, port: int) -> socket.socket:
         with entered(Path("/run/netns", self.net.space(number))):
@@ -91,7 +99,10 @@ class Ring:
     def post(
         self, number: int, body: bytes = b"hello", to: tuple[str, int] = ("127.0.0.1", 80)
     ) -> tuple[str | None, bytes]:
-        """Send a request, by default to the proxy. Return its source at `shop`, and the echo."""
+        """Send a POST request from a host, by default to its own proxy.
+
+        Return the client address that `shop` saw, and the echoed body.
+        """
         with closing(http.client.HTTPConnection("shop.test")) as connection:
             connection.sock = self.connect(number, *to)
             connection.request("POST", "/", body)
@@ -99,6 +110,7 @@ class Ring:
             return response.getheader("Client"), response.read()
 
     def count_visible_markers(self) -> int:
+        """Send 1,000 marked requests, and count those that cross the network unencrypted."""
         with capture(f"{self.net.mark}v{FRONT}") as frames:
             for number in range(1000):
                 marker = b"MARKER-%04d" % number

@@ -1,5 +1,7 @@
-"""The service of the fleets: a small HTTP server that is as bad as its package and its
-configuration say.
+"""A small HTTP service that rollout tests deploy. It can be made to fail in several ways.
+
+Each response contains the release number and the configuration value `word`. The setting
+`poison = true` makes the health check fail.
 """
 
 from __future__ import annotations
@@ -16,8 +18,8 @@ SERVER = r"""
 import fcntl, json, os, select, signal, socket, sys, time
 
 config = json.loads(open(sys.argv[1]).read())
-nature = json.loads(open(os.path.join(os.path.dirname(sys.argv[0]), "nature.json")).read())
-began = time.monotonic()
+behaviour = json.loads(open(os.path.join(os.path.dirname(sys.argv[0]), "nature.json")).read())
+started_at = time.monotonic()
 stopping = False
 
 def term(number, frame):
@@ -26,37 +28,37 @@ def term(number, frame):
     print("stopped at", time.monotonic(), flush=True)
 
 signal.signal(signal.SIGTERM, term)
-print("web", nature["release"], "says", config["word"], flush=True)
-if nature["fails"] == "crash":
+print("web", behaviour["release"], "says", config["word"], flush=True)
+if behaviour["fails"] == "crash":
     print("cannot open the database: no such table: users", flush=True)
     sys.exit(1)
-works = nature["fails"] != "never ready"
-if nature["lock"]:
-    lock = open(nature["lock"], "a")
+is_ready = behaviour["fails"] != "never ready"
+if behaviour["lock"]:
+    lock = open(behaviour["lock"], "a")
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        works = False
-time.sleep(nature["start_s"])
+        is_ready = False
+time.sleep(behaviour["start_s"])
 server = socket.socket()
 server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
 server.bind(("127.0.0.1", config["port"]))
 server.listen(128)
 
 def healthy():
-    if config["poison"] or (nature["fails"] == "when told" and os.path.exists(os.path.join(os.path.dirname(sys.argv[0]), "sick"))):
+    if config["poison"] or (behaviour["fails"] == "when told" and os.path.exists(os.path.join(os.path.dirname(sys.argv[0]), "sick"))):
         return False
-    return not (nature["fails"] == "sickens" and time.monotonic() - began > nature["after_s"])
+    return not (behaviour["fails"] == "sickens" and time.monotonic() - started_at > behaviour["after_s"])
 
-def answer(path):
+def get_status(path):
     if path == "/ready":
-        return 200 if works else 503
+        return 200 if is_ready else 503
     if path == "/health":
         return 200 if healthy() else 500
     return 200
 
 while not stopping:
-    if not works and nature["lock"] and os.path.getsize(nature["lock"]):
+    if not is_ready and behaviour["lock"] and os.path.getsize(behaviour["lock"]):
         sys.exit("cannot lock the database")
     readable, _, _ = select.select([server], [], [], 0.05)
     if not readable:
@@ -71,8 +73,8 @@ while not stopping:
                 break
             data += block
         path = data.split(b" ")[1].decode() if b" " in data else "/"
-        body = json.dumps({"release": nature["release"], "word": config["word"]}).encode()
-        head = "HTTP/1.1 %d X\r\nContent-Length: %d\r\nConnection: close\r\n\r\n" % (answer(path), len(body))
+        body = json.dumps({"release": behaviour["release"], "word": config["word"]}).encode()
+        head = "HTTP/1.1 %d X\r\nContent-Length: %d\r\nConnection: close\r\n\r\n" % (get_status(path), len(body))
         peer.sendall(head.encode() + body)
     except OSError:
         pass
@@ -99,16 +101,16 @@ splay_s = 0
 """
 
 
-def schema(*more: str) -> str:
-    """Of the configuration; `more` are texts that only this release knows."""
-    known = {
+def build_schema(*extra_keys: str) -> str:
+    """Return the JSON schema of the configuration, with `extra_keys` as additional strings."""
+    properties = {
         "port": {"type": "integer", "minimum": 1, "maximum": 65535},
         "word": {"type": "string", "maxLength": 40},
         "poison": {"type": "boolean"},
         "python": {"type": "string"},
-        **{name: {"type": "string"} for name in more},
+        **{name: {"type": "string"} for name in extra_keys},
     }
-    return json.dumps({"type": "object", "additionalProperties": False, "properties": known})
+    return json.dumps({"type": "object", "additionalProperties": False, "properties": properties})
 
 
 def lay_web(
@@ -119,10 +121,16 @@ def lay_web(
     start_s: float = 0.0,
     after_s: float = 0.0,
     lock: str = "",
-    knows: tuple[str, ...] = (),
+    extra_keys: tuple[str, ...] = (),
 ) -> str:
-    """Install release `number` of the service under a root; its ident. `lock`: a file. The release
-    becomes ready on the first host alone; on the others it ends as soon as the file has content.
+    """Install release `number` of the service, and return its ident.
+
+    `fails` selects a failure: "crash" exits at startup, "never ready" fails the readiness check,
+    "sickens" becomes unhealthy after `after_s` seconds, "when told" becomes unhealthy once the
+    package contains a file named `sick`, and "hangs" blocks in the init hook.
+
+    If `lock` is a path, only the instance that locks this file becomes ready. The other instances
+    exit as soon as the file is not empty.
     """
     ident = f"t/web/1.0/{20260101000000 + number}"
     default = f'word = "first"\npoison = false\nport = 1\npython = {json.dumps(sys.executable)}\n'
@@ -141,8 +149,8 @@ def lay_web(
         "config/web.json": TEMPLATE,
         "config/service.json": "",
         "service.py": "",
-        "config.schema.json": schema(*knows),
-        "default.toml": default + "".join(f'{name} = "default"\n' for name in knows),
+        "config.schema.json": build_schema(*extra_keys),
+        "default.toml": default + "".join(f'{name} = "default"\n' for name in extra_keys),
         "service.toml": SERVICE_TOML,
         **({"hooks/init": "#!/bin/sh\nexec sleep 300\n"} if fails == "hangs" else {}),
     }
@@ -151,14 +159,14 @@ def lay_web(
 
 
 def give_port(root: Root, port: int) -> None:
-    """Each host has its own, by the operator's layer."""
+    """Set the service's port on one host through its user.toml."""
     file = Path(root.user_config("web"))
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_text(f"port = {port}\n")
 
 
 def logged(root: Root) -> str:
-    """What the processes of the service have written."""
+    """Return the output of all instances of the service."""
     return "".join(
         path.read_text()
         for path in sorted((root.service("web") / "logs").glob("run.log*"))
@@ -167,5 +175,5 @@ def logged(root: Root) -> str:
 
 
 def stops(root: Root) -> list[float]:
-    """When they got their stop signals, on the monotonic clock."""
+    """Return the monotonic times at which instances of the service received SIGTERM."""
     return sorted(float(at) for at in re.findall(r"stopped at ([\d.]+)", logged(root)))

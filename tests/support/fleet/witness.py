@@ -1,5 +1,8 @@
-"""A healthy service beside a hostile one, and what is seen of it, its supervisor and its holder
-meanwhile.
+"""Check that a misbehaving service does not affect the rest of its host.
+
+A healthy service named `calm` runs next to the misbehaving one and responds with its PID. A
+background thread polls this service and the supervisor. The memory use of the supervisor and of its
+parent process, the holder, is also checked.
 """
 
 from __future__ import annotations
@@ -20,9 +23,9 @@ from supervisor.base.control import client
 from tests.support import forked
 from tests.support.supervisor.real_supervisor import Supervised, lay_package
 
-CALM = "t/calm/1.0/20260101000000"
-GROWTH_MAX = 20 * MIB  # that a hostile service may cost the supervisor, at the worst moment
-ANSWER_S = 10.0  # who is silent for that long does not answer
+HEALTHY_IDENT = "t/calm/1.0/20260101000000"
+GROWTH_MAX = 20 * MIB  # The allowed increase in a process's peak memory.
+RESPONSE_TIMEOUT_S = 10.0
 SERVER = """
 import os, socket, sys
 from pathlib import Path
@@ -40,69 +43,72 @@ while True:
 READY = "[ready]\nexec = 'test -e {{pkg.svc_data_path}}/port'\ninterval_s = 0.05\n"
 
 
-def lay_calm(root: Root) -> None:
-    lay_package(root, CALM, files={"service.py": SERVER, "service.toml": READY})
+def install_healthy_service(root: Root) -> None:
+    lay_package(root, HEALTHY_IDENT, files={"service.py": SERVER, "service.toml": READY})
 
 
-class Witness:
-    """Looks all the time; `__enter__`'s facts are what must still hold at the end."""
+class HealthMonitor:
+    """A monitor that polls the healthy service and the supervisor in a background thread."""
 
     def __init__(self, host: Supervised) -> None:
         self.host = host
-        facts = host.ask("sup status")
-        self.supervisor, self.holder = int(facts["pid"]), int(facts["holder_pid"])
-        self.calm = int(host.row("calm")["pid"])
+        status = host.ask("sup status")
+        self.supervisor_pid, self.holder_pid = int(status["pid"]), int(status["holder_pid"])
+        self.service_pid = int(host.row("calm")["pid"])
         self.port = int((host.root.service("calm") / "data" / "port").read_text())
-        self.asked = 0
+        self.poll_count = 0
         self.slowest_s = 0.0
         self.failed: list[str] = []
         self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._look, daemon=True)
+        self._thread = threading.Thread(target=self._poll, daemon=True)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         while True:
-            began = time.monotonic()
+            started_at = time.monotonic()
             try:
-                if (said := call(self.port)) != str(self.calm):
-                    self.failed.append(f"process {said} answered instead of {self.calm}")
+                if (pid := request_pid(self.port)) != str(self.service_pid):
+                    self.failed.append(f"process {pid} responded instead of {self.service_pid}")
                 self.host.ask("status", name="calm")
             except (OSError, client.UnavailableError) as error:
                 self.failed.append(str(error))
-            self.asked += 1
-            self.slowest_s = max(self.slowest_s, time.monotonic() - began)
+            self.poll_count += 1
+            self.slowest_s = max(self.slowest_s, time.monotonic() - started_at)
             if self._stop.wait(0.05):
                 return
 
     def begin(self) -> None:
-        self.before = {pid: begin_peak(pid) for pid in (self.supervisor, self.holder)}
+        self.initial_memory = {
+            pid: reset_peak_memory(pid) for pid in (self.supervisor_pid, self.holder_pid)
+        }
         self._thread.start()
 
     def end(self) -> None:
+        """Stop polling, and assert that nothing failed, restarted or used too much memory."""
         self._stop.set()
         self._thread.join(60)
-        grown = {pid: peak(pid) - before for pid, before in self.before.items()}
+        growth = {
+            pid: read_peak_memory(pid) - before for pid, before in self.initial_memory.items()
+        }
         print(
-            f"asked {self.asked} times, the slowest answer {self.slowest_s:.2f} s; "
-            f"supervisor +{grown[self.supervisor] / MIB:.1f} MiB"
+            f"polled {self.poll_count} times, slowest response {self.slowest_s:.2f} s; "
+            f"supervisor +{growth[self.supervisor_pid] / MIB:.1f} MiB"
         )
         assert self.failed == [], self.host.log()[-4000:]
-        facts = self.host.ask("sup status")
-        assert (facts["pid"], facts["holder_pid"]) == (self.supervisor, self.holder), (
+        status = self.host.ask("sup status")
+        assert (status["pid"], status["holder_pid"]) == (self.supervisor_pid, self.holder_pid), (
             self.host.log()[-4000:]
         )
-        assert self.host.row("calm")["pid"] == self.calm
-        assert grown[self.supervisor] <= GROWTH_MAX
-        assert grown[self.holder] <= GROWTH_MAX
+        assert self.host.row("calm")["pid"] == self.service_pid
+        assert growth[self.supervisor_pid] <= GROWTH_MAX
+        assert growth[self.holder_pid] <= GROWTH_MAX
         (row,) = stead(self.host.root, "svc", "status", "calm", "--json")
-        assert (row["state"], row["pid"]) == ("ready", self.calm)
+        assert (row["state"], row["pid"]) == ("ready", self.service_pid)
 
 
 @contextmanager
-def undisturbed(host: Supervised) -> Iterator[Witness]:
-    """What happens inside costs the healthy service no request and no restart, and supervisor and
-    holder no more than GROWTH_MAX.
-    """
-    witness = Witness(host)
+def assert_unaffected(host: Supervised) -> Iterator[HealthMonitor]:
+    """Assert that the block does not affect the healthy service, the supervisor or the holder."""
+    witness = HealthMonitor(host)
     witness.begin()
     try:
         yield witness
@@ -112,16 +118,16 @@ def undisturbed(host: Supervised) -> Iterator[Witness]:
     witness.end()
 
 
-def call(port: int) -> str:
-    with socket.create_connection(("127.0.0.1", port), timeout=ANSWER_S) as connection:
-        connection.settimeout(ANSWER_S)
+def request_pid(port: int) -> str:
+    with socket.create_connection(("127.0.0.1", port), timeout=RESPONSE_TIMEOUT_S) as connection:
+        connection.settimeout(RESPONSE_TIMEOUT_S)
         return connection.recv(100).decode()
 
 
-def answers(host: Supervised) -> bool:
-    """Whether the healthy service does, as the process that the supervisor has."""
+def is_healthy_service_up(host: Supervised) -> bool:
+    """Return whether the healthy service responds with the PID that the supervisor reports."""
     try:
-        return call(int((host.root.service("calm") / "data" / "port").read_text())) == str(
+        return request_pid(int((host.root.service("calm") / "data" / "port").read_text())) == str(
             host.row("calm")["pid"]
         )
     except OSError:
@@ -129,29 +135,30 @@ def answers(host: Supervised) -> bool:
 
 
 def stead(root: Root, *arguments: str) -> Any:
-    """The command line's answer as JSON."""
-    done = forked.stead(*arguments, f"--root={root.path}")
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
+    """Run a `stead` command and return its parsed JSON output."""
+    result = forked.stead(*arguments, f"--root={root.path}")
+    assert result.returncode == 0, result.stderr
+    return json.loads(result.stdout)
 
 
-def begin_peak(pid: int) -> int:
-    """Forget the most that a process had resident; what it has now, in bytes."""
+def reset_peak_memory(pid: int) -> int:
+    """Reset a process's peak resident memory, and return its current value in bytes."""
     Path(f"/proc/{pid}/clear_refs").write_text("5")
-    return peak(pid)
+    return read_peak_memory(pid)
 
 
-def peak(pid: int) -> int:
+def read_peak_memory(pid: int) -> int:
     status = Path(f"/proc/{pid}/status").read_text()
     return next(
         int(line.split()[1]) * 1024 for line in status.splitlines() if line.startswith("VmHWM:")
     )
 
 
-def carriers(*marks: str) -> list[int]:
-    """Living processes with one of these in their command line."""
+def find_marked_processes(*markers: str) -> list[int]:
+    """Return the PIDs of the live processes whose command line contains one of the markers."""
     return procfs.find_live_processes(
-        lambda found: any(
-            mark.encode() in procfs.read_proc_file(f"/proc/{found.pid}/cmdline") for mark in marks
+        lambda process: any(
+            marker.encode() in procfs.read_proc_file(f"/proc/{process.pid}/cmdline")
+            for marker in markers
         )
     )

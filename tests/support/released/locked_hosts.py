@@ -1,4 +1,7 @@
-"""Real hosts of several releases in one ring, with the commands of an operator who has a key."""
+"""Hosts that can switch between versions of Stead, for upgrade tests of locked rings.
+
+A locked ring is a cluster that accepts only changes that are signed with an operator's key.
+"""
 
 import json
 import os
@@ -13,17 +16,17 @@ from tests.support.released.releases import STEAD, code_of, python_for
 from tests.support.supervisor.real_supervisor import lay_package, supervised
 from tests.support.waiting import until
 
-PRESENT, PREVIOUS = "present", "89ebd8b4"
+CURRENT, PREVIOUS = "present", "89ebd8b4"
 
 
 class Installations(dict):
-    """The interpreter of each version, which is installed on first use."""
+    """A mapping from a Stead version to its Python interpreter, installed on first use."""
 
     def __init__(self, directory):
         self._directory = directory
 
     def __missing__(self, version):
-        code = PROJECT if version == PRESENT else code_of(version, self._directory)
+        code = PROJECT if version == CURRENT else code_of(version, self._directory)
         self[version] = python_for(code, self._directory / f"python-{version}")
         return self[version]
 
@@ -61,7 +64,11 @@ class Machine:
             command += [*self.options, f"--listen-gossip=127.0.0.1:{port}"]
             with subprocess.Popen(command, stdout=output, stderr=output) as holder:
                 try:
-                    until("it has failed", lambda: port in log.read_text(), details=log.read_text)
+                    until(
+                        "the supervisor reports the port conflict",
+                        lambda: port in log.read_text(),
+                        details=log.read_text,
+                    )
                 finally:
                     holder.terminate()
 
@@ -79,6 +86,7 @@ class Machine:
         return result.stdout
 
     def switch(self, version, *, client=None, code=0):
+        """Run `sup upgrade` to `version` with the CLI of version `client`, and expect `code`."""
         python = f"--python={self._pythons[version]}"
         self.run("sup", "upgrade", python, version=client or version, code=code)
         if not code:

@@ -1,9 +1,10 @@
-"""What programs see of Stead: exit codes and JSON of commands, HTTP answers, metafiles, template
-data, hooks with their variables.
+"""Record Stead's machine-readable output, so that it can be compared between releases.
 
-One scenario on loopback: a package with every plan field is built, published, run and changed. Of
-each answer its shape is kept (keys and types), so that two runs are alike. `python -m
-tests.support.released.observe FILE` writes what the present code shows, to be kept with a release.
+One scenario builds, publishes, runs and reconfigures a package that uses every plan field. It
+records exit codes, JSON output, HTTP responses, package metadata files, template data and hook
+variables. Only the shape (keys and types) of each value is kept, so runs are reproducible.
+
+`python -m tests.support.released.observe FILE` writes the recording for a new release.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support import forked
-from tests.support.fleet.demo_stages import Done, Story
+from tests.support.fleet.demo_stages import DemoScenario, Done
 from tests.support.paths import PROJECT
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -29,14 +30,17 @@ ORIGIN, NAME = "old", "whole"
 GROUP = f"{NAME}.default"
 
 
-def shape(value: Any) -> Any:
-    """Keys and types. Of a list the union of its items, since one of them may leave a value out."""
+def get_shape(value: Any) -> Any:
+    """Reduce a JSON value to its keys and type names.
+
+    The items of a list are merged, because an item may omit optional keys.
+    """
     if isinstance(value, dict):
-        return {str(key): shape(item) for key, item in value.items()}
+        return {str(key): get_shape(item) for key, item in value.items()}
     if isinstance(value, list):
         merged: Any = None
         for item in value:
-            merged = shape(item) if merged is None else union(merged, shape(item))
+            merged = get_shape(item) if merged is None else merge_shapes(merged, get_shape(item))
         return [merged] if value else []
     return (
         "null"
@@ -47,47 +51,52 @@ def shape(value: Any) -> Any:
     )
 
 
-def union(one: Any, other: Any) -> Any:
+def merge_shapes(one: Any, other: Any) -> Any:
     if isinstance(one, dict) and isinstance(other, dict):
         return {
-            key: union(one[key], other[key])
+            key: merge_shapes(one[key], other[key])
             if key in one and key in other
             else one.get(key, other.get(key))
             for key in {**one, **other}
         }
     if isinstance(one, list) and isinstance(other, list):
-        return one if not other else other if not one else [union(one[0], other[0])]
+        return one if not other else other if not one else [merge_shapes(one[0], other[0])]
     return other if one == "null" else one
 
 
-def missing(released: Any, present: Any, where: str = "") -> list[str]:
-    """What the released shape has and the present one has not. More keys are fine; a value that may
-    be null may have become one.
+def find_shape_changes(released: Any, current: Any, where: str = "") -> list[str]:
+    """List the keys of a released shape that are now missing or have a different type.
+
+    Additional keys are allowed, and so are values that are now null.
     """
     if isinstance(released, dict):
-        if not isinstance(present, dict):
+        if not isinstance(current, dict):
             return (
                 []
-                if present == "null" and where
-                else [f"{where}: is {kind(present)} instead of an object"]
+                if current == "null" and where
+                else [f"{where}: is {describe_type(current)} instead of an object"]
             )
-        lost = [f"{where}.{key}: is gone" for key in released if key not in present]
+        lost = [f"{where}.{key}: is gone" for key in released if key not in current]
         return lost + [
             row
             for key in released
-            if key in present
-            for row in missing(released[key], present[key], f"{where}.{key}")
+            if key in current
+            for row in find_shape_changes(released[key], current[key], f"{where}.{key}")
         ]
     if isinstance(released, list):
-        if not isinstance(present, list):
-            return [f"{where}: is {kind(present)} instead of a list"]
-        return missing(released[0], present[0], f"{where}[]") if released and present else []
-    if released in ("null", present) or present == "null":
+        if not isinstance(current, list):
+            return [f"{where}: is {describe_type(current)} instead of a list"]
+        return (
+            find_shape_changes(released[0], current[0], f"{where}[]")
+            if released and current
+            else []
+        )
+    if released in ("null", current) or current == "null":
         return []
-    return [f"{where}: is {kind(present)} instead of {released}"]
+    return [f"{where}: is {describe_type(current)} instead of {released}"]
 
 
-def kind(value: Any) -> str:
+def describe_type(value: Any) -> str:
     return (
         "an object"
         if isinstance(value, dict)
@@ -97,43 +106,43 @@ def kind(value: Any) -> str:
     )
 
 
-class QuickStory(Story):
-    """A story whose programs are forks of this process."""
+class ForkedScenario(DemoScenario):
+    """A scenario that runs its commands as forks of the test process, for speed."""
 
     def command(self, *args: str, env: dict[str, str], stdin: str = "") -> Done:
-        kept = {
+        inherited = {
             name: value
             for name, value in os.environ.items()
             if not name.startswith(("STEAD_", "HAB_"))
         }
-        done = forked.stead(*args, env=kept | env, stdin=stdin, cwd=self.home)
-        return Done(done.returncode, done.stdout, done.stderr)
+        result = forked.stead(*args, env=inherited | env, stdin=stdin, cwd=self.home)
+        return Done(result.returncode, result.stdout, result.stderr)
 
     def spawn(self, *args: str, env: dict[str, str], log: str) -> Any:
-        kept = {
+        inherited = {
             name: value
             for name, value in os.environ.items()
             if not name.startswith(("STEAD_", "HAB_"))
         }
         with (self.home / log).open("wb") as out:
-            child = forked.start(args, kept | env, out.fileno())
-        self.children.append(child)  # type: ignore[arg-type]  # it has what is used of a Popen
+            child = forked.start(args, inherited | env, out.fileno())
+        self.children.append(child)  # type: ignore[arg-type]  # It acts like a Popen.
         return child
 
     def ok(self, *args: str, env: dict[str, str], stdin: str = "") -> Done:
-        done = self.command(*args, env=env, stdin=stdin)
-        assert done.code == 0, (
-            f"stead {' '.join(args)} ended with {done.code}\n{done.out}\n{done.err}"
+        result = self.command(*args, env=env, stdin=stdin)
+        assert result.code == 0, (
+            f"stead {' '.join(args)} exited with {result.code}\n{result.out}\n{result.err}"
         )
-        return done
+        return result
 
 
-class Observer(QuickStory):
-    """Runs the scenario and notes what it sees under a name for each thing."""
+class Observer(ForkedScenario):
+    """A command runner that records the shape of each result in `shapes`."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self.seen: dict[str, dict[str, Any]] = {
+        self.shapes: dict[str, dict[str, Any]] = {
             "commands": {},
             "exit": {},
             "depot": {},
@@ -143,125 +152,132 @@ class Observer(QuickStory):
         }
         self.env = {"STEAD_ROOT": str(self.home / "root"), "STEAD_ORIGIN": ORIGIN}
 
-    def note(self, command: str, *args: str, stdin: str = "", code: int = 0) -> Any:
-        """Run `command ARGS --json` and keep the shape of its answer; the parsed answer."""
-        done = self.command(*command.split(), *args, "--json", env=self.env, stdin=stdin)
-        assert done.code == code, (
-            f"stead {command} {' '.join(args)} ended with {done.code}, not {code}\n{done.out}\n"
-            f"{done.err}"
+    def record(self, command: str, *args: str, stdin: str = "", code: int = 0) -> Any:
+        """Run a command with `--json`, record the shape of its output, and return the output."""
+        result = self.command(*command.split(), *args, "--json", env=self.env, stdin=stdin)
+        assert result.code == code, (
+            f"stead {command} {' '.join(args)} exited with {result.code}, not {code}\n"
+            f"{result.out}\n{result.err}"
         )
-        data = json.loads(done.out) if done.out.strip() else None
+        data = json.loads(result.out) if result.out.strip() else None
         for row in data if isinstance(data, list) else [data]:
             if isinstance(row, dict) and isinstance(row.get("hooks"), dict):
-                # those that have run by now
+                # Use a placeholder, because the set of hooks that have run depends on timing.
                 row["hooks"] = dict.fromkeys(["NAME"] if row["hooks"] else [], "how it ended")
-        self.seen["commands"][command] = union(
-            self.seen["commands"].get(command, "null"), shape(data)
+        self.shapes["commands"][command] = merge_shapes(
+            self.shapes["commands"].get(command, "null"), get_shape(data)
         )
         return data
 
-    def refused(
+    def record_failure(
         self, name: str, code: int, *args: str, stdin: str = "", env: dict[str, str] | None = None
     ) -> Done:
-        """A command that fails in a known way: its exit code, and the keys of its error."""
-        done = self.command(*args, env=self.env | (env or {}), stdin=stdin)
-        self.seen["exit"][name] = {"code": done.code}
-        assert done.code == code, (
-            f"stead {' '.join(args)} ended with {done.code}, not {code}\n{done.out}\n{done.err}"
+        """Run a command that must fail, and record its exit code and the shape of its error."""
+        result = self.command(*args, env=self.env | (env or {}), stdin=stdin)
+        self.shapes["exit"][name] = {"code": result.code}
+        assert result.code == code, (
+            f"stead {' '.join(args)} exited with {result.code}, not {code}\n"
+            f"{result.out}\n{result.err}"
         )
         if "--json" in args:
-            self.seen["exit"][name]["error"] = shape(json.loads(done.err.strip().splitlines()[-1]))
-        return done
+            self.shapes["exit"][name]["error"] = get_shape(
+                json.loads(result.err.strip().splitlines()[-1])
+            )
+        return result
 
     def get(self, part: str, route: str, url: str, token: str = "") -> None:
         request = urllib.request.Request(
             url, headers={"Authorization": f"Bearer {token}"} if token else {}
         )
         try:
-            with urllib.request.urlopen(request, timeout=10) as answer:
-                status, body, kind_of = (
-                    answer.status,
-                    answer.read(),
-                    answer.headers["Content-Type"] or "",
+            with urllib.request.urlopen(request, timeout=10) as response:
+                status, body, content_type = (
+                    response.status,
+                    response.read(),
+                    response.headers["Content-Type"] or "",
                 )
         except urllib.error.HTTPError as error:
             with error:
-                status, body, kind_of = (
+                status, body, content_type = (
                     error.code,
                     error.read(),
                     error.headers["Content-Type"] or "",
                 )
-        self.seen[part][route] = {
+        self.shapes[part][route] = {
             "status": status,
-            "body": shape(json.loads(body)) if "json" in kind_of and body.strip() else "text",
+            "body": get_shape(json.loads(body))
+            if "json" in content_type and body.strip()
+            else "text",
         }
 
 
 def observe(home: Path) -> dict[str, dict[str, Any]]:
-    """The whole scenario; everything it started has ended when it returns."""
+    """Run the whole scenario, stop its processes, and return the recorded shapes."""
     observer = Observer(home)
     try:
-        ident = packages(observer)
-        url = depot(observer, ident)
-        gateway = supervisor(observer, url, ident)
-        groups(observer, ident, gateway)
-        errors(observer, ident)
-        observer.note("sup term")
+        ident = record_packages(observer)
+        url = record_depot(observer, ident)
+        gateway = record_supervisor(observer, url, ident)
+        record_groups(observer, ident, gateway)
+        record_errors(observer, ident)
+        observer.record("sup term")
     finally:
         observer.close()
-    return observer.seen
+    return observer.shapes
 
 
-def packages(it: Observer) -> str:
-    """Keys, a build, and what the artifact says."""
-    it.note("origin key generate", ORIGIN)
-    it.note("origin key list")
-    it.note("plan init", "fresh")
-    it.note("plan check", "fresh")
-    shutil.copytree(PLAN, it.home / "plan")
-    made = it.note("pkg build", "plan")
-    ident, artifact = str(made["ident"]), str(made["artifact"])
+def record_packages(observer: Observer) -> str:
+    """Record the key, plan and package commands. Return the ident of the built package."""
+    observer.record("origin key generate", ORIGIN)
+    observer.record("origin key list")
+    observer.record("plan init", "fresh")
+    observer.record("plan check", "fresh")
+    shutil.copytree(PLAN, observer.home / "plan")
+    package = observer.record("pkg build", "plan")
+    ident, artifact = str(package["ident"]), str(package["artifact"])
     for command in ("pkg info", "pkg header", "pkg hash", "pkg verify", "pkg install"):
-        it.note(command, artifact)
+        observer.record(command, artifact)
     for command in ("pkg list", "pkg path", "pkg env", "pkg dependencies"):
-        it.note(command, ident)
-    it.note("pkg provides", "whole")
-    installed = it.home / "root/pkgs" / ident
-    it.seen["package"] = {
+        observer.record(command, ident)
+    observer.record("pkg provides", "whole")
+    installed = observer.home / "root/pkgs" / ident
+    observer.shapes["package"] = {
         "files": {path.name: "file" for path in installed.iterdir() if path.is_file()}
     }
     import tomllib
 
-    it.seen["package"]["service.toml"] = shape(
+    observer.shapes["package"]["service.toml"] = get_shape(
         tomllib.loads((installed / "service.toml").read_text())
     )
     return ident
 
 
-def depot(it: Observer, ident: str) -> str:
-    """A depot, its tokens, and its answers; its URL."""
+def record_depot(observer: Observer, ident: str) -> str:
+    """Start a depot, record its commands and HTTP responses, and return its URL."""
     url = f"http://127.0.0.1:{free_port()}"
-    it.spawn("depot", "serve", "--listen", url.removeprefix("http://"), env=it.env, log="depot.log")
+    observer.spawn(
+        "depot", "serve", "--listen", url.removeprefix("http://"), env=observer.env, log="depot.log"
+    )
     until(
-        "the depot answers",
+        "the depot responds",
         lambda: urllib.request.urlopen(f"{url}/v1/status", timeout=5).status == 200,
     )
-    token = it.note("depot token create", "--account", "ann", "--scope", "admin")
-    it.note("depot token list")
-    spare = it.note(
+    token = observer.record("depot token create", "--account", "ann", "--scope", "admin")
+    observer.record("depot token list")
+    spare = observer.record(
         "depot token create", "--account", "bob", "--scope", f"publish:{ORIGIN}", "--expires", "1d"
     )
-    it.note("depot token revoke", str(spare["id"]))
-    it.env |= {"STEAD_DEPOT_URL": url, "STEAD_TOKEN": str(token["token"])}
-    it.note("origin create", ORIGIN)
-    it.note("origin info", ORIGIN)
-    artifact = next((it.home / "root/cache/artifacts").glob(f"{ORIGIN}-{NAME}-*.hart"))
-    it.note("pkg upload", str(artifact))
-    it.note("pkg promote", ident, "stable")
-    it.note("pkg channels", ident)
-    it.note("pkg search", NAME)
-    it.note("origin key upload", ORIGIN)
-    it.note("origin key download", ORIGIN)
+    observer.record("depot token revoke", str(spare["id"]))
+    observer.env |= {"STEAD_DEPOT_URL": url, "STEAD_TOKEN": str(token["token"])}
+    observer.record("origin create", ORIGIN)
+    observer.record("origin info", ORIGIN)
+    artifact = next((observer.home / "root/cache/artifacts").glob(f"{ORIGIN}-{NAME}-*.hart"))
+    observer.record("pkg upload", str(artifact))
+    observer.record("pkg promote", ident, "stable")
+    observer.record("pkg channels", ident)
+    observer.record("pkg search", NAME)
+    observer.record("origin key upload", ORIGIN)
+    observer.record("origin key download", ORIGIN)
     package = f"/v1/depot/pkgs/{ident}"
     for route in (
         "/v1/status",
@@ -278,34 +294,36 @@ def depot(it: Observer, ident: str) -> str:
         f"{package}/channels",
         f"{package}/download",
     ):
-        known = route.replace(ident.rsplit("/", maxsplit=1)[-1], "RELEASE")
-        it.get("depot", known, f"{url}{route}?target=x86_64-linux", str(token["token"]))
-    it.note("pkg demote", ident, "stable")
-    it.note("pkg promote", ident, "stable")
+        route_name = route.replace(ident.rsplit("/", maxsplit=1)[-1], "RELEASE")
+        observer.get("depot", route_name, f"{url}{route}?target=x86_64-linux", str(token["token"]))
+    observer.record("pkg demote", ident, "stable")
+    observer.record("pkg promote", ident, "stable")
     habitat = {
-        "STEAD_ROOT": it.env["STEAD_ROOT"],
+        "STEAD_ROOT": observer.env["STEAD_ROOT"],
         "HAB_BLDR_URL": url,
-        "HAB_AUTH_TOKEN": it.env["STEAD_TOKEN"],
+        "HAB_AUTH_TOKEN": observer.env["STEAD_TOKEN"],
     }
-    it.ok("origin", "create", "another", env=habitat)
+    observer.ok("origin", "create", "another", env=habitat)
     keys = habitat | {
-        "STEAD_ROOT": str(it.home / "elsewhere"),
-        "HAB_CACHE_KEY_PATH": str(it.home / "root/cache/keys"),
+        "STEAD_ROOT": str(observer.home / "elsewhere"),
+        "HAB_CACHE_KEY_PATH": str(observer.home / "root/cache/keys"),
     }
-    assert it.ok("origin", "key", "list", "--json", env=keys).data, "HAB_CACHE_KEY_PATH is not used"
-    (it.home / "fresh/default.toml").write_text("")
+    assert observer.ok("origin", "key", "list", "--json", env=keys).data, (
+        "HAB_CACHE_KEY_PATH is not used"
+    )
+    (observer.home / "fresh/default.toml").write_text("")
     assert (
-        it.ok("pkg", "build", "fresh", "--json", env=keys | {"HAB_ORIGIN": ORIGIN})
+        observer.ok("pkg", "build", "fresh", "--json", env=keys | {"HAB_ORIGIN": ORIGIN})
         .data["ident"]
         .startswith(f"{ORIGIN}/fresh/")
     )
     return url
 
 
-def supervisor(it: Observer, url: str, ident: str) -> str:
-    """A supervisor that runs the package; the gateway's URL."""
+def record_supervisor(observer: Observer, url: str, ident: str) -> str:
+    """Run the package in a supervisor, record the service commands, and return the HTTP URL."""
     gateway = f"127.0.0.1:{free_port()}"
-    own = "--own-user" if os.getuid() else ""
+    user_option = "--own-user" if os.getuid() else ""
     options = (
         "--no-mdns",
         "--update-period",
@@ -317,16 +335,16 @@ def supervisor(it: Observer, url: str, ident: str) -> str:
         "--listen-http",
         gateway,
     )
-    it.spawn(
+    observer.spawn(
         "sup",
         "run",
         *options,
-        *filter(None, [own]),
-        env=it.env | {"HAB_WHOLE": 'greeting = "from HAB_WHOLE"'},
+        *filter(None, [user_option]),
+        env=observer.env | {"HAB_WHOLE": 'greeting = "from HAB_WHOLE"'},
         log="supervisor.log",
     )
-    it.note("sup status", "--wait", "30")
-    it.note(
+    observer.record("sup status", "--wait", "30")
+    observer.record(
         "svc load",
         f"{ORIGIN}/{NAME}",
         "--channel",
@@ -336,33 +354,41 @@ def supervisor(it: Observer, url: str, ident: str) -> str:
         "--wait",
         "30",
     )
-    until("it is healthy", lambda: it.note("svc status", NAME)[0]["health"] == "healthy")
-    it.note("svc status")
-    assert it.note("config show", NAME)["config"]["greeting"] == "from HAB_WHOLE", (
-        "the package's own variable is no configuration layer"
-    )
-    until("its post-run hook was called", (it.home / f"root/svc/{NAME}/data/hook.post-run").exists)
-    # with a reload mark: the reconfigure hook
-    it.note("config apply", GROUP, stdin='greeting = "once more"\n')
-    it.note("file upload", GROUP, str(PLAN / "default.toml"))
     until(
-        "its file-updated hook was called",
-        (it.home / f"root/svc/{NAME}/data/hook.file-updated").exists,
+        "the service is healthy",
+        lambda: observer.record("svc status", NAME)[0]["health"] == "healthy",
     )
-    it.note("file list", GROUP)
-    it.note("file remove", GROUP, "default.toml")
-    it.note("svc stop", NAME)
-    it.note("svc start", NAME)
-    data = it.home / f"root/svc/{NAME}"
-    it.seen["service"]["template data"] = shape(json.loads((data / "config/data.json").read_text()))
-    it.seen["service"]["directories"] = {
+    observer.record("svc status")
+    assert observer.record("config show", NAME)["config"]["greeting"] == "from HAB_WHOLE", (
+        "HAB_WHOLE was not applied to the configuration"
+    )
+    until(
+        "the post-run hook was called",
+        (observer.home / f"root/svc/{NAME}/data/hook.post-run").exists,
+    )
+    # This setting is reloadable, so changing it runs the reconfigure hook.
+    observer.record("config apply", GROUP, stdin='greeting = "once more"\n')
+    observer.record("file upload", GROUP, str(PLAN / "default.toml"))
+    until(
+        "the file-updated hook was called",
+        (observer.home / f"root/svc/{NAME}/data/hook.file-updated").exists,
+    )
+    observer.record("file list", GROUP)
+    observer.record("file remove", GROUP, "default.toml")
+    observer.record("svc stop", NAME)
+    observer.record("svc start", NAME)
+    data = observer.home / f"root/svc/{NAME}"
+    observer.shapes["service"]["template data"] = get_shape(
+        json.loads((data / "config/data.json").read_text())
+    )
+    observer.shapes["service"]["directories"] = {
         path.name: "directory" for path in data.iterdir() if path.is_dir()
     }
     return f"http://{gateway}"
 
 
-def groups(it: Observer, ident: str, gateway: str) -> None:
-    """Configuration, rollouts, ring, leases, jobs, and the host as a file."""
+def record_groups(observer: Observer, ident: str, gateway: str) -> None:
+    """Record the configuration, rollout, ring, lease, job and export commands."""
     for command in (
         "config show",
         "config history",
@@ -370,11 +396,13 @@ def groups(it: Observer, ident: str, gateway: str) -> None:
         "deploy history",
         "lease status",
     ):
-        it.note(command, GROUP)
-    it.note("lease electorate", "other.default", str(it.note("ring status")["member"]))
-    it.note("config diff", GROUP, "1")
-    it.note("config revert", GROUP, "1")
-    it.note("rehearse", GROUP, "--to", ident)
+        observer.record(command, GROUP)
+    observer.record(
+        "lease electorate", "other.default", str(observer.record("ring status")["member"])
+    )
+    observer.record("config diff", GROUP, "1")
+    observer.record("config revert", GROUP, "1")
+    observer.record("rehearse", GROUP, "--to", ident)
     for command in (
         "deploy freeze",
         "deploy lift",
@@ -383,14 +411,14 @@ def groups(it: Observer, ident: str, gateway: str) -> None:
         "ring records",
         "verify",
     ):
-        it.note(command)
-    it.note("why", NAME)
-    it.note("svc logs", NAME, "--lines", "1")
-    it.note("deploy hold", GROUP)
-    it.note("deploy lift", GROUP)
-    host = it.home / "host.toml"
-    host.write_text(it.command("export", env=it.env).out)
-    it.note("apply", str(host), "--yes")
+        observer.record(command)
+    observer.record("why", NAME)
+    observer.record("svc logs", NAME, "--lines", "1")
+    observer.record("deploy hold", GROUP)
+    observer.record("deploy lift", GROUP)
+    host = observer.home / "host.toml"
+    host.write_text(observer.command("export", env=observer.env).out)
+    observer.record("apply", str(host), "--yes")
     for route in (
         "/",
         "/v1/ring",
@@ -401,58 +429,68 @@ def groups(it: Observer, ident: str, gateway: str) -> None:
         "/metrics",
         "/v1/nothing",
     ):
-        it.get("gateway", route, f"{gateway}{route}")
-    it.note("svc run-once", f"{ORIGIN}/{NAME}", "--name", "job", "--timeout", "10", code=124)
-    it.note("svc unload", NAME)
-    it.note("pkg uninstall", ident)  # its hook is the last one
-    it.seen["service"]["hooks"] = {
+        observer.get("gateway", route, f"{gateway}{route}")
+    observer.record(
+        "svc run-once", f"{ORIGIN}/{NAME}", "--name", "job", "--timeout", "10", code=124
+    )
+    observer.record("svc unload", NAME)
+    observer.record("pkg uninstall", ident)  # This runs the last remaining hook.
+    observer.shapes["service"]["hooks"] = {
         path.name.removeprefix("hook."): dict.fromkeys(path.read_text().split(), "set")
-        for path in sorted((it.home / f"root/svc/{NAME}/data").glob("hook.*"))
+        for path in sorted((observer.home / f"root/svc/{NAME}/data").glob("hook.*"))
     }
 
 
-def errors(it: Observer, ident: str) -> None:
-    """One command for each exit code that scripts may ask for."""
-    it.refused("usage", 2, "svc", "load")
-    it.refused("malformed value", 3, "pkg", "list", "a/b/c/d/e", "--json")
-    bad = it.home / "bad"
+def record_errors(observer: Observer, ident: str) -> None:
+    """Record a failing command for each exit code that scripts may depend on."""
+    observer.record_failure("usage", 2, "svc", "load")
+    observer.record_failure("malformed value", 3, "pkg", "list", "a/b/c/d/e", "--json")
+    bad = observer.home / "bad"
     bad.mkdir()
     (bad / "plan.toml").write_text("[package]\nnam = 1\n")
-    it.refused("malformed plan", 3, "plan", "check", str(bad))
-    stranger = it.home / "stranger"
-    artifact = str(next((it.home / "root/cache/artifacts").glob("*.hart")))
-    it.refused(
-        "unknown key", 4, "pkg", "install", artifact, "--json", env={"STEAD_ROOT": str(stranger)}
+    observer.record_failure("malformed plan", 3, "plan", "check", str(bad))
+    empty_root = observer.home / "stranger"
+    artifact = str(next((observer.home / "root/cache/artifacts").glob("*.hart")))
+    observer.record_failure(
+        "unknown key", 4, "pkg", "install", artifact, "--json", env={"STEAD_ROOT": str(empty_root)}
     )
-    it.refused("no such package", 5, "pkg", "path", f"{ORIGIN}/nothing", "--json")
-    it.refused("no such service", 5, "svc", "stop", "nothing", "--json")
-    it.refused("exists already", 6, "plan", "init", "fresh")
-    nobody = {"STEAD_DEPOT_URL": f"http://127.0.0.1:{free_port()}"}
-    it.refused("no depot", 7, "pkg", "search", NAME, "--json", env=nobody)
-    it.refused("no supervisor", 7, "svc", "status", env={"STEAD_ROOT": str(stranger)})
-    it.refused("bad token", 8, "origin", "create", "other", env={"STEAD_TOKEN": "nonsense"})
-    step = it.home / "step"
+    observer.record_failure("no such package", 5, "pkg", "path", f"{ORIGIN}/nothing", "--json")
+    observer.record_failure("no such service", 5, "svc", "stop", "nothing", "--json")
+    observer.record_failure("exists already", 6, "plan", "init", "fresh")
+    unreachable_depot = {"STEAD_DEPOT_URL": f"http://127.0.0.1:{free_port()}"}
+    observer.record_failure("no depot", 7, "pkg", "search", NAME, "--json", env=unreachable_depot)
+    observer.record_failure(
+        "no supervisor", 7, "svc", "status", env={"STEAD_ROOT": str(empty_root)}
+    )
+    observer.record_failure(
+        "bad token", 8, "origin", "create", "other", env={"STEAD_TOKEN": "nonsense"}
+    )
+    step = observer.home / "step"
     step.mkdir()
     (step / "plan.toml").write_text(
         '[package]\nname = "step"\nversion = "1"\n[steps]\nbuild = "exit 7"\n'
     )
-    it.refused("build step", 10, "pkg", "build", str(step))
+    observer.record_failure("build step", 10, "pkg", "build", str(step))
     (step / "plan.toml").write_text(
         '[package]\nname = "dies"\nversion = "1"\n[service]\nrun = "false"\nuser = "root"\n'
     )
-    it.note("pkg build", str(step))
-    it.note("pkg install", str(next((it.home / "root/cache/artifacts").glob("*dies*.hart"))))
-    it.refused("not ready", 11, "svc", "load", f"{ORIGIN}/dies", "--wait", "20", "--json")
-    drifted = it.home / "drifted.toml"
+    observer.record("pkg build", str(step))
+    observer.record(
+        "pkg install", str(next((observer.home / "root/cache/artifacts").glob("*dies*.hart")))
+    )
+    observer.record_failure(
+        "not ready", 11, "svc", "load", f"{ORIGIN}/dies", "--wait", "20", "--json"
+    )
+    drifted = observer.home / "drifted.toml"
     drifted.write_text(f'[service.dies]\nident = "{ORIGIN}/dies"\ndesired_state = "down"\n')
-    it.refused("would change", 12, "apply", str(drifted), "--dry-run")
-    it.note("svc unload", "dies")
+    observer.record_failure("would change", 12, "apply", str(drifted), "--dry-run")
+    observer.record("svc unload", "dies")
 
 
 def main() -> None:
     with tempfile.TemporaryDirectory(prefix="stead-observe-") as home:
-        found = observe(Path(home))
-    Path(sys.argv[1]).write_text(json.dumps(found, indent=1, sort_keys=True) + "\n")
+        shapes = observe(Path(home))
+    Path(sys.argv[1]).write_text(json.dumps(shapes, indent=1, sort_keys=True) + "\n")
 
 
 if __name__ == "__main__":

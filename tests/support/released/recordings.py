@@ -1,4 +1,7 @@
-"""DESCRIBE ME."""
+"""Expected values for the project data in tests/released/stored-RELEASE.tar.xz.
+
+Each archive was written by an earlier release of Stead, which is identified by its commit.
+"""
 
 from __future__ import annotations
 

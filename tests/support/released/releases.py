@@ -1,5 +1,7 @@
-"""The releases whose promises are kept: each has a file `surface-RELEASE.jsonl` here, and RELEASE
-is a commit or tag.
+"""Extract and run earlier releases of Stead for compatibility tests.
+
+A release is identified by its commit or tag. Every supported release has a file
+`tests/released/surface-RELEASE.jsonl`.
 """
 
 from __future__ import annotations
@@ -15,15 +17,16 @@ from tests.support.paths import PROJECT
 
 HERE = PROJECT / "tests/released"
 RELEASES = sorted(path.stem.partition("-")[2] for path in HERE.glob("surface-*.jsonl"))
-FIRST = "79fb560"  # it reads only Habitat's package format, and knows no alarms
-STEAD = ("-P", "-c", "import stead; stead.main()")  # not the one in the current directory
+FIRST = "79fb560"  # This release supports neither Stead's package format nor rollout alarms.
+STEAD = ("-P", "-c", "import stead; stead.main()")  # -P ignores the current directory.
 # Releases up to ef783e63 have `stead.py` instead of the packages `stead` and `steadlib`.
 SOURCE_PATHS = ("stead.py", "stead", "steadlib", "hart", "depot", "builder", "supervisor")
 
 
-def code_of(release: str, folder: Path) -> Path:
-    """The code of a release, in a folder of its own; without the history that has it, the test is
-    skipped.
+def code_of(release: str, directory: Path) -> Path:
+    """Extract a release's source from git and return its directory.
+
+    Skip the test if the git history lacks the commit.
     """
     git = ("git", "-C", str(PROJECT))
     listing = subprocess.run(
@@ -34,12 +37,12 @@ def code_of(release: str, folder: Path) -> Path:
     )
     if listing.returncode != 0:
         pytest.skip(f"this checkout does not have the history up to {release}")
-    packed = subprocess.run(
+    archive = subprocess.run(
         [*git, "archive", release, *listing.stdout.split()], capture_output=True, check=True
     )
-    code = folder / release
+    code = directory / release
     code.mkdir()
-    subprocess.run(["tar", "-x", "-C", str(code)], input=packed.stdout, check=True)
+    subprocess.run(["tar", "-x", "-C", str(code)], input=archive.stdout, check=True)
     if release == FIRST:
         # This release reads its version from the installed metadata, which would otherwise be ours.
         metadata = code / "stead-0.1.0.dist-info"
@@ -49,7 +52,7 @@ def code_of(release: str, folder: Path) -> Path:
 
 
 def python_for(code: Path, program: Path) -> str:
-    """A program that stands for the Python of an installation of this code."""
+    """Write a Python wrapper script that imports Stead from `code`, and return its path."""
     program.write_text(f'#!/bin/sh\nPYTHONPATH="{code}" exec "{sys.executable}" "$@"\n')
     program.chmod(0o755)
     return str(program)
@@ -89,5 +92,5 @@ def build_release(release: str, work: Path, destination: Path, env: dict[str, st
 
 @pytest.fixture
 def first_release(tmp_path: Path) -> Path:
-    """The code of the first release."""
+    """Return the source directory of the first release."""
     return code_of(FIRST, tmp_path)

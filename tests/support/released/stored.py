@@ -1,21 +1,22 @@
-"""Questions about the data that a release has stored, and the answers that every later one gives.
+"""Check that the current code can read the data that an earlier release has stored.
 
-`stored-RELEASE.tar.xz` has the data: `root/`, and what else the questions name.
-`stored-RELEASE.toml` has the questions: [[disk]] before a server runs, [[depot]] while the depot
-serves, [[host]] while the supervisor runs with the options of `sup`. The packages in `on_free_port`
-listen on a free port instead of their default one. Each question has
+`stored-RELEASE.tar.xz` contains `root/` and any other files that the checks refer to.
+`stored-RELEASE.toml` lists the checks. [[disk]] checks run without a server, [[depot]] checks run
+against the depot, and [[host]] checks run against a supervisor with the options in `sup`. Packages
+in `on_free_port` listen on a free port instead of their default one. A check has these keys:
 
-    what        for the message of a failure
-    run         a command, whose JSON is the answer; `code`: its exit code. FOLDER is the folder of
-        the data
-    get, post   or a path of the depot's API below /v1, `of = "gateway"`: of the gateway's.
-        `status`: the answer's, `body`: what is sent
-    as          the name of a token in [tokens]; `operator`: the same for the supervisor
-    signed_by   the name of an SSH key in `operators/`, for a command in a locked ring
-    keep        a name, and the keys of a value in the answer: a later question has it as token, or
-        as "$NAME" in its body
-    finds       a part of the answer: a table has at least these keys, a list exactly these entries;
-        or one of the tables in `matches`
+    what        A description for the failure message.
+    run         A command whose JSON output is checked. FOLDER stands for the data directory.
+    code        The command's expected exit code.
+    get, post   A path below /v1 in the depot's API, or in the supervisor's if `of = "gateway"`.
+    body        The request body.
+    status      The expected HTTP status.
+    as          The name of the token in [tokens] to authenticate with.
+    operator    The name of the token to use for supervisor commands.
+    signed_by   The name of an SSH key in `operators/`, for a command in a locked ring.
+    keep        A name, followed by the key path of a value in the result. Later checks can use
+                that value as a token, or as "$NAME" in their body.
+    finds       A pattern that the result must match. See `matches`.
 
 If the archive has a ring snapshot, the [[new_host]] checks restore it on a second supervisor, whose
 root contains only the keys. The [[ring]] checks run last on both supervisors.
@@ -55,51 +56,56 @@ from steadlib.linux.service_user import list_service_users
 from supervisor.service.firewall.table import find_nft
 from tests.support.network_isolation import loopback_only
 from tests.support.ports import free_port
-from tests.support.released.observe import QuickStory
+from tests.support.released.observe import ForkedScenario
 from tests.support.temporary_files import let_others_reach
 from tests.support.waiting import until
 
 
-def matches(answer: Any, wanted: Any) -> bool:
-    match wanted:
+def matches(actual: Any, expected: Any) -> bool:
+    """Return whether a JSON value matches a pattern.
+
+    A dict may have additional keys, whereas a list must have exactly the expected entries. Special
+    keys such as `contains` select other comparisons.
+    """
+    match expected:
         case {"contains": entries}:
-            return all(any(matches(each, entry) for each in answer) for entry in entries)
+            return all(any(matches(item, entry) for item in actual) for entry in entries)
         case {"in_any_order": entries}:
-            return len(answer) == len(entries) and matches(answer, {"contains": entries})
+            return len(actual) == len(entries) and matches(actual, {"contains": entries})
         case {"first": entries}:
-            return matches(answer[: len(entries)], entries)
+            return matches(actual[: len(entries)], entries)
         case {"entries": number}:
-            return len(answer) == number
+            return len(actual) == number
         case {"at_least": number}:
-            return bool(answer >= number)
+            return bool(actual >= number)
         case {"text": pattern}:
             return (
                 re.search(
                     pattern,
-                    answer if isinstance(answer, str) else json.dumps(answer, ensure_ascii=False),
+                    actual if isinstance(actual, str) else json.dumps(actual, ensure_ascii=False),
                 )
                 is not None
             )
         case {"encoded": value}:
-            return matches(json.loads(base64.b64decode(answer)), value)
+            return matches(json.loads(base64.b64decode(actual)), value)
         case dict():
-            return isinstance(answer, dict) and all(
-                key in answer and matches(answer[key], value) for key, value in wanted.items()
+            return isinstance(actual, dict) and all(
+                key in actual and matches(actual[key], value) for key, value in expected.items()
             )
         case list():
             return (
-                isinstance(answer, list)
-                and len(answer) == len(wanted)
-                and all(map(matches, answer, wanted))
+                isinstance(actual, list)
+                and len(actual) == len(expected)
+                and all(map(matches, actual, expected))
             )
         case _:
-            return bool(answer == wanted)
+            return bool(actual == expected)
 
 
 def extract(file: Path, directory: Path) -> None:
     """Unpack stored data. Links that pointed into a host's /hab then point into the new root."""
     with tarfile.open(file) as archive:
-        # our own file, with the modes of its keys
+        # The archive is trusted, and its key files must keep their permissions.
         archive.extraction_filter = getattr(tarfile, "fully_trusted_filter", None)
         for member in archive:
             if member.issym() and member.linkname.startswith("/hab/"):
@@ -138,14 +144,14 @@ def allow_isolation(directory: Path) -> Iterator[None]:
 
 
 class StoredData:
-    """The data of a release under a folder, with the servers that present code runs on it."""
+    """The extracted data of a release, and the current servers that run on it."""
 
-    def __init__(self, questions: Path, home: Path) -> None:
-        extract(questions.with_suffix(".tar.xz"), home)
-        self.home, self.questions = home, tomllib.loads(questions.read_text())
+    def __init__(self, checks_file: Path, home: Path) -> None:
+        extract(checks_file.with_suffix(".tar.xz"), home)
+        self.home, self.questions = home, tomllib.loads(checks_file.read_text())
         self.tokens: dict[str, str] = self.questions["tokens"]
         self.story, self.env = (
-            QuickStory(home),
+            ForkedScenario(home),
             {"STEAD_ROOT": str(home / "root"), "HOME": str(home)},
         )
         self.env |= {
@@ -155,11 +161,10 @@ class StoredData:
         self.url = self.gateway = ""
         self.is_isolated: bool = self.questions.get("isolated", False)
 
-    def open(self) -> None:
-        """Ask everything."""
+    def run_all_checks(self) -> None:
         isolation = allow_isolation(self.home) if self.is_isolated else nullcontext()
         with isolation, set_clock(self.questions["recorded_at"]), closing(self.story):
-            self.ask_all("disk")
+            self.run_section("disk")
             self.check_depot()
             self.check_supervisor("host")
             if "new_host" in self.questions:
@@ -169,7 +174,7 @@ class StoredData:
                 self.check_supervisor("new_host")
 
     def check_depot(self) -> None:
-        """Start the depot and run its checks. The depot runs until `story` is closed."""
+        """Start the depot and run its checks. The depot runs until `scenario` is closed."""
         address = f"127.0.0.1:{free_port()}"
         self.url = f"http://{address}"
         self.story.spawn("depot", "serve", "--listen", address, env=self.env, log="depot.log")
@@ -178,9 +183,9 @@ class StoredData:
             lambda: urllib.request.urlopen(f"{self.url}/v1/status", timeout=5).status == 200,
         )
         self.env["STEAD_DEPOT_URL"] = self.url
-        self.ask_all("depot")
+        self.run_section("depot")
 
-    def check_supervisor(self, part: str) -> None:
+    def check_supervisor(self, section: str) -> None:
         """Start a supervisor, run the checks of one section, and stop the supervisor."""
         address = f"127.0.0.1:{free_port()}"
         self.gateway = f"http://{address}"
@@ -191,76 +196,74 @@ class StoredData:
             *(() if self.is_isolated else ("--own-user",)),
             *self.questions["sup"],
         )
-        self.story.spawn("sup", "run", *options, env=self.env, log=f"{part}.log")
+        self.story.spawn("sup", "run", *options, env=self.env, log=f"{section}.log")
         self.story.ok("sup", "status", "--wait", "30", env=self.env)
-        self.ask_all(part)
+        self.run_section(section)
         if "ring" in self.questions:
-            self.ask_all("ring")
+            self.run_section("ring")
         self.story.ok("sup", "term", env=self.env)
 
-    def ask_all(self, part: str) -> None:
-        for question in self.questions[part]:
+    def run_section(self, section: str) -> None:
+        for check in self.questions[section]:
             # The supervisor may still be starting its services.
-            if part in ("host", "new_host") and question.get("code", 0) == 0:
-                until(question["what"], lambda question=question: self.check(question))
+            if section in ("host", "new_host") and check.get("code", 0) == 0:
+                until(check["what"], lambda check=check: self.check(check))
             else:
-                self.check(question)
+                self.check(check)
 
-    def check(self, question: Mapping[str, Any]) -> bool:
-        answer = self.answer(question)
-        assert matches(answer, question.get("finds", answer)), (
-            f"{question['what']}: {json.dumps(answer, ensure_ascii=False)[:3000]}"
+    def check(self, check: Mapping[str, Any]) -> bool:
+        result = self.execute(check)
+        assert matches(result, check.get("finds", result)), (
+            f"{check['what']}: {json.dumps(result, ensure_ascii=False)[:3000]}"
         )
-        if "keep" in question:
-            name, *keys = question["keep"]
-            self.tokens[name] = reduce(getitem, keys, answer)
+        if "keep" in check:
+            name, *keys = check["keep"]
+            self.tokens[name] = reduce(getitem, keys, result)
         return True
 
-    def answer(self, question: Mapping[str, Any]) -> Any:
-        if "run" not in question:
-            return self.request(question)
+    def execute(self, check: Mapping[str, Any]) -> Any:
+        if "run" not in check:
+            return self.request(check)
         env = {
-            name: self.tokens[question[key]]
+            name: self.tokens[check[key]]
             for key, name in (("as", "STEAD_TOKEN"), ("operator", "STEAD_SUP_TOKEN"))
-            if key in question
+            if key in check
         }
-        if "signed_by" in question:
-            env["STEAD_OPERATOR_KEY"] = str(self.home / "operators" / question["signed_by"])
-        command = [word.replace("FOLDER", str(self.home)) for word in shlex.split(question["run"])]
-        done = self.story.command(*command, "--json", env=self.env | env)
-        assert done.code == question.get("code", 0), (
-            f"{question['what']}: exit code {done.code}\n{done.out}\n{done.err}"
+        if "signed_by" in check:
+            env["STEAD_OPERATOR_KEY"] = str(self.home / "operators" / check["signed_by"])
+        command = [word.replace("FOLDER", str(self.home)) for word in shlex.split(check["run"])]
+        result = self.story.command(*command, "--json", env=self.env | env)
+        assert result.code == check.get("code", 0), (
+            f"{check['what']}: exit code {result.code}\n{result.out}\n{result.err}"
         )
         try:
-            return json.loads(done.out or "null")
+            return json.loads(result.out or "null")
         except ValueError:
-            return [json.loads(line) for line in done.out.splitlines()]  # of a log
+            return [json.loads(line) for line in result.out.splitlines()]  # Logs are JSON lines.
 
-    def request(self, question: Mapping[str, Any]) -> Any:
-        """The answer as JSON, or the text of anything else."""
-        headers = (
-            {"Authorization": f"Bearer {self.tokens[question['as']]}"} if "as" in question else {}
-        )
+    def request(self, check: Mapping[str, Any]) -> Any:
+        """Send a check's HTTP request, and return the response as parsed JSON or as text."""
+        headers = {"Authorization": f"Bearer {self.tokens[check['as']]}"} if "as" in check else {}
         method, path = next(
-            (method, question[method]) for method in ("get", "post", "put") if method in question
+            (method, check[method]) for method in ("get", "post", "put") if method in check
         )
-        server = self.gateway if self.gateway and question.get("of") == "gateway" else self.url
+        server = self.gateway if self.gateway and check.get("of") == "gateway" else self.url
         fields = {
             name: self.tokens[value[1:]] if value.startswith("$") else value
-            for name, value in question.get("body", {}).items()
+            for name, value in check.get("body", {}).items()
         }
         body = json.dumps(fields).encode() if fields else None
         try:
             with urllib.request.urlopen(
                 urllib.request.Request(f"{server}/v1{path}", body, headers, method=method.upper()),
                 timeout=20,
-            ) as answer:
-                status, text = answer.status, answer.read()
+            ) as response:
+                status, text = response.status, response.read()
         except urllib.error.HTTPError as error:
             with error:
                 status, text = error.code, error.read()
-        assert status == question.get("status", 200), (
-            f"{question['what']}: status {status}: {text[:300]!r}"
+        assert status == check.get("status", 200), (
+            f"{check['what']}: status {status}: {text[:300]!r}"
         )
         try:
             return json.loads(text or "null")

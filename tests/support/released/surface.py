@@ -1,9 +1,10 @@
-"""What a program or a person can call: commands with their options, the depot's routes, and the
-Python interface.
+"""List Stead's public interface, and find incompatible changes since a release.
 
-`python -m tests.support.released.surface` prints it, one JSON line for each thing, to be kept with a
-release. Additions are fine; a parameter may be added when it is optional, and may become optional.
-Old module paths must still import.
+The interface, or surface, consists of the commands and their options, the depot's routes, and the
+Python API. New names and optional parameters are compatible changes. Old module paths must remain
+importable.
+
+`python -m tests.support.released.surface` prints the JSON lines to store for a new release.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ Row = dict[str, Any]
 
 
 def stable_modules() -> set[str]:
-    """The modules whose names programs may use, as the manual lists them."""
+    """Return the modules that the manual lists as the public Python API."""
     section = MANUAL.read_text().partition("\n## Python modules\n")[2].partition("\n## ")[0]
     rows = re.findall(r"^\| `([\w.]+)` \| (.*) \|$", section, re.MULTILINE)
     return {
@@ -36,11 +37,11 @@ def stable_modules() -> set[str]:
     }
 
 
-def surface() -> list[Row]:
-    return [*commands(), *routes(), *python()]
+def list_surface() -> list[Row]:
+    return [*list_commands(), *list_routes(), *list_python_api()]
 
 
-def commands() -> Iterator[Row]:
+def list_commands() -> Iterator[Row]:
     import click
 
     import stead
@@ -54,11 +55,11 @@ def commands() -> Iterator[Row]:
                     list(option.type.choices) if isinstance(option.type, click.Choice) else None
                 )
                 for flag in [*option.opts, *option.secondary_opts]:
-                    takes = not option.is_flag
+                    takes_value = not option.is_flag
                     yield {
                         "kind": "option",
                         "name": f"{verb} {flag}",
-                        "takes": takes,
+                        "takes": takes_value,
                         "required": option.required,
                         "choices": choices,
                     }
@@ -71,14 +72,14 @@ def commands() -> Iterator[Row]:
                 }
 
 
-def routes() -> Iterator[Row]:
+def list_routes() -> Iterator[Row]:
     from depot.routes import ROUTES
 
     for route in ROUTES:
         yield {"kind": "route", "name": f"depot {route.method} {route.pattern}"}
 
 
-def python() -> Iterator[Row]:
+def list_python_api() -> Iterator[Row]:
     stable = stable_modules()
     yield {"kind": "module", "name": "stead"}
     for package in PACKAGES:
@@ -86,15 +87,15 @@ def python() -> Iterator[Row]:
         for name in sorted(
             [
                 package,
-                *(found.name for found in pkgutil.walk_packages(root.__path__, f"{package}.")),
+                *(module.name for module in pkgutil.walk_packages(root.__path__, f"{package}.")),
             ]
         ):
             if not name.endswith("__main__"):
                 yield {"kind": "module", "name": name}
-                yield from names_of(name) if name in stable else ()
+                yield from list_public_names(name) if name in stable else ()
 
 
-def names_of(module: str) -> Iterator[Row]:
+def list_public_names(module: str) -> Iterator[Row]:
     for attribute, value in sorted(vars(importlib.import_module(module)).items()):
         if attribute.startswith("_") or getattr(value, "__module__", None) != module:
             continue
@@ -102,73 +103,78 @@ def names_of(module: str) -> Iterator[Row]:
             yield {
                 "kind": "class",
                 "name": f"{module}:{attribute}",
-                "parameters": parameters(value),
+                "parameters": describe_parameters(value),
             }
             for method, body in sorted(vars(value).items()):
                 if not method.startswith("_"):
                     function = getattr(body, "__func__", body)
-                    given = parameters(function) if inspect.isfunction(function) else None
+                    signature = (
+                        describe_parameters(function) if inspect.isfunction(function) else None
+                    )
                     yield {
                         "kind": "member",
                         "name": f"{module}:{attribute}.{method}",
-                        "parameters": given,
+                        "parameters": signature,
                     }
         elif inspect.isfunction(value):
             yield {
                 "kind": "function",
                 "name": f"{module}:{attribute}",
-                "parameters": parameters(value),
+                "parameters": describe_parameters(value),
             }
 
 
-def parameters(thing: Any) -> list[Any] | None:
-    """Name, kind and whether there is a default, of each; None where Python does not say."""
-    # Python's own parameters, recorded with 3.11
-    if sys.version_info >= (3, 12) and isinstance(thing, enum.EnumType):
+def describe_parameters(function: Any) -> list[Any] | None:
+    """Return [name, kind, has_default] for each parameter, or None if there is no signature."""
+    # The signature of enums changed in Python 3.12, and the recordings were made with 3.11.
+    if sys.version_info >= (3, 12) and isinstance(function, enum.EnumType):
         return None
     try:
-        found = inspect.signature(thing).parameters.values()
+        declared = inspect.signature(function).parameters.values()
     except (TypeError, ValueError):
         return None
-    return [[each.name, int(each.kind), each.default is not each.empty] for each in found]
+    return [
+        [parameter.name, int(parameter.kind), parameter.default is not parameter.empty]
+        for parameter in declared
+    ]
 
 
-def faults(released: list[Row], present: list[Row]) -> list[str]:
-    """What a caller of the released surface runs into."""
-    now = {(row["kind"], row["name"]): row for row in present}
-    found = []
+def find_breaking_changes(released: list[Row], current: list[Row]) -> list[str]:
+    """Describe each change that would break a caller of the released interface."""
+    current_by_name = {(row["kind"], row["name"]): row for row in current}
+    problems = []
     for old in released:
-        new = now.get((old["kind"], old["name"])) or moved(old)
-        if why := "is gone" if new is None else broken(old, new):
-            found.append(f"{old['kind']} {old['name']} {why}")
-    return found
+        new = current_by_name.get((old["kind"], old["name"])) or find_moved_name(old)
+        if reason := "is gone" if new is None else describe_incompatibility(old, new):
+            problems.append(f"{old['kind']} {old['name']} {reason}")
+    return problems
 
 
-def moved(old: Row) -> Row | None:
-    """A released Python name that its old path still gives, though it is defined elsewhere now."""
+def find_moved_name(old: Row) -> Row | None:
+    """Look up a Python name that has moved but can still be imported from its old path."""
     if old["kind"] not in ("module", "class", "function", "member"):
         return None
     module, _, path = old["name"].partition(":")
     try:
-        found = importlib.import_module(module)
+        target = importlib.import_module(module)
         for part in path.split(".") if path else ():
-            found = (
-                inspect.getattr_static(found, part)
-                if inspect.isclass(found)
-                else getattr(found, part)
+            target = (
+                inspect.getattr_static(target, part)
+                if inspect.isclass(target)
+                else getattr(target, part)
             )
     except (ImportError, AttributeError):
         return None
-    function = getattr(found, "__func__", found)
+    function = getattr(target, "__func__", target)
     return {
         "kind": old["kind"],
         "name": old["name"],
-        "parameters": parameters(function) if callable(function) else None,
+        "parameters": describe_parameters(function) if callable(function) else None,
     }
 
 
-def broken(old: Row, new: Row) -> str:
-    """Why a caller of `old` fails with `new`; empty when it does not."""
+def describe_incompatibility(old: Row, new: Row) -> str:
+    """Return why a caller of `old` would fail with `new`, or an empty string."""
     if old["kind"] in ("option", "argument"):
         if new["required"] and not old["required"]:
             return "is required now"
@@ -180,13 +186,14 @@ def broken(old: Row, new: Row) -> str:
         return f"lost the choices {sorted(lost)}" if lost else ""
     if old.get("parameters") is None or new.get("parameters") is None:
         return ""
-    return broken_call(old["parameters"], new["parameters"])
+    return describe_signature_change(old["parameters"], new["parameters"])
 
 
-def broken_call(was: list[Any], now: list[Any]) -> str:
+def describe_signature_change(old: list[Any], new: list[Any]) -> str:
+    """Return why a new signature is incompatible with the old one, or an empty string."""
     positional_only, positional, var_positional, keyword_only, var_keyword = range(5)
-    kinds, names = {row[1] for row in now}, {row[0]: row for row in now}
-    for name, kind, has_default in was:
+    kinds, names = {row[1] for row in new}, {row[0]: row for row in new}
+    for name, kind, has_default in old:
         if name not in names:
             if var_keyword not in kinds and not (
                 var_positional in kinds and kind == positional_only
@@ -201,21 +208,21 @@ def broken_call(was: list[Any], now: list[Any]) -> str:
             return f"needs {name} now"
         if kind in (positional_only, positional) and names[name][1] == keyword_only:
             return f"takes {name} by keyword only now"
-    order = [row[0] for row in was if row[1] in (positional_only, positional)]
+    order = [row[0] for row in old if row[1] in (positional_only, positional)]
     if (
-        order != [row[0] for row in now if row[1] in (positional_only, positional)][: len(order)]
+        order != [row[0] for row in new if row[1] in (positional_only, positional)][: len(order)]
         and var_positional not in kinds
     ):
         return "takes its arguments in another order"
-    known = {row[0] for row in was}
-    fresh = [
+    old_names = {row[0] for row in old}
+    newly_required = [
         row[0]
-        for row in now
-        if row[0] not in known and not row[2] and row[1] not in (var_positional, var_keyword)
+        for row in new
+        if row[0] not in old_names and not row[2] and row[1] not in (var_positional, var_keyword)
     ]
-    return f"needs {', '.join(fresh)} now" if fresh else ""
+    return f"needs {', '.join(newly_required)} now" if newly_required else ""
 
 
 if __name__ == "__main__":
-    for row in surface():
+    for row in list_surface():
         print(json.dumps(row, separators=(",", ":")))
