@@ -1,3 +1,1 @@
-"""Simulators of ring, leases and rollouts: production code, virtual time, seeded faults,
-independent checkers.
-"""
+"""Tests that run production code in virtual time, on the simulators in tests/support/sim."""

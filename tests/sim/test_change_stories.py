@@ -1,17 +1,17 @@
-"""Each scenario in tests/scenarios/changes leaves its expected trace."""
+"""Run each rollout scenario in tests/scenarios/changes, and compare it with its recorded trace."""
 
 import pytest
 
-from tests.support.sim.rollouts.scenario import FOLDER, play
+from tests.support.sim.rollouts.scenario import SCENARIO_DIR, run_scenario
 
 pytestmark = pytest.mark.simulation
 
-STORIES = sorted(path.name for path in FOLDER.glob("*.txt"))
+SCENARIOS = sorted(path.name for path in SCENARIO_DIR.glob("*.txt"))
 
 
-@pytest.mark.parametrize("name", STORIES)
-def test_the_scenario_leaves_the_expected_trace(name: str) -> None:
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_scenario_produces_the_recorded_trace(name: str) -> None:
     """`python -m tests.support.sim.rollouts.scenario --rewrite` updates the traces."""
-    text = (FOLDER / name).read_text()
-    assert "\nNOT " not in text, "a story is not written down with a condition that was not met"
-    assert play(text) == text
+    text = (SCENARIO_DIR / name).read_text()
+    assert "\nNOT " not in text, "the recorded trace contains an unmet condition"
+    assert run_scenario(text) == text

@@ -1,59 +1,62 @@
-"""Rollouts with random faults: safety after every decision, completion of every rollout, and
-detection of every deliberate bug.
+"""Test rollouts under random faults, and test that the simulator detects deliberate bugs.
+
+`run_seed` raises an error if an invariant is violated or a rollout does not finish.
 """
 
 import pytest
 
 from tests.support.marks import mark_long_after_first
-from tests.support.sim.rollouts.planted_bugs import BUGS, found, planted
+from tests.support.sim.rollouts.planted_bugs import BUGS, detect_bug, plant_bug
 from tests.support.sim.rollouts.seeds import run_seed
 
 pytestmark = pytest.mark.simulation
 
-CI = 300
-FAST = 3
+SEED_COUNT = 300
+FAST_SEED_COUNT = 3
 
 
-@pytest.mark.parametrize("first", range(0, FAST, 3))
-def test_rollouts_are_safe_and_complete(first: int) -> None:
-    """Nine members: at most k are unavailable, a bad release stops in its batch, and all members
-    end on the last good release.
+@pytest.mark.parametrize("first_seed", range(0, FAST_SEED_COUNT, 3))
+def test_rollouts_are_safe_and_complete(first_seed: int) -> None:
+    """A rollout respects max-unavailable, and a bad release stops at its first batch.
+
+    All nine members must end up on the last good release.
     """
-    for seed in range(first, first + 3):
+    for seed in range(first_seed, first_seed + 3):
         run_seed(seed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", mark_long_after_first(range(FAST, CI, 5)))
-def test_rollouts_are_safe_with_many_seeds(first: int) -> None:
+@pytest.mark.parametrize("first_seed", mark_long_after_first(range(FAST_SEED_COUNT, SEED_COUNT, 5)))
+def test_rollouts_are_safe_with_many_seeds(first_seed: int) -> None:
     """`make change-seeds` runs thousands of seeds."""
-    for seed in range(first, min(first + 5, CI)):
+    for seed in range(first_seed, min(first_seed + 5, SEED_COUNT)):
         run_seed(seed)
 
 
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize(("members", "seeds"), [(5, 40), (6, 30), (15, 15), (40, 3)])
-def test_groups_of_other_sizes_are_safe(members: int, seeds: int) -> None:
-    """From a few members to a few dozen."""
+def test_rollouts_are_safe_in_groups_of_other_sizes(members: int, seeds: int) -> None:
     for seed in range(5000, 5000 + seeds):
         run_seed(seed, members)
 
 
 @pytest.mark.long
-def test_every_planted_bug_is_found() -> None:
-    """By random faults, or by a scenario where these are not enough."""
-    assert [bug.title for bug in BUGS if found(bug) is None] == []
+def test_every_planted_bug_is_detected() -> None:
+    assert [bug.title for bug in BUGS if detect_bug(bug) is None] == []
 
 
-def test_a_seed_always_gives_the_same_run() -> None:
-    """Two runs of a seed decide the same, also after a bug was planted in between."""
-    before = run_seed(7)
-    with planted(BUGS[0]):
+def test_seed_gives_the_same_run_after_a_bug_is_planted_and_removed() -> None:
+    first_run = run_seed(7)
+    with plant_bug(BUGS[0]):
         pass
-    assert run_seed(7) == before
+    assert run_seed(7) == first_run
 
 
-def test_there_are_at_least_a_dozen_different_bugs() -> None:
-    """Each changes another rule."""
-    assert len({bug.title for bug in BUGS}) == len({bug.lies for bug in BUGS}) == len(BUGS) >= 12
+def test_at_least_a_dozen_distinct_bugs_are_planted() -> None:
+    assert (
+        len({bug.title for bug in BUGS})
+        == len({bug.replacement for bug in BUGS})
+        == len(BUGS)
+        >= 12
+    )

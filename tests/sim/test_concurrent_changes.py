@@ -1,4 +1,9 @@
-"""Changes that are made on both sides of a partition are combined, or shown as a conflict."""
+"""Test changes that are made concurrently on both sides of a network partition.
+
+When the partition heals, the changes are merged. If that is impossible, one wins and the
+"displaced" one is reported as a conflict. `word` and `password` are settings of the test service,
+and a secret's readers are the hosts that can decrypt it.
+"""
 
 import pytest
 
@@ -51,7 +56,7 @@ def test_changes_to_one_key_are_a_conflict_until_an_operator_resolves_it(fleet, 
     configure(b, 'word = "from b"')
     fleet.heal()
     fleet.until_serving(word="from b")
-    fleet.until("it is an incident", lambda: "degraded" in list_incidents(b))
+    fleet.until("an incident is opened", lambda: "degraded" in list_incidents(b))
     configure(a, 'password = "unrelated"')
     a.restart()
     fleet.wait(60)
@@ -63,13 +68,13 @@ def test_changes_to_one_key_are_a_conflict_until_an_operator_resolves_it(fleet, 
 
     run(b, "ring", "resolve", row["id"], "--keep", keep)
     fleet.until_serving(word="from b" if keep == "current" else "from a", password="unrelated")
-    fleet.until("the incident ends", lambda: "degraded" not in list_incidents(a))
+    fleet.until("the incident is resolved", lambda: "degraded" not in list_incidents(a))
     fleet.add_host()
     fleet.wait(60)
     assert [list_conflicts(host) for host in fleet.hosts] == [[], [], []]
 
 
-def test_a_late_change_does_not_return_after_the_other_side_has_undone_it(fleet):
+def test_change_reverted_on_one_side_is_not_reapplied_by_the_other(fleet):
     a, b = start_web(fleet)
     configure(a, 'word = "now"')
     fleet.until_serving(word="now")
@@ -83,7 +88,7 @@ def test_a_late_change_does_not_return_after_the_other_side_has_undone_it(fleet)
     fleet.until_serving(word="now")
 
 
-def test_a_release_that_lost_to_another_one_is_a_conflict(fleet):
+def test_concurrent_rollouts_of_different_releases_conflict(fleet):
     a, b = start_web(fleet, "rolling")
     releases = [fleet.publish(f"t/web/{number}", channel="other") for number in (2, 3)]
     fleet.partition([a], [b])
@@ -95,7 +100,7 @@ def test_a_release_that_lost_to_another_one_is_a_conflict(fleet):
     assert [row["document"] for row in list_conflicts(a)] == [f"group/{GROUP}/change"]
 
 
-def test_a_release_is_not_forgotten_behind_a_later_change_of_its_side(fleet):
+def test_displaced_release_is_a_conflict_even_if_a_config_change_followed_it(fleet):
     a, b = start_web(fleet, "rolling")
     release = fleet.publish("t/web/2", channel="other")
     fleet.isolate(a)
@@ -112,7 +117,7 @@ def test_a_release_is_not_forgotten_behind_a_later_change_of_its_side(fleet):
     assert [row["document"] for row in list_conflicts(a)] == [f"group/{GROUP}/change"]
 
 
-def test_the_same_file_on_both_sides_is_no_conflict_but_a_different_one_is(fleet):
+def test_concurrent_uploads_conflict_only_if_their_contents_differ(fleet):
     a, b = start_web(fleet)
     fleet.partition([a], [b])
     for host in (a, b):
@@ -129,7 +134,7 @@ def test_the_same_file_on_both_sides_is_no_conflict_but_a_different_one_is(fleet
         fleet.until("the file is replaced", lambda path=path: path.read_bytes() == expected)
 
 
-def test_a_revocation_is_final_and_names_the_hosts_that_lack_it(fleet):
+def test_token_revocation_is_permanent_and_reports_unconfirmed_hosts(fleet):
     a, b, c = fleet.add_hosts(3)
     fleet.wait(10)
     started_at = fleet.now
@@ -149,7 +154,7 @@ def test_a_revocation_is_final_and_names_the_hosts_that_lack_it(fleet):
         assert [row["name"] for row in host.ask("sup token list")] == ["late"] * len(late)
 
 
-def test_a_removed_reader_does_not_return_with_a_concurrent_value(fleet):
+def test_concurrent_secret_update_does_not_restore_a_removed_reader(fleet):
     a, b, c = fleet.add_hosts(3)
     fleet.wait(10)
     set_password(a, "old", "--for", "h1,h2,h3")

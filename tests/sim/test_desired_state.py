@@ -1,4 +1,8 @@
-"""A group's desired state outlives its hosts, and can be changed while none of them serves."""
+"""Test that a service group's desired release and configuration outlive its hosts.
+
+The simulated hosts belong to an AWS Auto Scaling group. Rollouts are frozen during an instance
+refresh. With `snapshot=True`, the hosts back up their shared state to S3, and new hosts restore it.
+"""
 
 from pathlib import Path
 
@@ -60,8 +64,8 @@ def test_a_paused_change_survives_scaling_to_zero(tmp_path: Path) -> None:
         fleet.until_serving(word="second")
 
 
-def test_a_new_host_rolls_back_a_bad_release_that_it_has_taken_over(tmp_path: Path) -> None:
-    """The new host has never served, but the state before the rollout has."""
+def test_new_host_rolls_back_an_inherited_bad_rollout(tmp_path: Path) -> None:
+    """The previous release is a valid rollback target, although this host has never run it."""
     with simulated_fleet(tmp_path, snapshot=True) as fleet:
         (old,) = start_hosts(fleet, 1)
         good_release = old.row("web")["release"]
@@ -81,7 +85,7 @@ def test_a_new_host_rolls_back_a_bad_release_that_it_has_taken_over(tmp_path: Pa
 
 
 @pytest.mark.parametrize("source", ["channel", "operator"])
-def test_a_restored_fleet_leaves_a_deleted_release(tmp_path: Path, source: str) -> None:
+def test_restored_fleet_can_update_from_a_deleted_release(tmp_path: Path, source: str) -> None:
     with simulated_fleet(tmp_path, snapshot=True) as fleet:
         (old,) = start_hosts(fleet, 1)
         deleted = old.row("web")["release"]
@@ -100,7 +104,7 @@ def test_a_restored_fleet_leaves_a_deleted_release(tmp_path: Path, source: str) 
 
 
 @pytest.mark.parametrize(("files", "result"), [({}, "done"), (CRASHES, "rolled back")])
-def test_the_serving_host_decides_and_not_a_broken_new_one(
+def test_broken_new_host_does_not_affect_the_rollout_result(
     tmp_path: Path, files: dict[str, str], result: str
 ) -> None:
     with simulated_fleet(tmp_path) as fleet:

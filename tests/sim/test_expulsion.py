@@ -1,4 +1,8 @@
-"""An expelled host is locked out of the ring, and every other host follows without help."""
+"""Test `stead ring expel`, which removes a compromised host from the ring (the cluster).
+
+An expulsion replaces the ring's encryption key. Every other host must get the new key
+automatically, even if it is offline at the time. Hosts are named h1, h2 and so on, in launch order.
+"""
 
 import json
 
@@ -24,6 +28,7 @@ def get_keys(host):
 
 
 def assert_locked_out(fleet, expelled, remaining):
+    """Assert that the remaining hosts share one ring key, which no expelled host has."""
     fleet.until(
         "the remaining hosts see each other",
         lambda: all(len(host.inside.ring.list_peers()) == len(remaining) - 1 for host in remaining),
@@ -36,7 +41,7 @@ def assert_locked_out(fleet, expelled, remaining):
         assert not any(key in stored for key in get_keys(remaining[0]))
 
 
-def test_the_host_loses_its_access_and_the_services_are_not_disturbed(fleet):
+def test_expelled_host_loses_access_without_restarting_other_services(fleet):
     fleet.publish("t/web/1")
     fleet.load("t/web")
     a, b, c, stolen = fleet.add_hosts(4)
@@ -69,22 +74,28 @@ def test_the_host_loses_its_access_and_the_services_are_not_disturbed(fleet):
 def test_a_host_that_missed_two_expulsions_catches_up(fleet, absence):
     a, b, absent, first, second = fleet.add_hosts(5)
     fleet.wait(30)
-    {"power cut": absent.power_off, "shutdown": absent.shut_down}.get(
-        absence, lambda: fleet.isolate(absent)
-    )()
+    if absence == "power cut":
+        absent.power_off()
+    elif absence == "shutdown":
+        absent.shut_down()
+    else:
+        fleet.isolate(absent)
     fleet.wait(3900 if absence == "shutdown" else 60)  # A stopped member is forgotten in an hour.
     a.restart()
     fleet.wait(30)
     assert a.ask("ring expel", member="h4")["absent"] == ["h3"]
     b.ask("ring expel", member="h5")
-    fleet.heal() if absence == "partition" else absent.power_on()
+    if absence == "partition":
+        fleet.heal()
+    else:
+        absent.power_on()
     fleet.wait(5)
     assert_locked_out(fleet, [first, second], [a, b, absent])
     absent.restart()
     assert_locked_out(fleet, [first, second], [a, b, absent])
 
 
-def test_a_returning_host_gets_the_key_although_the_expelled_host_responds(fleet):
+def test_returning_host_gets_the_new_key_while_the_expelled_host_is_reachable(fleet):
     a, b, absent, _ = fleet.add_hosts(4)
     fleet.wait(30)
     absent.shut_down()
@@ -134,7 +145,7 @@ def test_a_host_that_stopped_before_the_expelling_host_joined_catches_up(fleet):
 
 
 @pytest.mark.parametrize("is_excluded_first", [True, False])
-def test_a_host_that_was_excluded_by_hand_cannot_fetch_the_key(fleet, is_excluded_first):
+def test_manually_excluded_host_cannot_fetch_the_new_key(fleet, is_excluded_first):
     a, b, excluded, stolen = fleet.add_hosts(4)
     fleet.wait(30)
     excluded.power_off()
@@ -151,7 +162,7 @@ def test_a_host_that_was_excluded_by_hand_cannot_fetch_the_key(fleet, is_exclude
     assert_locked_out(fleet, [excluded, stolen], [a, b])
 
 
-def test_tokens_that_the_host_gave_to_a_cut_off_member_never_become_valid(fleet):
+def test_tokens_sent_by_an_expelled_host_to_a_partitioned_member_are_revoked(fleet):
     a, cut_off, stolen = fleet.add_hosts(3)
     fleet.wait(30)
     fleet.isolate(a)
@@ -209,7 +220,9 @@ def test_the_snapshot_is_saved_again_with_the_new_key(tmp_path):
 @pytest.mark.timeout(900)
 def test_one_of_300_hosts_is_expelled_within_ten_seconds(fleet, monkeypatch):
     hosts = fleet.launch_hosts(300)
-    fleet.until("all have met", lambda: all(len(h.inside.ring.list_peers()) == 299 for h in hosts))
+    fleet.until(
+        "the ring has formed", lambda: all(len(h.inside.ring.list_peers()) == 299 for h in hosts)
+    )
     fleet.wait(10)
     started_at = fleet.now
     switched_at = []

@@ -1,4 +1,8 @@
-"""Tests of the simulated fleet itself."""
+"""Smoke tests of the fleet simulator, which runs production supervisors in virtual time.
+
+`word` and `password` are settings of the test service. `until_serving` waits until every host runs
+the service with the given values.
+"""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Each checker of a simulated fleet must notice a violation of its rule."""
+"""Test that each invariant checker of the fleet simulator detects a violation."""
 
 import shutil
 from pathlib import Path
@@ -31,7 +31,7 @@ def launch(fleet: Fleet, size: int, **policy: object) -> FleetOperator:
     return operator
 
 
-def test_a_batch_that_exceeds_the_budget_is_noticed(tmp_path: Path) -> None:
+def test_budget_checker_detects_too_many_unavailable_hosts(tmp_path: Path) -> None:
     with simulated_fleet(tmp_path) as fleet:
         operator = launch(fleet, 3, max_unavailable=2)
         BudgetChecker(fleet, max_unavailable=1)
@@ -41,7 +41,7 @@ def test_a_batch_that_exceeds_the_budget_is_noticed(tmp_path: Path) -> None:
         assert violation.value.rule is Rule.BUDGET
 
 
-def test_the_removal_of_a_running_release_is_noticed(tmp_path: Path) -> None:
+def test_package_checker_detects_the_removal_of_a_running_release(tmp_path: Path) -> None:
     with simulated_fleet(tmp_path) as fleet:
         operator = launch(fleet, 1)
         PackageChecker(fleet)
@@ -52,7 +52,7 @@ def test_the_removal_of_a_running_release_is_noticed(tmp_path: Path) -> None:
         assert violation.value.rule is Rule.PACKAGES
 
 
-def test_a_host_whose_disk_forgets_a_change_is_noticed(tmp_path: Path) -> None:
+def test_regression_checker_detects_a_change_lost_from_disk(tmp_path: Path) -> None:
     with simulated_fleet(tmp_path) as fleet:
         operator, checker = launch(fleet, 1), RegressionChecker(fleet)
         (host,) = fleet.hosts

@@ -1,4 +1,8 @@
-"""Generated histories of a locked fleet that have found faults."""
+"""Replay random scenarios that once exposed bugs in locked rings.
+
+A locked ring (cluster) accepts only changes that a listed operator has signed. A stack is the
+CloudFormation stack that launches the hosts.
+"""
 
 import pytest
 
@@ -32,7 +36,8 @@ pytestmark = [pytest.mark.simulation, pytest.mark.long]
         ),
     ],
 )
-def test_a_locked_fleet_keeps_its_promises(seed, admission, episode):
+def test_locked_fleet_satisfies_its_invariants(seed, admission, episode):
+    """Each seed must also still generate the admission mode and episode it was chosen for."""
     outcome = run_seed(seed)
     assert outcome.error is None, outcome.describe()
     assert repr(admission) in outcome.log[0]

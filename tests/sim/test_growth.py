@@ -1,8 +1,8 @@
-"""Nothing in a ring grows with the number of hosts that have ever existed.
+"""Test that a ring's state does not grow with the number of hosts that have ever joined it.
 
-A complete supervisor sets the ring up. After that, each host is only a `Ring` with its admission to
-secrets. It has no timers and no datagrams: the test decides when two hosts synchronize. One host
-stays, makes the changes, and stores the documents on disk.
+A complete supervisor sets up the ring (the cluster). For speed, each later host is a `BareHost`,
+which has only the replication and secret-sharing code. It has no timers or datagrams, so the test
+decides when two hosts synchronize. One permanent host makes the changes and writes them to disk.
 """
 
 import asyncio
@@ -40,7 +40,9 @@ from tests.support.sim.fleet.locked_ring import allow_new_hosts, lock
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long, pytest.mark.timeout(1800)]
 REPLACEMENTS = 2000
-PERIOD = 100  # The histories and the capped lists are full after this many replacements.
+MEASUREMENT_INTERVAL = (
+    100  # The histories and the capped lists are full after this many replacements.
+)
 INTERVAL_S = 1500.0
 
 
@@ -48,6 +50,8 @@ def ignore(*_, **__): ...
 
 
 class NoDisk:
+    """A ring store that persists nothing."""
+
     load, write = SavedState, ignore
 
     def allocate_identity(self):
@@ -55,7 +59,7 @@ class NoDisk:
 
 
 class BareHost:
-    """A member of the ring, which is also its ring's driver and the host of its commands."""
+    """A minimal ring member that also stands in for the network driver and the supervisor."""
 
     census = SimpleNamespace(reachable_members=lambda _: [])
     journal = SimpleNamespace(write=ignore)
@@ -109,6 +113,7 @@ class BareHost:
 
 
 async def admit(host, reader):
+    """Join a host, let `reader` share the secrets with it, and return the bytes transferred."""
     size = host.sync_with(reader)
     await host.permits._request_secrets()
     size += host.sync_with(reader)
@@ -117,7 +122,11 @@ async def admit(host, reader):
 
 
 async def terminate(host, peers, number):
-    """Terminate a host without notice, as Auto Scaling does, or without any evidence."""
+    """Remove a host in a way that depends on `number`.
+
+    EC2 reports the termination, or the host announces a scale-in, or it departs without any sign
+    that it will not return.
+    """
     member_id = host.ring.identity.key.id
     if number % 4 == 1:
         host.ring.departure_reason = "scale-in"
@@ -130,7 +139,8 @@ async def terminate(host, peers, number):
             await peer.ring.remove_terminated(member_id, "EC2 says so")
 
 
-async def change(host, number):
+async def apply_change(host, number):
+    """Change the configuration for an odd `number`, and the password for an even one."""
     value = f"value-{number:04}"
     if number % 2:
         key = f"group/{GROUP}/config"
@@ -144,7 +154,7 @@ async def change(host, number):
     await config_secret.store_value(host, request, allows_rollback=True)
 
 
-def measure(admin, host):
+def measure_state(admin, host):
     paths = list(admin.ring.store.path.rglob("*"))
     return {
         "readers": max(len(row[-1].readers) for row in sealed.iter_secrets(host.records)),
@@ -156,7 +166,7 @@ def measure(admin, host):
 
 
 async def replace_hosts(settings, keyring, signer, scratch):
-    clouds, first = Clouds({}), None
+    clouds, baseline = Clouds({}), None
     admin = previous = BareHost(settings, RingStore(settings.ring_state_dir), keyring, clouds)
     settings = replace(settings, root=Root(scratch))
     for number in range(REPLACEMENTS + 1):
@@ -167,16 +177,16 @@ async def replace_hosts(settings, keyring, signer, scratch):
             await terminate(previous, [host, admin], number)
         host.sync_with(admin)
         with acting_as(signer):
-            await change(admin, number)
+            await apply_change(admin, number)
         host.sync_with(admin)
         admin.save()
         password = sealed.read(host.records, host.ring.identity.key, f"{GROUP}/password")
         assert password == f"value-{number - number % 2:04}"
-        if number and number % PERIOD == 0:
-            sizes = {**measure(admin, host), "bytes to join": join_bytes}
+        if number and number % MEASUREMENT_INTERVAL == 0:
+            sizes = {**measure_state(admin, host), "bytes to join": join_bytes}
             print(number, sizes)
-            first = first or sizes
-            assert [name for name in sizes if sizes[name] > 1.1 * first[name]] == []
+            baseline = baseline or sizes
+            assert [name for name in sizes if sizes[name] > 1.1 * baseline[name]] == []
             assert host.ring.prover.find_permit(GROUP) is not None
             assert host.records.is_locked == (signer is not None)
             assert not list_open_conflicts(host.records)
@@ -187,7 +197,7 @@ async def replace_hosts(settings, keyring, signer, scratch):
 
 
 @pytest.mark.parametrize("mode", ["unlocked", "locked"])
-def test_the_ring_levels_off_while_hosts_are_replaced(tmp_path, monkeypatch, mode):
+def test_ring_state_stays_bounded_while_hosts_are_replaced(tmp_path, monkeypatch, mode):
     people = People(tmp_path / "people", monkeypatch)
     signers, redeem = [None], Challenges.redeem
 

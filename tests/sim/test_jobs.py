@@ -1,4 +1,7 @@
-"""With `--jobs once`, a group runs each scheduled job on one host, without needing a majority."""
+"""Test which hosts of a service group run a scheduled (cron) job.
+
+With `--jobs once`, each run happens on a single host, which is chosen without needing a majority.
+"""
 
 from collections import Counter
 
@@ -36,7 +39,7 @@ def count_runs(fleet):
     return Counter({host.name: len(host.started("web.digest")) for host in fleet.hosts})
 
 
-def watch(fleet, periods):
+def collect_job_runs(fleet, periods):
     """Return the hosts that run the job in the next periods."""
     before = count_runs(fleet)
     fleet.wait(periods * PERIOD_S)
@@ -46,30 +49,30 @@ def watch(fleet, periods):
 @pytest.mark.parametrize(("mode", "runs"), [("once", 2), ("each-host", 4)])
 def test_the_mode_decides_how_often_a_job_runs(fleet, mode, runs):
     start_group(fleet, jobs=mode)
-    assert len(watch(fleet, 2)) == runs
+    assert len(collect_job_runs(fleet, 2)) == runs
 
 
-def test_the_other_host_takes_over_and_the_first_does_not_repeat_its_runs(fleet):
+def test_job_fails_over_and_is_not_repeated_when_the_first_host_returns(fleet):
     hosts = start_group(fleet, jobs="once")
     other, runner = sorted(hosts, key=lambda host: count_runs(fleet)[host.name])
     runner.power_off()
-    assert watch(fleet, 2) == [other.name] * 2
+    assert collect_job_runs(fleet, 2) == [other.name] * 2
     runner.power_on()
-    assert len(watch(fleet, 2)) == 2
+    assert len(collect_job_runs(fleet, 2)) == 2
 
 
 def test_each_side_of_a_partition_runs_the_job(fleet):
     first, second = start_group(fleet, jobs="once")
     fleet.partition([first], [second])
-    assert watch(fleet, 1) == ["h1", "h2"]
+    assert collect_job_runs(fleet, 1) == ["h1", "h2"]
     fleet.heal()
-    assert len(watch(fleet, 1)) == 1
+    assert len(collect_job_runs(fleet, 1)) == 1
 
 
 @pytest.mark.parametrize("name", ["h1", "h2"])
-def test_a_placed_job_runs_only_on_its_host(fleet, name):
+def test_job_with_run_on_runs_only_on_that_host(fleet, name):
     start_group(fleet, jobs="once", run_on=[f"digest={name}"])
-    assert watch(fleet, 1) == [name]
+    assert collect_job_runs(fleet, 1) == [name]
 
 
 def test_a_failure_is_resolved_once_another_host_has_run_the_job(fleet):
@@ -77,9 +80,9 @@ def test_a_failure_is_resolved_once_another_host_has_run_the_job(fleet):
     other, runner = sorted(hosts, key=lambda host: count_runs(fleet)[host.name])
     other.does("web.digest", "run", fails(1))
     runner.power_off()
-    watch(fleet, 1)
+    collect_job_runs(fleet, 1)
     runner.power_on()
     fleet.wait(20)
     assert [row["event"] for row in other.ask("incident list")["incidents"]] == ["job failed"]
-    watch(fleet, 1)
+    collect_job_runs(fleet, 1)
     assert other.ask("incident list")["incidents"] == []

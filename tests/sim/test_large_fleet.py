@@ -1,11 +1,13 @@
-"""Rollouts of a group that is too large for the plain form of the document.
-benchmarks/large/rollout.py has the figures.
+"""Test rollouts in groups of up to a thousand members, which need a compact rollout document.
+
+`roll_out` takes a scenario name, the group's size and the max-unavailable percentage. See
+benchmarks/large/rollout.py for measurements.
 """
 
 import pytest
 
 from supervisor.cluster.rollout.core import decide
-from tests.support.sim.gossip.checkers import Broken
+from tests.support.sim.gossip.checkers import InvariantError
 from tests.support.sim.rollouts.large_fleet import roll_out
 
 pytestmark = pytest.mark.simulation
@@ -16,14 +18,14 @@ def test_260_members_are_updated_in_batches() -> None:
     assert (run.result, run.steps, run.most_away) == ("done", {"done": 260}, 130)
 
 
-def test_the_checkers_notice_members_that_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checkers_detect_members_that_update_out_of_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(decide, "find_turn_blocker", lambda *_: "")
     monkeypatch.setattr(decide, "describe_capacity_shortage", lambda *_: "")
-    with pytest.raises(Broken, match="may be"):
+    with pytest.raises(InvariantError, match="may be"):
         roll_out("good", 20, 10)
 
 
-def test_a_late_failure_among_other_faults_takes_all_members_back() -> None:
+def test_late_failure_rolls_back_all_members_despite_other_faults() -> None:
     run = roll_out("late failure", 40, 25)
     assert (run.result, run.steps["absent"]) == ("rolled back", 1)
     assert run.steps["reverted"] >= 20
@@ -33,9 +35,9 @@ def test_a_late_failure_among_other_faults_takes_all_members_back() -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
-    ("story", "result"),
+    ("scenario", "result"),
     [("faults", "done"), ("bad release", "rolled back"), ("late failure", "rolled back")],
 )
-def test_a_thousand_members_are_safe_with_faults(story: str, result: str) -> None:
-    run = roll_out(story, 1000, 10)
+def test_rollout_to_a_thousand_members_is_safe_under_faults(scenario: str, result: str) -> None:
+    run = roll_out(scenario, 1000, 10)
     assert (run.result, run.steps["absent"]) == (result, 9)

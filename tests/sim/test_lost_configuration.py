@@ -1,4 +1,7 @@
-"""A host whose disk lacks its current configuration says so, and its peers repair the disk."""
+"""Test a host whose disk lacks the configuration version that its service last used.
+
+The host must open an incident, and recover once a peer supplies that version.
+"""
 
 import pytest
 
@@ -22,7 +25,8 @@ def test_a_missing_version_is_an_incident_until_a_peer_supplies_it(tmp_path, mon
         for version, word in enumerate(["one", "two", "three"], start=1):
             old.apply("web.default", version, f'word = "{word}"', wait_s=60)
 
-        with monkeypatch.context() as patch:  # Earlier versions stored only the oldest revisions.
+        # Drop the write of revision 3, like older Stead versions that stored only the oldest ones.
+        with monkeypatch.context() as patch:
             put = Backlog.put
             patch.setattr(
                 Backlog,
@@ -44,14 +48,14 @@ def test_a_missing_version_is_an_incident_until_a_peer_supplies_it(tmp_path, mon
 
         fleet.heal()
         fleet.until_serving(word="three")
-        fleet.until("the incident ends", lambda: "degraded" not in list_incident_kinds(new))
+        fleet.until("the incident is resolved", lambda: "degraded" not in list_incident_kinds(new))
         fleet.partition([old], [new])
         new.restart()
         fleet.until_serving(word="three")
 
 
 @pytest.mark.long
-def test_a_service_that_changes_its_group_forgets_the_version_of_the_old_one(tmp_path):
+def test_service_moved_to_another_group_forgets_its_old_config_version(tmp_path):
     with simulated_fleet(tmp_path) as fleet:
         fleet.publish("t/web/1")
         fleet.load("t/web", strategy="rolling", policy={"min_healthy_time": "2s"})

@@ -1,4 +1,11 @@
-"""A host whose disk holds only old rollouts keeps its state, and reports the loss."""
+"""Test a host whose stored rollout history is older than the state that it last ran.
+
+Stead 0.1 could leave such a disk behind. The host must keep its release and configuration instead
+of downgrading, and must report an incident until the history is repaired or replaced.
+
+A channel is the depot's feed of new releases. A pinned service is loaded with one exact release,
+and does not follow a channel.
+"""
 
 import json
 from dataclasses import replace
@@ -66,7 +73,7 @@ def boot_last_host(fleet, monkeypatch, words=("one", "two")):
     fleet.aws.snapshot = b"corrupt"
     new.power_on()
     fleet.wait(150)
-    assert is_reported(new)
+    assert has_history_incident(new)
     return new, state
 
 
@@ -76,7 +83,7 @@ def run(host, *words, stdin="", code=0):
     return result.stdout + result.stderr
 
 
-def is_reported(host):
+def has_history_incident(host):
     incidents = host.ask("incident list")["incidents"]
     return any("stored rollout" in row.get("topics", row.get("topic", "")) for row in incidents)
 
@@ -95,20 +102,20 @@ def test_the_host_keeps_its_state_until_its_disk_is_repaired(fleet, monkeypatch,
     new.power_on()
     fleet.wait(150)
     assert new.serves(**state)
-    assert is_reported(new)
+    assert has_history_incident(new)
 
     if source == "peer":
         fleet.heal()
     else:
         fleet.aws.outages.clear()
-    fleet.until("the incident ends", lambda: not is_reported(new))
+    fleet.until("the incident is resolved", lambda: not has_history_incident(new))
     assert new.ask("deploy status", group=GROUP)["desired_release"] == state["release"]
     assert list_started_states(fleet, new) == {tuple(state.values())}
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("words", [("one", "two"), ("one", "two", "three")])
-def test_a_new_rollout_replaces_a_history_that_no_host_has(fleet, monkeypatch, words):
+def test_new_rollout_replaces_a_permanently_lost_history(fleet, monkeypatch, words):
     """With three configurations, the host also lacks the one that it needs to start."""
     new, state = boot_last_host(fleet, monkeypatch, words)
     assert list_started_states(fleet, new) == {tuple(state.values())}
@@ -123,22 +130,22 @@ def test_a_new_rollout_replaces_a_history_that_no_host_has(fleet, monkeypatch, w
     new.restart()
     fleet.wait(150)
     assert new.serves(**state)
-    assert not is_reported(new)
+    assert not has_history_incident(new)
 
 
 @pytest.mark.long
-def test_commands_read_the_kept_configuration_and_name_the_cause(fleet, monkeypatch):
+def test_commands_use_the_retained_configuration_or_report_the_outdated_history(fleet, monkeypatch):
     new, state = boot_last_host(fleet, monkeypatch)
     assert '"two"' in run(new, "export")
     for command in ("rollback", "retry", "history"):
         assert "stored rollout" in run(new, "rollout", command, GROUP, code=5)
     run(new, "config", "apply", GROUP, "extra=1")
     finish_rollout(fleet, **state)
-    fleet.until("the incident ends", lambda: not is_reported(new))
+    fleet.until("the incident is resolved", lambda: not has_history_incident(new))
 
 
 @pytest.mark.long
-def test_a_host_outside_the_roster_can_start_a_rollout(fleet, monkeypatch):
+def test_host_can_start_a_rollout_that_does_not_include_it(fleet, monkeypatch):
     new, _ = boot_last_host(fleet, monkeypatch)
     proposer = new.inside.proposer
     build = proposer.build_proposal
@@ -155,6 +162,7 @@ def test_a_host_outside_the_roster_can_start_a_rollout(fleet, monkeypatch):
 
 @pytest.mark.long
 def test_the_channel_starts_no_rollout_while_the_quarantine_is_unknown(fleet, monkeypatch):
+    """Without its history, the host cannot know which releases were quarantined as bad."""
     new, state = boot_last_host(fleet, monkeypatch)
     fleet.publish("t/web/3")
     fleet.wait(150)
@@ -163,33 +171,33 @@ def test_the_channel_starts_no_rollout_while_the_quarantine_is_unknown(fleet, mo
 
 
 @pytest.mark.long
-def test_the_incident_follows_the_service(fleet, monkeypatch):
+def test_incident_is_open_only_while_the_service_follows_rollouts(fleet, monkeypatch):
     new, state = boot_last_host(fleet, monkeypatch)
     new.apply("web.b", 2, 'word = "other"', wait_s=0)
-    for leave, come_back in [
+    for disable_command, enable_command in [
         (("stop", "web"), ("start", "web")),
         (("load", state["release"], "--force"), ("load", "t/web", "--force")),
         (("load", "t/web", "--force", "--group", "b"), ("load", "t/web", "--force")),
     ]:
-        run(new, "svc", *leave)
-        fleet.until(f"{leave} ends the incident", lambda: not is_reported(new))
-        if leave[0] != "stop":
+        run(new, "svc", *disable_command)
+        fleet.until(f"{disable_command} ends the incident", lambda: not has_history_incident(new))
+        if disable_command[0] != "stop":
             assert new.inside.rollouts.get_rollout(ServiceGroup.parse(GROUP)) is not None
-            come_back += ("--strategy", "rolling", "--group", "default")
-        run(new, "svc", *come_back)
+            enable_command += ("--strategy", "rolling", "--group", "default")
+        run(new, "svc", *enable_command)
         fleet.wait(60)
-        assert is_reported(new), leave
+        assert has_history_incident(new), disable_command
         assert new.serves(**state)
 
     run(new, "svc", "unload", "web")  # This discards the state that the host has kept.
     run(new, "svc", "load", "t/web", "--strategy", "rolling")
-    fleet.until("the incident ends", lambda: not is_reported(new))
+    fleet.until("the incident is resolved", lambda: not has_history_incident(new))
     finish_rollout(fleet, release=state["release"])  # The channel is followed again.
     assert new.ask("deploy status", group=GROUP)["desired_release"] == state["release"]
 
 
 @pytest.mark.long
-def test_an_earlier_revision_that_arrives_late_can_explain_the_state(fleet, monkeypatch):
+def test_history_is_trusted_again_if_a_late_revision_contains_the_running_state(fleet, monkeypatch):
     new, _ = boot_last_host(fleet, monkeypatch)
     records, group = new.inside.records, ServiceGroup.parse(GROUP)
     [newest, oldest] = new.inside.rollouts.revisions(group)
@@ -271,4 +279,4 @@ def test_a_formerly_pinned_host_follows_a_rollout_that_a_peer_serves(fleet):
     assert "ignores the rollout" in second.log()
     run(second, "svc", "start", "web")
     fleet.until_serving(release=release, word="one")
-    assert not is_reported(second)
+    assert not has_history_incident(second)

@@ -1,4 +1,8 @@
-"""A planned reboot takes the same turns as any other restart."""
+"""Test that planned reboots are coordinated with other restarts.
+
+The members of a service group take turns to restart, so that only one is down at a time. A host
+reserves its turn with the `reserve turns` command before it reboots.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -38,7 +42,7 @@ def test_the_turn_is_held_until_the_host_has_recovered(hosts: list[FleetHost]) -
     assert a.serves()
 
 
-def test_a_rollout_waits_for_a_reservation_which_expires_without_a_reboot(
+def test_rollout_waits_until_an_unused_reservation_expires(
     hosts: list[FleetHost],
 ) -> None:
     a, b, c = hosts

@@ -1,4 +1,4 @@
-"""The hosts that replace a fleet keep its state on their own disks."""
+"""Test that replacement hosts store the cluster's latest state on their own disks."""
 
 from pathlib import Path
 
@@ -20,7 +20,7 @@ def finish_rollout(fleet: Fleet, **config: str) -> None:
     )
 
 
-def test_each_new_host_restarts_alone_with_the_last_of_ten_changes(tmp_path: Path) -> None:
+def test_replacement_host_boots_in_isolation_with_the_latest_state(tmp_path: Path) -> None:
     """No peer, depot or snapshot is available to the host that restarts."""
     with simulated_fleet(tmp_path, snapshot=True) as fleet:
         fleet.publish("t/web/1")

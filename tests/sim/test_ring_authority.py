@@ -1,4 +1,12 @@
-"""What operators have granted in a locked ring lasts until they revoke it."""
+"""Test that the permissions granted in a locked ring last until an operator revokes them.
+
+A locked ring (cluster) accepts only changes that a listed operator has signed. A host needs a
+permit to join a service group, unless the group is open to any host. Permits come from an operator,
+or from rules that match the host's IAM role.
+
+Commands run as the operator ann until a test logs in as another user. The user "nobody" is not an
+operator.
+"""
 
 import json
 
@@ -24,6 +32,7 @@ OPEN, CLOSED = f"any-host {GROUP}", f"permitted-hosts {GROUP}"
 
 
 def get_authority(host):
+    """Return what the operators have granted for the group, such as its permitted hosts."""
     return read_authority(host.inside.ring.lock.trust, host.inside.records, GROUP)
 
 
@@ -41,9 +50,10 @@ def launch(fleet, people):
     return host
 
 
-def assert_refused(host, *words, error=ConflictError):
+def assert_refused(host, *arguments, error=ConflictError):
+    """Assert that a command fails with `error` and changes no replicated document."""
     documents = list_documents(host)
-    result = host.stead(*words)
+    result = host.stead(*arguments)
     assert result.returncode == error.exit_code, result.stderr
     assert list_documents(host) == documents
 
@@ -108,7 +118,7 @@ def test_a_host_that_has_rejoined_keeps_its_permit_when_an_operator_is_added(fle
     assert list_members(a) == ["h1", "h2"]
 
 
-def test_a_list_that_a_full_disk_has_interrupted_can_be_repeated(fleet, people, monkeypatch):
+def test_operator_change_interrupted_by_a_full_disk_can_be_retried(fleet, people, monkeypatch):
     a, b = start_web(fleet)
     lock(a, people, "ann", "bob")
     token = json.loads(run(a, "sup", "token", "create", "--name", "bob", "--json"))
@@ -141,7 +151,7 @@ def test_a_service_that_is_loaded_just_before_the_lock_gets_a_permit(fleet, peop
     assert get_authority(a).hosts == {get_key(a), get_key(b)}
 
 
-def test_a_load_that_fails_grants_nothing(fleet, people):
+def test_failed_service_load_grants_no_permit(fleet, people):
     (a,) = fleet.add_hosts(1)
     lock(a, people)
     assert a.stead("svc", "load", "t/web").returncode != 0
@@ -149,7 +159,7 @@ def test_a_load_that_fails_grants_nothing(fleet, people):
     assert not get_authority(a).rows
 
 
-def test_a_group_stays_open_until_it_has_rules_and_is_closed(fleet, people, tmp_path):
+def test_open_group_can_be_closed_only_once_it_has_admission_rules(fleet, people, tmp_path):
     (a,) = start_web(fleet, count=1)
     assert_refused(a, "ring", "lock", people.write_file("ann", "bob"))
     lock(a, people, "ann", "bob", extra=OPEN)
@@ -180,10 +190,10 @@ def test_rules_admit_the_first_host_of_a_group(fleet, people, tmp_path):
     lock(admin, people)
     launch(fleet, people)
     allow_new_hosts(admin, tmp_path)
-    fleet.until("it is a member", lambda: list_members(admin) == ["h2"])
+    fleet.until("the new host is a member", lambda: list_members(admin) == ["h2"])
 
 
-def test_a_list_that_is_not_signed_publishes_nothing(fleet, people, tmp_path):
+def test_unsigned_operator_list_publishes_nothing(fleet, people, tmp_path):
     (a,) = start_web(fleet, count=1)
     set_password(a, "secret", "--for", "h1")
     allow_new_hosts(a, tmp_path)
@@ -191,7 +201,7 @@ def test_a_list_that_is_not_signed_publishes_nothing(fleet, people, tmp_path):
     assert_refused(a, "ring", "lock", people.write_file("bob"), error=DeniedError)
 
 
-def test_a_host_that_requires_the_lock_does_not_unlock_the_others(fleet, people, tmp_path):
+def test_host_launched_with_operators_cannot_unlock_the_ring(fleet, people, tmp_path):
     pin = parse_operators(people.get_line("ann"), "operators")
     files.apply_launch_setting(tmp_path / "h1/sup/default/ring", pin)
     a, b = fleet.add_hosts(2)
@@ -214,7 +224,7 @@ def test_a_group_that_is_stopped_during_the_lock_still_follows_its_channel(fleet
     fleet.until_serving(release=fleet.publish("t/web/3"))
 
 
-def test_one_host_does_not_end_the_approval_that_the_others_require(fleet, people):
+def test_permitting_a_host_keeps_the_groups_approval_requirement(fleet, people):
     a, b = start_web(fleet, "rolling")
     lock(a, people)
     assert get_authority(a).follows_channel
@@ -224,7 +234,7 @@ def test_one_host_does_not_end_the_approval_that_the_others_require(fleet, peopl
     assert get_authority(b).follows_channel is False
 
 
-def test_a_release_that_the_lock_holds_back_is_an_incident_with_a_remedy(fleet, people):
+def test_release_blocked_by_the_lock_opens_an_incident_with_a_working_fix(fleet, people):
     (a,) = start_web(fleet, "rolling", 1)
     fleet.until_serving(release=fleet.publish("t/web/2"))
     fleet.wait(60)
@@ -233,7 +243,7 @@ def test_a_release_that_the_lock_holds_back_is_an_incident_with_a_remedy(fleet, 
     people.log_in("nobody")
     run(a, "svc", "load", "t/web", "--force", "--strategy", "rolling")
     release = fleet.publish("t/web/3")
-    fleet.until("it is an incident", lambda: "degraded" in list_incidents(a))
+    fleet.until("an incident is opened", lambda: "degraded" in list_incidents(a))
     people.log_in("ann")
     (incident,) = a.ask("incident list")["incidents"]
     for command in incident["next"].split(", then "):
@@ -244,24 +254,26 @@ def test_a_release_that_the_lock_holds_back_is_an_incident_with_a_remedy(fleet, 
 
 
 @pytest.mark.parametrize("has_lost_keys", [False, True])
-def test_the_tokens_of_a_removed_operator_end(fleet, people, has_lost_keys):
+def test_tokens_of_a_removed_operator_are_revoked(fleet, people, has_lost_keys):
     a, b = fleet.add_hosts(2)
 
-    def create(name):
+    def create_token(name):
         return json.loads(run(a, "sup", "token", "create", "--name", name, "--json"))
 
-    kept, ended = [create("monitor")], [create("bob")]
+    kept, revoked = [create_token("monitor")], [create_token("bob")]
     lock(a, people, "ann", "bob")
-    kept.append(create("ci"))
+    kept.append(create_token("ci"))
     people.log_in("bob")
-    ended.append(create("spare"))
+    revoked.append(create_token("spare"))
     run(a, "ring", "token", "create")
     people.log_in("ann")
     fleet.wait(5)
     for host in (a, b) if has_lost_keys else ():
         run(host, "ring", "lock", "--pin", people.write_file("ann"))
     result = a.stead("ring", "lock", people.write_file("ann"))
-    assert all(token["id"] in result.stderr for token in ended)
+    assert all(token["id"] in result.stderr for token in revoked)
     fleet.wait(120)
-    assert [token for token in kept + ended if b.inside.remote.is_operator(token["token"])] == kept
+    assert [
+        token for token in kept + revoked if b.inside.remote.is_operator(token["token"])
+    ] == kept
     assert b.ask("ring token list")["rows"] == []

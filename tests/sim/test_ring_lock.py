@@ -1,4 +1,12 @@
-"""A locked ring accepts only what operators have signed, and still runs without them."""
+"""Test the ring lock, which limits the damage that a compromised host can do.
+
+A locked ring (cluster) accepts only changes that a listed operator has signed, and a host needs a
+permit to join a service group. Channel updates, rollbacks and Auto Scaling must still work
+unattended. A pin is an operator list that is set locally on a host, for example at launch.
+
+Commands run as the operator ann until a test logs in as another user. The users "nobody" and
+"thief" are not operators.
+"""
 
 import json
 from functools import reduce
@@ -43,11 +51,11 @@ pytestmark = [pytest.mark.simulation, pytest.mark.long]
 DENIED = DeniedError.exit_code
 
 
-def apply(host, text, group=GROUP):
+def apply_config(host, text, group=GROUP):
     return host.stead("config", "apply", group, "-", "--no-wait", stdin=text)
 
 
-def test_locking_disturbs_nothing_and_changes_then_need_a_key(fleet, people):
+def test_locking_restarts_no_service_and_later_changes_need_a_signature(fleet, people):
     a, b, c = start_web(fleet, "rolling", 3)
     configure(a, 'word = "before"')
     fleet.until_serving(word="before")
@@ -62,9 +70,9 @@ def test_locking_disturbs_nothing_and_changes_then_need_a_key(fleet, people):
     assert list_members(a) == ["h1", "h2", "h3"]
 
     people.log_in("nobody")
-    assert apply(c, 'word = "unsigned"').returncode == DENIED
+    assert apply_config(c, 'word = "unsigned"').returncode == DENIED
     people.log_in("ann")
-    assert apply(c, 'word = "signed"').returncode == 0
+    assert apply_config(c, 'word = "signed"').returncode == 0
     fleet.until_serving(word="signed")
     set_password(b, "new")
     fleet.until_serving(word="signed", password="new")
@@ -114,7 +122,7 @@ def test_no_forgery_of_a_stolen_host_is_accepted(fleet, people, tmp_path, change
     assert {record.key for record in list_documents(b) ^ documents} <= {"ring/join"}
 
 
-def test_a_host_without_a_permit_gets_no_traffic_and_no_other_domain(fleet, people):
+def test_host_cannot_join_a_group_or_claim_a_domain_without_permission(fleet, people):
     a, b = start_web(fleet)
     configure(a, 'web.domains = ["shop.example.org"]')
     fleet.publish("t/blog/1")
@@ -122,7 +130,7 @@ def test_a_host_without_a_permit_gets_no_traffic_and_no_other_domain(fleet, peop
     stolen = fleet.add_host(load=False)
     fleet.wait(5)
     run(stolen, "svc", "load", "t/blog")
-    assert apply(a, 'web.domains = ["blog.example.org"]', "blog.default").returncode == 0
+    assert apply_config(a, 'web.domains = ["blog.example.org"]', "blog.default").returncode == 0
     fleet.wait(10)
 
     def list_domains():
@@ -137,7 +145,7 @@ def test_a_host_without_a_permit_gets_no_traffic_and_no_other_domain(fleet, peop
     stolen.kill_supervisor()
     fleet.wait(5)
     text = 'web.domains = ["blog.example.org", "shop.example.org"]'
-    assert apply(stolen, text, "blog.default").returncode == 0
+    assert apply_config(stolen, text, "blog.default").returncode == 0
     fleet.wait(60)
     assert stolen.member("blog").web.domains == ("blog.example.org", "shop.example.org")
     assert list_domains() in (None, ("blog.example.org",))
@@ -164,7 +172,7 @@ def test_an_operator_permits_a_host_that_has_loaded_a_service_itself(fleet, peop
 
 
 @pytest.mark.parametrize("has_approved_rollout", [False, True])
-def test_releases_follow_the_channel_and_fail_without_an_operator(
+def test_channel_releases_roll_out_and_roll_back_without_an_operator(
     fleet, people, has_approved_rollout
 ):
     a, *_ = start_web(fleet, "rolling", 3)
@@ -177,9 +185,13 @@ def test_releases_follow_the_channel_and_fail_without_an_operator(
     fleet.until_serving(release=good)
     fleet.wait(30)
     bad = fleet.publish("t/web/3", CRASHES)
-    fleet.until("it has failed", lambda: any(p.config["release"] == bad for p in fleet.processes))
     fleet.until(
-        "it is over", lambda: a.ask("deploy status", group=GROUP)["result"] == "rolled back"
+        "the bad change is deployed",
+        lambda: any(process.config["release"] == bad for process in fleet.processes),
+    )
+    fleet.until(
+        "the rollback finishes",
+        lambda: a.ask("deploy status", group=GROUP)["result"] == "rolled back",
     )
     fleet.until_serving(release=good)
     fleet.until_serving(release=fleet.publish("t/web/4"))
@@ -213,8 +225,11 @@ def test_a_failed_configuration_is_rolled_back_without_an_operator(fleet, people
     fleet.until_serving(word="good")
     fleet.wait(120)
     lock(a, people)
-    assert apply(a, 'word = "bad"\ncrash = true').returncode == 0
-    fleet.until("it has failed", lambda: any(p.config["crash"] for p in fleet.processes))
+    assert apply_config(a, 'word = "bad"\ncrash = true').returncode == 0
+    fleet.until(
+        "the bad change is deployed",
+        lambda: any(process.config["crash"] for process in fleet.processes),
+    )
     fleet.wait(120)
     fleet.until_serving(word="good")
 
@@ -259,7 +274,7 @@ def test_auto_scaling_replaces_every_host_without_an_operator(tmp_path, people, 
         fleet.until_serving(release=fleet.publish("t/web/3"))
 
 
-def test_a_ring_that_is_locked_from_its_first_launch_runs_and_obeys(tmp_path, people):
+def test_ring_locked_at_first_launch_serves_and_accepts_only_signed_changes(tmp_path, people):
     pin = parse_operators(f"{people.get_line('ann')}\nany-host {GROUP}", "operators")
     with simulated_fleet(tmp_path, snapshot=True) as fleet:
         fleet.publish("t/web/1")
@@ -271,9 +286,9 @@ def test_a_ring_that_is_locked_from_its_first_launch_runs_and_obeys(tmp_path, pe
             run(host, "svc", "load", "t/web", "--strategy", "rolling", "--no-wait")
         fleet.until_serving()
         fleet.until_serving(release=fleet.publish("t/web/2"))
-        assert apply(a, 'word = "unsigned"').returncode == DENIED
+        assert apply_config(a, 'word = "unsigned"').returncode == DENIED
         people.log_in("ann")
-        assert apply(a, 'word = "signed"').returncode == 0
+        assert apply_config(a, 'word = "signed"').returncode == 0
         fleet.until_serving(word="signed")
         fleet.wait(60)
         lock(b, people, "ann", "bob")
@@ -299,19 +314,19 @@ def test_a_pinned_host_does_not_start_with_defaults_in_a_ring_that_is_not_locked
     ]
 
 
-def test_a_removed_operators_work_stays_and_her_key_stops_working(fleet, people):
+def test_removed_operators_changes_persist_but_their_key_is_rejected(fleet, people):
     a, b, absent = start_web(fleet, count=3)
     lock(a, people, "ann", "bob")
     people.log_in("bob")
-    assert apply(a, 'word = "by bob"').returncode == 0
+    assert apply_config(a, 'word = "by bob"').returncode == 0
     fleet.until_serving(word="by bob")
     fleet.isolate(absent)
-    assert apply(absent, 'word = "sneaked in"').returncode == 0
+    assert apply_config(absent, 'word = "sneaked in"').returncode == 0
     fleet.wait(60)
     people.log_in("ann")
     assert a.stead("ring", "lock", people.write_file("ann")).returncode != 0  # h3 is unconfirmed.
     people.log_in("bob")
-    assert apply(b, 'word = "too late"').returncode == DENIED
+    assert apply_config(b, 'word = "too late"').returncode == DENIED
     fleet.heal()
     late = fleet.add_host(load=False)
     fleet.wait(240)
@@ -319,15 +334,17 @@ def test_a_removed_operators_work_stays_and_her_key_stops_working(fleet, people)
     absent.restart()
     assert absent.inside.group_configs.current(GROUP).text == 'word = "by bob"'
     assert a.serves(word="by bob")
-    assert "sneaked in" not in [p.config["word"] for p in fleet.processes if p.host != "h3"]
+    assert "sneaked in" not in [
+        process.config["word"] for process in fleet.processes if process.host != "h3"
+    ]
 
 
 def test_roles_and_groups_limit_an_operator(fleet, people):
     a, _ = start_web(fleet)
     lock(a, people, "ann", "ci", ci="role=operate groups=web.*")
     people.log_in("ci")
-    assert apply(a, 'word = "by ci"').returncode == 0
-    assert apply(a, 'word = "by ci"', "db.default").returncode == DENIED
+    assert apply_config(a, 'word = "by ci"').returncode == 0
+    assert apply_config(a, 'word = "by ci"', "db.default").returncode == DENIED
     secret = ("config", "apply", "--secret", GROUP, "password", "--for", "h1")
     assert a.stead(*secret, stdin="x").returncode == DENIED
     assert a.stead("ring", "expel", "h2").returncode == DENIED
@@ -340,7 +357,7 @@ def test_roles_and_groups_limit_an_operator(fleet, people):
 def test_root_recovers_from_lost_keys_and_an_administrator_can_unlock(fleet, people):
     a, b = start_web(fleet)
     lock(a, people)
-    assert apply(a, 'word = "by ann"').returncode == 0
+    assert apply_config(a, 'word = "by ann"').returncode == 0
     fleet.until_serving(word="by ann")
     people.log_in("bob")
     assert a.stead("ring", "lock", people.write_file("bob")).returncode != 0
@@ -356,14 +373,14 @@ def test_root_recovers_from_lost_keys_and_an_administrator_can_unlock(fleet, peo
     assert list_members(late) == ["h1", "h2"]
     run(b, "ring", "unlock")
     people.log_in("nobody")
-    assert apply(a, 'word = "by anyone"').returncode == 0
-    fleet.until("it applies", lambda: b.serves(word="by anyone"))
+    assert apply_config(a, 'word = "by anyone"').returncode == 0
+    fleet.until("the change takes effect", lambda: b.serves(word="by anyone"))
     people.log_in("ann")
     lock(a, people)
     assert late.ask("ring operators")["locked"]
 
 
-def test_concurrent_changes_are_shown_and_revocations_hold(fleet, people):
+def test_concurrent_changes_conflict_and_revocations_persist(fleet, people):
     a, b = start_web(fleet)
     lock(a, people)
     token = json.loads(run(a, "sup", "token", "create", "--name", "eve", "--json"))
@@ -372,8 +389,8 @@ def test_concurrent_changes_are_shown_and_revocations_hold(fleet, people):
     run(a, "sup", "token", "revoke", token["id"])
     for name in ("one", "two"):
         run(b, "sup", "token", "create", "--name", name)
-    apply(a, 'word = "from a"')
-    apply(b, 'word = "from b"')
+    apply_config(a, 'word = "from a"')
+    apply_config(b, 'word = "from b"')
     fleet.wait(60)
     fleet.heal()
     fleet.wait(120)
@@ -394,10 +411,10 @@ def test_an_expulsion_and_a_restore_work_in_a_locked_ring(fleet, people):
     set_password(a, "old", "--for", "h1,h2,h3")
     fleet.until_serving(password="old")
     fleet.wait(60)
-    moment = clock.format_timestamp(clock.wall())
+    restore_time = clock.format_timestamp(clock.wall())
     fleet.wait(60)
     run(a, "config", "apply", GROUP, "word=second")
-    run(b, "rollout", "restore", "--at", moment, "--yes", "--wait", "0")
+    run(b, "rollout", "restore", "--at", restore_time, "--yes", "--wait", "0")
     fleet.until_serving(word="first")
     fleet.wait(120)
     run(a, "ring", "expel", "h3", "--no-rotate")
@@ -422,7 +439,7 @@ def test_a_reader_cannot_change_a_secrets_value(fleet, people):
     assert not any(map(a.inside.records.merge, secrets))
 
 
-def test_a_stopped_service_keeps_its_permit_through_two_lists(fleet, people):
+def test_stopped_service_keeps_its_permit_across_operator_changes(fleet, people):
     a, b = start_web(fleet)
     run(b, "svc", "stop", "web")
     lock(a, people)
@@ -433,7 +450,7 @@ def test_a_stopped_service_keeps_its_permit_through_two_lists(fleet, people):
     assert list_members(a) == ["h1", "h2"]
 
 
-def test_unlocking_admits_no_earlier_forgery_and_spares_hosts_that_require_the_lock(fleet, people):
+def test_unlocking_accepts_no_earlier_forgery_and_leaves_pinned_hosts_locked(fleet, people):
     a, stolen = start_web(fleet)
     lock(a, people)
     thief = StolenHost(stolen.settings, RING)
@@ -453,7 +470,7 @@ def test_unlocking_admits_no_earlier_forgery_and_spares_hosts_that_require_the_l
     assert late.ask("ring operators")["locked"]
 
 
-def test_variants_of_a_rollback_displace_no_configuration(fleet, people):
+def test_forged_rollback_variants_do_not_evict_configuration_history(fleet, people):
     a, stolen = start_web(fleet)
     lock(a, people)
     key = f"group/{GROUP}/config"

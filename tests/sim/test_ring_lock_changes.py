@@ -1,4 +1,9 @@
-"""Changes to a ring's operators, and restored hosts, lose no acknowledged write silently."""
+"""Test that operator changes and disk restores never silently lose an acknowledged write.
+
+A locked ring (cluster) accepts only changes that a listed operator has signed. `ring lock`
+publishes a new operator list. A pin is a list that is set locally on one host, at launch or to
+recover from lost keys. Commands run as the operator ann unless a test logs in as another user.
+"""
 
 import json
 import shutil
@@ -21,7 +26,7 @@ def create_token(host, name):
     return json.loads(run(host, "sup", "token", "create", "--name", name, "--json"))
 
 
-def test_a_host_that_stayed_locked_cannot_lock_the_ring_again(fleet, people):
+def test_pinned_host_that_ignored_an_unlock_cannot_relock_the_ring(fleet, people):
     (a,) = start_web(fleet, count=1)
     lock(a, people)
     pin = parse_operators(people.get_line("ann"), "operators")
@@ -54,7 +59,8 @@ def test_a_member_cannot_block_a_recovery_by_claiming_an_old_unlock(fleet, peopl
     assert not any(host.inside.ring.lock.operators.is_pin for host in (a, b))
 
 
-def test_one_command_ends_a_fork_whose_other_side_has_more_lists(fleet, people):
+def test_one_lock_command_reconciles_diverged_operator_lists(fleet, people):
+    """The command must win even though the other side has published more lists."""
     a, b = fleet.add_hosts(2)
     lock(a, people)
     fleet.partition([a], [b])
@@ -71,7 +77,7 @@ def test_one_command_ends_a_fork_whose_other_side_has_more_lists(fleet, people):
     "change", ["revocation", "configuration", "replaced configuration", "secret"]
 )
 @pytest.mark.parametrize("is_concurrent", [False, True])
-def test_a_change_that_races_its_operators_removal_is_an_incident(
+def test_change_concurrent_with_its_authors_removal_opens_an_incident(
     fleet, people, change, is_concurrent
 ):
     a, b = start_web(fleet)
@@ -114,7 +120,7 @@ def test_a_host_that_is_restored_from_an_image_does_not_undo_its_revocation(flee
     shutil.rmtree(a.root.path)
     image.rename(a.root.path)
     a.power_on()
-    a.until("it is up", lambda: a.is_up)
+    a.until("the restored host is up", lambda: a.is_up)
     for token in others:
         run(a, "sup", "token", "revoke", token["id"])
     fleet.heal()

@@ -1,5 +1,7 @@
-"""Rings with random faults: a few seeds in each test run, many on request. A seed always gives the
-same run.
+"""Test the gossip protocol under random faults, and test that the simulator is deterministic.
+
+`run_seed` simulates a ring (a gossip cluster). It raises an error if an invariant is violated, or
+if the members do not converge within 100 protocol periods after the faults end.
 """
 
 import os
@@ -10,53 +12,55 @@ import pytest
 
 from tests.support.marks import mark_long_after_first
 from tests.support.paths import PROJECT
-from tests.support.sim.gossip.faults import Faults, drawn
-from tests.support.sim.gossip.seeds import Failed, altered, main, run_seed
+from tests.support.sim.gossip.faults import Faults, draw_faults
+from tests.support.sim.gossip.seeds import SeedError, main, override_faults, run_seed
 
 pytestmark = pytest.mark.simulation
 
-FAST = range(4)
-SLOW = range(1000, 1300)
+FAST_SEEDS = range(4)
+SLOW_SEEDS = range(1000, 1300)
 
 
-@pytest.mark.parametrize("first", range(FAST.start, FAST.stop, 4))
-def test_rings_are_safe_under_random_faults(first: int) -> None:
-    """Safety after every event; after healing one view and equal records within 100 periods."""
-    for seed in range(first, first + 4):
+@pytest.mark.parametrize("first_seed", range(FAST_SEEDS.start, FAST_SEEDS.stop, 4))
+def test_rings_are_safe_under_random_faults(first_seed: int) -> None:
+    for seed in range(first_seed, first_seed + 4):
         run_seed(seed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", mark_long_after_first(range(SLOW.start, SLOW.stop, 10)))
-def test_rings_are_safe_with_many_seeds(first: int) -> None:
-    """The same with more seeds; tests/support/sim/gossip/seeds.py runs tens of thousands."""
-    for seed in range(first, first + 10):
+@pytest.mark.parametrize(
+    "first_seed", mark_long_after_first(range(SLOW_SEEDS.start, SLOW_SEEDS.stop, 10))
+)
+def test_rings_are_safe_with_many_seeds(first_seed: int) -> None:
+    """Use tests/support/sim/gossip/seeds.py to run tens of thousands of seeds."""
+    for seed in range(first_seed, first_seed + 10):
         run_seed(seed)
 
 
-def test_a_ring_without_faults_has_one_view_immediately() -> None:
-    """Without faults nothing has to heal."""
-    assert run_seed(1, Faults(members=6)).healed <= 1
+def test_ring_without_faults_converges_immediately() -> None:
+    assert run_seed(1, Faults(members=6)).recovery_periods <= 1
 
 
 @pytest.mark.parametrize("seed", [3, 5])
 def test_the_same_seed_gives_the_same_trace(seed: int) -> None:
-    """Only the seed decides: not the order of sets, addresses in memory, or clocks."""
+    """A run must not depend on set order, memory addresses or real clocks."""
     assert run_seed(seed) == run_seed(seed)
 
 
 def test_different_seeds_give_different_traces() -> None:
-    """The hash depends on all events."""
     assert run_seed(3, Faults()).trace != run_seed(4, Faults()).trace
 
 
-def test_the_same_seed_gives_the_same_trace_in_processes_that_hash_differently() -> None:
+def test_trace_does_not_depend_on_the_python_hash_seed() -> None:
     """PYTHONHASHSEED changes the order of sets of str and bytes; it must not change a run."""
-    code = "from tests.support.sim.gossip.seeds import run_seed; print([run_seed(seed).trace for seed in (6, 7)])"
+    code = (
+        "from tests.support.sim.gossip.seeds import run_seed; "
+        "print([run_seed(seed).trace for seed in (6, 7)])"
+    )
     traces = set()
-    for hashes in ("0", "4242"):
-        environment = {**os.environ, "PYTHONHASHSEED": hashes, "PYTHONPATH": str(PROJECT)}
-        done = subprocess.run(
+    for hash_seed in ("0", "4242"):
+        environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(PROJECT)}
+        result = subprocess.run(
             [sys.executable, "-c", code],
             cwd=PROJECT,
             env=environment,
@@ -64,32 +68,32 @@ def test_the_same_seed_gives_the_same_trace_in_processes_that_hash_differently()
             text=True,
             check=True,
         )
-        traces.add(done.stdout)
+        traces.add(result.stdout)
     assert len(traces) == 1
     assert traces != {""}
 
 
-def test_a_failure_has_the_command_to_repeat_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Seed, faults in full, the command, the last events."""
+def test_failure_report_includes_the_faults_and_a_replay_command(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("tests.support.sim.gossip.seeds.HEALED_PERIODS", -1)
     monkeypatch.setattr(
-        "tests.support.sim.gossip.seeds.differences", lambda ring: ["nobody agrees"]
+        "tests.support.sim.gossip.seeds.list_differences", lambda ring: ["nobody agrees"]
     )
-    with pytest.raises(Failed) as failed:
+    with pytest.raises(SeedError) as failure:
         run_seed(7)
-    text = str(failed.value)
-    assert failed.value.rule == "liveness after healing"
-    assert "nobody agrees" in text
-    assert f"faults: {drawn(7)}" in text
-    assert "replay: python -m tests.support.sim.gossip.seeds --seed 7\n" in text
-    with pytest.raises(Failed) as failed:
-        run_seed(7, altered(7, {"loss": "0.5", "pause": "2"}))
-    assert "pause=2" in str(failed.value).split("replay: ")[1].splitlines()[0]
+    report = str(failure.value)
+    assert failure.value.rule == "liveness after healing"
+    assert "nobody agrees" in report
+    assert f"faults: {draw_faults(7)}" in report
+    assert "replay: python -m tests.support.sim.gossip.seeds --seed 7\n" in report
+    with pytest.raises(SeedError) as failure:
+        run_seed(7, override_faults(7, {"loss": "0.5", "pause": "2"}))
+    assert "pause=2" in str(failure.value).split("replay: ")[1].splitlines()[0]
 
 
-def test_the_command_runs_one_seed_twice_and_many_once(capsys: pytest.CaptureFixture[str]) -> None:
-    """Exit status: failures."""
+def test_command_line_repeats_one_seed_or_runs_a_range(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seed", "2", "--twice", "members=5"]) == 0
     assert capsys.readouterr().out.count("trace ") == 2
     assert main(["--count", "2", "--from", "50"]) == 0
-    assert "2 of 2 seeds hold" in capsys.readouterr().out
+    assert "2 of 2 seeds passed" in capsys.readouterr().out

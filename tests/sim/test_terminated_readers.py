@@ -1,4 +1,9 @@
-"""Secrets lose the readers that were terminated, and keep those that may return."""
+"""Test that terminated hosts lose access to secrets, while hosts that may return keep it.
+
+A secret is encrypted for each of its readers. An operator names these hosts, or reader rules admit
+them by their IAM role. Most tests also run in a locked ring, where changes need an operator's
+signature and a host needs a permit to join a service group.
+"""
 
 import pytest
 
@@ -99,7 +104,7 @@ def test_hosts_that_may_return_remain_readers(fleet):
 
 
 @pytest.mark.parametrize("fleet", ["locked"], indirect=True)
-def test_another_members_word_does_not_terminate_a_reader(fleet):
+def test_forged_termination_report_does_not_remove_a_reader(fleet):
     a, b, c = fleet.hosts
     keys, member = get_keys(a, b, c), b.inside.ring.identity.key.id
     b.power_off()
@@ -110,7 +115,7 @@ def test_another_members_word_does_not_terminate_a_reader(fleet):
 
 
 @pytest.mark.parametrize("fleet", ["locked"], indirect=True)
-def test_a_permit_ends_even_if_the_ring_has_forgotten_the_termination(fleet):
+def test_permit_is_revoked_even_after_the_ring_forgets_the_termination(fleet):
     a, b, c = fleet.hosts
     fleet.publish("t/db/1")
     run(b, "svc", "load", "t/db")
@@ -135,7 +140,7 @@ def test_a_reader_counts_as_admitted_by_rules_until_an_operator_names_it(fleet):
     assert get_password(a).list_admitted() == []
 
 
-def test_a_secret_that_an_older_version_has_filled_admits_hosts_again(fleet):
+def test_secret_filled_with_stale_readers_by_an_older_version_admits_new_hosts(fleet):
     a, *_ = fleet.hosts
     ring = a.inside.ring
     former = [MemberKey(number.to_bytes(32)).public_key for number in range(1140)]
@@ -150,7 +155,7 @@ def test_a_secret_that_an_older_version_has_filled_admits_hosts_again(fleet):
 
 
 @pytest.mark.parametrize("mode", ["unlocked", "locked"])
-def test_readers_do_not_pile_up_when_all_hosts_vanish(tmp_path, monkeypatch, mode):
+def test_readers_do_not_accumulate_when_all_hosts_are_lost(tmp_path, monkeypatch, mode):
     people = People(tmp_path / "people", monkeypatch)
     with simulated_fleet(tmp_path, snapshot=True) as fleet:
         first, _ = start_web(fleet)

@@ -1,7 +1,8 @@
-"""Only the hosts of an isolated project can read its TLS keys.
+"""Test that only the hosts of an isolated project can read its TLS keys.
 
-The steps of `stead up` run against a simulated ring. Unless a test says otherwise, the project
-`shop` is isolated and runs on h1 and h2, and `blog` is not isolated and runs on h2 and h3.
+The steps of `stead up` run against a simulated ring (cluster) in which every host runs the reverse
+proxy. A restriction limits a domain's key to certain hosts. Unless a test says otherwise, the
+project `shop` is isolated and runs on h1 and h2, and `blog` is not isolated and runs on h2 and h3.
 """
 
 import json
@@ -57,6 +58,7 @@ class ProjectHost(Host):
 
 
 def connect(name, configured, *, leaving=(), yes=True, **options):
+    """Return a project's connections to its configured hosts and to those that are leaving."""
     options = {"domains": (f"www.{name}.test",), "isolate": name == "shop", **options}
     hosts = Hosts(Project(name=name, **options), Path(), assume_yes=yes)
     hosts.configured += map(ProjectHost, configured)
@@ -64,7 +66,8 @@ def connect(name, configured, *, leaving=(), yes=True, **options):
     return hosts
 
 
-def up(name, configured, **options):
+def deploy(name, configured, **options):
+    """Run the certificate and service steps of `stead up` for a project on the given hosts."""
     hosts = connect(name, configured, **options)
     authority.share_certificates(hosts)
     tls_keys.apply_restrictions(hosts)
@@ -109,82 +112,82 @@ def test_only_the_projects_hosts_order_and_read_its_keys(ring):
     a, b, c = ring.fleet.hosts
     ring.lifetime_s = 360
     domains = tuple(f"{label}.shop.test" for label in ("www", "a", "b", "c"))
-    up("shop", [a, b], domains=domains)
-    up("blog", [b, c])
-    ring.fleet.until("all are issued", lambda: len(ring.orders) == 5)
-    ring.expect(SHOP, a, b)
-    ring.expect(BLOG, a, b, c)
+    deploy("shop", [a, b], domains=domains)
+    deploy("blog", [b, c])
+    ring.fleet.until("all certificates are issued", lambda: len(ring.orders) == 5)
+    ring.assert_key_holders(SHOP, a, b)
+    ring.assert_key_holders(BLOG, a, b, c)
     assert ring.challenged[SHOP] == ["h1", "h2", "h3"]
 
     ring.lifetime_s = 90 * 86_400
-    ring.fleet.until("all are renewed", lambda: len(ring.orders) == 10, within_s=1200)
+    ring.fleet.until("all certificates are renewed", lambda: len(ring.orders) == 10, within_s=1200)
     run(c, "certificate", "renew", PROXY_GROUP, SHOP)
-    up("blog", [c])
+    deploy("blog", [c])
     for domain in domains:
-        ring.expect(domain, a, b)
+        ring.assert_key_holders(domain, a, b)
         assert "h3" not in ring.list_orders(domain)
     assert "not encrypted for this host" not in c.log()
 
 
 def test_a_key_follows_the_projects_hosts_without_a_new_order(ring):
     a, b, c = ring.fleet.hosts
-    up("shop", [a, b], isolate=False)
-    up("blog", [b, c])
-    ring.expect(SHOP, a, b, c)
-    up("shop", [a, b])
-    ring.expect(SHOP, a, b)
+    deploy("shop", [a, b], isolate=False)
+    deploy("blog", [b, c])
+    ring.assert_key_holders(SHOP, a, b, c)
+    deploy("shop", [a, b])
+    ring.assert_key_holders(SHOP, a, b)
 
     d = ring.fleet.add_host()
-    up("blog", [b, c, d])
-    ring.expect(SHOP, a, b)
-    up("shop", [a, b, d])
-    ring.expect(SHOP, a, b, d)
+    deploy("blog", [b, c, d])
+    ring.assert_key_holders(SHOP, a, b)
+    deploy("shop", [a, b, d])
+    ring.assert_key_holders(SHOP, a, b, d)
 
-    hosts = up("shop", [a, d], leaving=[b])
-    ring.expect(SHOP, a, b, d)
+    hosts = deploy("shop", [a, d], leaving=[b])
+    ring.assert_key_holders(SHOP, a, b, d)
     removal.revoke_secret_access(hosts, b.inside.sys.member_id, [])
-    ring.expect(SHOP, a, d)
-    ring.expect(BLOG, a, b, c, d)
+    ring.assert_key_holders(SHOP, a, d)
+    ring.assert_key_holders(BLOG, a, b, c, d)
     assert not any(reference.name.endswith(SHOP) for reference in b.inside.secrets.values.values)
 
     # The other project gives up a host that has nothing else on it.
     c.ask("unload", name="web-server")
     removal.revoke_secret_access(connect("blog", [b]), c.inside.sys.member_id, [PROXY_GROUP])
     ring.fleet.remove_host(c)
-    up("shop", [a, d], isolate=False)
-    ring.expect(SHOP, a, b, d)
+    deploy("shop", [a, d], isolate=False)
+    ring.assert_key_holders(SHOP, a, b, d)
     assert len(ring.list_orders(SHOP)) == 1
 
 
 def test_only_the_project_itself_replaces_the_keys_of_its_lost_hosts(ring):
     a, b, c = ring.fleet.hosts
-    up("shop", [a])
-    up("blog", [b, c])
-    ring.expect(SHOP, a)
+    deploy("shop", [a])
+    deploy("blog", [b, c])
+    ring.assert_key_holders(SHOP, a)
     with pytest.raises(ConflictError):
-        up("shop", [b])
+        deploy("shop", [b])
     ring.fleet.lose_host(a)
     ring.fleet.wait(60)
-    up("blog", [b, c])
+    deploy("blog", [b, c])
     assert f"certificate.{SHOP}" in ProjectHost(b).list_secrets(PROXY_GROUP)
 
-    up("shop", [b])
+    deploy("shop", [b])
     ring.fleet.wait(5)
     run(b, "certificate", "renew", PROXY_GROUP, SHOP)
-    ring.expect(SHOP, b)
+    ring.assert_key_holders(SHOP, b)
     assert ring.list_orders(SHOP) == ["h1", "h2"]
 
 
-def test_another_project_changes_the_authority(ring):
+def test_keys_stay_restricted_when_another_project_changes_the_ca(ring):
     a, b, c = ring.fleet.hosts
-    up("shop", [a, b])
-    up("blog", [b, c])
-    ring.expect(SHOP, a, b)
+    deploy("shop", [a, b])
+    deploy("blog", [b, c])
+    ring.assert_key_holders(SHOP, a, b)
     for count, host in enumerate((c, b), 2):
         new_ca = f"https://{host.name}.test/directory"
         renewals = (f"--renew={SHOP}", f"--renew={BLOG}")
         run(host, "certificate", "authority", PROXY_GROUP, new_ca, "--agree-tos", *renewals)
-        ring.expect(SHOP, a, b)
+        ring.assert_key_holders(SHOP, a, b)
         assert {row["issuer"] for row in c.ask("certificate list")["rows"]} == {new_ca}
         assert len(ring.list_orders(SHOP)) == count
     assert "h3" not in ring.list_orders(SHOP)
@@ -193,12 +196,12 @@ def test_another_project_changes_the_authority(ring):
 def test_an_uploaded_wildcard_stays_with_the_project(ring, tmp_path):
     a, b, c = ring.fleet.hosts
     upload = upload_wildcard(a, tmp_path)
-    up("shop", [a, b])
-    ring.expect("*.shop.test", a, b)
+    deploy("shop", [a, b])
+    ring.assert_key_holders("*.shop.test", a, b)
     run(c, *upload)
     assert c.stead(*upload, "--for=h1,h3").returncode == ConflictError.exit_code
-    up("blog", [b, c], domains=("blog.shop.test",))
-    ring.expect("*.shop.test", a, b)
+    deploy("blog", [b, c], domains=("blog.shop.test",))
+    ring.assert_key_holders("*.shop.test", a, b)
 
     # A new secret of the group does not inherit the readers of the newest certificate.
     run(a, "config", "apply", "--secret", PROXY_GROUP, "password", stdin="secret")
@@ -206,26 +209,26 @@ def test_an_uploaded_wildcard_stays_with_the_project(ring, tmp_path):
     assert ring.list_readers("password") == ["h1", "h2", "h3"]
 
 
-def test_rules_grant_no_restricted_key(ring, tmp_path):
+def test_reader_rules_do_not_grant_access_to_a_restricted_key(ring, tmp_path):
     a, b, c = ring.fleet.hosts
-    up("shop", [a, b])
-    up("blog", [b, c])
+    deploy("shop", [a, b])
+    deploy("blog", [b, c])
     (tmp_path / "rules").write_text(SECRET_RULES)
     run(a, "config", "secret-readers", PROXY_GROUP, "--rules", str(tmp_path / "rules"))
-    ring.expect(SHOP, a, b)
+    ring.assert_key_holders(SHOP, a, b)
     d = ring.fleet.add_host()
-    ring.expect(BLOG, a, b, c, d)
-    ring.expect(SHOP, a, b)
+    ring.assert_key_holders(BLOG, a, b, c, d)
+    ring.assert_key_holders(SHOP, a, b)
 
 
-def test_a_restriction_gives_no_key_to_a_host_that_cannot_read_the_account(ring):
+def test_host_that_cannot_read_the_acme_account_gets_no_restricted_key(ring):
     a, b, _ = ring.fleet.hosts
     d = ring.fleet.add_host(load=False)
     ring.fleet.wait(5)
     run(d, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1,h4")
     ring.fleet.wait(5)
     run(b, "certificate", "add", PROXY_GROUP, SHOP)
-    ring.expect(SHOP, a)
+    ring.assert_key_holders(SHOP, a)
     for option in ("--all", "--for=h2"):
         result = b.stead("certificate", "hosts", PROXY_GROUP, SHOP, option)
         assert result.returncode == DeniedError.exit_code
@@ -237,26 +240,26 @@ def test_keys_stay_shared_while_a_proxy_runs_on_an_older_host(ring, monkeypatch)
         patch.setattr(facts, "SUPPORTED_FEATURES", (facts.INTEGRITY_FEATURE,))
         c.restart()
         ring.fleet.wait(10)
-        up("shop", [a, b])
-        ring.expect(SHOP, a, b, c)
+        deploy("shop", [a, b])
+        ring.assert_key_holders(SHOP, a, b, c)
     for host in (a, b, c):
         host.restart()
     ring.fleet.wait(10)
-    up("shop", [a, b])
-    ring.expect(SHOP, a, b)
+    deploy("shop", [a, b])
+    ring.assert_key_holders(SHOP, a, b)
 
 
 def test_a_locked_ring_requires_an_operator_for_a_restriction(ring, tmp_path, monkeypatch):
     a, b, c = ring.fleet.hosts
-    up("shop", [a, b], isolate=False)
+    deploy("shop", [a, b], isolate=False)
     people = People(tmp_path / "people", monkeypatch)
-    ring.expect(SHOP, a, b, c)
+    ring.assert_key_holders(SHOP, a, b, c)
     run(a, "ring", "lock", people.write_file("ann", extra="permitted-hosts *"))
     ring.fleet.wait(10)
     run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1,h2")
-    ring.expect(SHOP, a, b)
+    ring.assert_key_holders(SHOP, a, b)
     run(c, "certificate", "renew", PROXY_GROUP, SHOP)
-    ring.expect(SHOP, a, b)
+    ring.assert_key_holders(SHOP, a, b)
 
     people.log_in("nobody")
     result = a.stead("certificate", "hosts", PROXY_GROUP, SHOP, "--all")
@@ -265,13 +268,13 @@ def test_a_locked_ring_requires_an_operator_for_a_restriction(ring, tmp_path, mo
     assert listing["rows"][0]["members"] == sorted(host.inside.sys.member_id for host in (a, b))
     people.log_in("ann")
     run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--all")
-    ring.expect(SHOP, a, b, c)
+    ring.assert_key_holders(SHOP, a, b, c)
 
 
 def test_the_applications_secrets_reach_only_the_projects_hosts(ring):
     a, b, c = ring.fleet.hosts
-    hosts = up("shop", [a])
-    up("blog", [b, c])
+    hosts = deploy("shop", [a])
+    deploy("blog", [b, c])
     group = hosts.project.group
 
     def list_readers():
@@ -288,15 +291,19 @@ def test_the_applications_secrets_reach_only_the_projects_hosts(ring):
     assert list_readers() == [b]
 
 
-def test_a_change_of_hosts_or_domains_requires_a_key_for_the_proxy(ring, tmp_path, monkeypatch):
+def test_changing_hosts_or_domains_requires_operator_rights_for_the_proxy(
+    ring, tmp_path, monkeypatch
+):
     a, b, c = ring.fleet.hosts
-    up("shop", [a, b])
-    ring.expect(SHOP, a, b)
+    deploy("shop", [a, b])
+    ring.assert_key_holders(SHOP, a, b)
     people = People(tmp_path / "people", monkeypatch)
     groups = "groups=shop.*"
     run(a, "ring", "lock", people.write_file("ann", "ci", ci=groups, extra="permitted-hosts *"))
     ring.fleet.wait(10)
-    members = {h.name: Member(login=h.name, member_id=h.inside.sys.member_id) for h in (a, b)}
+    members = {
+        host.name: Member(login=host.name, member_id=host.inside.sys.member_id) for host in (a, b)
+    }
 
     def is_denied(configured, **options):
         hosts = connect("shop", configured, private_network=False, **options)
@@ -316,12 +323,12 @@ def test_a_change_of_hosts_or_domains_requires_a_key_for_the_proxy(ring, tmp_pat
     assert is_denied([a, b], domains=(SHOP, "new.shop.test"))
 
 
-def test_a_denied_change_of_tls_keys_leaves_no_application_secret(ring, monkeypatch):
+def test_application_secrets_are_revoked_even_if_the_tls_key_change_is_denied(ring, monkeypatch):
     a, b, _ = ring.fleet.hosts
-    hosts = up("shop", [a, b])
+    hosts = deploy("shop", [a, b])
     group, member_id = hosts.project.group, b.inside.sys.member_id
     settings.store_secret(hosts, hosts.configured[0], group, "password", "secret")
-    ring.expect(SHOP, a, b)
+    ring.assert_key_holders(SHOP, a, b)
 
     def deny(*_):
         raise DeniedError(PROXY_GROUP, "is locked")
@@ -334,9 +341,9 @@ def test_a_denied_change_of_tls_keys_leaves_no_application_secret(ring, monkeypa
 
 def test_an_older_client_sees_no_restricted_secret(ring):
     a, b, c = ring.fleet.hosts
-    up("shop", [a])
-    up("blog", [b, c])
-    ring.expect(SHOP, a)
+    deploy("shop", [a])
+    deploy("blog", [b, c])
+    ring.assert_key_holders(SHOP, a)
     rows = b.ask("config secret-readers", group=PROXY_GROUP)["rows"]
     assert f"certificate.{BLOG}" in [row["key"] for row in rows]
     assert all(b.inside.sys.member_id in row["members"] for row in rows)
@@ -349,20 +356,20 @@ def test_an_uploaded_certificate_is_kept_until_its_readers_depart(ring, tmp_path
     a, b, c = ring.fleet.hosts
     upload_wildcard(a, tmp_path)
     if has_user:
-        up("shop", [a])
+        deploy("shop", [a])
     else:
         run(a, "certificate", "hosts", PROXY_GROUP, "*.shop.test", "--for=h1")
-    ring.expect("*.shop.test", a)
+    ring.assert_key_holders("*.shop.test", a)
     member_id = a.inside.sys.member_id
     a.power_off()
     ring.fleet.wait(60)
     options = {"domains": ("blog.shop.test",), "isolate": True}
-    up("blog", [b, c], **options)
+    deploy("blog", [b, c], **options)
     with pytest.raises(ConflictError):
-        up("blog", [b, c], certificate_authority="none", **options)
+        deploy("blog", [b, c], certificate_authority="none", **options)
     assert "certificate._.shop.test" in ProjectHost(b).list_secrets(PROXY_GROUP)
     run(b, "ring", "depart", member_id)
-    up("blog", [b, c], certificate_authority="none", **options)
+    deploy("blog", [b, c], certificate_authority="none", **options)
     assert "certificate._.shop.test" not in ProjectHost(b).list_secrets(PROXY_GROUP)
 
 
@@ -371,7 +378,7 @@ def test_other_hosts_report_a_certificate_that_no_allowed_host_renews(ring):
     ring.lifetime_s = 360
     run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1")
     run(a, "certificate", "add", PROXY_GROUP, SHOP)
-    ring.expect(SHOP, a)
+    ring.assert_key_holders(SHOP, a)
     a.ask("unload", name="web-server")
     ring.fleet.wait(340)
     assert b.ask("certificate list")["rows"][0]["warning"]
@@ -382,7 +389,7 @@ def test_removing_a_certificate_removes_its_restriction(ring, tmp_path, monkeypa
     a, b, c = ring.fleet.hosts
     run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1")
     run(a, "certificate", "add", PROXY_GROUP, SHOP)
-    ring.expect(SHOP, a)
+    ring.assert_key_holders(SHOP, a)
     run(
         a,
         "ring",
@@ -393,35 +400,35 @@ def test_removing_a_certificate_removes_its_restriction(ring, tmp_path, monkeypa
     run(b, "certificate", "remove", PROXY_GROUP, SHOP)
     ring.fleet.wait(5)
     run(b, "certificate", "add", PROXY_GROUP, SHOP)
-    ring.expect(SHOP, a, b, c)
+    ring.assert_key_holders(SHOP, a, b, c)
 
 
-def test_a_service_for_all_domains_keeps_a_wildcard(ring, tmp_path):
+def test_wildcard_key_stays_shared_if_another_service_serves_all_domains(ring, tmp_path):
     a, b, c = ring.fleet.hosts
     upload_wildcard(a, tmp_path)
-    up("blog", [b, c], domains=("*",))
+    deploy("blog", [b, c], domains=("*",))
     ring.fleet.wait(5)
-    up("shop", [a])
-    ring.expect("*.shop.test", a, b, c)
-    ring.expect(SHOP, a)
+    deploy("shop", [a])
+    ring.assert_key_holders("*.shop.test", a, b, c)
+    ring.assert_key_holders(SHOP, a)
 
 
 def test_removing_a_host_that_an_operator_added_requires_confirmation(ring):
     a, b, c = ring.fleet.hosts
-    up("shop", [a, b], yes=False)
-    ring.expect(SHOP, a, b)
+    deploy("shop", [a, b], yes=False)
+    ring.assert_key_holders(SHOP, a, b)
     run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1,h2,h3")
     with pytest.raises(ConflictError):
-        up("shop", [a, b], yes=False)
-    ring.expect(SHOP, a, b, c)
-    up("shop", [a, b])
-    ring.expect(SHOP, a, b)
+        deploy("shop", [a, b], yes=False)
+    ring.assert_key_holders(SHOP, a, b, c)
+    deploy("shop", [a, b])
+    ring.assert_key_holders(SHOP, a, b)
 
 
-def test_the_advice_to_share_a_key_keeps_the_host_that_serves_it(ring):
+def test_suggested_command_to_share_a_key_includes_its_current_host(ring):
     a, b, _ = ring.fleet.hosts
-    up("shop", [a])
-    ring.expect(SHOP, a)
+    deploy("shop", [a])
+    ring.assert_key_holders(SHOP, a)
     with pytest.raises(ConflictError) as refusal:
         tls_keys.apply_restrictions(connect("shop", [b]))
     assert all(host.inside.sys.member_id in refusal.value.next for host in (a, b))

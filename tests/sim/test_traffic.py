@@ -1,11 +1,16 @@
-"""The traffic comparison rolls back bad releases, and keeps good ones despite disturbances."""
+"""Test the error-rate comparison that decides whether to roll back a release.
+
+It must catch bad releases, and keep good ones despite disturbances such as background errors or a
+hostile client. `rate` is in requests per second. With `has_control` or `overlap`, the old instance
+keeps serving next to the new one, as a control group.
+"""
 
 import pytest
 
 from tests.support.sim.traffic import (
     COMBINATIONS,
     Site,
-    disturb,
+    draw_disturbed_site,
     draw_good_site,
     list_false_rollbacks,
     roll_out,
@@ -20,7 +25,7 @@ from tests.support.sim.traffic import (
         pytest.param(1000, marks=[pytest.mark.slow, pytest.mark.long]),
     ],
 )
-@pytest.mark.parametrize("draw_site", [disturb, draw_good_site])
+@pytest.mark.parametrize("draw_site", [draw_disturbed_site, draw_good_site])
 def test_at_most_one_good_release_in_a_thousand_is_rolled_back(count, draw_site):
     assert len(list_false_rollbacks(range(count), draw_site)) <= count // 1000
 
@@ -39,11 +44,11 @@ def test_a_bad_release_fails_few_requests(error_rate):
 )
 def test_a_disturbance_does_not_hide_a_bad_release(has_control, disturbance):
     site = Site(rate=17, has_control=has_control, new_error_rate=0.8, **disturbance)
-    assert roll_out(site, seed=1)[0]
+    assert roll_out(site, seed=1).is_rolled_back
 
 
 def test_a_bad_release_is_found_with_one_request_per_second():
-    results = [roll_out(Site(rate=1, new_error_rate=1.0), seed)[0] for seed in range(5)]
+    results = [roll_out(Site(rate=1, new_error_rate=1.0), seed).is_rolled_back for seed in range(5)]
     assert all(results)
 
 

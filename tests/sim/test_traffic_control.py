@@ -1,4 +1,8 @@
-"""Without overlap, a host compares its new instance with the hosts that run the old state."""
+"""Test the choice of the control group for a rollout's error-rate comparison.
+
+A host that cannot run the old and the new instance side by side compares its new instance with the
+hosts that have not been updated yet.
+"""
 
 import pytest
 
@@ -9,13 +13,13 @@ pytestmark = [pytest.mark.simulation, pytest.mark.slow, pytest.mark.long]
 
 
 def test_only_hosts_that_have_not_been_updated_are_the_control(tmp_path, monkeypatch):
-    controls = []
+    control_sizes = []
 
     async def find_page_error(*_, **__):
         return ""
 
     async def shift_traffic(gate, _):
-        controls.append(len(gate._list_control()))
+        control_sizes.append(len(gate._list_control()))
         return ""
 
     monkeypatch.setattr(traffic_gate, "find_page_error", find_page_error)
@@ -28,4 +32,4 @@ def test_only_hosts_that_have_not_been_updated_are_the_control(tmp_path, monkeyp
         for word in ("second", "third"):
             body = f'word = "{word}"\nweb.domains = "shop.test"'.encode()
             hosts[0].ask("config apply", group="web.default", body=body, wait_s=300)
-    assert controls[-3:] == [2, 1, 0]
+    assert control_sizes[-3:] == [2, 1, 0]

@@ -1,4 +1,9 @@
-"""Whole supervisors restart a group's members in turns, whatever the cause."""
+"""Test that the members of a service group take turns to restart, whatever the cause.
+
+A restart is caused by a rollout, a changed secret or a changed bind (the addresses of a service
+that this one depends on). Each time a host leaves the load balancer, `healthy_counts` records how
+many others are healthy, so [2, 2, 2] means that three hosts restarted one at a time.
+"""
 
 import json
 
@@ -53,6 +58,7 @@ def list_incident_kinds(host):
 
 
 def use_secret(fleet, host, healthy_counts):
+    """Give all hosts an initial password, and reset `healthy_counts`."""
     set_password(host, "one", "--for", "h1,h2,h3")
     fleet.until_serving(password="one")
     fleet.wait(15)
@@ -62,11 +68,11 @@ def use_secret(fleet, host, healthy_counts):
 def test_a_new_bind_member_restarts_one_host_at_a_time(fleet):
     hosts, healthy_counts = start_group(fleet)
     add_database(hosts[1])
-    fleet.until("all hosts use it", lambda: count_with_two_databases(hosts) == 3)
+    fleet.until("all hosts use both databases", lambda: count_with_two_databases(hosts) == 3)
     assert healthy_counts == [2, 2, 2]
 
 
-def test_hosts_that_have_not_yet_seen_their_targets_become_healthy_still_take_turns(fleet):
+def test_hosts_with_stale_load_balancer_health_still_take_turns(fleet):
     hosts, healthy_counts = start_group(fleet)
     fleet.balancer.warm_up_s = 45  # By then, the hosts poll only every ten seconds.
     for host in hosts:
@@ -76,14 +82,14 @@ def test_hosts_that_have_not_yet_seen_their_targets_become_healthy_still_take_tu
     fleet.balancer.warm_up_s = 5
     healthy_counts.clear()
     add_database(hosts[1])
-    fleet.until("all hosts use it", lambda: count_with_two_databases(hosts) == 3)
+    fleet.until("all hosts use both databases", lambda: count_with_two_databases(hosts) == 3)
     assert healthy_counts == [2, 2, 2]
 
 
 def test_a_group_that_updates_at_once_also_applies_a_bind_at_once(fleet):
     hosts, healthy_counts = start_group(fleet, strategy="at-once")
     add_database(hosts[1])
-    fleet.until("all hosts use it", lambda: count_with_two_databases(hosts) == 3)
+    fleet.until("all hosts use both databases", lambda: count_with_two_databases(hosts) == 3)
     assert healthy_counts == [2, 1, 0]
 
 
@@ -102,7 +108,9 @@ def test_a_secret_that_breaks_the_service_stops_at_the_first_host(fleet):
     hosts, healthy_counts = start_group(fleet, files, policy={"progress_deadline": "1m"})
     use_secret(fleet, hosts[0], healthy_counts)
     set_password(hosts[0], "bad", "--revoke-old")
-    fleet.until("an incident", lambda: "degraded" in list_incident_kinds(hosts[0]), within_s=180)
+    fleet.until(
+        "an incident is opened", lambda: "degraded" in list_incident_kinds(hosts[0]), within_s=180
+    )
     assert healthy_counts == [2]
     (broken,) = (host for host in hosts if not host.serves())
     waiting = next(host for host in hosts if host.serves())
@@ -141,11 +149,11 @@ def test_a_rollout_and_a_bind_share_the_limit(fleet, rollout_first):
     fleet.until("a host restarts", lambda: healthy_counts)
     changes[not rollout_first]()
     fleet.until_serving(release="t/web/2/20260101000000")
-    fleet.until("all hosts use it", lambda: count_with_two_databases(hosts) == 3)
+    fleet.until("all hosts use both databases", lambda: count_with_two_databases(hosts) == 3)
     assert set(healthy_counts) == {2}
 
 
-def test_the_minority_of_a_partition_takes_no_turn(fleet):
+def test_minority_side_of_a_partition_does_not_restart(fleet):
     hosts, healthy_counts = start_group(fleet)
     second, third, first = hosts
     use_secret(fleet, first, healthy_counts)
@@ -154,7 +162,8 @@ def test_the_minority_of_a_partition_takes_no_turn(fleet):
     set_password(first, "two")
     set_password(second, "two")
     fleet.until(
-        "the majority", lambda: second.serves(password="two") and third.serves(password="two")
+        "the majority uses the new password",
+        lambda: second.serves(password="two") and third.serves(password="two"),
     )
     assert first.serves(password="one")
     fleet.heal()
@@ -163,7 +172,7 @@ def test_the_minority_of_a_partition_takes_no_turn(fleet):
 
 
 @pytest.mark.parametrize("strategy", ["rolling", "at-once"])
-def test_no_host_restarts_while_it_could_not_start_without_its_bind(fleet, strategy):
+def test_restart_is_deferred_while_a_required_bind_is_unavailable(fleet, strategy):
     hosts, healthy_counts = start_group(fleet, strategy=strategy)
     use_secret(fleet, hosts[0], healthy_counts)
     assert hosts[0].stead("svc", "stop", "db").returncode == 0
@@ -174,19 +183,19 @@ def test_no_host_restarts_while_it_could_not_start_without_its_bind(fleet, strat
     fleet.until_serving(password="two")
 
 
-def test_a_bind_for_another_release_delays_no_restart(fleet):
+def test_bind_that_the_release_does_not_use_delays_no_restart(fleet):
     hosts, healthy_counts = start_group(fleet, binds=["db:db.default", "cache:redis.default"])
     use_secret(fleet, hosts[0], healthy_counts)
     set_password(hosts[0], "two")
     fleet.until_serving(password="two")
 
 
-def test_a_turn_outlasts_its_supervisor(fleet):
+def test_turn_survives_a_supervisor_crash(fleet):
     hosts, healthy_counts = start_group(fleet)
     restarting = []
     fleet.balancer.on_deregister.append(restarting.append)
     add_database(hosts[1])
     fleet.until("a host drains", lambda: restarting)
     next(host for host in hosts if host.name == restarting[0]).kill_supervisor()
-    fleet.until("all hosts use it", lambda: count_with_two_databases(hosts) == 3)
+    fleet.until("all hosts use both databases", lambda: count_with_two_databases(hosts) == 3)
     assert set(healthy_counts) == {2}

@@ -1,4 +1,4 @@
-"""The event loop of simulated supervisors."""
+"""Test the virtual-time asyncio event loop on which simulated supervisors run."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.sim.virtual_loop import FIRST_S, VirtualClock, VirtualLoop
+from tests.support.sim.virtual_loop import INITIAL_TIME_S, VirtualClock, VirtualLoop
 
 
 @pytest.fixture
@@ -20,43 +20,42 @@ def loop() -> Iterator[VirtualLoop]:
 
 
 def test_the_clock_jumps_to_the_next_timer(loop: VirtualLoop) -> None:
-    """In the order of the timers, a year within a moment."""
-    seen = []
+    wake_times = []
 
-    async def sleeper(seconds: float) -> None:
+    async def sleep_and_record(seconds: float) -> None:
         await asyncio.sleep(seconds)
-        seen.append(round(loop.time() - FIRST_S, 2))
+        wake_times.append(round(loop.time() - INITIAL_TIME_S, 2))
 
-    async def both() -> None:
-        await asyncio.gather(sleeper(365 * 86400.0), sleeper(0.5))
+    async def sleep_concurrently() -> None:
+        await asyncio.gather(sleep_and_record(365 * 86400.0), sleep_and_record(0.5))
 
-    loop.run_until_complete(both())
-    assert seen == [0.5, 365 * 86400.0]
+    loop.run_until_complete(sleep_concurrently())
+    assert wake_times == [0.5, 365 * 86400.0]
 
 
-def test_the_clock_stands_still_while_a_thread_works(loop: VirtualLoop) -> None:
-    """Whose result would otherwise come after every time-out."""
+def test_clock_is_frozen_while_a_thread_is_running(loop: VirtualLoop) -> None:
+    """If the clock jumped, every timeout would expire before the thread could finish."""
 
-    async def answer() -> int:
-        done, goes_on = loop.create_future(), threading.Event()
-        loop.call_soon(goes_on.set)
+    async def wait_for_thread() -> int:
+        result, may_finish = loop.create_future(), threading.Event()
+        loop.call_soon(may_finish.set)
         threading.Thread(
-            target=lambda: (goes_on.wait(), loop.call_soon_threadsafe(done.set_result, 7)),
+            target=lambda: (may_finish.wait(), loop.call_soon_threadsafe(result.set_result, 7)),
             daemon=True,
         ).start()
         async with asyncio.timeout(0.001):
-            return await done
+            return await result
 
-    assert loop.run_until_complete(answer()) == 7
+    assert loop.run_until_complete(wait_for_thread()) == 7
     assert loop.run_until_complete(asyncio.to_thread(lambda: 8)) == 8
-    assert loop.time() == FIRST_S
+    assert loop.time() == INITIAL_TIME_S
 
 
-def test_a_wait_that_nothing_can_end_is_an_error(loop: VirtualLoop) -> None:
-    async def forever() -> None:
+def test_deadlock_raises_an_error(loop: VirtualLoop) -> None:
+    async def wait_forever() -> None:
         await loop.create_future()
 
-    work: Coroutine[Any, Any, None] = forever()
+    work: Coroutine[Any, Any, None] = wait_forever()
     task = loop.create_task(work)
     with pytest.raises(RuntimeError, match="no timer will wake one"):
         loop.run_until_complete(task)

@@ -1,9 +1,10 @@
-"""Several hosts that ask for certificates in virtual time: the decisions are the product's, the
-ring and the authority are simulated.
+"""Simulate several hosts that order and renew TLS certificates, in virtual time.
 
-Each host has its own copy of the records. Hosts that reach each other compare theirs at each step:
-the greater revision wins, ties are decided by content. The authority has the limits of Let's
-Encrypt, and refuses what exceeds them.
+The scheduling decisions come from the production code. The ring (the cluster of hosts) and the
+certificate authority (CA) are simulated.
+
+Each host has its own copy of the records. Connected hosts merge their copies at each step: the
+higher revision wins, and the content breaks ties. The CA enforces Let's Encrypt's rate limits.
 """
 
 from __future__ import annotations
@@ -30,14 +31,14 @@ CERTIFICATE_S = 90 * DAY
 
 @dataclass(frozen=True)
 class Document:
-    """`seen`: when this host got it."""
+    """One host's copy of the replicated certificate request for a domain."""
 
     revision: int
     request: CertificateRequest
-    seen: float
+    received_at: float
 
-    def follows(self, other: Document) -> bool:
-        """Whether the ring replaces the other one by this one."""
+    def supersedes(self, other: Document) -> bool:
+        """Return whether this copy wins over the other one in a merge."""
         if self.revision != other.revision or self.request is other.request:
             return self.revision > other.revision
         return repr(self.request) > repr(other.request)
@@ -45,55 +46,56 @@ class Document:
 
 @dataclass(frozen=True)
 class Order:
-    """`checks`: since when the authority has been asked to look."""
+    """An order in progress. `claim` is the record with which the host reserved the domain."""
 
     name: str
     claim: CertificateRequest
-    since: float
+    claimed_at: float
 
 
 @dataclass
 class Host:
     name: str
     alive: bool = True
-    part: int = 0  # hosts of one part of the network reach each other
-    clock_s: float = 0.0  # by which its clock is wrong
+    partition: int = 0  # Hosts in the same network partition can reach each other.
+    clock_skew_s: float = 0.0
     documents: dict[str, Document] = field(default_factory=dict)
-    certificates: dict[str, tuple[int, float]] = field(default_factory=dict)  # revision and begin
+    # The revision and the issue time of each domain's certificate.
+    certificates: dict[str, tuple[int, float]] = field(default_factory=dict)
     order: Order | None = None
 
 
 @dataclass
-class Authority:
-    """`wrong`: names that do not lead to the hosts."""
+class CertificateAuthority:
+    """A rate-limited CA. Validation fails for the `invalid_domains`."""
 
-    wrong: set[str] = field(default_factory=set)
-    away: bool = False
+    invalid_domains: set[str] = field(default_factory=set)
+    is_down: bool = False
     orders: list[tuple[float, str]] = field(default_factory=list)
     failures: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
     issued: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
-    refused: int = 0  # requests over a limit
+    rate_limited: int = 0  # The number of orders that exceeded a rate limit.
 
-    def ask(self, name: str, now: float) -> Problem | None:
-        """None: it issues a certificate."""
-        if self.away:
+    def order_certificate(self, name: str, now: float) -> Problem | None:
+        """Issue a certificate and return None, or return the reason for the failure."""
+        if self.is_down:
             return Problem(kind=ProblemKind.UNAVAILABLE, reason="no answer")
         limits = (
             ([at for at, _ in self.orders], 300, 3 * HOUR),
             (self.failures[name], 5, HOUR),
             (self.issued[name], 5, 7 * DAY),
         )
-        for times, most, within_s in limits:
+        for times, limit, within_s in limits:
             recent = [at for at in times if now - at < within_s]
-            if len(recent) >= most:
-                self.refused += 1
+            if len(recent) >= limit:
+                self.rate_limited += 1
                 return Problem(
                     kind=ProblemKind.RATE_LIMIT,
                     reason="too many",
                     retry_after_s=recent[0] + within_s - now,
                 )
         self.orders.append((now, name))
-        if name in self.wrong:
+        if name in self.invalid_domains:
             self.failures[name].append(now)
             return Problem(kind=ProblemKind.NAME, reason="another server answers")
         self.issued[name].append(now)
@@ -101,49 +103,64 @@ class Authority:
 
 
 class World:
+    """The hosts, the CA and the virtual clock."""
+
     def __init__(self, hosts: int, names: Iterable[str], seed: int = 0) -> None:
         self.now = START
         self.hosts = [Host(f"{number:02x}" * 4) for number in range(1, hosts + 1)]
-        self.authority = Authority()
-        self.chance = Random(seed)
+        self.authority = CertificateAuthority()
+        self.rng = Random(seed)
         for name in names:
             self.hosts[0].documents[name] = Document(1, CertificateRequest(changed_at=START), START)
 
-    # --- the ring
+    # --- The ring
 
     def gossip(self) -> None:
-        for one in self.hosts:
-            for other in self.hosts:
-                if one is not other and one.alive and other.alive and one.part == other.part:
-                    for name, document in one.documents.items():
-                        if name not in other.documents or document.follows(other.documents[name]):
-                            other.documents[name] = replace(document, seen=self.now)
-                    for name, certificate in one.certificates.items():
-                        other.certificates[name] = max(
-                            other.certificates.get(name, (0, 0.0)), certificate
+        """Merge the records of all hosts that can reach each other."""
+        for sender in self.hosts:
+            for receiver in self.hosts:
+                if (
+                    sender is not receiver
+                    and sender.alive
+                    and receiver.alive
+                    and sender.partition == receiver.partition
+                ):
+                    for name, document in sender.documents.items():
+                        if name not in receiver.documents or document.supersedes(
+                            receiver.documents[name]
+                        ):
+                            receiver.documents[name] = replace(document, received_at=self.now)
+                    for name, certificate in sender.certificates.items():
+                        receiver.certificates[name] = max(
+                            receiver.certificates.get(name, (0, 0.0)), certificate
                         )
 
     def put(self, host: Host, name: str, request: CertificateRequest) -> None:
         host.documents[name] = Document(host.documents[name].revision + 1, request, self.now)
 
-    # --- the hosts
+    # --- The hosts
 
-    def standings(self, host: Host) -> dict[str, DomainState]:
-        found = {}
+    def get_domain_states(self, host: Host) -> dict[str, DomainState]:
+        states = {}
         for name, document in host.documents.items():
-            _, begins = host.certificates.get(name, (0, 0.0))
-            ends = begins + CERTIFICATE_S if begins else 0.0
-            found[name] = DomainState(
-                request=document.request, age_s=self.now - document.seen, begins=begins, ends=ends
+            _, issued_at = host.certificates.get(name, (0, 0.0))
+            expires_at = issued_at + CERTIFICATE_S if issued_at else 0.0
+            states[name] = DomainState(
+                request=document.request,
+                age_s=self.now - document.received_at,
+                begins=issued_at,
+                ends=expires_at,
             )
-        return found
+        return states
 
-    def work(self, host: Host) -> None:
-        """A claim, a moment until the others know it, the request, and its result."""
-        wall_s, order = self.now + host.clock_s, host.order
+    def advance_order(self, host: Host) -> None:
+        """Take the next step: claim a domain, wait for the claim to spread, or place the order."""
+        wall_s, order = self.now + host.clock_skew_s, host.order
         if order is None:
-            living = [each.name for each in self.hosts if each.alive and each.part == host.part]
-            name = schedule.choose_domain(self.standings(host), host.name, living, wall_s)
+            living = [
+                peer.name for peer in self.hosts if peer.alive and peer.partition == host.partition
+            ]
+            name = schedule.choose_domain(self.get_domain_states(host), host.name, living, wall_s)
             if name is not None:
                 claim = schedule.mark_claimed(
                     host.documents[name].request, host.name, host.name, wall_s
@@ -151,10 +168,10 @@ class World:
                 self.put(host, name, claim)
                 host.order = Order(name, claim, self.now)
         elif host.documents[order.name].request != order.claim:
-            host.order = None  # another host was faster
-        elif self.now - order.since >= 4 * STEP_S:
+            host.order = None  # Another host was faster.
+        elif self.now - order.claimed_at >= 4 * STEP_S:
             host.order = None
-            problem = self.authority.ask(order.name, self.now)
+            problem = self.authority.order_certificate(order.name, self.now)
             if problem is None:
                 revision, _ = host.certificates.get(order.name, (0, 0.0))
                 host.certificates[order.name] = revision + 1, self.now
@@ -163,47 +180,47 @@ class World:
                 self.put(
                     host,
                     order.name,
-                    schedule.mark_failed(order.claim, problem, wall_s, self.chance.random()),
+                    schedule.mark_failed(order.claim, problem, wall_s, self.rng.random()),
                 )
 
     def stop(self, host: Host) -> None:
         host.alive, host.order = False, None
 
-    # --- time
+    # --- Time
 
     def run(self, seconds: float) -> None:
-        """Short steps while something happens, and jumps while nothing does."""
-        until = self.now + seconds
-        while self.now < until:
+        """Advance the clock, skipping the periods in which no certificate is due."""
+        deadline = self.now + seconds
+        while self.now < deadline:
             self.gossip()
             for host in self.hosts:
                 if host.alive:
-                    self.work(host)
-            self.now = min(until, self.now + max(STEP_S, self._idle_s()))
+                    self.advance_order(host)
+            self.now = min(deadline, self.now + max(STEP_S, self._seconds_until_due()))
 
-    def _idle_s(self) -> float:
+    def _seconds_until_due(self) -> float:
         living = [host for host in self.hosts if host.alive]
         if any(host.order is not None for host in living):
             return 0.0
         due = max(
-            schedule.seconds_since_due(each, self.now + host.clock_s)
+            schedule.seconds_since_due(state, self.now + host.clock_skew_s)
             for host in living
-            for each in self.standings(host).values()
+            for state in self.get_domain_states(host).values()
         )
-        # for long: failures of other names keep it waiting
+        # A domain that is long overdue is paused because other domains failed, so poll slowly.
         return -due if due < 0 else 2 * STEP_S if due < PAUSED_S else PAUSED_S
 
-    def valid(self, host: Host, name: str) -> bool:
-        _, begins = host.certificates.get(name, (0, 0.0))
-        return begins <= self.now < begins + CERTIFICATE_S
+    def has_valid_certificate(self, host: Host, name: str) -> bool:
+        _, issued_at = host.certificates.get(name, (0, 0.0))
+        return issued_at <= self.now < issued_at + CERTIFICATE_S
 
     @property
-    def living(self) -> list[Host]:
+    def live_hosts(self) -> list[Host]:
         return [host for host in self.hosts if host.alive]
 
-    def requests(self, name: str) -> int:
-        return sum(each == name for _, each in self.authority.orders)
+    def count_orders(self, name: str) -> int:
+        return sum(domain == name for _, domain in self.authority.orders)
 
 
-def stage_of(host: Host, name: str) -> Stage:
+def get_stage(host: Host, name: str) -> Stage:
     return host.documents[name].request.stage

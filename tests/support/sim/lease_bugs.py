@@ -1,4 +1,8 @@
-"""Deliberate bugs in the lease code, one at a time. The simulator must find each."""
+"""Deliberate bugs (mutations) in the leader election, which lease_seeds.py must detect.
+
+A leader holds a time-limited lease that a majority of electors grants in Paxos-style rounds. Bugs
+that random faults rarely trigger have a scripted scenario instead of seeds.
+"""
 
 from __future__ import annotations
 
@@ -19,91 +23,91 @@ from tests.support.sim import lease_seeds
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bug:
-    """Replaces attribute `name` of `where` by `lies`. `seeds` are some of those that find it."""
+    """A replacement for the attribute `name` of `target`. One of `seeds` must detect it."""
 
     title: str
-    where: Any
+    target: Any
     name: str
-    lies: Any
+    replacement: Any
     seeds: range = range(0)
-    story: Callable[[], None] | None = None  # for bugs that random faults find too rarely
+    scenario: Callable[[], None] | None = None  # For bugs that random faults find too rarely.
 
 
-def forgets_promises(
-    before: Callable[..., None],
+def forget_promises(
+    original: Callable[..., None],
 ) -> Callable[..., None]:
-    def init(self: Lease, me: MemberId, electorate: lease.Electorate, **more: Any) -> None:
-        before(self, me, electorate, **{**more, "promised": 0})
+    def init(self: Lease, me: MemberId, electorate: lease.Electorate, **options: Any) -> None:
+        original(self, me, electorate, **{**options, "promised": 0})
 
     return init
 
 
-def speaks_at_once(before: Callable[..., None]) -> Callable[..., None]:
-    def init(self: Lease, me: MemberId, electorate: lease.Electorate, **more: Any) -> None:
-        before(self, me, electorate, **{**more, "fresh": True})
+def skip_startup_wait(original: Callable[..., None]) -> Callable[..., None]:
+    def init(self: Lease, me: MemberId, electorate: lease.Electorate, **options: Any) -> None:
+        original(self, me, electorate, **{**options, "fresh": True})
 
     return init
 
 
-def accepts_whatever(self: Lease, member: MemberId, round_: int) -> bool:
+def accept_any_proposal(self: Lease, member: MemberId, round_: int) -> bool:
     return True
 
 
-def ignores_the_holder(self: Lease, now: float, votes: Mapping[MemberId, Snapshot]) -> None:
-    mine = self.state
-    given = [
-        said
-        for said in votes.values()
-        if said.promised == mine.round and said.promised_to == self.me
+def ignore_current_holder(self: Lease, now: float, votes: Mapping[MemberId, Snapshot]) -> None:
+    state = self.state
+    promises = [
+        vote
+        for vote in votes.values()
+        if vote.promised == state.round and vote.promised_to == self.me
     ]
-    if len(given) >= self.electorate.majority:
+    if len(promises) >= self.electorate.majority:
         self.round_started_at = now
-        self.state = replace(mine, phase=Phase.PROPOSE, token=mine.token or mine.round)
+        self.state = replace(state, phase=Phase.PROPOSE, token=state.token or state.round)
 
 
-def never_looks_at_its_clock(self: Lease, now: float) -> int | None:
+def ignore_expiry(self: Lease, now: float) -> int | None:
     return self.state.token if self._is_holding else None
 
 
 IDS = tuple(bytes([number]) * 16 for number in range(3))
 
 
-def look(
+def update_elector(
     leases: Mapping[MemberId, Lease],
-    one: MemberId,
+    member_id: MemberId,
     now: float,
-    hears: tuple[MemberId, ...],
-    unfit: str = "",
+    reachable: tuple[MemberId, ...],
+    ineligible_reason: str = "",
 ) -> None:
-    snapshots = {other: leases[other].state for other in hears if other != one}
-    leases[one].update(
+    """Update one elector with the current state of the reachable electors."""
+    snapshots = {other: leases[other].state for other in reachable if other != member_id}
+    leases[member_id].update(
         now,
         snapshots,
         lease.LeaseOrders(),
         suitability=0,
-        alive=frozenset(hears),
-        ineligible_reason=unfit,
+        alive=frozenset(reachable),
+        ineligible_reason=ineligible_reason,
     )
 
 
-def after_a_grant(electorate: lease.Electorate) -> dict[MemberId, Lease]:
-    """Three electors at time 0. The first has just gained the lease."""
+def elect_first_member(electorate: lease.Electorate) -> dict[MemberId, Lease]:
+    """Return three electors at time 0, the first of which has just acquired the lease."""
     leases = {
-        one: Lease(one, electorate, promised=0, now=0.0, rng=Random(1), fresh=True) for one in IDS
+        member_id: Lease(member_id, electorate, promised=0, now=0.0, rng=Random(1), fresh=True)
+        for member_id in IDS
     }
-    for one in IDS:
-        leases[one].next_request_at = -60.0 if one == IDS[0] else 1e9
+    for member_id in IDS:
+        leases[member_id].next_request_at = -60.0 if member_id == IDS[0] else 1e9
     for _ in range(4):
-        for one in IDS:
-            look(leases, one, 0.0, IDS)
+        for member_id in IDS:
+            update_elector(leases, member_id, 0.0, IDS)
     assert leases[IDS[0]].get_held_token(0.0) is not None
     return leases
 
 
-def a_slow_holder_among_fast_acceptors() -> None:
-    """The holder is isolated directly after its grant. It must stop before a majority has released
-    the lease.
-    """
+def check_clock_drift() -> None:
+    """Check that an isolated holder with a slow clock stops before the others expire its lease."""
     rates = dict(
         zip(
             IDS,
@@ -112,46 +116,51 @@ def a_slow_holder_among_fast_acceptors() -> None:
         )
     )
     for preset in (LAN, LOCAL):
-        leases = after_a_grant(lease.Electorate(1, IDS, preset.lease_s))
+        leases = elect_first_member(lease.Electorate(1, IDS, preset.lease_s))
         for step in range(3000):
-            real = step / 100
+            true_time = step / 100
             for other in IDS[1:]:
-                look(leases, other, real * rates[other], IDS[1:])
+                update_elector(leases, other, true_time * rates[other], IDS[1:])
             if all(not leases[other].state.accepted for other in IDS[1:]):
-                if leases[IDS[0]].get_held_token(real * rates[IDS[0]]) is not None:
-                    raise lease_seeds.Failed(
+                if leases[IDS[0]].get_held_token(true_time * rates[IDS[0]]) is not None:
+                    raise lease_seeds.SeedError(
                         0, "one holder", "others may gain a lease that is still held", []
                     )
                 break
 
 
-def a_restart_after_a_change_on_a_host_with_another_preset() -> None:
-    """The electorate changes after a grant, the holder is isolated, and the others restart. They
-    must not elect meanwhile.
+def check_restart_after_electorate_change() -> None:
+    """Check that restarted electors grant no lease while an isolated holder still has one.
+
+    Before the restart, the electorate is changed on a host that prefers shorter leases.
     """
-    before = lease.Electorate(1, IDS, LAN.lease_s)
-    leases = after_a_grant(before)
-    later = lease.Electorate(2, IDS, lease.next_lease_s(before, LOCAL.lease_s))
+    old_electorate = lease.Electorate(1, IDS, LAN.lease_s)
+    leases = elect_first_member(old_electorate)
+    new_electorate = lease.Electorate(2, IDS, lease.next_lease_s(old_electorate, LOCAL.lease_s))
     for other in IDS[1:]:
         leases[other] = Lease(
-            other, later, promised=leases[other].state.promised, now=0.0, rng=Random(1)
+            other, new_electorate, promised=leases[other].state.promised, now=0.0, rng=Random(1)
         )
     for step in range(600):
         for other in IDS[1:]:
-            look(leases, other, step / 10, IDS[1:])
+            update_elector(leases, other, step / 10, IDS[1:])
         if (
             len(
-                holders := [one for one in IDS if leases[one].get_held_token(step / 10) is not None]
+                holders := [
+                    member_id
+                    for member_id in IDS
+                    if leases[member_id].get_held_token(step / 10) is not None
+                ]
             )
             > 1
         ):
-            raise lease_seeds.Failed(
+            raise lease_seeds.SeedError(
                 0, "one holder", f"{len(holders)} hold it after {step / 10} s", []
             )
-    assert holders, "the others elect after the silence"
+    assert holders, "the restarted electors never elected a leader"
 
 
-def an_old_proposal_after_a_newer_promise() -> None:
+def check_stale_proposal() -> None:
     """An elector that has promised round 5 to one member must not accept round 3 of another."""
     elector = Lease(
         IDS[0], lease.Electorate(1, IDS), promised=0, now=0.0, rng=Random(1), fresh=True
@@ -163,131 +172,139 @@ def an_old_proposal_after_a_newer_promise() -> None:
             0.0, {member: snapshot}, lease.LeaseOrders(), suitability=0, alive=frozenset(IDS)
         )
     if elector.state.accepted:
-        raise lease_seeds.Failed(0, "one holder", "the promise of a round was broken", [])
+        raise lease_seeds.SeedError(0, "one holder", "the promise of a round was broken", [])
 
 
-def a_service_that_stays_down() -> None:
-    """Its host must give the lease back."""
-    leases = after_a_grant(lease.Electorate(1, IDS))
+def check_ineligible_holder() -> None:
+    """Check that a host releases the lease if its service stays down."""
+    leases = elect_first_member(lease.Electorate(1, IDS))
     for now in range(1, 40):
-        for one in IDS:
-            look(leases, one, float(now), IDS, unfit="its service is down" if one == IDS[0] else "")
+        for member_id in IDS:
+            update_elector(
+                leases,
+                member_id,
+                float(now),
+                IDS,
+                ineligible_reason="its service is down" if member_id == IDS[0] else "",
+            )
     if leases[IDS[0]].get_held_token(39.0) is not None:
-        raise lease_seeds.Failed(0, "who leads can lead", "a host without the service leads", [])
+        raise lease_seeds.SeedError(
+            0, "the leader is eligible", "a host without the service leads", []
+        )
 
 
-def counts_what_is_not_on_disk(self: lease_seeds.Elector) -> bool:
-    """The disk rejects a vote that is counted anyway: the next process does not know it."""
+def ignore_write_failure(self: lease_seeds.Elector) -> bool:
+    """Report a failed write as successful, so that the vote is forgotten after a restart."""
     if self.ring.world.now >= self.full_until:
         return True
 
-    self.ring.world.after(0.0, forget, self, self.disk)
+    self.ring.world.after(0.0, revert_disk, self, self.disk)
     return True
 
 
-def forget(elector: lease_seeds.Elector, disk: int) -> None:
+def revert_disk(elector: lease_seeds.Elector, disk: int) -> None:
     elector.disk = disk
 
 
 BUGS = [
     Bug(
         title="a vote counts though the disk refused it",
-        where=lease_seeds.Elector,
-        name="saves",
-        lies=counts_what_is_not_on_disk,
+        target=lease_seeds.Elector,
+        name="can_write",
+        replacement=ignore_write_failure,
         seeds=range(31, 41),
     ),
     Bug(
         title="promises kept in memory only",
         seeds=range(1, 9),
-        where=Lease,
+        target=Lease,
         name="__init__",
-        lies=forgets_promises(Lease.__init__),
+        replacement=forget_promises(Lease.__init__),
     ),
     Bug(
-        title="no silence after a restart",
-        story=a_restart_after_a_change_on_a_host_with_another_preset,
-        where=Lease,
+        title="electors vote immediately after a restart",
+        scenario=check_restart_after_electorate_change,
+        target=Lease,
         name="__init__",
-        lies=speaks_at_once(Lease.__init__),
+        replacement=skip_startup_wait(Lease.__init__),
     ),
     Bug(
-        title="what was promised to others is accepted",
-        story=an_old_proposal_after_a_newer_promise,
-        where=Lease,
+        title="a proposal is accepted despite a newer promise",
+        scenario=check_stale_proposal,
+        target=Lease,
         name="_may_accept",
-        lies=accepts_whatever,
+        replacement=accept_any_proposal,
     ),
     Bug(
         title="no margin for drift",
-        story=a_slow_holder_among_fast_acceptors,
-        where=lease,
+        scenario=check_clock_drift,
+        target=lease,
         name="LEASE_DRIFT",
-        lies=0.0,
+        replacement=0.0,
     ),
     Bug(
-        title="a lease that others hold is not looked at",
+        title="another member's lease is ignored",
         seeds=range(37, 48, 5),
-        where=Lease,
+        target=Lease,
         name="_on_promises",
-        lies=ignores_the_holder,
+        replacement=ignore_current_holder,
     ),
     Bug(
-        title="a stopped process does not look at its clock",
+        title="a paused holder does not notice that its lease expired",
         seeds=range(7, 10),
-        where=Lease,
+        target=Lease,
         name="get_held_token",
-        lies=never_looks_at_its_clock,
+        replacement=ignore_expiry,
     ),
     Bug(
-        title="who cannot lead keeps the lease",
-        story=a_service_that_stays_down,
-        where=lease,
+        title="an ineligible holder keeps the lease",
+        scenario=check_ineligible_holder,
+        target=lease,
         name="INELIGIBLE_GRACE_FRACTION",
-        lies=1e9,
+        replacement=1e9,
     ),
     Bug(
         title="a later electorate has leases of another duration",
-        story=a_restart_after_a_change_on_a_host_with_another_preset,
-        where=lease,
+        scenario=check_restart_after_electorate_change,
+        target=lease,
         name="next_lease_s",
-        lies=lambda before, preset_s: preset_s,
+        replacement=lambda original, preset_s: preset_s,
     ),
     Bug(
         title="half is a majority",
         seeds=range(1, 9),
-        where=lease.Electorate,
+        target=lease.Electorate,
         name="majority",
-        lies=property(lambda self: max(1, len(self.members) // 2)),
+        replacement=property(lambda self: max(1, len(self.members) // 2)),
     ),
 ]
 
 
 @contextmanager
-def planted(bug: Bug) -> Iterator[None]:
-    before = (
-        getattr(bug.where, bug.name)
-        if not isinstance(bug.where, type)
-        else bug.where.__dict__[bug.name]
+def plant_bug(bug: Bug) -> Iterator[None]:
+    original = (
+        getattr(bug.target, bug.name)
+        if not isinstance(bug.target, type)
+        else bug.target.__dict__[bug.name]
     )
-    setattr(bug.where, bug.name, bug.lies)
+    setattr(bug.target, bug.name, bug.replacement)
     try:
         yield
     finally:
-        setattr(bug.where, bug.name, before)
+        setattr(bug.target, bug.name, original)
 
 
-def found(bug: Bug, seeds: range | None = None) -> int | None:
-    """The first seed that finds the bug."""
-    with planted(bug):
-        if bug.story is not None:
+def detect_bug(bug: Bug, seeds: range | None = None) -> int | None:
+    """Return the first seed that detects the bug, 0 if its scenario does, or None."""
+    with plant_bug(bug):
+        if bug.scenario is not None:
             try:
-                bug.story()
-            except lease_seeds.Failed:
+                bug.scenario()
+            except lease_seeds.SeedError:
                 return 0
         for seed in bug.seeds if seeds is None else seeds:
             try:
                 lease_seeds.run_seed(seed)
-            except lease_seeds.Failed:
+            except lease_seeds.SeedError:
                 return seed
     return None

@@ -1,15 +1,15 @@
-"""Leases with random faults: never two holders, tokens that only increase, and a holder after the
-faults.
+"""Simulate leader elections with random faults.
 
-python -m tests.support.sim.lease_seeds --from 0 --count 5000 --jobs 2
-python -m tests.support.sim.lease_seeds --seed 17
+    python -m tests.support.sim.lease_seeds --from 0 --count 5000 --jobs 2
+    python -m tests.support.sim.lease_seeds --seed 17
 
-Every fifth seed has leases of 8 s, as on a local network, the others of 20 s.
+A leader holds a time-limited lease from a majority of the voting hosts (the electorate). There must
+never be two holders, fencing tokens must increase, and a leader must emerge after the faults.
 
-Each elector reads snapshots of the others that are late, lost or outdated. Clocks run at different
-speeds. Processes pause, crash with their disk, or all restart together. Disks reject writes for a
-while. The electorate changes by one member at a time. A paused process is checked when it reads its
-clock again.
+Electors exchange snapshots of their state, which can be late or lost. Clocks drift, processes pause
+or crash, disks fill up, and the electorate changes by one member at a time. A paused process counts
+as a holder if it would use its token on resuming. Leases last 8 s for every fifth seed, and 20 s
+otherwise.
 """
 
 from __future__ import annotations
@@ -30,41 +30,41 @@ from supervisor.cluster.lease.core.lease import (
     Snapshot,
 )
 from supervisor.gossip.presets import LAN, LOCAL
-from tests.support.sim.gossip.checkers import Broken
+from tests.support.sim.gossip.checkers import InvariantError
 from tests.support.sim.seed_runner import main
 from tests.support.sim.world import World
 
-SUFFER_S: Final = 300.0
-END_S: Final = 150.0
+FAULT_PHASE_S: Final = 300.0
+ELECTION_TIMEOUT_S: Final = 150.0
 
 
 class Elector:
-    """One host: its disk, its process, and the received snapshots."""
+    """A voting host, with its disk, its process and the snapshots it has received."""
 
-    def __init__(self, ring: Electors, name: str) -> None:
+    def __init__(self, ring: ElectorGroup, name: str) -> None:
         self.ring, self.name = ring, name
         self.id = name.encode().ljust(16, b".")
-        chance = ring.world.chance
-        self.rate = 1 + 0.98 * LEASE_DRIFT * chance.choice([-1.0, 1.0, chance.uniform(-1, 1)])
-        self.zero = chance.uniform(0, 1e6)
-        self.disk = 0
-        self.voted = False
+        rng = ring.world.chance
+        self.clock_rate = 1 + 0.98 * LEASE_DRIFT * rng.choice([-1.0, 1.0, rng.uniform(-1, 1)])
+        self.clock_offset = rng.uniform(0, 1e6)
+        self.disk = 0  # The highest promised round that is stored on disk.
+        self.has_voted = False
         self.lease: Lease | None = None
         self.snapshots: dict[bytes, Snapshot] = {}
-        self.numbers: dict[bytes, int] = {}
-        self.number = 0
+        self.received_sequences: dict[bytes, int] = {}
+        self.sequence = 0
         self.paused = False
-        self.suits = chance.randrange(3)
-        self.cut = False
-        self.full_until = 0.0  # its disk rejects writes until then
-        self.unfit = ""  # the reason why its service cannot lead
+        self.suitability = rng.randrange(3)
+        self.has_stale_electorate = False
+        self.full_until = 0.0  # The disk rejects writes until this time.
+        self.ineligible_reason = ""
 
     @property
     def up(self) -> bool:
         return self.lease is not None and not self.paused
 
-    def local(self) -> float:
-        return self.zero + self.rate * self.ring.world.now
+    def local_time(self) -> float:
+        return self.clock_offset + self.clock_rate * self.ring.world.now
 
     def start(self) -> None:
         if self.lease is None:
@@ -72,149 +72,169 @@ class Elector:
                 self.id,
                 self.ring.electorate,
                 promised=self.disk,
-                now=self.local(),
+                now=self.local_time(),
                 rng=self.ring.world.chance,
-                fresh=not self.voted,
+                fresh=not self.has_voted,
             )
-            self.snapshots, self.numbers = {}, {}
-            self.number += 1  # the snapshot of the new process replaces that of the last one
+            self.snapshots, self.received_sequences = {}, {}
+            self.sequence += 1  # The snapshot of the new process replaces that of the last one.
 
     def crash(self) -> None:
         self.lease = None
 
-    def look(self) -> None:
+    def tick(self) -> None:
+        """Run one step of the protocol, persist any new promise, and publish the new state."""
         if self.lease is None or self.paused:
             return
-        self.lease.adopt_electorate(self.ring.electorate_seen_by(self), self.local())
+        self.lease.adopt_electorate(self.ring.electorate_seen_by(self), self.local_time())
         alive = frozenset(
             other.id
-            for other in self.ring.all.values()
-            if other is self or (other.up and not self.ring.apart(self, other))
+            for other in self.ring.electors.values()
+            if other is self or (other.up and not self.ring.are_partitioned(self, other))
         )
         before = copy(self.lease)
-        if self.ring.eager:  # the time of requests does not matter for safety
+        if self.ring.eager:  # Request as often as possible, which must not affect safety.
             self.lease.next_request_at = (
-                min(self.lease.next_request_at, self.local() - 60.0)
-                if self.lease.cooldown_until <= self.local()
+                min(self.lease.next_request_at, self.local_time() - 60.0)
+                if self.lease.cooldown_until <= self.local_time()
                 else self.lease.next_request_at
             )
         self.lease.update(
-            self.local(),
+            self.local_time(),
             self.snapshots,
-            self.ring.wish,
-            suitability=self.suits,
+            self.ring.orders,
+            suitability=self.suitability,
             alive=alive,
-            ineligible_reason=self.unfit,
+            ineligible_reason=self.ineligible_reason,
         )
         if self.lease.state.promised != self.disk:
-            if not self.saves():
-                # like the driver: without a successful write nothing has happened
+            if not self.can_write():
+                # As in production, a failed write discards the update.
                 self.lease = before
                 return
-            self.disk, self.voted = self.lease.state.promised, True
+            self.disk, self.has_voted = self.lease.state.promised, True
         self.ring.check()
         if self.lease.state != before.state:
-            self.number += 1
+            self.sequence += 1
             self.ring.publish(self)
 
-    def saves(self) -> bool:
-        """Whether the disk accepts a promise now."""
+    def can_write(self) -> bool:
+        """Return whether the disk currently accepts writes."""
         return self.ring.world.now >= self.full_until
 
-    def holds(self) -> int | None:
-        """The token that its process would use if it read its clock now."""
-        return self.lease.get_held_token(self.local()) if self.lease is not None else None
+    def get_token(self) -> int | None:
+        """Return the fencing token if this elector holds the lease according to its own clock."""
+        return self.lease.get_held_token(self.local_time()) if self.lease is not None else None
 
 
-class Electors:
+class ElectorGroup:
     """All electors, and the network between them."""
 
     def __init__(self, seed: int, count: int) -> None:
         self.world = World(seed)
-        chance = Random(seed)
-        self.loss, self.delay_s = chance.choice([0.0, 0.1, 0.4]), chance.choice([0.05, 0.3, 1.0])
-        self.eager = chance.random() < 0.5
-        self.all = {name: Elector(self, name) for name in (f"e{number}" for number in range(count))}
+        rng = Random(seed)
+        self.loss, self.delay_s = rng.choice([0.0, 0.1, 0.4]), rng.choice([0.05, 0.3, 1.0])
+        self.eager = rng.random() < 0.5
+        self.electors = {
+            name: Elector(self, name) for name in (f"e{number}" for number in range(count))
+        }
         self.electorate = Electorate(
-            1, tuple(each.id for each in self.all.values()), (LAN if seed % 5 else LOCAL).lease_s
+            1,
+            tuple(member.id for member in self.electors.values()),
+            (LAN if seed % 5 else LOCAL).lease_s,
         )
         self.pending = self.electorate
-        self.wish = LeaseOrders()
+        self.orders = LeaseOrders()
         self.sides: dict[str, int] = {}
         self.granted: dict[int, str] = {}
-        self.greatest = 0
+        self.highest_token = 0
         self.lines: list[str] = []
         self.checks = 0
-        for elector in self.all.values():
+        for elector in self.electors.values():
             elector.start()
-            self.world.after(chance.random(), self._look, elector)
-            self.world.after(chance.random(), self._repeat, elector)
+            self.world.after(rng.random(), self._tick, elector)
+            self.world.after(rng.random(), self._resend_state, elector)
 
     def electorate_seen_by(self, elector: Elector) -> Electorate:
         return (
-            self.electorate if elector.cut and self.pending is not self.electorate else self.pending
+            self.electorate
+            if elector.has_stale_electorate and self.pending is not self.electorate
+            else self.pending
         )
 
-    def _look(self, elector: Elector) -> None:
-        elector.look()
+    def _tick(self, elector: Elector) -> None:
+        elector.tick()
         self.world.after(
-            self.world.chance.uniform(0.1, 0.4) * (0.2 if self.eager else 1.0), self._look, elector
+            self.world.chance.uniform(0.1, 0.4) * (0.2 if self.eager else 1.0), self._tick, elector
         )
 
-    def _repeat(self, elector: Elector) -> None:
-        """Send the complete state now and then, so that lost updates arrive in the end."""
+    def _resend_state(self, elector: Elector) -> None:
+        """Resend the state periodically, so that lost updates eventually arrive."""
         if elector.up:
-            self.publish(elector, sure=True)
-        self.world.after(self.world.chance.uniform(2, 6), self._repeat, elector)
+            self.publish(elector, is_reliable=True)
+        self.world.after(self.world.chance.uniform(2, 6), self._resend_state, elector)
 
-    def apart(self, one: Elector, other: Elector) -> bool:
+    def are_partitioned(self, one: Elector, other: Elector) -> bool:
         return self.sides.get(one.name, 0) != self.sides.get(other.name, 0)
 
-    def publish(self, source: Elector, *, sure: bool = False) -> None:
+    def publish(self, source: Elector, *, is_reliable: bool = False) -> None:
         assert source.lease is not None
-        for other in self.all.values():
-            if other is not source and (sure or self.world.chance.random() >= self.loss):
+        for other in self.electors.values():
+            if other is not source and (is_reliable or self.world.chance.random() >= self.loss):
                 delay_s = self.world.chance.expovariate(1 / self.delay_s)
                 self.world.after(
-                    delay_s, self._arrive, source, other, source.number, source.lease.state
+                    delay_s, self._deliver, source, other, source.sequence, source.lease.state
                 )
 
-    def _arrive(self, source: Elector, other: Elector, number: int, snapshot: Snapshot) -> None:
-        if other.up and not self.apart(source, other) and number > other.numbers.get(source.id, -1):
-            other.numbers[source.id], other.snapshots[source.id] = number, snapshot
+    def _deliver(self, source: Elector, other: Elector, number: int, snapshot: Snapshot) -> None:
+        if (
+            other.up
+            and not self.are_partitioned(source, other)
+            and number > other.received_sequences.get(source.id, -1)
+        ):
+            other.received_sequences[source.id], other.snapshots[source.id] = number, snapshot
 
     def check(self) -> None:
-        """Safety, after every decision."""
+        """Check that there is at most one holder, and that tokens increase and are unique."""
         self.checks += 1
-        holding = [
-            (each.name, token) for each in self.all.values() if (token := each.holds()) is not None
+        holders = [
+            (elector.name, token)
+            for elector in self.electors.values()
+            if (token := elector.get_token()) is not None
         ]
-        if len(holding) > 1:
-            raise Broken("one holder", f"{holding}")
-        for name, token in holding:
+        if len(holders) > 1:
+            raise InvariantError("one holder", f"{holders}")
+        for name, token in holders:
             if token not in self.granted:
                 self.lines.append(f"{self.world.now:8.2f} {name} holds {token}")
-                if token < self.greatest:
-                    raise Broken("tokens only grow", f"{name} holds {token} after {self.greatest}")
-                self.granted[token], self.greatest = name, token
+                if token < self.highest_token:
+                    raise InvariantError(
+                        "tokens only grow", f"{name} holds {token} after {self.highest_token}"
+                    )
+                self.granted[token], self.highest_token = name, token
             if self.granted[token] != name:
-                raise Broken(
+                raise InvariantError(
                     "tokens never repeat", f"{name} holds {token}, which {self.granted[token]} had"
                 )
 
     def holder(self) -> str | None:
-        return next((each.name for each in self.all.values() if each.holds() is not None), None)
+        return next(
+            (elector.name for elector in self.electors.values() if elector.get_token() is not None),
+            None,
+        )
 
 
 class LeaseFaults:
-    def __init__(self, ring: Electors) -> None:
-        self.ring, self.over = ring, False
-        self.dice = Random(ring.all["e0"].zero)
+    """An injector of random faults and operator commands."""
 
-    def something(self) -> None:
-        if self.over:
+    def __init__(self, ring: ElectorGroup) -> None:
+        self.ring, self.is_finished = ring, False
+        self.service_rng = Random(ring.electors["e0"].clock_offset)
+
+    def inject_random_fault(self) -> None:
+        if self.is_finished:
             return
-        ring, chance = self.ring, self.ring.world.chance
+        ring, rng = self.ring, self.ring.world.chance
         kinds: list[Callable[[], None]] = [
             *[self.crash] * 4,
             *[self.pause] * 3,
@@ -222,120 +242,123 @@ class LeaseFaults:
             self.restart_all,
             self.step_down,
             self.pin,
-            self.elect,
-            self.fill,
+            self.change_electorate,
+            self.fill_disk,
         ]
-        chance.choice(kinds)()
-        ring.world.after(chance.uniform(1, 20), self.something)
+        rng.choice(kinds)()
+        ring.world.after(rng.uniform(1, 20), self.inject_random_fault)
 
-    def one(self) -> Elector:
-        """A random elector, most often the holder."""
+    def choose_elector(self) -> Elector:
+        """Return a random elector, with a preference for the holder."""
         ring = self.ring
         name = ring.holder()
         return (
-            ring.all[name]
+            ring.electors[name]
             if name is not None and ring.world.chance.random() < 0.6
-            else ring.world.chance.choice(list(ring.all.values()))
+            else ring.world.chance.choice(list(ring.electors.values()))
         )
 
     def note(self, text: str) -> None:
         self.ring.lines.append(f"{self.ring.world.now:8.2f} {text}")
 
-    def fall(self) -> None:
-        """Services fail and recover in addition to the other faults, with separate random
-        numbers.
-        """
-        ring, chance = self.ring, self.dice
-        if self.over:
+    def fail_services(self) -> None:
+        """Make services fail and recover, using a separate random number generator."""
+        ring, rng = self.ring, self.service_rng
+        if self.is_finished:
             return
-        for each in ring.all.values():
-            each.unfit = "its service is down" if chance.random() < 0.3 else ""
-        ring.world.after(chance.uniform(2, 60), self.fall)
+        for elector in ring.electors.values():
+            elector.ineligible_reason = "its service is down" if rng.random() < 0.3 else ""
+        ring.world.after(rng.uniform(2, 60), self.fail_services)
 
     def crash(self) -> None:
-        elector = self.one()
+        elector = self.choose_elector()
         elector.crash()
         self.note(f"{elector.name} crashes")
         self.ring.world.after(self.ring.world.chance.choice([0.2, 2, 15, 60]), elector.start)
 
     def pause(self) -> None:
-        elector = self.one()
+        elector = self.choose_elector()
         elector.paused = True
         self.note(f"{elector.name} is paused")
 
-        def go_on() -> None:
+        def resume() -> None:
             elector.paused = False
 
-        self.ring.world.after(self.ring.world.chance.uniform(1, 60), go_on)
+        self.ring.world.after(self.ring.world.chance.uniform(1, 60), resume)
 
     def partition(self) -> None:
         """Split the electors into halves, or isolate the holder."""
-        chance, holder = self.ring.world.chance, self.ring.holder()
-        alone = holder is not None and chance.random() < 0.5
+        rng, holder = self.ring.world.chance, self.ring.holder()
+        isolates_holder = holder is not None and rng.random() < 0.5
         self.ring.sides = {
-            name: int(name == holder) if alone else chance.randrange(2) for name in self.ring.all
+            name: int(name == holder) if isolates_holder else rng.randrange(2)
+            for name in self.ring.electors
         }
         self.note(f"partition {self.ring.sides}")
-        self.ring.world.after(chance.uniform(5, 60), self.ring.sides.clear)
+        self.ring.world.after(rng.uniform(5, 60), self.ring.sides.clear)
 
     def restart_all(self) -> None:
         self.note("all restart")
-        for elector in self.ring.all.values():
+        for elector in self.ring.electors.values():
             elector.crash()
             self.ring.world.after(self.ring.world.chance.uniform(0.1, 3), elector.start)
 
-    def fill(self) -> None:
-        elector = self.one()
+    def fill_disk(self) -> None:
+        elector = self.choose_elector()
         elector.full_until = self.ring.world.now + self.ring.world.chance.uniform(5, 60)
         self.note(f"the disk of {elector.name} is full")
 
     def step_down(self) -> None:
-        self.ring.wish = LeaseOrders(step_down_token=self.ring.greatest)
-        self.note(f"{self.ring.greatest} is to step down")
+        self.ring.orders = LeaseOrders(step_down_token=self.ring.highest_token)
+        self.note(f"{self.ring.highest_token} is to step down")
 
     def pin(self) -> None:
-        chance = self.ring.world.chance
-        pinned = chance.choice(list(self.ring.all.values()))
-        self.ring.wish = LeaseOrders(pinned=pinned.id)
+        rng = self.ring.world.chance
+        pinned = rng.choice(list(self.ring.electors.values()))
+        self.ring.orders = LeaseOrders(pinned=pinned.id)
         self.note(f"{pinned.name} is pinned")
 
-        def off() -> None:
-            self.ring.wish = LeaseOrders()
+        def unpin() -> None:
+            self.ring.orders = LeaseOrders()
 
-        self.ring.world.after(chance.uniform(5, 60), off)
+        self.ring.world.after(rng.uniform(5, 60), unpin)
 
-    def elect(self) -> None:
+    def change_electorate(self) -> None:
         """Add or remove one elector, after a majority has adopted the previous electorate."""
-        ring, chance = self.ring, self.ring.world.chance
-        now = ring.pending
-        follow = [
-            each
-            for each in ring.all.values()
-            if each.lease is not None and each.lease.electorate.revision == now.revision
+        ring, rng = self.ring, self.ring.world.chance
+        current = ring.pending
+        up_to_date = [
+            elector
+            for elector in ring.electors.values()
+            if elector.lease is not None and elector.lease.electorate.revision == current.revision
         ]
-        if sum(each.id in now.members for each in follow) < now.majority:
+        if sum(elector.id in current.members for elector in up_to_date) < current.majority:
             return
-        out = [each.id for each in ring.all.values() if each.id not in now.members]
-        members = list(now.members)
-        if out and chance.random() < 0.6:
-            members.append(chance.choice(out))
+        outsiders = [
+            elector.id for elector in ring.electors.values() if elector.id not in current.members
+        ]
+        members = list(current.members)
+        if outsiders and rng.random() < 0.6:
+            members.append(rng.choice(outsiders))
         elif len(members) > 2:
-            members.remove(chance.choice(members))
+            members.remove(rng.choice(members))
         else:
             return
-        # the host on which it changes has another preset
-        other = LAN if now.lease_s == LOCAL.lease_s else LOCAL
+        # The change is made on a host that prefers a different lease duration.
+        preset = LAN if current.lease_s == LOCAL.lease_s else LOCAL
         ring.electorate, ring.pending = (
-            now,
-            Electorate(now.revision + 1, tuple(members), lease.next_lease_s(now, other.lease_s)),
+            current,
+            Electorate(
+                current.revision + 1, tuple(members), lease.next_lease_s(current, preset.lease_s)
+            ),
         )
-        for each in ring.all.values():
-            each.cut = chance.random() < 0.4
+        for elector in ring.electors.values():
+            elector.has_stale_electorate = rng.random() < 0.4
 
-            def reconnect(each: Elector = each) -> None:
-                each.cut = False
+            def reconnect(elector: Elector = elector) -> None:
+                elector.has_stale_electorate = False
 
-            ring.world.after(chance.uniform(0, 30), reconnect)
+            ring.world.after(rng.uniform(0, 30), reconnect)
         self.note(f"electorate {ring.pending.revision} of {len(members)}")
 
 
@@ -347,74 +370,87 @@ class Run:
     ended_s: float
 
 
-class Failed(AssertionError):  # noqa: N818 - a finding, not an error of ours
+class SeedError(AssertionError):
+    """A seed's violation of the invariant `rule`, with the command to replay it."""
+
     def __init__(self, seed: int, rule: str, text: str, lines: list[str]) -> None:
-        story = "\n  ".join(lines[-40:])
+        log_tail = "\n  ".join(lines[-40:])
         super().__init__(
-            f"seed {seed} broke: {text}\nreplay: python -m tests.support.sim.lease_seeds --seed {seed}\n"
-            f"  {story}"
+            f"seed {seed} failed: {text}\n"
+            f"replay: python -m tests.support.sim.lease_seeds --seed {seed}\n"
+            f"  {log_tail}"
         )
         self.rule = rule
 
 
 def run_seed(seed: int, count: int | None = None) -> Run:
-    """Run one seed. Raises Failed."""
-    ring = Electors(seed, count or Random(seed).choice([1, 2, 3, 3, 5, 5, 7]))
+    """Run one seed, and raise SeedError if it violates an invariant."""
+    ring = ElectorGroup(seed, count or Random(seed).choice([1, 2, 3, 3, 5, 5, 7]))
     faults = LeaseFaults(ring)
     try:
-        ring.world.after(ring.world.chance.uniform(1, 30), faults.something)
+        ring.world.after(ring.world.chance.uniform(1, 30), faults.inject_random_fault)
         if seed % 3 == 0:
-            ring.world.after(0.0, faults.fall)
-        ring.world.run(SUFFER_S)
-        faults.over = True
-        ring.loss, ring.delay_s, ring.wish = 0.0, 0.05, LeaseOrders()
+            ring.world.after(0.0, faults.fail_services)
+        ring.world.run(FAULT_PHASE_S)
+        faults.is_finished = True
+        ring.loss, ring.delay_s, ring.orders = 0.0, 0.05, LeaseOrders()
         ring.sides.clear()
-        # for ever, while the others are a majority
-        gone = ring.holder() if len(ring.pending.members) >= 3 and seed % 2 else None
-        # including the holder
-        falling = sorted(
-            (each.name != ring.holder(), each.name) for each in ring.all.values() if each.unfit
+        # In some runs the holder crashes for good, provided that the others are a majority.
+        crashed_name = ring.holder() if len(ring.pending.members) >= 3 and seed % 2 else None
+        # Otherwise one failed service stays down, preferably the holder's.
+        ineligible = sorted(
+            (elector.name != ring.holder(), elector.name)
+            for elector in ring.electors.values()
+            if elector.ineligible_reason
         )
-        weak = falling[0][1] if falling and gone is None and len(ring.pending.members) > 1 else None
-        for each in ring.all.values():
-            each.paused = each.cut = False
-            each.full_until = 0.0
-            each.unfit = "" if each.name != weak else "its service is down"
-            each.crash() if each.name == gone else each.start()
-        spent = 0.0
-        # leases from the fault phase may expire first
+        ineligible_name = (
+            ineligible[0][1]
+            if ineligible and crashed_name is None and len(ring.pending.members) > 1
+            else None
+        )
+        for elector in ring.electors.values():
+            elector.paused = elector.has_stale_electorate = False
+            elector.full_until = 0.0
+            elector.ineligible_reason = (
+                "" if elector.name != ineligible_name else "its service is down"
+            )
+            elector.crash() if elector.name == crashed_name else elector.start()
+        elapsed_s = 0.0
+        # Leases from the fault phase may expire first.
         ring.world.run(ring.world.now + ring.pending.lease_s)
         while ring.holder() is None:
-            if spent >= END_S:
-                lost(
+            if elapsed_s >= ELECTION_TIMEOUT_S:
+                raise_violation(
                     "a majority elects",
                     [
-                        f"{each.name}: {each.lease.status_reason if each.lease else 'down'}"
-                        for each in ring.all.values()
+                        f"{elector.name}: "
+                        f"{elector.lease.status_reason if elector.lease else 'down'}"
+                        for elector in ring.electors.values()
                     ],
                 )
             ring.world.run(ring.world.now + 1)
-            spent += 1
+            elapsed_s += 1
         holder = ring.holder()
         ring.world.run(ring.world.now + 3 * ring.pending.lease_s)
         if ring.holder() != holder:
-            lost("peace stays", [str(holder), str(ring.holder())])
-        if holder == weak:
-            lost("who leads can lead", [str(holder)])
-    except Broken as broken:
-        raise Failed(seed, broken.rule, str(broken), ring.lines) from broken
-    return Run(seed, len(ring.granted), ring.checks, spent)
+            raise_violation("the leader is stable", [str(holder), str(ring.holder())])
+        if holder == ineligible_name:
+            raise_violation("the leader is eligible", [str(holder)])
+    except InvariantError as violation:
+        raise SeedError(seed, violation.rule, str(violation), ring.lines) from violation
+    return Run(seed, len(ring.granted), ring.checks, elapsed_s)
 
 
-def lost(rule: str, what: list[str]) -> None:
-    raise Broken(rule, "; ".join(what))
+def raise_violation(rule: str, details: list[str]) -> None:
+    raise InvariantError(rule, "; ".join(details))
 
 
-def replayed(seed: int) -> str:
+def describe_failure(seed: int) -> str:
+    """Return the report of a seed that fails, or "" if it passes."""
     try:
         run_seed(seed)
-    except Failed as failed:
-        return str(failed)
+    except SeedError as failure:
+        return str(failure)
     return ""
 
 
@@ -425,6 +461,6 @@ if __name__ == "__main__":
             "tests.support.sim.lease_seeds",
             "Leases with random faults.",
             run_seed=run_seed,
-            failure_of=replayed,
+            describe_failure=describe_failure,
         )
     )

@@ -1,5 +1,7 @@
-"""Scenario files: commands, `----`, expected trace. All simulators run, compare and update them
-with these functions.
+"""Run, compare and update the simulators' scenario files.
+
+A scenario file consists of blocks that are separated by blank lines. Each block has one or more
+commands, the line `----`, and the trace that the commands are expected to produce.
 """
 
 from __future__ import annotations
@@ -8,33 +10,38 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-LINE: Final = "----"
+SEPARATOR: Final = "----"
 
 
-def play(text: str, block_of: Callable[[list[str]], str]) -> str:
-    """The file with its present traces; `block_of` runs the commands of one block."""
+def play(text: str, run_block: Callable[[list[str]], str]) -> str:
+    """Run a scenario, and return its text with the actual traces in place of the expected ones.
+
+    `run_block` runs the commands of one block and returns their trace.
+    """
     blocks = []
     for block in text.strip().split("\n\n"):
-        commands = block.split(f"\n{LINE}")[0]
+        commands = block.split(f"\n{SEPARATOR}")[0]
         lines = [
             line for line in commands.splitlines() if line.strip() and not line.startswith("#")
         ]
-        blocks.append(f"{commands}\n{LINE}\n{block_of(lines)}".rstrip() if lines else commands)
+        blocks.append(
+            f"{commands}\n{SEPARATOR}\n{run_block(lines)}".rstrip() if lines else commands
+        )
     return "\n\n".join(blocks) + "\n"
 
 
-def main(args: list[str], folder: Path, play_file: Callable[[str], str]) -> int:
-    """Compare, or update with --rewrite. Returns the number of files that differ."""
-    paths = [Path(arg) for arg in args if arg != "--rewrite"] or sorted(folder.glob("*.txt"))
-    different = 0
+def main(args: list[str], directory: Path, play_file: Callable[[str], str]) -> int:
+    """Return the number of files whose traces differ, or update them if --rewrite is given."""
+    paths = [Path(arg) for arg in args if arg != "--rewrite"] or sorted(directory.glob("*.txt"))
+    mismatches = 0
     for path in paths:
-        before = path.read_text()
-        after = play_file(before)
-        if before != after:
-            different += 1
+        expected = path.read_text()
+        actual = play_file(expected)
+        if expected != actual:
+            mismatches += 1
             print(
                 f"{path.name} differs" if "--rewrite" not in args else f"{path.name} is rewritten"
             )
             if "--rewrite" in args:
-                path.write_text(after)
-    return 0 if "--rewrite" in args else different
+                path.write_text(actual)
+    return 0 if "--rewrite" in args else mismatches

@@ -1,4 +1,4 @@
-"""The command line of all simulators: repeat one seed, or run many in several processes."""
+"""The simulators' shared command line, which replays one seed or runs many in parallel."""
 
 from __future__ import annotations
 
@@ -6,43 +6,47 @@ import argparse
 import multiprocessing
 from collections.abc import Callable
 
-SHOWN = 3  # failures with full details; the others have a line each
+MAX_DETAILED_FAILURES = 3  # If more seeds fail, each gets only one line.
 
 
-def arguments(module: str, about: str) -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog=f"python -m {module}", description=about)
-    parser.add_argument("--seed", type=int, help="only this one, and what it came to")
+def create_parser(module: str, description: str) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog=f"python -m {module}", description=description)
+    parser.add_argument("--seed", type=int, help="run only this seed and print its result")
     parser.add_argument("--from", dest="first", type=int, default=0)
     parser.add_argument("--count", type=int, default=200)
     parser.add_argument("--jobs", type=int, default=1)
     return parser
 
 
-def run_many(asked: argparse.Namespace, failure_of: Callable[[int], str]) -> int:
-    """The number of seeds that fail, at most 100, as an exit code. `failure_of` is a module's
-    function that returns an empty text for success.
+def run_many(options: argparse.Namespace, describe_failure: Callable[[int], str]) -> int:
+    """Run a range of seeds, and return the number of failures (at most 100) as an exit code.
+
+    `describe_failure` runs one seed and returns "" if it passes. It must be a module-level
+    function, so that it can be sent to the worker processes.
     """
-    seeds = range(asked.first, asked.first + asked.count)
-    with multiprocessing.Pool(asked.jobs) as pool:
-        failures = [text for text in pool.imap_unordered(failure_of, seeds, chunksize=4) if text]
-    for text in failures:
-        print(text if len(failures) <= SHOWN else text.splitlines()[0])
-    print(f"{len(seeds) - len(failures)} of {len(seeds)} seeds hold")
+    seeds = range(options.first, options.first + options.count)
+    with multiprocessing.Pool(options.jobs) as pool:
+        failures = [
+            report for report in pool.imap_unordered(describe_failure, seeds, chunksize=4) if report
+        ]
+    for report in failures:
+        print(report if len(failures) <= MAX_DETAILED_FAILURES else report.splitlines()[0])
+    print(f"{len(seeds) - len(failures)} of {len(seeds)} seeds passed")
     return min(len(failures), 100)
 
 
 def main(
     args: list[str],
     module: str,
-    about: str,
+    description: str,
     *,
     run_seed: Callable[[int], object],
-    failure_of: Callable[[int], str],
+    describe_failure: Callable[[int], str],
 ) -> int:
-    """The exit code of a simulator without options of its own."""
-    asked = arguments(module, about).parse_args(args)
-    if asked.seed is None:
-        return run_many(asked, failure_of)
-    text = failure_of(asked.seed)
-    print(text or run_seed(asked.seed))
-    return int(bool(text))
+    """Run a simulator that has no options of its own, and return the exit code."""
+    options = create_parser(module, description).parse_args(args)
+    if options.seed is None:
+        return run_many(options, describe_failure)
+    report = describe_failure(options.seed)
+    print(report or run_seed(options.seed))
+    return int(bool(report))

@@ -1,10 +1,11 @@
-"""Simulate the requests of a site during a rollout, and judge them with the production code.
+"""Simulate a site's requests during a rollout, and evaluate them with the production code.
 
-    python -m tests.support.sim.traffic 1000
+Stead compares the error rate of a new release (the candidate) with that of the old release. The old
+rate comes from instances that still run it (the control), or from its history (the baseline).
 
-This prints how many good releases were rolled back, and how many requests a bad release failed.
-It models the order of the hosts and the delays between them. fleet_traffic.py is slower, but runs
-whole supervisors.
+`python -m tests.support.sim.traffic 1000` prints how many good releases were rolled back, and how
+many requests a bad release failed. This module models only the order of the hosts and the delays
+between them. fleet/traffic.py is slower, but runs whole supervisors.
 """
 
 from __future__ import annotations
@@ -46,9 +47,7 @@ class Site:
     age_s: float = 3600.0  # How long the old release has been counted.
     new_error_rate: float = 0.0  # The errors that only the new release has.
     noise: float = 0.0
-    failing_share: float = (
-        0.0  # The share of the requests that go to an endpoint that always fails.
-    )
+    failing_share: float = 0.0  # The share of requests to an endpoint that always fails.
     hostile_rate: float = 0.0
     hostile_from_s: float = 0.0
     outages: tuple[tuple[float, float], ...] = ()
@@ -71,6 +70,8 @@ def draw_count(rng, mean):
 
 
 class Counter:
+    """The numbers of requests and errors in each bucket of clients."""
+
     def __init__(self):
         self.requests, self.errors = [0] * BUCKETS, [0] * BUCKETS
 
@@ -83,7 +84,7 @@ class Counter:
 
 
 class Host:
-    """A host before, during and after its turn, which has a `comparison`."""
+    """A host that serves requests. `comparison` is set while the host is being updated."""
 
     def __init__(self, site, rng):
         self.site, self.rng = site, rng
@@ -145,6 +146,7 @@ class Host:
             self.pooled = pool([self.tally, self.peers])
 
     def finds_failure(self, now, *, is_open, has_control):
+        """Update the comparison, and return whether it shows that the new release is bad."""
         lag_s = traffic_watch.LAG_S + traffic_watch.POLL_S if self.peers.candidate.requests else 0
         self.judge.update(
             self.pooled, now, can_roll_back=is_open, has_control=has_control, lag_s=lag_s
@@ -211,7 +213,7 @@ def roll_out_bad_releases(rate, hosts, overlap, seeds, **options):
     return [roll_out(site, seed, watch_s=600) for seed in seeds]
 
 
-def disturb(seed):
+def draw_disturbed_site(seed):
     """Return a site whose release is good, with one or two disturbances."""
     rng = Random(-seed)
     has_control = rng.random() < 0.75
@@ -233,7 +235,7 @@ def disturb(seed):
     return Site(rate=rng.choice([2, 17, 50]), hosts=hosts, has_control=has_control, **values)
 
 
-def list_false_rollbacks(seeds, draw_site=disturb):
+def list_false_rollbacks(seeds, draw_site=draw_disturbed_site):
     return [seed for seed in seeds if roll_out(draw_site(seed), seed).is_rolled_back]
 
 

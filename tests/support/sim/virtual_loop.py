@@ -1,7 +1,7 @@
-"""An event loop in virtual time: when nothing is left to do, the clock jumps to the next timer.
+"""An asyncio event loop whose clock jumps to the next timer instead of sleeping.
 
-Work in threads takes no time: `asyncio.to_thread` runs it at once, and the clock stands still while
-another thread works.
+Work in threads takes no virtual time: `asyncio.to_thread` runs its function synchronously, and the
+clock is frozen while any other thread is working.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from unittest.mock import patch
 from supervisor.base import clock
 
 T = TypeVar("T")
-FIRST_S = 1000.0  # as of a machine that has been up for some time
-# by which a jump ends after its timer: the loop runs a timer only when its time is over
+INITIAL_TIME_S = 1000.0  # The initial clock value, like that of a machine with some uptime.
+# Each jump overshoots by this much, because the loop only runs timers that are in the past.
 STEP_S = 1e-6
-THREAD_LOOK_S = 0.01  # of real time, between looks whether a thread has ended
+THREAD_POLL_S = 0.01  # The real time between checks for running threads.
 
 
 class VirtualClock:
-    """One loop after another can use it."""
+    """A monotonic clock that successive event loops can share."""
 
     def __init__(self) -> None:
-        self._now_s = FIRST_S
+        self._now_s = INITIAL_TIME_S
 
     def time(self) -> float:
         return self._now_s
@@ -37,33 +37,33 @@ class VirtualClock:
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    """RuntimeError when nothing can ever happen again."""
+    """An event loop that raises RuntimeError if all tasks are blocked and no timer is set."""
 
     def __init__(self, time: VirtualClock) -> None:
-        self._virtual = time
+        self._virtual_clock = time
         super().__init__(_JumpingSelector(time.jump))
 
     def time(self) -> float:
-        return self._virtual.time()
+        return self._virtual_clock.time()
 
     def run_in_executor(
         self, executor: Any, func: Callable[..., Any], *args: Any
     ) -> asyncio.Future[Any]:
-        done = self.create_future()
+        future = self.create_future()
         try:
-            done.set_result(func(*args))
-        except Exception as error:  # noqa: BLE001  the caller gets it
-            done.set_exception(error)
-        return done
+            future.set_result(func(*args))
+        except Exception as error:  # noqa: BLE001  The caller receives it.
+            future.set_exception(error)
+        return future
 
 
 class _JumpingSelector(selectors.DefaultSelector):
-    """`jump` is called with the time for which the loop would sleep."""
+    """A selector that calls `jump` with the timeout instead of sleeping."""
 
     def __init__(self, jump: Callable[[float], None]) -> None:
         super().__init__()
         self._jump = jump
-        self._others = set(threading.enumerate())
+        self._existing_threads = set(threading.enumerate())
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         if timeout is not None and timeout <= 0:
@@ -71,12 +71,12 @@ class _JumpingSelector(selectors.DefaultSelector):
         # Timers that delay progress messages do no work for the loop, so it does not wait for them.
         while any(
             not isinstance(thread, threading.Timer)
-            for thread in set(threading.enumerate()) - self._others
+            for thread in set(threading.enumerate()) - self._existing_threads
         ):
-            if found := super().select(THREAD_LOOK_S):
-                return found
-        if found := super().select(0):
-            return found
+            if events := super().select(THREAD_POLL_S):
+                return events
+        if events := super().select(0):
+            return events
         if timeout is None:
             raise RuntimeError("all tasks wait, and no timer will wake one")
         self._jump(timeout)
@@ -84,17 +84,17 @@ class _JumpingSelector(selectors.DefaultSelector):
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
-    """As asyncio.run."""
+    """Run a coroutine like `asyncio.run`, but in virtual time."""
     with virtual_time() as time, asyncio.Runner(loop_factory=lambda: VirtualLoop(time)) as runner:
         return runner.run(work)
 
 
 @contextmanager
 def virtual_time() -> Iterator[VirtualClock]:
-    """The supervisor reads this clock in the context."""
-    time, began = VirtualClock(), clock.wall()
+    """Replace the supervisor's monotonic and wall clocks with a virtual clock."""
+    time, started_at = VirtualClock(), clock.wall()
     with (
         patch.object(clock, "now", time.time),
-        patch.object(clock, "wall", lambda: began + time.time() - FIRST_S),
+        patch.object(clock, "wall", lambda: started_at + time.time() - INITIAL_TIME_S),
     ):
         yield time

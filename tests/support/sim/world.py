@@ -1,8 +1,8 @@
-"""Virtual time: one heap of (time, sequence, event), one random.Random(seed).
+"""The discrete-event scheduler on which the simulators run.
 
-Events at the same time run in the order in which they were scheduled, and everything random uses
-`chance`, so that a seed determines the whole run. Times are seconds since the start. There is no
-event loop, real clock or thread.
+Events with the same time run in the order in which they were scheduled, and all randomness comes
+from one generator, so a seed determines the whole run. Times are virtual seconds since the start.
+There is no event loop, real clock or thread.
 """
 
 from __future__ import annotations
@@ -14,16 +14,14 @@ from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import Any, Final
 
-# lines of a trace for the report of a failure: about the last second of a small ring
+# The number of trace lines in a failure report, which is about one second of a small ring.
 LINES_KEPT: Final = 40
 
 Event = tuple[float, int, Callable[..., None], tuple[Any, ...]]
 
 
 class World:
-    """The heap, the clock and the random numbers."""
-
-    __slots__ = ("chance", "heap", "now", "sequence")
+    """An event queue, a virtual clock and a seeded random number generator."""
 
     def __init__(self, seed: int) -> None:
         self.now = 0.0
@@ -32,9 +30,9 @@ class World:
         self.sequence = 0
 
     def at(self, time: float, call: Callable[..., None], *args: Any) -> None:
-        """Call `call(*args)` at `time`; never in the past."""
+        """Schedule `call(*args)` at `time`, or now if that time has passed."""
         self.sequence += 1
-        # four times as fast as max()
+        # The conditional expression is four times as fast as max().
         heappush(self.heap, (time if time > self.now else self.now, self.sequence, call, args))  # noqa: FURB136
 
     def after(self, delay_s: float, call: Callable[..., None], *args: Any) -> None:
@@ -47,7 +45,7 @@ class World:
         call(*args)
 
     def run(self, until: float) -> int:
-        """All events up to and including `until`; the number of them."""
+        """Run all events up to and including the time `until`, and return their number."""
         heap = self.heap
         before = self.sequence - len(heap)
         while heap and heap[0][0] <= until:
@@ -58,7 +56,7 @@ class World:
 
 
 class Trace:
-    """The events of a run: one hash over all lines, and the last lines as text."""
+    """An event log that hashes all its lines and keeps the most recent ones as text."""
 
     def __init__(self) -> None:
         self._hash = hashlib.blake2b(digest_size=16)

@@ -1,4 +1,7 @@
-"""The administrators of a simulated fleet, who lock its ring and change its operators."""
+"""The administrators of a simulated fleet, who lock its ring and change its operators.
+
+A locked ring (cluster) accepts only changes that are signed by a key on its operator list.
+"""
 
 from __future__ import annotations
 
@@ -15,15 +18,18 @@ from tests.support.sim.fleet.checkers import Rule, ViolationError
 from tests.support.sim.fleet.fleet import RING, Fleet
 from tests.support.sim.fleet.host import FleetHost
 
-PUBLISHED: Final = (0, UnavailableError.exit_code)  # The latter names the unconfirmed hosts.
+# The exit codes of a command that published its change. The second one means that some hosts have
+# not confirmed it.
+PUBLISHED: Final = (0, UnavailableError.exit_code)
 AUTHORITY_KEYS: Final = re.compile(r"ring/(lock/|keys|revoked)|group/.*permit")
 
 
 class Administrators:
-    """The people with keys, and what they expect of the ring.
+    """The operators, and the lock state that the ring should have after their commands.
 
-    `user` runs all commands. `open_groups` appear only in the first file. `manual_groups` are those
-    whose hosts the administrators permit themselves, which they confirm if Stead asks them to.
+    `user` runs all commands. `open_groups` admit any host, and are declared only in the first
+    operators file. `manual_groups` admit only hosts that an operator permits, and are declared if
+    Stead rejects a file without them.
     """
 
     def __init__(

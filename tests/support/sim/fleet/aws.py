@@ -193,12 +193,12 @@ class Client:
         )
 
     async def call(self, service: str, operation: str, **request: Any) -> dict[str, Any]:
-        chance = self._account.world.chance
-        await asyncio.sleep(chance.uniform(*CALL_S))
+        rng = self._account.world.chance
+        await asyncio.sleep(rng.uniform(*CALL_S))
         if service in self._account.outages:
             raise UnavailableError(f"{service}:{operation}", "did not respond")
         response = self._account.respond(operation, request)
-        await asyncio.sleep(chance.uniform(*CALL_S))
+        await asyncio.sleep(rng.uniform(*CALL_S))
         return response
 
     async def list_instances(self, filters: Any, **_: Any) -> Any:

@@ -1,4 +1,8 @@
-"""DESCRIBE ME."""
+"""Helpers for testing how commands report the outcome of a change on a simulated fleet.
+
+The test service has hooks that validate its configuration, secret, version and files, so a test can
+make a change succeed, fail or take a long time.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +23,7 @@ PICKY = {
 
 
 def start_group(fleet, count=2, strategy="rolling", files=PICKY):
+    """Start the service on `count` hosts that can all read its password, and return them."""
     fleet.publish("t/web/1", files)
     fleet.load("t/web", strategy=strategy)
     hosts = fleet.add_hosts(count)

@@ -1,6 +1,7 @@
-"""The promises of a fleet, checked from outside the supervisors.
+"""Invariants of a simulated fleet, checked from outside the supervisors.
 
-The checkers see the holders, the load balancer, the services' files and the responses to commands.
+The checkers observe the service processes, the load balancer, the services' files and the responses
+to commands. Changes are numbered (see operator.py), so a lower number is an older state.
 """
 
 from __future__ import annotations
@@ -68,10 +69,10 @@ class ViolationError(AssertionError):
 class BudgetChecker:
     """Checks that Stead takes at most `max_unavailable` members out of service at a time.
 
-    Stead takes a member out when it deregisters or stops one that is healthy at the load balancer.
-    The member counts until it is healthy there again. A host that shuts down or loses power does
-    not count, because Stead did not choose that. Nor does a member that names a host behind a
-    partition, which it cannot tell from a dead one.
+    A member counts from the moment that Stead deregisters or stops it until it is healthy at the
+    load balancer again. A host that shuts down or loses power does not count, because Stead did not
+    choose that. Neither does a member whose configuration lists a host behind a partition, because
+    it cannot distinguish that host from a dead one.
     """
 
     def __init__(self, fleet: Fleet, max_unavailable: float) -> None:
@@ -239,7 +240,7 @@ def await_service_after_boot(host: FleetHost) -> None:
 
 
 def await_convergence(fleet: Fleet, latest: Mapping[Kind, Change]) -> None:
-    """Wait until all hosts serve one state that has every latest change that has not failed."""
+    """Wait until all hosts serve the same state, with each latest change applied or failed."""
     began_at = fleet.now
     while obstacle := find_obstacle(fleet, latest):
         progress_at = max([began_at, *(process.started_at for process in fleet.processes[-1:])])
@@ -262,7 +263,7 @@ def check_rest(fleet: Fleet, latest: Mapping[Kind, Change]) -> None:
 
 
 def find_outdated_list(fleet: Fleet, process: Process) -> str:
-    """Describe a list in a process's files that lacks a living member or names another one."""
+    """Describe an address list in a process's configuration that is outdated, or return ""."""
     bound_service = "db" if process.service == "web" else "web"
     expected = {
         "db": {host.address[0] for host in fleet.hosts if host.serves(bound_service)},

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Shortcuts that run Stead commands for the service `web` on the hosts of a simulated fleet."""
 
 from __future__ import annotations
 
@@ -8,12 +8,14 @@ GROUP = "web.default"
 
 
 def run(host, *arguments, stdin=""):
+    """Run a `stead` command on a host, assert that it succeeds, and return its output."""
     result = host.stead(*arguments, stdin=stdin)
     assert result.returncode == 0, result.stderr
     return result.stdout
 
 
 def start_web(fleet, strategy="none", count=2):
+    """Launch `count` hosts with the test service, and return them once they serve."""
     fleet.publish("t/web/1")
     fleet.load("t/web", strategy=strategy)
     hosts = fleet.add_hosts(count)
@@ -22,6 +24,7 @@ def start_web(fleet, strategy="none", count=2):
 
 
 def configure(host, text):
+    """Apply TOML configuration to the service group without waiting for it to take effect."""
     host.ask("config apply", group=GROUP, body=text.encode(), wait_s=0)
 
 
@@ -38,5 +41,6 @@ def set_password(host, value, *options):
 
 
 def list_readers(host):
+    """Return the names of the hosts that can decrypt the group's only secret."""
     (row,) = host.ask("config secret-readers", group=GROUP)["rows"]
     return [name.split()[0] for name in row["hosts"]]

@@ -12,7 +12,7 @@
         assert fleet.balancer.healthy == ["h1", "h2", "h3"]
 
 Each host runs `daemon.supervise` with its own root directory, as an instance of an Auto Scaling
-group. The processes (fleet_service.py), the network, the depot and the AWS API (aws.py) are
+group. The processes (service.py), the network, the depot and the AWS API (aws.py) are
 simulated. Time advances only during waits and commands. An internal error in any supervisor fails
 the test, and a failure prints the end of all hosts' journals.
 """
@@ -49,7 +49,7 @@ LOG_LINES_SHOWN: Final = 80
 
 
 class Fleet:
-    """The hosts and everything around them.
+    """The simulated hosts, with their network, depot, load balancer and AWS account.
 
     `hosts` holds the hosts that have not been removed, and `processes` every service process in the
     order of their starts. The callbacks in `on_start` receive each new process. Those in `on_stop`
@@ -88,7 +88,7 @@ class Fleet:
     ) -> str:
         """Publish the test service as `origin/name/version`, and return the release's ident.
 
-        `files` adds to or replaces the files in `fleet_service.PACKAGE`.
+        `files` adds to or replaces the files in `service.PACKAGE`.
         """
         ident = f"{version}/{TIMESTAMP}"
         self.note("depot", f"publishes {ident}")
@@ -214,9 +214,9 @@ class Fleet:
         return True
 
     def until(
-        self, what: str, condition: Callable[[], object], *, within_s: float = DEADLINE_S
+        self, description: str, condition: Callable[[], object], *, within_s: float = DEADLINE_S
     ) -> None:
-        assert self.wait_for(condition, within_s), f"not within {within_s:g} s: {what}"
+        assert self.wait_for(condition, within_s), f"not within {within_s:g} s: {description}"
 
     def until_serving(self, service: str = "web", **config: object) -> None:
         """Wait until every host serves these rendered values, also at its load balancer if any."""
@@ -229,11 +229,11 @@ class Fleet:
 
         self.until(f"{service} serves {config}", lambda: all(map(is_serving, self.hosts)))
 
-    def step_until(self, what: str, condition: Callable[[], object]) -> None:
+    def step_until(self, description: str, condition: Callable[[], object]) -> None:
         """Run single events until the condition, which must not send commands, is true."""
         deadline = self.now + DEADLINE_S
         while not condition():
-            assert self.now < deadline, f"not within {DEADLINE_S:g} s: {what}"
+            assert self.now < deadline, f"not within {DEADLINE_S:g} s: {description}"
             self.world.step()
             self._raise_failure()
 

@@ -1,4 +1,7 @@
-"""One machine of a simulated fleet: a disk, a holder and a succession of supervisor processes."""
+"""One machine of a simulated fleet: a disk, a holder and a succession of supervisor processes.
+
+The holder is the parent process that keeps services running while the supervisor restarts.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The promises of a fleet whose ring is or has been locked."""
+"""Invariants of a simulated fleet whose ring is or has been locked.
+
+A locked ring accepts only changes that a listed operator has signed, and a host needs a permit to
+be a member of a service group.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +44,7 @@ class PermitChecker:
     def _check(self, host: FleetHost, group: str) -> None:
         fleet = self._fleet
         if host.inside.ring.prover.find_permit(group) is not None:
-            # A new host's pin says nothing about what the ring's list will allow.
+            # A new host's locally pinned operator list may allow more than the ring's list.
             if not host.inside.ring.lock.operators.is_pin:
                 self._permits.add((host, group))
         elif (host, group) in self._permits:
@@ -108,7 +112,7 @@ def await_release(fleet: Fleet, release: str, hosts: Sequence[FleetHost]) -> Non
 
 
 def check_coverage(observer: FleetHost, release: str) -> bool:
-    """Return whether a rollout has succeeded, and check that it names the hosts it has left out."""
+    """Return whether a rollout has succeeded, and check that it reports any skipped hosts."""
     status = observer.ask("deploy status", group=GROUP)
     if (status["result"], status["desired_release"]) != ("done", release):
         return False
@@ -116,5 +120,5 @@ def check_coverage(observer: FleetHost, release: str) -> bool:
     updated = {run.host for run in observer.fleet.processes if run.config["release"] == release}
     for host in observer.fleet.hosts:
         if host.name not in updated and host.name not in names:
-            raise ViolationError(Rule.COVERAGE, f"{release} is done without a word about {host}")
+            raise ViolationError(Rule.COVERAGE, f"{release} finished but silently skipped {host}")
     return True

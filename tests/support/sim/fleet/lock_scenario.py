@@ -1,7 +1,11 @@
-"""Add locking, unlocking, operator changes and expulsions to the history of a fleet.
+"""Extend the random scenarios of scenario.py with ring locking, operator changes and expulsions.
 
-The generator avoids the losses that the lock's guide documents. It removes an operator only when
-her changes have reached all hosts, and publishes a list only on a host that has the previous one.
+A locked ring accepts only changes that a listed operator has signed, and a host needs a permit to
+be a member of a service group.
+
+The generator avoids the documented ways to lose a change. It removes an operator only after that
+operator's changes have reached all hosts, and publishes an operator list only on a host that has
+the previous list.
 """
 
 from __future__ import annotations
@@ -53,14 +57,14 @@ class LockSetup:
     updates_stack: bool  # Whether the template is generated again for new operators.
 
     @classmethod
-    def choose(cls, chance: Random) -> LockSetup | None:
+    def choose(cls, rng: Random) -> LockSetup | None:
         """Return None for the half of the histories that never lock their ring."""
-        if chance.random() < 0.5:
+        if rng.random() < 0.5:
             return None
         return cls(
-            admission=chance.choice(list(Admission)),
-            has_long_absence=chance.random() < 0.3,
-            updates_stack=chance.random() < 0.5,
+            admission=rng.choice(list(Admission)),
+            has_long_absence=rng.random() < 0.3,
+            updates_stack=rng.random() < 0.5,
         )
 
     def adapt(self, setup: Setup) -> Setup:
@@ -73,14 +77,15 @@ class LockScenario(Scenario):
     """A history in which about half of the episodes concern the lock."""
 
     def __init__(
-        self, fleet: Fleet, setup: Setup, chance: Random, lock: LockSetup, people: People
+        self, fleet: Fleet, setup: Setup, rng: Random, lock: LockSetup, people: People
     ) -> None:
-        super().__init__(fleet, setup, chance)
+        super().__init__(fleet, setup, rng)
         self.lock = lock
         self.permits = PermitChecker(fleet)
         open_groups = [GROUP] if lock.admission is Admission.ANY_HOST else []
         needs_rules = lock.admission in (Admission.RULES, Admission.JOINING_STACK)
-        # The first secret brings rules, but a group that starts with several electors refuses it.
+        # Setting the first secret also sets the admission rules, but a group that starts with
+        # several electors rejects that secret.
         self._sets_rules = needs_rules and (setup.has_leader or not setup.has_secret)
         manual_groups = [GROUP] if lock.admission is Admission.OPERATOR or self._sets_rules else []
         self.admins = Administrators(fleet, people, open_groups, [*manual_groups, "db.default"])
@@ -102,7 +107,7 @@ class LockScenario(Scenario):
             self._generate_stack()
         super()._create_fleet()
         if admission is not Admission.STACK:
-            self._begin(self.chance.choice((self._administer, self._administer_stopped_group)))
+            self._begin(self.rng.choice((self._administer, self._administer_stopped_group)))
         if self._sets_rules:
             self._converge()
             self.fleet.hosts[0].ask("config secret-readers", group=GROUP, rules=SECRET_RULES)
@@ -156,7 +161,7 @@ class LockScenario(Scenario):
     ) -> None:
         host = host or self._choose_host()
         super()._make_changes(host, longest_pause_s)
-        if self.chance.random() < 0.3 and self.admins.is_locked:
+        if self.rng.random() < 0.3 and self.admins.is_locked:
             self._change_operators(host)
 
     def _configure_concurrently(self, *, bad: FleetHost, good: FleetHost) -> None:
@@ -173,23 +178,23 @@ class LockScenario(Scenario):
             self.permits.expect_permits()
             return admins.lock(host)
         others = [name for name in admins.names if name != admins.user]
-        if others and self.chance.random() < 0.6:
-            return admins.remove_operator(host, self.chance.choice(others))
+        if others and self.rng.random() < 0.6:
+            return admins.remove_operator(host, self.rng.choice(others))
         return admins.add_operator(host)
 
-    def _insist(self, command: Callable[[FleetHost], bool], host: FleetHost) -> None:
+    def _retry_until_accepted(self, command: Callable[[FleetHost], bool], host: FleetHost) -> None:
         for _ in range(ATTEMPTS):
             if command(host):
                 return
             self.fleet.wait(REPLICATION_S)
         raise ViolationError(Rule.OPERATORS, f"{host} keeps refusing an administrator")
 
-    def _hand_over(self) -> None:
-        """Let any operator take over, once all hosts have the work of the previous one."""
+    def _switch_operator(self) -> None:
+        """Log in as a random operator, once the previous one's changes have reached all hosts."""
         self._converge()
         self.admins.create_token(self._choose_host())
         self._await_replication()
-        self.admins.log_in(self.chance.choice(self.admins.names))
+        self.admins.log_in(self.rng.choice(self.admins.names))
 
     def _require_release(self, hosts: list[FleetHost]) -> None:
         if self.setup.strategy != "none":
@@ -198,19 +203,19 @@ class LockScenario(Scenario):
     # --- Episodes
 
     def _administer(self) -> None:
-        self._hand_over()
+        self._switch_operator()
         host = self._choose_host()
-        if self.chance.random() < 0.5:
+        if self.rng.random() < 0.5:
             self._make_changes(host)
-        self._insist(self._change_operators, host)
+        self._retry_until_accepted(self._change_operators, host)
 
     def _administer_stopped_group(self) -> None:
-        self._hand_over()
+        self._switch_operator()
         with self.budget.suspend():
             for host in self.fleet.hosts:
                 host.ask("stop", name="web")
         self._pause(30.0)
-        self._insist(self._change_operators, self._choose_host())
+        self._retry_until_accepted(self._change_operators, self._choose_host())
         self._pause()
         for host in self.fleet.hosts:
             host.ask("start", name="web", wait_s=0)
@@ -221,9 +226,9 @@ class LockScenario(Scenario):
         fleet = self.fleet
         if not self.admins.is_locked:
             self._administer()
-        self._hand_over()
-        absent, other = self.chance.sample(fleet.hosts, 2)
-        if self.lock.has_long_absence or self.chance.random() < 0.7:
+        self._switch_operator()
+        absent, other = self.rng.sample(fleet.hosts, 2)
+        if self.lock.has_long_absence or self.rng.random() < 0.7:
             absent.shut_down()
             fleet.until(f"{absent} is off", lambda: not absent.is_powered)
         else:
@@ -234,34 +239,34 @@ class LockScenario(Scenario):
                 f"{absent} is forgotten",
                 lambda: all(member.display_name.split()[0] != absent.name for member in members),
             )
-        for _ in range(self.chance.randint(1, 2)):
+        for _ in range(self.rng.randint(1, 2)):
             self._pause()
-            self._insist(self._change_operators, other)
+            self._retry_until_accepted(self._change_operators, other)
         absent.power_on()
 
     def _unlock(self) -> None:
-        self._hand_over()
+        self._switch_operator()
         if stack_hosts := [host for host in self.fleet.hosts if host in self._stack_hosts]:
-            if self.admins.unlock(self.chance.choice(stack_hosts)):
+            if self.admins.unlock(self.rng.choice(stack_hosts)):
                 raise ViolationError(Rule.OPERATORS, "a host with --operators unlocks the ring")
             return
-        self._insist(self.admins.unlock, self._choose_host())
+        self._retry_until_accepted(self.admins.unlock, self._choose_host())
         with self.admins.acting_as("visitor"):
             self._make_changes()
-        if self._stack_settings or self.chance.random() < 0.6:
+        if self._stack_settings or self.rng.random() < 0.6:
             self._administer()
 
     def _expel(self) -> None:
         """Expel a host that is running or has just failed, and replace it."""
         fleet = self.fleet
-        self._hand_over()
+        self._switch_operator()
         self._await_electors()
-        expelled, other = self.chance.sample(fleet.hosts, 2)
+        expelled, other = self.rng.sample(fleet.hosts, 2)
         self._make_changes(other)
         expelled.is_shutting_down = True
-        if self.chance.random() < 0.5:
+        if self.rng.random() < 0.5:
             expelled.power_off()
-        self._insist(partial(self.admins.expel, expelled=expelled), other)
+        self._retry_until_accepted(partial(self.admins.expel, expelled=expelled), other)
         fleet.lose_host(expelled)
         # Stead never rolls back to a password that an expelled host could know.
         self.setup = replace(self.setup, has_wrong_secret=False)
@@ -272,7 +277,7 @@ class LockScenario(Scenario):
         """Roll out a release while a new host waits for its permit."""
         if not self.admins.is_locked:
             self._administer()
-        self._hand_over()
+        self._switch_operator()
         members = list(self.fleet.hosts)
         with self.admins.acting_as("auto-scaling"):
             host = self._add_host()

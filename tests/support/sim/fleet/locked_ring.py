@@ -1,4 +1,8 @@
-"""DESCRIBE ME."""
+"""Fixtures and helpers for tests of a locked ring on a simulated fleet.
+
+A locked ring (cluster) accepts only changes that a listed operator has signed, and a host needs a
+permit to be a member of a service group.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,10 @@ def fleet(tmp_path, people):
 
 
 def lock(host, people, *names, **settings):
-    """Set the operators. The first list accepts that Auto Scaling's hosts need a permit."""
+    """Lock the ring or replace its operator list. The default operator is ann.
+
+    The first lock also confirms that hosts launched by Auto Scaling will need a permit.
+    """
     host.wait(2)
     if not host.inside.ring.lock.is_locked:
         settings.setdefault("extra", "permitted-hosts *")
@@ -33,6 +40,7 @@ def lock(host, people, *names, **settings):
 
 
 def list_documents(host):
+    """Return the host's replicated records, except those that describe single members."""
     return {record for record in host.inside.records.iter_all() if record.key[:7] != "member/"}
 
 
@@ -41,5 +49,6 @@ def list_members(host, group=GROUP):
 
 
 def allow_new_hosts(host, tmp_path):
+    """Set rules that admit every host with the fleet's IAM role to the group and its secrets."""
     (tmp_path / "rules").write_text(SECRET_RULES)
     run(host, "config", "secret-readers", GROUP, "--rules", str(tmp_path / "rules"))

@@ -101,7 +101,7 @@ def seal_box(message: bytes, public_key: bytes) -> bytes:
 
 @contextmanager
 def forget_stopped_hosts(after_s: float) -> Iterator[None]:
-    """Shorten the memory of new supervisors, because an idle hour costs more than a history."""
+    """Make new supervisors forget stopped hosts sooner, since the default hour is slow to run."""
     presets = {name: replace(preset, forget_departed_s=after_s) for name, preset in PRESETS.items()}
     with patch.dict(PRESETS, presets):
         yield

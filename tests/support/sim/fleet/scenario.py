@@ -60,31 +60,31 @@ class Setup:
     has_wrong_secret: bool = False
 
     @classmethod
-    def choose(cls, chance: Random) -> Setup:
-        size = chance.choice((2, 2, 3, 3, 4))
+    def choose(cls, rng: Random) -> Setup:
+        size = rng.choice((2, 2, 3, 3, 4))
         return cls(
             size=size,
-            max_unavailable=chance.choice((1, 2)) if size == 4 else 1,
-            has_snapshot=chance.random() < 0.5,
-            has_secret=chance.random() < 0.5,
-            has_bind=chance.random() < 0.4,
-            warm_up_s=chance.choice((1.0, 3.0, 12.0)),
-            disk_s=chance.choice((0.002, 0.002, 0.1)),
+            max_unavailable=rng.choice((1, 2)) if size == 4 else 1,
+            has_snapshot=rng.random() < 0.5,
+            has_secret=rng.random() < 0.5,
+            has_bind=rng.random() < 0.4,
+            warm_up_s=rng.choice((1.0, 3.0, 12.0)),
+            disk_s=rng.choice((0.002, 0.002, 0.1)),
         )
 
-    def vary(self, chance: Random) -> Setup:
+    def vary(self, rng: Random) -> Setup:
         """Return the setup with a combination of the properties that have defaults."""
-        size = chance.choice((1, 5, *[self.size] * 8))
+        size = rng.choice((1, 5, *[self.size] * 8))
         varied = replace(
             self,
             size=size,
-            strategy=chance.choice(("rolling", "rolling", "rolling", "at-once", "none")),
-            has_leader=chance.random() < 0.2,
-            lists_peers=chance.random() < 0.4,
-            has_mutual_bind=self.has_bind and chance.random() < 0.5,
-            has_concurrent_changes=chance.random() < 0.3,
-            lasting_fault=chance.choice(("", "dead host", "broken member")) if size > 1 else "",
-            has_wrong_secret=self.has_secret and chance.random() < 0.4,
+            strategy=rng.choice(("rolling", "rolling", "rolling", "at-once", "none")),
+            has_leader=rng.random() < 0.2,
+            lists_peers=rng.random() < 0.4,
+            has_mutual_bind=self.has_bind and rng.random() < 0.5,
+            has_concurrent_changes=rng.random() < 0.3,
+            lasting_fault=rng.choice(("", "dead host", "broken member")) if size > 1 else "",
+            has_wrong_secret=self.has_secret and rng.random() < 0.4,
         )
         return replace(varied, has_bind=self.has_bind or varied.lasting_fault == "dead host")
 
@@ -98,10 +98,13 @@ class Setup:
 
 
 class Scenario:
-    """One history. `chance` is not the world's, so that a change in Stead does not alter it."""
+    """One random history of a fleet.
 
-    def __init__(self, fleet: Fleet, setup: Setup, chance: Random) -> None:
-        self.fleet, self.setup, self.chance = fleet, setup, chance
+    It has its own random number generator, so that changes to Stead do not alter its choices.
+    """
+
+    def __init__(self, fleet: Fleet, setup: Setup, rng: Random) -> None:
+        self.fleet, self.setup, self.rng = fleet, setup, rng
         self.operator = FleetOperator(
             fleet, lists_peers=setup.lists_peers, has_mutual_bind=setup.has_mutual_bind
         )
@@ -126,9 +129,9 @@ class Scenario:
 
     def _run_episodes(self) -> None:
         faults = self._list_faults()
-        for _ in range(self.chance.randint(*EPISODES)):
-            self._begin(self.chance.choice(faults))
-            if self.chance.random() < 0.5:
+        for _ in range(self.rng.randint(*EPISODES)):
+            self._begin(self.rng.choice(faults))
+            if self.rng.random() < 0.5:
                 self._converge()
             else:
                 self._await_replication()
@@ -185,7 +188,7 @@ class Scenario:
         self._converge()
         if setup.has_secret:
             operator.set_secret(host)
-        for _ in range(self.chance.randrange(4)):
+        for _ in range(self.rng.randrange(4)):
             operator.configure(host)
         self._converge()
         self._grow_to_size()
@@ -216,11 +219,11 @@ class Scenario:
         return self.fleet.add_host(**settings)
 
     def _choose_host(self) -> FleetHost:
-        return self.chance.choice(self.fleet.hosts)
+        return self.rng.choice(self.fleet.hosts)
 
     def _pause(self, longest_s: float = PAUSE_S) -> None:
         """Wait for a random time, with a preference for short ones."""
-        self.fleet.wait(longest_s * self.chance.random() ** 2)
+        self.fleet.wait(longest_s * self.rng.random() ** 2)
         self._collect_acknowledgements()
 
     def _converge(self) -> None:
@@ -261,8 +264,8 @@ class Scenario:
             changes += [partial(operator.set_secret, host)] * 3
         if self.setup.has_bind:
             changes += [operator.add_bound_member] * 3
-        for _ in range(self.chance.choice((1, 1, 2))):
-            self.chance.choice(changes)()
+        for _ in range(self.rng.choice((1, 1, 2))):
+            self.rng.choice(changes)()
             self._pause(longest_pause_s)
 
     def _configure_concurrently(self, *, bad: FleetHost, good: FleetHost) -> None:
@@ -286,7 +289,7 @@ class Scenario:
         self.fleet.wait(REPLICATION_S)
         self._await_electors()
         # The oldest host survives, because newer ones may not be able to read the secret yet.
-        self.fleet.lose_host(self.chance.choice(self.fleet.hosts[1:]))
+        self.fleet.lose_host(self.rng.choice(self.fleet.hosts[1:]))
         self._pause()
         self._add_host()
 
@@ -295,7 +298,7 @@ class Scenario:
         fleet = self.fleet
         old_hosts = list(fleet.hosts)
         # The changes precede the replacement with this index. -1 means before the refresh.
-        changes_at = self.chance.choice((-1, 0, 0, len(old_hosts) - 1))
+        changes_at = self.rng.choice((-1, 0, 0, len(old_hosts) - 1))
         if changes_at < 0:
             self._make_changes()
         fleet.aws.is_refreshing = True
@@ -330,7 +333,7 @@ class Scenario:
         """Scale the group to zero and back, so that only the snapshot carries its state."""
         fleet = self.fleet
         self._make_changes()
-        if self.chance.random() < 0.5:
+        if self.rng.random() < 0.5:
             fleet.wait(REPLICATION_S)
             terminate = fleet.lose_host
         else:
@@ -342,7 +345,7 @@ class Scenario:
     def _restart_in_isolation(self) -> None:
         """Reboot a host that can reach neither its peers, nor the depot, nor S3."""
         fleet, host = self.fleet, self._choose_host()
-        if self.chance.random() < 0.5:
+        if self.rng.random() < 0.5:
             self._make_changes()
         fleet.isolate(host)
         fleet.depot.answers = False
@@ -350,7 +353,7 @@ class Scenario:
         has_served = any(
             (process.host, process.service) == (host.name, "web") for process in fleet.processes
         )
-        if self.chance.random() < 0.5:
+        if self.rng.random() < 0.5:
             host.restart()
         else:
             host.power_off()
@@ -364,7 +367,7 @@ class Scenario:
 
     def _cut_power(self) -> None:
         self._make_changes()
-        hosts = self.chance.sample(self.fleet.hosts, self.chance.randint(1, len(self.fleet.hosts)))
+        hosts = self.rng.sample(self.fleet.hosts, self.rng.randint(1, len(self.fleet.hosts)))
         for host in hosts:
             host.power_off()
         for host in hosts:
@@ -373,7 +376,7 @@ class Scenario:
 
     def _kill_supervisor(self) -> None:
         self._make_changes()
-        for _ in range(self.chance.randint(1, 3)):
+        for _ in range(self.rng.randint(1, 3)):
             self._choose_host().kill_supervisor()
             self._pause(6.0)
 
@@ -384,7 +387,7 @@ class Scenario:
         fleet.balancer.on_deregister.append(leaving.append)
         self._make_changes(longest_pause_s=0.0)
         fleet.wait_for(lambda: leaving, 20.0)
-        for _ in range(self.chance.randint(1, 2)):
+        for _ in range(self.rng.randint(1, 2)):
             self._pause(5.0)
             host = next((host for host in fleet.hosts if [host.name] == leaving[-1:]), None)
             if host is not None:
@@ -392,7 +395,7 @@ class Scenario:
         fleet.balancer.on_deregister.remove(leaving.append)
 
     def _disturb(self, host: FleetHost) -> None:
-        match self.chance.choice(("kill", "power cut", "isolation", "kill in isolation")):
+        match self.rng.choice(("kill", "power cut", "isolation", "kill in isolation")):
             case "kill":
                 host.kill_supervisor()
             case "power cut":
@@ -421,9 +424,9 @@ class Scenario:
         self.fleet.heal()
 
     def _partition(self) -> None:
-        hosts = self.chance.sample(self.fleet.hosts, len(self.fleet.hosts))
-        boundary = self.chance.randrange(1, len(hosts))
-        is_change_first = self.chance.random() < 0.5
+        hosts = self.rng.sample(self.fleet.hosts, len(self.fleet.hosts))
+        boundary = self.rng.randrange(1, len(hosts))
+        is_change_first = self.rng.random() < 0.5
         if is_change_first:
             self._make_changes()
         self.fleet.partition(hosts[:boundary], hosts[boundary:])
@@ -441,7 +444,7 @@ class Scenario:
         self.fleet.wait(TRIAL_S)
         self.operator.set_secret(self._choose_host(), is_bad=True)
         self._pause(5.0)
-        if self.chance.random() < 0.5:
+        if self.rng.random() < 0.5:
             self._disturb(self._choose_host())
         else:
             self._make_changes()
@@ -451,15 +454,15 @@ class Scenario:
         """Give the same version number to a configuration that crashes and to one that works."""
         fleet = self.fleet
         fleet.note("scenario", "change concurrently")
-        other, *rest = self.chance.sample(fleet.hosts, len(fleet.hosts))
+        other, *rest = self.rng.sample(fleet.hosts, len(fleet.hosts))
         # A rollout waits for an isolated member, but finishes without a host that runs nothing.
-        is_member = rest and self.chance.random() < 0.4
+        is_member = rest and self.rng.random() < 0.4
         isolated = rest[0] if is_member else fleet.add_host(load=False, ring_snapshot="")
         fleet.wait(TRIAL_S)
         fleet.isolate(isolated)
         self._pause(30.0)
         self._configure_concurrently(bad=isolated, good=other)
-        fleet.wait(self.chance.uniform(1.0, 90.0))
+        fleet.wait(self.rng.uniform(1.0, 90.0))
         fleet.heal()
         self._await_replication()
         if not is_member:
@@ -485,7 +488,7 @@ class Scenario:
     def _break_member(self) -> None:
         """Make one member fail with every release, and then require a good change to succeed."""
         self.fleet.note("scenario", "break member")
-        broken, other = self.chance.sample(self.fleet.hosts, 2)
+        broken, other = self.rng.sample(self.fleet.hosts, 2)
         self.fleet.wait(TRIAL_S)
         broken.is_broken = True
         broken.does("web", "run", fails(1))
@@ -493,7 +496,7 @@ class Scenario:
             broken.exit("web", code=1)
         self.fleet.wait(30.0)
         self._converge()
-        if self.setup.strategy == "none" or self.chance.random() < 0.3:
+        if self.setup.strategy == "none" or self.rng.random() < 0.3:
             self.operator.configure(other)
             self.operator.require_success(Kind.CONFIGURATION)
         else:

@@ -1,4 +1,4 @@
-"""Run generated histories of a fleet of whole supervisors, and check its promises.
+"""Run random scenarios on a fleet of complete supervisors, and check its invariants.
 
 python -m tests.support.sim.fleet.seeds --from 0 --count 2000 --jobs 2
 python -m tests.support.sim.fleet.seeds --seed 17 --log
@@ -30,7 +30,7 @@ MEMORY_DIRECTORY: Final = Path("/dev/shm")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """The result of one seed. `error` is None if the fleet kept all its promises."""
+    """The result of one seed. `error` is None if no invariant was violated."""
 
     seed: int
     error: Exception | None
@@ -58,8 +58,8 @@ def run_seed(seed: int, *, is_varied: bool = True, may_lock: bool = True) -> Out
 
     Unless `is_varied` is set, it has a rolling group, temporary faults and an unlocked ring.
     """
-    chance = Random(f"scenario {seed}")
-    setup = Setup.choose(chance)
+    rng = Random(f"scenario {seed}")
+    setup = Setup.choose(rng)
     if is_varied:
         setup = setup.vary(Random(f"variation {seed}"))
     lock = LockSetup.choose(Random(f"lock {seed}")) if is_varied and may_lock else None
@@ -74,10 +74,10 @@ def run_seed(seed: int, *, is_varied: bool = True, may_lock: bool = True) -> Out
         try:
             with simulated_fleet(Path(directory), seed=seed, snapshot=setup.has_snapshot) as fleet:
                 if lock is None:
-                    scenario = Scenario(fleet, setup, chance)
+                    scenario = Scenario(fleet, setup, rng)
                 else:
                     people = People(Path(directory, "people"), monkeypatch)
-                    scenario = LockScenario(fleet, setup, chance, lock, people)
+                    scenario = LockScenario(fleet, setup, rng, lock, people)
                 scenario.run()
         except Exception as failure:  # noqa: BLE001  Every failure must name its seed.
             error = failure
@@ -98,7 +98,7 @@ def describe_failure(seed: int) -> str:
 
 
 def main(arguments: list[str]) -> int:
-    parser = seed_runner.arguments(MODULE, "Simulate fleets with random changes and faults.")
+    parser = seed_runner.create_parser(MODULE, "Simulate fleets with random changes and faults.")
     parser.add_argument("--log", action="store_true", help="with --seed, print all journals")
     parser.add_argument("--plain", action="store_true", help="with --seed, do not vary the setup")
     parser.add_argument("--unlocked", action="store_true", help="with --seed, never lock the ring")

@@ -1,4 +1,7 @@
-"""The packages that a simulated fleet runs, and a holder that records their processes."""
+"""The test packages that a simulated fleet runs, and a holder that records their processes.
+
+The holder is the parent process that starts and signals services on behalf of the supervisor.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +50,7 @@ def extend_config(**templates: str) -> dict[str, str]:
 class Process:
     """One run of a service, with the rendered configuration and group files that it found.
 
-    `config` is empty unless the package runs the test service. Times are the world's.
+    `config` is empty unless the package runs the test service. Times are in virtual seconds.
     """
 
     host: str
@@ -93,9 +96,9 @@ class RecordingHolder(SimulatedHolder):
 
     async def start(self, name: str, request: StartRequest) -> HeldProcess:
         held = await super().start(name, request)
-        if (config_path := self._does[held.start_id].service) is not None:
+        if (config_path := self._programs[held.start_id].service) is not None:
             rendered = json.loads(config_path.read_text())
-        elif self._does[held.start_id].after_s is None:
+        elif self._programs[held.start_id].after_s is None:
             rendered = {}
         else:
             return held  # An init hook or a job is not a service process.
@@ -117,15 +120,15 @@ class RecordingHolder(SimulatedHolder):
         self._processes.clear()
         super().lose_power()
 
-    def _receive(self, held: HeldProcess, number: int) -> None:
+    def _deliver_signal(self, held: HeldProcess, number: int) -> None:
         if number in (SIGTERM, SIGKILL) and held.start_id in self._processes:
             self._on_stop(self._processes[held.start_id])
-        super()._receive(held, number)
+        super()._deliver_signal(held, number)
 
-    def _end(self, held: HeldProcess, code: int | None, number: int | None) -> None:
+    def _record_exit(self, held: HeldProcess, code: int | None, number: int | None) -> None:
         if (process := self._processes.pop(held.start_id, None)) is not None:
             process.ended_at = self._world.now
-        super()._end(held, code, number)
+        super()._record_exit(held, code, number)
 
 
 def read_group_files(service_directory: Path) -> dict[str, bytes]:

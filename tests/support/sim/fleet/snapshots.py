@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Helpers for testing ring snapshots, the backups of a cluster's state, on simulated hosts."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ NEWER = "t/web/2.0/20260102000000"
 
 @contextmanager
 def new_host(path, *releases, key=KEY, **options):
+    """Start a supervisor with the given ring key, and with `WEB` and `releases` installed."""
     for release in (WEB, *releases):
         lay_package(Root(path), release, files=FILES)
     with (
@@ -27,13 +28,15 @@ def new_host(path, *releases, key=KEY, **options):
         yield host
 
 
-def run(host, *words, stdin="", code=0):
-    result = host.stead(*map(str, words), stdin=stdin)
+def run(host, *arguments, stdin="", code=0):
+    """Run a `stead` command, assert its exit code, and return its stdout and stderr."""
+    result = host.stead(*map(str, arguments), stdin=stdin)
     assert result.returncode == code, result.stderr
     return result.stdout + result.stderr
 
 
 def set_up_web(host):
+    """Load the service `web` with a configuration value, a secret and an uploaded file."""
     run(host, "config", "apply", "web.default", "word=saved")
     run(host, "config", "apply", "--secret", "web.default", "password", stdin="first-value")
     host.ask("file upload", group="web.default", name="motd", data=b"welcome", wait_s=0)
@@ -41,5 +44,6 @@ def set_up_web(host):
 
 
 def read_web(host):
+    """Return the release, the configured `word` and the password that `web` uses."""
     word = json.loads((host.root.service("web") / "config/public.json").read_text())["word"]
     return host.row("web")["release"], word, password(host.root)

@@ -12,7 +12,7 @@ from typing import Any, Final, cast
 from supervisor.gossip.messages import Address
 from supervisor.gossip.wire.sockets import Sockets
 from tests.support.sim.fleet.loop import ProcessLoop
-from tests.support.sim.network import End, Network, Stream
+from tests.support.sim.network import Network, Stream, StreamEnd
 
 EPHEMERAL_PORT: Final = 40000  # The source port that an accepted connection reports.
 
@@ -20,7 +20,7 @@ EPHEMERAL_PORT: Final = 40000  # The source port that an accepted connection rep
 class StreamTransport(asyncio.Transport):
     """One end of a simulated TCP connection."""
 
-    def __init__(self, loop: NetworkLoop, near: End, far: End) -> None:
+    def __init__(self, loop: NetworkLoop, near: StreamEnd, far: StreamEnd) -> None:
         super().__init__({"peername": (far.address[0], EPHEMERAL_PORT)})
         self._loop, self._near, self._far = loop, near, far
         self._is_closing = False

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A fake ACME certificate authority (CA) for a simulated fleet, with checks of TLS key access."""
 
 from __future__ import annotations
 
@@ -27,6 +27,7 @@ class Ring:
 
     @asynccontextmanager
     async def begin_order(self, request, _):
+        """Replace the ACME client: record the order, pose a challenge and issue a certificate."""
         if request.renewal_of:
             events = [{"renewal": {"at": 0, "retry_s": 0}}]
         else:
@@ -49,6 +50,7 @@ class Ring:
         yield SimpleNamespace(next=get_next, confirm_challenges=confirm)
 
     def list_hosts_with(self, path):
+        """Return the hosts that have this file in the reverse proxy's data directory."""
         return [
             host.name
             for host in self.fleet.hosts
@@ -68,7 +70,7 @@ class Ring:
             names.append(host.name)
         return names
 
-    def expect(self, domain, *hosts):
+    def assert_key_holders(self, domain, *hosts):
         """Assert that exactly these hosts have a domain's key, and that no host has a problem."""
         self.fleet.wait(25)
         name, names = domain.replace("*", "_"), [host.name for host in hosts]
@@ -79,4 +81,5 @@ class Ring:
             assert not any(row["warning"] for row in host.ask("certificate list")["rows"])
 
     def list_orders(self, domain):
+        """Return the name of the host that placed each order for a domain."""
         return [host for host, name in self.orders if name == domain]

@@ -1,4 +1,8 @@
-"""A simulated fleet whose service `web` gets random requests through a proxy on each host."""
+"""A simulated fleet whose service `web` gets random requests through a proxy on each host.
+
+Rollouts use the proxies' error counts to detect a bad release. During a traffic split, a proxy
+counts the new instance (the candidate) and the old instance separately.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +23,8 @@ WRITE_INTERVAL_S = 5.0  # The proxy writes sooner during a split, and after an e
 
 
 class Proxy:
+    """A fake reverse proxy that counts responses and periodically publishes the counters."""
+
     def __init__(self):
         self.total, self.sides, self.split_id = Counter(), (Counter(), Counter()), ""
         self.write(0.0)
@@ -39,7 +45,11 @@ class Proxy:
 
 
 class VisitedSite:
-    """The site and its visitors. `error_rates` is by release, and `events` are notifications."""
+    """A site that receives `rate` requests per second.
+
+    `error_rates` maps each release to the share of requests that it fails, and `events` collects
+    the notifications that the hosts send.
+    """
 
     def __init__(self, fleet, rate, clients, overlap):
         self.fleet, self.rate, self.clients, self.overlap = fleet, rate, clients, overlap
@@ -116,6 +126,8 @@ class VisitedSite:
 
 @contextmanager
 def visited_site(directory, *, rate, hosts=1, overlap=False, clients=BUCKETS, seed=1, age_s=60):
+    """Yield a site whose old release has already served requests for `age_s` seconds."""
+
     def refresh(host):
         return host.request_counters.refresh([host.root.path])
 

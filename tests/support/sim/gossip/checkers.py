@@ -1,19 +1,23 @@
-"""Invariants of a simulated ring: safety after every event, liveness after the faults.
+"""Invariants of the gossip simulator, whose membership protocol is based on SWIM.
 
-A safety check reads only what the event's node has changed according to its effects, so it is cheap
-enough for every event. `sweep` compares everything with the effects, and so finds changes without
-an effect. A violation raises Broken with the rule's name.
+A member describes itself in a signed announcement, which is versioned by its generation (a boot
+counter) and incarnation. A fact is a replicated record that only the member it describes may write.
 
-Safety: (generation, incarnation) of a member never decreases, on itself or in another member's view
-· a member does not believe that it is dead, and refutes such claims · announcements and records are
-signed by their subject · only the author changes a fact · an author never publishes two bodies with
-one version · a member keeps the greatest version of each key, and never goes back · histories are
-limited · a departed or forgotten member does not return in the same generation · packets, frames
-and queues are within their limits. Liveness: every running member sees exactly the running members
-as alive, with their current announcements; records are equal.
+These safety invariants are checked after every event:
 
-The checkers do not change nodes or effects. They share no code with the production rules except the
-signature.
+- A member's (generation, incarnation) never decreases in any view.
+- A member never considers itself dead, and refutes claims that it is.
+- Announcements and records have valid signatures, and only a fact's owner changes it.
+- An author never publishes two bodies with the same version.
+- A member keeps the highest version of each record.
+- A departed or forgotten member does not return in the same generation.
+- Packets, frames, queues and record histories stay within their limits.
+
+To stay cheap, these checks read only what the event's effects report as changed. `sweep` looks for
+unreported changes. Liveness is checked after the faults: all running members must have the same
+records, and see exactly the running members as alive, with their current announcements.
+
+The checkers are read-only, and share no rules with production except signature verification.
 """
 
 from __future__ import annotations
@@ -42,24 +46,25 @@ from supervisor.gossip.messages import (
     WriteFrame,
 )
 from supervisor.gossip.wire.codec import size_of
-from tests.support.sim.gossip.host import Host, Life
+from tests.support.sim.gossip.host import Host, ProcessState
 from tests.support.sim.gossip.ring import Ring
 
-# fits one frame of every common network; deliberately not the codec's own limit
+# This fits the MTU of every common network. It is deliberately independent of the codec's limit.
 DATAGRAM_MAX: Final = 1_400
 FRAME_MAX: Final = 256 * 1024
-# queued items: two for each member and record of the largest ring, whatever the node's own limit is
-NEWS_MAX: Final = 20_000
-STREAMS_MAX: Final = 16  # eight in each direction
+# Two queued broadcasts for each member and record of the largest ring, regardless of the node's own
+# limit.
+BROADCASTS_MAX: Final = 20_000
+STREAMS_MAX: Final = 16  # Eight in each direction.
 HISTORY_MAX: Final = 11
-HEADER: Final = 130  # bytes of an empty packet: its fields and the seal
+HEADER_SIZE: Final = 130  # The size of an empty encrypted packet.
 
-Order = tuple[int, int]  # (generation, incarnation)
-Place = tuple[int, int, bytes]  # (version major, minor, digest of the body)
+Incarnation = tuple[int, int]  # (generation, incarnation)
+VersionedDigest = tuple[int, int, bytes]  # (version major, minor, digest of the body)
 
 
-class Broken(AssertionError):  # noqa: N818 - a rule is broken, not an error of ours
-    """A rule was violated; `rule` is its name."""
+class InvariantError(AssertionError):
+    """A violation of the invariant whose name is `rule`."""
 
     def __init__(self, rule: str, text: str) -> None:
         super().__init__(f"{rule}: {text}")
@@ -69,38 +74,48 @@ class Broken(AssertionError):  # noqa: N818 - a rule is broken, not an error of 
 class ObservedProcess:
     """What one process has sent and reported so far."""
 
-    __slots__ = ("departed", "forgotten", "heads", "mine", "node", "read", "sent", "views")
+    __slots__ = (
+        "departed",
+        "forgotten",
+        "latest_versions",
+        "node",
+        "own_incarnation",
+        "processed_packets",
+        "sent",
+        "views",
+    )
 
     def __init__(self, node: Node) -> None:
         self.node = node
-        self.mine: Order = (0, -1)
-        self.views: dict[MemberId, Order] = {}
+        self.own_incarnation: Incarnation = (0, -1)
+        self.views: dict[MemberId, Incarnation] = {}
         self.departed: dict[MemberId, int] = {}  # id -> generation
         self.forgotten: dict[MemberId, int] = {}
-        self.heads: dict[str, Place] = {}
-        self.read: set[tuple[MemberId, int, int]] = set()  # packets that were processed
-        self.sent: Counter[tuple[str, int, int, bytes]] = Counter()  # records in datagrams
+        self.latest_versions: dict[str, VersionedDigest] = {}
+        self.processed_packets: set[tuple[MemberId, int, int]] = set()
+        # How often each record was sent in a datagram.
+        self.sent: Counter[tuple[str, int, int, bytes]] = Counter()
 
 
-def digest(record: Record) -> bytes:
-    """Digest of a record's body; None and empty differ."""
+def hash_body(record: Record) -> bytes:
+    """Hash a record's body, distinguishing None from an empty body."""
     return blake2b(b"\0" if record.body is None else b"\1" + record.body, digest_size=16).digest()
 
 
-def weight(frame: Any) -> int:
-    """Bytes of a frame on the wire; without encoding, its size before encryption."""
+def get_frame_size(frame: Any) -> int:
+    """Return a frame's size on the wire, or its serialized size if it is not encoded."""
     return len(frame if isinstance(frame, bytes) else packb(frame))
 
 
-def answered(packet: Packet, effects: list[Effect]) -> bool:
-    """Whether the node answered a packet, with its sequence number."""
+def has_responded(packet: Packet, effects: list[Effect]) -> bool:
+    """Return whether the effects include a response with the packet's sequence number."""
     return any(
         type(effect) is SendDatagram and effect.data.seq == packet.seq != 0 for effect in effects
     )
 
 
-class Safety:
-    """A listener of the ring: call it after every event."""
+class SafetyChecker:
+    """A ring listener that checks the safety invariants after every event."""
 
     def __init__(self, ring: Ring) -> None:
         self.ring = ring
@@ -109,82 +124,87 @@ class Safety:
         # (key, version, author) -> digest
         self._bodies: dict[tuple[str, int, int, bytes], bytes] = {}
         # (public, generation, incarnation, session) -> signature
-        self._words: dict[tuple[bytes, int, int, bytes], bytes] = {}
-        # public keys that two processes have had: they may contradict each other
-        self._copied: set[bytes] = set()
+        self._announcement_signatures: dict[tuple[bytes, int, int, bytes], bytes] = {}
+        # Two processes have shared each of these keys, so they may contradict each other.
+        self._cloned_keys: set[bytes] = set()
 
-    def copied(self, public: bytes) -> None:
-        """Two processes have this key from now on, until one of them notices."""
-        self._copied.add(public)
+    def allow_clone(self, public_key: bytes) -> None:
+        """Tolerate conflicting records from a key that two processes now share."""
+        self._cloned_keys.add(public_key)
 
-    def __call__(self, host: Host, verb: str, what: Any, effects: list[Effect]) -> None:
+    def __call__(self, host: Host, event: str, payload: Any, effects: list[Effect]) -> None:
         self.checked += 1
         process = self._processes.get(host.name)
         if process is None or process.node is not host.node:
             process = self._processes[host.name] = ObservedProcess(host.node)
-        if verb == "crash":
+        if event == "crash":
             return
         for effect in effects:
             match effect:
                 case MemberChanged():
-                    self._seen(host, process, effect)
+                    self._check_member_change(host, process, effect)
                 case RecordAccepted(record):
-                    self._learned(host, process, record)
+                    self._check_accepted_record(host, process, record)
                 case MemberExpired(member):
-                    self._expired(process, member)
+                    self._forget_facts(process, member)
                 case SendDatagram(_, data):
-                    self._sent(host, process, data)
-                case WriteFrame(_, data) if weight(data) > FRAME_MAX:
-                    raise Broken("frames within limits", f"{host.name} wrote {weight(data)} bytes")
+                    self._check_sent_datagram(host, process, data)
+                case WriteFrame(_, data) if get_frame_size(data) > FRAME_MAX:
+                    raise InvariantError(
+                        "frames within limits", f"{host.name} wrote {get_frame_size(data)} bytes"
+                    )
                 case _:
                     pass
-        self._myself(host, process, what if verb == "receive" else None, effects)
+        self._check_own_state(host, process, payload if event == "receive" else None, effects)
         node = host.node
-        if node.broadcasts.count > NEWS_MAX:
-            raise Broken(
+        if node.broadcasts.count > BROADCASTS_MAX:
+            raise InvariantError(
                 "queues within limits", f"{host.name} has {node.broadcasts.count} queued broadcasts"
             )
         if len(host.stream_ends) > STREAMS_MAX:
-            raise Broken("queues within limits", f"{host.name} has {len(host.stream_ends)} streams")
+            raise InvariantError(
+                "queues within limits", f"{host.name} has {len(host.stream_ends)} streams"
+            )
 
-    # --- about the host itself
+    # --- The host's own state
 
-    def _myself(
+    def _check_own_state(
         self, host: Host, process: ObservedProcess, data: Any, effects: list[Effect]
     ) -> None:
         node = host.node
         me = node.own_announcement
-        order = (me.generation, me.incarnation)
-        if order < process.mine:
-            raise Broken(
-                "incarnations never go back", f"{host.name} was at {process.mine} and is at {order}"
+        incarnation = (me.generation, me.incarnation)
+        if incarnation < process.own_incarnation:
+            raise InvariantError(
+                "incarnations never decrease",
+                f"{host.name} was at {process.own_incarnation} and is at {incarnation}",
             )
-        if order != process.mine:
-            process.mine = order
-            self._announced(host, me)
-        myself = node.members.get(host.id)
-        if myself is None or (myself.health is not MemberHealth.ALIVE and not me.departing):
-            held = "nothing" if myself is None else myself.health.name
-            raise Broken("no member believes itself dead", f"{host.name} holds {held} of itself")
+        if incarnation != process.own_incarnation:
+            process.own_incarnation = incarnation
+            self._check_own_announcement(host, me)
+        own_entry = node.members.get(host.id)
+        if own_entry is None or (own_entry.health is not MemberHealth.ALIVE and not me.departing):
+            health = "nothing" if own_entry is None else own_entry.health.name
+            raise InvariantError(
+                "no member considers itself dead", f"{host.name} sees itself as {health}"
+            )
         if type(data) is Packet and data.to == host.id:
-            self._read(host, process, data, effects)
-        elif type(data) is Packet and data.to and answered(data, effects):
-            raise Broken(
-                "a packet for another is nobody's",
-                f"{host.name} answered what was for {data.to.hex()[:8]}",
+            self._check_received_packet(host, process, data, effects)
+        elif type(data) is Packet and data.to and has_responded(data, effects):
+            raise InvariantError(
+                "misaddressed packets are ignored",
+                f"{host.name} responded to a packet for {data.to.hex()[:8]}",
             )
 
-    def _read(
+    def _check_received_packet(
         self, host: Host, process: ObservedProcess, packet: Packet, effects: list[Effect]
     ) -> None:
-        """A processed packet: no duplicate, from a known sender. If it accuses this host, the host
-        refutes it.
-        """
-        number = (packet.sender, packet.generation, packet.counter)
-        if number in process.read:
-            if answered(packet, effects):
-                raise Broken(
-                    "a packet counts once",
+        """Check that a host ignores duplicates, and refutes claims that it is suspect or dead."""
+        packet_id = (packet.sender, packet.generation, packet.counter)
+        if packet_id in process.processed_packets:
+            if has_responded(packet, effects):
+                raise InvariantError(
+                    "duplicate packets are ignored",
                     f"{host.name} answered packet {packet.counter} of {packet.sender.hex()[:8]} "
                     "again",
                 )
@@ -192,199 +212,220 @@ class Safety:
         sender = host.node.members.get(packet.sender)
         if sender is None or sender.generation != packet.generation:
             return
-        process.read.add(number)
-        order = (host.node.own_announcement.generation, host.node.own_announcement.incarnation)
+        process.processed_packets.add(packet_id)
+        incarnation = (
+            host.node.own_announcement.generation,
+            host.node.own_announcement.incarnation,
+        )
         if host.node.own_announcement.departing:
             return
         for claim in packet.claims:
-            doubted = (claim.generation, claim.incarnation)
-            if claim.subject == host.id and claim.generation == order[0] and doubted >= order:
-                raise Broken(
+            claimed = (claim.generation, claim.incarnation)
+            if (
+                claim.subject == host.id
+                and claim.generation == incarnation[0]
+                and claimed >= incarnation
+            ):
+                raise InvariantError(
                     "a claim about oneself is refuted",
-                    f"{host.name} at {order} leaves {claim} standing",
+                    f"{host.name} at {incarnation} did not refute {claim}",
                 )
 
-    def _announced(self, host: Host, words: Any) -> None:
-        """A process never sends two different announcements with one number."""
-        key = (words.public_key, words.generation, words.incarnation, words.session)
-        if self._words.setdefault(key, words.signature) != words.signature:
-            raise Broken(
-                "one announcement at one incarnation", f"{host.name} says two things at {key[1:3]}"
+    def _check_own_announcement(self, host: Host, announcement: Any) -> None:
+        """Check that a process never signs two different announcements for one incarnation."""
+        key = (
+            announcement.public_key,
+            announcement.generation,
+            announcement.incarnation,
+            announcement.session,
+        )
+        if (
+            self._announcement_signatures.setdefault(key, announcement.signature)
+            != announcement.signature
+        ):
+            raise InvariantError(
+                "one announcement at one incarnation",
+                f"{host.name} signed two announcements at {key[1:3]}",
             )
 
-    # --- about other members
+    # --- The host's view of other members
 
-    def _seen(self, host: Host, process: ObservedProcess, seen: MemberChanged) -> None:
-        member = host.node.members.get(seen.member)
-        if seen.health is None:
-            view = process.views.pop(seen.member, None)
+    def _check_member_change(
+        self, host: Host, process: ObservedProcess, change: MemberChanged
+    ) -> None:
+        member = host.node.members.get(change.member)
+        if change.health is None:
+            view = process.views.pop(change.member, None)
             if view is not None:
-                process.forgotten[seen.member] = view[0]
+                process.forgotten[change.member] = view[0]
             return
         if member is None:
-            return  # reported, and forgotten later in the same event
-        words = member.announcement
-        order = (words.generation, words.incarnation)
-        if order < process.views.get(seen.member, (0, -1)):
-            raise Broken(
-                "incarnations never go back",
-                f"{host.name} held {process.views[seen.member]} of {words.name} and holds {order}",
+            return  # The member was forgotten later in the same event.
+        announcement = member.announcement
+        incarnation = (announcement.generation, announcement.incarnation)
+        if incarnation < process.views.get(change.member, (0, -1)):
+            raise InvariantError(
+                "incarnations never decrease",
+                f"{host.name} saw {announcement.name} at {process.views[change.member]}, "
+                f"and now at {incarnation}",
             )
-        if order != process.views.get(seen.member):
-            if blake2b(words.public_key, digest_size=16).digest() != seen.member:
-                raise Broken(
+        if incarnation != process.views.get(change.member):
+            if blake2b(announcement.public_key, digest_size=16).digest() != change.member:
+                raise InvariantError(
                     "an id is a key's fingerprint",
-                    f"{host.name} takes {words.name} for somebody else",
+                    f"{host.name} has the wrong ID for {announcement.name}",
                 )
-            if not verify_announcement(words, self.ring.id, self.ring.verify):
-                raise Broken(
-                    "announcements are their member's",
-                    f"{host.name} holds words of {words.name} that it did not sign",
+            if not verify_announcement(announcement, self.ring.id, self.ring.verify):
+                raise InvariantError(
+                    "announcements are authentic",
+                    f"{host.name} accepted a forged announcement of {announcement.name}",
                 )
-        process.views[seen.member] = order
+        process.views[change.member] = incarnation
         if member.health is MemberHealth.DEPARTED:
-            process.departed[seen.member] = max(
-                words.generation, process.departed.get(seen.member, 0)
+            process.departed[change.member] = max(
+                announcement.generation, process.departed.get(change.member, 0)
             )
-        elif words.generation <= process.departed.get(seen.member, 0):
-            raise Broken(
-                "the departed stay away",
-                f"{host.name} holds {words.name} {member.health.name} again",
+        elif announcement.generation <= process.departed.get(change.member, 0):
+            raise InvariantError(
+                "departed members do not return",
+                f"{host.name} sees {announcement.name} as {member.health.name} again",
             )
-        if words.generation <= process.forgotten.get(seen.member, 0):
-            raise Broken(
-                "the forgotten stay away",
-                f"{host.name} holds {words.name} {member.health.name} again",
+        if announcement.generation <= process.forgotten.get(change.member, 0):
+            raise InvariantError(
+                "forgotten members do not return",
+                f"{host.name} sees {announcement.name} as {member.health.name} again",
             )
 
-    # --- records
+    # --- Records
 
-    def _learned(self, host: Host, process: ObservedProcess, record: Record) -> None:
+    def _check_accepted_record(self, host: Host, process: ObservedProcess, record: Record) -> None:
         key, version = record.key, record.version
-        # received again, after its member was forgotten for a while
+        # Reset the count, because a forgotten member's record can be accepted again.
         process.sent[key, *version, record.author] = 0
-        where = f"{host.name} holds {key} at {version.major}.{version.minor}"
+        context = f"{host.name} holds {key} at {version.major}.{version.minor}"
         if not verify_record(record, self.ring.id, self.ring.verify):
-            raise Broken("records are their author's", f"{where}, which nobody has signed")
+            raise InvariantError("records are authentic", f"{context}, whose signature is invalid")
         author = blake2b(record.author, digest_size=16).digest()
         if key.startswith("member/") and key.split("/")[1] != author.hex():
-            raise Broken(
-                "records are their author's", f"{where}, which {author.hex()[:8]} has written"
+            raise InvariantError(
+                "records are authentic", f"{context}, which {author.hex()[:8]} has written"
             )
-        place = (version.major, version.minor, digest(record))
-        known = self._bodies.setdefault((key, *version, record.author), place[2])
-        if known != place[2] and record.author not in self._copied:
-            raise Broken(
-                "one body at one version", f"{where}, and its author has another body there"
+        entry = (version.major, version.minor, hash_body(record))
+        first_digest = self._bodies.setdefault((key, *version, record.author), entry[2])
+        if first_digest != entry[2] and record.author not in self._cloned_keys:
+            raise InvariantError(
+                "one body at one version", f"{context}, and its author has another body there"
             )
         current = host.node.records.get(key)
         if current is None:
             if key.startswith("member/"):
-                return  # its member was forgotten, or its minimum version raised, in the same event
-            raise Broken("records are not lost", f"{host.name} learned {key} and does not hold it")
-        head = (current.version.major, current.version.minor, digest(current))
-        if head[:2] < max(place, process.heads.get(key, place))[:2]:
-            raise Broken(
-                "records do not go back",
-                f"{host.name} had {key} at {max(place, process.heads.get(key, place))[:2]}, has "
-                f"{head[:2]}",
+                return  # The same event removed the member or raised its minimum version.
+            raise InvariantError(
+                "records are not lost", f"{host.name} learned {key} and does not hold it"
             )
-        process.heads[key] = head
+        head = (current.version.major, current.version.minor, hash_body(current))
+        highest = max(entry, process.latest_versions.get(key, entry))[:2]
+        if head[:2] < highest:
+            raise InvariantError(
+                "record versions never decrease",
+                f"{host.name} had {key} at {highest}, but now has {head[:2]}",
+            )
+        process.latest_versions[key] = head
         if len(host.node.records.history(key)) > HISTORY_MAX:
-            raise Broken(
+            raise InvariantError(
                 "histories are bounded",
                 f"{host.name} holds {len(host.node.records.history(key))} of {key}",
             )
 
-    def _expired(self, process: ObservedProcess, member: MemberId) -> None:
+    def _forget_facts(self, process: ObservedProcess, member: MemberId) -> None:
         prefix = f"member/{member.hex()}/"
-        for key in [key for key in process.heads if key.startswith(prefix)]:
-            del process.heads[key]
+        for key in [key for key in process.latest_versions if key.startswith(prefix)]:
+            del process.latest_versions[key]
 
-    # --- limits
+    # --- Limits
 
-    def _sent(self, host: Host, process: ObservedProcess, data: Any) -> None:
+    def _check_sent_datagram(self, host: Host, process: ObservedProcess, data: Any) -> None:
         if type(data) is not Packet:
             size = len(data)
         elif not (data.announcements or data.claims or data.records or data.notices):
             return
         else:
-            self._counted(host, process, data)
-            size = HEADER + sum(size_of(item) for items in data[9:] for item in items)
+            self._check_retransmissions(host, process, data)
+            size = HEADER_SIZE + sum(size_of(item) for items in data[9:] for item in items)
         if size > DATAGRAM_MAX:
-            raise Broken("packets within limits", f"{host.name} sent {size} bytes")
+            raise InvariantError("packets within limits", f"{host.name} sent {size} bytes")
 
-    def _counted(self, host: Host, process: ObservedProcess, packet: Packet) -> None:
-        """A member sends one record only so many times: SWIM's limit for the largest ring that
-        there has been.
-        """
+    def _check_retransmissions(self, host: Host, process: ObservedProcess, packet: Packet) -> None:
+        """Check SWIM's retransmission limit, based on the largest size that the ring has had."""
         for record in packet.records:
-            place = (record.key, *record.version, record.author)
-            process.sent[place] += 1
-            if process.sent[place] > self.ring.preset.retransmit_multiplier * ceil(
+            entry = (record.key, *record.version, record.author)
+            process.sent[entry] += 1
+            if process.sent[entry] > self.ring.preset.retransmit_multiplier * ceil(
                 log10(len(self._processes) + 1)
             ):
-                raise Broken(
+                raise InvariantError(
                     "retransmission limit",
-                    f"{host.name} sent {record.key} {process.sent[place]} times",
+                    f"{host.name} sent {record.key} {process.sent[entry]} times",
                 )
 
     def sweep(self) -> None:
-        """The complete state agrees with the reported effects."""
+        """Check that no host's view has regressed without a corresponding effect."""
         for host in self.ring.up:
             process = self._processes.get(host.name)
             if process is None or process.node is not host.node:
                 continue
             for member in host.node.members:
-                order = (member.announcement.generation, member.announcement.incarnation)
+                incarnation = (member.announcement.generation, member.announcement.incarnation)
                 if (
                     member.id != host.id
                     and member.id in process.views
-                    and order < process.views[member.id]
+                    and incarnation < process.views[member.id]
                 ):
-                    raise Broken(
-                        "incarnations never go back",
-                        f"{host.name} silently holds {order} of {member.announcement.name}",
+                    raise InvariantError(
+                        "incarnations never decrease",
+                        f"{host.name} silently holds {incarnation} of {member.announcement.name}",
                     )
 
 
-def differences(ring: Ring) -> list[str]:
-    """The reasons why the running members have no common view and equal records, at most a few
-    sentences; empty if they have.
-    """
-    up = [
+def list_differences(ring: Ring) -> list[str]:
+    """Return up to five reasons why the running members have not converged."""
+    hosts = [
         host
         for host in ring.up
-        if host.life is Life.UP and not host.node.own_announcement.departing
+        if host.state is ProcessState.UP and not host.node.own_announcement.departing
     ]
-    return [*view_differences(up), *record_differences(up)][:5]
+    return [*view_differences(hosts), *record_differences(hosts)][:5]
 
 
-def view_differences(up: list[Host]) -> Iterable[str]:
-    """Running hosts that do not see each other as alive with the current announcement, or see
-    others as alive.
-    """
-    ids = {host.id: host for host in up}
-    if len(ids) < len(up):
+def view_differences(hosts: list[Host]) -> Iterable[str]:
+    """Yield a description of each outdated or inconsistent entry in the hosts' member lists."""
+    ids = {host.id: host for host in hosts}
+    if len(ids) < len(hosts):
         yield "two processes have one identity"
-    for host in up:
+    for host in hosts:
         yield from _view_differences(host, ids)
-    for host in up[1:]:
-        if host.node.members.digest != up[0].node.members.digest:
-            views = [{each.id: each for each in one.node.members} for one in (host, up[0])]
-            whom = [
-                views[0].get(each) or views[1][each]
-                for each in views[0].keys() | views[1].keys()
-                if _differ(views[0], views[1], each)
+    for host in hosts[1:]:
+        if host.node.members.digest != hosts[0].node.members.digest:
+            views = [
+                {member.id: member for member in peer.node.members} for peer in (host, hosts[0])
             ]
-            names = sorted(each.announcement.name for each in whom)
-            yield f"{host.name} and {up[0].name} differ about {' '.join(names)}"
+            disputed = [
+                views[0].get(member_id) or views[1][member_id]
+                for member_id in views[0].keys() | views[1].keys()
+                if _differ(views[0], views[1], member_id)
+            ]
+            names = sorted(member.announcement.name for member in disputed)
+            yield f"{host.name} and {hosts[0].name} differ about {' '.join(names)}"
 
 
 def _differ(
-    one: dict[MemberId, RingMember], other: dict[MemberId, RingMember], whom: MemberId
+    first: dict[MemberId, RingMember], second: dict[MemberId, RingMember], member_id: MemberId
 ) -> bool:
-    return whom not in one or whom not in other or one[whom].standing != other[whom].standing
+    return (
+        member_id not in first
+        or member_id not in second
+        or first[member_id].standing != second[member_id].standing
+    )
 
 
 def _view_differences(host: Host, ids: dict[MemberId, Host]) -> Iterable[str]:
@@ -393,9 +434,9 @@ def _view_differences(host: Host, ids: dict[MemberId, Host]) -> Iterable[str]:
         if member is None:
             yield f"{host.name} does not know {other.name}"
         elif member.health is not MemberHealth.ALIVE:
-            yield f"{host.name} holds {other.name} {member.health.name}"
+            yield f"{host.name} sees {other.name} as {member.health.name}"
         elif member.announcement != other.node.own_announcement:
-            yield f"{host.name} holds older words of {other.name}"
+            yield f"{host.name} has an outdated announcement of {other.name}"
     for member in host.node.members:
         if member.id not in ids and member.health < MemberHealth.DEAD:
             yield (
@@ -404,24 +445,30 @@ def _view_differences(host: Host, ids: dict[MemberId, Host]) -> Iterable[str]:
             )
 
 
-def record_differences(up: list[Host]) -> Iterable[str]:
-    """Records that differ between members, or from the announcement of a running member."""
-    if not up:
+def record_differences(hosts: list[Host]) -> Iterable[str]:
+    """Yield each difference between the hosts' records, or from the facts a host published."""
+    if not hosts:
         return
-    # the greatest version of each key
-    held = [{record.key: record for record in host.node.records.iter_all()} for host in up]
-    for host, its in zip(up, held, strict=True):
-        if its != held[0]:
+    # Keep the highest version of each key.
+    records_by_host = [
+        {record.key: record for record in host.node.records.iter_all()} for host in hosts
+    ]
+    for host, records in zip(hosts, records_by_host, strict=True):
+        if records != records_by_host[0]:
             keys = sorted(
-                key for key in its.keys() | held[0].keys() if its.get(key) != held[0].get(key)
+                key
+                for key in records.keys() | records_by_host[0].keys()
+                if records.get(key) != records_by_host[0].get(key)
             )
-            yield f"{host.name} and {up[0].name} hold different records: {', '.join(keys[:3])}"
-        elif host.node.records.digest != up[0].node.records.digest:
-            yield f"{host.name} and {up[0].name} hold different histories"
+            yield f"{host.name} and {hosts[0].name} hold different records: {', '.join(keys[:3])}"
+        elif host.node.records.digest != hosts[0].node.records.digest:
+            yield f"{host.name} and {hosts[0].name} hold different histories"
         prefix = f"member/{host.id.hex()}/"
-        said = {key.removeprefix(prefix): its[key].body for key in host.node.records.keys(prefix)}
-        wanted = dict(host.disk.facts)
-        if {key: said.get(key) for key in wanted} != wanted or any(
-            key not in wanted for key in said if key != "floor"
+        published = {
+            key.removeprefix(prefix): records[key].body for key in host.node.records.keys(prefix)
+        }
+        expected = dict(host.disk.facts)
+        if {key: published.get(key) for key in expected} != expected or any(
+            key not in expected for key in published if key != "floor"
         ):
-            yield f"{host.name} says {sorted(said)} and means {sorted(wanted)}"
+            yield f"{host.name} publishes {sorted(published)} instead of {sorted(expected)}"

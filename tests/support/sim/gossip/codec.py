@@ -1,6 +1,4 @@
-"""A codec for simulated rings and for tests of single members, which count members and not
-bytes.
-"""
+"""A pass-through gossip codec for tests that do not need serialization or encryption."""
 
 from __future__ import annotations
 
@@ -11,7 +9,7 @@ from supervisor.gossip.messages import Packet
 
 
 class PlainCodec:
-    """What is encoded is the packet itself. `keyring` is as with Codec."""
+    """A replacement for `Codec` that returns packets and frames unchanged."""
 
     __slots__ = ("keyring",)
 

@@ -1,11 +1,11 @@
-"""A simulated host: one process with a production Node, its disk, its clock, and its speed.
+"""A simulated host that runs the production gossip `Node`, with its own disk and clock.
 
-It is the Node's driver: it passes datagrams, stream events and time to the Node and carries out its
-effects, in order. It can be paused (datagrams wait in a limited socket buffer, are delivered
-together, and the tick comes last), slow (events wait for the processor), have a fast or slow clock,
-crash with or without its disk, and restart. The disk has what store.py writes: the key, the
-generation counted before the first packet, announcements, documents. Not here: invariants
-(checkers.py), the choice and time of faults (faults.py).
+A `Node` does no I/O. The host passes datagrams, stream events and the time to it, and executes the
+effects that it returns, in order.
+
+A host can be paused, be short of CPU, have a drifting clock, crash with or without its disk, and
+restart. faults.py decides when this happens. The disk holds what the production store writes: the
+member key, the generation (a boot counter), other members' announcements, and documents.
 """
 
 from __future__ import annotations
@@ -41,20 +41,20 @@ from supervisor.gossip.messages import (
 from supervisor.gossip.records.records import Records
 from supervisor.gossip.wire.codec import Codec
 from tests.support.sim.gossip.codec import PlainCodec
-from tests.support.sim.network import End
+from tests.support.sim.network import StreamEnd
 
 if TYPE_CHECKING:
     from tests.support.sim.gossip.ring import Ring
 
-# datagrams that wait for a process that does not read: Linux has 212,992 bytes by default
+# The number of datagrams buffered for a stalled process. Linux's default is 212,992 bytes.
 SOCKET_BUFFER: Final = 250
-REJOIN_S: Final = 3.0  # between attempts to contact any member
-SPIN_MAX: Final = 50  # ticks at one time, after which a node counts as spinning
+REJOIN_S: Final = 3.0  # The interval between join attempts.
+SPIN_MAX: Final = 50  # A node is in a busy loop after this many ticks without progress.
 
 Listener = Callable[["Host", str, Any, list[Effect]], None]
 
 
-class Life(IntEnum):
+class ProcessState(IntEnum):
     """The state of a host's process."""
 
     DOWN = 0
@@ -64,13 +64,13 @@ class Life(IntEnum):
 
 @dataclass(slots=True, kw_only=True)
 class Disk:
-    """The data that remains after the end of a process."""
+    """The data that survives a restart."""
 
-    seed: bytes  # of the member key
+    seed: bytes  # The seed of the member key.
     generation: int = 0
     announcements: tuple[Announcement, ...] = ()
     documents: tuple[Record, ...] = ()
-    # the facts that its services would publish again after a restart
+    # The facts that its services would publish again after a restart.
     facts: dict[str, bytes] = field(default_factory=dict)
 
 
@@ -82,7 +82,7 @@ class Host:
         "_inbox",
         "_listeners",
         "_ready_at",
-        "_spun",
+        "_spin_count",
         "_timer",
         "address",
         "cloned",
@@ -90,7 +90,6 @@ class Host:
         "disk",
         "id",
         "key",
-        "life",
         "name",
         "network",
         "node",
@@ -101,6 +100,7 @@ class Host:
         "silent",
         "slow_s",
         "starts",
+        "state",
         "stream_ends",
         "world",
         "zero",
@@ -123,37 +123,37 @@ class Host:
         self.disk = disk
         self.codec = codec
         self.peers = set(peers)
-        self.life = Life.DOWN
-        self.silent = False  # the whole host is gone, not only the process
-        self.rate = 1.0  # seconds of its clock in a second of virtual time
-        self.zero = 0.0  # its clock at the start of the simulation
-        self.slow_s = 0.0  # maximum wait of an event for the processor
+        self.state = ProcessState.DOWN
+        self.silent = False  # Whether the machine is powered off.
+        self.rate = 1.0  # The speed of the local clock relative to virtual time.
+        self.zero = 0.0  # The local time at the start of the simulation.
+        self.slow_s = 0.0  # The longest time that an event waits for the CPU.
         self.starts = 0
-        self.retired = False  # it will not be restarted
-        self.id: MemberId = b""  # of the present or last process
-        self.cloned = 0  # number of lost identities
-        self.stream_ends: dict[int, tuple[End, End]] = {}
+        self.retired = False  # Whether the host is permanently out of service.
+        self.id: MemberId = b""  # The ID of the most recent process.
+        self.cloned = 0  # How often the host has given up its identity because of a clone.
+        self.stream_ends: dict[int, tuple[StreamEnd, StreamEnd]] = {}
         self._inbox: deque[tuple[Callable[..., None], tuple[Any, ...]]] = deque()
-        self._ready_at = 0.0  # time when the processor is free
-        self._timer = float("inf")  # virtual time of the scheduled tick
+        self._ready_at = 0.0  # The time at which the CPU becomes free.
+        self._timer = float("inf")  # Virtual time of the scheduled tick.
         self._listeners = ring.listeners
-        self._spun = 0
+        self._spin_count = 0
         self._deaf = False
-        # made by `start`; a host without a process is asked for nothing
+        # `start` creates the node, which is not used before then.
         self.node: Node = None  # type: ignore[assignment]
 
     @property
     def listening(self) -> bool:
-        return self.life is not Life.DOWN
+        return self.state is not ProcessState.DOWN
 
     def clock(self) -> float:
-        """The host's own clock."""
+        """Return the time on the host's local clock."""
         return self.zero + self.world.now * self.rate
 
-    # --- start and end
+    # --- Process lifecycle
 
     def prepare(self, known: Iterable[Announcement] | None = None) -> None:
-        """Create a process: count the generation on disk, then create the node from the disk."""
+        """Increment the generation on disk, and create a node from the disk's contents."""
         self.disk.generation += 1
         self.starts += 1
         ring = self.ring
@@ -179,66 +179,67 @@ class Host:
 
     def start(self, known: Iterable[Announcement] | None = None) -> None:
         """Start the process, publish its facts, contact other members."""
-        assert self.life is Life.DOWN, f"{self.name} runs"
+        assert self.state is ProcessState.DOWN, f"{self.name} is already running"
         self.prepare(known)
         self.begin()
 
     def begin(self) -> None:
         """Start the prepared node."""
-        self.life = Life.UP
+        self.state = ProcessState.UP
         self.silent = False
         self.network.hosts[self.address] = self
         self._inbox.clear()
         self._ready_at = 0.0
         self._timer = float("inf")
-        self.act("start", None, self.node.start(self.clock()))
+        self.execute_effects("start", None, self.node.start(self.clock()))
         if self.disk.facts:
             self.publish(self.disk.facts)
-        self._look_for_others(self.starts)
+        self._join_if_alone(self.starts)
 
-    def _look_for_others(self, start: int) -> None:
-        """Discovery, only while there is no other member: a ring must heal without it."""
-        if self.life is Life.DOWN or start != self.starts:
+    def _join_if_alone(self, start_count: int) -> None:
+        """Contact the initial peers while no member is alive. A ring must otherwise heal itself."""
+        if self.state is ProcessState.DOWN or start_count != self.starts:
             return
-        if self.life is Life.UP and self.peers and not self.node.members.live_peers:
-            self.act("join", None, self.node.join(sorted(self.peers), self.clock()))
-        self.world.after(REJOIN_S, self._look_for_others, start)
+        if self.state is ProcessState.UP and self.peers and not self.node.members.live_peers:
+            self.execute_effects("join", None, self.node.join(sorted(self.peers), self.clock()))
+        self.world.after(REJOIN_S, self._join_if_alone, start_count)
 
     def join(self, addresses: Iterable[Address]) -> None:
-        self.act("join", None, self.node.join(list(addresses), self.clock()))
+        self.execute_effects("join", None, self.node.join(list(addresses), self.clock()))
 
     def save(self) -> None:
         """Write the node's members and documents to the disk."""
         node = self.node
         self.disk.announcements = tuple(
-            each.announcement for each in node.members if each is not node.members.me
+            member.announcement for member in node.members if member is not node.members.me
         )
         keys = [key for prefix in ("group/", "ring/") for key in node.records.keys(prefix)]
         self.disk.documents = tuple(
             record for key in sorted(keys) for record in node.records.history(key)
         )
 
-    def copied_disk(self) -> Disk:
-        """The disk as a backup, a snapshot or an image has it."""
-        if self.life is not Life.DOWN:
+    def copy_disk(self) -> Disk:
+        """Return a backup of the disk."""
+        if self.state is not ProcessState.DOWN:
             self.save()
         return copy.deepcopy(self.disk)
 
     def crash(self, *, keep: bool = True, silent: bool = False) -> None:
-        """End the process without notice; `silent`: the host, too. Without `keep` the disk is lost,
-        and the host returns as a new member.
+        """Kill the process, and power off the machine if `silent` is set.
+
+        If `keep` is false, the disk is lost and the host restarts as a new member.
         """
-        assert self.life is not Life.DOWN, f"{self.name} does not run"
+        assert self.state is not ProcessState.DOWN, f"{self.name} is not running"
         self.save()
-        self.life = Life.DOWN
+        self.state = ProcessState.DOWN
         self.silent = silent
         self._inbox.clear()
-        self._hang_up()
+        self._close_streams()
         if not keep:
             self.disk = Disk(seed=self.world.chance.randbytes(32), facts=self.disk.facts)
         self.ring.notify(self, "crash", None, [])
 
-    def _hang_up(self) -> None:
+    def _close_streams(self) -> None:
         for near, far in self.stream_ends.values():
             near.host = None
             if not self.silent:
@@ -246,47 +247,45 @@ class Host:
         self.stream_ends.clear()
 
     def pause(self, *, deaf: bool = False) -> None:
-        """Stop the process; `deaf`: the machine sleeps, and datagrams to it are lost."""
-        assert self.life is Life.UP, f"{self.name} does not run"
-        self.life = Life.PAUSED
+        """Suspend the process. Datagrams are buffered, or dropped if `deaf` is set."""
+        assert self.state is ProcessState.UP, f"{self.name} is not running"
+        self.state = ProcessState.PAUSED
         self._deaf = deaf
 
     def resume(self) -> None:
-        """Continue: first the received datagrams, then the timers, as in an event loop."""
-        assert self.life is Life.PAUSED, f"{self.name} is not paused"
-        self.life = Life.UP
+        """Resume the process, handling buffered input before timers as an event loop does."""
+        assert self.state is ProcessState.PAUSED, f"{self.name} is not paused"
+        self.state = ProcessState.UP
         waiting, self._inbox = self._inbox, deque()
         for call, args in waiting:
             call(*args)
         self._tick_if_due()
 
     def starve(self, run_s: float, stall_s: float, seconds: float, *, deaf: bool = False) -> None:
-        """Alternate between running for `run_s` and stalling for `stall_s`, for `seconds`: an
-        overloaded processor.
-        """
+        """Simulate an overloaded CPU for `seconds`, by alternately stalling and running."""
         self._stall(run_s, stall_s, self.world.now + seconds, deaf)
 
-    def _stall(self, run_s: float, stall_s: float, until: float, deaf: bool) -> None:
-        if self.world.now >= until:
+    def _stall(self, run_s: float, stall_s: float, deadline: float, deaf: bool) -> None:
+        if self.world.now >= deadline:
             return
-        if self.life is Life.UP:
+        if self.state is ProcessState.UP:
             self.pause(deaf=deaf)
-            self.world.after(stall_s, self._go_on)
-        self.world.after(stall_s + run_s, self._stall, run_s, stall_s, until, deaf)
+            self.world.after(stall_s, self._resume_if_paused)
+        self.world.after(stall_s + run_s, self._stall, run_s, stall_s, deadline, deaf)
 
-    def _go_on(self) -> None:
-        if self.life is Life.PAUSED:
+    def _resume_if_paused(self) -> None:
+        if self.state is ProcessState.PAUSED:
             self.resume()
 
-    # --- inputs
+    # --- Inputs
 
-    def _later(
+    def _defer_or_drop(
         self, call: Callable[..., None], args: tuple[Any, ...], *, datagram: bool = False
     ) -> bool:
-        """Whether the event has to wait, or is lost."""
-        if self.life is Life.DOWN:
+        """Queue or drop an event if the process cannot handle it now, and return True if so."""
+        if self.state is ProcessState.DOWN:
             return True
-        if self.life is Life.PAUSED:
+        if self.state is ProcessState.PAUSED:
             if not datagram or (len(self._inbox) < SOCKET_BUFFER and not self._deaf):
                 self._inbox.append((call, args))
             return True
@@ -297,20 +296,20 @@ class Host:
         return False
 
     def receive(self, data: Any, source: Address) -> None:
-        if (self.life is not Life.UP or self.slow_s) and self._later(
+        if (self.state is not ProcessState.UP or self.slow_s) and self._defer_or_drop(
             self.receive, (data, source), datagram=True
         ):
             return
         effects = self.node.receive(data, source, self.zero + self.world.now * self.rate)
         if effects or self._listeners or self.slow_s:
-            self.act("receive", data, effects)
-        else:  # a fast path for two thirds of the events of a large idle ring
+            self.execute_effects("receive", data, effects)
+        else:  # A fast path for two thirds of the events of a large idle ring.
             due = self.node.deadline()
             if (due - self.zero) / self.rate < self._timer:
                 self._set_timer()
 
-    def accept(self, stream: tuple[End, End]) -> None:
-        if self._later(self.accept, (stream,)):
+    def accept(self, stream: tuple[StreamEnd, StreamEnd]) -> None:
+        if self._defer_or_drop(self.accept, (stream,)):
             return
         number, effects = self.node.accept_stream((stream[0].address[0], 40_000), self.clock())
         if number < 0:
@@ -318,69 +317,69 @@ class Host:
         else:
             self.stream_ends[number] = (stream[1], stream[0])
             self.network.accepted(stream, self, number)
-        self.act("accepted", number, effects)
+        self.execute_effects("accepted", number, effects)
 
     def opened(self, number: int) -> None:
-        if number not in self.stream_ends or self._later(self.opened, (number,)):
+        if number not in self.stream_ends or self._defer_or_drop(self.opened, (number,)):
             return
-        self.act("opened", number, self.node.on_stream_opened(number, self.clock()))
+        self.execute_effects("opened", number, self.node.on_stream_opened(number, self.clock()))
 
     def frame(self, number: int, data: bytes) -> None:
-        if number not in self.stream_ends or self._later(self.frame, (number, data)):
+        if number not in self.stream_ends or self._defer_or_drop(self.frame, (number, data)):
             return
-        self.act("frame", number, self.node.receive_frame(number, data, self.clock()))
+        self.execute_effects("frame", number, self.node.receive_frame(number, data, self.clock()))
 
     def closed(self, number: int) -> None:
-        if number not in self.stream_ends or self._later(self.closed, (number,)):
+        if number not in self.stream_ends or self._defer_or_drop(self.closed, (number,)):
             return
         del self.stream_ends[number]
-        self.act("closed", number, self.node.on_stream_closed(number, self.clock()))
+        self.execute_effects("closed", number, self.node.on_stream_closed(number, self.clock()))
 
-    def _wake(self, start: int, at: float) -> None:
-        """The timer for `at` has expired."""
-        if start != self.starts or at != self._timer:
+    def _wake(self, start_count: int, at: float) -> None:
+        """Handle the timer that was set for `at`, unless it is obsolete."""
+        if start_count != self.starts or at != self._timer:
             return
         self._timer = float("inf")
-        if self.life is Life.UP:
+        if self.state is ProcessState.UP:
             self._tick_if_due()
 
     def _tick_if_due(self) -> None:
-        if self.slow_s and self._later(self._tick_if_due, ()):
+        if self.slow_s and self._defer_or_drop(self._tick_if_due, ()):
             return
         now, due = self.clock(), self.node.deadline()
         if now < due - 1e-6:
             self._set_timer()
         else:
-            self.act("tick", None, self.node.tick(max(now, due)))
-            self._spun = self._spun + 1 if self.node.deadline() <= due else 0
-            assert self._spun < SPIN_MAX, f"{self.name} asks to be woken at once for ever"
+            self.execute_effects("tick", None, self.node.tick(max(now, due)))
+            self._spin_count = self._spin_count + 1 if self.node.deadline() <= due else 0
+            assert self._spin_count < SPIN_MAX, f"{self.name} is in a busy loop"
 
-    # --- requests of its own supervisor
+    # --- Operations that the supervisor would request
 
     def publish(self, facts: dict[str, bytes]) -> None:
         """Publish all facts of this host."""
         self.disk.facts = dict(facts)
-        self.act("publish", None, self.node.publish(facts, self.clock()))
+        self.execute_effects("publish", None, self.node.publish(facts, self.clock()))
 
     def apply(self, key: str, body: bytes | None, *, expect: int | None = None) -> Record:
         """Write a document: draft it, write it to disk, adopt it."""
         record = self.node.draft(key, body, expect=expect, now=self.clock())
         self.disk.documents = (*self.disk.documents, record)
-        self.act("adopt", record, self.node.adopt(record, self.clock()))
+        self.execute_effects("adopt", record, self.node.adopt(record, self.clock()))
         return record
 
     def depart(self) -> None:
-        self.act("depart", None, self.node.depart(self.clock()))
+        self.execute_effects("depart", None, self.node.depart(self.clock()))
 
     def dismiss(self, member: MemberId, why: str) -> None:
         record = self.node.draft_removal(member, why, self.clock())
-        self.act("adopt", record, self.node.adopt(record, self.clock()))
+        self.execute_effects("adopt", record, self.node.adopt(record, self.clock()))
 
-    # --- effects
+    # --- Effects
 
-    def act(self, verb: str, what: Any, effects: list[Effect]) -> None:
+    def execute_effects(self, event: str, payload: Any, effects: list[Effect]) -> None:
         """Carry out the node's effects in order, run the checkers, and schedule the next tick."""
-        lost = ""
+        identity_loss_reason = ""
         for effect in effects:
             kind = type(effect)
             if kind is SendDatagram:
@@ -393,27 +392,31 @@ class Host:
             ):
                 pass
             elif kind is IdentityLost:
-                lost = effect[0]
+                identity_loss_reason = effect[0]
             else:
-                self._transfer(effect)
+                self._execute_rare_effect(effect)
         if self._listeners:
-            self.ring.notify(self, verb, what, effects)
-        if lost:
-            self._begin_again(lost)
+            self.ring.notify(self, event, payload, effects)
+        if identity_loss_reason:
+            self._restart_as_new_member(identity_loss_reason)
             return
         if self.slow_s:
             self._ready_at = (
                 max(self.world.now, self._ready_at) + self.slow_s * self.world.chance.random()
             )
-            self.world.at(self._ready_at, self._next_of_queue)
+            self.world.at(self._ready_at, self._process_next_event)
         self._set_timer()
 
-    def _next_of_queue(self) -> None:
-        if self.life is Life.UP and self._inbox and self.world.now >= self._ready_at - 1e-9:
+    def _process_next_event(self) -> None:
+        if (
+            self.state is ProcessState.UP
+            and self._inbox
+            and self.world.now >= self._ready_at - 1e-9
+        ):
             call, args = self._inbox.popleft()
             call(*args)
             if self._inbox and self.world.now >= self._ready_at - 1e-9:
-                self.world.after(0.0, self._next_of_queue)
+                self.world.after(0.0, self._process_next_event)
 
     def _set_timer(self) -> None:
         at = (self.node.deadline() - self.zero) / self.rate
@@ -423,7 +426,7 @@ class Host:
             self._timer = at
             self.world.at(at, self._wake, self.starts, at)
 
-    def _transfer(self, effect: Effect) -> None:
+    def _execute_rare_effect(self, effect: Effect) -> None:
         match effect:
             case OpenStream(stream, to):
                 self.stream_ends[stream] = self.network.connect(self, stream, to)
@@ -438,7 +441,7 @@ class Host:
                 pass
             case IdentityContested(generation):
                 self.disk.generation = generation
-                self.world.after(0.0, self._count_on, self.starts, generation)
+                self.world.after(0.0, self._advance_generation, self.starts, generation)
             case (
                 SendDatagram()
                 | MemberChanged()
@@ -447,22 +450,22 @@ class Host:
                 | MemberExpired()
                 | IdentityLost()
             ):
-                raise AssertionError("handled where it is hot")
+                raise AssertionError("this effect belongs to the fast path")
             case _:
                 assert_never(effect)
 
-    def _count_on(self, start: int, generation: int) -> None:
-        if start == self.starts and self.life is Life.UP:
-            self.act("count on", None, self.node.advance_generation(generation, self.clock()))
+    def _advance_generation(self, start_count: int, generation: int) -> None:
+        if start_count == self.starts and self.state is ProcessState.UP:
+            self.execute_effects(
+                "count on", None, self.node.advance_generation(generation, self.clock())
+            )
 
-    def _begin_again(self, because: str) -> None:
-        """The process has lost its identity: it becomes a new member, with a new key, at the same
-        address.
-        """
+    def _restart_as_new_member(self, reason: str) -> None:
+        """Restart with a new key at the same address, after losing the identity to a clone."""
         self.cloned += 1
         self.save()
-        self.life = Life.DOWN
-        self._hang_up()
+        self.state = ProcessState.DOWN
+        self._close_streams()
         self.disk.seed = self.world.chance.randbytes(32)
         self.disk.generation = 0
         self.start()

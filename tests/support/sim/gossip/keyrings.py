@@ -1,5 +1,6 @@
-"""The three steps of a key's rotation, each for one member: key_rotation.py takes them from the
-document of the ring.
+"""Apply the three steps of a ring key rotation to one member's keyring.
+
+In production, key_rotation.py derives these steps from a replicated document.
 """
 
 from __future__ import annotations
@@ -8,18 +9,16 @@ from supervisor.gossip.keys.keyring import Keyring
 
 
 def with_key(keyring: Keyring, raw: bytes) -> Keyring:
-    """One more key that decrypts."""
+    """Return a keyring that can also decrypt with the key `raw`."""
     return Keyring(keyring.ring, keyring.primary, (*keyring.keys, raw))
 
 
 def using(keyring: Keyring, raw: bytes) -> Keyring:
-    """Another key encrypts."""
+    """Return a keyring that encrypts with the key `raw`."""
     return Keyring(keyring.ring, raw, keyring.keys)
 
 
 def without(keyring: Keyring, raw: bytes) -> Keyring:
-    """One key fewer that decrypts."""
+    """Return a keyring that no longer accepts the key `raw`."""
     assert raw != keyring.primary
-    return Keyring(
-        keyring.ring, keyring.primary, tuple(each for each in keyring.keys if each != raw)
-    )
+    return Keyring(keyring.ring, keyring.primary, tuple(key for key in keyring.keys if key != raw))

@@ -1,11 +1,10 @@
-"""Bugs that the simulator must find, each as a small change to the source of one production
-function.
+"""Deliberate bugs (mutations) in the gossip code, which the ring simulator must detect.
 
-A bug has the function, a part of its source, and the replacement. `planted` compiles the changed
-source and puts its code into the function during a `with`, so that it takes effect wherever the
-function was imported. If the source has changed, planting fails, and the bug has to be adapted, not
-removed. A bug is found by scenarios (an unmet condition or a violated rule, not merely another
-trace) or by random seeds. test_planted.py checks all bugs.
+Each bug replaces a snippet in the source of one production function. If that source changes,
+planting fails, and the bug must be adapted rather than removed.
+
+A bug is detected by a random seed or a scenario file. A scenario must violate an invariant or miss
+a condition; a different trace is not enough.
 """
 
 from __future__ import annotations
@@ -19,231 +18,232 @@ from dataclasses import dataclass
 from types import CodeType, FunctionType
 from typing import Any, Final
 
-from tests.support.sim.gossip.checkers import Broken
-from tests.support.sim.gossip.scenario import FOLDER, play
-from tests.support.sim.gossip.seeds import Failed, run_seed
+from tests.support.sim.gossip.checkers import InvariantError
+from tests.support.sim.gossip.scenario import SCENARIO_DIR, run_scenario
+from tests.support.sim.gossip.seeds import SeedError, run_seed
 
 GOSSIP: Final = "supervisor.gossip"
-SEEDS_MAX: Final = 300  # seeds to try from the first one that is known to find it
+SEEDS_MAX: Final = 300  # The number of seeds to try for each bug.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bug:
-    """One change. `where` is module:function or module:Class.method."""
+    """A mutation of `target`, which has the form module:function or module:Class.method."""
 
     name: str
-    where: str
-    says: str
-    lies: str
-    stories: tuple[str, ...] = ()  # scenarios; one that finds it is enough
-    # a seed that finds it; the test continues from there if the ring's behaviour has changed
-    seeds: int | None = None
+    target: str
+    original: str
+    replacement: str
+    scenarios: tuple[str, ...] = ()  # At least one of these must detect the bug.
+    # A seed known to detect the bug. Later seeds are tried if the ring's behavior has changed.
+    first_seed: int | None = None
 
-    def function(self) -> FunctionType:
-        module, _, path = self.where.partition(":")
-        found: Any = importlib.import_module(f"{GOSSIP}.{module}")
+    def get_function(self) -> FunctionType:
+        module, _, path = self.target.partition(":")
+        target: Any = importlib.import_module(f"{GOSSIP}.{module}")
         for name in path.split("."):
-            found = inspect.getattr_static(found, name)
-        if isinstance(found, property):
-            found = found.fget
-        assert isinstance(found, FunctionType), self.where
-        return found
+            target = inspect.getattr_static(target, name)
+        if isinstance(target, property):
+            target = target.fget
+        assert isinstance(target, FunctionType), self.target
+        return target
 
 
 @contextmanager
-def planted(bug: Bug) -> Iterator[None]:
-    """The production code with the bug."""
-    function = bug.function()
+def plant_bug(bug: Bug) -> Iterator[None]:
+    """Temporarily replace the function's code object, so that all importers see the bug."""
+    function = bug.get_function()
     text = textwrap.dedent(inspect.getsource(function))
-    assert text.count(bug.says) == 1, (
-        f"{bug.name}: {bug.where} says {bug.says!r} {text.count(bug.says)} times"
+    assert text.count(bug.original) == 1, (
+        f"{bug.name}: {bug.target} contains {bug.original!r} {text.count(bug.original)} times"
     )
-    space: dict[str, Any] = {}
+    namespace: dict[str, Any] = {}
     lines = text.splitlines(keepends=True)
     first = next(number for number, line in enumerate(lines) if line.startswith("def "))
     code = compile(
-        "from __future__ import annotations\n" + "".join(lines[first:]).replace(bug.says, bug.lies),
-        bug.where,
+        "from __future__ import annotations\n"
+        + "".join(lines[first:]).replace(bug.original, bug.replacement),
+        bug.target,
         "exec",
     )
-    exec(code, function.__globals__ | {"__name__": "planted"}, space)
-    (made,) = (each for each in space.values() if isinstance(each, FunctionType))
-    before: CodeType = function.__code__
-    function.__code__ = made.__code__
+    exec(code, function.__globals__ | {"__name__": "planted"}, namespace)
+    (mutant,) = (value for value in namespace.values() if isinstance(value, FunctionType))
+    original_code: CodeType = function.__code__
+    function.__code__ = mutant.__code__
     try:
         yield
     finally:
-        function.__code__ = before
+        function.__code__ = original_code
 
 
-def found_by_story(bug: Bug, story: str) -> str:
-    """The evidence from a scenario; empty if there is none."""
-    text = (FOLDER / f"{story}.txt").read_text()
-    with planted(bug):
+def detect_with_scenario(bug: Bug, scenario: str) -> str:
+    """Run a scenario with the bug, and return the failure, or "" if it passes."""
+    text = (SCENARIO_DIR / f"{scenario}.txt").read_text()
+    with plant_bug(bug):
         try:
-            trace = play(text)
-        except Broken as broken:
-            return str(broken)
-        except Exception as error:  # noqa: BLE001 - that anything raises is a finding
+            trace = run_scenario(text)
+        except InvariantError as violation:
+            return str(violation)
+        except Exception as error:  # noqa: BLE001 - Any exception counts as detection.
             return f"{type(error).__name__}: {error}"
     return next((line for line in trace.splitlines() if line.startswith("NOT ")), "")
 
 
-def found_by_seed(bug: Bug) -> str:
-    """The first seed that finds it, with the evidence; empty if there is none."""
-    first = bug.seeds or 0
-    with planted(bug):
+def detect_with_seeds(bug: Bug) -> str:
+    """Run seeds with the bug, and return the first failure, or "" if all pass."""
+    first = bug.first_seed or 0
+    with plant_bug(bug):
         for seed in range(first, first + SEEDS_MAX):
             try:
                 run_seed(seed)
-            except Failed as failed:
-                return str(failed).splitlines()[0]
+            except SeedError as failure:
+                return str(failure).splitlines()[0]
     return ""
 
 
 BUGS: Final = (
     Bug(
-        name="with equal incarnations the first word is kept, not the worse one",
-        where="membership.members:supersedes",
-        says="return received > stored",
-        lies="return received[:2] > stored[:2]",
-        stories=("paused_member",),
-        seeds=54,
+        name="the worse health does not win at equal incarnations",
+        target="membership.members:supersedes",
+        original="return received > stored",
+        replacement="return received[:2] > stored[:2]",
+        scenarios=("paused_member",),
+        first_seed=54,
     ),
     Bug(
         name="a claim about oneself is not refuted",
-        where="membership.member_state:MemberStates._refute",
-        says="self.announce_self(claim.incarnation + 1, self.members.me.health_changed_at)",
-        lies="pass",
-        stories=("paused_member",),
-        seeds=0,
+        target="membership.member_state:MemberStates._refute",
+        original="self.announce_self(claim.incarnation + 1, self.members.me.health_changed_at)",
+        replacement="pass",
+        scenarios=("paused_member",),
+        first_seed=0,
     ),
     Bug(
-        name="a restart does not win over its own past",
-        where="membership.member_state:MemberStates.receive_announcement",
-        says="if announcement[1:4] <= member.announcement[1:4]:",
-        lies="if announcement[2:3] <= member.announcement[2:3]:",
-        stories=("restart_wins", "restart_while_dead"),
-        seeds=1,
+        name="a new generation does not supersede the previous one",
+        target="membership.member_state:MemberStates.receive_announcement",
+        original="if announcement[1:4] <= member.announcement[1:4]:",
+        replacement="if announcement[2:3] <= member.announcement[2:3]:",
+        scenarios=("restart_wins", "restart_while_dead"),
+        first_seed=1,
     ),
     Bug(
         name="a duplicate packet is processed twice: no replay window",
-        where="wire.replay:slide_window",
-        says="    return None\n",
-        lies="    return window\n",
-        stories=("lossy",),
-        seeds=0,
+        target="wire.replay:slide_window",
+        original="    return None\n",
+        replacement="    return window\n",
+        scenarios=("lossy",),
+        first_seed=0,
     ),
     Bug(
-        name="a relay does not pass the answer on",
-        where="membership.indirect_ping:Relays.handle_ack",
-        says=(
+        name="a relay does not forward the ack",
+        target="membership.indirect_ping:Relays.handle_ack",
+        original=(
             "self._packet_sender.send_to(\n"
             "        MessageKind.ACK, relay.requester, relay.seq, destination=relay.reply_to\n"
             "    )"
         ),
-        lies="pass",
-        stories=("one_way_link", "broken_link"),
+        replacement="pass",
+        scenarios=("one_way_link", "broken_link"),
     ),
     Bug(
-        name="having slept is not noticed",
-        where="engine.core.node:Node._recover_from_suspension",
-        says="suspended_s = now - self._next_tick_at",
-        lies="return",
-        stories=("slept_through_an_objection",),
+        name="a suspension of the process is not detected",
+        target="engine.core.node:Node._recover_from_suspension",
+        original="suspended_s = now - self._next_tick_at",
+        replacement="return",
+        scenarios=("slept_through_an_objection",),
     ),
     Bug(
         name="facts are accepted from another author",
-        where="records.records:Records._find_refusal",
-        says="if record_type.is_fact and member_id(record.author) != key_info.member:",
-        lies="if False:",
-        stories=("forged_fact",),
+        target="records.records:Records._find_refusal",
+        original="if record_type.is_fact and member_id(record.author) != key_info.member:",
+        replacement="if False:",
+        scenarios=("forged_fact",),
     ),
     Bug(
         name="the history of a document has no bound",
-        where="records.records:merge_versions",
-        says="[:versions_kept]",
-        lies="",
-        stories=("history",),
-        seeds=0,
+        target="records.records:merge_versions",
+        original="[:versions_kept]",
+        replacement="",
+        scenarios=("history",),
+        first_seed=0,
     ),
     Bug(
         name="two bodies at one version are not ordered by their hash",
-        where="records.records:merge_versions",
-        says="set(candidates), key=lambda entry: (entry.version, entry.digest)",
-        lies="dict.fromkeys(candidates), key=lambda entry: entry.version",
-        stories=("compare_and_set",),
-        seeds=0,
+        target="records.records:merge_versions",
+        original="set(candidates), key=lambda entry: (entry.version, entry.digest)",
+        replacement="dict.fromkeys(candidates), key=lambda entry: entry.version",
+        scenarios=("compare_and_set",),
+        first_seed=0,
     ),
     Bug(
         name="a withdrawn record is not remembered",
-        where="records.records:Records._add_version",
-        says="if not self._fits_quota(slot, new_slot):",
-        lies=(
+        target="records.records:Records._add_version",
+        original="if not self._fits_quota(slot, new_slot):",
+        replacement=(
             "if record.body is None:\n"
             "        return slot is not None "
             "and self._replace_slot(record.key, slot, None) is None\n"
             "    if not self._fits_quota(slot, new_slot):"
         ),
-        stories=("withdrawn",),
-        seeds=2,
+        scenarios=("withdrawn",),
+        first_seed=2,
     ),
     Bug(
-        name="a goodbye is taken for a sign of life",
-        where="membership.member_state:MemberStates._apply_newer_announcement",
-        says="health = MemberHealth.DEPARTED",
-        lies="health = MemberHealth.ALIVE",
-        stories=("departure",),
-        seeds=0,
+        name="a departing member is marked alive",
+        target="membership.member_state:MemberStates._apply_newer_announcement",
+        original="health = MemberHealth.DEPARTED",
+        replacement="health = MemberHealth.ALIVE",
+        scenarios=("departure",),
+        first_seed=0,
     ),
     Bug(
-        name="the forgotten come back with what a laggard says",
-        where="membership.members:Members.bar",
-        says="self._barred[member_id] = barred",
-        lies="pass",
-        stories=("forgotten_laggard",),
+        name="stale gossip resurrects forgotten members",
+        target="membership.members:Members.bar",
+        original="self._barred[member_id] = barred",
+        replacement="pass",
+        scenarios=("forgotten_laggard",),
     ),
     Bug(
-        name="news has no retransmit limit",
-        where="formulas:retransmit_limit",
-        says="return multiplier * ceil(log10(n + 1))",
-        lies="return 1 << 30",
-        stories=("shared_by_two",),
-        seeds=0,
+        name="broadcasts have no retransmit limit",
+        target="formulas:retransmit_limit",
+        original="return multiplier * ceil(log10(n + 1))",
+        replacement="return 1 << 30",
+        scenarios=("shared_by_two",),
+        first_seed=0,
     ),
     Bug(
         name="further accusers do not confirm a suspicion",
-        where="membership.suspicion:Suspicion.confirm",
-        says="if self.is_fully_confirmed or accuser in self.accusers:",
-        lies="if accuser:",
-        stories=("paused_member", "ten_members"),
+        target="membership.suspicion:Suspicion.confirm",
+        original="if self.is_fully_confirmed or accuser in self.accusers:",
+        replacement="if accuser:",
+        scenarios=("paused_member", "ten_members"),
     ),
     Bug(
-        name="the dead are never tried again",
-        where="engine.core.node:Node._retry_dead_member",
-        says="if dead:",
-        lies="if False:",
-        stories=("healed_partition",),
+        name="dead members are never retried",
+        target="engine.core.node:Node._retry_dead_member",
+        original="if dead:",
+        replacement="if False:",
+        scenarios=("healed_partition",),
     ),
     Bug(
-        name="a packet for another member is taken",
-        where="engine.core.node:Node._identify_sender",
-        says="packet.to != self._id and",
-        lies="False and",
-        stories=("stranger_on_address",),
+        name="a packet for another member is accepted",
+        target="engine.core.node:Node._identify_sender",
+        original="packet.to != self._id and",
+        replacement="False and",
+        scenarios=("stranger_on_address",),
     ),
     Bug(
-        name="a copy of oneself is not recognised",
-        where="membership.member_state:MemberStates._detect_clone",
-        says="self.has_lost_identity = True",
-        lies="return",
-        stories=("restored_directory", "copied_directory"),
-        seeds=1,
+        name="a member does not detect its clone",
+        target="membership.member_state:MemberStates._detect_clone",
+        original="self.has_lost_identity = True",
+        replacement="return",
+        scenarios=("restored_directory", "copied_directory"),
+        first_seed=1,
     ),
     Bug(
-        name="dead is believed at once when it comes by push/pull",
-        where="membership.member_state:MemberStates.receive_synced_claim",
-        says=(
+        name="a death reported by push/pull skips the suspicion phase",
+        target="membership.member_state:MemberStates.receive_synced_claim",
+        original=(
             "self._mark_suspect(\n"
             "            member,\n"
             "            accuser,\n"
@@ -254,27 +254,27 @@ BUGS: Final = (
             "            should_broadcast=False,\n"
             "        )"
         ),
-        lies=(
+        replacement=(
             "self._mark_dead(member, accuser, member.announcement.incarnation, now, reason, "
             "should_broadcast=False)"
         ),
-        stories=("hermit", "healed_partition"),
-        seeds=487,
+        scenarios=("hermit", "healed_partition"),
+        first_seed=487,
     ),
     Bug(
         name="a document's revision does not grow",
-        where="records.records:Records.draft_document",
-        says="version=RecordVersion(next_revision, 0)",
-        lies="version=RecordVersion(max(current, 1), 0)",
-        stories=("compare_and_set", "history"),
-        seeds=0,
+        target="records.records:Records.draft_document",
+        original="version=RecordVersion(next_revision, 0)",
+        replacement="version=RecordVersion(max(current, 1), 0)",
+        scenarios=("compare_and_set", "history"),
+        first_seed=0,
     ),
     Bug(
-        name="push/pull gives nothing that the other lacks",
-        where="records.records:Records.diff_bucket",
-        says="return to_send, to_request",
-        lies="return [], []",
-        stories=("healed_partition",),
-        seeds=0,
+        name="push/pull does not transfer missing records",
+        target="records.records:Records.diff_bucket",
+        original="return to_send, to_request",
+        replacement="return [], []",
+        scenarios=("healed_partition",),
+        first_seed=0,
     ),
 )

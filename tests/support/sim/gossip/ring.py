@@ -1,8 +1,8 @@
-"""A complete simulated ring: time, network, hosts by name, and listeners for every event.
+"""A simulated ring (a gossip cluster) with its clock, network, hosts and event listeners.
 
-Ids, sessions and nonces come from the seeded random numbers. Signatures are real, and verified once
-each, because every host verifies the same ones. `plain` rings pass packets as objects, encrypted
-ones use the production codec.
+IDs, sessions and nonces come from the seeded random number generator. Signatures are real, but
+their verification is cached, because every host verifies the same ones. A `plain` ring passes
+packets as objects, and an encrypted ring uses the production codec.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from supervisor.gossip.messages import Address, Effect, MemberHealth
 from supervisor.gossip.presets import LAN, Preset
 from supervisor.gossip.wire.codec import Codec
 from tests.support.sim.gossip.codec import PlainCodec
-from tests.support.sim.gossip.host import Disk, Host, Life, Listener
+from tests.support.sim.gossip.host import Disk, Host, Listener, ProcessState
 from tests.support.sim.network import Network
 from tests.support.sim.world import World
 
@@ -33,19 +33,19 @@ class Ring:
         self.preset = preset
         self.plain = plain
         self.first_key: bytes | None = None if plain else self.world.chance.randbytes(32)
-        self.keyring = Keyring(RING, self.first_key)  # keyring of hosts that join later
+        self.keyring = Keyring(RING, self.first_key)  # New hosts get this keyring.
         self.id = self.keyring.ring_id
         self.hosts: dict[str, Host] = {}
         self.listeners: list[Listener] = []
         self._verified: dict[tuple[bytes, bytes, bytes], bool] = {}
 
-    def verify(self, public: bytes, message: bytes, signature: bytes) -> bool:
-        """Like identity.verify, with a cache."""
-        asked = (public, message, signature)
-        known = self._verified.get(asked)
-        if known is None:
-            known = self._verified[asked] = verify(*asked)
-        return known
+    def verify(self, public_key: bytes, message: bytes, signature: bytes) -> bool:
+        """Verify a signature with `identity.verify`, and cache the result."""
+        cache_key = (public_key, message, signature)
+        is_valid = self._verified.get(cache_key)
+        if is_valid is None:
+            is_valid = self._verified[cache_key] = verify(*cache_key)
+        return is_valid
 
     def codec(self) -> Codec | PlainCodec:
         return (
@@ -55,7 +55,7 @@ class Ring:
         )
 
     def change_keyring(self, host: Host | None, change: Callable[[Keyring], Keyring]) -> None:
-        """Change the keyring of one host at any time; None: of hosts that join later."""
+        """Change the keyring of `host`, or that of future hosts if `host` is None."""
         if host is None:
             self.keyring = change(self.keyring)
         else:
@@ -69,7 +69,7 @@ class Ring:
         at: Address | None = None,
         disk: Disk | None = None,
     ) -> Host:
-        """Add a host that does not run yet. `at`: the address of a former host."""
+        """Add a host without starting it. Pass `at` to reuse the address of a former host."""
         number = len(self.hosts) + 1
         address = at or (f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}", PORT)
         host = Host(
@@ -84,8 +84,9 @@ class Ring:
         return host
 
     def grow(self, count: int, *, facts: dict[str, bytes] | None = None) -> list[Host]:
-        """Add `count` hosts that know each other from the start, and start within one period: for
-        benchmarks, not for tests of joining.
+        """Add `count` hosts that already know each other, and start them within one period.
+
+        This bypasses the join protocol, and is meant for benchmarks.
         """
         hosts = [self.add(f"m{number:04}") for number in range(count)]
         for host in hosts:
@@ -100,16 +101,18 @@ class Ring:
             self.world.after(self.world.chance.random() * self.preset.period_s, host.begin)
         return hosts
 
-    def notify(self, host: Host, verb: str, what: Any, effects: list[Effect]) -> None:
+    def notify(self, host: Host, event: str, payload: Any, effects: list[Effect]) -> None:
         for listener in self.listeners:
-            listener(host, verb, what, effects)
+            listener(host, event, payload, effects)
 
     def run(self, seconds: float) -> None:
         self.world.run(self.world.now + seconds)
 
     def periods(self, count: float) -> None:
+        """Advance the clock by `count` gossip protocol periods."""
         self.run(count * self.preset.period_s)
 
     @property
     def up(self) -> list[Host]:
-        return [host for host in self.hosts.values() if host.life is not Life.DOWN]
+        """The hosts whose process is running or paused."""
+        return [host for host in self.hosts.values() if host.state is not ProcessState.DOWN]

@@ -1,5 +1,7 @@
-"""Invariants of rollouts: safety after every decision, and completion after the faults. They share
-no code with the production rules.
+"""Invariants of the rollout simulator, which share no code with the production rules.
+
+The safety invariants are checked after every decision of a host, and convergence is checked after
+the faults have ended. A rollout's target is the release and configuration that it deploys.
 """
 
 from __future__ import annotations
@@ -8,152 +10,164 @@ from collections import defaultdict
 
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.steps import RolloutStep
-from tests.support.sim.gossip.checkers import Broken
-from tests.support.sim.rollouts.world import LOOK_S, Fleet, Host
+from tests.support.sim.gossip.checkers import InvariantError
+from tests.support.sim.rollouts.world import TICK_S, Fleet, Host
 
 
-class Safety:
-    """Call it with the host that has just acted."""
+class SafetyChecker:
+    """A checker of the safety invariants, to be called with the host that has just acted."""
 
-    def __init__(self, fleet: Fleet, *, most_away: int) -> None:
-        self.fleet, self.most_away = fleet, most_away
+    def __init__(self, fleet: Fleet, *, max_unavailable: int) -> None:
+        self.fleet, self.max_unavailable = fleet, max_unavailable
         self.checked = 0
-        # hosts that have begun a target that cannot become healthy
-        self.met: dict[tuple[str, int], set[str]] = defaultdict(set)
-        self.marks: dict[str, object] = {}
+        # The hosts that have started a bad target, by rollout ID and attempt.
+        self.bad_target_hosts: dict[tuple[str, int], set[str]] = defaultdict(set)
+        self.last_revisions: dict[str, object] = {}
         self.skipped: set[bytes] = set()
 
     def __call__(self, host: Host) -> None:
         self.checked += 1
-        self.limits_unavailable_members()
-        self.bad_stops_where_it_is_met(host)
-        self.only_forward(host)
-        self.joins_with_the_good(host)
-        self.ends_a_way_back()
+        self.check_max_unavailable()
+        self.check_bad_target_is_contained(host)
+        self.check_revision_never_decreases(host)
+        self.check_new_members_get_good_state(host)
+        self.check_rollback_is_not_cancelled()
 
-    def limits_unavailable_members(self) -> None:
+    def check_max_unavailable(self) -> None:
         newest = self.fleet.newest
         hosts = self.fleet.hosts.values()
         if newest is not None and newest.skipped:
-            self.skipped |= {each.id for each in newest.skipped}
-        if self.skipped:  # its step may finish, also after a newer proposal
-            self.skipped &= {host.id for host in hosts if host.away}
-        away = [
+            self.skipped |= {member.id for member in newest.skipped}
+        if self.skipped:  # A skipped host may finish its step, even during a newer rollout.
+            self.skipped &= {host.id for host in hosts if host.is_unavailable}
+        unavailable = [
             host.name
             for host in hosts
-            if host.away and host.id not in self.skipped and not host.departed
+            if host.is_unavailable and host.id not in self.skipped and not host.departed
         ]
-        if len(away) > self.most_away:
-            raise Broken("at most k away", f"{', '.join(away)}, and {self.most_away} may be")
+        if len(unavailable) > self.max_unavailable:
+            raise InvariantError(
+                "max-unavailable is respected",
+                f"{', '.join(unavailable)} are down, but only {self.max_unavailable} may be",
+            )
 
-    def bad_stops_where_it_is_met(self, host: Host) -> None:
-        report = host.mine.report
-        if report.step is not RolloutStep.SWITCHING or self.fleet.proves(host.mine.target):
+    def check_bad_target_is_contained(self, host: Host) -> None:
+        report = host.local_state.report
+        if report.step is not RolloutStep.SWITCHING or self.fleet.can_pass_checks(
+            host.local_state.target
+        ):
             return
-        met = self.met[report.rollout_id, report.attempt]
-        met.add(host.name)
-        met -= {
-            other.name for other in self.fleet.hosts.values() if other.departures or other.left
-        }  # a host that left the ring during its step cannot report the failure
-        if len(met) > self.most_away + self.fleet.policy.failure_budget:
-            raise Broken(
+        affected = self.bad_target_hosts[report.rollout_id, report.attempt]
+        affected.add(host.name)
+        affected -= {
+            other.name
+            for other in self.fleet.hosts.values()
+            if other.departures or other.has_withdrawn
+        }  # A host that left the ring during its step cannot report the failure.
+        if len(affected) > self.max_unavailable + self.fleet.policy.failure_budget:
+            raise InvariantError(
                 "a bad target stops in its batch",
-                f"{', '.join(sorted(met))} have begun {host.mine.target}",
+                f"{', '.join(sorted(affected))} have begun {host.local_state.target}",
             )
 
-    def only_forward(self, host: Host) -> None:
-        mark = host.mine.report.revision_id
-        before = self.marks.get(host.name, mark)
-        assert isinstance(before, tuple)
-        if mark < before:
-            raise Broken(
-                "members only move forward between documents",
-                f"{host.name} was at {before} and is at {mark}",
+    def check_revision_never_decreases(self, host: Host) -> None:
+        revision = host.local_state.report.revision_id
+        previous = self.last_revisions.get(host.name, revision)
+        assert isinstance(previous, tuple)
+        if revision < previous:
+            raise InvariantError(
+                "a member's revision never decreases",
+                f"{host.name} was at {previous} and is at {revision}",
             )
-        self.marks[host.name] = mark
+        self.last_revisions[host.name] = revision
 
-    def joins_with_the_good(self, host: Host) -> None:
-        for aligned, state in self.fleet.alignments:
-            if not self.fleet.proves(state):
-                raise Broken("who joins starts the last good state", f"{aligned.name} took {state}")
-        self.fleet.alignments.clear()
+    def check_new_members_get_good_state(self, host: Host) -> None:
+        for member, state in self.fleet.catch_ups:
+            if not self.fleet.can_pass_checks(state):
+                raise InvariantError(
+                    "a new member starts the last good state", f"{member.name} took {state}"
+                )
+        self.fleet.catch_ups.clear()
 
-    def ends_a_way_back(self) -> None:
+    def check_rollback_is_not_cancelled(self) -> None:
         for author, replaced, reports in self.fleet.proposals:
             failed = [
-                each
-                for each in reports.values()
-                if (each.revision_id, each.failed) == (replaced.revision_id, True)
+                report
+                for report in reports.values()
+                if (report.revision_id, report.failed) == (replaced.revision_id, True)
             ]
             if replaced.open and (
                 len(failed) > replaced.policy.failure_budget or replaced.mode in ("back", "undo")
             ):
-                raise Broken(
-                    "a way back is never cancelled",
-                    f"{author} has replaced {replaced.id}, of which it knew failures",
+                raise InvariantError(
+                    "a rollback is never cancelled",
+                    f"{author} has replaced {replaced.id}, despite known failures",
                 )
         self.fleet.proposals.clear()
 
 
-class ReturnsToGood:
-    """After a failure every living member serves a good state within a bound, whatever the others
-    do. Call it with the host that has just acted.
+class RecoveryChecker:
+    """A checker that every running member serves again within `within_s` of a failure.
+
+    This must hold regardless of the other members. Call it with the host that has just acted.
     """
 
     def __init__(self, fleet: Fleet, *, within_s: float) -> None:
         self.fleet, self.within_s = fleet, within_s
-        self.since: dict[str, float] = {}  # by name: when it last served, or began to live
-        self.acted: dict[str, float] = {}  # and when it acted
+        self.last_ok_at: dict[str, float] = {}  # When each host was last serving or exempt.
+        self.last_acted_at: dict[str, float] = {}
 
     def __call__(self, host: Host) -> None:
         now = self.fleet.world.now
-        lives = (
-            host.wanted
-            and host.change is not None
-            and now - self.acted.get(host.name, 0.0) < 2 * LOOK_S
+        is_active = (
+            host.should_run
+            and host.rollout is not None
+            and now - self.last_acted_at.get(host.name, 0.0) < 2 * TICK_S
         )
-        self.acted[host.name] = now
-        # one that was skipped waits for the depot
-        if not lives or host.out_of_rotation or host.service.serves_since(now) is not None:
-            self.since[host.name] = now
-        elif now - self.since.setdefault(host.name, now) > self.within_s:
-            state, because = host.service.runs, host.decision.reason
-            raise Broken(
+        self.last_acted_at[host.name] = now
+        # A skipped host stays out of rotation until it can download the release.
+        if not is_active or host.out_of_rotation or host.service.serves_since(now) is not None:
+            self.last_ok_at[host.name] = now
+        elif now - self.last_ok_at.setdefault(host.name, now) > self.within_s:
+            state, reason = host.service.running_state, host.decision.reason
+            raise InvariantError(
                 "a living member returns to a good state",
-                f"{host.name} has not served for {self.within_s:g} s: {state}, {because}",
+                f"{host.name} has not served for {self.within_s:g} s: {state}, {reason}",
             )
 
 
-def unfinished(fleet: Fleet) -> list[str]:
-    """The reasons why the fleet has not converged. Empty: all members serve the result of the last
-    rollout.
-    """
+def list_convergence_problems(fleet: Fleet) -> list[str]:
+    """Return the reasons why not all members serve the result of the last rollout."""
     newest = fleet.newest
     if newest is None:
         return []
     if newest.open:
         return [
-            f"the change {newest.id} is open",
+            f"rollout {newest.id} is unfinished",
             *(f"{host.name} {host.decision.reason}" for host in fleet.hosts.values()),
         ]
     if newest.result not in (Result.DONE, Result.ROLLED_BACK, Result.ABORTED):
-        return [f"it ended as {newest.result!r}"]
-    if not fleet.proves(newest.desired):
+        return [f"the rollout ended as {newest.result!r}"]
+    if not fleet.can_pass_checks(newest.desired):
         return [f"{newest.desired} is desired, which is bad"]
-    wrong = []
+    problems = []
     for host in fleet.hosts.values():
-        if host.departed or not host.wanted:
+        if host.departed or not host.should_run:
             continue
         failed = (
-            any(each.id == host.id and each.step in ("failed", "sick") for each in newest.outcomes)
+            any(
+                outcome.id == host.id and outcome.step in ("failed", "sick")
+                for outcome in newest.outcomes
+            )
             and newest.result is Result.DONE
         )
-        if not newest.desired.matches(host.service.runs) and not failed:
-            wrong.append(
-                f"{host.name} has {host.service.runs}, not {newest.desired}: {host.decision.reason}"
+        if not newest.desired.matches(host.service.running_state) and not failed:
+            problems.append(
+                f"{host.name} has {host.service.running_state}, not {newest.desired}: "
+                f"{host.decision.reason}"
             )
         elif host.out_of_rotation or (
             host.service.serves_since(fleet.world.now) is None and not failed
         ):
-            wrong.append(f"{host.name} does not serve")
-    return wrong
+            problems.append(f"{host.name} does not serve")
+    return problems

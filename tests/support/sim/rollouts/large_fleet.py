@@ -1,10 +1,9 @@
-"""A group of a thousand members that carries out a rollout in virtual time, with the hosts and
-checkers of change_world.py.
+"""A variant of the rollout simulator (rollouts/world.py) that scales to a thousand members.
 
-There each host has its own copy of every report, so a run takes the square of the members. Here the
-hosts of one site share a copy. News reaches each site with a delay of its own, is lost and sent
-again, or waits for the end of a partition. Every host still decides and fails by itself. Documents
-are encoded, signed and read as in a ring.
+In the ordinary simulator, each host has its own copy of every status report, so the run time is
+quadratic. Here, the hosts of a site share one copy. A message reaches each site with its own delay,
+and is resent if it is lost or blocked by a partition. Each host still decides and fails
+independently. Rollout documents are encoded, signed and parsed as in production.
 """
 
 from __future__ import annotations
@@ -24,31 +23,31 @@ from supervisor.gossip.keys.identity import MemberKey
 from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.records.records import Records
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount, Policy
-from tests.support.sim.gossip.checkers import Broken
-from tests.support.sim.rollouts.checkers import Safety, unfinished
+from tests.support.sim.gossip.checkers import InvariantError
+from tests.support.sim.rollouts.checkers import SafetyChecker, list_convergence_problems
 from tests.support.sim.rollouts.world import (
     DEAD_S,
     GROUP,
-    LOOK_S,
     SYNC_S,
+    TICK_S,
+    Behavior,
     Fleet,
     Host,
-    Nature,
     release,
 )
 
 SITES: Final = 4
-IDLE_S: Final = 1.0  # between two decisions of a host without an active step
-END_S: Final = 1800.0
+IDLE_S: Final = 1.0  # The interval between decisions of a host that is not being updated.
+TIMEOUT_S: Final = 1800.0
 STORIES: Final = ("good", "faults", "bad release", "late failure")
 
 
 class Site:
-    """What its hosts know of the group."""
+    """The view of the group that the hosts of one site share."""
 
     def __init__(self, fleet: LargeFleet, number: int) -> None:
         self.fleet, self.number = fleet, number
-        self.change: Rollout | None = None
+        self.rollout: Rollout | None = None
         self._reports: dict[bytes, MemberReport] = {}
         self._serial: dict[bytes, int] = {}
         self.lost_at: dict[bytes, float] = {}
@@ -56,12 +55,12 @@ class Site:
         self._changed: set[bytes] = set()
         self._view = View()
 
-    def receive(self, what: Any) -> None:
-        match what:
-            case ("change", change) if (
-                self.change is None or change.revision_id > self.change.revision_id
+    def receive(self, message: Any) -> None:
+        match message:
+            case ("change", rollout) if (
+                self.rollout is None or rollout.revision_id > self.rollout.revision_id
             ):
-                self.change = change
+                self.rollout = rollout
             case ("report", owner, number, report) if number > self._serial.get(owner, 0):
                 self._serial[owner], self._reports[owner] = number, report
                 self._changed.add(owner)
@@ -69,7 +68,7 @@ class Site:
     def detect_failures(self) -> None:
         now, silent = self.fleet.world.now, dict[bytes, float]()
         for host in self.fleet.members:
-            if not host.up or host.paused or self.fleet.parted(host.site, self):
+            if not host.up or host.paused or self.fleet.are_partitioned(host.site, self):
                 silent[host.id] = self.lost_at.get(host.id, now)
             health = (
                 MemberHealth.DEAD
@@ -80,75 +79,77 @@ class Site:
                 self._health[host.id] = health
                 self._changed.add(host.id)
         self.lost_at = silent
-        self._renew()
+        self._rebuild_view()
 
     def view(self) -> View:
         if self._changed:
-            self._renew()
+            self._rebuild_view()
         return self._view
 
-    def _renew(self) -> None:
+    def _rebuild_view(self) -> None:
         now = self.fleet.world.now
-        unheard = {
+        unreachable_s = {
             member: now - since
             for member, since in self.lost_at.items()
             if self._health[member] is MemberHealth.DEAD
         }
-        made = View(reports={**self._reports}, health={**self._health}, unreachable_s=unheard)
+        view = View(reports={**self._reports}, health={**self._health}, unreachable_s=unreachable_s)
         self._view, self._changed = (
-            made
-            if self.change is None
-            else made.with_cache_from(self._view, self.change, self._changed),
+            view
+            if self.rollout is None
+            else view.with_cache_from(self._view, self.rollout, self._changed),
             set(),
         )
 
 
 class SiteHost(Host):
-    """A host that knows what its site knows."""
+    """A host that uses its site's view instead of its own."""
 
     def __init__(self, fleet: LargeFleet, name: str, site: Site, runs: RolloutTarget) -> None:
         super().__init__(fleet, name, runs=runs)
         self.site, self.zone = site, f"site-{site.number}"
-        self.checked: object = None
+        self.last_checked_state: object = None
 
     def view(self) -> View:
         return self.site.view()
 
-    def look(self) -> None:
-        if self.up and not self.paused and self.site.change is not None:
-            self.learn(self.site.change)
-        super().look()
+    def tick(self) -> None:
+        if self.up and not self.paused and self.site.rollout is not None:
+            self.learn(self.site.rollout)
+        super().tick()
 
     def candidates(self) -> list[RolloutCandidate]:
         health = self.view().health
         hosts = self.site.fleet.members
         return [
             RolloutCandidate(
-                id=each.id,
-                name=each.name,
-                zone=each.zone,
-                health=health[each.id],
-                running_state=each.service.runs,
+                id=host.id,
+                name=host.name,
+                zone=host.zone,
+                health=health[host.id],
+                running_state=host.service.running_state,
             )
-            for each in hosts
+            for host in hosts
         ]
 
-    def write(self, change: Rollout) -> None:
-        revision = self.change.revision_id.revision + 1 if self.change is not None else 1
+    def write(self, rollout: Rollout) -> None:
+        revision = self.rollout.revision_id.revision + 1 if self.rollout is not None else 1
         key = MemberKey(self.id * 2)
         record = Records(bytes(8)).draft_document(
-            document.key_of(GROUP), change.body(), expect=None, author=key, revision=revision
+            document.key_of(GROUP), rollout.body(), expect=None, author=key, revision=revision
         )
-        made = document.read(record, GROUP)
+        stored = document.read(record, GROUP)
         self.site.fleet.largest = max(self.site.fleet.largest, len(record.body or b""))
-        self.fleet.written(made, self)
-        self.learn(made)
-        self.fleet.broadcast(self, ("change", made))
+        self.fleet.record_write(stored, self)
+        self.learn(stored)
+        self.fleet.broadcast(self, ("change", stored))
 
 
 class LargeFleet(Fleet):
-    """`most_away`: the most members that the rollout had made unavailable at once. `largest`: bytes
-    of a document.
+    """A fleet whose hosts are spread over several sites.
+
+    It records the peak number of members that the rollout made unavailable, and the size of the
+    largest rollout document in bytes.
     """
 
     def __init__(self, seed: int, members: int, *, policy: Policy) -> None:
@@ -156,7 +157,7 @@ class LargeFleet(Fleet):
         self.members: list[SiteHost] = []
         self.cut_off: Site | None = None
         self.most_away = self.largest = 0
-        self._away: set[Host] = set()
+        self._unavailable: set[Host] = set()
         super().__init__(seed, members, policy=policy, start=RolloutTarget(release(0), 0))
         self._detect_failures()
 
@@ -165,14 +166,14 @@ class LargeFleet(Fleet):
         name = f"ip-10-0-{number >> 8}-{number & 255}.eu-central-1.compute.internal"
         host = self.hosts[name] = SiteHost(self, name, self.sites[number % SITES], runs)
         self.members.append(host)
-        self.world.after(self.world.chance.random() * IDLE_S, self._look, host)
+        self.world.after(self.world.chance.random() * IDLE_S, self._tick, host)
         return host
 
-    def _look(self, host: Host) -> None:
-        host.look()
+    def _tick(self, host: Host) -> None:
+        host.tick()
         self.world.after(
-            (LOOK_S if host.active else IDLE_S) * self.world.chance.uniform(0.8, 1.2),
-            self._look,
+            (TICK_S if host.active else IDLE_S) * self.world.chance.uniform(0.8, 1.2),
+            self._tick,
             host,
         )
 
@@ -181,43 +182,53 @@ class LargeFleet(Fleet):
             site.detect_failures()
         self.world.after(1.0, self._detect_failures)
 
-    def parted(self, one: Site, other: Site) -> bool:
+    def are_partitioned(self, one: Site, other: Site) -> bool:
         return (one is self.cut_off) is not (other is self.cut_off)
 
-    def broadcast(self, source: Host, what: Any) -> None:
+    def broadcast(self, source: Host, message: Any) -> None:
         assert isinstance(source, SiteHost)
         for site in self.sites:
             self.world.after(
                 self.world.chance.expovariate(1 / self.delay_s),
-                self._reach,
+                self._deliver,
                 source.site,
                 site,
-                what,
+                message,
             )
 
-    def _reach(self, source: Site, site: Site, what: Any) -> None:
-        if self.parted(source, site) or self.world.chance.random() < self.loss:
-            self.world.after(self.world.chance.uniform(0, SYNC_S), self._reach, source, site, what)
+    def _deliver(self, source: Site, site: Site, message: Any) -> None:
+        if self.are_partitioned(source, site) or self.world.chance.random() < self.loss:
+            self.world.after(
+                self.world.chance.uniform(0, SYNC_S), self._deliver, source, site, message
+            )
         else:
-            site.receive(what)
+            site.receive(message)
 
     def check(self, host: Host) -> None:
-        """The checkers look at all hosts: call them only when this one has another step or
-        state.
-        """
+        """Run the checkers only if this host's step or state changed, since they scan all hosts."""
         assert isinstance(host, SiteHost)
-        if host.checked != (
-            now := (host.mine.report.revision_id, host.mine.report.step, host.service.runs)
+        if host.last_checked_state != (
+            state := (
+                host.local_state.report.revision_id,
+                host.local_state.report.step,
+                host.service.running_state,
+            )
         ):
-            host.checked = now
+            host.last_checked_state = state
             super().check(host)
-            self._away = {each for each in (*self._away, host) if each.away}
-            self.most_away = max(self.most_away, len(self._away))
+            self._unavailable = {
+                member for member in (*self._unavailable, host) if member.is_unavailable
+            }
+            self.most_away = max(self.most_away, len(self._unavailable))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LargeRun:
-    """`steps`: how many members ended with each one; `largest`: bytes of a document."""
+    """The result of a rollout.
+
+    `steps` counts the members by their final step, and `largest` is the size of the largest rollout
+    document in bytes.
+    """
 
     result: str
     took_s: float
@@ -228,13 +239,13 @@ class LargeRun:
     largest: int
 
 
-def roll_out(story: str, members: int, percent: int, seed: int = 1) -> LargeRun:
-    """One rollout with `--max-unavailable PERCENT%`, until all living members serve its result.
-    Raises Broken.
+def roll_out(scenario: str, members: int, percent: int, seed: int = 1) -> LargeRun:
+    """Run a rollout with `--max-unavailable PERCENT%` until all live members serve its result.
 
-    good: no fault. faults: a tenth of the news is lost, supervisors are killed or paused, a site is
-    cut off, and one host in a hundred is lost for good. bad release: with the same faults it
-    crashes everywhere. late failure: with them, a member fails when half are done.
+    The scenario "good" has no faults. In "faults", a tenth of the messages are lost, supervisors
+    are killed or paused, a site is partitioned, and 1% of the hosts are permanently lost. "bad
+    release" adds a release that crashes everywhere, and "late failure" adds a member that fails
+    when half of the members are updated.
     """
     absent = AbsentPolicy(after_s=60.0)
     policy = Policy(
@@ -243,63 +254,67 @@ def roll_out(story: str, members: int, percent: int, seed: int = 1) -> LargeRun:
         deadline_s=20.0,
         absent=absent,
     )
-    fleet, k = (
+    fleet, max_unavailable = (
         LargeFleet(seed, members, policy=policy),
         policy.max_unavailable.count_for_group(members),
     )
-    fleet.checkers.append(Safety(fleet, most_away=k))
-    fleet.natures[release(1), None] = Nature(fails="crash" if story == "bad release" else "")
+    fleet.checkers.append(SafetyChecker(fleet, max_unavailable=max_unavailable))
+    fleet.behaviors[release(1), None] = Behavior(
+        failure="crash" if scenario == "bad release" else ""
+    )
     fleet.run(2)
-    lost = _begin_faults(fleet, Random(seed)) if story != "good" else []
-    began, fails = fleet.world.now, story == "late failure"
+    lost = _begin_faults(fleet, Random(seed)) if scenario != "good" else []
+    started_at, is_failure_pending = fleet.world.now, scenario == "late failure"
     fleet.members[0].requests.propose(RolloutTarget(release(1)))
-    while fleet.newest is not None and fleet.newest.open and fleet.world.now < began + END_S:
+    while (
+        fleet.newest is not None and fleet.newest.open and fleet.world.now < started_at + TIMEOUT_S
+    ):
         fleet.run(0.5)
-        done = (
+        updated = (
             [
                 host
                 for host in fleet.members
-                if host.mine.report.step is RolloutStep.DONE and host.up
+                if host.local_state.report.step is RolloutStep.DONE and host.up
             ]
-            if fails
+            if is_failure_pending
             else []
         )
-        if len(done) >= members // 2:
-            done[0].service.lacks_until, fails = fleet.world.now + 5.0, False
-    took_s, ended = fleet.world.now - began, fleet.newest
+        if len(updated) >= members // 2:
+            updated[0].service.unhealthy_until, is_failure_pending = fleet.world.now + 5.0, False
+    took_s, rollout = fleet.world.now - started_at, fleet.newest
     for host in lost:
         host.departed = True
     fleet.run(3)
-    if missing := unfinished(fleet):
-        raise Broken("every change ends", "; ".join(missing[:12]))
-    assert ended is not None
-    steps = dict(Counter(each.step for each in (*ended.outcomes, *ended.skipped)))
+    if problems := list_convergence_problems(fleet):
+        raise InvariantError("every rollout finishes", "; ".join(problems[:12]))
+    assert rollout is not None
+    steps = dict(Counter(outcome.step for outcome in (*rollout.outcomes, *rollout.skipped)))
     return LargeRun(
-        result=str(ended.result),
+        result=str(rollout.result),
         took_s=took_s,
-        may_be_away=k,
+        may_be_away=max_unavailable,
         most_away=fleet.most_away,
         steps=steps,
-        revisions=ended.revision_id.revision,
+        revisions=rollout.revision_id.revision,
         largest=fleet.largest,
     )
 
 
-def _begin_faults(fleet: LargeFleet, dice: Random) -> list[SiteHost]:
-    """Returns the hosts that will be lost for good."""
+def _begin_faults(fleet: LargeFleet, rng: Random) -> list[SiteHost]:
+    """Schedule the faults, and return the hosts that will be permanently lost."""
     world, others = fleet.world, fleet.members[1:]
-    dice.shuffle(others)
-    fleet.loss, fleet.delay_s, share = 0.1, 0.2, max(1, len(others) // 100)
+    rng.shuffle(others)
+    fleet.loss, fleet.delay_s, one_percent = 0.1, 0.2, max(1, len(others) // 100)
     for host in fleet.members:
-        host.rate = dice.uniform(0.95, 1.05)
-    for host in others[:share]:
-        world.after(dice.uniform(0, 3), host.crash)
-    for host in others[share : 6 * share]:
-        world.after(at := dice.uniform(0, 120), host.crash)
-        world.after(at + dice.choice([0.5, 3, 15]), host.start)
-    for host in others[6 * share : 8 * share]:
-        world.after(at := dice.uniform(0, 120), setattr, host, "paused", True)
-        world.after(at + dice.uniform(1, 15), setattr, host, "paused", False)
-    world.after(at := dice.uniform(75, 90), setattr, fleet, "cut_off", dice.choice(fleet.sites))
+        host.rate = rng.uniform(0.95, 1.05)
+    for host in others[:one_percent]:
+        world.after(rng.uniform(0, 3), host.crash)
+    for host in others[one_percent : 6 * one_percent]:
+        world.after(at := rng.uniform(0, 120), host.crash)
+        world.after(at + rng.choice([0.5, 3, 15]), host.start)
+    for host in others[6 * one_percent : 8 * one_percent]:
+        world.after(at := rng.uniform(0, 120), setattr, host, "paused", True)
+        world.after(at + rng.uniform(1, 15), setattr, host, "paused", False)
+    world.after(at := rng.uniform(75, 90), setattr, fleet, "cut_off", rng.choice(fleet.sites))
     world.after(at + 15, setattr, fleet, "cut_off", None)
-    return others[:share]
+    return others[:one_percent]

@@ -1,4 +1,8 @@
-"""Deliberate bugs in the rollout code, one at a time. The simulator must find each."""
+"""Deliberate bugs (mutations) in the rollout code, which the rollout simulator must detect.
+
+Most functions here are faulty replacements for production functions, and `BUGS` says where each is
+patched in. A rollout updates the members in the order of its roster, at most `k` at a time.
+"""
 
 from __future__ import annotations
 
@@ -16,170 +20,200 @@ from supervisor.cluster.rollout.core.document import Mode, Rollout, RosterEntry
 from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.steps import AT_REST_STEPS, LocalState, RolloutStep
 from supervisor.gossip.messages import MemberHealth
-from tests.support.sim.gossip.checkers import Broken
+from tests.support.sim.gossip.checkers import InvariantError
 from tests.support.sim.rollouts import seeds, world
 from tests.support.sim.rollouts.requests import Requests
-from tests.support.sim.rollouts.scenario import FOLDER, play
+from tests.support.sim.rollouts.scenario import SCENARIO_DIR, run_scenario
 
-PATIENCE_S = 200.0  # without a bug, these seeds need 40 s until all rollouts have ended
+TIMEOUT_S = 200.0  # Without a bug, these seeds finish all rollouts in 40 s.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bug:
-    """Replaces attribute `name` of `where` by `lies`. One of `seeds` must find it (the first one
-    does today, so the test is short), or `story` must end differently, for bugs that random faults
-    find too rarely.
+    """A replacement for the attribute `name` of `target`.
+
+    One of `seeds` must detect the bug. The range starts at a seed that currently does, to keep the
+    test short. If random faults rarely trigger the bug, it must change the trace of a scenario file
+    instead.
     """
 
     title: str
-    where: Any
+    target: Any
     name: str
-    lies: Any
-    # a second rule to disable, where it compensates for the first one
-    also: tuple[tuple[Any, str, Any], ...] = ()
+    replacement: Any
+    # Further patches, which disable the safeguards that would mask the bug.
+    extra_patches: tuple[tuple[Any, str, Any], ...] = ()
     seeds: range = range(120)
-    story: str = ""
+    scenario: str = ""
 
 
 real_step = RolloutProgress.step
-real_forward, real_turned, real_decide = (
+real_forward, real_rollback, real_decide = (
     decide._decide_forward,
     decide._decide_rollback,
     decide.decide,
 )
-real_waits = decide.find_turn_blocker
-real_ordered = proposal.build_roster
+real_build_roster = proposal.build_roster
 real_acknowledged, real_finish = transitions.acknowledge_revision, decide._continue_active_step
 
 
-def others(board: RolloutProgress, me: MemberInputs) -> list[tuple[int, RosterEntry]]:
-    return [(place, seat) for place, seat in enumerate(board.rollout.roster) if seat.id != me.id]
+def list_other_members(
+    progress: RolloutProgress, me: MemberInputs
+) -> list[tuple[int, RosterEntry]]:
+    return [
+        (position, entry)
+        for position, entry in enumerate(progress.rollout.roster)
+        if entry.id != me.id
+    ]
 
 
-def skips_dead_members(self: RolloutProgress, seat: RosterEntry) -> RolloutStep | None:
-    dead = self.view.health.get(seat.id) is MemberHealth.DEAD
-    return RolloutStep.WITHDRAWN if dead else real_step(self, seat)
+def skip_dead_members(self: RolloutProgress, entry: RosterEntry) -> RolloutStep | None:
+    dead = self.view.health.get(entry.id) is MemberHealth.DEAD
+    return RolloutStep.WITHDRAWN if dead else real_step(self, entry)
 
 
-def begins_without_the_others(board: RolloutProgress, place: int, me: MemberInputs) -> str:
-    """No barrier before the first turn: members that have not acknowledged are ignored."""
-    k = board.rollout.policy.max_unavailable.count_for_group(len(board.rollout.roster))
-    for before, seat in others(board, me):
-        if before <= place - k and board.step(seat) is not None and not board.is_at_rest(seat):
-            return "somebody is before it"
-    return "" if board.rollout.mode is Mode.FORWARD and not board.exceeds_failure_budget else "no"
-
-
-def goes_back_at_once(board: RolloutProgress, place: int, me: MemberInputs) -> RolloutDecision:
-    """No barrier before a rollback."""
-    found = real_turned(board, place, me)
+def start_without_barrier(progress: RolloutProgress, position: int, me: MemberInputs) -> str:
+    """Start updating without waiting for all members to acknowledge the rollout."""
+    k = progress.rollout.policy.max_unavailable.count_for_group(len(progress.rollout.roster))
+    for other_position, entry in list_other_members(progress, me):
+        if (
+            other_position <= position - k
+            and progress.step(entry) is not None
+            and not progress.is_at_rest(entry)
+        ):
+            return "waiting for an earlier member"
     return (
-        RolloutDecision(RolloutAction.REVERT, "back")
-        if found.action is RolloutAction.WAIT and "waiting to roll back after" in found.reason
-        else found
+        ""
+        if progress.rollout.mode is Mode.FORWARD and not progress.exceeds_failure_budget
+        else "no"
     )
 
 
-def looks_only_behind_itself(
-    board: RolloutProgress, place: int, me: MemberInputs
+def roll_back_without_barrier(
+    progress: RolloutProgress, position: int, me: MemberInputs
 ) -> RolloutDecision:
-    """A rollback does not count the members in front."""
-    found = real_turned(board, place, me)
-    if found.action is not RolloutAction.WAIT or "waiting to roll back after" not in found.reason:
-        return found
-    k = board.rollout.policy.max_unavailable.count_for_group(len(board.rollout.roster))
-    away = [seat for at, seat in others(board, me) if at > place and not board.is_settled(seat)]
-    return RolloutDecision(RolloutAction.REVERT, "back") if len(away) < k else found
+    """Roll back without waiting for the other members."""
+    decision = real_rollback(progress, position, me)
+    return (
+        RolloutDecision(RolloutAction.REVERT, "back")
+        if decision.action is RolloutAction.WAIT and "waiting to roll back after" in decision.reason
+        else decision
+    )
 
 
-def drops_its_step(change: Rollout | None, me: MemberInputs, view: View) -> RolloutDecision:
-    """A newer document aborts the current step."""
+def ignore_earlier_members(
+    progress: RolloutProgress, position: int, me: MemberInputs
+) -> RolloutDecision:
+    """Roll back without counting the unavailable members earlier in the roster."""
+    decision = real_rollback(progress, position, me)
+    if (
+        decision.action is not RolloutAction.WAIT
+        or "waiting to roll back after" not in decision.reason
+    ):
+        return decision
+    k = progress.rollout.policy.max_unavailable.count_for_group(len(progress.rollout.roster))
+    unsettled = [
+        entry
+        for index, entry in list_other_members(progress, me)
+        if index > position and not progress.is_settled(entry)
+    ]
+    return RolloutDecision(RolloutAction.REVERT, "back") if len(unsettled) < k else decision
+
+
+def abandon_step(rollout: Rollout | None, me: MemberInputs, view: View) -> RolloutDecision:
+    """Abandon the current step when a newer rollout document arrives."""
     report = me.local_state.report
     if (
-        change is not None
-        and change.open
-        and change.position_of(me.id) is not None
-        and report.revision_id != change.revision_id
-        and not change.is_same_attempt(report)
+        rollout is not None
+        and rollout.open
+        and rollout.position_of(me.id) is not None
+        and report.revision_id != rollout.revision_id
+        and not rollout.is_same_attempt(report)
     ):
         return RolloutDecision(RolloutAction.ACKNOWLEDGE, "a newer document")
-    return real_decide(change, me, view)
+    return real_decide(rollout, me, view)
 
 
-def reads_health_once(board: RolloutProgress, place: int, me: MemberInputs) -> RolloutDecision:
-    """A finished member is not checked again, and a single successful check suffices."""
+def check_health_once(
+    progress: RolloutProgress, position: int, me: MemberInputs
+) -> RolloutDecision:
+    """Ignore failures of a member that has finished its update."""
     return real_forward(
-        board,
-        place,
+        progress,
+        position,
         replace(me, failure_reason="") if me.local_state.report.step is RolloutStep.DONE else me,
     )
 
 
-def one_place_too_early(board: RolloutProgress, place: int, me: MemberInputs) -> str:
-    """Off by one: k + 1 places may be active."""
-    change = board.rollout
-    for _, seat in others(board, me):
-        if (step := board.step(seat)) is None or step is RolloutStep.PREPARING:
+def exceed_batch_size(progress: RolloutProgress, position: int, me: MemberInputs) -> str:
+    """Let k + 1 members update at the same time."""
+    rollout = progress.rollout
+    for _, entry in list_other_members(progress, me):
+        if (step := progress.step(entry)) is None or step is RolloutStep.PREPARING:
             return "not prepared"
-    k = change.policy.max_unavailable.count_for_group(len(change.roster)) + 1
-    for before, seat in others(board, me):
-        if before <= place - k and not board.is_at_rest(seat):
-            return "somebody is before it"
-    return "paused" if change.mode is Mode.PAUSED or board.exceeds_failure_budget else ""
+    k = rollout.policy.max_unavailable.count_for_group(len(rollout.roster)) + 1
+    for other_position, entry in list_other_members(progress, me):
+        if other_position <= position - k and not progress.is_at_rest(entry):
+            return "waiting for an earlier member"
+    return "paused" if rollout.mode is Mode.PAUSED or progress.exceeds_failure_budget else ""
 
 
-def goes_on_after_failures(self: RolloutProgress) -> bool:
+def ignore_failures(self: RolloutProgress) -> bool:
     return self.rollout.mode is Mode.BACK
 
 
-def forgets_unavailable_members(board: RolloutProgress, me: bytes) -> str:
+def ignore_unavailable_members(progress: RolloutProgress, me: bytes) -> str:
     return ""
 
 
-def orders_by_chance(change_id: str, candidates: Any) -> tuple[RosterEntry, ...]:
-    return real_ordered(change_id, [replace(each, serving=True) for each in candidates])
+def order_ignoring_health(change_id: str, candidates: Any) -> tuple[RosterEntry, ...]:
+    return real_build_roster(
+        change_id, [replace(candidate, serving=True) for candidate in candidates]
+    )
 
 
-def takes_the_superseded_for_good(before: Rollout | None, candidates: Any) -> Any:
-    found = list(candidates)
+def use_superseded_target_as_base(before: Rollout | None, candidates: Any) -> Any:
+    members = list(candidates)
     return (
         before.target
         if before is not None
-        else proposal.RolloutTarget(found[0].running_state.release, found[0].running_state.config)
+        else proposal.RolloutTarget(
+            members[0].running_state.release, members[0].running_state.config
+        )
     )
 
 
-def comes_back_with_a_part(mine: LocalState, because: str) -> LocalState:
-    return mine
+def skip_withdrawal(state: LocalState, reason: str) -> LocalState:
+    return state
 
 
-def carries_steps_over(mine: LocalState, change: Rollout, me: MemberInputs) -> LocalState:
-    """Steps of one rollout count for the next one."""
-    made = real_acknowledged(mine, change, me)
+def carry_step_over(state: LocalState, rollout: Rollout, me: MemberInputs) -> LocalState:
+    """Count a step of the previous rollout toward the next one."""
+    new_state = real_acknowledged(state, rollout, me)
     return (
-        replace(made, report=replace(made.report, step=mine.report.step))
-        if mine.report.step in AT_REST_STEPS
-        else made
+        replace(new_state, report=replace(new_state.report, step=state.report.step))
+        if state.report.step in AT_REST_STEPS
+        else new_state
     )
 
 
-def forgets_failures(mine: LocalState, change: Rollout, me: MemberInputs) -> LocalState:
-    return real_acknowledged(mine, dataclasses.replace(change, replaced_ids=()), me)
+def forget_failures(state: LocalState, rollout: Rollout, me: MemberInputs) -> LocalState:
+    return real_acknowledged(state, dataclasses.replace(rollout, replaced_ids=()), me)
 
 
-def starts_the_target(self: Rollout) -> Any:
+def use_unproven_target(self: Rollout) -> Any:
     return self.target
 
 
-def keeps_it_later(self: world.Host, new: LocalState, decision: RolloutDecision) -> None:
-    """Steps are reported before they are on disk."""
-    self.mine_on_disk = self.mine  # type: ignore[attr-defined]
+def save_late(self: world.Host, new: LocalState, decision: RolloutDecision) -> None:
+    """Report a step before it is written to disk."""
+    self.state_on_disk = self.local_state  # type: ignore[attr-defined]
     real_save(self, new, decision)
 
 
-def has_what_was_kept(self: world.Host) -> None:
-    """A crash loses the last step."""
-    self.mine = getattr(self, "mine_on_disk", self.mine)
+def start_from_stale_disk(self: world.Host) -> None:
+    """Restart without the last step, which never reached the disk."""
+    self.local_state = getattr(self, "state_on_disk", self.local_state)
     real_start(self)
 
 
@@ -187,206 +221,208 @@ real_save: Callable[..., None] = world.Host.save
 real_start: Callable[..., None] = world.Host.start
 
 
-def never_gives_up(change: Rollout | None, me: MemberInputs) -> RolloutDecision:
-    return real_finish(change, replace(me, active_s=0.0, failure_reason=""))
+def ignore_deadline(rollout: Rollout | None, me: MemberInputs) -> RolloutDecision:
+    return real_finish(rollout, replace(me, active_s=0.0, failure_reason=""))
 
 
-# capacity and order compensate for much
-ONLY_STEPS = (
-    (decide, "describe_capacity_shortage", forgets_unavailable_members),
-    (proposal, "build_roster", orders_by_chance),
+# The capacity check and the roster order mask many bugs, so these patches disable them.
+DISABLE_SAFEGUARDS = (
+    (decide, "describe_capacity_shortage", ignore_unavailable_members),
+    (proposal, "build_roster", order_ignoring_health),
 )
 
 
-def waits_as_if_it_served(board: RolloutProgress, place: int, me: MemberInputs) -> RolloutDecision:
-    """A member without service goes back in its turn, after the others."""
-    return real_turned(
-        board,
-        place,
+def wait_despite_outage(
+    progress: RolloutProgress, position: int, me: MemberInputs
+) -> RolloutDecision:
+    """Make a member that is down wait for its turn to roll back."""
+    return real_rollback(
+        progress,
+        position,
         replace(me, serving=True)
         if me.local_state.report.step is not RolloutStep.NOT_STARTED
         else me,
     )
 
 
-def knows_no_way_back(self: Requests) -> None:
+def ignore_rollback(self: Requests) -> None:
     return None
 
 
-def waits_for_its_turn(change: Rollout, me: MemberInputs) -> None:
+def skip_early_recovery(rollout: Rollout, me: MemberInputs) -> None:
     return None
 
 
-def never(*_: object) -> bool:
+def return_false(*_: object) -> bool:
     return False
 
 
 BUGS = [
     Bug(
         title="dead members are skipped",
-        where=RolloutProgress,
+        target=RolloutProgress,
         name="step",
-        lies=skips_dead_members,
+        replacement=skip_dead_members,
         seeds=range(12, 120),
     ),
     Bug(
         title="no barrier before the first turn",
-        where=decide,
+        target=decide,
         name="find_turn_blocker",
-        lies=begins_without_the_others,
+        replacement=start_without_barrier,
     ),
     Bug(
-        title="no barrier on the way back",
-        where=decide,
+        title="no barrier before a rollback",
+        target=decide,
         name="_decide_rollback",
-        lies=goes_back_at_once,
+        replacement=roll_back_without_barrier,
     ),
     Bug(
-        title="the way back counts only those behind",
-        where=decide,
+        title="a rollback counts only later members",
+        target=decide,
         name="_decide_rollback",
-        lies=looks_only_behind_itself,
+        replacement=ignore_earlier_members,
         seeds=range(32, 120),
     ),
     Bug(
         title="a step is abandoned for a newer document",
-        where=world,
+        target=world,
         name="decide",
-        lies=drops_its_step,
-        also=ONLY_STEPS,
+        replacement=abandon_step,
+        extra_patches=DISABLE_SAFEGUARDS,
         seeds=range(23, 120),
     ),
     Bug(
         title="health is read once",
-        where=decide,
+        target=decide,
         name="_decide_forward",
-        lies=reads_health_once,
+        replacement=check_health_once,
         seeds=range(66, 120),
     ),
     Bug(
-        title="one place too early",
-        where=decide,
+        title="a batch has one member too many",
+        target=decide,
         name="find_turn_blocker",
-        lies=one_place_too_early,
+        replacement=exceed_batch_size,
     ),
     Bug(
-        title="failures do not turn it back",
-        where=RolloutProgress,
+        title="failures do not trigger a rollback",
+        target=RolloutProgress,
         name="is_rolling_back",
-        lies=property(goes_on_after_failures),
+        replacement=property(ignore_failures),
         seeds=range(2, 120),
     ),
     Bug(
         title="the base is the superseded target",
-        where=proposal,
+        target=proposal,
         name="choose_base",
-        lies=takes_the_superseded_for_good,
+        replacement=use_superseded_target_as_base,
         seeds=range(2, 120),
     ),
     Bug(
-        title="who was out of the ring has a part again",
-        where=world,
+        title="a rejoining member does not withdraw from the rollout",
+        target=world,
         name="mark_withdrawn",
-        lies=comes_back_with_a_part,
-        story="comes_back_in_its_turn.txt",
+        replacement=skip_withdrawal,
+        scenario="comes_back_in_its_turn.txt",
         seeds=range(0),
     ),
     Bug(
         title="steps are carried into another change",
-        where=transitions,
+        target=transitions,
         name="acknowledge_revision",
-        lies=carries_steps_over,
+        replacement=carry_step_over,
     ),
     Bug(
-        title="who joins starts the target",
-        where=Rollout,
+        title="a new member starts the unproven target",
+        target=Rollout,
         name="desired",
-        lies=property(starts_the_target),
+        replacement=property(use_unproven_target),
     ),
     Bug(
-        title="who comes back takes its old seat",
-        where=decide,
+        title="a rejoining member keeps its roster position",
+        target=decide,
         name="_left_ring_since_proposal",
-        lies=never,
-        story="comes_back_into_a_change.txt",
+        replacement=return_false,
+        scenario="comes_back_into_a_change.txt",
         seeds=range(0),
     ),
     Bug(
         title="a step is reported before it is durable",
-        where=world.Host,
+        target=world.Host,
         name="save",
-        lies=keeps_it_later,
-        also=((world.Host, "start", has_what_was_kept),),
+        replacement=save_late,
+        extra_patches=((world.Host, "start", start_from_stale_disk),),
         seeds=range(5, 120),
     ),
     Bug(
-        title="a request cancels the way back",
-        where=Requests,
-        name="going_back",
-        lies=knows_no_way_back,
+        title="a request cancels a rollback",
+        target=Requests,
+        name="get_active_rollback",
+        replacement=ignore_rollback,
         seeds=range(3, 120),
     ),
     Bug(
-        title="who does not serve waits for lost hosts on the way back",
-        where=decide,
+        title="a member that is down waits for lost hosts before rolling back",
+        target=decide,
         name="_decide_rollback",
-        lies=waits_as_if_it_served,
-        story="config_during_a_way_back.txt",
+        replacement=wait_despite_outage,
+        scenario="config_during_a_way_back.txt",
         seeds=range(0),
     ),
     Bug(
-        title="who fails before its turn waits for lost hosts",
-        where=decide,
+        title="a member that fails before its turn waits for lost hosts",
+        target=decide,
         name="_decide_if_not_serving",
-        lies=waits_for_its_turn,
+        replacement=skip_early_recovery,
         seeds=range(67, 240, 4),
     ),
     Bug(
         title="failures of a replaced change are forgotten",
-        where=transitions,
+        target=transitions,
         name="acknowledge_revision",
-        lies=forgets_failures,
-        story="config_in_the_second_of_a_failure.txt",
+        replacement=forget_failures,
+        scenario="config_in_the_second_of_a_failure.txt",
         seeds=range(0),
     ),
     Bug(
         title="no deadline",
-        where=decide,
+        target=decide,
         name="_continue_active_step",
-        lies=never_gives_up,
+        replacement=ignore_deadline,
         seeds=range(2, 120),
     ),
 ]
 
 
 @contextmanager
-def planted(bug: Bug) -> Iterator[None]:
-    lies = [(bug.where, bug.name, bug.lies), *bug.also]
-    before = [where.__dict__[name] for where, name, _ in lies]
-    for where, name, value in lies:
-        setattr(where, name, value)
+def plant_bug(bug: Bug) -> Iterator[None]:
+    patches = [(bug.target, bug.name, bug.replacement), *bug.extra_patches]
+    originals = [target.__dict__[name] for target, name, _ in patches]
+    for target, name, value in patches:
+        setattr(target, name, value)
     try:
         yield
     finally:
-        for (where, name, _), value in zip(lies, before, strict=True):
-            setattr(where, name, value)
+        for (target, name, _), value in zip(patches, originals, strict=True):
+            setattr(target, name, value)
 
 
-def goes_another_way(story: str) -> bool:
+def does_scenario_fail(scenario: str) -> bool:
     try:
-        return play(story) != story
-    except Broken:
+        return run_scenario(scenario) != scenario
+    except InvariantError:
         return True
 
 
-def found(bug: Bug) -> int | None:
-    """The first seed that finds the bug."""
-    with planted(bug):
-        if bug.story and goes_another_way((FOLDER / bug.story).read_text()):
+def detect_bug(bug: Bug) -> int | None:
+    """Return the first seed that detects the bug, 0 if its scenario does, or None."""
+    with plant_bug(bug):
+        if bug.scenario and does_scenario_fail((SCENARIO_DIR / bug.scenario).read_text()):
             return 0
         for seed in bug.seeds:
             try:
-                seeds.run_seed(seed, end_s=PATIENCE_S)
-            except seeds.Failed:
+                seeds.run_seed(seed, end_s=TIMEOUT_S)
+            except seeds.SeedError:
                 return seed
     return None

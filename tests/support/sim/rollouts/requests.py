@@ -1,5 +1,7 @@
-"""The requests of one host of the simulator: proposals, commands, and requests that the ring keeps
-while a rollout goes back.
+"""Handle the requests that start or control a rollout on a simulated host.
+
+A request must not interrupt a rollback. It is queued in a replicated record instead, and starts
+when the rollback has finished. A proposal that loses to a concurrent one is retried.
 """
 
 from __future__ import annotations
@@ -31,50 +33,52 @@ if TYPE_CHECKING:
     from tests.support.sim.rollouts.world import Host
 
 GROUP: Final = ServiceGroup("web", "default")
-KeptRecord = tuple[int, bytes, QueuedRequest | None]  # revision, author
+QueueRecord = tuple[int, bytes, QueuedRequest | None]  # (revision, author, request)
 
 
 class Requests:
-    """`record` is on disk, all else in memory."""
+    """One host's requests. Only `record`, which holds the queued request, survives a crash."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        # its proposal, the replaced revision, the author
-        self.wish: tuple[Rollout, Rollout | None, Callable[[], None]] | None = None
-        self.record: KeptRecord = (0, b"", None)
+        # This host's latest proposal, the revision it replaced, and a function that retries it.
+        self.pending_proposal: tuple[Rollout, Rollout | None, Callable[[], None]] | None = None
+        self.record: QueueRecord = (0, b"", None)
         self._due: tuple[str, float] = "", 0.0
 
-    # --- called when the host looks
+    # --- Periodic work
 
-    def look(self) -> None:
-        """Repeat the request that was replaced, and start a kept one."""
-        host, wish = self._host, self.wish
-        if wish is not None and host.change is not None:
-            made, over, again = wish
-            if was_overwritten(made, over, host.change) or (
-                host.change.id == made.id and has_only_inherited_failures(host.change, host.view())
+    def tick(self) -> None:
+        """Retry a proposal that was overwritten, and start the queued request if it is due."""
+        host, pending = self._host, self.pending_proposal
+        if pending is not None and host.rollout is not None:
+            proposal, replaced, retry = pending
+            if was_overwritten(proposal, replaced, host.rollout) or (
+                host.rollout.id == proposal.id
+                and has_only_inherited_failures(host.rollout, host.view())
             ):
-                self.wish = None
-                # another host proposes the same, or the prerequisite has gone
+                self.pending_proposal = None
+                # A conflict means that another host proposed the same, or that it no longer
+                # applies.
                 with suppress(ConflictError):
-                    again()
-        self._start_kept()
+                    retry()
+        self._start_queued()
 
-    def _start_kept(self) -> None:
+    def _start_queued(self) -> None:
         host, (_, author, request) = self._host, self.record
-        if request is None or self.going_back() is not None:
+        if request is None or self.get_active_rollback() is not None:
             return
         now = host.fleet.world.now
         if any(
-            each.id == request.id
-            for each in host.fleet.documents
-            if host.change is not None and each.revision_id <= host.change.revision_id
+            document.id == request.id
+            for document in host.fleet.documents
+            if host.rollout is not None and document.revision_id <= host.rollout.revision_id
         ):
             self._store(None)
             return
         if self._due[0] != request.id:
             self._due = request.id, now
-        alive = {each for each, health in host.view().health.items() if health <= 1}
+        alive = {member for member, health in host.view().health.items() if health <= 1}
         if now - self._due[1] >= start_delay_s(host.id, author, alive):
             with suppress(ConflictError):
                 self.propose(
@@ -86,26 +90,28 @@ class Requests:
                 )
             self._store(None)
 
-    # --- the record of the kept request
+    # --- The replicated record of the queued request
 
     def _store(self, request: QueuedRequest | None) -> None:
         self.learn((self.record[0] + 1, self._host.id, request))
         self._host.fleet.broadcast(self._host, ("next", self.record))
 
-    def learn(self, record: KeptRecord) -> None:
+    def learn(self, record: QueueRecord) -> None:
+        """Adopt a record if it is newer than the local one."""
         if record[:2] > self.record[:2]:
             self.record = record
 
-    # --- requests
+    # --- Requests
 
-    def going_back(self) -> Rollout | None:
-        change = self._host.change
-        goes = (
-            change is not None
-            and change.open
-            and RolloutProgress(change, b"", LocalState(), self._host.view()).is_rolling_back
+    def get_active_rollback(self) -> Rollout | None:
+        """Return the current rollout if it is rolling back."""
+        rollout = self._host.rollout
+        is_rolling_back = (
+            rollout is not None
+            and rollout.open
+            and RolloutProgress(rollout, b"", LocalState(), self._host.view()).is_rolling_back
         )
-        return change if goes else None
+        return rollout if is_rolling_back else None
 
     def propose(
         self,
@@ -117,16 +123,17 @@ class Requests:
         settled: bool = False,
         change_id: str = "",
     ) -> None:
-        host, back = self._host, self.going_back()
-        before = (
-            predict_rollback_result(back, host.view(), wall_s=0.0)
-            if back is not None
-            else host.change
+        """Start a rollout to `target`, or queue the request if a rollback is in progress."""
+        host, rollback = self._host, self.get_active_rollback()
+        previous = (
+            predict_rollback_result(rollback, host.view(), wall_s=0.0)
+            if rollback is not None
+            else host.rollout
         )
-        made = propose(
+        proposal = propose(
             GROUP,
             target,
-            before=before,
+            before=previous,
             candidates=host.candidates(),
             policy=policy or host.fleet.policy,
             change_id=change_id or self._new_id(),
@@ -134,13 +141,13 @@ class Requests:
             why=why,
             at=0.0,
             despite=despite,
-            going=before.target if before is not None and before.open else None,
+            going=previous.target if previous is not None and previous.open else None,
             settled=settled,
         )
-        if back is not None:
+        if rollback is not None:
             request = QueuedRequest(
                 group=GROUP,
-                id=made.id,
+                id=proposal.id,
                 target=target,
                 author=host.name,
                 reason=why,
@@ -151,70 +158,70 @@ class Requests:
             host.fleet.note(host, f"keeps the request for {target}")
             return
         self._begin(
-            made,
+            proposal,
             lambda: self.propose(target, why=why, policy=policy, despite=despite, settled=settled),
         )
 
     def undo(self) -> None:
-        """An operator restores the previous state after the end of a rollout."""
-        change = self._host.change
+        """Roll back a finished rollout, as an operator would."""
+        rollout = self._host.rollout
         documents = self._host.fleet.documents
-        good = (
+        good_state = (
             find_last_good_state(
-                [each for each in documents if each.revision_id <= change.revision_id],
-                change.desired,
+                [document for document in documents if document.revision_id <= rollout.revision_id],
+                rollout.desired,
             )
-            if change is not None
+            if rollout is not None
             else None
         )
-        if change is not None and change.result is Result.DONE and good is not None:
-            self._undo(good)
+        if rollout is not None and rollout.result is Result.DONE and good_state is not None:
+            self._undo(good_state)
 
-    def _undo(self, good: RolloutTarget) -> None:
+    def _undo(self, good_state: RolloutTarget) -> None:
         host = self._host
-        assert host.change is not None
+        assert host.rollout is not None
         why = "a rollback"
-        made = build_undo_rollout(
-            host.change,
-            good,
+        proposal = build_undo_rollout(
+            host.rollout,
+            good_state,
             candidates=host.candidates(),
             change_id=self._new_id(),
             by=host.name,
             why=why,
             proposed_at=0.0,
         )
-        self._begin(made, lambda: self._undo(good))
+        self._begin(proposal, lambda: self._undo(good_state))
 
     def _new_id(self) -> str:
         host = self._host
         host.number += 1
         return generate_rollout_id(
             GROUP,
-            host.change.revision_id.revision if host.change is not None else 0,
+            host.rollout.revision_id.revision if host.rollout is not None else 0,
             host.id,
             str(host.number).encode(),
         )
 
-    def _begin(self, change: Rollout, again: Callable[[], None]) -> None:
-        over, self.wish = self._host.change, None
-        self._host.write(change)
-        assert self._host.change is not None
-        self.wish = self._host.change, over, again
+    def _begin(self, rollout: Rollout, retry: Callable[[], None]) -> None:
+        replaced, self.pending_proposal = self._host.rollout, None
+        self._host.write(rollout)
+        assert self._host.rollout is not None
+        self.pending_proposal = self._host.rollout, replaced, retry
 
     def command(self, **changes: Any) -> None:
-        """An operator's command for an open rollout. ConflictError: it would cancel a way back."""
-        change = self._host.change
-        if change is not None and change.open:
-            made = change.with_command(f"{self._host.name} says {changes}", **changes)
-            if self.going_back() is not None:
-                refuse_to_cancel(change, made)
-            self._host.write(made)
+        """Change an unfinished rollout, or raise ConflictError if that would cancel a rollback."""
+        rollout = self._host.rollout
+        if rollout is not None and rollout.open:
+            proposal = rollout.with_command(f"{self._host.name} says {changes}", **changes)
+            if self.get_active_rollback() is not None:
+                refuse_to_cancel(rollout, proposal)
+            self._host.write(proposal)
 
     def retry(self) -> None:
-        """Begin a new attempt; while the present one goes back, afterwards."""
-        change = self._host.change
-        assert change is not None
-        if change.open and self.going_back() is None:
-            self.command(attempt=change.attempt + 1, mode=Mode.FORWARD, alarm_reason="")
+        """Start a new attempt, or queue one if the current attempt is rolling back."""
+        rollout = self._host.rollout
+        assert rollout is not None
+        if rollout.open and self.get_active_rollback() is None:
+            self.command(attempt=rollout.attempt + 1, mode=Mode.FORWARD, alarm_reason="")
         else:
-            self.propose(change.target, why="once more", despite=True)
+            self.propose(rollout.target, why="once more", despite=True)

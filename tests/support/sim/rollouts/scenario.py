@@ -1,21 +1,38 @@
-"""Scenarios of rollouts: commands, `----`, and their expected trace.
+"""Run the scripted rollout scenarios in tests/scenarios/changes.
 
-python -m tests.support.sim.rollouts.scenario --rewrite      update the traces
+scenario_file.py describes the file format. To update the expected traces, run
+`python -m tests.support.sim.rollouts.scenario --rewrite`. These examples show the commands.
 
-group 5 k=1 canary=0 budget=0 absent=wait seed=1   hosts h1…h5 with release 0; alarms=errors,latency
-alarm errors OK|ALARM|INSUFFICIENT_DATA            CloudWatch's alarm goes to that state; deleted:
-there is none of that name cloudwatch down|up                                 whether the alarms can
-be read release 2 crash|never-ready|hangs|sickens:4        a faulty release; without a word a good
-one config 3 crash|never-ready                         the same for a version of the configuration
-start-change 2 [with 3] [at h1]     propose a release, a configuration (`- with 3`), or both demote
-[at h1]                propose the last good release
-command pause|resume|now|abort|rollback|retry|skip:h3 [at h1]
-crash|shutdown|start|pause|go|depart|unload|load h2   of a host's supervisor, its membership, or its
-service refuse h2 2                   this host cannot install that release
-join j1 2                     a new host with that release
-cut h1 h2 | h3 h4 h5 · heal · depot down|up · freeze · thaw
-until CONDITION within S      done|rolled back|aborted|open · step h2 switching · all 2 · waits
-WORDS run S · status · history
+Setup:
+    group 5 k=1 canary=0 budget=0 absent=wait seed=1 alarms=errors,latency
+                                     Create hosts h1 to h5 with release 0. `k` is max-unavailable.
+    release 2 [crash|never-ready|hangs|sickens:4]
+                                     Define a release, which is good by default.
+    config 3 [crash|never-ready]     Define a version of the configuration.
+
+Operator actions:
+    start-change 2 [with 3] [at h1]  Roll out a release, a configuration (`- with 3`), or both.
+    demote [at h1]                   Roll out the last good release.
+    command pause|resume|now|abort|rollback|retry|skip:h3 [at h1]
+    freeze, thaw                     Block or allow updates.
+
+Faults:
+    crash|shutdown|start|pause|go h2 Control a supervisor. `go` resumes a paused one.
+    depart|return h2                 Leave or rejoin the ring.
+    unload|load h2                   Unload or load the service.
+    refuse h2 2                      Make the host unable to install release 2.
+    join j1 2                        Add a host that has release 2.
+    cut h1 h2 | h3 h4 h5, heal       Partition or heal the network.
+    depot|cloudwatch down|up         Start or end an outage.
+    alarm errors OK|ALARM|INSUFFICIENT_DATA|deleted
+
+Time and inspection:
+    run SECONDS
+    until CONDITION within SECONDS
+    status, history                  Print the members' progress, or the past rollouts.
+
+The conditions are `open`, `done`, `rolled back`, `aborted`, `step h2 switching`, `all 2` (all hosts
+run release 2), and `waits TEXT` (the status contains the text).
 """
 
 from __future__ import annotations
@@ -33,51 +50,51 @@ from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount, Policy
 from tests.support.paths import PROJECT
 from tests.support.sim import scenario_file
-from tests.support.sim.rollouts.checkers import Safety
-from tests.support.sim.rollouts.world import DEAD_S, Fleet, Host, Nature, release
+from tests.support.sim.rollouts.checkers import SafetyChecker
+from tests.support.sim.rollouts.world import DEAD_S, Behavior, Fleet, Host, release
 
-FOLDER: Final = PROJECT / "tests/scenarios/changes"
-QUIET: Final = (": acknowledge:", ": prepared:", "switches to")
+SCENARIO_DIR: Final = PROJECT / "tests/scenarios/changes"
+HIDDEN_EVENTS: Final = (": acknowledge:", ": prepared:", "switches to")
 
 
-class Story:
-    """One fleet, and the lines of its trace."""
+class Scenario:
+    """The simulated fleet of one scenario file."""
 
     def __init__(self) -> None:
         self.fleet = Fleet(1, 0, policy=Policy(), start=RolloutTarget(release(0), 0))
-        self.printed = 0
 
-    def host(self, words: list[str]) -> Host:
-        name = words[words.index("at") + 1] if "at" in words else next(iter(self.fleet.hosts))
+    def host(self, args: list[str]) -> Host:
+        """Return the host named by `at HOST`, or the first host."""
+        name = args[args.index("at") + 1] if "at" in args else next(iter(self.fleet.hosts))
         return self.fleet.hosts[name]
 
-    def block(self, lines: list[str]) -> str:
+    def run_block(self, lines: list[str]) -> str:
         trace: list[str] = []
         for line in lines:
-            trace += self.command(shlex.split(line))
+            trace += self.run_command(shlex.split(line))
         return "\n".join(trace)
 
-    def command(self, words: list[str]) -> list[str]:
+    def run_command(self, args: list[str]) -> list[str]:
         before = len(self.fleet.lines)
         try:
-            said = COMMANDS[words[0]](self, words[1:]) or []
+            output = COMMANDS[args[0]](self, args[1:]) or []
         except SteadError as error:
-            said = [f"refused: {error}"]
-        new = [
+            output = [f"refused: {error}"]
+        events = [
             line.strip()
             for line in self.fleet.lines[before:]
-            if not any(word in line for word in QUIET)
+            if not any(word in line for word in HIDDEN_EVENTS)
         ]
-        return [*new, *said]
+        return [*events, *output]
 
 
-def nature(words: list[str]) -> Nature:
-    fails, _, after = (words[0] if words else "").partition(":")
-    return Nature(start_s=1.0, fails=fails.replace("-", " "), after_s=float(after or 0))
+def parse_behavior(args: list[str]) -> Behavior:
+    fails, _, after = (args[0] if args else "").partition(":")
+    return Behavior(start_s=1.0, failure=fails.replace("-", " "), after_s=float(after or 0))
 
 
-def _group(story: Story, words: list[str]) -> None:
-    options = dict(word.split("=", 1) for word in words[1:])
+def _group(scenario: Scenario, args: list[str]) -> None:
+    options = dict(word.split("=", 1) for word in args[1:])
     policy = Policy(
         max_unavailable=Amount.parse(options.get("k", "1"), "k"),
         canary=int(options.get("canary", 0)),
@@ -90,44 +107,46 @@ def _group(story: Story, words: list[str]) -> None:
         min_healthy_s=3.0,
         deadline_s=20.0,
     )
-    story.fleet = Fleet(
+    scenario.fleet = Fleet(
         int(options.get("seed", 1)),
-        int(words[0]),
+        int(args[0]),
         policy=policy,
         start=RolloutTarget(release(0), 0),
     )
-    story.fleet.alarms = {name: Alarm(name, AlarmState.OK) for name in policy.alarms}
-    story.fleet.checkers.append(
-        Safety(story.fleet, most_away=policy.max_unavailable.count_for_group(int(words[0])))
+    scenario.fleet.alarms = {name: Alarm(name, AlarmState.OK) for name in policy.alarms}
+    scenario.fleet.checkers.append(
+        SafetyChecker(
+            scenario.fleet, max_unavailable=policy.max_unavailable.count_for_group(int(args[0]))
+        )
     )
 
 
-def _release(story: Story, words: list[str]) -> None:
-    story.fleet.natures[release(int(words[0])), None] = nature(words[1:])
+def _release(scenario: Scenario, args: list[str]) -> None:
+    scenario.fleet.behaviors[release(int(args[0])), None] = parse_behavior(args[1:])
 
 
-def _config(story: Story, words: list[str]) -> None:
-    story.fleet.natures[None, int(words[0])] = nature(words[1:])
+def _config(scenario: Scenario, args: list[str]) -> None:
+    scenario.fleet.behaviors[None, int(args[0])] = parse_behavior(args[1:])
 
 
-def _propose(story: Story, words: list[str]) -> None:
-    config = int(words[words.index("with") + 1]) if "with" in words else None
-    story.host(words).requests.propose(
-        RolloutTarget(None if words[0] == "-" else release(int(words[0])), config), why="a person"
+def _propose(scenario: Scenario, args: list[str]) -> None:
+    config = int(args[args.index("with") + 1]) if "with" in args else None
+    scenario.host(args).requests.propose(
+        RolloutTarget(None if args[0] == "-" else release(int(args[0])), config), why="a person"
     )
 
 
-def _demote(story: Story, words: list[str]) -> None:
-    host = story.host(words)
-    assert host.change is not None
-    host.requests.propose(host.change.base, why="the channel went back")
+def _demote(scenario: Scenario, args: list[str]) -> None:
+    host = scenario.host(args)
+    assert host.rollout is not None
+    host.requests.propose(host.rollout.base, why="the channel went back")
 
 
-def _command(story: Story, words: list[str]) -> None:
-    host = story.host(words)
-    change = host.change
-    assert change is not None
-    verb, _, whom = words[0].partition(":")
+def _command(scenario: Scenario, args: list[str]) -> None:
+    host = scenario.host(args)
+    rollout = host.rollout
+    assert rollout is not None
+    verb, _, host_name = args[0].partition(":")
     match verb:
         case "pause":
             host.requests.command(mode=Mode.PAUSED)
@@ -142,15 +161,19 @@ def _command(story: Story, words: list[str]) -> None:
         case "retry":
             host.requests.retry()
         case _:
-            passed = story.fleet.hosts[whom]
-            silent = story.fleet.world.now - host.last_contact[passed.id] >= DEAD_S
-            host.write(change.with_member_skipped(passed.id, "a person said so", absent=silent))
+            skipped = scenario.fleet.hosts[host_name]
+            is_absent = scenario.fleet.world.now - host.last_contact[skipped.id] >= DEAD_S
+            host.write(
+                rollout.with_member_skipped(skipped.id, "a person said so", absent=is_absent)
+            )
 
 
-def on_host(act: Callable[[Host], None]) -> Callable[[Story, list[str]], None]:
-    def call(story: Story, words: list[str]) -> None:
-        for name in words:
-            act(story.fleet.hosts[name])
+def on_host(action: Callable[[Host], None]) -> Callable[[Scenario, list[str]], None]:
+    """Create a command that applies `action` to each named host."""
+
+    def call(scenario: Scenario, args: list[str]) -> None:
+        for name in args:
+            action(scenario.fleet.hosts[name])
 
     return call
 
@@ -159,130 +182,134 @@ def _pause(host: Host) -> None:
     host.paused = True
 
 
-def _go(host: Host) -> None:
+def _resume(host: Host) -> None:
     host.paused = False
 
 
 def _unload(host: Host) -> None:
-    host.wanted = False
+    host.should_run = False
 
 
 def _load(host: Host) -> None:
-    host.wanted, host.service.since = True, host.fleet.world.now
+    host.should_run, host.service.since = True, host.fleet.world.now
 
 
-def _refuse(story: Story, words: list[str]) -> None:
-    story.fleet.refusals[words[0], release(int(words[1]))] = "its configuration does not fit"
+def _refuse(scenario: Scenario, args: list[str]) -> None:
+    scenario.fleet.refusals[args[0], release(int(args[1]))] = "its configuration does not fit"
 
 
-def _join(story: Story, words: list[str]) -> None:
-    host = story.fleet.add(words[0], RolloutTarget(release(int(words[1])), 0))
-    # it starts after the group's records have arrived
-    host.service.since = story.fleet.world.now + 3.0
+def _join(scenario: Scenario, args: list[str]) -> None:
+    host = scenario.fleet.add(args[0], RolloutTarget(release(int(args[1])), 0))
+    # The service starts once the group's records have arrived.
+    host.service.since = scenario.fleet.world.now + 3.0
 
 
-def _cut(story: Story, words: list[str]) -> None:
+def _cut(scenario: Scenario, args: list[str]) -> None:
     side = 0
-    for word in words:
+    for word in args:
         if word == "|":
             side += 1
         else:
-            story.fleet.sides[word] = side
+            scenario.fleet.sides[word] = side
 
 
-def _heal(story: Story, _: list[str]) -> None:
-    story.fleet.sides.clear()
+def _heal(scenario: Scenario, _: list[str]) -> None:
+    scenario.fleet.sides.clear()
 
 
-def _depot(story: Story, words: list[str]) -> None:
-    story.fleet.depot_up = words[0] == "up"
+def _depot(scenario: Scenario, args: list[str]) -> None:
+    scenario.fleet.depot_up = args[0] == "up"
 
 
-def _freeze(story: Story, _: list[str]) -> None:
-    story.fleet.frozen = "frozen by a person"
+def _freeze(scenario: Scenario, _: list[str]) -> None:
+    scenario.fleet.frozen = "frozen by a person"
 
 
-def _thaw(story: Story, _: list[str]) -> None:
-    story.fleet.frozen = ""
+def _thaw(scenario: Scenario, _: list[str]) -> None:
+    scenario.fleet.frozen = ""
 
 
-def _alarm(story: Story, words: list[str]) -> None:
-    state = AlarmState.MISSING if words[1] == "deleted" else AlarmState(words[1])
-    story.fleet.alarms[words[0]] = Alarm(
-        words[0], state, story.fleet.world.now, "12 > 5" if state is AlarmState.ALARM else ""
+def _alarm(scenario: Scenario, args: list[str]) -> None:
+    state = AlarmState.MISSING if args[1] == "deleted" else AlarmState(args[1])
+    scenario.fleet.alarms[args[0]] = Alarm(
+        args[0], state, scenario.fleet.world.now, "12 > 5" if state is AlarmState.ALARM else ""
     )
 
 
-def _cloudwatch(story: Story, words: list[str]) -> None:
-    story.fleet.cloudwatch_trouble = (
-        "" if words[0] == "up" else "AWS cloudwatch:DescribeAlarms: no answer"
+def _cloudwatch(scenario: Scenario, args: list[str]) -> None:
+    scenario.fleet.cloudwatch_error = (
+        "" if args[0] == "up" else "AWS cloudwatch:DescribeAlarms: no answer"
     )
 
 
-def _run(story: Story, words: list[str]) -> None:
-    story.fleet.run(float(words[0]))
+def _run(scenario: Scenario, args: list[str]) -> None:
+    scenario.fleet.run(float(args[0]))
 
 
-def _until(story: Story, words: list[str]) -> list[str]:
-    """Prints the time until the condition, or that it was not met."""
-    place = words.index("within")
-    what, limit = words[:place], float(words[place + 1])
-    began = story.fleet.world.now
-    while not met(story.fleet, what):
-        if story.fleet.world.now - began >= limit:
-            return [f"NOT {' '.join(what)}"]
-        story.fleet.run(0.5)
-    return [f"{' '.join(what)} after {story.fleet.world.now - began:g} s"]
+def _until(scenario: Scenario, args: list[str]) -> list[str]:
+    """Run until a condition is met, and report the elapsed time or the timeout."""
+    index = args.index("within")
+    condition, limit = args[:index], float(args[index + 1])
+    started_at = scenario.fleet.world.now
+    while not is_condition_met(scenario.fleet, condition):
+        if scenario.fleet.world.now - started_at >= limit:
+            return [f"NOT {' '.join(condition)}"]
+        scenario.fleet.run(0.5)
+    return [f"{' '.join(condition)} after {scenario.fleet.world.now - started_at:g} s"]
 
 
-def met(fleet: Fleet, words: list[str]) -> bool:
+def is_condition_met(fleet: Fleet, args: list[str]) -> bool:
     newest = fleet.newest
-    match words:
+    match args:
         case ["step", host, *step]:
-            return str(fleet.hosts[host].mine.report.step) == " ".join(step)
+            return str(fleet.hosts[host].local_state.report.step) == " ".join(step)
         case ["all", number]:
             return all(
-                host.service.runs.release == release(int(number))
+                host.service.running_state.release == release(int(number))
                 for host in fleet.hosts.values()
                 if not host.departed
             )
-        case ["waits", *said]:
-            return newest is not None and " ".join(said) in _situation(fleet)
+        case ["waits", *phrase]:
+            return newest is not None and " ".join(phrase) in _describe_rollout(fleet)
         case ["open"]:
             return newest is not None and newest.open
         case _:
-            return newest is not None and str(newest.result) == " ".join(words)
+            return newest is not None and str(newest.result) == " ".join(args)
 
 
-def _situation(fleet: Fleet) -> str:
+def _describe_rollout(fleet: Fleet) -> str:
     host = next(
         host for host in fleet.hosts.values() if host.up and not host.paused and not host.departed
     )
-    if host.change is None:
+    if host.rollout is None:
         return "never changed"
-    stands = assess_rollout(host.change, host.view(), 0.0)
-    return f"{stands.state}: {stands.reason}" if stands.reason else stands.state
+    assessment = assess_rollout(host.rollout, host.view(), 0.0)
+    return f"{assessment.state}: {assessment.reason}" if assessment.reason else assessment.state
 
 
-def _status(story: Story, _: list[str]) -> list[str]:
-    host = next(host for host in story.fleet.hosts.values() if host.up and not host.departed)
-    assert host.change is not None
-    lines = [_situation(story.fleet)]
-    for row in build_member_rows(host.change, host.view()):
-        runs = next(
-            each.service.runs for each in story.fleet.hosts.values() if each.name == row.host
+def _status(scenario: Scenario, _: list[str]) -> list[str]:
+    host = next(host for host in scenario.fleet.hosts.values() if host.up and not host.departed)
+    assert host.rollout is not None
+    lines = [_describe_rollout(scenario.fleet)]
+    for row in build_member_rows(host.rollout, host.view()):
+        state = next(
+            member.service.running_state
+            for member in scenario.fleet.hosts.values()
+            if member.name == row.host
         )
-        number = int(runs.release.release[-4:]) if runs.release is not None else 0
-        lines.append(f"  {row.host} {row.step}, has {number} with {runs.config}")
+        number = int(state.release.release[-4:]) if state.release is not None else 0
+        lines.append(f"  {row.host} {row.step}, has {number} with {state.config}")
     return lines
 
 
-def _history(story: Story, _: list[str]) -> list[str]:
-    found = sorted(story.fleet.documents, key=lambda each: each.revision_id, reverse=True)
-    return [f"{row.result}: to {row.to}" for row in build_history(found, str)]
+def _history(scenario: Scenario, _: list[str]) -> list[str]:
+    revisions = sorted(
+        scenario.fleet.documents, key=lambda revision: revision.revision_id, reverse=True
+    )
+    return [f"{row.result}: to {row.to}" for row in build_history(revisions, str)]
 
 
-COMMANDS: Final[dict[str, Callable[[Story, list[str]], list[str] | None]]] = {
+COMMANDS: Final[dict[str, Callable[[Scenario, list[str]], list[str] | None]]] = {
     "group": _group,
     "release": _release,
     "config": _config,
@@ -293,9 +320,9 @@ COMMANDS: Final[dict[str, Callable[[Story, list[str]], list[str] | None]]] = {
     "shutdown": on_host(Host.shut_down),
     "start": on_host(Host.start),
     "pause": on_host(_pause),
-    "go": on_host(_go),
+    "go": on_host(_resume),
     "depart": on_host(Host.depart),
-    "return": on_host(Host.come_back),
+    "return": on_host(Host.rejoin),
     "unload": on_host(_unload),
     "load": on_host(_load),
     "refuse": _refuse,
@@ -314,10 +341,10 @@ COMMANDS: Final[dict[str, Callable[[Story, list[str]], list[str] | None]]] = {
 }
 
 
-def play(text: str) -> str:
-    """The file with its present traces."""
-    return scenario_file.play(text, Story().block)
+def run_scenario(text: str) -> str:
+    """Run a scenario file's text, and return it with the actual traces."""
+    return scenario_file.play(text, Scenario().run_block)
 
 
 if __name__ == "__main__":
-    sys.exit(scenario_file.main(sys.argv[1:], FOLDER, play))
+    sys.exit(scenario_file.main(sys.argv[1:], SCENARIO_DIR, run_scenario))

@@ -1,7 +1,10 @@
-"""Rollouts with random faults: safety after every decision, and completion after the faults.
+"""Simulate rollouts with random faults.
 
-python -m tests.support.sim.rollouts.seeds --from 0 --count 5000 --jobs 2      many seeds
-python -m tests.support.sim.rollouts.seeds --seed 17                           one seed with its trace
+    python -m tests.support.sim.rollouts.seeds --from 0 --count 5000 --jobs 2
+    python -m tests.support.sim.rollouts.seeds --seed 17
+
+The invariants in checkers.py must hold after every decision, and every rollout must finish once the
+faults have ended.
 """
 
 from __future__ import annotations
@@ -17,25 +20,39 @@ from supervisor.cluster.rollout.core.alarms import Alarm, AlarmState
 from supervisor.cluster.rollout.core.document import ROLLBACK_MODES, Mode
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount, Policy
-from tests.support.sim.gossip.checkers import Broken
-from tests.support.sim.rollouts.checkers import ReturnsToGood, Safety, unfinished
-from tests.support.sim.rollouts.world import FASTEST, Fleet, Host, Nature, calm, release
+from tests.support.sim.gossip.checkers import InvariantError
+from tests.support.sim.rollouts.checkers import (
+    RecoveryChecker,
+    SafetyChecker,
+    list_convergence_problems,
+)
+from tests.support.sim.rollouts.world import (
+    MAX_CLOCK_RATE,
+    Behavior,
+    Fleet,
+    Host,
+    end_faults,
+    release,
+)
 from tests.support.sim.seed_runner import main
 
 MEMBERS: Final = 9
-SUFFER_S: Final = 150.0
-# deadline for completion: nine members forward and back, each with its own deadlines
-END_S: Final = 1500.0
+FAULT_PHASE_S: Final = 150.0
+# This allows nine members to update and roll back, even if each reaches its deadlines.
+CONVERGENCE_TIMEOUT_S: Final = 1500.0
 MIN_HEALTHY_S: Final = 3.0
 DEADLINE_S: Final = 20.0
 
 
-class Failed(AssertionError):  # noqa: N818 - a finding, not an error of ours
+class SeedError(AssertionError):
+    """A seed's violation of the invariant `rule`, with the command to replay it."""
+
     def __init__(self, seed: int, rule: str, text: str, lines: list[str]) -> None:
-        story = "\n  ".join(lines[-60:])
+        log_tail = "\n  ".join(lines[-60:])
         super().__init__(
-            f"seed {seed} broke: {text}\nreplay: python -m tests.support.sim.rollouts.seeds --seed {seed}\n"
-            f"  {story}"
+            f"seed {seed} failed: {text}\n"
+            f"replay: python -m tests.support.sim.rollouts.seeds --seed {seed}\n"
+            f"  {log_tail}"
         )
         self.rule = rule
 
@@ -48,167 +65,180 @@ class Run:
     results: tuple[str, ...]
 
 
-def drawn(seed: int, members: int = MEMBERS) -> tuple[Fleet, int]:
-    """The fleet of a seed, and the number of members that may be unavailable."""
-    chance = Random(seed)
-    k = chance.choice([1, 1, 1, 2, 3])
+def create_fleet(seed: int, members: int = MEMBERS) -> tuple[Fleet, int]:
+    """Return a random fleet, and the number of its members that may be unavailable."""
+    rng = Random(seed)
+    max_unavailable = rng.choice([1, 1, 1, 2, 3])
     policy = Policy(
-        canary=chance.choice([0, 0, 1, 2]),
-        max_unavailable=Amount(k),
+        canary=rng.choice([0, 0, 1, 2]),
+        max_unavailable=Amount(max_unavailable),
         min_healthy_s=MIN_HEALTHY_S,
         deadline_s=DEADLINE_S,
-        failure_budget=chance.choice([0, 0, 0, 1]),
+        failure_budget=rng.choice([0, 0, 0, 1]),
         absent=AbsentPolicy(after_s=60.0, share=Amount(25, percent=True))
-        if chance.random() < 0.3
+        if rng.random() < 0.3
         else AbsentPolicy(),
         alarms=("errors",) if seed % 8 == 5 else (),
     )
     fleet = Fleet(seed, members, policy=policy, start=RolloutTarget(release(0), 0))
-    fleet.loss, fleet.delay_s = chance.choice([0.0, 0.05, 0.3]), chance.choice([0.02, 0.2, 1.0])
+    fleet.loss, fleet.delay_s = rng.choice([0.0, 0.05, 0.3]), rng.choice([0.02, 0.2, 1.0])
     for host in fleet.hosts.values():
-        host.rate, host.zero = chance.uniform(2 - FASTEST, FASTEST), chance.uniform(0, 1e5)
-    for number in range(1, 40):
-        fails = chance.choice(["", "", "", "crash", "never ready", "sickens", "hangs"])
-        nature = Nature(
-            start_s=chance.uniform(0.2, 3.0),
-            fails=fails,
-            after_s=chance.uniform(0, 2 * MIN_HEALTHY_S),
+        host.rate, host.clock_offset = (
+            rng.uniform(2 - MAX_CLOCK_RATE, MAX_CLOCK_RATE),
+            rng.uniform(0, 1e5),
         )
-        fleet.natures[release(number), None] = nature
-        if chance.random() < 0.2:
-            fleet.natures[None, number] = Nature(
-                start_s=1.0, fails=chance.choice(["crash", "never ready"])
+    for number in range(1, 40):
+        fails = rng.choice(["", "", "", "crash", "never ready", "sickens", "hangs"])
+        behavior = Behavior(
+            start_s=rng.uniform(0.2, 3.0),
+            failure=fails,
+            after_s=rng.uniform(0, 2 * MIN_HEALTHY_S),
+        )
+        fleet.behaviors[release(number), None] = behavior
+        if rng.random() < 0.2:
+            fleet.behaviors[None, number] = Behavior(
+                start_s=1.0, failure=rng.choice(["crash", "never ready"])
             )
-    return fleet, k
+    return fleet, max_unavailable
 
 
-def run_seed(seed: int, members: int = MEMBERS, end_s: float = END_S) -> Run:
-    """Run one seed. Raises Failed."""
-    fleet, k = drawn(seed, members)
-    safety = Safety(fleet, most_away=k)
-    fleet.checkers += [safety, ReturnsToGood(fleet, within_s=DEADLINE_S + 15.0)]
+def run_seed(seed: int, members: int = MEMBERS, end_s: float = CONVERGENCE_TIMEOUT_S) -> Run:
+    """Run one seed, and raise SeedError if it violates an invariant."""
+    fleet, max_unavailable = create_fleet(seed, members)
+    safety = SafetyChecker(fleet, max_unavailable=max_unavailable)
+    fleet.checkers += [safety, RecoveryChecker(fleet, within_s=DEADLINE_S + 15.0)]
     faults = RolloutFaults(fleet)
     try:
         faults.begin()
         if seed % 4 == 2:
             fleet.world.after(5.0, faults.reboot)
         if seed % 4 == 3:
-            fleet.world.after(5.0, faults.lose)
-            faults.meddle()
+            fleet.world.after(5.0, faults.lose_hosts)
+            faults.propose_during_failure()
         if seed % 3 == 1:
-            faults.elect(Random(seed))
+            faults.move_leader(Random(seed))
         if fleet.policy.alarms:
-            fleet.world.after(0.0, faults.alarm)
-        fleet.run(SUFFER_S)
-        faults.over = True
-        calm(fleet)
-        faults.mend()
-        spent = end(fleet, end_s)
-    except Broken as broken:
-        raise Failed(seed, broken.rule, str(broken), fleet.lines) from broken
+            fleet.world.after(0.0, faults.change_alarm)
+        fleet.run(FAULT_PHASE_S)
+        faults.is_finished = True
+        end_faults(fleet)
+        faults.recover()
+        elapsed_s = await_convergence(fleet, end_s)
+    except InvariantError as violation:
+        raise SeedError(seed, violation.rule, str(violation), fleet.lines) from violation
     return Run(
         seed,
         safety.checked,
-        spent,
-        tuple(str(each.result) for each in fleet.documents if each.result),
+        elapsed_s,
+        tuple(str(rollout.result) for rollout in fleet.documents if rollout.result),
     )
 
 
-def end(fleet: Fleet, end_s: float) -> float:
-    """Seconds until all rollouts have ended for good. Raises Broken."""
-    spent = 0.0
-    while missing := unfinished(fleet):
-        if spent >= end_s:
-            raise Broken("every change ends", "; ".join(missing[:12]))
+def await_convergence(fleet: Fleet, end_s: float) -> float:
+    """Wait until the fleet converges, check that it stays so, and return the seconds needed."""
+    elapsed_s = 0.0
+    while problems := list_convergence_problems(fleet):
+        if elapsed_s >= end_s:
+            raise InvariantError("every rollout finishes", "; ".join(problems[:12]))
         fleet.run(10)
-        spent += 10
+        elapsed_s += 10
     fleet.run(60)
-    if missing := unfinished(fleet):
-        raise Broken("what has ended stays so", "; ".join(missing[:12]))
-    return spent
+    if problems := list_convergence_problems(fleet):
+        raise InvariantError("convergence is stable", "; ".join(problems[:12]))
+    return elapsed_s
 
 
 class RolloutFaults:
-    """Random actions of operators, channels, hosts and the network."""
+    """An injector of random faults and operator actions.
+
+    The faults that only some seeds have use `extra_rng`, so that they do not consume the random
+    numbers of the others.
+    """
 
     def __init__(self, fleet: Fleet) -> None:
-        self.fleet, self.over = fleet, False
-        self.dice = Random(fleet.hosts["h1"].zero)
-        self.number = 0
+        self.fleet, self.is_finished = fleet, False
+        self.extra_rng = Random(fleet.hosts["h1"].clock_offset)
+        self.last_version = 0
         self.joined = 0
 
     def begin(self) -> None:
         world = self.fleet.world
         world.after(world.chance.uniform(0, 5), self.propose)
-        world.after(world.chance.uniform(1, 10), self.something)
+        world.after(world.chance.uniform(1, 10), self.inject_random_fault)
 
-    def elect(self, dice: Random) -> None:
+    def move_leader(self, rng: Random) -> None:
         """Move the leadership to random members until the faults end."""
-        if not self.over:
-            self.fleet.leader = dice.choice(sorted(self.fleet.hosts))
-            self.fleet.world.after(dice.uniform(1, 20), lambda: self.elect(dice))
+        if not self.is_finished:
+            self.fleet.leader = rng.choice(sorted(self.fleet.hosts))
+            self.fleet.world.after(rng.uniform(1, 20), lambda: self.move_leader(rng))
 
     def reboot(self) -> None:
-        """Reboot hosts in addition to the other faults, with separate random numbers."""
-        if self.over:
+        """Reboot random hosts until the fault phase ends."""
+        if self.is_finished:
             return
-        up = [host for host in self.fleet.hosts.values() if host.up and not host.departed]
-        if up:
-            host = self.dice.choice(up)
+        running = [host for host in self.fleet.hosts.values() if host.up and not host.departed]
+        if running:
+            host = self.extra_rng.choice(running)
             host.shut_down()
-            self.fleet.world.after(self.dice.uniform(5, 90), host.start)
-        self.fleet.world.after(self.dice.uniform(10, 90), self.reboot)
+            self.fleet.world.after(self.extra_rng.uniform(5, 90), host.start)
+        self.fleet.world.after(self.extra_rng.uniform(10, 90), self.reboot)
 
-    def lose(self) -> None:
-        """Lose hosts until the end of the faults, with separate random numbers. The ring keeps its
-        majority.
-        """
-        there = [host for host in self.fleet.hosts.values() if host.up and not host.departed]
-        if self.over or len(there) <= len(self.fleet.hosts) * 2 // 3:
+    def lose_hosts(self) -> None:
+        """Crash hosts for the rest of the fault phase, while keeping a majority alive."""
+        running = [host for host in self.fleet.hosts.values() if host.up and not host.departed]
+        if self.is_finished or len(running) <= len(self.fleet.hosts) * 2 // 3:
             return
-        self.dice.choice(there).crash()
-        self.fleet.world.after(self.dice.uniform(10, 60), self.lose)
+        self.extra_rng.choice(running).crash()
+        self.fleet.world.after(self.extra_rng.uniform(10, 60), self.lose_hosts)
 
-    def meddle(self) -> None:
-        """Ask for something else while a rollout goes back, or in the moment of a failure, with
-        separate random numbers.
-        """
-        if self.over:
+    def propose_during_failure(self) -> None:
+        """Propose another rollout just as the current one fails or rolls back."""
+        if self.is_finished:
             return
         fleet, newest = self.fleet, self.fleet.newest
-        up = [
+        running = [
             host
             for host in fleet.hosts.values()
             if host.up and not host.paused and not host.departed
         ]
         fails = any(
-            host.mine.report.failed or host.service.failed_since(host.active_at, fleet.world.now)
-            for host in up
+            host.local_state.report.failed
+            or host.service.failed_since(host.active_at, fleet.world.now)
+            for host in running
         )
-        if newest is not None and newest.open and fails and up and self.dice.random() < 0.3:
-            self.number += 1
-            target = self.dice.choice(
-                [RolloutTarget(release(self.number), None), RolloutTarget(None, self.number)]
+        if (
+            newest is not None
+            and newest.open
+            and fails
+            and running
+            and self.extra_rng.random() < 0.3
+        ):
+            self.last_version += 1
+            target = self.extra_rng.choice(
+                [
+                    RolloutTarget(release(self.last_version), None),
+                    RolloutTarget(None, self.last_version),
+                ]
             )
-            self._try(self.dice.choice(up), target)
-        fleet.world.after(1.0, self.meddle)
+            self._try_propose(self.extra_rng.choice(running), target)
+        fleet.world.after(1.0, self.propose_during_failure)
 
-    def alarm(self) -> None:
-        """CloudWatch's alarm changes, cannot be read, or does not exist, with separate random
-        numbers; in the end it is OK.
-        """
+    def change_alarm(self) -> None:
+        """Randomize the CloudWatch alarm and its availability, and reset both after the faults."""
         state = (
             AlarmState.OK
-            if self.over
-            else self.dice.choice([AlarmState.OK, AlarmState.OK, *AlarmState])
+            if self.is_finished
+            else self.extra_rng.choice([AlarmState.OK, AlarmState.OK, *AlarmState])
         )
         self.fleet.alarms["errors"] = Alarm("errors", state, self.fleet.world.now)
-        self.fleet.cloudwatch_trouble = "" if self.over or self.dice.random() < 0.8 else "no answer"
-        if not self.over:
-            self.fleet.world.after(self.dice.uniform(5, 60), self.alarm)
+        self.fleet.cloudwatch_error = (
+            "" if self.is_finished or self.extra_rng.random() < 0.8 else "no answer"
+        )
+        if not self.is_finished:
+            self.fleet.world.after(self.extra_rng.uniform(5, 60), self.change_alarm)
 
-    def something(self) -> None:
-        if self.over:
+    def inject_random_fault(self) -> None:
+        if self.is_finished:
             return
         world = self.fleet.world
         kinds = [
@@ -224,79 +254,77 @@ class RolloutFaults:
             self.join,
             self.leave,
             self.unload,
-            self.weakness,
-            self.depot,
-            self.freeze,
+            self.fail_temporarily,
+            self.toggle_depot,
+            self.toggle_freeze,
         ]
         world.chance.choice(kinds)()
-        world.after(world.chance.uniform(1, 12), self.something)
+        world.after(world.chance.uniform(1, 12), self.inject_random_fault)
 
     def random_host(self) -> Host | None:
-        up = [
+        running = [
             host
             for host in self.fleet.hosts.values()
             if host.up and not host.paused and not host.departed
         ]
-        return self.fleet.world.chance.choice(up) if up else None
+        return self.fleet.world.chance.choice(running) if running else None
 
     def propose(self) -> None:
-        """A new release, a new configuration, or both; sometimes two hosts propose at the same
-        time.
-        """
-        chance = self.fleet.world.chance
-        for _ in range(chance.choice([1, 1, 2])):
-            self.number += 1
+        """Propose a new release, configuration or both, sometimes on two hosts at once."""
+        rng = self.fleet.world.chance
+        for _ in range(rng.choice([1, 1, 2])):
+            self.last_version += 1
             host = self.random_host()
-            new = release(self.number)
-            target = chance.choice(
+            new = release(self.last_version)
+            target = rng.choice(
                 [
                     RolloutTarget(new, None),
-                    RolloutTarget(None, self.number),
-                    RolloutTarget(new, self.number),
+                    RolloutTarget(None, self.last_version),
+                    RolloutTarget(new, self.last_version),
                 ]
             )
             if host is not None:
-                self._try(host, target)
+                self._try_propose(host, target)
 
     def demote(self) -> None:
-        """The channel returns to the last good release."""
+        """Propose the last good release, as if the newer one had been removed from the channel."""
         host = self.random_host()
-        if host is not None and host.change is not None:
-            self._try(host, host.change.base)
+        if host is not None and host.rollout is not None:
+            self._try_propose(host, host.rollout.base)
 
-    def _try(self, host: Host, target: RolloutTarget) -> None:
+    def _try_propose(self, host: Host, target: RolloutTarget) -> None:
         try:
             host.requests.propose(target)
         except SteadError as error:
             self.fleet.note(host, f"refused: {error}")
 
     def command(self) -> None:
-        host, chance = self.random_host(), self.fleet.world.chance
-        if host is None or host.change is None:
+        host, rng = self.random_host(), self.fleet.world.chance
+        if host is None or host.rollout is None:
             return
-        if not host.change.open:
+        if not host.rollout.open:
             host.requests.undo()
             return
-        match chance.choice(["pause", "resume", "abort", "retry"]):
+        match rng.choice(["pause", "resume", "abort", "retry"]):
             case "pause":
                 self._command(host, mode=Mode.PAUSED)
-                self.fleet.world.after(chance.uniform(5, 30), self.resume)
+                self.fleet.world.after(rng.uniform(5, 30), self.resume)
             case "resume":
                 self.resume()
             case "abort":
                 self._command(host, mode=Mode.BACK)
             case _:
-                if host.change.mode not in ROLLBACK_MODES:
+                if host.rollout.mode not in ROLLBACK_MODES:
                     with suppress(SteadError):
                         host.requests.retry()
 
     def _command(self, host: Host, mode: Mode) -> None:
-        with suppress(ConflictError):  # it would cancel a way back
+        with suppress(ConflictError):  # The command would cancel a rollback.
             host.requests.command(mode=mode)
 
     def resume(self) -> None:
         host = self.random_host()
-        if host is not None and host.change is not None and host.change.mode is Mode.PAUSED:
+        if host is not None and host.rollout is not None and host.rollout.mode is Mode.PAUSED:
             self._command(host, mode=Mode.FORWARD)
 
     def crash(self) -> None:
@@ -311,15 +339,15 @@ class RolloutFaults:
             host.paused = True
             self.fleet.note(host, "is paused")
 
-            def go_on() -> None:
+            def resume() -> None:
                 host.paused = False
 
-            self.fleet.world.after(self.fleet.world.chance.uniform(1, 40), go_on)
+            self.fleet.world.after(self.fleet.world.chance.uniform(1, 40), resume)
 
     def partition(self) -> None:
-        chance = self.fleet.world.chance
-        self.fleet.sides = {name: chance.randrange(2) for name in self.fleet.hosts}
-        self.fleet.world.after(chance.uniform(2, 60), self.heal)
+        rng = self.fleet.world.chance
+        self.fleet.sides = {name: rng.randrange(2) for name in self.fleet.hosts}
+        self.fleet.world.after(rng.uniform(2, 60), self.heal)
 
     def one_way(self) -> None:
         names = list(self.fleet.hosts)
@@ -332,64 +360,65 @@ class RolloutFaults:
         self.fleet.one_way.clear()
 
     def join(self) -> None:
-        """A new host with an old or a new release."""
+        """Add a host that has either the oldest or the newest release."""
         if self.joined >= 3:
             return
         self.joined += 1
-        chance = self.fleet.world.chance
+        rng = self.fleet.world.chance
         host = self.fleet.add(
-            f"j{self.joined}", RolloutTarget(release(chance.choice([0, max(self.number, 0)])), 0)
+            f"j{self.joined}", RolloutTarget(release(rng.choice([0, max(self.last_version, 0)])), 0)
         )
-        # it starts after the group's records have arrived
+        # The service starts once the group's records have arrived.
         host.service.since = self.fleet.world.now + 3.0
         self.fleet.note(host, "joins")
 
     def leave(self) -> None:
-        """Scale-in for good, or a departure that is undone."""
-        host, chance = self.random_host(), self.fleet.world.chance
-        if host is None or sum(not each.departed for each in self.fleet.hosts.values()) < 5:
+        """Remove a host from the ring, and sometimes let it rejoin later."""
+        host, rng = self.random_host(), self.fleet.world.chance
+        if host is None or sum(not member.departed for member in self.fleet.hosts.values()) < 5:
             return
         host.depart()
-        if chance.random() < 0.3:
-            self.fleet.world.after(chance.uniform(2, 40), host.come_back)
+        if rng.random() < 0.3:
+            self.fleet.world.after(rng.uniform(2, 40), host.rejoin)
 
     def unload(self) -> None:
-        host, chance = self.random_host(), self.fleet.world.chance
+        host, rng = self.random_host(), self.fleet.world.chance
         if host is None:
             return
-        host.wanted = False
+        host.should_run = False
 
         def load() -> None:
-            host.wanted = True
+            host.should_run = True
             host.service.since = self.fleet.world.now
 
-        self.fleet.world.after(chance.uniform(2, 40), load)
+        self.fleet.world.after(rng.uniform(2, 40), load)
 
-    def weakness(self) -> None:
+    def fail_temporarily(self) -> None:
         host = self.random_host()
         if host is not None:
-            host.service.lacks_until = self.fleet.world.now + self.fleet.world.chance.uniform(
+            host.service.unhealthy_until = self.fleet.world.now + self.fleet.world.chance.uniform(
                 0.5, 8
             )
 
-    def depot(self) -> None:
+    def toggle_depot(self) -> None:
         self.fleet.depot_up = not self.fleet.depot_up
 
-    def freeze(self) -> None:
+    def toggle_freeze(self) -> None:
         self.fleet.frozen = "" if self.fleet.frozen else "frozen by a person"
 
-    def mend(self) -> None:
-        """Operators resume paused rollouts and load unloaded services."""
+    def recover(self) -> None:
+        """End temporary service failures, and resume a paused rollout."""
         for host in self.fleet.hosts.values():
-            host.service.lacks_until = min(host.service.lacks_until, self.fleet.world.now)
+            host.service.unhealthy_until = min(host.service.unhealthy_until, self.fleet.world.now)
         self.fleet.world.after(20, self.resume)
 
 
-def replayed(seed: int) -> str:
+def describe_failure(seed: int) -> str:
+    """Return the report of a seed that fails, or "" if it passes."""
     try:
         run_seed(seed)
-    except Failed as failed:
-        return str(failed)
+    except SeedError as failure:
+        return str(failure)
     return ""
 
 
@@ -398,8 +427,8 @@ if __name__ == "__main__":
         main(
             sys.argv[1:],
             "tests.support.sim.rollouts.seeds",
-            "Changes with random faults.",
+            "Rollouts with random faults.",
             run_seed=run_seed,
-            failure_of=replayed,
+            describe_failure=describe_failure,
         )
     )

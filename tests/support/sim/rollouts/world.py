@@ -1,9 +1,11 @@
-"""A service group that carries out rollouts in virtual time: production code, a lossy network,
-services that may be faulty.
+"""Simulate a service group that runs the production rollout logic in virtual time.
 
-Each host has a disk (member state, service state, documents), memory (start of its step and its
-service) and received records. The network delays or loses records; sometimes two hosts synchronise
-completely. A host that is down or paused receives nothing. After a crash only the disk remains.
+A rollout has no coordinator. It is a replicated document, and each member decides on its next step
+from that document and from the other members' status reports.
+
+The network delays or loses messages, and pairs of hosts occasionally synchronize all their records.
+A host that is down or paused receives nothing. A crash preserves only what would be on disk: the
+member's state, the service's state and the documents.
 """
 
 from __future__ import annotations
@@ -44,13 +46,13 @@ from tests.support.sim.world import World
 
 __all__ = ["GROUP"]
 
-LOOK_S: Final = 0.5  # between two decisions of a host
-DEAD_S: Final = 5.0  # without contact until a host counts as dead
-BEAT_S: Final = 1.0
+TICK_S: Final = 0.5  # The interval between a host's decisions.
+DEAD_S: Final = 5.0  # A host is considered dead after this long without contact.
+HEARTBEAT_S: Final = 1.0
 SYNC_S: Final = 5.0
-LOOPS: Final = 12  # maximum number of decisions at one time
-READ_S: Final = 2.0  # between two reads of the alarms
-FASTEST: Final = 1.05  # local clock of a host, for health periods
+MAX_DECISIONS_PER_TICK: Final = 12
+ALARM_POLL_S: Final = 2.0
+MAX_CLOCK_RATE: Final = 1.05  # The fastest that a host's clock can run.
 
 
 def release(number: int) -> Ident:
@@ -58,58 +60,71 @@ def release(number: int) -> Ident:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Nature:
-    """The behaviour of a service with one release: `fails` is "", "crash", "never ready", "sickens"
-    or "hangs".
+class Behavior:
+    """How the service behaves with a particular release or configuration.
+
+    The service needs `start_s` to start. `failure` is "", "crash", "never ready", "hangs" or
+    "sickens", which means that it becomes unhealthy `after_s` after it is ready.
     """
 
     start_s: float = 1.0
-    fails: str = ""
+    failure: str = ""
     after_s: float = 0.0
 
     @property
-    def good(self) -> bool:
-        return not self.fails
+    def is_good(self) -> bool:
+        return not self.failure
 
 
-GOOD: Final = Nature()
+GOOD: Final = Behavior()
 
 
 @dataclass(slots=True)
 class Service:
-    """The service on a host. It continues when the supervisor ends."""
+    """The service on a host, which keeps running when the supervisor exits."""
 
-    runs: RolloutTarget
-    since: float = 0.0  # time of the last start or switch
-    lacks_until: float = 0.0  # end of a temporary failure
-    natures: dict[tuple[Ident | None, int | None], Nature] = field(default_factory=dict)
+    running_state: RolloutTarget
+    since: float = 0.0  # Time of the last start or switch.
+    unhealthy_until: float = 0.0  # End of a temporary failure.
+    behaviors: dict[tuple[Ident | None, int | None], Behavior] = field(default_factory=dict)
 
     @property
-    def nature(self) -> Nature:
-        """That of the release, unless the configuration is faulty."""
-        config = self.natures.get((None, self.runs.config), GOOD)
-        return config if config.fails else self.natures.get((self.runs.release, None), GOOD)
+    def behavior(self) -> Behavior:
+        """The behavior of the configuration if that is faulty, and otherwise of the release."""
+        config = self.behaviors.get((None, self.running_state.config), GOOD)
+        return (
+            config
+            if config.failure
+            else self.behaviors.get((self.running_state.release, None), GOOD)
+        )
 
     def serves_since(self, now: float) -> float | None:
-        """The time since which it has been serving; None: it does not serve."""
-        nature = self.nature
-        start = max(self.since + nature.start_s, self.lacks_until)
-        if now < start or nature.fails in ("crash", "never ready", "hangs"):
+        """Return the time at which the service began to serve, or None if it is not serving."""
+        behavior = self.behavior
+        start = max(self.since + behavior.start_s, self.unhealthy_until)
+        if now < start or behavior.failure in ("crash", "never ready", "hangs"):
             return None
-        if nature.fails == "sickens" and now >= self.since + nature.start_s + nature.after_s:
+        if (
+            behavior.failure == "sickens"
+            and now >= self.since + behavior.start_s + behavior.after_s
+        ):
             return None
         return start
 
-    def failed_since(self, begun: float, now: float) -> str:
-        nature = self.nature
-        if nature.fails == "crash" and now >= self.since + nature.start_s:
+    def failed_since(self, step_started_at: float, now: float) -> str:
+        """Return the reason if the service has failed since `step_started_at`, or ""."""
+        behavior = self.behavior
+        if behavior.failure == "crash" and now >= self.since + behavior.start_s:
             return "it crashed"
-        if nature.fails == "sickens" and now >= self.since + nature.start_s + nature.after_s:
+        if (
+            behavior.failure == "sickens"
+            and now >= self.since + behavior.start_s + behavior.after_s
+        ):
             return "it is unhealthy"
         if (
-            begun < self.lacks_until
-            and self.since + nature.start_s < self.lacks_until
-            and now >= max(self.since + nature.start_s, begun)
+            step_started_at < self.unhealthy_until
+            and self.since + behavior.start_s < self.unhealthy_until
+            and now >= max(self.since + behavior.start_s, step_started_at)
         ):
             return "it is unhealthy for a while"
         return ""
@@ -121,105 +136,115 @@ class Host:
     def __init__(self, fleet: Fleet, name: str, *, runs: RolloutTarget) -> None:
         self.fleet, self.name = fleet, name
         self.id = blake2b(name.encode(), digest_size=16).digest()
-        self.rate, self.zero = 1.0, 0.0
+        self.rate, self.clock_offset = 1.0, 0.0
         self.zone = ""
-        self.service = Service(runs, since=fleet.world.now, natures=fleet.natures)
-        self.mine = LocalState()  # on disk
-        self.change: Rollout | None = None  # documents are on disk, too
-        self.kept: list[Rollout] = []
+        self.service = Service(runs, since=fleet.world.now, behaviors=fleet.behaviors)
+        self.local_state = LocalState()  # On disk.
+        self.rollout: Rollout | None = None  # Documents are on disk, too.
         self.up = True
         self.paused = False
-        # members that announced a shutdown, and have not been in contact since
-        self.goodbyes: set[bytes] = set()
-        self.stopped = False  # shut down with its service, and will return
+        # Members that announced a shutdown, and have not been in contact since.
+        self.stopped_members: set[bytes] = set()
+        self.stopped = False  # Whether the host was shut down in an orderly way.
         self.departed = False
         self.departures = 0
-        self.wanted = True
+        self.should_run = True
         self.reports: dict[bytes, MemberReport] = {}
-        self.serial: dict[bytes, int] = {}
-        self.number = 0  # of this host's report; on disk with it
+        self.report_sequences: dict[bytes, int] = {}
+        self.number = 0  # The sequence number of this host's report, stored on disk.
         self.last_contact: dict[bytes, float] = {}
-        self.gone: set[tuple[bytes, int]] = set()  # newest membership epoch of each member
-        self.lives: dict[bytes, int] = {}  # time of the last contact with each member
-        self.states: dict[bytes, RolloutTarget] = {}  # whether their services were loaded then
+        self.known_departures: set[tuple[bytes, int]] = set()  # (member, epoch)
+        self.epochs: dict[bytes, int] = {}  # The latest known membership epoch of each member.
+        self.states: dict[bytes, RolloutTarget] = {}  # The last known running state of each member.
         self.active_at = self.prepared_at = 0.0
-        # release, revision, time when ready
-        self.asked: tuple[object, RolloutTarget, float] | None = None
+        # The download in progress, as (rollout revision, target, completion time).
+        self.preparation: tuple[object, RolloutTarget, float] | None = None
         self.requests = Requests(self)
         self.decision = RolloutDecision(RolloutAction.WAIT, "it has just started")
-        # the newest of the alarms, and the member that has read them
+        # The member that last read the CloudWatch alarms, and its reading.
         self.reading: tuple[bytes, RolloutAlarmReading] | None = None
         self.out_of_rotation = False
-        self.switched = False  # during its turn, and not in service since
-        self.idle = False  # it did not serve when its present way back began
+        # Whether the rollout restarted the service, and it has not served since.
+        self.switched = False
+        self.was_already_down = False  # Whether the service was down when its rollback began.
 
-    # --- clocks
+    # --- Clocks
 
-    def local(self, now: float | None = None) -> float:
-        return self.zero + self.rate * (self.fleet.world.now if now is None else now)
+    def local_time(self, now: float | None = None) -> float:
+        return self.clock_offset + self.rate * (self.fleet.world.now if now is None else now)
 
-    # --- inputs
+    # --- Inputs
 
-    def me(self) -> MemberInputs:
+    def collect_inputs(self) -> MemberInputs:
+        """Collect this member's own inputs to the production `decide` function."""
         now, fleet = self.fleet.world.now, self.fleet
-        serves = None if self.out_of_rotation or not self.wanted else self.service.serves_since(now)
-        begun = self.active_at
-        failure = self.service.failed_since(begun, now) if self.wanted else ""
-        change = self.change
-        asked = (
-            self.asked[1]
-            if self.asked is not None and change is not None and self.asked[0] == change.revision_id
+        serving_since = (
+            None if self.out_of_rotation or not self.should_run else self.service.serves_since(now)
+        )
+        step_started_at = self.active_at
+        failure = self.service.failed_since(step_started_at, now) if self.should_run else ""
+        rollout = self.rollout
+        requested = (
+            self.preparation[1]
+            if self.preparation is not None
+            and rollout is not None
+            and self.preparation[0] == rollout.revision_id
             else None
         )
         return MemberInputs(
             id=self.id,
-            local_state=self.mine,
-            running_state=self.service.runs,
-            serving=serves is not None,
-            served_s=0.0 if serves is None else (now - max(serves, begun)) * self.rate,
-            active_s=(now - begun) * self.rate,
+            local_state=self.local_state,
+            running_state=self.service.running_state,
+            serving=serving_since is not None,
+            served_s=0.0
+            if serving_since is None
+            else (now - max(serving_since, step_started_at)) * self.rate,
+            active_s=(now - step_started_at) * self.rate,
             failure_reason=failure,
-            requested_preparation=asked,
-            is_preparation_done=self.asked is not None and fleet.depot_up and now >= self.asked[2],
-            preparation_error=fleet.refusals.get((self.name, asked.release), "")
-            if asked is not None
+            requested_preparation=requested,
+            is_preparation_done=self.preparation is not None
+            and fleet.depot_up
+            and now >= self.preparation[2],
+            preparation_error=fleet.refusals.get((self.name, requested.release), "")
+            if requested is not None
             else "",
             membership_epoch=self.membership_epoch,
-            should_run=self.wanted,
+            should_run=self.should_run,
             is_leader=fleet.leader == self.name,
             out_of_rotation=self.out_of_rotation,
             turn_blocked_reason=fleet.frozen
             or (
-                find_alarm_blocker(change.policy.alarms, self.alarms())
-                if change is not None
+                find_alarm_blocker(rollout.policy.alarms, self.get_alarm_reading())
+                if rollout is not None
                 else ""
             ),
             wall_s=now,
         )
 
     def _prepare(self, state: RolloutTarget) -> None:
-        assert self.change is not None
-        if self.asked is None or self.asked[:2] != (self.change.revision_id, state):
-            self.asked = (
-                self.change.revision_id,
+        assert self.rollout is not None
+        if self.preparation is None or self.preparation[:2] != (self.rollout.revision_id, state):
+            self.preparation = (
+                self.rollout.revision_id,
                 state,
                 self.fleet.world.now + self.fleet.world.chance.uniform(0.1, 3.0),
             )
 
     def view(self) -> View:
+        """Return what this host knows about the other members."""
         now = self.fleet.world.now
         health: dict[bytes, MemberHealth] = {}
         silent_s: dict[bytes, float] = {}
-        lives = self.last_lives()
+        epochs = self.get_latest_epochs()
         for other in self.fleet.hosts.values():
             if other.id == self.id:
                 health[other.id] = MemberHealth.ALIVE
                 continue
             silent = now - self.last_contact.get(other.id, 0.0)
-            dead = silent >= DEAD_S or other.id in self.goodbyes
+            dead = silent >= DEAD_S or other.id in self.stopped_members
             health[other.id] = (
                 MemberHealth.DEPARTED
-                if (other.id, lives.get(other.id, 0)) in self.gone
+                if (other.id, epochs.get(other.id, 0)) in self.known_departures
                 else MemberHealth.DEAD
                 if dead
                 else MemberHealth.ALIVE
@@ -230,36 +255,36 @@ class Host:
             reports=dict(self.reports),
             health=health,
             unreachable_s=silent_s,
-            generation=lives,
-            stopped_supervisors=frozenset(self.goodbyes),
-            alarm_reading=self.alarms(),
+            generation=epochs,
+            stopped_supervisors=frozenset(self.stopped_members),
+            alarm_reading=self.get_alarm_reading(),
         )
 
-    def alarms(self) -> RolloutAlarmReading | None:
-        """Of the present rollout, as far as the member that has read them is reachable."""
+    def get_alarm_reading(self) -> RolloutAlarmReading | None:
+        """Return the alarm reading for the current rollout, if its reader is reachable."""
         if (
             self.reading is None
-            or self.change is None
-            or self.reading[1].rollout_id != self.change.id
+            or self.rollout is None
+            or self.reading[1].rollout_id != self.rollout.id
         ):
             return None
         reader = self.reading[0]
-        heard = (
+        is_reachable = (
             reader == self.id or self.fleet.world.now - self.last_contact.get(reader, 0.0) < DEAD_S
         )
-        return self.reading[1] if heard else None
+        return self.reading[1] if is_reachable else None
 
     def read_alarms(self) -> None:
-        """As the member that reads them for the group."""
-        if self.change is None or not self.change.open:
+        """Read the CloudWatch alarms on behalf of the group, and broadcast them."""
+        if self.rollout is None or not self.rollout.open:
             return
         fleet = self.fleet
-        alarms = () if fleet.cloudwatch_trouble else tuple(fleet.alarms.values())
+        alarms = () if fleet.cloudwatch_error else tuple(fleet.alarms.values())
         reading = RolloutAlarmReading(
-            rollout_id=self.change.id,
+            rollout_id=self.rollout.id,
             read_at=fleet.world.now,
             alarms=alarms,
-            read_error=fleet.cloudwatch_trouble,
+            read_error=fleet.cloudwatch_error,
         )
         self.reading = self.id, reading
         fleet.broadcast(self, ("alarms", self.id, reading))
@@ -269,83 +294,90 @@ class Host:
         """The membership epoch. Here only a departure starts a new one."""
         return self.departures - self.departed
 
-    def last_lives(self) -> dict[bytes, int]:
-        """The newest known epoch of each member, or its departure."""
-        found = dict(self.lives)
-        for member, membership_epoch in self.gone:
-            found[member] = max(membership_epoch, found.get(member, 0))
-        return found | {self.id: self.membership_epoch}
+    def get_latest_epochs(self) -> dict[bytes, int]:
+        """Return the latest known membership epoch of each member, including departed ones."""
+        epochs = dict(self.epochs)
+        for member, membership_epoch in self.known_departures:
+            epochs[member] = max(membership_epoch, epochs.get(member, 0))
+        return epochs | {self.id: self.membership_epoch}
 
-    def holds_gone(self, member: bytes) -> bool:
-        return (member, self.last_lives().get(member, 0)) in self.gone
+    def knows_departure(self, member: bytes) -> bool:
+        return (member, self.get_latest_epochs().get(member, 0)) in self.known_departures
 
-    # --- the loop
+    # --- The loop
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Decide and act until nothing remains to be done."""
         if not self.up or self.paused or self.departed:
             return
-        self.requests.look()
-        for _ in range(LOOPS):
-            me, view = self.me(), self.view()
-            self.decision = decision = decide(self.change, me, view)
-            new = apply_decision(decision, self.change, me)
-            if new is not None:
-                self.save(new, decision)
+        self.requests.tick()
+        for _ in range(MAX_DECISIONS_PER_TICK):
+            inputs, view = self.collect_inputs(), self.view()
+            self.decision = decision = decide(self.rollout, inputs, view)
+            new_state = apply_decision(decision, self.rollout, inputs)
+            if new_state is not None:
+                self.save(new_state, decision)
                 continue
-            again = self._do(decision, me, view)
+            should_continue = self._execute(decision, inputs, view)
             self.out_of_rotation = (
                 decision.out_of_rotation and decision.action is not RolloutAction.CATCH_UP
             )
-            if not again:
+            if not should_continue:
                 break
-        fresh = refresh_report(self.mine, self.me(), self.change)
-        if fresh != self.mine and self.mine.report.rollout_id:
-            self.mine = fresh
+        refreshed = refresh_report(self.local_state, self.collect_inputs(), self.rollout)
+        if refreshed != self.local_state and self.local_state.report.rollout_id:
+            self.local_state = refreshed
             self.report()
         self.fleet.check(self)
 
-    def save(self, new: LocalState, decision: RolloutDecision) -> None:
-        before = self.mine.report.step
-        self.mine = new
-        if new.report.step is not before:
+    def save(self, new_state: LocalState, decision: RolloutDecision) -> None:
+        previous_step = self.local_state.report.step
+        self.local_state = new_state
+        if new_state.report.step is not previous_step:
             self.active_at = self.fleet.world.now
-            way_back = (
-                new.report.step in (RolloutStep.FAILING, RolloutStep.REVERTING)
-                and before not in ACTIVE_STEPS
+            starts_rollback = (
+                new_state.report.step in (RolloutStep.FAILING, RolloutStep.REVERTING)
+                and previous_step not in ACTIVE_STEPS
             )
-            self.idle = way_back and self.service.serves_since(self.fleet.world.now) is None
+            self.was_already_down = (
+                starts_rollback and self.service.serves_since(self.fleet.world.now) is None
+            )
         self.fleet.note(self, f"{decision.action}: {decision.reason}")
         self.report()
         self.fleet.check(self)
 
-    def _do(self, decision: RolloutDecision, me: MemberInputs, view: View) -> bool:
-        """Carry out one decision. Returns whether to decide again at once."""
-        change = self.change
+    def _execute(self, decision: RolloutDecision, inputs: MemberInputs, view: View) -> bool:
+        """Execute a decision, and return whether to decide again immediately."""
+        rollout = self.rollout
         match decision.action:
             case RolloutAction.SWITCH:
-                self.switch(self.mine.target.with_defaults(self.service.runs))
+                self.switch(self.local_state.target.with_defaults(self.service.running_state))
             case RolloutAction.SWITCH_BACK:
-                self.switch(self.mine.base.with_defaults(self.service.runs), turn=self.active)
+                self.switch(
+                    self.local_state.base.with_defaults(self.service.running_state),
+                    turn=self.active,
+                )
             case RolloutAction.PREPARE:
                 assert decision.state is not None
                 self._prepare(decision.state)
                 return False
             case RolloutAction.CATCH_UP:
-                assert change is not None
-                self.switch(change.desired.with_defaults(self.service.runs), turn=False)
-                self.fleet.aligned(self, change.desired)
+                assert rollout is not None
+                self.switch(rollout.desired.with_defaults(self.service.running_state), turn=False)
+                self.fleet.record_catch_up(self, rollout.desired)
             case (
                 RolloutAction.CLOSE
                 | RolloutAction.SKIP
                 | RolloutAction.ALARM
                 | RolloutAction.REORDER
             ):
-                assert change is not None
-                self.write(build_revision(change, decision, self.id, self.mine, view, wall_s=0.0))
+                assert rollout is not None
+                self.write(
+                    build_revision(rollout, decision, self.id, self.local_state, view, wall_s=0.0)
+                )
             case RolloutAction.HAND_OVER:
-                assert change is not None
-                progress = RolloutProgress(change, self.id, self.mine, view)
+                assert rollout is not None
+                progress = RolloutProgress(rollout, self.id, self.local_state, view)
                 revision = build_handover_revision(
                     progress, decision, self.candidates(), wall_s=0.0
                 )
@@ -353,137 +385,138 @@ class Host:
                     return False
                 self.write(revision)
             case RolloutAction.FOLLOW_UP:
-                assert change is not None
-                found = find_common_state(
-                    change,
+                assert rollout is not None
+                common_state = find_common_state(
+                    rollout,
                     self.candidates(),
-                    [seat.id for seat in change.roster if view.has_departed(seat)],
+                    [entry.id for entry in rollout.roster if view.has_departed(entry)],
                 )
-                if found is None:
-                    self.requests.propose(change.desired, why=decision.reason)
+                if common_state is None:
+                    self.requests.propose(rollout.desired, why=decision.reason)
                 else:
-                    self.requests.propose(found, why="all run it", despite=True, settled=True)
+                    self.requests.propose(
+                        common_state, why="all run it", despite=True, settled=True
+                    )
             case _:
                 return False
         return True
 
     def switch(self, state: RolloutTarget, *, turn: bool = True) -> None:
-        self.service.runs, self.switched = state, turn
+        self.service.running_state, self.switched = state, turn
         self.service.since = self.fleet.world.now
-        self.service.lacks_until = min(self.service.lacks_until, self.fleet.world.now)
+        self.service.unhealthy_until = min(self.service.unhealthy_until, self.fleet.world.now)
         self.fleet.note(
             self, f"switches to {state.release.release if state.release else None}/{state.config}"
         )
 
-    # --- documents
+    # --- Documents
 
-    def write(self, change: Rollout) -> None:
-        """Write the next revision: compare-and-set with the local copy."""
-        revision = self.change.revision_id.revision + 1 if self.change is not None else 1
-        digest = blake2b(change.body(), key=self.id, digest_size=16).digest()
-        made = replace(change, revision_id=RevisionId(revision, digest))
+    def write(self, rollout: Rollout) -> None:
+        """Store and broadcast the next revision of the rollout document."""
+        revision = self.rollout.revision_id.revision + 1 if self.rollout is not None else 1
+        digest = blake2b(rollout.body(), key=self.id, digest_size=16).digest()
+        stored = replace(rollout, revision_id=RevisionId(revision, digest))
         self.fleet.note(
             self,
-            f"writes {made.revision_id} {made.mode} {made.result} {made.id} roster "
-            f"{len(made.roster)}",
+            f"writes {stored.revision_id} {stored.mode} {stored.result} {stored.id} roster "
+            f"{len(stored.roster)}",
         )
-        self.fleet.written(made, self)
-        self.learn(made)
-        self.fleet.broadcast(self, ("change", made))
+        self.fleet.record_write(stored, self)
+        self.learn(stored)
+        self.fleet.broadcast(self, ("change", stored))
 
     def candidates(self) -> list[RolloutCandidate]:
-        """The known members with their last reported state."""
-        now, found = self.fleet.world.now, []
+        """Return the known members with their last reported state."""
+        now, candidates = self.fleet.world.now, []
         for other in self.fleet.hosts.values():
             if other.id not in self.last_contact and other is not self:
                 continue
             report = self.reports.get(other.id)
             silent = other is not self and now - self.last_contact.get(other.id, 0.0) >= DEAD_S
-            found.append(
+            candidates.append(
                 RolloutCandidate(
                     id=other.id,
                     name=other.name,
                     zone=other.zone,
                     serving=report.serving if report is not None else True,
                     health=MemberHealth.DEPARTED
-                    if self.holds_gone(other.id)
+                    if self.knows_departure(other.id)
                     else MemberHealth.DEAD
                     if silent
                     else MemberHealth.ALIVE,
                     membership_epoch=self.membership_epoch
                     if other is self
-                    else self.lives.get(other.id, 0),
-                    running_state=self.service.runs
+                    else self.epochs.get(other.id, 0),
+                    running_state=self.service.running_state
                     if other is self
-                    else self.states.get(other.id, self.service.runs),
+                    else self.states.get(other.id, self.service.running_state),
                 )
             )
-        return found
+        return candidates
 
-    def learn(self, change: Rollout) -> None:
-        if self.change is None or change.revision_id > self.change.revision_id:
-            self.change = change
+    def learn(self, rollout: Rollout) -> None:
+        if self.rollout is None or rollout.revision_id > self.rollout.revision_id:
+            self.rollout = rollout
 
-    # --- reports
+    # --- Reports
 
     def report(self) -> None:
         self.number += 1
-        self.serial[self.id] = self.number
-        self.reports[self.id] = self.mine.report
-        self.fleet.broadcast(self, ("report", self.id, self.number, self.mine.report))
+        self.report_sequences[self.id] = self.number
+        self.reports[self.id] = self.local_state.report
+        self.fleet.broadcast(self, ("report", self.id, self.number, self.local_state.report))
 
-    def receive(self, source: Host, what: Any) -> None:
+    def receive(self, source: Host, message: Any) -> None:
         if not self.up or self.paused or self.departed:
             return
         self.last_contact[source.id] = self.fleet.world.now
-        self.goodbyes.discard(source.id)
-        self.lives[source.id] = max(source.membership_epoch, self.lives.get(source.id, 0))
-        self.states[source.id] = source.service.runs
-        match what:
-            case ("change", change):
-                self.learn(change)
+        self.stopped_members.discard(source.id)
+        self.epochs[source.id] = max(source.membership_epoch, self.epochs.get(source.id, 0))
+        self.states[source.id] = source.service.running_state
+        match message:
+            case ("change", rollout):
+                self.learn(rollout)
             case ("report", owner, number, report):
-                self.hear(owner, number, report)
+                self.merge_report(owner, number, report)
             case ("next", record):
                 self.requests.learn(record)
             case ("alarms", reader, reading):
                 self.reading = reader, reading
             case ("goodbye",):
-                self.goodbyes.add(source.id)
+                self.stopped_members.add(source.id)
             case ("gone", owner):
-                self.gone.add(owner)
-            case ("all", change, reports, gone, record):
+                self.known_departures.add(owner)
+            case ("all", rollout, reports, gone, record):
                 self.requests.learn(record)
-                if change is not None:
-                    self.learn(change)
-                self.gone |= gone
+                if rollout is not None:
+                    self.learn(rollout)
+                self.known_departures |= gone
                 for owner, (number, report) in reports.items():
-                    self.hear(owner, number, report)
+                    self.merge_report(owner, number, report)
 
-    def hear(self, owner: bytes, number: int, report: MemberReport) -> None:
-        if owner != self.id and number > self.serial.get(owner, 0):
-            self.serial[owner], self.reports[owner] = number, report
+    def merge_report(self, owner: bytes, number: int, report: MemberReport) -> None:
+        if owner != self.id and number > self.report_sequences.get(owner, 0):
+            self.report_sequences[owner], self.reports[owner] = number, report
 
-    def all(self) -> Any:
+    def build_sync_message(self) -> Any:
+        """Return a message with all records, for a full synchronization."""
         reports = {
-            owner: (self.serial[owner], report)
+            owner: (self.report_sequences[owner], report)
             for owner, report in self.reports.items()
-            if owner in self.serial
+            if owner in self.report_sequences
         }
-        return "all", self.change, reports, set(self.gone), self.requests.record
+        return "all", self.rollout, reports, set(self.known_departures), self.requests.record
 
-    # --- faults
+    # --- Faults
 
     def crash(self) -> None:
-        """The supervisor ends without notice; its service continues."""
+        """Kill the supervisor, and leave its service running."""
         if self.up:
             self.up = False
             self.fleet.note(self, "crashes")
 
     def shut_down(self) -> None:
-        """An orderly shutdown with the service, as before a reboot. It is announced, and is no
-        departure.
-        """
+        """Stop the supervisor and service as for a reboot. The host stays a member of the ring."""
         if self.up and not self.departed:
             self.up, self.stopped = False, True
             self.service.since = 1e12
@@ -494,54 +527,53 @@ class Host:
         if not self.up and not self.departed:
             if self.stopped:
                 self.stopped, self.service.since = False, self.fleet.world.now
-            self.up, self.paused, self.requests.wish = True, False, None
-            mine = self.reports.get(self.id)
-            self.reports = {} if mine is None else {self.id: mine}
-            self.serial = {} if mine is None else {self.id: self.number}
+            self.up, self.paused, self.requests.pending_proposal = True, False, None
+            own_report = self.reports.get(self.id)
+            self.reports = {} if own_report is None else {self.id: own_report}
+            self.report_sequences = {} if own_report is None else {self.id: self.number}
             self.last_contact = dict.fromkeys(self.last_contact, self.fleet.world.now)
             self.active_at = self.fleet.world.now
-            self.asked = None
+            self.preparation = None
             self.fleet.note(self, "starts again")
-            if self.mine.report.rollout_id:
+            if self.local_state.report.rollout_id:
                 self.report()
 
     def depart(self) -> None:
         self.departed = True
         self.departures += 1
         self.fleet.note(self, "departs")
-        self.fleet.gone(self)
+        self.fleet.announce_departure(self)
 
-    def come_back(self) -> None:
-        """Return as a new generation of the same member, because others may have continued without
-        it.
-        """
+    def rejoin(self) -> None:
+        """Rejoin the ring, and withdraw from the rollout, which may have moved on."""
         self.departed = False
-        self.mine = mark_withdrawn(self.mine, "it was out of the ring")
-        self.fleet.back(self)
+        self.local_state = mark_withdrawn(self.local_state, "it was out of the ring")
+        self.fleet.announce_return(self)
 
     @property
-    def away(self) -> bool:
-        """Whether the rollout makes it unavailable, whatever it reports. A way back that began
-        without service costs nothing.
+    def is_unavailable(self) -> bool:
+        """Whether the rollout makes this host unavailable, regardless of what it reports.
+
+        Rolling back a service that was already down does not count.
         """
         if self.switched and self.service.serves_since(self.fleet.world.now) is not None:
             self.switched = False
-        if self.idle:
+        if self.was_already_down:
             return False
-        return self.active or (self.switched and self.wanted and not self.left)
+        return self.active or (self.switched and self.should_run and not self.has_withdrawn)
 
     @property
     def key(self) -> tuple[bytes, int]:
-        """This epoch of this member, to which a departure refers."""
+        """The member ID and epoch, which together identify a departure."""
         return self.id, self.membership_epoch
 
     @property
     def active(self) -> bool:
-        return self.mine.report.step in ACTIVE_STEPS
+        return self.local_state.report.step in ACTIVE_STEPS
 
     @property
-    def left(self) -> bool:
-        return self.mine.report.step is RolloutStep.WITHDRAWN
+    def has_withdrawn(self) -> bool:
+        return self.local_state.report.step is RolloutStep.WITHDRAWN
 
 
 class Fleet:
@@ -550,12 +582,12 @@ class Fleet:
     def __init__(self, seed: int, members: int, *, policy: Policy, start: RolloutTarget) -> None:
         self.world = World(seed)
         self.policy = policy
-        self.natures: dict[tuple[Ident | None, int | None], Nature] = {}
+        self.behaviors: dict[tuple[Ident | None, int | None], Behavior] = {}
         self.refusals: dict[tuple[str, Ident | None], str] = {}
         self.frozen = ""
         self.leader = ""
-        self.alarms: dict[str, Alarm] = {}  # of CloudWatch
-        self.cloudwatch_trouble = ""
+        self.alarms: dict[str, Alarm] = {}  # The CloudWatch alarms by name.
+        self.cloudwatch_error = ""
         self.depot_up = True
         self.loss, self.delay_s = 0.0, 0.05
         self.sides: dict[str, int] = {}
@@ -565,8 +597,8 @@ class Fleet:
         self.documents: list[Rollout] = []
         self.newest: Rollout | None = None
         self.checkers: list[Any] = []
-        self.alignments: list[tuple[Host, RolloutTarget]] = []
-        # author, what it replaced, and what the author knew
+        self.catch_ups: list[tuple[Host, RolloutTarget]] = []
+        # Each proposal's author, the rollout it replaced, and the reports that the author had.
         self.proposals: list[tuple[str, Rollout, dict[bytes, MemberReport]]] = []
         for number in range(members):
             self.add(f"h{number + 1}", start)
@@ -577,16 +609,16 @@ class Fleet:
         host = self.hosts[name] = Host(self, name, runs=runs)
         for other in self.hosts.values():
             other.last_contact[host.id] = host.last_contact[other.id] = self.world.now
-        self.world.after(self.world.chance.random() * LOOK_S, self._look, host)
-        self.world.after(self.world.chance.random() * BEAT_S, self._beat, host)
+        self.world.after(self.world.chance.random() * TICK_S, self._tick, host)
+        self.world.after(self.world.chance.random() * HEARTBEAT_S, self._send_heartbeat, host)
         return host
 
-    def _look(self, host: Host) -> None:
-        host.look()
-        self.world.after(LOOK_S * self.world.chance.uniform(0.8, 1.2), self._look, host)
+    def _tick(self, host: Host) -> None:
+        host.tick()
+        self.world.after(TICK_S * self.world.chance.uniform(0.8, 1.2), self._tick, host)
 
     def _read_alarms(self) -> None:
-        """The first member that runs reads them for all."""
+        """Let the first running member read the alarms for the group."""
         reader = next(
             (
                 host
@@ -597,25 +629,27 @@ class Fleet:
         )
         if reader is not None:
             reader.read_alarms()
-        self.world.after(READ_S, self._read_alarms)
+        self.world.after(ALARM_POLL_S, self._read_alarms)
 
-    def _beat(self, host: Host) -> None:
-        """A heartbeat to all members, and sometimes a complete synchronisation with one."""
+    def _send_heartbeat(self, host: Host) -> None:
+        """Broadcast a heartbeat, and occasionally synchronize fully with a random member."""
         if host.up and not host.paused and not host.departed:
             self.broadcast(host, ("beat",))
-            if self.world.chance.random() < BEAT_S / SYNC_S:
+            if self.world.chance.random() < HEARTBEAT_S / SYNC_S:
                 other = self.world.chance.choice(list(self.hosts.values()))
                 if (
-                    not self.cut(host, other)
-                    and not self.cut(other, host)
+                    not self.is_link_down(host, other)
+                    and not self.is_link_down(other, host)
                     and other.up
                     and not other.paused
                 ):
-                    other.receive(host, host.all())
-                    host.receive(other, other.all())
-        self.world.after(BEAT_S * self.world.chance.uniform(0.8, 1.2), self._beat, host)
+                    other.receive(host, host.build_sync_message())
+                    host.receive(other, other.build_sync_message())
+        self.world.after(
+            HEARTBEAT_S * self.world.chance.uniform(0.8, 1.2), self._send_heartbeat, host
+        )
 
-    def cut(self, one: Host, other: Host) -> bool:
+    def is_link_down(self, one: Host, other: Host) -> bool:
         return (
             one.departed
             or other.departed
@@ -623,62 +657,79 @@ class Fleet:
             or (one.name, other.name) in self.one_way
         )
 
-    def broadcast(self, source: Host, what: Any) -> None:
+    def broadcast(self, source: Host, message: Any) -> None:
         for other in self.hosts.values():
-            if other is source or self.cut(source, other) or self.world.chance.random() < self.loss:
+            if (
+                other is source
+                or self.is_link_down(source, other)
+                or self.world.chance.random() < self.loss
+            ):
                 continue
             self.world.after(
-                self.world.chance.expovariate(1 / self.delay_s), self._arrive, source, other, what
+                self.world.chance.expovariate(1 / self.delay_s),
+                self._deliver,
+                source,
+                other,
+                message,
             )
 
-    def _arrive(self, source: Host, other: Host, what: Any) -> None:
-        if not self.cut(source, other):
-            other.receive(source, what)
+    def _deliver(self, source: Host, other: Host, message: Any) -> None:
+        if not self.is_link_down(source, other):
+            other.receive(source, message)
 
-    def gone(self, host: Host) -> None:
-        """One member announces a departure; it spreads like other records."""
+    def announce_departure(self, host: Host) -> None:
+        """Let one running member announce that `host` has departed."""
         for other in self.hosts.values():
             if other is not host and other.up and not other.paused:
-                other.gone.add(host.key)
+                other.known_departures.add(host.key)
                 self.broadcast(other, ("gone", host.key))
                 break
 
-    def back(self, host: Host) -> None:
+    def announce_return(self, host: Host) -> None:
         host.report()
 
-    # --- for the checkers
+    # --- For the checkers
 
     def note(self, host: Host, text: str) -> None:
         self.lines.append(f"{self.world.now:8.2f} {host.name}: {text}")
 
-    def written(self, change: Rollout, author: Host) -> None:
-        if self.newest is not None and author.change is not None and change.id != author.change.id:
-            self.proposals.append((author.name, author.change, dict(author.reports)))
-        self.documents.append(change)
-        self.newest = max(self.documents, key=lambda each: each.revision_id)
+    def record_write(self, rollout: Rollout, author: Host) -> None:
+        if (
+            self.newest is not None
+            and author.rollout is not None
+            and rollout.id != author.rollout.id
+        ):
+            self.proposals.append((author.name, author.rollout, dict(author.reports)))
+        self.documents.append(rollout)
+        self.newest = max(self.documents, key=lambda document: document.revision_id)
 
-    def aligned(self, host: Host, state: RolloutTarget) -> None:
-        self.alignments.append((host, state))
+    def record_catch_up(self, host: Host, state: RolloutTarget) -> None:
+        self.catch_ups.append((host, state))
 
     def check(self, host: Host) -> None:
         for checker in self.checkers:
             checker(host)
 
-    def proves(self, state: RolloutTarget) -> bool:
-        """Whether a member can become healthy with this target."""
-        natures = [self.natures.get(key) for key in ((state.release, None), (None, state.config))]
+    def can_pass_checks(self, state: RolloutTarget) -> bool:
+        """Return whether this target can stay healthy long enough to pass the rollout's checks."""
+        behaviors = [
+            self.behaviors.get(key) for key in ((state.release, None), (None, state.config))
+        ]
         return all(
-            nature is None
-            or nature.good
-            or (nature.fails == "sickens" and nature.after_s * FASTEST >= self.policy.min_healthy_s)
-            for nature in natures
+            behavior is None
+            or behavior.is_good
+            or (
+                behavior.failure == "sickens"
+                and behavior.after_s * MAX_CLOCK_RATE >= self.policy.min_healthy_s
+            )
+            for behavior in behaviors
         )
 
     def run(self, seconds: float) -> None:
         self.world.run(self.world.now + seconds)
 
 
-def calm(fleet: Fleet) -> None:
+def end_faults(fleet: Fleet) -> None:
     """End all faults, and bring back every host that should exist."""
     fleet.loss, fleet.delay_s, fleet.frozen, fleet.depot_up = 0.0, 0.05, "", True
     fleet.sides.clear()
@@ -686,6 +737,6 @@ def calm(fleet: Fleet) -> None:
     departed = {host.key for host in fleet.hosts.values() if host.departed}
     for host in fleet.hosts.values():
         host.paused = False
-        # hosts that received the record may have left, too; the ring keeps it
-        host.gone |= departed
+        # The ring remembers a departure even if all its witnesses have left.
+        host.known_departures |= departed
         host.start()
