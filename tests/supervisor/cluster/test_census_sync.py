@@ -1,5 +1,6 @@
-"""What a supervisor publishes of its services: nothing is lost, and many changes cost little more
-than one.
+"""Tests for `CensusSync`, which publishes service changes to the ring and notifies local services.
+
+Changes are batched, but none may be lost. The census lists the members of each service group.
 """
 
 from __future__ import annotations
@@ -20,12 +21,12 @@ from tests.support.supervisor.manual_clock import Clockwork, loop
 __all__ = ["loop"]
 
 
-class Stage:
-    """The sync of a host without processes, ring and disk; it counts what is done."""
+class SyncHarness:
+    """A `CensusSync` on a fake host that records `state` at each publication and notification."""
 
     def __init__(self, services: int) -> None:
-        self.published, self.looks, self.state = list[int](), list[int](), 0
-        self.fails = False
+        self.published, self.notifications, self.state = list[int](), list[int](), 0
+        self.should_fail = False
         host: Any = SimpleNamespace(
             sys=SimpleNamespace(member_id="00"),
             changed=ChangeCondition(),
@@ -39,83 +40,83 @@ class Stage:
             rollout_wakeup=asyncio.Event(),
         )
         self.sync = CensusSync(host)
-        self.show(Census)
-        one: Any = SimpleNamespace(
+        self.set_census(Census)
+        service: Any = SimpleNamespace(
             published=SimpleNamespace(last_member=None, inactive_member=None),
             job=None,
-            inputs_changed=lambda _: self.looks.append(self.state),
+            inputs_changed=lambda _: self.notifications.append(self.state),
         )
-        one.processes = {}
-        one.error_boundary = SimpleNamespace(guard=lambda _: nullcontext())
-        host.services = {str(number): one for number in range(services)}
+        service.processes = {}
+        service.error_boundary = SimpleNamespace(guard=lambda _: nullcontext())
+        host.services = {str(number): service for number in range(services)}
 
-    def show(self, census: Callable[[], Census]) -> None:
+    def set_census(self, census: Callable[[], Census]) -> None:
         self.sync._cache = cast(
             Any, SimpleNamespace(refresh=lambda *_, **__: census(), take_errors=list)
         )
 
     def publish(self) -> None:
-        if self.fails:
+        if self.should_fail:
             raise ZeroDivisionError("planted")
         self.published.append(self.state)
 
 
-def test_changes_of_one_moment_are_published_once_and_each_service_looks_once(
+def test_simultaneous_changes_are_published_and_notified_once(
     loop: Clockwork,
 ) -> None:
-    """With 200 services that start, changes times services would be 40,000 looks."""
-    stage = Stage(services=200)
-    for stage.state in range(1, 201):
-        stage.sync.service_changed(immediately=False)
+    """Without batching, starting 200 services would cause 40,000 notifications."""
+    harness = SyncHarness(services=200)
+    for harness.state in range(1, 201):
+        harness.sync.service_changed(immediately=False)
     loop.run(1)
-    assert (stage.published, stage.looks) == ([200], [200] * 200)
+    assert (harness.published, harness.notifications) == ([200], [200] * 200)
 
 
 def test_a_service_that_no_longer_serves_is_published_at_once(loop: Clockwork) -> None:
-    stage = Stage(services=1)
-    stage.sync.service_changed(immediately=True)
-    stage.sync.service_changed(immediately=True)
+    harness = SyncHarness(services=1)
+    harness.sync.service_changed(immediately=True)
+    harness.sync.service_changed(immediately=True)
     loop.run(0)
-    assert (stage.published, stage.looks) == ([0], [])
+    assert (harness.published, harness.notifications) == ([0], [])
     loop.run(1)
-    assert (stage.published, stage.looks) == ([0], [0])
+    assert (harness.published, harness.notifications) == ([0], [0])
 
 
-def test_what_could_not_be_published_is_published_with_the_next_change(loop: Clockwork) -> None:
-    """And the services look all the same."""
-    stage = Stage(services=1)
-    stage.fails = True
-    stage.sync.service_changed(immediately=False)
+def test_failed_publication_is_retried_with_the_next_change(loop: Clockwork) -> None:
+    """Local services are notified despite the failure."""
+    harness = SyncHarness(services=1)
+    harness.should_fail = True
+    harness.sync.service_changed(immediately=False)
     with pytest.raises(ZeroDivisionError):
         loop.run(1)
-    assert (stage.published, stage.looks) == ([], [0])
-    stage.fails = False
-    stage.sync.notify_services_soon()
+    assert (harness.published, harness.notifications) == ([], [0])
+    harness.should_fail = False
+    harness.sync.notify_services_soon()
     loop.run(2)
-    assert (stage.published, stage.looks) == ([0], [0, 0])
+    assert (harness.published, harness.notifications) == ([0], [0, 0])
 
 
 def test_files_are_never_rendered_from_an_older_census_than_before(loop: Clockwork) -> None:
-    """A service that was rendered with a new peer would restart without it, and once more with
-    it.
-    """
-    stage = Stage(services=0)
-    stage.show(lambda: Census({str(stage.state): ()}))
-    seen = list[str]()
-    for stage.state in range(1, 7):
-        if stage.state == 3:
-            stage.sync.notify_services_soon()  # from now on a change waits to be announced
-        seen += (
-            stage.sync.refresh_render_census() if stage.state == 5 else stage.sync.render_census
+    """Otherwise a service would restart twice: once without a new peer and once with it."""
+    harness = SyncHarness(services=0)
+    harness.set_census(lambda: Census({str(harness.state): ()}))
+    rendered_groups = list[str]()
+    for harness.state in range(1, 7):
+        if harness.state == 3:
+            harness.sync.notify_services_soon()  # Later changes wait for this notification.
+        rendered_groups += (
+            harness.sync.refresh_render_census()
+            if harness.state == 5
+            else harness.sync.render_census
         ).groups
-    assert seen == ["1", "2", "2", "2", "5", "5"]
+    assert rendered_groups == ["1", "2", "2", "2", "5", "5"]
     loop.run(1)
-    assert [*stage.sync.render_census.groups] == ["6"]
+    assert [*harness.sync.render_census.groups] == ["6"]
 
 
-def test_a_stop_publishes_what_is_left(loop: Clockwork) -> None:
-    stage = Stage(services=1)
-    stage.sync.service_changed(immediately=False)
-    stage.sync.flush()
-    stage.sync.flush()
-    assert stage.published == [0]
+def test_flush_publishes_pending_changes_once(loop: Clockwork) -> None:
+    harness = SyncHarness(services=1)
+    harness.sync.service_changed(immediately=False)
+    harness.sync.flush()
+    harness.sync.flush()
+    assert harness.published == [0]

@@ -1,6 +1,4 @@
-"""A flood from outside, with real members in processes of their own (benchmarks/ring_flood.py,
-shorter).
-"""
+"""A short run of benchmarks/ring_flood.py, which floods real member processes with datagrams."""
 
 from __future__ import annotations
 
@@ -14,12 +12,14 @@ from benchmarks import ring_flood
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["garbage", "forged", "member"])
 def test_a_flood_leaves_honest_members_undisturbed(kind: str) -> None:
-    """10,000 datagrams a second for three seconds: nobody is accused, nearly all of them are
-    dropped unopened.
+    """At 10,000 datagrams per second, no member is suspected, and most datagrams are dropped
+    before decryption.
     """
-    found = ring_flood.measure(argparse.Namespace(kind=kind, members=4, seconds=3.0, rate=10_000.0))
-    assert found["datagrams sent"] > 20_000
-    assert found["false suspicions"] == 0
-    assert found["live members afterwards (target's view, minimum of other views)"] == (4, 4)
-    opened = sum(found["refused"].values())
-    assert 0 < opened < found["datagrams sent"] / 10
+    results = ring_flood.measure(
+        argparse.Namespace(kind=kind, members=4, seconds=3.0, rate=10_000.0)
+    )
+    assert results["datagrams sent"] > 20_000
+    assert results["false suspicions"] == 0
+    assert results["live members afterwards (target's view, minimum of other views)"] == (4, 4)
+    inspected_count = sum(results["refused"].values())
+    assert 0 < inspected_count < results["datagrams sent"] / 10

@@ -1,5 +1,6 @@
-"""Hostile bytes against a member, fewer than benchmarks/ring_fuzz.py sends; a failure names the
-seed and the input.
+"""A short run of benchmarks/ring_fuzz.py, which feeds malformed messages to a gossip node.
+
+A failure reports the seed and the input.
 """
 
 from __future__ import annotations
@@ -13,37 +14,36 @@ from benchmarks import ring_fuzz
 
 
 @pytest.fixture(autouse=True)
-def _collects_own_garbage_only() -> None:
-    """A run collects garbage before each look at its memory; with the objects of all tests before
-    it that takes most of the time.
+def _freeze_existing_objects() -> None:
+    """Exclude objects from earlier tests from garbage collection.
+
+    The fuzzer collects garbage before each memory check, which would otherwise dominate its run
+    time.
     """
     gc.collect()
     gc.freeze()
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_hostile_bytes_are_refused_and_counted_or_taken_and_raise_nothing(seed: int) -> None:
-    """Without the ring's key each is refused, and counted once; with it some are taken, or this
-    would be a test of the seal alone.
-    """
-    found = ring_fuzz.measure(argparse.Namespace(count=3000, seed=seed, life=1000))
-    became, counted = found["outcomes"], found["node counters"]
-    assert became["datagrams without the key: refused"] > 1000
-    assert became["datagrams with the key: accepted"] > 100
-    assert became["frames: responded"] > 100
+def test_fuzzed_input_is_refused_or_accepted_without_raising(seed: int) -> None:
+    """Some inputs use the ring key and are accepted. Otherwise only decryption would be tested."""
+    results = ring_fuzz.measure(argparse.Namespace(count=3000, seed=seed, life=1000))
+    outcomes, counters = results["outcomes"], results["node counters"]
+    assert outcomes["datagrams without the key: refused"] > 1000
+    assert outcomes["datagrams with the key: accepted"] > 100
+    assert outcomes["frames: responded"] > 100
     assert {
         "refused tag",
         "refused shape",
         "refused replay",
         "refused key",
         "refused turn",
-    } < counted.keys()
+    } < counters.keys()
 
 
-def test_a_run_is_repeated_by_its_seed() -> None:
-    """So that what a run finds can be looked at."""
-    first, again = (
+def test_same_seed_reproduces_a_run() -> None:
+    first, second = (
         ring_fuzz.measure(argparse.Namespace(count=300, seed=3, life=100)) for _ in range(2)
     )
-    assert first["outcomes"] == again["outcomes"]
-    assert first["node counters"] == again["node counters"]
+    assert first["outcomes"] == second["outcomes"]
+    assert first["node counters"] == second["node counters"]

@@ -1,4 +1,6 @@
-"""Which of a host's addresses others are told, and what happens when they change."""
+"""Tests for choosing the IP address that a host advertises to the ring, and for tracking
+changes.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +26,13 @@ from supervisor.ring.netlink import read_network
 LO, LAN, ULA, LINK = "127.0.0.1", "10.9.8.7", "fd00::7", "fe80::1"
 
 
-def network(*hosts: str, out: tuple[str, ...] = ()) -> Network:
-    """Interfaces with these addresses; packets leave by those in `out`."""
-    return Network(tuple(map(InterfaceAddress, hosts)), tuple(map(InterfaceAddress, out)))
+def make_network(*hosts: str, routed: tuple[str, ...] = ()) -> Network:
+    """Return a network with these addresses, of which `routed` are on a default route."""
+    return Network(tuple(map(InterfaceAddress, hosts)), tuple(map(InterfaceAddress, routed)))
 
 
 @pytest.mark.parametrize(
-    ("host", "good"),
+    ("host", "expected"),
     [
         (LAN, True),
         (ULA, True),
@@ -43,103 +45,114 @@ def network(*hosts: str, out: tuple[str, ...] = ()) -> Network:
         ("192.0.0.4", False),
     ],
 )
-def test_what_other_hosts_can_use(host: str, good: bool) -> None:
-    """Not the IPv4 address that every IPv6-only host has for its translator."""
-    assert is_usable(host) is good
+def test_only_addresses_that_other_hosts_can_reach_are_usable(host: str, expected: bool) -> None:
+    """192.0.0.4 is the address that IPv6-only hosts use for their local IPv4 translator."""
+    assert is_usable(host) is expected
 
 
 @pytest.mark.parametrize(
-    ("listening", "has", "told"),
+    ("ip_versions", "network", "expected"),
     [
-        (get_ip_versions("0.0.0.0"), network(LO, LAN, ULA), LAN),
-        (get_ip_versions("0.0.0.0"), network(LO, ULA), None),
-        (get_ip_versions("::"), network(LO, LAN), LAN),
-        (get_ip_versions("::"), network(LAN, ULA), ULA),
-        (get_ip_versions("::", is_explicit=False), network(LAN, ULA), LAN),
-        (get_ip_versions("::", is_explicit=False), network(LO, "::1", LINK, ULA), ULA),
-        (get_ip_versions("::", is_explicit=False), network(LO, "::1", LINK), None),
-        (get_ip_versions("::", is_explicit=False), network("172.17.0.1", LAN, out=(LAN,)), LAN),
-        (get_ip_versions("::", is_explicit=False), network("172.17.0.1", ULA, out=(ULA,)), ULA),
+        (get_ip_versions("0.0.0.0"), make_network(LO, LAN, ULA), LAN),
+        (get_ip_versions("0.0.0.0"), make_network(LO, ULA), None),
+        (get_ip_versions("::"), make_network(LO, LAN), LAN),
+        (get_ip_versions("::"), make_network(LAN, ULA), ULA),
+        (get_ip_versions("::", is_explicit=False), make_network(LAN, ULA), LAN),
+        (get_ip_versions("::", is_explicit=False), make_network(LO, "::1", LINK, ULA), ULA),
+        (get_ip_versions("::", is_explicit=False), make_network(LO, "::1", LINK), None),
         (
             get_ip_versions("::", is_explicit=False),
-            network("192.0.0.4", ULA, out=("192.0.0.4", ULA)),
+            make_network("172.17.0.1", LAN, routed=(LAN,)),
+            LAN,
+        ),
+        (
+            get_ip_versions("::", is_explicit=False),
+            make_network("172.17.0.1", ULA, routed=(ULA,)),
+            ULA,
+        ),
+        (
+            get_ip_versions("::", is_explicit=False),
+            make_network("192.0.0.4", ULA, routed=("192.0.0.4", ULA)),
             ULA,
         ),
     ],
 )
-def test_the_address_by_which_the_host_leaves_its_network_comes_first(
-    listening: tuple[int, ...], has: Network, told: str | None
+def test_address_on_the_default_route_is_preferred(
+    ip_versions: tuple[int, ...], network: Network, expected: str | None
 ) -> None:
-    """A network without a default route is one too, and its hosts are to find each other."""
-    found = choose_address(has, listening)
-    assert (found.host if found is not None else None) == told
+    """Without a default route, another usable address is chosen, so that hosts can still
+    connect.
+    """
+    choice = choose_address(network, ip_versions)
+    assert (choice.host if choice is not None else None) == expected
 
 
-def test_an_address_that_the_kernel_replaces_every_day_is_the_last_choice() -> None:
-    passing, lasting = (
+def test_temporary_ipv6_address_is_the_last_choice() -> None:
+    temporary, stable = (
         InterfaceAddress("2001:db8::aaaa", interface=2, is_stable=False),
         InterfaceAddress("2001:db8::7", interface=2),
     )
     other = InterfaceAddress("fd00::9", interface=3)
-    assert choose_address(Network((other, passing, lasting), (passing,)), (4, 6)) == AddressChoice(
-        "2001:db8::7", is_on_default_route=True
-    )
-    assert choose_address(Network((passing,), (passing,)), (4, 6)) == AddressChoice(
+    assert choose_address(
+        Network((other, temporary, stable), (temporary,)), (4, 6)
+    ) == AddressChoice("2001:db8::7", is_on_default_route=True)
+    assert choose_address(Network((temporary,), (temporary,)), (4, 6)) == AddressChoice(
         "2001:db8::aaaa", is_on_default_route=True
     )
 
 
-def test_a_first_address_that_comes_late_is_taken_at_once() -> None:
-    own = AddressTracker((4, 6), network(LO))
-    assert own.host == ""
-    assert not own.refresh(network(LO, "::1", LINK), 1.0)
-    assert own.refresh(network(LO, LAN, out=(LAN,)), 2.0)
-    assert own.host == LAN
+def test_first_usable_address_is_adopted_immediately() -> None:
+    tracker = AddressTracker((4, 6), make_network(LO))
+    assert tracker.host == ""
+    assert not tracker.refresh(make_network(LO, "::1", LINK), 1.0)
+    assert tracker.refresh(make_network(LO, LAN, routed=(LAN,)), 2.0)
+    assert tracker.host == LAN
 
 
-def test_a_better_address_than_a_bridge_s_is_taken_when_it_comes() -> None:
-    """A host whose lease comes late has only what its containers' bridge has."""
-    own = AddressTracker((4, 6), network(LO, "172.17.0.1"))
-    assert own.host == "172.17.0.1"
-    assert own.refresh(network(LO, "172.17.0.1", LAN, out=(LAN,)), 2.0)
-    assert own.host == LAN
+def test_bridge_address_is_replaced_when_a_routed_address_appears() -> None:
+    """Until its DHCP lease arrives, a host may only have the address of its container bridge."""
+    tracker = AddressTracker((4, 6), make_network(LO, "172.17.0.1"))
+    assert tracker.host == "172.17.0.1"
+    assert tracker.refresh(make_network(LO, "172.17.0.1", LAN, routed=(LAN,)), 2.0)
+    assert tracker.host == LAN
 
 
-def test_an_address_that_the_host_still_has_stays() -> None:
-    """A tunnel that takes the default route over changes nothing for the ring."""
-    own = AddressTracker((4, 6), network(LAN, out=(LAN,)))
+def test_current_address_is_kept_while_the_host_has_it() -> None:
+    """A tunnel that takes over the default route must not affect the ring."""
+    tracker = AddressTracker((4, 6), make_network(LAN, routed=(LAN,)))
     assert not any(
-        own.refresh(network(LAN, "10.0.0.9", out=("10.0.0.9",)), float(now))
+        tracker.refresh(make_network(LAN, "10.0.0.9", routed=("10.0.0.9",)), float(now))
         for now in range(0, 10_000, 2)
     )
 
 
-def test_an_address_that_is_gone_is_replaced_when_it_stays_away() -> None:
-    own = AddressTracker((4, 6), network(LAN, out=(LAN,)))
-    new = network("10.9.8.9", out=("10.9.8.9",))
-    # nothing better is there
-    assert not any(own.refresh(network(LO), float(now)) for now in range(0, 10_000, 2))
-    assert not own.refresh(new, 10_000.0)
-    assert not own.refresh(network(LAN, out=(LAN,)), 10_000 + SETTLE_S / 2)  # it is back
-    assert not own.refresh(new, 20_000.0)
-    assert not own.refresh(new, 20_000 + SETTLE_S / 2)
-    assert own.refresh(new, 20_000 + SETTLE_S)
-    assert own.host == "10.9.8.9"
+def test_lost_address_is_replaced_after_the_settle_delay() -> None:
+    tracker = AddressTracker((4, 6), make_network(LAN, routed=(LAN,)))
+    new = make_network("10.9.8.9", routed=("10.9.8.9",))
+    # The address is kept while there is no alternative.
+    assert not any(tracker.refresh(make_network(LO), float(now)) for now in range(0, 10_000, 2))
+    assert not tracker.refresh(new, 10_000.0)
+    # The old address returns, which resets the delay.
+    assert not tracker.refresh(make_network(LAN, routed=(LAN,)), 10_000 + SETTLE_S / 2)
+    assert not tracker.refresh(new, 20_000.0)
+    assert not tracker.refresh(new, 20_000 + SETTLE_S / 2)
+    assert tracker.refresh(new, 20_000 + SETTLE_S)
+    assert tracker.host == "10.9.8.9"
 
 
 @pytest.mark.parametrize("period_s", [15, 60, 600, 4000])
-def test_an_address_that_flaps_changes_a_few_times_a_day(period_s: int) -> None:
+def test_changes_of_a_flapping_address_are_rate_limited(period_s: int) -> None:
     """Each change may restart services."""
-    chance, hosts = (
+    rng, networks = (
         Random(period_s),
-        [network(host, out=(host,)) for host in (LAN, "10.9.8.9", "10.9.8.10")],
+        [make_network(host, routed=(host,)) for host in (LAN, "10.9.8.9", "10.9.8.10")],
     )
-    own, changes = AddressTracker((4,), hosts[0]), 0
-    now = hosts[0]
-    for at in range(0, 86_400, 5):
-        if at % period_s < 5:
-            now = chance.choice(hosts)
-        changes += own.refresh(now, float(at))
+    tracker, changes = AddressTracker((4,), networks[0]), 0
+    current = networks[0]
+    for second in range(0, 86_400, 5):
+        if second % period_s < 5:
+            current = rng.choice(networks)
+        changes += tracker.refresh(current, float(second))
     assert changes <= 30
 
 
@@ -147,20 +160,20 @@ def test_an_address_that_flaps_changes_a_few_times_a_day(period_s: int) -> None:
     ("changes", "wait_s"),
     [(0, SETTLE_S), (1, 2 * SETTLE_S), (3, 8 * SETTLE_S), (9, SETTLE_MAX_S), (5000, SETTLE_MAX_S)],
 )
-def test_each_change_makes_the_next_one_slower(changes: int, wait_s: float) -> None:
+def test_settle_delay_doubles_with_each_change(changes: int, wait_s: float) -> None:
     assert compute_settle_delay(changes) == wait_s
 
 
-def test_the_kernel_says_which_addresses_this_host_has() -> None:
+def test_read_network_finds_the_loopback_address() -> None:
     assert read_network().has(LO)
 
 
-def test_a_supervisor_that_starts_again_goes_on_with_the_address_that_it_had() -> None:
-    """Also where the host would leave by another one now: services have the first in their
-    files.
+def test_restarted_supervisor_keeps_its_previous_address() -> None:
+    """This holds even if the default route has changed, because service files contain the
+    address.
     """
     tunnel = "10.0.0.9"
-    both = network(LAN, tunnel, out=(tunnel,))
+    both = make_network(LAN, tunnel, routed=(tunnel,))
     assert AddressTracker((4, 6), both).host == tunnel
     assert (
         AddressTracker((4, 6), both, last=AddressChoice(LAN, is_on_default_route=True)).host == LAN
@@ -172,7 +185,7 @@ def test_a_supervisor_that_starts_again_goes_on_with_the_address_that_it_had() -
     assert (
         AddressTracker(
             (4, 6),
-            network(tunnel, out=(tunnel,)),
+            make_network(tunnel, routed=(tunnel,)),
             last=AddressChoice(LAN, is_on_default_route=True),
         ).host
         == tunnel
@@ -181,9 +194,9 @@ def test_a_supervisor_that_starts_again_goes_on_with_the_address_that_it_had() -
 
 def test_a_preferred_address_is_used_whenever_the_host_has_it() -> None:
     public = "198.51.100.1"
-    tracker = AddressTracker((4,), network(public, LAN, out=(public,)))
-    present = replace(network(public, LAN, out=(public,)), preferred=LAN)
-    missing = replace(network(public, out=(public,)), preferred=LAN)
+    tracker = AddressTracker((4,), make_network(public, LAN, routed=(public,)))
+    present = replace(make_network(public, LAN, routed=(public,)), preferred=LAN)
+    missing = replace(make_network(public, routed=(public,)), preferred=LAN)
     assert AddressTracker((4,), present, tracker.choice).host == LAN
     assert AddressTracker((4,), replace(missing, is_behind_nat=True)).host == LAN
     steps = [(present, LAN), (missing, LAN), (missing, public), (present, public), (present, LAN)]

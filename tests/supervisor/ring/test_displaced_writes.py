@@ -1,4 +1,7 @@
-"""Commands whose write loses against one that another host has made at the same time."""
+"""Tests for commands whose write to a ring document is displaced by a concurrent write.
+
+The command must either still take effect or report the conflict.
+"""
 
 from __future__ import annotations
 
@@ -26,39 +29,41 @@ SILENCE = {"matchers": ["host=*"], "for_s": 600}
 
 
 @contextmanager
-def overwritten(host: Simulated, key: str):
-    """Half a second after a write, another host's revision of the earlier content displaces it."""
+def displace_next_write(host: Simulated, key: str):
+    """Overwrite the next write to `key` with its old content, from another host, after 0.5 s."""
     ring, put, other = host.inside.ring, host.inside.ring.put, MemberKey(b"o" * 32)
-    waiting = [key]
+    pending_keys = [key]
 
-    async def arrive(earlier):
+    async def deliver_remote_write(earlier):
         await asyncio.sleep(0.5)
-        elsewhere = Records(ring.records.ring)
-        elsewhere.merge(earlier)
+        remote_records = Records(ring.records.ring)
+        remote_records.merge(earlier)
         revision = ring.records.get(key).version.major + 1
-        (record,) = draft_write(elsewhere, other, key, earlier.body, expect=None, revision=revision)
+        (record,) = draft_write(
+            remote_records, other, key, earlier.body, expect=None, revision=revision
+        )
         await ring.adopt(record)
 
-    async def losing(name, body, **how):
-        if name in waiting:
-            waiting.remove(name)
-            host.inside.tasks.create_task(arrive(host.inside.records.get(key)))
-        return await put(name, body, **how)
+    async def put_and_displace(name, body, **options):
+        if name in pending_keys:
+            pending_keys.remove(name)
+            host.inside.tasks.create_task(deliver_remote_write(host.inside.records.get(key)))
+        return await put(name, body, **options)
 
-    with patch.object(ring, "put", losing):
+    with patch.object(ring, "put", put_and_displace):
         yield
         host.wait(1)
-    assert not waiting
+    assert not pending_keys
 
 
 @pytest.fixture
 def host(tmp_path: Path):
-    with simulated(Root(tmp_path), in_ring=True, keyed=True) as found:
-        yield found
+    with simulated(Root(tmp_path), in_ring=True, keyed=True) as supervisor:
+        yield supervisor
 
 
 @pytest.mark.parametrize(
-    ("key", "create", "fields", "revoke", "field", "listed"),
+    ("key", "create", "fields", "revoke", "field", "list_rows"),
     [
         (
             tokens.DOCUMENT,
@@ -86,64 +91,71 @@ def host(tmp_path: Path):
         ),
     ],
 )
-def test_what_was_made_is_there_and_what_was_revoked_is_gone(
-    host: Simulated, *, key, create, fields, revoke, field, listed
+def test_creations_and_revocations_survive_a_concurrent_write(
+    host: Simulated, *, key, create, fields, revoke, field, list_rows
 ) -> None:
     first = host.ask(create, **fields)["id"]
-    with overwritten(host, key):
+    with displace_next_write(host, key):
         second = host.ask(create, **fields)["id"]
-    assert {row["id"] for row in listed(host)} == {first, second}
-    with overwritten(host, key):
+    assert {row["id"] for row in list_rows(host)} == {first, second}
+    with displace_next_write(host, key):
         host.ask(revoke, **{field: first})
-    assert [row["id"] for row in listed(host)] == [second]
+    assert [row["id"] for row in list_rows(host)] == [second]
 
 
-def test_a_ring_has_the_fingerprint_that_the_revocation_of_all_tokens_names(
+def test_fingerprint_from_revoke_all_survives_a_concurrent_write(
     host: Simulated,
 ) -> None:
     host.ask("ring token revoke", id=host.ask("ring token create")["id"])
-    with overwritten(host, tokens.DOCUMENT):
-        named = host.ask("ring token revoke", all=True)["fingerprint"]
-    assert host.ask("ring token list")["fingerprint"] == named
+    with displace_next_write(host, tokens.DOCUMENT):
+        fingerprint = host.ask("ring token revoke", all=True)["fingerprint"]
+    assert host.ask("ring token list")["fingerprint"] == fingerprint
 
 
-def test_an_undo_stays_although_another_host_has_stored_the_end_of_the_restore(
+def test_undo_of_a_restore_survives_a_concurrent_write(
     tmp_path: Path,
 ) -> None:
-    with scene(tmp_path, min_healthy_time="3s") as made:
-        made.load("api")
-        at = made.moment()
-        made.deploy("api", 2)
-        made.restore(at)
-        made.host.wait(3)
-        with overwritten(made.host, document.RESTORE_KEY):
-            found = made.restore(undo=True)
-        assert (found["undo"], found["result"], made.running("api").release) == (True, "done", 2)
+    with scene(tmp_path, min_healthy_time="3s") as harness:
+        harness.load("api")
+        timestamp = harness.moment()
+        harness.deploy("api", 2)
+        harness.restore(timestamp)
+        harness.host.wait(3)
+        with displace_next_write(harness.host, document.RESTORE_KEY):
+            result = harness.restore(undo=True)
+        assert (result["undo"], result["result"], harness.running("api").release) == (
+            True,
+            "done",
+            2,
+        )
 
 
-def apply(*words: str, **fields):
+def make_apply_request(*lines: str, **fields):
     return {
         "command": "config apply",
         "group": "api.default",
-        "body": "\n".join(words).encode(),
+        "body": "\n".join(lines).encode(),
         "wait_s": 60,
         **fields,
     }
 
 
-def test_a_configuration_that_another_host_has_stored_as_the_same_version_is_an_error(
+def test_concurrent_configuration_with_the_same_version_is_a_conflict(
     tmp_path: Path,
 ) -> None:
-    with scene(tmp_path, min_healthy_time="3s") as made:
-        made.load("api")
+    with scene(tmp_path, min_healthy_time="3s") as harness:
+        harness.load("api")
         theirs = ConfigDocument(
             1, 'word = "theirs"\n', author="bob@b", applied_at=1.0, reason="", uses_rollout=True
         )
-        groups, documents = made.host.inside.group_configs, made.host.inside.group_configs.documents
+        groups, documents = (
+            harness.host.inside.group_configs,
+            harness.host.inside.group_configs.documents,
+        )
         with (
             patch.object(groups, "documents", lambda group: [theirs] if documents(group) else []),
             patch.object(
-                made.host.inside.proposer,
+                harness.host.inside.proposer,
                 "latest_config",
                 lambda group: theirs if documents(group) else None,
             ),
@@ -155,28 +167,33 @@ def test_a_configuration_that_another_host_has_stored_as_the_same_version_is_an_
                 ),
             ),
         ):
-            made.configure("api", 'word = "mine"\n')
+            harness.configure("api", 'word = "mine"\n')
 
 
-def test_a_change_that_goes_out_with_a_later_one_is_followed_to_its_end(tmp_path: Path) -> None:
-    with scene(tmp_path, min_healthy_time="3s") as made:
-        made.load("api")
-        made.configure("api", "gone = 1\n")
-        answers = made.host.ask_together(apply('word = "new"', unset=["gone"]), apply("other = 1"))
-        assert [each["change"]["result"] for each in answers] == ["done", "done"]
-        assert made.running("api").word == "new"
+def test_command_waits_for_the_later_rollout_that_includes_its_change(tmp_path: Path) -> None:
+    with scene(tmp_path, min_healthy_time="3s") as harness:
+        harness.load("api")
+        harness.configure("api", "gone = 1\n")
+        responses = harness.host.ask_together(
+            make_apply_request('word = "new"', unset=["gone"]), make_apply_request("other = 1")
+        )
+        assert [response["change"]["result"] for response in responses] == ["done", "done"]
+        assert harness.running("api").word == "new"
 
 
 @pytest.mark.parametrize(
     ("first", "second"),
-    [(apply('word = "a"'), apply('word = "b"')), (apply(unset=["gone"]), apply("gone = 2"))],
+    [
+        (make_apply_request('word = "a"'), make_apply_request('word = "b"')),
+        (make_apply_request(unset=["gone"]), make_apply_request("gone = 2")),
+    ],
 )
-def test_a_change_that_a_later_one_takes_back_says_so(tmp_path: Path, first, second) -> None:
-    with scene(tmp_path, min_healthy_time="3s") as made:
-        made.load("api")
-        made.configure("api", "gone = 1\n")
+def test_change_overridden_by_a_later_change_is_reported(tmp_path: Path, first, second) -> None:
+    with scene(tmp_path, min_healthy_time="3s") as harness:
+        harness.load("api")
+        harness.configure("api", "gone = 1\n")
         with pytest.raises(
             ConflictError,
             match=r"was superseded by .*; the new rollout does not include your change",
         ):
-            made.host.ask_together(first, second | {"wait_s": 0})
+            harness.host.ask_together(first, second | {"wait_s": 0})

@@ -1,4 +1,4 @@
-"""Supervisors that find each other: real processes on loopback, each with a root of its own."""
+"""End-to-end tests of ring membership with real supervisor processes on loopback."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ from tests.support.supervisor.real_supervisor import Supervised, lay_package
 pytestmark = pytest.mark.slow
 
 
-def id_of(host: Supervised) -> str:
-    found: str = host.ask("sup status")["member_id"]
-    return found
+def get_member_id(host: Supervised) -> str:
+    member_id: str = host.ask("sup status")["member_id"]
+    return member_id
 
 
 @pytest.mark.parametrize("key", [KEY, None], ids=["with a key", "without"])
-def test_hosts_that_are_told_of_one_find_all(tmp_path: Path, key: RingKey | None) -> None:
+def test_hosts_form_a_ring_from_one_peer_address(tmp_path: Path, key: RingKey | None) -> None:
     with rack(tmp_path, key=key) as hosts:
         until_together(*(hosts.start(name) for name in ("a", "b", "c")))
 
 
-def test_a_bind_is_fed_from_another_host_and_follows_what_is_ready_there(tmp_path: Path) -> None:
-    """A producer that stops, or whose host is lost, leaves what its consumers have rendered."""
+def test_bind_tracks_the_ready_members_on_other_hosts(tmp_path: Path) -> None:
+    """A producer that stops is removed from its consumers' rendered configuration."""
     with rack(tmp_path) as hosts:
         a, b, c = (hosts.start(name) for name in ("a", "b", "c"))
         for name in ("a", "b"):
@@ -44,13 +44,16 @@ def test_a_bind_is_fed_from_another_host_and_follows_what_is_ready_there(tmp_pat
         rendered = hosts.root("c").service("app") / "config" / "app.conf"
         assert rendered.read_text().count("db=") == 1
         b.load("t/db")
-        c.until("both feed it", lambda: rendered.read_text().count("db=127.0.0.1:7000") == 2)
+        c.until(
+            "both databases are rendered",
+            lambda: rendered.read_text().count("db=127.0.0.1:7000") == 2,
+        )
         b.ask("stop", name="db")
-        c.until("one feeds it", lambda: rendered.read_text().count("db=") == 1)
+        c.until("only one database is rendered", lambda: rendered.read_text().count("db=") == 1)
 
 
 def test_configuration_that_one_host_applies_is_rendered_by_all(tmp_path: Path) -> None:
-    """And a host that comes later starts with it."""
+    """A host that joins later starts with the same configuration."""
     with rack(tmp_path) as hosts:
         a, b = hosts.start("a"), hosts.start("b")
         for name in ("a", "b", "c"):
@@ -69,35 +72,37 @@ def test_configuration_that_one_host_applies_is_rendered_by_all(tmp_path: Path) 
         assert (hosts.root("c").service("db") / "config" / "db.conf").read_text() == "port=7001\n"
 
 
-def test_a_killed_supervisor_is_the_same_member_again_and_documents_outlive_it(
+def test_killed_supervisor_keeps_its_identity_and_documents(
     tmp_path: Path,
 ) -> None:
     with rack(tmp_path) as hosts:
         a, b = hosts.start("a"), hosts.start("b")
         until_together(a, b)
         a.apply("db.default", 1, "port = 7001\n")
-        before = id_of(a)
+        before = get_member_id(a)
         a.kill_supervisor()
-        assert id_of(a) == before
+        assert get_member_id(a) == before
         until_together(a, b)
         assert [row["key"] for row in a.ask("ring records", prefix="group/")["rows"]] == [
             "group/db.default/config"
         ]
 
 
-@pytest.mark.parametrize("serving", ["true", "false"], ids=["not begun", "recorded but not told"])
-def test_a_stop_that_the_next_supervisor_finds_waits_for_the_other_hosts(
+@pytest.mark.parametrize(
+    "serving", ["true", "false"], ids=["not begun", "recorded but not published"]
+)
+def test_pending_stop_after_a_restart_waits_until_peers_are_notified(
     tmp_path: Path, serving: str
 ) -> None:
-    """They still send requests to the service, and that supervisor begins without contact with
-    them.
+    """The peers still send requests to the service, and the new supervisor has not contacted
+    them yet.
     """
     with rack(tmp_path) as hosts:
         a, b = hosts.start("a"), hosts.start("b")
         lay_package(b.root, "t/db/1/20260101000000", files=DB)
         until_together(a, b)
         b.load("t/db")
-        b.until("it has saved its members", (b.settings.ring_state_dir / "members").exists)
+        b.until("b has saved its member list", (b.settings.ring_state_dir / "members").exists)
         pid = b.ask("sup status")["pid"]
         os.kill(pid, signal.SIGSTOP)
         spec = b.settings.specs_dir / "db.spec"
@@ -111,35 +116,35 @@ def test_a_stop_that_the_next_supervisor_finds_waits_for_the_other_hosts(
 
 
 def test_a_copied_state_directory_becomes_a_new_member(tmp_path: Path) -> None:
-    """Of two hosts with one key the older copy takes a new one, and both go on."""
+    """If two hosts share a key, the outdated copy creates a new key, and both keep running."""
     with rack(tmp_path) as hosts:
         a, b = hosts.start("a"), hosts.start("b")
         until_together(a, b)
-        known = id_of(b)
+        original_id = get_member_id(b)
         shutil.copytree(hosts.root("b").sup / "ring", hosts.root("c").sup / "ring")
-        for _ in range(2):  # its generation is ahead of the copy's now
+        for _ in range(2):  # Each restart moves b's generation further ahead of the copy.
             b.kill_supervisor()
         until_together(a, b)
         c = hosts.start("c")
-        c.until("it has another identity", lambda: id_of(c) != known)
+        c.until("the copy has a new identity", lambda: get_member_id(c) != original_id)
         until_together(a, b, c)
-        assert id_of(b) == known
+        assert get_member_id(b) == original_id
 
 
-def test_a_host_that_departed_stays_out_until_it_is_told_to_come_back(tmp_path: Path) -> None:
-    """Also after its supervisor is killed."""
+def test_departed_host_stays_out_until_it_rejoins(tmp_path: Path) -> None:
+    """The departure survives a supervisor restart."""
     with rack(tmp_path) as hosts:
         a, b = hosts.start("a"), hosts.start("b")
         until_together(a, b)
         b.ask("ring depart")
-        a.until("b has departed", lambda: healths(a)[id_of(b)] == "departed")
+        a.until("b has departed", lambda: healths(a)[get_member_id(b)] == "departed")
         b.kill_supervisor()
         assert b.ask("ring status")["departed"]
         b.ask("ring join", addresses=[f"127.0.0.1:{hosts.ports['a']}"])
         until_together(a, b)
 
 
-def test_a_damaged_ring_state_is_told_and_costs_no_start(tmp_path: Path) -> None:
+def test_corrupt_ring_state_is_logged_and_does_not_prevent_startup(tmp_path: Path) -> None:
     with rack(tmp_path) as hosts:
         a = hosts.start("a")
         a.apply("db.default", 1, "port = 7001\n")
@@ -156,7 +161,7 @@ def test_a_damaged_ring_state_is_told_and_costs_no_start(tmp_path: Path) -> None
         assert str(newest.name) in a.log()
 
 
-def test_a_taken_port_is_an_error_when_it_was_asked_for_and_gives_way_when_not(
+def test_requested_port_is_used_and_invalid_ip_is_rejected(
     tmp_path: Path,
 ) -> None:
     with rack(tmp_path) as hosts:

@@ -1,5 +1,6 @@
-"""Hosts whose addresses are only IPv6, come late, or change: real supervisors in namespaces of
-their own.
+"""End-to-end tests for hosts with IPv6-only, late or changing addresses.
+
+Two real supervisors run in network namespaces that are connected by a veth pair.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import pytest
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from tests.support.fleet.namespaces import possible
-from tests.support.ring.cable import Cable, cable
+from tests.support.ring.cable import VethPair, veth_pair
 from tests.support.ring.real_ring import APP, DB, healths
 from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
 
@@ -22,77 +23,82 @@ pytestmark = [
 ]
 
 KEY = generate_ring_key("prod", "20260101000000")
-SELF = {**DB, "config/db.conf": "{{sys.ip}}\n", "hooks/reconfigure": "#!/bin/sh\ntrue\n"}
+DB_WITH_OWN_IP = {**DB, "config/db.conf": "{{sys.ip}}\n", "hooks/reconfigure": "#!/bin/sh\ntrue\n"}
 
 
 @pytest.fixture
-def wire() -> Iterator[Cable]:
-    with cable() as made:
-        yield made
+def link() -> Iterator[VethPair]:
+    with veth_pair() as pair:
+        yield pair
 
 
-def root(path: Path, number: int) -> Root:
-    made = Root(path / f"h{number}")
-    if not made.path.exists():
-        KeyCache(made.keys).store(KEY)
-    return made
+def make_root(path: Path, number: int) -> Root:
+    root = Root(path / f"h{number}")
+    if not root.path.exists():
+        KeyCache(root.keys).store(KEY)
+    return root
 
 
-def advertised(host: Supervised) -> str:
-    found: str = host.ask("ring status")["advertised"]
-    return found
+def get_advertised_address(host: Supervised) -> str:
+    address: str = host.ask("ring status")["advertised"]
+    return address
 
 
-def living(host: Supervised) -> int:
+def count_alive(host: Supervised) -> int:
     return list(healths(host).values()).count("alive")
 
 
-def test_hosts_with_ipv6_only_find_and_feed_each_other(tmp_path: Path, wire: Cable) -> None:
-    """By default: nobody has to name an address."""
-    wire.give(0, "fd00:7::1/64")
-    wire.give(1, "fd00:7::2/64")
-    a, b = root(tmp_path, 0), root(tmp_path, 1)
+def test_ipv6_only_hosts_form_a_ring_and_resolve_binds(tmp_path: Path, link: VethPair) -> None:
+    """The hosts detect their own addresses without any option."""
+    link.add_address(0, "fd00:7::1/64")
+    link.add_address(1, "fd00:7::2/64")
+    a, b = make_root(tmp_path, 0), make_root(tmp_path, 1)
     lay_package(a, "t/db/1/20260101000000", files=DB)
     lay_package(b, "t/app/1/20260101000000", files=APP)
     with (
-        supervised(a, "--no-mdns", within=wire.within(0)) as first,
-        supervised(b, "--no-mdns", "--peer=fd00:7::1", within=wire.within(1)) as second,
+        supervised(a, "--no-mdns", within=link.within(0)) as first,
+        supervised(b, "--no-mdns", "--peer=fd00:7::1", within=link.within(1)) as second,
     ):
-        assert (advertised(first), advertised(second)) == ("[fd00:7::1]:9638", "[fd00:7::2]:9638")
-        first.until("both are there", lambda: living(first) == living(second) == 2)
+        assert (get_advertised_address(first), get_advertised_address(second)) == (
+            "[fd00:7::1]:9638",
+            "[fd00:7::2]:9638",
+        )
+        first.until("both hosts are alive", lambda: count_alive(first) == count_alive(second) == 2)
         first.load("t/db")
         second.load("t/app", binds=["db:db.default"])
         assert (b.service("app") / "config" / "app.conf").read_text() == "db=fd00:7::1:7000\n"
 
 
-def test_an_address_that_comes_late_and_changes_is_followed(tmp_path: Path, wire: Cable) -> None:
-    """Other hosts never hear of a loopback address, and a service is restarted only when its own
-    files ask for it.
-    """
-    wire.give(1, "10.7.0.2/24")
-    a, b = root(tmp_path, 0), root(tmp_path, 1)
-    lay_package(a, "t/db/1/20260101000000", files=SELF)
+def test_late_and_changed_addresses_are_advertised_and_rendered(
+    tmp_path: Path, link: VethPair
+) -> None:
+    """Peers never see a loopback address, and the service is reconfigured without a restart."""
+    link.add_address(1, "10.7.0.2/24")
+    a, b = make_root(tmp_path, 0), make_root(tmp_path, 1)
+    lay_package(a, "t/db/1/20260101000000", files=DB_WITH_OWN_IP)
     rendered = a.service("db") / "config" / "db.conf"
     with (
-        supervised(b, "--no-mdns", within=wire.within(1)) as second,
-        supervised(a, "--no-mdns", "--peer=10.7.0.2", within=wire.within(0)) as first,
+        supervised(b, "--no-mdns", within=link.within(1)) as second,
+        supervised(a, "--no-mdns", "--peer=10.7.0.2", within=link.within(0)) as first,
     ):
 
-        def where() -> set[str]:
+        def list_addresses() -> set[str]:
             return {row["address"] for row in second.ask("ring members")["rows"]}
 
         assert "has no address" in first.ask("ring status")["alone"]
         pid = first.load("t/db")["pid"]
         assert rendered.read_text() == "127.0.0.1\n"
-        wire.give(0, "10.7.0.1/24")
-        second.until("it has come", lambda: living(second) == 2)
-        assert where() == {"10.7.0.2:9638", "10.7.0.1:9638"}
-        first.until("it is rendered", lambda: rendered.read_text() == "10.7.0.1\n")
-        wire.take(0, "10.7.0.1/24")
-        wire.give(0, "10.7.0.9/24")
+        link.add_address(0, "10.7.0.1/24")
+        second.until("the first host has joined", lambda: count_alive(second) == 2)
+        assert list_addresses() == {"10.7.0.2:9638", "10.7.0.1:9638"}
+        first.until("the address is rendered", lambda: rendered.read_text() == "10.7.0.1\n")
+        link.remove_address(0, "10.7.0.1/24")
+        link.add_address(0, "10.7.0.9/24")
         second.until(
-            "its new address is known",
-            lambda: where() == {"10.7.0.2:9638", "10.7.0.9:9638"} and living(second) == 2,
+            "the new address is known",
+            lambda: (
+                list_addresses() == {"10.7.0.2:9638", "10.7.0.9:9638"} and count_alive(second) == 2
+            ),
         )
-        first.until("it is rendered again", lambda: rendered.read_text() == "10.7.0.9\n")
+        first.until("the new address is rendered", lambda: rendered.read_text() == "10.7.0.9\n")
         assert first.row("db")["pid"] == pid

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Factories for census entries (members of a service group) and for a sample package with binds."""
 
 from __future__ import annotations
 
@@ -37,6 +37,7 @@ METADATA = Metadata(
 
 
 def place() -> PackageView:
+    """Return the sample package as templates see it."""
     return PackageView(
         metadata=METADATA,
         path=Path("/hab/pkgs/x"),

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Helpers for testing `CensusCache`, which derives service group membership from ring records."""
 
 from __future__ import annotations
 
@@ -11,12 +11,13 @@ from supervisor.model.groups.census_cache import CensusCache
 from tests.support.ring.records import ME, PEER, THIRD, fact, records_with
 
 
-def told(of: GroupMember, key: MemberKey, counter: int = 1) -> Record:
-    return fact(key, f"service/{of.group}", facts.encode_service_fact(of), counter)
+def told(member: GroupMember, key: MemberKey, counter: int = 1) -> Record:
+    """Return the signed record with which a host publishes one of its services."""
+    return fact(key, f"service/{member.group}", facts.encode_service_fact(member), counter)
 
 
 class Ring:
-    """Records, and what is believed of hosts."""
+    """A census cache together with its inputs: the ring's records and each host's health."""
 
     def __init__(self) -> None:
         self.records: Records = records_with()
@@ -28,4 +29,5 @@ class Ring:
         self.cache = CensusCache()
 
     def census(self, *own: GroupMember) -> Census:
+        """Refresh and return the census, given this host's own services."""
         return self.cache.refresh(own, ME.id, self.records, self.healths.get)

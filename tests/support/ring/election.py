@@ -1,5 +1,6 @@
-"""A service in leader topology on several supervisors of one ring, for tests of who leads and who
-elects.
+"""Helpers for testing leader election among real supervisors.
+
+The electors are the hosts that vote for the leader of the group `web.default`.
 """
 
 from __future__ import annotations
@@ -16,38 +17,41 @@ FILES = {
 
 
 def elect(hosts: Sequence[Supervised], electors: Sequence[Supervised]) -> None:
-    """All of these hosts run the service, these are the electors, and the first of them leads."""
+    """Run the service on all hosts, set the electors, and make the first elector the leader."""
     for host in hosts:
         lay_package(host.root, "t/web/1/20260101000000", files=FILES)
     first = electors[0]
-    first.ask("lease electorate", group=GROUP, hosts=[member(host) for host in electors])
+    first.ask("lease electorate", group=GROUP, hosts=[get_member_id(host) for host in electors])
     first.load("t/web", wait_s=0, topology="leader")
-    first.until("it leads", lambda: leads(first, first))
+    first.until("the first elector is the leader", lambda: leads(first, first))
     for host in hosts:
         if host is not first:
             host.load("t/web", wait_s=0, topology="leader")
-    first.until("all are ready", lambda: all(host.row("web")["state"] == "ready" for host in hosts))
+    first.until(
+        "all services are ready", lambda: all(host.row("web")["state"] == "ready" for host in hosts)
+    )
 
 
-def member(host: Supervised) -> str:
-    found: str = host.ask("sup status")["member_id"]
-    return found
+def get_member_id(host: Supervised) -> str:
+    member_id: str = host.ask("sup status")["member_id"]
+    return member_id
 
 
 def leads(host: Supervised, seen_by: Supervised) -> bool | None:
-    """Whether a host leads the group; None: none does."""
-    found = seen_by.ask("lease status", group=GROUP)["leader"]
-    return member(host)[:8] in found if found else None
+    """Return whether `seen_by` considers `host` the leader, or None if there is no leader."""
+    leader = seen_by.ask("lease status", group=GROUP)["leader"]
+    return get_member_id(host)[:8] in leader if leader else None
 
 
 def token(seen_by: Supervised) -> int | None:
-    found: int | None = seen_by.ask("lease status", group=GROUP)["token"]
-    return found
+    """Return the fencing token of the current lease."""
+    fencing_token: int | None = seen_by.ask("lease status", group=GROUP)["token"]
+    return fencing_token
 
 
 def are_electors(hosts: Sequence[Supervised], seen_by: Supervised) -> bool:
-    """Whether these hosts elect, and no others."""
+    """Return whether exactly these hosts are the electors."""
     names = [row["host"] for row in seen_by.ask("lease status", group=GROUP)["electors"]]
     return len(names) == len(hosts) and all(
-        any(member(host)[:8] in name for name in names) for host in hosts
+        any(get_member_id(host)[:8] in name for name in names) for host in hosts
     )

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Helpers for tests in which new hosts join a ring of real supervisors."""
 
 from __future__ import annotations
 
@@ -20,14 +20,15 @@ KEY = generate_ring_key("prod", "20260101000000")
 
 
 def port_of(host: Supervised) -> str:
-    found: str = host.ask("ring status")["address"]
-    return found
+    address: str = host.ask("ring status")["address"]
+    return address
 
 
 def member(path: Path, *options: str) -> AbstractContextManager[Supervised]:
+    """Return a context manager that runs a supervisor that already has the ring key."""
     root = Root(path)
     KeyCache(root.keys).store(KEY)
-    # the same after a restart
+    # Use a fixed port, so that the address survives a restart.
     return supervised(root, f"--listen-gossip=127.0.0.1:{free_port()}", *LOCAL[1:], *options)
 
 
@@ -37,17 +38,17 @@ def stead(host: Supervised, *arguments: str) -> subprocess.CompletedProcess[str]
     )
 
 
-def said(command: list[str], environ: dict[str, str], words: str) -> str:
-    """What a command writes until these words; then it is ended."""
+def said(command: list[str], environ: dict[str, str], expected: str) -> str:
+    """Run a command until its stderr contains `expected`, then terminate it and return stderr."""
     text = ""
     with subprocess.Popen(
         command, env={**os.environ, **environ}, stderr=subprocess.PIPE, text=True
     ) as process:
         assert process.stderr is not None
         try:
-            while words not in text:
+            while expected not in text:
                 line = process.stderr.readline()
-                assert line, f"it ended without {words!r}: {text}"
+                assert line, f"the command exited without printing {expected!r}: {text}"
                 text += line
         finally:
             process.terminate()

@@ -1,5 +1,7 @@
-"""A ring of many members for the pages: the tables of one member are filled with the signed
-announcements and facts of the others.
+"""Sample data for a large ring, as shown in the web UI.
+
+The other hosts do not run. Their signed announcements and records are inserted directly into one
+supervisor's tables.
 """
 
 from __future__ import annotations
@@ -22,47 +24,49 @@ from supervisor.monitoring.metrics.core.spans import SPANS
 from supervisor.monitoring.metrics.store import add_sample
 from tests.support.gateway.fake_host import FakeHost
 
-CLOSED = 1  # a page may ask a member: that stays on this machine, and is refused
+CLOSED_PORT = 1  # Requests from the UI to a fake member go to this closed loopback port.
 RELEASE = Ident.parse_full("t/web/1.0/20260101000000")
 
 
 def many_members(host: FakeHost, count: int, services: int, group_max: int = 1 << 30) -> None:
-    """So many other hosts with so many services each. One in fifty is unreachable, and on one in
-    twenty a service fails. `group_max`: further hosts are in other groups than `default`.
+    """Add `count` fake hosts that each run `services` services.
+
+    One host in 50 is unreachable, and one in 20 has a failing service. Hosts beyond the first
+    `group_max` are placed in groups other than `default`.
     """
     ring, now = host.ring.keyring.ring_id, clock.now()
     for number in range(count):
         key = MemberKey(number.to_bytes(32, "big"))
         name = f"web-{number}"
-        said = announce(
+        announcement = announce(
             key,
             ring=ring,
             generation=1,
             incarnation=0,
             session=bytes(8),
             host=f"127.1.{number >> 8}.{number & 255}",
-            port=CLOSED,
+            port=CLOSED_PORT,
             name=name,
         )
-        member = host.ring.members.admit(key.id, said, MemberHealth.ALIVE, now)
+        member = host.ring.members.admit(key.id, announcement, MemberHealth.ALIVE, now)
         assert member is not None
         sys = Sys(
             version="0.1.0",
             member_id=key.id.hex(),
-            ip=said.host,
+            ip=announcement.host,
             hostname=name,
             zone=f"eu-central-1{'abc'[number % 3]}",
         )
         group = f"cell-{number // group_max}" if number >= group_max else "default"
-        told, _ = encode_facts(
+        facts, _ = encode_facts(
             [
-                _service(sys, each, group, fails=each == 0 and number % 20 == 3)
-                for each in range(services)
+                _make_service(sys, index, group, fails=index == 0 and number % 20 == 3)
+                for index in range(services)
             ],
             sys,
             {},
         )
-        for kind, body in told.items():
+        for kind, body in facts.items():
             fact = sign_record(
                 key,
                 ring=ring,
@@ -75,7 +79,7 @@ def many_members(host: FakeHost, count: int, services: int, group_max: int = 1 <
             host.ring.members.set_health(member, MemberHealth.DEAD, 0, now - 600)
 
 
-def _service(sys: Sys, number: int, name: str, *, fails: bool) -> GroupMember:
+def _make_service(sys: Sys, number: int, name: str, *, fails: bool) -> GroupMember:
     state, health = ("crash-looping", "unknown") if fails else ("ready", "healthy")
     group = ServiceGroup(f"app-{number}", name)
     return GroupMember(
@@ -90,35 +94,36 @@ def _service(sys: Sys, number: int, name: str, *, fails: bool) -> GroupMember:
 
 
 def busy_figures(path: Path, groups: Sequence[str]) -> None:
-    """Figures in each step of all spans. The services have a memory leak, and had trouble ten
-    minutes ago.
+    """Write sample metrics for every step of every time span.
+
+    The services leak memory and had an incident ten minutes ago.
     """
-    chance, now = Random(1), clock.wall()
+    rng, now = Random(1), clock.wall()
     for span in reversed(SPANS.values()):
         for age in range(span.steps + 2, 0, -1):
-            trouble, requests = span.step_s == 60 and 9 <= age <= 12, chance.randrange(1500, 2400)
+            in_incident, requests = span.step_s == 60 and 9 <= age <= 12, rng.randrange(1500, 2400)
             web = {
                 "seconds": 60,
                 "requests": requests,
-                "errors": 40 * trouble,
-                "waited_s": requests * chance.uniform(0.02, 0.03) * (1 + 9 * trouble),
+                "errors": 40 * in_incident,
+                "waited_s": requests * rng.uniform(0.02, 0.03) * (1 + 9 * in_incident),
             }
             service = {
                 **web,
-                "processor_s": chance.uniform(10, 20),
+                "processor_s": rng.uniform(10, 20),
                 "memory": (400 - 8 * ((age - 12) % 40)) * MIB,
-                "restarts": trouble,
+                "restarts": in_incident,
             }
             host = {
                 **web,
-                "processor_s": chance.uniform(30, 70),
-                "memory": chance.uniform(2, 3) * GIB,
+                "processor_s": rng.uniform(30, 70),
+                "memory": rng.uniform(2, 3) * GIB,
                 "disk": 20 * GIB,
             }
             ring = {
                 "seconds": 60,
-                "serving": 12 - 3 * trouble,
-                "failing": 3 * trouble,
+                "serving": 12 - 3 * in_incident,
+                "failing": 3 * in_incident,
                 "unreachable": 0,
             }
             add_sample(

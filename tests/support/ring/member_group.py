@@ -1,5 +1,7 @@
-"""A few members in one test, without a simulator: effects are carried by hand, packets are values,
-time moves when the test says so.
+"""An in-memory network of gossip nodes for unit tests.
+
+A node returns effects, such as sending a datagram, which this module executes synchronously.
+Packets are passed as objects, and time only advances when a test calls `run`.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ def address_of(name: str) -> Address:
     return (f"10.0.0.{sum(name.encode()) % 250 + 1}", 9638)
 
 
-def words_of(
+def make_announcement(
     name: str,
     *,
     generation: int = 1,
@@ -46,6 +48,7 @@ def words_of(
     departing: bool = False,
     session: bytes = b"sessions",
 ) -> Announcement:
+    """Return the signed announcement with which the named member describes itself."""
     host, port = address_of(name)
     return announce(
         key_of(name),
@@ -60,7 +63,7 @@ def words_of(
     )
 
 
-def node_of(
+def make_node(
     name: str,
     *,
     generation: int = 1,
@@ -84,73 +87,74 @@ def node_of(
     )
 
 
-class Company:
-    """Nodes by name on one wire. `cut` drops datagrams and streams by (from, to) addresses; `told`
-    is every effect with its node's name.
+class NodeCluster:
+    """A set of named nodes on one network.
+
+    Set `is_blocked(source, destination)` to drop traffic. `effect_log` lists every effect with the
+    name of its node.
     """
 
     def __init__(self, *names: str, preset: Preset = LAN) -> None:
         self.now = 0.0
         self.preset = preset
         self.nodes: dict[str, Node] = {}
-        self.told: list[tuple[str, Effect]] = []
-        self.cut: Callable[[Address, Address], bool] = lambda _from, _to: False
+        self.effect_log: list[tuple[str, Effect]] = []
+        self.is_blocked: Callable[[Address, Address], bool] = lambda _from, _to: False
         self._queue: deque[Callable[[], None]] = deque()
-        self._ends: dict[tuple[str, int], tuple[str, int]] = {}
+        self._stream_peers: dict[tuple[str, int], tuple[str, int]] = {}
         for name in names:
             self.add(name)
         for node in self.nodes.values():
-            self.act(node, node.join([address_of(name) for name in names], self.now))
+            self.execute(node, node.join([address_of(name) for name in names], self.now))
 
     def add(self, name: str, node: Node | None = None) -> Node:
-        self.nodes[name] = node or node_of(name, preset=self.preset)
-        self.act(self.nodes[name], self.nodes[name].start(self.now))
+        self.nodes[name] = node or make_node(name, preset=self.preset)
+        self.execute(self.nodes[name], self.nodes[name].start(self.now))
         return self.nodes[name]
 
     def __getitem__(self, name: str) -> Node:
         return self.nodes[name]
 
     def name_of(self, node: Node) -> str:
-        return next(name for name, each in self.nodes.items() if each is node)
+        return next(name for name, candidate in self.nodes.items() if candidate is node)
 
-    def at(self, address: Address) -> str | None:
+    def find_name_at(self, address: Address) -> str | None:
+        """Return the name of the node with this address, if any."""
         return next(
             (name for name, node in self.nodes.items() if node.members.me.address == address), None
         )
 
-    def act(self, node: Node, effects: list[Effect]) -> list[Effect]:
-        """Carry out what a node asks for, and all that follows from it at this moment."""
+    def execute(self, node: Node, effects: list[Effect]) -> list[Effect]:
+        """Execute a node's effects and all effects that they trigger, without advancing time."""
         name = self.name_of(node)
         for effect in effects:
-            self.told.append((name, effect))
+            self.effect_log.append((name, effect))
             match effect:
                 case SendDatagram(to, data):
-                    self._later(
+                    self._queue_datagram(
                         node.members.me.address,
                         to,
-                        lambda there, data=data, name=name: self._receive(there, data, name),
+                        lambda peer, data=data, name=name: self._receive(peer, data, name),
                     )
                 case OpenStream(stream, to):
                     self._open(name, stream, to)
                 case WriteFrame(stream, data):
-                    self._to_the_other(
+                    self._queue_for_stream_peer(
                         name,
                         stream,
-                        lambda there, number, data=data: there.receive_frame(
-                            number, data, self.now
-                        ),
+                        lambda peer, number, data=data: peer.receive_frame(number, data, self.now),
                     )
                 case CloseStream(stream):
-                    self._to_the_other(
-                        name, stream, lambda there, number: there.on_stream_closed(number, self.now)
+                    self._queue_for_stream_peer(
+                        name, stream, lambda peer, number: peer.on_stream_closed(number, self.now)
                     )
         while self._queue:
             self._queue.popleft()()
         return effects
 
-    def _later(self, source: Address, to: Address, call: Callable[[str], None]) -> None:
-        name = self.at(to)
-        if name is not None and not self.cut(source, to):
+    def _queue_datagram(self, source: Address, to: Address, call: Callable[[str], None]) -> None:
+        name = self.find_name_at(to)
+        if name is not None and not self.is_blocked(source, to):
             self._queue.append(lambda: call(name))
 
     def _receive(self, name: str, data: Any, sender: str) -> None:
@@ -160,61 +164,65 @@ class Company:
                 if sender in self.nodes
                 else address_of(sender)
             )
-            self.act(self.nodes[name], self.nodes[name].receive(data, source, self.now))
+            self.execute(self.nodes[name], self.nodes[name].receive(data, source, self.now))
 
     def _open(self, name: str, stream: int, to: Address) -> None:
-        there = self.at(to)
+        peer = self.find_name_at(to)
         node = self.nodes[name]
         if (
-            there is None
-            or self.cut(node.members.me.address, to)
-            or self.cut(to, node.members.me.address)
+            peer is None
+            or self.is_blocked(node.members.me.address, to)
+            or self.is_blocked(to, node.members.me.address)
         ):
             self._queue.append(
-                lambda: self.act(node, node.on_stream_closed(stream, self.now)) and None
+                lambda: self.execute(node, node.on_stream_closed(stream, self.now)) and None
             )
             return
-        number, effects = self.nodes[there].accept_stream(node.members.me.address, self.now)
+        number, effects = self.nodes[peer].accept_stream(node.members.me.address, self.now)
         if number < 0:
             self._queue.append(
-                lambda: self.act(node, node.on_stream_closed(stream, self.now)) and None
+                lambda: self.execute(node, node.on_stream_closed(stream, self.now)) and None
             )
         else:
-            self._ends[name, stream], self._ends[there, number] = (there, number), (name, stream)
-            self._queue.append(
-                lambda: self.act(node, node.on_stream_opened(stream, self.now)) and None
+            self._stream_peers[name, stream], self._stream_peers[peer, number] = (
+                (peer, number),
+                (name, stream),
             )
-        self.act(self.nodes[there], effects)
+            self._queue.append(
+                lambda: self.execute(node, node.on_stream_opened(stream, self.now)) and None
+            )
+        self.execute(self.nodes[peer], effects)
 
-    def _to_the_other(
+    def _queue_for_stream_peer(
         self, name: str, stream: int, call: Callable[[Node, int], list[Effect]]
     ) -> None:
-        end = self._ends.get((name, stream))
+        end = self._stream_peers.get((name, stream))
         if end is not None and end[0] in self.nodes:
             self._queue.append(
-                lambda: self.act(self.nodes[end[0]], call(self.nodes[end[0]], end[1])) and None
+                lambda: self.execute(self.nodes[end[0]], call(self.nodes[end[0]], end[1])) and None
             )
 
     def run(self, seconds: float) -> None:
-        """Let time pass, a deadline at a time."""
+        """Advance time, ticking each node at its deadlines."""
         until = self.now + seconds
         while self.nodes:
-            node = min(self.nodes.values(), key=lambda each: each.deadline())
+            node = min(self.nodes.values(), key=lambda candidate: candidate.deadline())
             if node.deadline() > until:
                 break
             self.now = max(self.now, node.deadline())
-            self.act(node, node.tick(self.now))
+            self.execute(node, node.tick(self.now))
         self.now = until
 
     def views(self) -> dict[str, str]:
-        """Of each member, how it holds the others: `b+ c? d!` for alive, suspect, dead, departed as
-        `x`.
+        """Return each node's view of its peers, such as `b+ c?`.
+
+        The suffixes are `+` alive, `?` suspect, `!` dead and `x` departed.
         """
-        signs = "+?!x"
+        suffixes = "+?!x"
         return {
             name: " ".join(
                 sorted(
-                    f"{member.announcement.name}{signs[member.health]}"
+                    f"{member.announcement.name}{suffixes[member.health]}"
                     for member in node.members
                     if member is not node.members.me
                 )
@@ -223,8 +231,12 @@ class Company:
         }
 
     def effects(self, name: str, kind: type[Any]) -> list[Any]:
-        return [effect for by, effect in self.told if by == name and isinstance(effect, kind)]
+        return [
+            effect
+            for node_name, effect in self.effect_log
+            if node_name == name and isinstance(effect, kind)
+        ]
 
     def packets(self, name: str) -> list[Packet]:
-        # PlainCodec
+        # PlainCodec passes Packet objects instead of bytes.
         return [effect.data for effect in self.effects(name, SendDatagram)]  # type: ignore[misc]

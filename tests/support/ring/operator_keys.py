@@ -1,4 +1,4 @@
-"""SSH keys for the operators in tests."""
+"""Deterministic SSH keys for the operators who sign changes to a locked ring."""
 
 import hashlib
 
@@ -7,7 +7,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 
 def write_key(directory, name):
-    """Write the key pair that belongs to a name, and return its line for an operators file."""
+    """Write a key pair derived from `name`, and return its line for an operators file."""
     key = Ed25519PrivateKey.from_private_bytes(hashlib.sha256(name.encode()).digest())
     directory.mkdir(parents=True, exist_ok=True)
     path = directory / name
@@ -28,7 +28,7 @@ def write_key(directory, name):
 
 
 class People:
-    """The users of a test. Commands run with the home directory of the one who is logged in."""
+    """Test users, each with a home directory and an SSH key. `log_in` switches $HOME."""
 
     def __init__(self, directory, monkeypatch):
         self._directory, self._monkeypatch = directory, monkeypatch
@@ -43,7 +43,10 @@ class People:
         self._monkeypatch.setenv("HOME", str(self._directory / name))
 
     def write_file(self, *names, **settings):
-        """Write an operators file. `settings` holds the text before a key, by operator."""
+        """Write an operators file for the named users, and return its path.
+
+        `settings` maps a user to the options before that user's key. `extra` is appended as a line.
+        """
         lines = [f"{settings.get(name, '')} {self.get_line(name)}" for name in names]
         path = self._directory / "operators"
         path.write_text("\n".join([*lines, settings.get("extra", "")]))

@@ -1,4 +1,4 @@
-"""Two supervisors in one ring."""
+"""A context manager that runs two real supervisors in one ring."""
 
 from __future__ import annotations
 
@@ -13,22 +13,26 @@ from tests.support.supervisor.real_supervisor import Supervised, supervised
 
 @contextmanager
 def two_hosts(
-    folder: Path, lay: Callable[[Root], object]
+    directory: Path, install_packages: Callable[[Root], object]
 ) -> Iterator[tuple[Supervised, Supervised]]:
-    """`lay` installs packages under each root."""
-    first, second = free_port(), free_port()
-    roots = Root(folder / "one"), Root(folder / "two")
+    """Yield two connected supervisors. `install_packages` is first called with each root."""
+    first_port, second_port = free_port(), free_port()
+    roots = Root(directory / "one"), Root(directory / "two")
     for root in roots:
-        lay(root)
+        install_packages(root)
     options = ("--http-disable", "--network=local")
     with (
-        supervised(roots[0], f"--listen-gossip=127.0.0.1:{first}", *options) as one,
+        supervised(roots[0], f"--listen-gossip=127.0.0.1:{first_port}", *options) as one,
         supervised(
-            roots[1], f"--listen-gossip=127.0.0.1:{second}", f"--peer=127.0.0.1:{first}", *options
+            roots[1],
+            f"--listen-gossip=127.0.0.1:{second_port}",
+            f"--peer=127.0.0.1:{first_port}",
+            *options,
         ) as two,
     ):
         for host in (one, two):
             host.until(
-                "they know each other", lambda host=host: len(host.ask("ring members")["rows"]) == 2
+                "both hosts are ring members",
+                lambda host=host: len(host.ask("ring members")["rows"]) == 2,
             )
         yield one, two

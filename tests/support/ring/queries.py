@@ -12,8 +12,8 @@ OWN_PORTS = ("--listen-gossip=127.0.0.1:0", "--listen-http=127.0.0.1:0")
 
 
 def status(host: Supervised) -> dict[str, Any]:
-    found: dict[str, Any] = host.ask("ring status")
-    return found
+    response: dict[str, Any] = host.ask("ring status")
+    return response
 
 
 def journal(host: Supervised) -> list[dict[str, Any]]:

@@ -1,4 +1,7 @@
-"""DESCRIBE ME."""
+"""Helpers for running a ring of real supervisors on loopback.
+
+`DB` and `APP` are the files of two sample packages. `APP` binds to the port that `DB` exports.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ APP = {
 
 
 class Rack:
-    """Hosts that are told of the first one's address."""
+    """A set of named supervisors that all use the first supervisor as their peer."""
 
     def __init__(self, path: Path, stack: ExitStack, *, key: RingKey | None = KEY) -> None:
         self.path, self._stack, self._key = path, stack, key
@@ -46,10 +49,10 @@ class Rack:
         if self._key is not None:
             KeyCache(root.keys).store(self._key)
         port = self.ports.setdefault(name, free_port())
-        first = next(iter(self.ports.values()))
+        first_port = next(iter(self.ports.values()))
         options = [
             f"--listen-gossip=127.0.0.1:{port}",
-            f"--peer=127.0.0.1:{first}",
+            f"--peer=127.0.0.1:{first_port}",
             "--no-mdns",
             "--http-disable",
             "--network=local",
@@ -64,13 +67,14 @@ def rack(path: Path, **options: RingKey | None) -> Iterator[Rack]:
 
 
 def healths(host: Supervised) -> dict[str, str]:
-    """What a host believes of each member."""
+    """Return the health of each member as this host sees it, by member ID."""
     return {row["member"]: row["health"] for row in host.ask("ring members")["rows"]}
 
 
 def until_together(*hosts: Supervised) -> None:
+    """Wait until every host sees at least `len(hosts)` live members."""
     for host in hosts:
         host.until(
-            f"{len(hosts)} are alive",
+            f"{len(hosts)} members are alive",
             lambda host=host: list(healths(host).values()).count("alive") >= len(hosts),
         )

@@ -1,4 +1,7 @@
-"""A ring's records for tests of those who only read them: real ones, with keys that sign."""
+"""Factories for signed ring records, for testing code that reads them.
+
+A document is a record that any member can write. A fact is a record about its author.
+"""
 
 from __future__ import annotations
 
@@ -20,10 +23,10 @@ WEB = ServiceGroup("web", "default")
 
 
 def records_with(records: Iterable[Record] = ()) -> Records:
-    made = Records(RING)
+    store = Records(RING)
     for record in records:
-        assert made.merge(record), record.key
-    return made
+        assert store.merge(record), record.key
+    return store
 
 
 def put(
@@ -34,7 +37,7 @@ def put(
     revision: int | None = None,
     author: MemberKey = ME,
 ) -> Record:
-    """Write a document, as the ring does."""
+    """Write the next revision of a document, and return its record."""
     record = records.draft_document(key, body, expect=None, revision=revision, author=author)
     assert records.merge(record)
     return record
@@ -46,13 +49,15 @@ def config(
     *,
     group: ServiceGroup = WEB,
     revision: int | None = None,
-    **more: Any,
+    **fields: Any,
 ) -> Record:
-    body = encode({"text": text, "by": "ann@h1", "at": 1.5, "why": "because", **more})
+    """Write a service group's configuration document."""
+    body = encode({"text": text, "by": "ann@h1", "at": 1.5, "why": "because", **fields})
     return put(records, f"group/{group}/config", body, revision=revision)
 
 
 def fact(key: MemberKey, name: str, body: bytes | None, counter: int = 1) -> Record:
+    """Return a fact that is signed with the member's key."""
     return sign_record(
         key,
         ring=RING,
@@ -72,12 +77,13 @@ def member(
     *,
     hostname: str = "h1",
     serving: bool = True,
-    **more: Any,
+    **fields: Any,
 ) -> GroupMember:
+    """Return the census entry of a service on the host with this key."""
     return GroupMember(
         group=ServiceGroup(service, "default"),
         pkg=Ident("t", service, "1.0", "20260101000000"),
         sys=sys_of(key, hostname),
         serving=serving,
-        **more,
+        **fields,
     )

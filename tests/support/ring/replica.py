@@ -1,4 +1,4 @@
-"""A host's records with the production rules for writing and merging, but without a network."""
+"""An in-memory replica of the ring's records, for testing concurrent writes without a network."""
 
 from functools import cache
 
@@ -18,6 +18,8 @@ def make_key(name):
 
 
 class Replica:
+    """One host's record store, which uses the production code to write and merge."""
+
     def __init__(self, name):
         self.key = make_key(name)
         self.fallbacks = {}  # A disk also keeps the version before the current one.
@@ -61,6 +63,7 @@ class Replica:
         return record
 
     def write_as_older_version(self, key, fields):
+        """Write like an older Stead version, which does not record causal history."""
         body = None if fields is None else encode(fields)
         self.merge(self.records.draft_document(key, body, expect=None, author=self.key))
 
@@ -88,6 +91,7 @@ class Replica:
 
 
 def converge(*replicas, rng=None):
+    """Exchange records between all replicas until their digests match."""
     for _ in range(10):
         if len({replica.records.digest for replica in replicas}) == 1:
             return

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Helpers for running CLI commands against real supervisors in tests of secrets."""
 
 from __future__ import annotations
 
@@ -6,10 +6,14 @@ from tests.support import forked
 from tests.support.supervisor.real_supervisor import Supervised
 
 
-def stead(host: Supervised, *words: str, given: str = "", code: int = 0) -> str:
-    done = forked.stead(*words, f"--root={host.root.path}", stdin=given)
-    assert done.returncode == code, done.stderr
-    return done.stdout + done.stderr
+def stead(host: Supervised, *arguments: str, given: str = "", code: int = 0) -> str:
+    """Run `stead` on the host, check its exit code, and return stdout and stderr combined.
+
+    `given` is passed to the command's stdin.
+    """
+    result = forked.stead(*arguments, f"--root={host.root.path}", stdin=given)
+    assert result.returncode == code, result.stderr
+    return result.stdout + result.stderr
 
 
 def member(host: Supervised) -> str:

@@ -1,4 +1,8 @@
-"""What root on one member can write: forged documents of every type, with every kind of proof."""
+"""A simulated attacker with root access to one member of a locked ring.
+
+A locked ring only accepts documents with a proof of an operator's approval. This module forges
+documents of every type with every kind of proof, so that tests can check that they are rejected.
+"""
 
 from msgspec.structs import replace
 
@@ -39,7 +43,7 @@ RING_DOCUMENTS = (
 
 
 class StolenHost:
-    """The files of a member. `records` is its copy of the ring's documents."""
+    """Access to a member's key and files. `records` is its copy of the ring's documents."""
 
     def __init__(self, settings, ring):
         self._directory = settings.ring_state_dir

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A fake host for testing `AlarmReader`, which polls CloudWatch alarms during a rollout."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.rollouts.situations import CHANGE, IDS, NEW
 
 GROUP = CHANGE.group
 WITH_ALARMS = replace(CHANGE, policy=replace(CHANGE.policy, alarms=("errors", "gone")))
-ANSWER = {
+ALARM_RESPONSE = {
     "MetricAlarms": [
         {
             "AlarmName": "errors",
@@ -33,15 +33,19 @@ ANSWER = {
 
 
 class Place:
-    """A host of a group of two; `reader` is the member that polls."""
+    """A host in a two-member group, with a fake CloudWatch API.
+
+    `reader` is the ID of the member that should poll, and `me` is this host's ID.
+    """
 
     def __init__(self, reader: bytes = IDS[0], me: bytes = IDS[0]) -> None:
-        self.change: Rollout | None = WITH_ALARMS
+        self.rollout: Rollout | None = WITH_ALARMS
         self.calls = 0
         self.versions: dict[bytes, HostVersion] = {}
-        self.answer: Callable[[], dict[str, Any]] = lambda: ANSWER
+        self.get_response: Callable[[], dict[str, Any]] = lambda: ALARM_RESPONSE
         members = [
-            SimpleNamespace(sys=SimpleNamespace(member_id=each.hex())) for each in (reader, IDS[1])
+            SimpleNamespace(sys=SimpleNamespace(member_id=member_id.hex()))
+            for member_id in (reader, IDS[1])
         ]
         connection: Any = SimpleNamespace(call=self.call)
         host: Any = SimpleNamespace(
@@ -54,19 +58,20 @@ class Place:
             random_source=Random(1),
             clouds=Clouds({}, {"aws": AwsCloud(connection)}),
         )
-        observed: Any = SimpleNamespace(
-            get_rollout=lambda _: self.change,
+        rollouts: Any = SimpleNamespace(
+            get_rollout=lambda _: self.rollout,
             get_active_target=lambda _: NEW,
             get_supervisor_version=self.versions.get,
-            polling_member=lambda able: able[0].sys.member_id,
+            polling_member=lambda candidates: candidates[0].sys.member_id,
         )
-        self.reader = AlarmReader(host, observed)
+        self.reader = AlarmReader(host, rollouts)
 
     async def call(self, *_: str, **__: object) -> dict[str, Any]:
         self.calls += 1
-        return self.answer()
+        return self.get_response()
 
-    def look(self) -> RolloutAlarmReading | None:
+    def poll(self) -> RolloutAlarmReading | None:
+        """Run one polling cycle, and return the published alarm reading, if any."""
         asyncio.run(self.reader._read_alarms())
         body = self.reader.facts().get(f"alarms/{GROUP}")
         return RolloutAlarmReading.parse(body) if body is not None else None

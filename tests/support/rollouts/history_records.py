@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Factories for the rollouts and records that make up a service group's deployment history."""
 
 from __future__ import annotations
 
@@ -15,12 +15,16 @@ GROUP = ServiceGroup("web", "default")
 
 
 def state(number: int, config: int = 0) -> RolloutTarget:
+    """Return the rollout target for a release number and a configuration version."""
     return RolloutTarget(Ident.parse(f"t/web/1.0/{20260101000000 + number}"), config)
 
 
 def rollout(number: int, result: Result = Result.DONE, config: int = 0) -> list[Rollout]:
-    """Both revisions of the rollout to a release, from second 100 * number for 10 s."""
-    made = Rollout(
+    """Return the open and finished revisions of the rollout to release `number`.
+
+    The rollout starts at `100 * number` seconds and takes 10 seconds.
+    """
+    started = Rollout(
         group=GROUP,
         id=f"r{number}",
         target=state(number, config),
@@ -29,9 +33,12 @@ def rollout(number: int, result: Result = Result.DONE, config: int = 0) -> list[
         proposed_at=100.0 * number,
     )
     ended = replace(
-        made, revision_id=RevisionId(2 * number, b""), result=result, ended_at=made.proposed_at + 10
+        started,
+        revision_id=RevisionId(2 * number, b""),
+        result=result,
+        ended_at=started.proposed_at + 10,
     )
-    return [replace(made, revision_id=RevisionId(2 * number - 1, b"")), ended]
+    return [replace(started, revision_id=RevisionId(2 * number - 1, b"")), ended]
 
 
 def record(body: bytes) -> Record:

@@ -1,4 +1,8 @@
-"""A simulated supervisor among many hosts that exist only in its tables (fleet/many.py)."""
+"""Helpers for a simulated supervisor whose peers exist only in its tables.
+
+tests/support/ring/large_ring.py adds the fake peers. A fact is a record that a host publishes about
+itself.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 @contextmanager
 def without_gossip(root: Root) -> Iterator[Simulated]:
-    """It is in a ring, and sends nothing: it would find that the other hosts do not answer."""
+    """Run a simulated supervisor with probing disabled, so that its fake peers stay alive."""
     with (
         patch.multiple(Node, tick=lambda *_: [], deadline=lambda _: math.inf),
         simulated(root, in_ring=True) as host,
@@ -32,7 +36,7 @@ def key_of(number: int) -> MemberKey:
 
 
 def signed(host: Simulated, number: int, fact: str, body: bytes | None) -> Record:
-    """The next version of a fact of one of the other hosts."""
+    """Return the next signed version of a fake peer's fact."""
     records, name = host.inside.records, f"{fact_prefix(key_of(number).id)}{fact}"
     version = RecordVersion(
         1, before.version.minor + 1 if (before := records.get(name)) is not None else 1
@@ -43,7 +47,7 @@ def signed(host: Simulated, number: int, fact: str, body: bytes | None) -> Recor
 
 
 def tell(host: Simulated, fact: str, bodies: Iterable[bytes | None]) -> None:
-    """A fact of the first hosts, one body for each. Then some time passes."""
+    """Publish `bodies[n]` as a fact of fake peer n, and let the supervisor process the changes."""
     for number, body in enumerate(bodies):
         assert host.inside.records.merge(signed(host, number, fact, body))
     host.soon(host.inside.sync.notify_services_soon)

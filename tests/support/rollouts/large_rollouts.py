@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A factory for rollouts with many members."""
 
 from __future__ import annotations
 
@@ -12,15 +12,14 @@ from supervisor.cluster.rollout.core.document import (
 from tests.support.rollouts.situations import CHANGE
 
 
-def of(count: int) -> Rollout:
-    chance = Random(count)
+def make_large_rollout(count: int) -> Rollout:
+    """Return a reproducible rollout with `count` members that have EC2-style host names."""
+    rng = Random(count)
     names = (
-        f"ip-10-0-{chance.randrange(256)}-{chance.randrange(256)}.eu-central-1.compute.internal"
+        f"ip-10-0-{rng.randrange(256)}-{rng.randrange(256)}.eu-central-1.compute.internal"
         for _ in range(count)
     )
     return dataclasses.replace(
         CHANGE,
-        roster=tuple(
-            RosterEntry(chance.randbytes(16), name, chance.choice([0, 0, 7])) for name in names
-        ),
+        roster=tuple(RosterEntry(rng.randbytes(16), name, rng.choice([0, 0, 7])) for name in names),
     )

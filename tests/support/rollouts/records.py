@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A factory for the signed ring record that stores the sample group's rollout document."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.support.rollouts.situations import CHANGE
 KEY = MemberKey(bytes(32))
 
 
-def record(body: bytes | None) -> Record:
+def make_rollout_record(body: bytes | None) -> Record:
     return sign_record(
         KEY,
         ring=bytes(8),

@@ -1,8 +1,8 @@
-"""Random histories on a simulated supervisor, and restores to random moments of them.
+"""Randomized testing of point-in-time restores on a simulated supervisor.
 
-Commands, rollouts, histories and restores are the production code. The record to compare with is
-made each second from what the processes were started with, and from the routes of a web server.
-Restores become a part of the history.
+The harness makes random changes with the production code and records every second what each service
+runs and which domains route to it. It then restores a random second and compares the result with
+that recording. Restores become part of the history too.
 """
 
 from __future__ import annotations
@@ -18,34 +18,38 @@ from steadlib.errors import ConflictError, NotFoundError
 from supervisor.base import clock
 from tests.support.rollouts.restoring_supervisor import Running, Scene, scene
 
-ROLLING = {"api": "", "web": "api"}  # with what each is bound to
+ROLLING = {"api": "", "web": "api"}  # Maps each rolling service to the service that it binds to.
 NAMES = (*ROLLING, "cache")
 
 
 class History:
-    """`counts`: moments that were `restored`, of which `differed` from the present, and those
-    `refused` as in the middle of a change.
+    """A random sequence of changes and restores.
+
+    `counts` has the number of restores that succeeded (`restored`), that changed the state
+    (`differed`), and that were `refused` because a rollout was in progress at the target time.
     """
 
-    def __init__(self, made: Scene, seed: int) -> None:
-        self.made, self.host, self.chance, self.seed = made, made.host, Random(seed), seed
-        self.ran: dict[int, dict[str, Running]] = {}
-        self.busy: list[tuple[float, float]] = []  # from a command to the end of its rollouts
+    def __init__(self, harness: Scene, seed: int) -> None:
+        self.harness, self.host, self.rng, self.seed = harness, harness.host, Random(seed), seed
+        self.states_by_second: dict[int, dict[str, Running]] = {}
+        # Intervals from a command to the end of its rollouts.
+        self.busy_intervals: list[tuple[float, float]] = []
         self.number, self.counts = 1, Counter[str]()
         for name, binds in ROLLING.items():
-            made.load(name, binds=binds)
-        made.load("cache", strategy="none")
+            harness.load(name, binds=binds)
+        harness.load("cache", strategy="none")
         self.host.wait(3)
-        self.watch(3)
+        self.record_states(3)
 
-    def now(self) -> dict[str, Running]:
-        return {name: self.made.running(name) for name in NAMES}
+    def read_states(self) -> dict[str, Running]:
+        return {name: self.harness.running(name) for name in NAMES}
 
-    def watch(self, seconds: int) -> None:
+    def record_states(self, seconds: int) -> None:
+        """Advance time, and record the state of all services every second."""
         for _ in range(seconds):
             second = math.floor(clock.wall()) + 1
             self.host.wait(second - clock.wall())
-            self.ran[second] = self.now()
+            self.states_by_second[second] = self.read_states()
 
     def is_changing(self) -> bool:
         rollouts = self.host.inside.rollouts
@@ -56,11 +60,11 @@ class History:
         return any(change is not None and change.open for change in changes)
 
     def change(self) -> None:
-        """One change, which may fail, be replaced, cancelled or undone."""
-        made, began, name = self.made, clock.wall(), self.chance.choice([*ROLLING])
+        """Make one random change, which may fail or be superseded, aborted or rolled back."""
+        harness, began, name = self.harness, clock.wall(), self.rng.choice([*ROLLING])
         self.number += 1
-        word = f'word = "w{self.number}"\n'
-        kind = self.chance.choice(
+        config_text = f'word = "w{self.number}"\n'
+        kind = self.rng.choice(
             [
                 "release",
                 "release",
@@ -76,19 +80,19 @@ class History:
             ]
         )
         if kind in ("release", "both", "bad", "replaced", "aborted"):
-            more: dict[str, Any] = {
-                "both": {"body": word.encode()},
+            fields: dict[str, Any] = {
+                "both": {"body": config_text.encode()},
                 "bad": {"body": b"crash = true\n"},
             }.get(kind, {})
-            made.deploy(name, self.number, binds=ROLLING[name], wait_s=0, **more)
+            harness.deploy(name, self.number, binds=ROLLING[name], wait_s=0, **fields)
             if kind in ("replaced", "aborted"):
-                self.watch(1)
-                with suppress(ConflictError):  # it is over already
-                    made.configure(name, word, wait_s=0) if kind == "replaced" else self.host.ask(
-                        "deploy abort", group=name
-                    )
+                self.record_states(1)
+                with suppress(ConflictError):  # The rollout has already finished.
+                    harness.configure(
+                        name, config_text, wait_s=0
+                    ) if kind == "replaced" else self.host.ask("deploy abort", group=name)
         elif kind == "routes":
-            made.configure(name, f'web.domains = ["d{self.number}.example.org"]\n', wait_s=0)
+            harness.configure(name, f'web.domains = ["d{self.number}.example.org"]\n', wait_s=0)
         elif kind == "undone":
             # the last rollout is not done, or there is none
             with suppress(ConflictError, NotFoundError):
@@ -96,43 +100,48 @@ class History:
         elif kind == "kill":
             self.host.kill_supervisor()
         else:
-            made.configure("cache" if kind == "at once" else name, word)
+            harness.configure("cache" if kind == "at once" else name, config_text)
         while self.is_changing():
-            self.watch(1)
-        self.busy.append((began, clock.wall()))
-        self.watch(self.chance.randint(2, 6))
+            self.record_states(1)
+        self.busy_intervals.append((began, clock.wall()))
+        self.record_states(self.rng.randint(2, 6))
 
     def restore(self) -> None:
-        """To a random second of the record."""
-        second, before, began = self.chance.choice([*self.ran]), self.now(), clock.wall()
-        where = f"seed {self.seed}, second {second - min(self.ran)}"
+        """Restore a random recorded second, and check the resulting state."""
+        second, before, began = (
+            self.rng.choice([*self.states_by_second]),
+            self.read_states(),
+            clock.wall(),
+        )
+        context = f"seed {self.seed}, second {second - min(self.states_by_second)}"
         try:
-            self.made.restore(clock.format_timestamp(second), despite=True)
+            self.harness.restore(clock.format_timestamp(second), despite=True)
         except ConflictError as error:
             if "a rollout was in progress at that time" not in error.cause or not any(
-                start <= second <= end for start, end in self.busy
+                start <= second <= end for start, end in self.busy_intervals
             ):
-                raise AssertionError(f"{where}: {error}") from error
+                raise AssertionError(f"{context}: {error}") from error
             self.counts["refused"] += 1
             return
-        self.busy.append((began, clock.wall()))
-        self.watch(2)
-        assert self.now() == self.ran[second], (
-            f"{where}: {self.now()} instead of {self.ran[second]}"
+        self.busy_intervals.append((began, clock.wall()))
+        self.record_states(2)
+        assert self.read_states() == self.states_by_second[second], (
+            f"{context}: {self.read_states()} instead of {self.states_by_second[second]}"
         )
-        self.counts.update(restored=1, differed=before != self.ran[second])
+        self.counts.update(restored=1, differed=before != self.states_by_second[second])
 
 
 def restore_moments(path: Path, seed: int, *, changes: int, moments: int) -> Counter[str]:
-    """One history with so many changes first, and further ones between the restores.
-    AssertionError: one was not exact.
+    """Make `changes` random changes, then perform `moments` restores mixed with further changes.
+
+    Return the counts, or raise AssertionError if a restore is not exact.
     """
-    with scene(path, min_healthy_time="1s") as made:
-        history = History(made, seed)
+    with scene(path, min_healthy_time="1s") as harness:
+        history = History(harness, seed)
         for _ in range(changes):
             history.change()
         while history.counts["restored"] < moments:
             history.restore()
-            if history.chance.random() < 0.2:
+            if history.rng.random() < 0.2:
                 history.change()
         return history.counts

@@ -1,5 +1,6 @@
-"""A simulated supervisor that keeps histories and carries out restores, with what its processes
-run.
+"""A simulated supervisor for testing deployment history and point-in-time restores.
+
+Releases are identified by number. The test service has one observable setting, `word`.
 """
 
 from __future__ import annotations
@@ -24,9 +25,7 @@ from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 
 class Running(NamedTuple):
-    """What the process of a service was started with, and where requests go; no history has a part
-    in it.
-    """
+    """The release, `word` setting and domains of a service, observed independently of history."""
 
     release: int
     word: str
@@ -40,7 +39,7 @@ def ident(name: str, number: int) -> str:
 def lay(
     root: Root, name: str, number: int, *, binds: str = "", schema: dict[str, Any] | None = None
 ) -> str:
-    """Its process notes `RELEASE:WORD` when it starts."""
+    """Install a release whose process logs `RELEASE:WORD` at startup, and return its ident."""
     template = (
         f'{{"word": "{number}:{{{{cfg.word}}}}", "crash": {{{{toJson cfg.crash}}}}, "stubborn": '
         "false }\n"
@@ -61,6 +60,8 @@ def lay(
 
 
 class Scene:
+    """Shortcuts for loading, deploying, configuring and restoring services on one host."""
+
     def __init__(self, host: Simulated, min_healthy_time: str) -> None:
         self.host, self._policy = host, {"min_healthy_time": min_healthy_time, "deadline": "5s"}
 
@@ -95,21 +96,22 @@ class Scene:
         self.host.ask("config apply", group=name, body=text.encode(), **fields)
 
     def moment(self) -> str:
-        """A moment between two quiet seconds."""
+        """Return a timestamp to restore to, with idle time before and after it."""
         self.host.wait(3)
-        found = clock.format_timestamp(math.floor(clock.wall()))
+        timestamp = clock.format_timestamp(math.floor(clock.wall()))
         self.host.wait(1)
-        return found
+        return timestamp
 
     def difference(self, at: str, **fields: Any) -> dict[str, Any]:
-        """The rows by the name of their service."""
-        found = self.host.ask("deploy restore difference", at=at, **fields)
-        return {row["group"].partition(".")[0]: row for row in found["groups"]}
+        """Return the changes that a restore to `at` would make, by service name."""
+        response = self.host.ask("deploy restore difference", at=at, **fields)
+        return {row["group"].partition(".")[0]: row for row in response["groups"]}
 
     def restore(self, at: str = "", *, wait_s: float = 120, **fields: Any) -> Any:
         return self.host.ask("deploy restore", at=at, wait_s=wait_s, by="ann", **fields)
 
     def running(self, name: str) -> Running:
+        """Return what the service's latest process was started with."""
         notes = (self.host.root.service(name) / "data" / "notes").read_bytes()[-300:].decode()
         release, word = re.findall(r"start (\d+):(\S+) ", notes)[-1]
         inside = self.host.inside
@@ -131,7 +133,7 @@ def scene(
     min_healthy_time: str = "0s",
     **settings: Any,
 ) -> Iterator[Scene]:
-    """Without a depot no channel is followed."""
+    """Start the supervisor, and yield its harness. It only polls channels if `depot` is given."""
     channels = (
         [lambda host: ChannelPoller(host, host.rollouts, host.proposer)]
         if depot is not None

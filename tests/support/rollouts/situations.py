@@ -1,4 +1,7 @@
-"""A group of three in the middle of a change, to be put into any situation."""
+"""Builders for the inputs of `decide`, the function that chooses a member's next rollout action.
+
+The sample rollout moves three members, h1 to h3, from the base state `OLD` to the target `NEW`.
+"""
 
 from __future__ import annotations
 
@@ -26,17 +29,19 @@ OLD, NEW = (
 )
 OTHER = RolloutTarget(Ident("t", "web", "1.0", "20260101000009"), 0)
 IDS = [bytes([number]) * 16 for number in (1, 2, 3)]
-MARK = RevisionId(5, b"five")
+REVISION_ID = RevisionId(5, b"five")
 CHANGE = Rollout(
     group=ServiceGroup("web", "default"),
     id="x",
-    revision_id=MARK,
+    revision_id=REVISION_ID,
     target=NEW,
     base=OLD,
-    roster=tuple(RosterEntry(each, f"h{number}") for number, each in enumerate(IDS, start=1)),
+    roster=tuple(
+        RosterEntry(member_id, f"h{number}") for number, member_id in enumerate(IDS, start=1)
+    ),
     policy=Policy(min_healthy_s=3.0, deadline_s=20.0),
 )
-PLACES = {RunningState.BASE: OLD, RunningState.TARGET: NEW, RunningState.OTHER: OTHER}
+TARGETS_BY_STATE = {RunningState.BASE: OLD, RunningState.TARGET: NEW, RunningState.OTHER: OTHER}
 
 
 def report(
@@ -44,66 +49,78 @@ def report(
     *,
     at: RunningState | None = None,
     failed: bool = False,
-    mark: RevisionId = MARK,
+    revision_id: RevisionId = REVISION_ID,
     serving: bool = True,
-    because: str = "",
+    reason: str = "",
 ) -> MemberReport:
-    """Of a member that stands there; where its service is follows from the step, unless it is
-    said.
+    """Return the report of a member at `step`.
+
+    Its running state `at` defaults to match the step.
     """
-    place = at or (
+    running_state = at or (
         RunningState.TARGET
         if step in (RolloutStep.DONE, RolloutStep.FAILED_AFTERWARDS, RolloutStep.SWITCHING)
         else RunningState.BASE
     )
     return MemberReport(
-        revision_id=mark,
+        revision_id=revision_id,
         rollout_id="x",
         attempt=1,
         step=step,
-        running_state=place,
+        running_state=running_state,
         failed=failed,
         serving=serving,
-        reason=because,
+        reason=reason,
     )
 
 
-def me(
+def local_member(
     step: RolloutStep,
     *,
     number: int = 0,
     at: RunningState | None = None,
     failed: bool = False,
-    mark: RevisionId = MARK,
-    **more: Any,
+    revision_id: RevisionId = REVISION_ID,
+    **overrides: Any,
 ) -> MemberInputs:
-    """Member `number` (from 0), serving, with everything in place."""
-    said = report(step, at=at, failed=failed, mark=mark)
-    mine = LocalState(report=said, target=NEW, base=OLD, policy=CHANGE.policy)
+    """Return the inputs of the member at index `number`, which is serving and prepared by
+    default.
+    """
+    own_report = report(step, at=at, failed=failed, revision_id=revision_id)
+    local_state = LocalState(report=own_report, target=NEW, base=OLD, policy=CHANGE.policy)
     return MemberInputs(
         id=IDS[number],
-        local_state=mine,
-        running_state=PLACES[said.running_state],
+        local_state=local_state,
+        running_state=TARGETS_BY_STATE[own_report.running_state],
         **{
             "serving": True,
             "served_s": 1.0,
             "requested_preparation": NEW,
             "is_preparation_done": True,
-            **more,
+            **overrides,
         },
     )
 
 
 def view(*reports: MemberReport | None, health: dict[int, MemberHealth] | None = None) -> View:
-    """What is heard of all three, in the order of their turns; None: nothing."""
-    found = {each: said for each, said in zip(IDS, reports, strict=False) if said is not None}
+    """Return a view of the group from its members' reports, in roster order.
+
+    None stands for a missing report. `health` overrides members' health by index.
+    """
+    reports_by_id = {
+        member_id: member_report
+        for member_id, member_report in zip(IDS, reports, strict=False)
+        if member_report is not None
+    }
     healths = dict.fromkeys(IDS, MemberHealth.ALIVE) | {
-        IDS[number]: each for number, each in (health or {}).items()
+        IDS[number]: state for number, state in (health or {}).items()
     }
     return View(
-        reports=found,
+        reports=reports_by_id,
         health=healths,
-        unreachable_s={each: 99.0 for each, said in healths.items() if said is MemberHealth.DEAD},
+        unreachable_s={
+            member_id: 99.0 for member_id, state in healths.items() if state is MemberHealth.DEAD
+        },
     )
 
 
@@ -111,9 +128,15 @@ PREPARED, DONE = report(RolloutStep.PREPARED), report(RolloutStep.DONE)
 ALL_PREPARED = view(PREPARED, PREPARED, PREPARED)
 
 
-def decided(
-    who: MemberInputs, seen: View = ALL_PREPARED, change: Rollout | None = CHANGE, **changes: Any
+def decide_for(
+    member: MemberInputs,
+    group_view: View = ALL_PREPARED,
+    rollout: Rollout | None = CHANGE,
+    **overrides: Any,
 ) -> RolloutDecision:
+    """Return the member's decision, after applying `overrides` to the rollout's fields."""
     return decide(
-        replace(change, **changes) if change is not None and changes else change, who, seen
+        replace(rollout, **overrides) if rollout is not None and overrides else rollout,
+        member,
+        group_view,
     )

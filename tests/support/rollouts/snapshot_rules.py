@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A sample rollout with one member that is rolling back from a bad release to a good one."""
 
 from __future__ import annotations
 

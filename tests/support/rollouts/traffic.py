@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A factory for the HTTP response counters that a rollout's traffic check evaluates."""
 
 from __future__ import annotations
 
@@ -9,9 +9,13 @@ from supervisor.model.traffic.responses import (
 
 
 def from_one_client(requests, errors=0, *, bucket=0, latency_bucket=3):
-    def place(count, index):
+    """Return counters with all requests in one client bucket and one latency bucket."""
+
+    def fill_bucket(count, index):
         return (*ZEROS[:index], count, *ZEROS[index + 1 :])
 
     return Responses(
-        place(requests, bucket), place(errors, bucket), place(requests, latency_bucket)
+        fill_bucket(requests, bucket),
+        fill_bucket(errors, bucket),
+        fill_bucket(requests, latency_bucket),
     )

@@ -1,4 +1,4 @@
-"""Which member reads the alarms of a rollout, how often, and what it publishes."""
+"""Tests for `AlarmReader`: which member polls a rollout's cloud alarms, and what it publishes."""
 
 from __future__ import annotations
 
@@ -13,43 +13,42 @@ from tests.support.rollouts.alarms import WITH_ALARMS, Place
 from tests.support.rollouts.situations import IDS
 
 
-def test_one_member_reads_them_now_and_then_until_the_rollout_ends() -> None:
-    place = Place()
-    reading = place.look()
+def test_one_member_polls_alarms_periodically_until_the_rollout_ends() -> None:
+    host = Place()
+    reading = host.poll()
     assert reading is not None
-    assert [(each.name, each.state, each.since) for each in reading.alarms] == [
+    assert [(alarm.name, alarm.state, alarm.since) for alarm in reading.alarms] == [
         ("errors", AlarmState.ALARM, 50.0),
         ("gone", AlarmState.MISSING, 0.0),
     ]
-    assert place.look() == reading
-    assert place.calls == 1
-    place.change = replace(WITH_ALARMS, result=Result.DONE)
-    assert place.look() is None
-    other = Place(reader=IDS[2])
-    assert (other.look(), other.calls) == (None, 0)
+    assert host.poll() == reading
+    assert host.calls == 1
+    host.rollout = replace(WITH_ALARMS, result=Result.DONE)
+    assert host.poll() is None
+    other_host = Place(reader=IDS[2])
+    assert (other_host.poll(), other_host.calls) == (None, 0)
 
 
-def test_a_member_that_does_not_know_alarms_reads_none() -> None:
-    """The next one reads them."""
-    second = Place(me=IDS[1])
-    assert second.look() is None
-    second.versions[IDS[0]] = HostVersion("0.1.0", frozenset())
-    assert second.look() is not None
+def test_next_member_polls_if_the_first_does_not_support_alarms() -> None:
+    second_host = Place(me=IDS[1])
+    assert second_host.poll() is None
+    second_host.versions[IDS[0]] = HostVersion("0.1.0", frozenset())
+    assert second_host.poll() is not None
 
 
-def test_they_are_read_on_after_one_that_the_budget_bears() -> None:
-    """Otherwise no further turn would begin."""
-    place = Place()
-    place.change = replace(WITH_ALARMS, alarm_reason="alarm errors is in ALARM")
-    assert place.look() is not None
+def test_polling_continues_after_an_alarm_has_fired() -> None:
+    """Otherwise no further member could update when the failure budget covers the alarm."""
+    host = Place()
+    host.rollout = replace(WITH_ALARMS, alarm_reason="alarm errors is in ALARM")
+    assert host.poll() is not None
 
 
-def test_what_cannot_be_read_is_published() -> None:
-    def refuse() -> dict[str, Any]:
+def test_read_error_is_published() -> None:
+    def raise_unavailable() -> dict[str, Any]:
         raise UnavailableError("AWS cloudwatch:DescribeAlarms", "no answer")
 
-    place = Place()
-    place.answer = refuse
-    reading = place.look()
+    host = Place()
+    host.get_response = raise_unavailable
+    reading = host.poll()
     assert reading is not None
     assert "no answer" in reading.read_error

@@ -1,4 +1,8 @@
-"""A member that already fails with the old state is no evidence against the new one."""
+"""Tests for rollouts in a simulated group where some members are already crashing.
+
+A member that fails with the old release is no evidence against the new release. `word` is the test
+service's configuration setting.
+"""
 
 import pytest
 
@@ -62,7 +66,7 @@ def test_a_fix_succeeds_if_it_repairs_one_of_the_broken_members(fleet, position)
     name = get_rollout(fleet).roster[position].name
     host = next(host for host in fleet.hosts if host.name == name)
     records = host.inside.services["web"].records
-    fleet.step_until("it switches", lambda: str(records.current.choice.release) == release)
+    fleet.step_until("the host switches", lambda: str(records.current.choice.release) == release)
     host.holder.forget_told("web", "run")
     assert finish_rollout(fleet).result is Result.DONE
     assert host.serves(release=release)

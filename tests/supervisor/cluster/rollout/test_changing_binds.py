@@ -1,4 +1,7 @@
-"""Each release uses the binds that it declares, so binds change and roll back with a release."""
+"""Tests for releases that add or remove a bind (a dependency on another service group).
+
+Each release uses only the binds that it declares, so binds change and roll back with the release.
+"""
 
 from __future__ import annotations
 
@@ -89,6 +92,9 @@ def test_a_local_rollback_keeps_a_bind_that_was_added_in_advance(
     host.wait(15)
     host.load("t/web", force=True, binds=BINDS)
     depot.publish(WEB_2, files={**NEEDS_DB, "hooks/run": "#!/bin/sh\nexit 9\n"})
-    host.until("it is rolled back", lambda: host.row("web")["quarantined"] and serving(host) == WEB)
+    host.until(
+        "the release is rolled back",
+        lambda: host.row("web")["quarantined"] and serving(host) == WEB,
+    )
     depot.publish(WEB_3, files=NEEDS_DB)
     host.until("the fixed release serves", lambda: serving(host) == WEB_3)

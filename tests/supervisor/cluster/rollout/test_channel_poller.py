@@ -1,4 +1,4 @@
-"""What a group reports when its depot is unreachable."""
+"""Tests for `ChannelPoller`, which polls the depot for a service group's new releases."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ def test_only_a_depot_that_is_in_use_is_reported_as_unreachable(
 ) -> None:
     responses = [Ident.parse(WEB)] if depot == "at the default address" else []
 
-    async def head(*_: object, **__: object) -> Ident:
+    async def poll_latest(*_: object, **__: object) -> Ident:
         if not responses:
             raise UnavailableError("depot", "connection refused")
         return responses.pop()
 
-    async def doubts_about(*_: object) -> str:
+    async def check_channel(*_: object) -> str:
         return ""
 
-    monkeypatch.setattr(Depots, "poll_latest", head)
-    monkeypatch.setattr(Depots, "check_channel", doubts_about)
+    monkeypatch.setattr(Depots, "poll_latest", poll_latest)
+    monkeypatch.setattr(Depots, "check_channel", check_channel)
     monkeypatch.delenv("HAB_BLDR_URL", raising=False)
     monkeypatch.setenv(
         "STEAD_DEPOT_URL", "http://depot.test" if depot == "in the environment" else ""

@@ -1,6 +1,7 @@
-"""Whatever another member writes into the ring: it is understood, or refused as input. Anything
-else would end every supervisor that reads it, and again after each restart, since documents are on
-disk.
+"""Mutation tests for the records that a supervisor receives from other ring members.
+
+Each record must be parsed or rejected with an InputError. Any other exception would crash every
+supervisor that reads the record, and again after each restart, because records are stored on disk.
 """
 
 from __future__ import annotations
@@ -36,18 +37,18 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.spec.update_policy import read as read_policy
 from supervisor.model.spec.windows import explain_closed_windows
 from tests.support.ring import records
-from tests.support.rollouts.foreign_records import record
-from tests.support.rollouts.situations import CHANGE, IDS, NEW, decided, me, report
+from tests.support.rollouts.foreign_records import make_unsigned_record
+from tests.support.rollouts.situations import CHANGE, IDS, NEW, decide_for, local_member, report
 
 GROUP = ServiceGroup("web", "default")
-FULL = {
+POLICY_FIELDS = {
     "windows": ["mon-fri 09:00-17:00 Europe/Berlin"],
     "absent": "skip-after 10m up to 10%",
     "max_unavailable": "25%",
     "canary": 1,
 }
-POLICY = read_policy(FULL, "policy")
-WHOLE = replace(
+POLICY = read_policy(POLICY_FIELDS, "policy")
+FULL_ROLLOUT = replace(
     CHANGE,
     policy=POLICY,
     skipped=(RolloutOutcome(bytes(16), "h9", "absent", "silent"),),
@@ -55,7 +56,7 @@ WHOLE = replace(
     if NEW.release is not None
     else (),
 )
-NASTY: tuple[Any, ...] = (
+EDGE_CASES: tuple[Any, ...] = (
     *(
         None,
         True,
@@ -96,9 +97,9 @@ NASTY: tuple[Any, ...] = (
 )
 
 
-def read_change(body: bytes) -> None:
-    """As a member decides by it, and as people are shown it."""
-    change = document.read(record(document.key_of(GROUP), body), GROUP)
+def read_rollout(body: bytes) -> None:
+    """Parse a rollout document, and run the decision and status code on it."""
+    rollout = document.read(make_unsigned_record(document.key_of(GROUP), body), GROUP)
     for step in RolloutStep:
         for view in (
             View(health=dict.fromkeys(IDS, MemberHealth.ALIVE)),
@@ -107,52 +108,54 @@ def read_change(body: bytes) -> None:
             ),
         ):
             decide(
-                change,
-                me(
+                rollout,
+                local_member(
                     step,
-                    mark=change.revision_id,
-                    turn_blocked_reason=explain_closed_windows(change.policy.windows, 1.7e9),
+                    revision_id=rollout.revision_id,
+                    turn_blocked_reason=explain_closed_windows(rollout.policy.windows, 1.7e9),
                 ),
                 view,
             )
-    stands = status.assess_rollout(change, View(), 10.0)
-    status.build_event(change, View(), stands)
-    change.policy.describe()
-    status.build_member_rows(change, View())
-    status.build_history([change], clock.format_timestamp)
+    assessment = status.assess_rollout(rollout, View(), 10.0)
+    status.build_event(rollout, View(), assessment)
+    rollout.policy.describe()
+    status.build_member_rows(rollout, View())
+    status.build_history([rollout], clock.format_timestamp)
     assert [
         clock.format_timestamp(at)
         for at in (
-            change.proposed_at,
-            change.ended_at,
-            *(bad.quarantined_at for bad in change.quarantine),
+            rollout.proposed_at,
+            rollout.ended_at,
+            *(bad.quarantined_at for bad in rollout.quarantine),
         )
     ]
-    change.body()
+    rollout.body()
 
 
 def read_report(body: bytes) -> None:
-    said = MemberReport.parse(body, "report")
-    decided(
-        me(RolloutStep.PREPARED), View(reports={IDS[1]: said}, health={IDS[1]: MemberHealth.ALIVE})
+    member_report = MemberReport.parse(body, "report")
+    decide_for(
+        local_member(RolloutStep.PREPARED),
+        View(reports={IDS[1]: member_report}, health={IDS[1]: MemberHealth.ALIVE}),
     )
-    status.build_member_rows(CHANGE, View(reports={IDS[1]: said}))
+    status.build_member_rows(CHANGE, View(reports={IDS[1]: member_report}))
 
 
 def read_member(body: bytes) -> None:
-    found = facts.parse_service_fact(
-        record(f"member/{records.PEER.id.hex()}/service/{GROUP}", body)
+    member = facts.parse_service_fact(
+        make_unsigned_record(f"member/{records.PEER.id.hex()}/service/{GROUP}", body)
     )
-    if found.policy is not None:
-        explain_closed_windows(found.policy.windows, 1.7e9)
+    if member.policy is not None:
+        explain_closed_windows(member.policy.windows, 1.7e9)
 
 
 def read_snapshot(body: bytes) -> None:
-    """And what an elector makes of it can be read by the others: else it would have no vote any
-    more.
+    """Parse a peer's lease snapshot, and check that the resulting local state round-trips.
+
+    An elector whose state cannot be parsed by its peers would lose its vote.
     """
-    said, lease = (
-        documents.read_snapshot(record("x", body)),
+    snapshot, lease = (
+        documents.read_snapshot(make_unsigned_record("x", body)),
         Lease(
             IDS[0], Electorate(1, tuple(IDS)), promised=0, now=0.0, rng=random.Random(1), fresh=True
         ),
@@ -160,32 +163,34 @@ def read_snapshot(body: bytes) -> None:
     for second in range(60):
         lease.update(
             float(second),
-            {IDS[1]: said} if said is not None else {},
+            {IDS[1]: snapshot} if snapshot is not None else {},
             LeaseOrders(),
             suitability=0,
             alive=frozenset(IDS),
         )
         assert (
-            documents.read_snapshot(record("x", documents.encode_snapshot(lease.state)))
+            documents.read_snapshot(
+                make_unsigned_record("x", documents.encode_snapshot(lease.state))
+            )
             == lease.state
         )
 
 
 def read_freeze(body: bytes) -> None:
-    class Shelf:
+    class FakeRecords:
         def get(self, key: str) -> Record:
-            return record(key, body)
+            return make_unsigned_record(key, body)
 
-    freeze.describe_freeze(Shelf(), GROUP, 1.7e9)  # type: ignore[arg-type]  all that is asked of it
+    freeze.describe_freeze(FakeRecords(), GROUP, 1.7e9)  # type: ignore[arg-type]  # Only get() is used.
 
 
 KINDS: dict[str, tuple[bytes, Callable[[bytes], None]]] = {
-    "change": (WHOLE.body(), read_change),
+    "change": (FULL_ROLLOUT.body(), read_rollout),
     "change that is over": (
-        replace(WHOLE, mode=Mode.UNDO)
+        replace(FULL_ROLLOUT, mode=Mode.UNDO)
         .with_result(Result.DONE, [RolloutOutcome(IDS[0], "h1", "done", "")])
         .body(),
-        read_change,
+        read_rollout,
     ),
     "report": (report(RolloutStep.DONE).body(), read_report),
     "member": (
@@ -202,8 +207,8 @@ KINDS: dict[str, tuple[bytes, Callable[[bytes], None]]] = {
 }
 
 
-def places(value: Any, at: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
-    """Of everything in a body."""
+def iter_paths(value: Any, at: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
+    """Yield the path of every nested value."""
     yield at
     for key, item in (
         value.items()
@@ -212,41 +217,41 @@ def places(value: Any, at: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
         if isinstance(value, list)
         else ()
     ):
-        yield from places(item, (*at, key))
+        yield from iter_paths(item, (*at, key))
 
 
-def with_other(value: Any, place: tuple[Any, ...], new: Any) -> Any:
-    if not place:
+def replace_at(value: Any, path: tuple[Any, ...], new: Any) -> Any:
+    """Return a copy of `value` with the item at `path` replaced."""
+    if not path:
         return new
-    made = copy.deepcopy(value)
-    inner = made
-    for key in place[:-1]:
+    mutated = copy.deepcopy(value)
+    inner = mutated
+    for key in path[:-1]:
         inner = inner[key]
-    inner[place[-1]] = new
-    return made
+    inner[path[-1]] = new
+    return mutated
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
-def test_no_value_in_a_foreign_body_ends_a_supervisor(kind: str) -> None:
-    """Each value of a body replaced by some of those that have broken something somewhere."""
-    replace_each(kind, 6)
+def test_sampled_edge_case_values_raise_only_input_errors(kind: str) -> None:
+    mutate_each_field(kind, 6)
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_nor_does_any_other_value() -> None:
-    """Each by all of them."""
+def test_all_edge_case_values_raise_only_input_errors() -> None:
     for kind in KINDS:
-        replace_each(kind, len(NASTY))
+        mutate_each_field(kind, len(EDGE_CASES))
 
 
-def replace_each(kind: str, count: int) -> None:
+def mutate_each_field(kind: str, count: int) -> None:
+    """Replace each field of a record with `count` edge-case values, and read each result."""
     body, read = KINDS[kind]
     read(body)
     value = decode(body, thing=kind)
-    generator = random.Random(1)
-    for place in places(value):
-        for nasty in generator.sample(NASTY, count):
+    rng = random.Random(1)
+    for path in iter_paths(value):
+        for edge_case in rng.sample(EDGE_CASES, count):
             with suppress(InputError):
-                read(encode(with_other(value, place, nasty)))
+                read(encode(replace_at(value, path, edge_case)))

@@ -1,4 +1,7 @@
-"""A project's new instance passes the whole health-check period, with or without a warm-up."""
+"""Tests that an interrupted warm-up never shortens a project's health-check period.
+
+During the warm-up, the new instance runs next to the old one but receives no requests yet.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +60,7 @@ def await_result(host: Simulated) -> str:
     return str(host.ask("deploy status", group="web.default")["result"])
 
 
-def measure_new_instance(host: Simulated) -> float:
+def measure_new_instance_uptime(host: Simulated) -> float:
     """Return for how long the last instance had been running when the rollout succeeded."""
     assert await_result(host) == "done"
     assert serving(host) == WEB_2
@@ -66,7 +69,7 @@ def measure_new_instance(host: Simulated) -> float:
 
 def test_the_warm_up_is_part_of_the_period(host: Simulated) -> None:
     deploy(host)
-    assert 100 <= measure_new_instance(host) <= 103
+    assert 100 <= measure_new_instance_uptime(host) <= 103
 
 
 @pytest.mark.parametrize("after_s", [8, 85])
@@ -86,7 +89,7 @@ def test_an_interruption_does_not_shorten_the_period(
     if is_serving_instance_killed:
         assert await_result(host) == "rolled back"
     else:
-        assert measure_new_instance(host) >= 100
+        assert measure_new_instance_uptime(host) >= 100
 
 
 def test_without_memory_for_two_instances_the_new_one_serves_the_whole_period(
@@ -94,18 +97,18 @@ def test_without_memory_for_two_instances_the_new_one_serves_the_whole_period(
 ) -> None:
     monkeypatch.setattr(memory, "check_memory", lambda *_: "no memory for a second instance")
     deploy(host)
-    assert measure_new_instance(host) >= 100
+    assert measure_new_instance_uptime(host) >= 100
 
 
-@pytest.mark.parametrize("cuts", [1, 2])
-def test_a_host_that_boots_during_a_warm_up_keeps_a_bad_release_from_its_users(
-    host: Simulated, cuts: int
+@pytest.mark.parametrize("power_cuts", [1, 2])
+def test_reboot_during_a_warm_up_never_exposes_a_bad_release(
+    host: Simulated, power_cuts: int
 ) -> None:
     crashes_late = Program(code=1, after_s=62)
-    host.does("web", "run", crashes_late, *[RUNS] * cuts, crashes_late, RUNS)
+    host.does("web", "run", crashes_late, *[RUNS] * power_cuts, crashes_late, RUNS)
     deploy(host)
     host.wait(8)
-    for _ in range(cuts):
+    for _ in range(power_cuts):
         host.cut_power()
         host.until("a process runs", host.holder.running)
     served = set()
@@ -116,7 +119,7 @@ def test_a_host_that_boots_during_a_warm_up_keeps_a_bad_release_from_its_users(
     assert await_result(host) == "rolled back"
 
 
-def test_a_host_that_boots_during_a_warm_up_starts_the_configuration_that_was_serving(
+def test_reboot_during_a_warm_up_starts_the_previous_configuration(
     host: Simulated,
 ) -> None:
     host.stead(
@@ -146,16 +149,16 @@ def test_the_rollout_continues_if_the_old_release_does_not_start_after_the_boot(
     deploy(host)
     host.wait(8)
     host.cut_power()
-    assert measure_new_instance(host) >= 100
+    assert measure_new_instance_uptime(host) >= 100
 
 
-def test_without_the_option_the_period_begins_after_the_warm_up(host: Simulated) -> None:
+def test_period_starts_after_the_warm_up_by_default(host: Simulated) -> None:
     host.ask("deploy start", group="web.default", release=WEB_2)
-    assert measure_new_instance(host) >= 170
+    assert measure_new_instance_uptime(host) >= 170
 
 
 def test_the_warm_up_of_an_earlier_rollout_does_not_count(host: Simulated) -> None:
     deploy(host)
-    before_s = measure_new_instance(host)
+    before_s = measure_new_instance_uptime(host)
     deploy(host)
-    assert measure_new_instance(host) >= before_s + 100
+    assert measure_new_instance_uptime(host) >= before_s + 100

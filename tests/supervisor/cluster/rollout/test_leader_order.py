@@ -1,4 +1,7 @@
-"""Followers are updated before the leader, which hands over before it stops."""
+"""Tests for the update order in a service group that has a leader.
+
+Followers are updated first. The leader hands over its lease before it stops.
+"""
 
 import pytest
 
@@ -26,7 +29,7 @@ def fleet(tmp_path, request):
 
 @pytest.fixture
 def stops(fleet):
-    """Each host that has stopped its service, with the leader at that moment."""
+    """Record a (host, current leader) pair each time a host stops its service."""
     stops = []
     fleet.on_stop.append(lambda process: stops.append((process.host, find_leader(fleet))))
     return stops

@@ -1,4 +1,4 @@
-"""The hosts that a rollout has left out reach every reader of its result."""
+"""Tests for storing and displaying the hosts that a rollout left out, such as stopped ones."""
 
 from dataclasses import replace
 
@@ -16,12 +16,12 @@ from tests.support.ring.records import PEER, fact
 GROUP = ServiceGroup("web", "default")
 
 
-def store(rollout):
+def round_trip(rollout):
     return document.read(fact(PEER, "any", rollout.body()), GROUP)
 
 
 @pytest.mark.parametrize("size", [1, ROLLOUT_LEGACY_MEMBERS_MAX + 1])
-def test_only_a_finished_rollout_stores_them_and_their_number_is_limited(size):
+def test_finished_rollout_stores_a_limited_number_of_left_out_hosts(size):
     ids = [number.to_bytes(16) for number in range(size + 100)]
     left_out = tuple(
         RolloutOutcome(key, "idle", document.LEFT_OUT, "stopped") for key in ids[size:]
@@ -30,12 +30,15 @@ def test_only_a_finished_rollout_stores_them_and_their_number_is_limited(size):
     rollout = Rollout(
         group=GROUP, id="1", target=ANY_STATE, base=ANY_STATE, roster=roster, left_out=left_out
     )
-    assert store(rollout).left_out == ()
-    assert store(store(replace(rollout, result=Result.DONE))).unnamed_count == 36
-    assert store(replace(rollout, result=Result.DONE)).left_out == left_out[: document.LEFT_OUT_MAX]
+    assert round_trip(rollout).left_out == ()
+    assert round_trip(round_trip(replace(rollout, result=Result.DONE))).unnamed_count == 36
+    assert (
+        round_trip(replace(rollout, result=Result.DONE)).left_out
+        == left_out[: document.LEFT_OUT_MAX]
+    )
 
 
-def test_a_project_command_shows_them_although_it_hides_other_messages(capsys):
+def test_project_progress_shows_left_out_hosts_but_hides_other_warnings(capsys):
     with show_progress() as show:
         show(warning("web2"))
         show(warning("web3", left_out=("web3",)))

@@ -1,4 +1,4 @@
-"""The preparation for a rollout, on a simulated supervisor."""
+"""Tests for a rollout's preparation phase, in which members fetch the release and configuration."""
 
 from __future__ import annotations
 
@@ -11,19 +11,23 @@ from tests.support.rollouts.restoring_supervisor import Running, scene
 
 
 @pytest.mark.simulation
-def test_a_rollout_whose_configuration_never_arrives_ends(tmp_path: Path) -> None:
-    """The rollout has reached the ring, and its host was lost before the configuration did. The
-    command can then be repeated.
+def test_rollout_is_rolled_back_if_its_configuration_never_arrives(tmp_path: Path) -> None:
+    """The proposing host was lost after it replicated the rollout but before it replicated the
+    configuration.
+
+    Repeating the command must succeed.
     """
-    with scene(tmp_path) as made:
-        made.load("api")
+    with scene(tmp_path) as harness:
+        harness.load("api")
         with patch("supervisor.api.commands.deploy_request.store_for_release", return_value=1):
-            made.deploy("api", 2, body=b'word = "new"', wait_s=0)
-        made.host.wait(60)
-        assert made.host.ask("deploy status", group="api")["open"], "it may still arrive"
-        made.host.wait(400)
-        found = made.host.ask("deploy status", group="api")
-        assert (found["result"], made.running("api")) == ("rolled back", Running(1, "first"))
-        assert "configuration 1 was not received" in found["because"]
-        made.deploy("api", 2, body=b'word = "new"', despite=True)
-        assert made.running("api") == Running(2, "new")
+            harness.deploy("api", 2, body=b'word = "new"', wait_s=0)
+        harness.host.wait(60)
+        assert harness.host.ask("deploy status", group="api")["open"], (
+            "the configuration may still arrive"
+        )
+        harness.host.wait(400)
+        status = harness.host.ask("deploy status", group="api")
+        assert (status["result"], harness.running("api")) == ("rolled back", Running(1, "first"))
+        assert "configuration 1 was not received" in status["because"]
+        harness.deploy("api", 2, body=b'word = "new"', despite=True)
+        assert harness.running("api") == Running(2, "new")

@@ -1,4 +1,4 @@
-"""Requests that wait until a rollout has gone back."""
+"""Tests for `QueuedRequest`, a rollout request that waits for a rollback to finish."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.queued_request import QueuedRequest, key_of, read, start_delay_s
 from supervisor.gossip.record_types import classify_key
 from supervisor.model.spec.spec import ServiceGroup
-from tests.support.rollouts.foreign_records import record
+from tests.support.rollouts.foreign_records import make_unsigned_record
 from tests.support.rollouts.situations import (
     CHANGE,
     IDS,
@@ -37,35 +37,35 @@ REQUEST = QueuedRequest(
     requested_at=5.0,
     despite_quarantine=True,
 )
-FAILED = report(RolloutStep.FAILED_AFTERWARDS, failed=True, because="it crashed", serving=False)
+FAILED = report(RolloutStep.FAILED_AFTERWARDS, failed=True, reason="it crashed", serving=False)
 
 
 @pytest.mark.parametrize("policy", [None, CHANGE.policy])
-def test_a_request_is_read_as_it_was_written(policy: object) -> None:
+def test_request_round_trips_and_invalid_data_parses_as_none(policy: object) -> None:
     request = replace(REQUEST, policy=policy)
-    assert read(record(key_of(GROUP), request.body())) == request
+    assert read(make_unsigned_record(key_of(GROUP), request.body())) == request
     for body in (b"", b"\\x80", REQUEST.body()[:-4]):
-        assert read(record(key_of(GROUP), body)) is None
+        assert read(make_unsigned_record(key_of(GROUP), body)) is None
     assert read(None) is None
 
 
-def test_a_long_name_of_a_group_has_a_key_too() -> None:
-    """The released versions accept it."""
-    long = ServiceGroup("w" * 100, "d" * 100)
-    assert classify_key(key_of(long)) is not None
+def test_long_group_name_produces_a_valid_record_key() -> None:
+    """Released Stead versions must accept the key."""
+    long_group = ServiceGroup("w" * 100, "d" * 100)
+    assert classify_key(key_of(long_group)) is not None
     assert key_of(GROUP) == "ring/next/web.default"
 
 
-def test_a_second_request_joins_the_first() -> None:
-    """Whoever waits for the first one waits for both."""
-    both = replace(
+def test_second_request_is_merged_into_the_first() -> None:
+    """The merged request keeps the first ID, so a client that waits for that ID waits for both."""
+    merged = replace(
         REQUEST,
         id="def",
         target=RolloutTarget(NEW.release, None),
         despite_quarantine=False,
         urgent=True,
     ).merged_with(REQUEST)
-    assert (both.id, both.target, both.urgent, both.despite_quarantine) == (
+    assert (merged.id, merged.target, merged.urgent, merged.despite_quarantine) == (
         "abc",
         RolloutTarget(NEW.release, 7),
         True,
@@ -74,35 +74,38 @@ def test_a_second_request_joins_the_first() -> None:
     assert REQUEST.merged_with(None) == REQUEST
 
 
-def test_its_author_starts_it_and_another_host_if_that_is_lost() -> None:
-    """In the same order everywhere."""
+def test_author_starts_the_request_first_and_other_hosts_are_fallbacks() -> None:
+    """All hosts compute the same order."""
     first, second, third = IDS
-    assert [start_delay_s(each, second, set(IDS)) for each in IDS] == [5.0, 0.0, 10.0]
-    assert [start_delay_s(each, second, {first, third}) for each in (first, third)] == [0.0, 5.0]
+    assert [start_delay_s(member_id, second, set(IDS)) for member_id in IDS] == [5.0, 0.0, 10.0]
+    assert [start_delay_s(member_id, second, {first, third}) for member_id in (first, third)] == [
+        0.0,
+        5.0,
+    ]
 
 
-def test_after_the_way_back_the_failed_release_is_in_quarantine() -> None:
-    """So a request for it is refused at once."""
+def test_predicted_rollback_result_quarantines_the_failed_release() -> None:
+    """A request for that release can therefore be refused immediately."""
     ended = predict_rollback_result(CHANGE, view(FAILED, PREPARED, PREPARED), wall_s=9.0)
     assert (ended.result, ended.desired) == (Result.ROLLED_BACK, OLD)
     assert ended.find_quarantine_entry(NEW.release) is not None
 
 
-def test_no_command_cancels_a_way_back() -> None:
-    """It may become an abort, or lose a member."""
-    back = dataclasses.replace(CHANGE, mode=Mode.BACK)
-    refuse_to_cancel(CHANGE, back)
-    refuse_to_cancel(back, back.with_member_skipped(IDS[1], "it is lost", absent=True))
-    for made in (
-        dataclasses.replace(back, mode=Mode.FORWARD),
-        dataclasses.replace(back, attempt=2),
+def test_rollback_cannot_be_cancelled() -> None:
+    """A command may still turn the rollback into an abort or skip a member."""
+    rollback = dataclasses.replace(CHANGE, mode=Mode.BACK)
+    refuse_to_cancel(CHANGE, rollback)
+    refuse_to_cancel(rollback, rollback.with_member_skipped(IDS[1], "it is lost", absent=True))
+    for revision in (
+        dataclasses.replace(rollback, mode=Mode.FORWARD),
+        dataclasses.replace(rollback, attempt=2),
     ):
         with pytest.raises(ConflictError, match="a rollback cannot be cancelled"):
-            refuse_to_cancel(back, made)
+            refuse_to_cancel(rollback, revision)
 
 
-def test_a_proposal_is_repeated_if_only_what_it_replaced_has_failed() -> None:
-    """Its own failure is one."""
+def test_inherited_failures_are_distinguished_from_own_failures() -> None:
+    """A proposal is retried if all its failures came from the rollout that it superseded."""
     replacing = dataclasses.replace(CHANGE, replaced_ids=("before",))
     inherited = replace(FAILED, is_failure_inherited=True)
     assert has_only_inherited_failures(replacing, view(inherited, PREPARED, PREPARED))

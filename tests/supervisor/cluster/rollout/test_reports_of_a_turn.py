@@ -1,4 +1,4 @@
-"""What a member publishes in its turn: every host of the ring reads it."""
+"""Tests for debouncing the reports that a member gossips to the whole ring while it updates."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ from supervisor.model.spec.spec import ServiceGroup
 from tests.support.supervisor.simulated_supervisor import simulated
 
 
-def saying(because: str, *, serving: bool = False) -> LocalState:
+def make_state(reason: str, *, serving: bool = False) -> LocalState:
     return LocalState(
-        report=replace(MemberReport(), step=RolloutStep.SWITCHING, reason=because, serving=serving)
+        report=replace(MemberReport(), step=RolloutStep.SWITCHING, reason=reason, serving=serving)
     )
 
 
-def test_a_reason_that_passes_is_not_published_and_one_that_lasts_is(tmp_path: Path) -> None:
+def test_transient_reason_is_debounced_and_lasting_reason_is_published(tmp_path: Path) -> None:
     with simulated(Root(tmp_path)) as host:
-        part = host.inside.rollout_driver.get_local_member(ServiceGroup("web", "default"))
-        assert part.refresh(saying("draining"), 10)
-        assert not part.refresh(saying("stopping"), 12)
-        assert not part.refresh(saying("starting"), 12.1)
-        assert part.refresh(saying("health-check period", serving=True), 12.2), (
-            "others decide by this"
+        member = host.inside.rollout_driver.get_local_member(ServiceGroup("web", "default"))
+        assert member.refresh(make_state("draining"), 10)
+        assert not member.refresh(make_state("stopping"), 12)
+        assert not member.refresh(make_state("starting"), 12.1)
+        assert member.refresh(make_state("health-check period", serving=True), 12.2), (
+            "a change of `serving` is published immediately"
         )
-        assert not part.refresh(saying("1 check", serving=True), 13)
-        assert part.refresh(saying("2 checks", serving=True), 13 + REASON_DEBOUNCE_S), (
-            "also one whose words keep changing"
+        assert not member.refresh(make_state("1 check", serving=True), 13)
+        assert member.refresh(make_state("2 checks", serving=True), 13 + REASON_DEBOUNCE_S), (
+            "a reason that keeps changing is published after the debounce time"
         )
-        assert part.local_state.report.reason == "2 checks"
+        assert member.local_state.report.reason == "2 checks"

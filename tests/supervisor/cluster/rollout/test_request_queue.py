@@ -1,5 +1,6 @@
-"""Requests that the ring keeps while a group's rollout goes back: none is lost, and they begin in
-their order.
+"""Tests for the queue of rollout requests that arrive while a group is rolling back.
+
+No request may be lost, and requests must start in order.
 """
 
 from __future__ import annotations
@@ -27,21 +28,19 @@ GROUP = ServiceGroup("web", "default")
 FIRST, SECOND, THIRD, FOURTH = (
     Ident("acme", "web", f"{number}.0", "20260101000000") for number in range(1, 5)
 )
-CONFIG = QueuedRequest(
+CONFIG_REQUEST = QueuedRequest(
     group=GROUP, id="colour", target=RolloutTarget(None, 7), author="ann@h1", reason="colour"
 )
-RELEASE = QueuedRequest(
+RELEASE_REQUEST = QueuedRequest(
     group=GROUP, id="release", target=RolloutTarget(THIRD), author="ben@h2", reason="a fix"
 )
 
 
-def in_a_group_that_goes_back(
-    path: Path, test: Callable[[FakeHost], Coroutine[Any, Any, None]]
-) -> None:
-    """The group web.default has release 1.0, and its rollout to 2.0 goes back."""
+def run_during_rollback(path: Path, test: Callable[[FakeHost], Coroutine[Any, Any, None]]) -> None:
+    """Run a test coroutine on a host whose group is rolling back from release 2.0 to 1.0."""
 
     async def run() -> None:
-        async with fake_host(path) as home:
+        async with fake_host(path) as host:
 
             async def put(
                 key: str,
@@ -51,145 +50,144 @@ def in_a_group_that_goes_back(
                 revision: int | None = None,
                 **_,
             ) -> None:
-                await asyncio.sleep(0)  # the disk
-                home.ring.node.adopt(
-                    home.ring.node.draft(
+                await asyncio.sleep(0)  # Simulate the disk write.
+                host.ring.node.adopt(
+                    host.ring.node.draft(
                         key, body, expect=expect, revision=revision, now=clock.now()
                     ),
                     clock.now(),
                 )
 
-            home.ring.put = put
-            home.rollouts.own_member_id = home.proposer.own_member_id = home.ring.key.id
-            become_ready(home.load(str(FIRST)))
-            made = await home.proposer.propose(
+            host.ring.put = put
+            host.rollouts.own_member_id = host.proposer.own_member_id = host.ring.key.id
+            become_ready(host.load(str(FIRST)))
+            proposal = await host.proposer.propose(
                 GROUP, RolloutTarget(SECOND), by="ann", why="an update"
             )
-            await home.proposer.write_command(
-                made, lambda over: dataclasses.replace(over, mode=Mode.BACK)
+            await host.proposer.write_command(
+                proposal, lambda current: dataclasses.replace(current, mode=Mode.BACK)
             )
-            assert home.rollouts.get_if_rolling_back(GROUP) is not None
-            home.proposer.pending_requests.clear()
-            await test(home)
+            assert host.rollouts.get_if_rolling_back(GROUP) is not None
+            host.proposer.pending_requests.clear()
+            await test(host)
 
     asyncio.run(run())
 
 
-async def end_the_way_back(home: FakeHost) -> None:
-    change = home.rollouts.get_rollout(GROUP)
-    assert change is not None
-    await home.ring.put(
-        document.key_of(GROUP), change.with_result(Result.ABORTED, ()).body(), expect=None
+async def finish_rollback(host: FakeHost) -> None:
+    rollout = host.rollouts.get_rollout(GROUP)
+    assert rollout is not None
+    await host.ring.put(
+        document.key_of(GROUP), rollout.with_result(Result.ABORTED, ()).body(), expect=None
     )
 
 
-def test_requests_of_the_same_moment_are_merged(tmp_path: Path) -> None:
-    async def test(home: FakeHost) -> None:
+def test_concurrent_requests_are_merged(tmp_path: Path) -> None:
+    async def test(host: FakeHost) -> None:
         await asyncio.gather(
-            home.proposer.queue.enqueue(CONFIG), home.proposer.queue.enqueue(RELEASE)
+            host.proposer.queue.enqueue(CONFIG_REQUEST),
+            host.proposer.queue.enqueue(RELEASE_REQUEST),
         )
-        kept = home.proposer.queue.get_request(GROUP)
-        assert kept is not None
-        assert kept.target == RolloutTarget(THIRD, 7)
+        queued = host.proposer.queue.get_request(GROUP)
+        assert queued is not None
+        assert queued.target == RolloutTarget(THIRD, 7)
 
-    in_a_group_that_goes_back(tmp_path, test)
-
-
-def test_a_request_after_one_that_has_begun_is_kept_by_itself(tmp_path: Path) -> None:
-    """The first one is this rollout, which has failed too, before its record was removed."""
-
-    async def test(home: FakeHost) -> None:
-        going = home.rollouts.get_if_rolling_back(GROUP)
-        assert going is not None
-        await home.proposer.queue.enqueue(replace(CONFIG, id=going.id))
-        await home.proposer.queue.enqueue(RELEASE)
-        assert home.proposer.queue.get_request(GROUP) == RELEASE
-
-    in_a_group_that_goes_back(tmp_path, test)
+    run_during_rollback(tmp_path, test)
 
 
-def test_a_request_that_comes_while_another_one_begins_is_not_removed_with_it(
+def test_request_is_not_merged_into_one_that_has_already_started(tmp_path: Path) -> None:
+    """The first request became the current rollout and failed before its record was removed."""
+
+    async def test(host: FakeHost) -> None:
+        rollback = host.rollouts.get_if_rolling_back(GROUP)
+        assert rollback is not None
+        await host.proposer.queue.enqueue(replace(CONFIG_REQUEST, id=rollback.id))
+        await host.proposer.queue.enqueue(RELEASE_REQUEST)
+        assert host.proposer.queue.get_request(GROUP) == RELEASE_REQUEST
+
+    run_during_rollback(tmp_path, test)
+
+
+def test_request_that_arrives_while_another_starts_stays_queued(
     tmp_path: Path,
 ) -> None:
-    async def test(home: FakeHost) -> None:
-        await home.proposer.queue.enqueue(CONFIG)
-        await end_the_way_back(home)
+    async def test(host: FakeHost) -> None:
+        await host.proposer.queue.enqueue(CONFIG_REQUEST)
+        await finish_rollback(host)
 
         async def start(_: QueuedRequest) -> None:
-            await home.ring.put(key_of(GROUP), RELEASE.body(), expect=None)
+            await host.ring.put(key_of(GROUP), RELEASE_REQUEST.body(), expect=None)
 
-        await home.proposer.queue.start_due(start)
-        assert home.proposer.queue.get_request(GROUP) == RELEASE
+        await host.proposer.queue.start_due(start)
+        assert host.proposer.queue.get_request(GROUP) == RELEASE_REQUEST
 
-    in_a_group_that_goes_back(tmp_path, test)
+    run_during_rollback(tmp_path, test)
 
 
-def test_a_request_that_another_rollout_has_overtaken_is_tried_again(tmp_path: Path) -> None:
-    """The channel is followed again in the same moment."""
+def test_request_stays_queued_if_it_loses_a_race_with_another_rollout(tmp_path: Path) -> None:
+    """The channel poller proposes a release at the same moment."""
 
-    async def test(home: FakeHost) -> None:
-        await home.proposer.queue.enqueue(RELEASE)
-        await end_the_way_back(home)
+    async def test(host: FakeHost) -> None:
+        await host.proposer.queue.enqueue(RELEASE_REQUEST)
+        await finish_rollback(host)
 
         async def start(_: QueuedRequest) -> None:
-            await home.proposer.propose(
+            await host.proposer.propose(
                 GROUP, RolloutTarget(FOURTH), by="channel stable", why="it is newer", head=FOURTH
             )
             raise ConflictError("change of web.default", "was changed by another command meanwhile")
 
-        await home.proposer.queue.start_due(start)
-        assert home.proposer.queue.get_request(GROUP) == RELEASE
+        await host.proposer.queue.start_due(start)
+        assert host.proposer.queue.get_request(GROUP) == RELEASE_REQUEST
 
-    in_a_group_that_goes_back(tmp_path, test)
+    run_during_rollback(tmp_path, test)
 
 
 def test_a_host_that_cannot_read_the_rollout_leaves_the_request_to_others(tmp_path: Path) -> None:
-    """It cannot know whether the way back has ended."""
+    """The host cannot know whether the rollback has finished."""
 
-    async def test(home: FakeHost) -> None:
-        await home.proposer.queue.enqueue(RELEASE)
-        await home.ring.put(
+    async def test(host: FakeHost) -> None:
+        await host.proposer.queue.enqueue(RELEASE_REQUEST)
+        await host.ring.put(
             document.key_of(GROUP), encode({"id": "of a later version", "attempt": 1}), expect=None
         )
-        await home.proposer.process_requests()
-        assert home.proposer.queue.get_request(GROUP) == RELEASE
+        await host.proposer.process_requests()
+        assert host.proposer.queue.get_request(GROUP) == RELEASE_REQUEST
 
-    in_a_group_that_goes_back(tmp_path, test)
-
-
-def test_a_later_request_comes_after_the_one_that_was_kept(tmp_path: Path) -> None:
-    """Also in the moment between the end of the way back and the start of the kept one, which would
-    replace it.
-    """
-
-    async def test(home: FakeHost) -> None:
-        await home.proposer.propose(GROUP, RolloutTarget(THIRD), by="ann", why="a fix")
-        await end_the_way_back(home)
-        await home.proposer.propose(GROUP, RolloutTarget(FOURTH), by="ann", why="a better one")
-        await home.proposer.process_requests()
-        change = home.rollouts.get_rollout(GROUP)
-        assert change is not None
-        assert change.target.release == FOURTH
-        assert home.proposer.queue.get_request(GROUP) is None
-
-    in_a_group_that_goes_back(tmp_path, test)
+    run_during_rollback(tmp_path, test)
 
 
-def test_a_kept_request_that_was_overtaken_is_kept_as_another_one(tmp_path: Path) -> None:
-    """It has begun once, so that it would be taken for done when the way back has ended."""
+def test_later_request_supersedes_the_queued_request(tmp_path: Path) -> None:
+    """The later request arrives after the rollback ends but before the queued request starts."""
 
-    async def test(home: FakeHost) -> None:
-        await home.proposer.propose(GROUP, RolloutTarget(THIRD), by="ann", why="a fix")
-        back, kept = home.rollouts.get_rollout(GROUP), home.proposer.queue.get_request(GROUP)
-        assert back is not None
-        assert kept is not None
-        await end_the_way_back(home)
-        await home.proposer.process_requests()
-        # of a host that did not know of its start
-        await home.ring.put(document.key_of(GROUP), back.body(), expect=None)
-        await home.proposer.process_requests()
-        again = home.proposer.queue.get_request(GROUP)
-        assert again is not None
-        assert (again.target, again.id != kept.id) == (RolloutTarget(THIRD), True)
+    async def test(host: FakeHost) -> None:
+        await host.proposer.propose(GROUP, RolloutTarget(THIRD), by="ann", why="a fix")
+        await finish_rollback(host)
+        await host.proposer.propose(GROUP, RolloutTarget(FOURTH), by="ann", why="a better one")
+        await host.proposer.process_requests()
+        rollout = host.rollouts.get_rollout(GROUP)
+        assert rollout is not None
+        assert rollout.target.release == FOURTH
+        assert host.proposer.queue.get_request(GROUP) is None
 
-    in_a_group_that_goes_back(tmp_path, test)
+    run_during_rollback(tmp_path, test)
+
+
+def test_overwritten_request_is_queued_again_with_a_new_id(tmp_path: Path) -> None:
+    """With its old ID, the request would be considered complete once the rollback finishes."""
+
+    async def test(host: FakeHost) -> None:
+        await host.proposer.propose(GROUP, RolloutTarget(THIRD), by="ann", why="a fix")
+        rollback, queued = host.rollouts.get_rollout(GROUP), host.proposer.queue.get_request(GROUP)
+        assert rollback is not None
+        assert queued is not None
+        await finish_rollback(host)
+        await host.proposer.process_requests()
+        # A host that has not seen the request start overwrites the rollout.
+        await host.ring.put(document.key_of(GROUP), rollback.body(), expect=None)
+        await host.proposer.process_requests()
+        requeued = host.proposer.queue.get_request(GROUP)
+        assert requeued is not None
+        assert (requeued.target, requeued.id != queued.id) == (RolloutTarget(THIRD), True)
+
+    run_during_rollback(tmp_path, test)

@@ -1,4 +1,8 @@
-"""What was asked for is not lost to a revision that was written in the same moment."""
+"""Tests for `was_overwritten`, which detects that a concurrent write replaced a rollout request.
+
+Its arguments are the revision that was written, the previous revision and the current revision. An
+overwritten request is retried.
+"""
 
 from dataclasses import replace
 
@@ -12,15 +16,18 @@ PROPOSED = replace(CHANGE, id="y", revision_id=RevisionId(NEXT, b"b"))
 PAUSED = replace(CHANGE, mode=Mode.PAUSED, revision_id=RevisionId(NEXT, b"b"))
 
 
-def test_a_proposal_is_not_lost_to_the_end_of_the_change_before_it() -> None:
-    """Whatever number that end has by now."""
+def test_proposal_overwritten_by_the_previous_rollouts_result_is_retried() -> None:
+    """The revision number of that result does not matter."""
     ended = replace(CHANGE, result=Result.DONE, revision_id=RevisionId(NEXT, b"c"))
     assert was_overwritten(PROPOSED, CHANGE, ended)
     assert was_overwritten(PROPOSED, CHANGE, replace(ended, revision_id=RevisionId(NEXT + 3, b"a")))
 
 
-def test_a_proposal_that_took_or_lost_to_another_one_is_left_alone() -> None:
-    """Of two that are proposed at once the ring has one; its own later revisions are no loss."""
+def test_proposal_that_won_or_lost_to_another_proposal_is_not_retried() -> None:
+    """The ring keeps one of two concurrent proposals.
+
+    A later revision of the same proposal is not an overwrite.
+    """
     assert not was_overwritten(PROPOSED, CHANGE, PROPOSED)
     assert not was_overwritten(
         PROPOSED, CHANGE, replace(PROPOSED, revision_id=RevisionId(NEXT + 1, b"x"))
@@ -33,8 +40,8 @@ def test_a_proposal_that_took_or_lost_to_another_one_is_left_alone() -> None:
     )
 
 
-def test_a_command_is_not_lost_to_another_order_of_turns() -> None:
-    """Of the same number; what came later may have been meant to undo it."""
+def test_command_overwritten_by_a_concurrent_reordering_is_retried() -> None:
+    """A later revision does not count, because it may have undone the command on purpose."""
     reordered = replace(CHANGE, roster=CHANGE.roster[::-1], revision_id=RevisionId(NEXT, b"c"))
     assert was_overwritten(PAUSED, CHANGE, reordered)
     assert not was_overwritten(
@@ -43,7 +50,7 @@ def test_a_command_is_not_lost_to_another_order_of_turns() -> None:
     assert not was_overwritten(PAUSED, CHANGE, replace(reordered, result=Result.DONE))
 
 
-def test_an_operator_s_proposal_is_not_lost_to_a_concurrent_one_from_the_channel() -> None:
+def test_operator_proposal_overwritten_by_a_channel_proposal_is_retried() -> None:
     written = replace(PROPOSED, author="ann@web1")
     winner = replace(CHANGE, id="z", author="channel stable", revision_id=RevisionId(NEXT, b"c"))
     assert was_overwritten(written, CHANGE, winner)

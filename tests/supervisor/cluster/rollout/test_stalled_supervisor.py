@@ -1,4 +1,7 @@
-"""A supervisor that was stalled judges a release by what it observes afterwards."""
+"""Tests for rollouts during which the supervisor process stalls, as in a paused VM.
+
+The supervisor must judge the release by health checks that run after the stall.
+"""
 
 from __future__ import annotations
 
@@ -125,7 +128,7 @@ def test_a_paused_supervisor_and_holder_keep_a_good_release(tmp_path: Path, hook
         assert await_result(host) == "done", host.log()
 
 
-def test_a_release_that_became_healthy_too_late_is_not_said_to_be_down(host: Simulated) -> None:
+def test_release_that_became_healthy_too_late_is_not_reported_as_down(host: Simulated) -> None:
     deploy(host, fails(1))
     host.wait(23)
     host.does("web", "probe", PASSES)

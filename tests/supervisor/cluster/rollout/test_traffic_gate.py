@@ -1,4 +1,8 @@
-"""A rollout judges the responses of the new instance. In virtual time, with a simulated proxy."""
+"""Tests for the traffic gate, which fails a rollout if the new instance returns HTTP errors.
+
+A simulated reverse proxy sends requests in virtual time. With `overlap`, the old and new instances
+run side by side, and a split sends a growing share of the requests to the new one.
+"""
 
 import asyncio
 from contextlib import contextmanager
@@ -25,10 +29,10 @@ BAD_WORD = "broken"
 
 
 class Proxy:
-    """Sends 20 requests per second to the service, following its split."""
+    """A fake proxy that sends 20 requests per second according to the service's traffic split."""
 
     def __init__(self):
-        self.error_rates = {}  # By release or by the configured word.
+        self.error_rates = {}  # Keyed by release or by the value of the `word` setting.
         self.broken_pages = set()
         self.has_traffic = True
         self.failed = 0
@@ -37,6 +41,7 @@ class Proxy:
         self._total, self._sides, self._split_id = Counter(), (Counter(), Counter()), ""
 
     def identify(self, *, is_new):
+        """Return the release and the `word` setting of the old or new instance."""
         service = self.host.services["web"]
         run = service.run if is_new else service.overlap.serving_old_run or service.run
         return {str(run.prepared.package.ident), (run.applied_cfg or run.cfg)["word"]}
@@ -84,7 +89,7 @@ def proxy(monkeypatch, tmp_path):
 
 
 @contextmanager
-def running(tmp_path, proxy, *, overlap=True, **policy):
+def running_host(tmp_path, proxy, *, overlap=True, **policy):
     root = Root(tmp_path / "root")
     metafiles = {
         "service.toml": f"overlap = {str(overlap).lower()}\n[health]\nexec = 'true'\n",
@@ -120,7 +125,7 @@ def list_topics(host):
 
 
 def test_a_good_release_gets_the_requests_in_steps(tmp_path, proxy):
-    with running(tmp_path, proxy) as host:
+    with running_host(tmp_path, proxy) as host:
         assert deploy(host) == "done"
         assert (serving(host), proxy.shares) == (WEB_2, [0.1, 0.25])
         assert host.inside.services["web"].published.last_member.web.split is None
@@ -129,7 +134,7 @@ def test_a_good_release_gets_the_requests_in_steps(tmp_path, proxy):
 @pytest.mark.parametrize("error_rate", [1.0, 0.2])
 @pytest.mark.parametrize("change", [{"release": WEB_2}, {"body": b'word = "broken"'}])
 def test_a_failing_update_never_replaces_the_old_instance(tmp_path, proxy, change, error_rate):
-    with running(tmp_path, proxy) as host:
+    with running_host(tmp_path, proxy) as host:
         old_instance = host.holder.running()["web"]
         proxy.error_rates = {WEB_2: error_rate, BAD_WORD: error_rate}
         assert deploy(host, **change) == "rolled back"
@@ -139,14 +144,14 @@ def test_a_failing_update_never_replaces_the_old_instance(tmp_path, proxy, chang
 
 
 def test_a_failing_release_without_overlap_is_compared_with_the_time_before(tmp_path, proxy):
-    with running(tmp_path, proxy, overlap=False) as host:
+    with running_host(tmp_path, proxy, overlap=False) as host:
         proxy.error_rates = {WEB_2: 0.5}
         assert deploy(host) == "rolled back"
         assert serving(host) == WEB
 
 
 def test_an_outage_that_hits_both_releases_does_not_roll_back(tmp_path, proxy):
-    with running(tmp_path, proxy) as host:
+    with running_host(tmp_path, proxy) as host:
         proxy.error_rates = {WEB: 1.0, WEB_2: 1.0}
         assert deploy(host) == "done"
 
@@ -155,13 +160,13 @@ def test_an_outage_that_hits_both_releases_does_not_roll_back(tmp_path, proxy):
 @pytest.mark.parametrize(("broken", "result"), [({WEB_2}, "rolled back"), ({WEB, WEB_2}, "done")])
 def test_without_traffic_the_home_page_decides(tmp_path, proxy, overlap, broken, result):
     proxy.has_traffic, proxy.broken_pages = False, broken
-    with running(tmp_path, proxy, overlap=overlap) as host:
+    with running_host(tmp_path, proxy, overlap=overlap) as host:
         assert deploy(host) == result
 
 
 def test_traffic_that_begins_with_the_update_is_judged(tmp_path, proxy):
     proxy.has_traffic, proxy.error_rates = False, {WEB_2: 1.0}
-    with running(tmp_path, proxy) as host:
+    with running_host(tmp_path, proxy) as host:
         host.ask("deploy start", group=GROUP, release=WEB_2)
         host.wait(11)
         proxy.has_traffic = True
@@ -169,12 +174,12 @@ def test_traffic_that_begins_with_the_update_is_judged(tmp_path, proxy):
 
 
 def test_the_checks_end_before_a_short_deadline_fails_a_good_release(tmp_path, proxy):
-    with running(tmp_path, proxy, min_healthy_time="5s", deadline="17s") as host:
+    with running_host(tmp_path, proxy, min_healthy_time="5s", deadline="17s") as host:
         assert deploy(host) == "done"
 
 
 def test_an_aborted_rollout_ends_the_split(tmp_path, proxy):
-    with running(tmp_path, proxy) as host:
+    with running_host(tmp_path, proxy) as host:
         old_instance = host.holder.running()["web"]
         host.ask("deploy start", group=GROUP, release=WEB_2)
         host.until("the split begins", lambda: proxy.shares)
@@ -185,7 +190,7 @@ def test_an_aborted_rollout_ends_the_split(tmp_path, proxy):
 
 
 def test_a_restart_during_the_check_is_checked_again(tmp_path, proxy):
-    with running(tmp_path, proxy) as host:
+    with running_host(tmp_path, proxy) as host:
         host.ask("deploy start", group=GROUP, release=WEB_2)
         host.until("the split begins", lambda: proxy.shares)
         host.ask("restart", name="web", wait_s=0)
@@ -194,7 +199,7 @@ def test_a_restart_during_the_check_is_checked_again(tmp_path, proxy):
 
 
 def test_a_new_supervisor_repeats_an_interrupted_check(tmp_path, proxy):
-    with running(tmp_path, proxy) as host:
+    with running_host(tmp_path, proxy) as host:
         proxy.error_rates = {WEB_2: 1.0}
         host.ask("deploy start", group=GROUP, release=WEB_2)
         host.until("the split begins", lambda: proxy.shares)
@@ -204,7 +209,7 @@ def test_a_new_supervisor_repeats_an_interrupted_check(tmp_path, proxy):
 
 
 def test_without_the_check_a_regression_is_an_incident_until_the_rollback(tmp_path, proxy):
-    with running(tmp_path, proxy, traffic_check="off") as host:
+    with running_host(tmp_path, proxy, traffic_check="off") as host:
         proxy.error_rates = {WEB_2: 0.2}
         assert deploy(host) == "done"
         host.wait(75)
@@ -217,7 +222,7 @@ def test_without_the_check_a_regression_is_an_incident_until_the_rollback(tmp_pa
 
 
 def test_an_outage_is_an_incident_without_any_update(tmp_path, proxy):
-    with running(tmp_path, proxy) as host:
+    with running_host(tmp_path, proxy) as host:
         proxy.error_rates = {WEB: 1.0}
         host.wait(45)
         assert list_topics(host) == ["responses"]
@@ -227,7 +232,7 @@ def test_an_outage_is_an_incident_without_any_update(tmp_path, proxy):
 
 
 def test_repeated_crashes_are_a_problem_but_a_single_one_is_not(tmp_path, proxy):
-    with running(tmp_path, proxy) as host:
+    with running_host(tmp_path, proxy) as host:
         counts = []
         for _ in range(2):
             host.exit("web", code=1)
@@ -248,5 +253,5 @@ def test_a_prometheus_counter_can_fail_an_update(tmp_path, proxy, monkeypatch, i
         return None if (errors := next(remaining)) is None else Increase(errors, period_s)
 
     monkeypatch.setattr(traffic_gate, "measure_increase", measure_increase)
-    with running(tmp_path, proxy, traffic_check="off", error_counter="errors@9102") as host:
+    with running_host(tmp_path, proxy, traffic_check="off", error_counter="errors@9102") as host:
         assert deploy(host) == result

@@ -1,4 +1,4 @@
-"""Pages and metrics are requested from a real server."""
+"""Tests for the HTTP probes that check pages and error counters during a rollout."""
 
 import asyncio
 from contextlib import asynccontextmanager

@@ -1,4 +1,8 @@
-"""The responses of all hosts decide about an update, during its rollout and afterwards."""
+"""Tests for judging a release by the HTTP error rate of all hosts, during and after its rollout.
+
+`site` is a simulated fleet that receives `rate` requests per second. `site.error_rates` sets the
+share of failing requests for the releases `site.old` and `site.new`.
+"""
 
 import pytest
 
@@ -44,7 +48,7 @@ def test_an_update_is_unverified_until_all_hosts_together_have_enough_requests(t
 
 
 @pytest.mark.parametrize("repair", ["rollback", "recovery"])
-def test_the_watch_outlasts_a_silence_and_a_restart_and_its_incident_ends(tmp_path, repair):
+def test_monitoring_survives_idle_time_and_restarts_and_resolves_its_incident(tmp_path, repair):
     with visited_site(tmp_path, rate=0.5, clients=1) as site:
         site.rate, site.error_rates = 0, {site.new: 1.0}
         site.deploy()
@@ -165,7 +169,7 @@ def test_a_broken_route_to_the_database_is_not_blamed_on_the_release(tmp_path):
         assert "release" not in read_symptoms(site)
 
 
-def test_a_lost_database_that_is_not_used_excuses_nothing(tmp_path):
+def test_loss_of_an_unused_database_does_not_prevent_a_rollback(tmp_path):
     with visited_site(tmp_path, rate=20, age_s=1) as site:
         site.fleet.publish("t/web-redis/1")
         database = site.fleet.add_host(load=False)

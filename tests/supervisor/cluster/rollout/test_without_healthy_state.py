@@ -1,4 +1,8 @@
-"""A rollout goes back only to a state that has been healthy."""
+"""Tests for rollouts of a service that has never been healthy.
+
+Stead only rolls back to a state that has been healthy. Without one, a failed change stays in place,
+so that the operator can fix one fault at a time.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ from tests.support.supervisor.simulated_programs import Program
 from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 GROUP = "web.default"
-CHECKS = """#!/bin/sh
+RUN_HOOK = """#!/bin/sh
 test {{cfg.tls}} = fixed || echo TLS is not enabled
 test {{cfg.tls}} = fixed || exit 1
 test {{cfg.schema}} = fixed || echo the schema is missing
@@ -30,25 +34,25 @@ exec {{cfg.python}} {{pkg.path}}/service.py {{pkg.svc_config_path}}/service.json
 """  # noqa: E501
 
 
-def lay_faulty(root: Root, ident: str = WEB, *, tls: str = "wrong") -> None:
+def install_faulty_package(root: Root, ident: str = WEB, *, tls: str = "wrong") -> None:
     lay_package(
         root,
         ident,
-        files={"hooks/run": CHECKS},
+        files={"hooks/run": RUN_HOOK},
         metafiles={"default.toml": f'{DEFAULT}tls = "{tls}"\nschema = "wrong"\n'},
     )
 
 
 @pytest.fixture
 def host(tmp_path: Path) -> Iterator[Simulated]:
-    lay_faulty(root := Root(tmp_path))
+    install_faulty_package(root := Root(tmp_path))
     with simulated(root, in_ring=True) as host:
         host.load("t/web", strategy="rolling", wait_s=0)
         host.until_state("web", "crash-looping")
         yield host
 
 
-def apply(host: Simulated, text: str) -> None:
+def apply_config(host: Simulated, text: str) -> None:
     host.ask("config apply", group=GROUP, body=text.encode(), wait_s=3600)
 
 
@@ -61,12 +65,12 @@ def test_a_first_deployment_with_two_faults_is_repaired_step_by_step(host: Simul
     with pytest.raises(
         ServiceError, match=r"failed: nothing was rolled back.*the schema is missing"
     ) as failure:
-        apply(host, 'tls = "fixed"')
+        apply_config(host, 'tls = "fixed"')
     assert clock.now() - began < 10
     assert "TLS" not in failure.value.cause
     assert get_status(host)["result"] == "failed"
     host.cut_power()
-    apply(host, 'schema = "fixed"')
+    apply_config(host, 'schema = "fixed"')
     assert serving(host) == WEB
 
 
@@ -81,7 +85,7 @@ def test_a_crash_of_the_old_state_that_is_reported_late_does_not_fail_the_repair
 
     monkeypatch.setattr(PortConflict, "find_owner", diagnose_slowly)
     host.until("the next crash is being diagnosed", lambda: diagnoses)
-    apply(host, 'tls = "fixed"\nschema = "fixed"')
+    apply_config(host, 'tls = "fixed"\nschema = "fixed"')
     assert serving(host) == WEB
 
 
@@ -102,29 +106,29 @@ def test_the_backoff_of_a_crash_just_before_a_rollout_does_not_delay_it(
         monkeypatch.setattr(Reconfiguration, "rerender", rerender_slowly)
         host.inside.services["web"].queue_rerender()
         host.exit("web", code=1)
-        apply(host, 'word = "second"')
+        apply_config(host, 'word = "second"')
         assert (get_status(host)["result"], serving(host)) == ("done", WEB)
 
 
-def test_a_release_stays_too_and_is_not_quarantined(host: Simulated) -> None:
-    lay_faulty(host.root, WEB_2, tls="fixed")
+def test_failed_release_stays_in_place_and_is_not_quarantined(host: Simulated) -> None:
+    install_faulty_package(host.root, WEB_2, tls="fixed")
     with pytest.raises(ServiceError, match="the schema is missing"):
         host.ask("deploy start", group=GROUP, release=WEB_2, wait_s=3600)
     assert get_status(host)["quarantine"] == []
-    apply(host, 'schema = "fixed"')
+    apply_config(host, 'schema = "fixed"')
     assert serving(host) == WEB_2
 
 
-def test_a_process_that_is_ready_only_for_a_moment_is_no_state_to_return_to(
+def test_briefly_ready_process_is_not_a_rollback_target(
     host: Simulated,
 ) -> None:
     lay_package(host.root, WEB_2, metafiles={"service.toml": ""})
     host.does("web", "run", Program(code=1, after_s=4))
     with pytest.raises(ServiceError, match="nothing was rolled back"):
         host.ask("deploy start", group=GROUP, release=WEB_2, wait_s=3600)
-    host.until("it is ready again", lambda: serving(host))
+    host.until("the service is ready again", lambda: serving(host))
     with pytest.raises(ServiceError, match="nothing was rolled back"):
-        apply(host, 'word = "second"')
+        apply_config(host, 'word = "second"')
 
 
 def test_a_release_that_cannot_be_prepared_does_not_stay(host: Simulated) -> None:
@@ -135,16 +139,16 @@ def test_a_release_that_cannot_be_prepared_does_not_stay(host: Simulated) -> Non
 
 
 def test_the_repair_cannot_be_rolled_back_but_later_changes_are(host: Simulated) -> None:
-    apply(host, 'tls = "fixed"\nschema = "fixed"')
+    apply_config(host, 'tls = "fixed"\nschema = "fixed"')
     with pytest.raises(ConflictError, match=r"no state before .* has been healthy"):
         host.ask("deploy rollback", group=GROUP)
     with pytest.raises(ServiceError):
-        apply(host, 'tls = "wrong"')
+        apply_config(host, 'tls = "wrong"')
     assert (get_status(host)["result"], serving(host)) == ("rolled back", WEB)
 
 
 @pytest.mark.parametrize("is_reloaded", [False, True])
-def test_a_state_that_has_been_healthy_is_returned_to_although_it_fails_now(
+def test_previously_healthy_state_is_a_rollback_target_even_if_it_fails_now(
     tmp_path: Path, *, is_reloaded: bool
 ) -> None:
     lay_package(root := Root(tmp_path), WEB)
@@ -152,7 +156,7 @@ def test_a_state_that_has_been_healthy_is_returned_to_although_it_fails_now(
         host.load("t/web", strategy="rolling", policy={"deadline": "15s"})
         host.wait(30)
         if is_reloaded:
-            apply(host, 'word = "second"')
+            apply_config(host, 'word = "second"')
             host.ask("unload", name="web")
         host.does("web", "run", Program(code=1))
         if is_reloaded:
@@ -161,7 +165,7 @@ def test_a_state_that_has_been_healthy_is_returned_to_although_it_fails_now(
         host.until_state("web", "crash-looping")
         for word in ("third", "fourth"):
             with pytest.raises(ServiceError):
-                apply(host, f'word = "{word}"')
+                apply_config(host, f'word = "{word}"')
             assert get_status(host)["result"] == "rolled back"
 
 
@@ -172,18 +176,18 @@ def test_cancelling_a_repair_does_not_wait_for_the_broken_state(host: Simulated)
 
 
 @pytest.mark.slow
-def test_hosts_whose_turn_had_not_come_get_the_change_too(tmp_path: Path) -> None:
-    with two_hosts(tmp_path, lay_faulty) as hosts:
+def test_failed_change_also_reaches_hosts_that_were_not_updated_yet(tmp_path: Path) -> None:
+    with two_hosts(tmp_path, install_faulty_package) as hosts:
         for host in hosts:
             host.load("t/web", strategy="rolling", wait_s=0)
         hosts[0].until(
-            "it knows both members",
+            "the host knows both members",
             lambda: [row["members"] for row in hosts[0].ask("deploy status")["groups"]] == [2],
         )
         with pytest.raises(ServiceError, match="nothing was rolled back"):
             hosts[0].ask("config apply", group=GROUP, body=b'tls = "fixed"', wait_s=60)
         for host in hosts:
-            host.until("it has the change", lambda host=host: host.row("web")["config"] == 1)
+            host.until("the host has the change", lambda host=host: host.row("web")["config"] == 1)
         hosts[0].ask(
             "config apply",
             group=GROUP,

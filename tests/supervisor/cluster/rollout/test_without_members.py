@@ -1,4 +1,4 @@
-"""A group's desired state can be changed while none of its hosts is able to start it."""
+"""Tests for changing a group's desired release while none of its hosts can start the service."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ def test_skipping_the_only_member_after_its_failure_quarantines_the_release(
     host.wait(1)
     written = rollouts.get_rollout(CHANGE.group)
     assert written is not None
-    failure = report(RolloutStep.FAILING, failed=True, mark=written.revision_id)
+    failure = report(RolloutStep.FAILING, failed=True, revision_id=written.revision_id)
     monkeypatch.setattr(rollouts, "view", lambda _: view(failure, health={0: MemberHealth.DEAD}))
     assert host.ask("deploy skip", group=GROUP, host="h1")["result"] == "rolled back"
     closed = rollouts.get_rollout(CHANGE.group)
@@ -114,7 +114,7 @@ def test_skipping_the_only_member_after_its_failure_quarantines_the_release(
     assert closed.find_quarantine_entry(NEW.release)
 
 
-def test_nothing_waits_for_a_rollout_without_members(host: Simulated) -> None:
+def test_commands_do_not_wait_for_a_rollout_without_members(host: Simulated) -> None:
     lay_package(host.root, WEB)
     host.load("t/web", strategy="rolling")
     host.ask("stop", name="web")

@@ -1,5 +1,6 @@
-"""Documents, reports and parts: what is written is read back, and whatever else arrives is an error
-of ours and nothing more.
+"""Tests for serializing rollout documents, member reports and a member's local rollout state.
+
+Valid data must round-trip, and invalid data may only raise InputError.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import given
-from hypothesis import strategies as some
+from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from hart.ident import Ident
@@ -32,39 +33,38 @@ from supervisor.cluster.rollout.core.steps import (
 )
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.core.transitions import acknowledge_revision, mark_withdrawn
-from tests.support.rollouts.records import record
+from tests.support.rollouts.records import make_rollout_record
 from tests.support.rollouts.situations import (
     CHANGE,
     IDS,
     NEW,
     OLD,
     OTHER,
-    decided,
-    me,
+    decide_for,
+    local_member,
     report,
 )
 
 
-def test_a_change_is_read_as_it_was_written() -> None:
-    """With all that belongs to it."""
-    made = CHANGE.with_command("paused by ann", mode=Mode.PAUSED).with_member_skipped(
+def test_rollout_document_round_trips() -> None:
+    rollout = CHANGE.with_command("paused by ann", mode=Mode.PAUSED).with_member_skipped(
         IDS[2], "silent", absent=True
     )
     failed = (RolloutOutcome(IDS[0], "h1", "failed", "it crashed"),)
-    made = made.with_result(
+    rollout = rollout.with_result(
         Result.ROLLED_BACK,
         failed,
         bad=QuarantinedRelease(Ident("t", "web", "1.0", "20260101000002"), "it crashed", 7.0),
     )
-    written = record(made.body())
-    found = document.read(written, CHANGE.group)
-    assert found.revision_id.revision == 5
-    assert document.replace(found, revision_id=made.revision_id) == made
+    written = make_rollout_record(rollout.body())
+    parsed = document.read(written, CHANGE.group)
+    assert parsed.revision_id.revision == 5
+    assert document.replace(parsed, revision_id=rollout.revision_id) == rollout
     assert document.read_or_none(None, CHANGE.group) == (None, "")
 
 
-def test_the_largest_change_fits_its_record() -> None:
-    """A full roster of long names, all of which have failed with long reasons."""
+def test_largest_legacy_rollout_fits_its_record() -> None:
+    """The roster is full, and every member has a long name and a long failure reason."""
     from steadlib.limits import RING_CONFIG_MAX, ROLLOUT_LEGACY_MEMBERS_MAX
 
     roster = tuple(
@@ -72,13 +72,13 @@ def test_the_largest_change_fits_its_record() -> None:
         for number in range(ROLLOUT_LEGACY_MEMBERS_MAX)
     )
     outcomes = tuple(
-        RolloutOutcome(seat.id, seat.name, "failed", "reason " * 100) for seat in roster
+        RolloutOutcome(entry.id, entry.name, "failed", "reason " * 100) for entry in roster
     )
     bad = tuple(
         QuarantinedRelease(Ident("t", "web", "1.0", f"{number:014d}"), "reason " * 100, 1.0)
         for number in range(16)
     )
-    made = document.replace(
+    rollout = document.replace(
         CHANGE,
         roster=roster,
         outcomes=outcomes,
@@ -86,14 +86,13 @@ def test_the_largest_change_fits_its_record() -> None:
         proposal_reason="why " * 200,
         command_reason="said " * 200,
     )
-    assert len(made.body()) <= RING_CONFIG_MAX
+    assert len(rollout.body()) <= RING_CONFIG_MAX
 
 
-@given(some.binary(max_size=200))
-def test_arbitrary_bytes_are_no_change_no_report_and_no_part(data: bytes) -> None:
-    """They are refused in words."""
+@given(st.binary(max_size=200))
+def test_arbitrary_bytes_raise_input_error(data: bytes) -> None:
     for read in (
-        lambda: document.read(record(data), CHANGE.group),
+        lambda: document.read(make_rollout_record(data), CHANGE.group),
         lambda: MemberReport.parse(data, "a report"),
         lambda: member_store.parse(data, "a part"),
     ):
@@ -101,38 +100,35 @@ def test_arbitrary_bytes_are_no_change_no_report_and_no_part(data: bytes) -> Non
             read()
 
 
-@given(some.data())
-def test_a_flipped_byte_is_refused_or_another_value_and_never_another_exception(
-    data: some.DataObject,
+@given(st.data())
+def test_flipped_byte_raises_nothing_but_input_error(
+    data: st.DataObject,
 ) -> None:
-    """Of a real document and of a real report."""
-    for body in (CHANGE.body(), report(RolloutStep.DONE, because="it serves").body()):
-        place = data.draw(some.integers(0, len(body) - 1))
+    for body in (CHANGE.body(), report(RolloutStep.DONE, reason="it serves").body()):
+        offset = data.draw(st.integers(0, len(body) - 1))
         flipped = (
-            body[:place]
-            + bytes([body[place] ^ data.draw(some.integers(1, 255))])
-            + body[place + 1 :]
+            body[:offset]
+            + bytes([body[offset] ^ data.draw(st.integers(1, 255))])
+            + body[offset + 1 :]
         )
         with contextlib.suppress(InputError):
-            document.read(record(flipped), CHANGE.group)
+            document.read(make_rollout_record(flipped), CHANGE.group)
         with contextlib.suppress(InputError):
             MemberReport.parse(flipped, "a report")
 
 
 @pytest.mark.parametrize("step", list(RolloutStep))
-def test_a_report_is_read_as_it_was_told(step: RolloutStep) -> None:
-    """In every step."""
-    told = report(step, at=RunningState.OTHER, failed=True, because="why not")
-    assert MemberReport.parse(told.body(), "x") == told
+def test_member_report_round_trips(step: RolloutStep) -> None:
+    original = report(step, at=RunningState.OTHER, failed=True, reason="why not")
+    assert MemberReport.parse(original.body(), "x") == original
 
 
-def test_a_part_is_on_disk_as_it_was_kept(tmp_path: Path) -> None:
-    """And a file that cannot be read is put aside, not believed."""
-    mine = LocalState(
+def test_local_state_round_trips_and_a_corrupt_file_is_set_aside(tmp_path: Path) -> None:
+    local_state = LocalState(
         report=report(RolloutStep.SWITCHING), target=NEW, base=OLD, policy=CHANGE.policy
     )
-    member_store.write(tmp_path, CHANGE.group, mine)
-    assert member_store.read(tmp_path, CHANGE.group) == mine
+    member_store.write(tmp_path, CHANGE.group, local_state)
+    assert member_store.read(tmp_path, CHANGE.group) == local_state
     assert member_store.list_groups(tmp_path) == [CHANGE.group]
     (tmp_path / str(CHANGE.group)).write_bytes(b"\xc1")
     assert member_store.read(tmp_path, CHANGE.group) == LocalState()
@@ -149,19 +145,20 @@ def test_a_part_is_on_disk_as_it_was_kept(tmp_path: Path) -> None:
         (RunningState.BASE, True, RolloutStep.FAILED),
     ],
 )
-def test_a_step_of_a_later_version_keeps_its_part_through_a_downgrade(
+def test_local_state_with_an_unknown_step_survives_a_downgrade(
     tmp_path: Path, at: RunningState, failed: bool, step: RolloutStep
 ) -> None:
-    """A member that has switched must not prepare anew, and others wait for it until it has proved
-    itself or is back.
+    """A member that has switched must not prepare again.
+
+    The other members wait until it has passed its health checks or reverted.
     """
-    mine = LocalState(
+    local_state = LocalState(
         report=report(RolloutStep.DONE, at=at, failed=failed),
         target=NEW,
         base=OLD,
         policy=CHANGE.policy,
     )
-    member_store.write(tmp_path, CHANGE.group, mine)
+    member_store.write(tmp_path, CHANGE.group, local_state)
     path = tmp_path / str(CHANGE.group)
     value = decode(path.read_bytes(), thing="part")
     value["report"] = encode(
@@ -169,39 +166,49 @@ def test_a_step_of_a_later_version_keeps_its_part_through_a_downgrade(
     )
     value["policy"] = {**value["policy"], "max_unavailable": "two racks"}
     path.write_bytes(encode(value))
-    read = member_store.read(tmp_path, CHANGE.group)
-    assert (read.report, read.target, read.base) == (replace(mine.report, step=step), NEW, OLD)
+    loaded = member_store.read(tmp_path, CHANGE.group)
+    assert (loaded.report, loaded.target, loaded.base) == (
+        replace(local_state.report, step=step),
+        NEW,
+        OLD,
+    )
 
 
-def test_acknowledging_keeps_what_the_same_attempt_has_reached_and_nothing_else() -> None:
-    """A retry and another change begin anew."""
-    who = me(RolloutStep.DONE, failed=True)
+def test_acknowledging_a_revision_keeps_progress_only_within_the_same_attempt() -> None:
+    """A retry or a different rollout starts from the beginning."""
+    member = local_member(RolloutStep.DONE, failed=True)
     newer = document.replace(CHANGE, revision_id=RevisionId(6, b"six"))
-    kept = acknowledge_revision(who.local_state, newer, who).report
-    assert (kept.step, kept.failed, kept.revision_id) == (RolloutStep.DONE, True, newer.revision_id)
+    kept_report = acknowledge_revision(member.local_state, newer, member).report
+    assert (kept_report.step, kept_report.failed, kept_report.revision_id) == (
+        RolloutStep.DONE,
+        True,
+        newer.revision_id,
+    )
     for other in (document.replace(newer, attempt=2), document.replace(newer, id="another")):
         assert (
-            acknowledge_revision(who.local_state, other, who).report.step is RolloutStep.PREPARING
+            acknowledge_revision(member.local_state, other, member).report.step
+            is RolloutStep.PREPARING
         )
-        assert not acknowledge_revision(who.local_state, other, who).report.failed
+        assert not acknowledge_revision(member.local_state, other, member).report.failed
 
 
-def test_an_open_base_is_what_a_member_had_when_it_first_heard_of_it() -> None:
-    """And stays so, wherever it is when another change supersedes it."""
+def test_unset_base_defaults_to_the_members_state_at_first_acknowledgement() -> None:
+    """The base stays the same when another rollout supersedes the first."""
     first = document.replace(CHANGE, base=RolloutTarget(None, 0))
-    who = me(RolloutStep.PREPARING, at=RunningState.OTHER)
-    mine = acknowledge_revision(LocalState(), first, replace(who, local_state=LocalState()))
-    assert mine.base == OTHER
-    moved = replace(who, local_state=mine, running_state=NEW)
+    member = local_member(RolloutStep.PREPARING, at=RunningState.OTHER)
+    local_state = acknowledge_revision(
+        LocalState(), first, replace(member, local_state=LocalState())
+    )
+    assert local_state.base == OTHER
+    moved = replace(member, local_state=local_state, running_state=NEW)
     second = document.replace(first, id="another", revision_id=RevisionId(6, b"six"))
-    assert acknowledge_revision(mine, second, moved).base == OTHER
-    assert decided(who).reason
+    assert acknowledge_revision(local_state, second, moved).base == OTHER
+    assert decide_for(member).reason
 
 
-def test_who_was_out_of_the_ring_has_left_what_it_had_a_part_in() -> None:
-    """And nothing where it had none."""
+def test_mark_withdrawn_affects_only_a_participating_member() -> None:
     assert (
-        mark_withdrawn(me(RolloutStep.PREPARED).local_state, "it was away").report.step
+        mark_withdrawn(local_member(RolloutStep.PREPARED).local_state, "it was away").report.step
         is RolloutStep.WITHDRAWN
     )
     assert mark_withdrawn(LocalState(), "it was away") == LocalState()

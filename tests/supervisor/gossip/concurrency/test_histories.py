@@ -1,7 +1,8 @@
-"""Random histories of writers, partitions, restarts and clock jumps, checked against a model.
+"""Model-based tests of concurrent writes, with random partitions, restarts and clock jumps.
 
-Each value carries the numbers of the requests that it has seen, so the model needs no lineage.
-Hosts exchange records only in random pairs, which amounts to partitions that change all the time.
+Each value lists the numbers of the requests that it has seen, so the model does not depend on the
+lineage (version vector) under test. Hosts exchange records only in random pairs, which simulates
+constantly changing partitions.
 """
 
 from random import Random
@@ -19,6 +20,8 @@ STEPS = 40
 
 
 class History:
+    """A random sequence of operations on several replicas, with the expected outcome."""
+
     def __init__(self, seed):
         self.rng = Random(seed)
         self.hosts = [Replica(f"h{number}") for number in range(self.rng.randint(2, 5))]
@@ -101,7 +104,7 @@ class History:
             shown = [self.get_seen(c.displaced) for c in host.conflicts if c.key == key]
             assert requests <= in_effect.union(self.resolved, *shown), "a write was lost silently"
             if key not in self.uncertain_keys:
-                assert not any(seen <= in_effect for seen in shown), "a conflict is false"
+                assert not any(seen <= in_effect for seen in shown), "spurious conflict"
 
 
 def run_histories(seeds):

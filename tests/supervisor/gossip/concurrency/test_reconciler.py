@@ -1,4 +1,9 @@
-"""The merge laws, and particular histories that the random ones do not reach."""
+"""Tests for merging concurrent writes to the ring's replicated documents.
+
+They cover the algebraic merge laws and cases that the random tests in test_histories.py do not
+reach. A lineage is a bounded version vector. A write that loses a merge is displaced and is
+recorded as a conflict.
+"""
 
 from functools import reduce
 
@@ -30,7 +35,8 @@ table_values = st.dictionaries(short_bytes, st.tuples(st.integers(0, 3), short_b
 edits = st.lists(st.tuples(st.sampled_from("abcd"), st.sampled_from([None, 1, 2])), max_size=4)
 
 
-def fork(key, fields, count=2):
+def make_replicas(key, fields, count=2):
+    """Return replicas that all start with the same document."""
     replicas = [Replica(f"h{number}") for number in range(count)]
     replicas[0].write(key, fields)
     converge(*replicas)
@@ -63,7 +69,7 @@ def test_tables_form_a_semilattice(a, b, c):
 @few_examples
 @given(st.tuples(edits, edits, edits))
 def test_sets_form_a_semilattice(all_edits):
-    replicas = fork(TOKENS, {"tokens": {"a": {}, "b": {}}, "setting": 0}, 3)
+    replicas = make_replicas(TOKENS, {"tokens": {"a": {}, "b": {}}, "setting": 0}, 3)
     for number, (replica, own_edits) in enumerate(zip(replicas, all_edits, strict=True)):
         for name, value in own_edits:
             fields = replica.read(TOKENS)
@@ -84,7 +90,7 @@ def test_sets_form_a_semilattice(all_edits):
 
 
 def test_hosts_that_detect_the_same_conflict_derive_the_same_record():
-    a, b, c = fork(FILE, {"data": 0}, 3)
+    a, b, c = make_replicas(FILE, {"data": 0}, 3)
     a.write(FILE, {"data": 1})
     b.pull(a)
     c.write(FILE, {"data": 2})
@@ -96,7 +102,7 @@ def test_hosts_that_detect_the_same_conflict_derive_the_same_record():
 
 
 def test_a_resolved_conflict_stays_closed_when_a_host_with_the_displaced_write_returns():
-    a, b, late = fork(FILE, {"data": 0}, 3)
+    a, b, late = make_replicas(FILE, {"data": 0}, 3)
     a.write(FILE, {"data": 1})
     late.pull(a)
     a.write(FILE, {"data": 2})
@@ -110,8 +116,8 @@ def test_a_resolved_conflict_stays_closed_when_a_host_with_the_displaced_write_r
     assert (late.conflicts, late.read(FILE)) == ([], {"data": 6})
 
 
-def test_a_request_wins_against_what_a_host_wrote_on_its_own():
-    a, b = fork(FILE, {"data": "old"})
+def test_user_requested_write_wins_over_automatic_writes():
+    a, b = make_replicas(FILE, {"data": "old"})
     a.write(FILE, {"data": "new"})
     for _ in range(3):
         b.write(FILE, {"data": "old"}, requested=False)
@@ -120,7 +126,7 @@ def test_a_request_wins_against_what_a_host_wrote_on_its_own():
 
 
 def test_a_deleted_version_does_not_return_if_the_deletion_has_no_lineage():
-    a, offline, old = fork(FILE, {"data": "deleted"}, 3)
+    a, offline, old = make_replicas(FILE, {"data": "deleted"}, 3)
     old.write_as_older_version(FILE, None)
     a.pull(old)
     a.write(FILE, {"data": "automatic"}, requested=False)
@@ -129,7 +135,7 @@ def test_a_deleted_version_does_not_return_if_the_deletion_has_no_lineage():
 
 
 def test_many_writers_in_turn_cause_no_conflict():
-    first, offline = fork(FILE, {"data": 0})
+    first, offline = make_replicas(FILE, {"data": 0})
     for number in range(SLOTS_MAX + 2):
         writer = Replica(f"writer{number}")
         writer.pull(first)
@@ -140,7 +146,7 @@ def test_many_writers_in_turn_cause_no_conflict():
 
 
 def test_an_older_host_causes_no_conflict_and_does_not_hide_one():
-    a, b, old = fork(FILE, {"data": 0}, 3)
+    a, b, old = make_replicas(FILE, {"data": 0}, 3)
     old.write_as_older_version(FILE, None)
     old.write_as_older_version(FILE, {"data": 1})
     converge(a, b, old)
@@ -154,7 +160,7 @@ def test_an_older_host_causes_no_conflict_and_does_not_hide_one():
 
 
 def test_an_older_host_cannot_bring_back_a_revoked_token_or_its_sessions():
-    a, old = fork(TOKENS, {"tokens": {"leaver": {}, "reader": {}}})
+    a, old = make_replicas(TOKENS, {"tokens": {"leaver": {}, "reader": {}}})
     a.revoke(TOKENS, "leaver")
     stale = {"leaver": {}, "reader": {}, "s1": {"of": "leaver"}, "s2": {"of": "reader"}}
     for _ in range(3):
@@ -165,7 +171,7 @@ def test_an_older_host_cannot_bring_back_a_revoked_token_or_its_sessions():
 
 def test_a_token_that_an_older_host_has_revoked_is_not_restored():
     for name in "abcdef":  # The name decides which write wins the tie.
-        a, old = fork(TOKENS, {"tokens": {"leaver": {}}})
+        a, old = make_replicas(TOKENS, {"tokens": {"leaver": {}}})
         a.write(TOKENS, {"tokens": {"leaver": {}, name: {}}})
         old.write_as_older_version(TOKENS, {"tokens": {}})
         has_old_won = old.records.is_superseded(a.records.get(TOKENS))
@@ -174,7 +180,7 @@ def test_a_token_that_an_older_host_has_revoked_is_not_restored():
 
 
 def test_concurrent_uses_of_a_join_token_are_counted_up_to_its_limit():
-    replicas = fork(JOIN, {"tokens": {b"t": {"uses": 3, "used": [b"first"]}}}, 4)
+    replicas = make_replicas(JOIN, {"tokens": {b"t": {"uses": 3, "used": [b"first"]}}}, 4)
     for number, replica in enumerate(replicas):
         replica.write(JOIN, {"tokens": {b"t": {"uses": 3, "used": [b"first", bytes([number])]}}})
     converge(*replicas)
@@ -183,7 +189,7 @@ def test_concurrent_uses_of_a_join_token_are_counted_up_to_its_limit():
 
 
 def test_settings_merge_by_field_and_only_the_same_field_conflicts():
-    a, b = fork(RULES, {"silences": [], "pages": "", "inhibit": True, "group_by": "group"})
+    a, b = make_replicas(RULES, {"silences": [], "pages": "", "inhibit": True, "group_by": "group"})
     a.write(RULES, {"silences": [{"id": "1"}], "pages": "a", "inhibit": False, "group_by": "group"})
     b.write(RULES, {"silences": [{"id": "2"}], "pages": "b", "inhibit": True, "group_by": "host"})
     converge(a, b)
@@ -193,7 +199,7 @@ def test_settings_merge_by_field_and_only_the_same_field_conflicts():
 
 
 def test_a_union_that_is_too_large_keeps_the_tokens_that_expire_last():
-    a, b = fork(TOKENS, {"tokens": {}})
+    a, b = make_replicas(TOKENS, {"tokens": {}})
     for replica, start in ((a, 0), (b, 100)):
         tokens = {f"t{n}": {"until": n, "name": "x" * 500} for n in range(start, start + 100)}
         replica.write(TOKENS, {"tokens": tokens})
@@ -226,7 +232,7 @@ def make_ring_key(number):
 def merge_key_changes(*changes):
     first = make_ring_key(1)
     keys = RingKeys(first.id, (first,))
-    replicas = fork(DOCUMENT_KEY, key_rotation.encode_document(keys), len(changes))
+    replicas = make_replicas(DOCUMENT_KEY, key_rotation.encode_document(keys), len(changes))
     for replica, steps in zip(replicas, changes, strict=True):
         for count in range(1, len(steps) + 1):
             changed = reduce(lambda current, step: step(current), steps[:count], keys)
@@ -265,7 +271,7 @@ def test_concurrent_expulsions_exclude_both_members_and_call_for_another_key():
 
 
 def test_a_host_that_is_restored_from_an_image_does_not_overwrite_its_later_write():
-    restored, other = fork(FILE, {"text": "imaged"})
+    restored, other = make_replicas(FILE, {"text": "imaged"})
     image = restored.read_disk()
     restored.write(FILE, {"text": "acknowledged"})
     converge(restored, other)
@@ -285,7 +291,7 @@ def write_after_restarts(replica, count):
 
 @pytest.mark.parametrize("writes_before_resolving", [0, SLOTS_MAX + 1])
 def test_a_conflict_closes_although_the_lineage_is_full(writes_before_resolving):
-    a, b = fork(FILE, {"text": "first"})
+    a, b = make_replicas(FILE, {"text": "first"})
     write_after_restarts(a, SLOTS_MAX + 1)
     converge(a, b)
     write_after_restarts(a, 2)
@@ -299,7 +305,7 @@ def test_a_conflict_closes_although_the_lineage_is_full(writes_before_resolving)
 
 
 def test_a_full_lineage_causes_no_needless_conflict():
-    a, b, witness = fork(FILE, {"text": "first"}, 3)
+    a, b, witness = make_replicas(FILE, {"text": "first"}, 3)
     write_after_restarts(a, SLOTS_MAX + 1)
     converge(a, b, witness)
     write_after_restarts(a, 1)

@@ -1,4 +1,8 @@
-"""The shards of a locked ring's tables replace each other without losing a row."""
+"""Tests for the replicated tables of a locked ring (a ring that only accepts authorized writes).
+
+A table is stored as several records, called shards. A shard may replace another only if no row is
+lost.
+"""
 
 import random
 from types import SimpleNamespace
@@ -35,22 +39,22 @@ def write(records, key, body):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_replicas_keep_the_same_shards_in_any_order(seed):
-    chance, written = random.Random(seed), []
+    rng, written = random.Random(seed), []
     replicas = [create_replica() for _ in range(3)]
     for _ in range(12):
-        records = chance.choice(replicas)
-        row = {bytes([chance.randrange(6)]): chance.choice([b"+", tables.WITHDRAWN])}
+        records = rng.choice(replicas)
+        row = {bytes([rng.randrange(6)]): rng.choice([b"+", tables.WITHDRAWN])}
         written.append(write(records, *tables.add_rows(records, KEY, row)))
-        receive(chance.choice(replicas), chance.choice(written))
+        receive(rng.choice(replicas), rng.choice(written))
     for records in replicas:
-        for record in chance.sample(written, len(written)):
+        for record in rng.sample(written, len(written)):
             receive(records, record)
         assert tables.read_rows(records, KEY) == tables.unite(map(tables.read_table, written))
         assert len(records) <= len(replicas)
     assert len({records.digest for records in replicas}) == 1
 
 
-def test_withdrawn_rows_are_evicted_once_no_shard_has_what_they_cancel():
+def test_withdrawn_rows_are_evicted_once_no_shard_has_the_original_rows():
     records = create_replica()
     hosts = [number.to_bytes(32) for number in range(300)]
     write(records, *tables.add_rows(records, KEY, dict.fromkeys([b"old", *hosts], b"+")))

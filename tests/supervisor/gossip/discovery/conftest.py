@@ -1,4 +1,4 @@
-"""Each test asks the name servers anew."""
+"""Fixtures for the peer discovery tests."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ from steadlib.http import resolver
 
 
 @pytest.fixture(autouse=True)
-def nothing_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Names that another test's resolver never answers are still waited for: a thread cannot be
-    ended.
-    """
+def reset_pending_lookups(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Forget DNS lookups that earlier tests left pending, since their threads cannot be killed."""
     monkeypatch.setattr(resolver, "_pending_lookups", {})

@@ -1,6 +1,4 @@
-"""Discovery: what is written is understood or refused, what is found is tried for ever, and no
-trouble ends a source.
-"""
+"""Tests for peer discovery: address parsing, peer files, mDNS and the loop that joins peers."""
 
 from __future__ import annotations
 
@@ -26,16 +24,16 @@ from supervisor.gossip.messages import Address
 WAIT_S = 20.0
 
 
-async def until(
+async def wait_for_addresses(
     source: AsyncIterator[frozenset[Address]],
-    wanted: Iterable[Address],
-    said: Sequence[str] = (),
-    times: int = 0,
+    expected: Iterable[Address],
+    messages: Sequence[str] = (),
+    message_count: int = 0,
 ) -> None:
-    """Listen until a source tells exactly these, and so many troubles have been said."""
+    """Wait until the source yields exactly `expected` and enough messages have been logged."""
     async with asyncio.timeout(WAIT_S):
-        async for found in source:
-            if found == frozenset(wanted) and len(said) >= times:
+        async for addresses in source:
+            if addresses == frozenset(expected) and len(messages) >= message_count:
                 return
 
 
@@ -52,7 +50,7 @@ async def until(
         ("::1", ("::1", 9638)),
     ],
 )
-def test_a_peer_is_a_host_and_a_port(text: str, peer: tuple[str, int]) -> None:
+def test_peer_is_parsed_into_host_and_port(text: str, peer: tuple[str, int]) -> None:
     assert parse_peer(text) == peer
 
 
@@ -77,32 +75,30 @@ def test_a_peer_is_a_host_and_a_port(text: str, peer: tuple[str, int]) -> None:
         "x\n",
     ],
 )
-def test_what_is_no_peer_is_refused(text: str) -> None:
+def test_invalid_peer_is_rejected(text: str) -> None:
     with pytest.raises(UsageError, match="must have the form HOST"):
         parse_peer(text.replace("x\n", "x\x07"))
 
 
 @pytest.mark.parametrize("text", ["fe80::1", "[fe80::1%eth0]:9638"])
-def test_a_peer_is_not_on_a_link_local_address(text: str) -> None:
-    """Such an address means another host on each interface, and members tell each other where they
-    are.
-    """
+def test_link_local_peer_is_rejected(text: str) -> None:
+    """Members share their addresses, but a link-local address is only valid on one interface."""
     with pytest.raises(UsageError, match="link-local"):
         parse_peer(text)
 
 
 @pytest.mark.parametrize("text", ["", "dns", "dns:", "ftp:x"])
-def test_a_scheme_that_is_not_known_names_those_that_are(text: str) -> None:
+def test_unknown_scheme_error_lists_the_supported_schemes(text: str) -> None:
     with pytest.raises(UsageError) as caught:
         parse_source(text, print)
     assert all(scheme in caught.value.next for scheme in SCHEMES)
 
 
-def test_a_watched_file_has_a_peer_a_line_and_comments() -> None:
-    """What is wrong on one line is named, and costs only that line."""
-    peers, troubles = parse_lines("# ring\n\ndb-1\n db-2:7000 # the other\nnot a peer\n")
+def test_peer_file_has_one_peer_per_line_and_allows_comments() -> None:
+    """An invalid line is reported and skipped."""
+    peers, errors = parse_lines("# ring\n\ndb-1\n db-2:7000 # the other\nnot a peer\n")
     assert peers == [("db-1", 9638), ("db-2", 7000)]
-    assert [trouble.partition(":")[0] for trouble in troubles] == ["line 5"]
+    assert [error.partition(":")[0] for error in errors] == ["line 5"]
 
 
 @pytest.mark.asyncio
@@ -110,36 +106,34 @@ async def test_a_watched_file_is_read_when_it_appears_and_when_it_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watchfile, "PEER_FILE_POLL_S", 0.02)
-    path, said = tmp_path / "peers", list[str]()
-    source = PeerFileSource(path, said.append).addresses()
-    await until(source, [])
+    path, messages = tmp_path / "peers", list[str]()
+    source = PeerFileSource(path, messages.append).addresses()
+    await wait_for_addresses(source, [])
     path.write_text("127.0.0.1:7001\n")
-    await until(source, [("127.0.0.1", 7001)])
+    await wait_for_addresses(source, [("127.0.0.1", 7001)])
     path.write_text("127.0.0.1:7001\n[::1]:7002\nnot a peer\n")
-    await until(source, [("127.0.0.1", 7001), ("::1", 7002)], said, 1)
-    assert len(said) == 1
-    assert "line 3" in said[0]
+    await wait_for_addresses(source, [("127.0.0.1", 7001), ("::1", 7002)], messages, 1)
+    assert len(messages) == 1
+    assert "line 3" in messages[0]
     path.unlink()
-    await until(source, [])
-    assert said[1:] == ["all entries are valid again"]
+    await wait_for_addresses(source, [])
+    assert messages[1:] == ["all entries are valid again"]
     await source.aclose()  # type: ignore[attr-defined]
 
 
-def test_a_watched_file_of_endless_lines_is_cut() -> None:
-    """Each peer costs a question to the name servers."""
-    peers, troubles = parse_lines(
+def test_peer_file_is_truncated_at_the_peer_limit() -> None:
+    """Each peer costs a DNS query."""
+    peers, errors = parse_lines(
         "\n".join(f"db-{number}" for number in range(DISCOVERY_PEERS_MAX + 1))
     )
     assert len(peers) == DISCOVERY_PEERS_MAX
-    assert "only the first" in troubles[0]
+    assert "only the first" in errors[0]
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("kind", ["directory", "pipe", "large"])
-async def test_what_is_no_file_of_peers_is_said_and_holds_nobody_up(
-    tmp_path: Path, kind: str
-) -> None:
-    path, said = tmp_path / "peers", list[str]()
+async def test_unusable_peer_file_is_reported_without_blocking(tmp_path: Path, kind: str) -> None:
+    path, messages = tmp_path / "peers", list[str]()
     match kind:
         case "directory":
             path.mkdir()
@@ -147,22 +141,22 @@ async def test_what_is_no_file_of_peers_is_said_and_holds_nobody_up(
             os.mkfifo(path)
         case _:
             path.write_bytes(b"#" * (DISCOVERY_FILE_MAX + 1))
-    source = PeerFileSource(path, said.append)
-    await until(source.addresses(), [], said, 1)
-    assert "retrying" in said[0]
+    source = PeerFileSource(path, messages.append)
+    await wait_for_addresses(source.addresses(), [], messages, 1)
+    assert "retrying" in messages[0]
 
 
 @pytest.mark.asyncio
-async def test_a_name_that_is_not_found_is_said_and_costs_only_itself() -> None:
-    said = list[str]()
-    source = StaticSource("--peer", ["127.0.0.1:7001", "no-such-host.invalid"], said.append)
-    await until(source.addresses(), [("127.0.0.1", 7001)], said, 1)
-    assert len(said) == 1
-    assert "no-such-host.invalid" in said[0] and source.error_reporter.current_error  # noqa: PT018
+async def test_unresolvable_name_is_reported_and_other_peers_are_kept() -> None:
+    messages = list[str]()
+    source = StaticSource("--peer", ["127.0.0.1:7001", "no-such-host.invalid"], messages.append)
+    await wait_for_addresses(source.addresses(), [("127.0.0.1", 7001)], messages, 1)
+    assert len(messages) == 1
+    assert "no-such-host.invalid" in messages[0] and source.error_reporter.current_error  # noqa: PT018
 
 
-class Told:
-    """A source that yields what it was given, once."""
+class FakeSource:
+    """A discovery source that yields fixed addresses once."""
 
     error_reporter = ErrorReporter(print, "", 1.0)
 
@@ -174,108 +168,115 @@ class Told:
 
 
 @pytest.mark.asyncio
-async def test_all_sources_are_tried_until_somebody_is_there_and_again_when_nobody_is() -> None:
-    """A peer that was named is never given up; one where a living member is, is left alone."""
-    here, there, tried = ("192.0.2.1", 1), ("192.0.2.2", 2), list[list[Address]]()
-    known: set[Address] = {here}
-    enough = asyncio.Event()
+async def test_addresses_without_a_live_member_are_retried() -> None:
+    live_peer, missing_peer, attempts = ("192.0.2.1", 1), ("192.0.2.2", 2), list[list[Address]]()
+    known: set[Address] = {live_peer}
+    tried_twice = asyncio.Event()
 
     def join(addresses: Iterable[Address]) -> None:
-        tried.append(list(addresses))
-        if len(tried) == 2:
-            enough.set()
+        attempts.append(list(addresses))
+        if len(attempts) == 2:
+            tried_twice.set()
 
-    follow = DiscoveryRunner(
-        [Told("a", here), Told("b", there)],
+    runner = DiscoveryRunner(
+        [FakeSource("a", live_peer), FakeSource("b", missing_peer)],
         join=join,
         live_addresses=lambda: known,
         rng=random.Random(1),
         log=print,
     )
-    task = asyncio.get_running_loop().create_task(follow.run())
+    task = asyncio.get_running_loop().create_task(runner.run())
     async with asyncio.timeout(WAIT_S):
-        await enough.wait()
+        await tried_twice.wait()
     task.cancel()
     await asyncio.wait([task])
-    assert tried[:2] == [[there], [there]]
-    assert follow.discovered == {"a": {here}, "b": {there}}
+    assert attempts[:2] == [[missing_peer], [missing_peer]]
+    assert runner.discovered == {"a": {live_peer}, "b": {missing_peer}}
 
 
-def test_a_host_without_members_knows_whether_join_may_still_find_some() -> None:
-    """A peer that was named may be started later; what `--join` names runs already."""
-    me, other = ("192.0.2.1", 1), ("192.0.2.2", 2)
-    source, peer = Told("--join dns:ring"), Told("--peer db-1")
-    follow = DiscoveryRunner(
+def test_explain_not_joined_considers_only_join_sources() -> None:
+    """A `--peer` host may start later, but `--join` names hosts that should already be running."""
+    own_address, other = ("192.0.2.1", 1), ("192.0.2.2", 2)
+    source, peer = FakeSource("--join dns:ring"), FakeSource("--peer db-1")
+    runner = DiscoveryRunner(
         [peer, source], join=print, live_addresses=list, rng=random.Random(1), log=print
     )
-    follow.discovered["--peer db-1"] = frozenset([other])
-    assert follow.explain_not_joined([me]) == "--join dns:ring has not responded yet"
-    follow.discovered["--join dns:ring"] = frozenset([me, other])
-    assert follow.explain_not_joined([me]).endswith(": 192.0.2.2")
-    follow.discovered["--join dns:ring"] = frozenset([me])
-    assert follow.explain_not_joined([me]) == ""
+    runner.discovered["--peer db-1"] = frozenset([other])
+    assert runner.explain_not_joined([own_address]) == "--join dns:ring has not responded yet"
+    runner.discovered["--join dns:ring"] = frozenset([own_address, other])
+    assert runner.explain_not_joined([own_address]).endswith(": 192.0.2.2")
+    runner.discovered["--join dns:ring"] = frozenset([own_address])
+    assert runner.explain_not_joined([own_address]) == ""
     source.error_reporter = ErrorReporter(print, "", 1.0)
     source.error_reporter.update("no name server answers")
-    assert follow.explain_not_joined([me]) == "--join dns:ring: no name server answers"
+    assert runner.explain_not_joined([own_address]) == "--join dns:ring: no name server answers"
 
 
 @pytest.mark.asyncio
-async def test_of_many_addresses_only_as_many_are_greeted_at_once_as_are_remembered() -> None:
-    """And others the next time: in the end everybody was tried."""
+async def test_join_attempts_are_limited_to_a_random_sample_of_addresses() -> None:
+    """Each attempt uses a new sample, so every address is tried eventually."""
     many = frozenset((f"10.0.0.{number}", 9638) for number in range(200))
-    tried: list[list[Address]] = []
-    follow = DiscoveryRunner(
-        [Told("a", *many)],
-        join=lambda addresses: tried.append(list(addresses)),
+    attempts: list[list[Address]] = []
+    runner = DiscoveryRunner(
+        [FakeSource("a", *many)],
+        join=lambda addresses: attempts.append(list(addresses)),
         live_addresses=list,
         rng=random.Random(1),
         log=print,
     )
-    task = asyncio.get_running_loop().create_task(follow.run())
+    task = asyncio.get_running_loop().create_task(runner.run())
     async with asyncio.timeout(WAIT_S):
-        while not tried:  # noqa: ASYNC110  the first try comes in the next turn of the loop
+        while not attempts:  # noqa: ASYNC110  the first try comes in the next turn of the loop
             await asyncio.sleep(0)
     task.cancel()
     await asyncio.wait([task])
-    assert len(tried[0]) == len(set(tried[0])) == RING_JOINS_MAX
-    assert tried[0] != sorted(tried[0])
+    assert len(attempts[0]) == len(set(attempts[0])) == RING_JOINS_MAX
+    assert attempts[0] != sorted(attempts[0])
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_two_on_one_network_find_each_other_by_mdns_and_not_another_ring() -> None:
-    """With real multicast on loopback. The last one searches only, and is not found."""
-    said = list[str]()
+async def test_mdns_discovers_only_members_of_the_same_ring() -> None:
+    """The test uses real multicast on loopback.
 
-    def member(ring: bytes, number: int) -> MdnsSource:
+    The last source browses without advertising itself.
+    """
+    messages = list[str]()
+
+    def make_source(ring: bytes, number: int) -> MdnsSource:
         return MdnsSource(
             ring,
             bytes([number]) * 16,
             ("127.0.0.1", 7000 + number),
-            said.append,
+            messages.append,
             interfaces=["127.0.0.1"],
         )
 
-    searching = MdnsSource(
-        b"ringring", bytes([4]) * 16, ("", 0), said.append, interfaces=["127.0.0.1"]
+    browse_only = MdnsSource(
+        b"ringring", bytes([4]) * 16, ("", 0), messages.append, interfaces=["127.0.0.1"]
     )
-    sources = [member(b"ringring", 1), member(b"ringring", 2), member(b"another!", 3), searching]
-    found: dict[int, frozenset[Address]] = {}
+    sources = [
+        make_source(b"ringring", 1),
+        make_source(b"ringring", 2),
+        make_source(b"another!", 3),
+        browse_only,
+    ]
+    discovered: dict[int, frozenset[Address]] = {}
 
     async def watch(number: int) -> None:
         async for addresses in sources[number].addresses():
-            found[number] = addresses
-            if found.get(0) and found.get(1) and len(found.get(3, ())) == 2:
-                done.set()
+            discovered[number] = addresses
+            if discovered.get(0) and discovered.get(1) and len(discovered.get(3, ())) == 2:
+                all_discovered.set()
 
-    done = asyncio.Event()
+    all_discovered = asyncio.Event()
     tasks = [asyncio.get_running_loop().create_task(watch(number)) for number in range(4)]
     async with asyncio.timeout(WAIT_S):
-        await done.wait()
+        await all_discovered.wait()
     for task in tasks:
         task.cancel()
     await asyncio.wait(tasks)
-    assert not said
-    assert found[0] == {("127.0.0.1", 7002)}
-    assert found[1] == {("127.0.0.1", 7001)}
-    assert not found.get(2)
+    assert not messages
+    assert discovered[0] == {("127.0.0.1", 7002)}
+    assert discovered[1] == {("127.0.0.1", 7001)}
+    assert not discovered.get(2)

@@ -1,4 +1,4 @@
-"""SRV records, asked of a real name server on loopback."""
+"""Tests for peer discovery through SRV records, using a real DNS server on loopback."""
 
 from __future__ import annotations
 
@@ -19,8 +19,9 @@ WAIT_S = 20.0
 
 
 class NameServer(asyncio.DatagramProtocol):
-    """Knows these SRV records; without any it says that there is no such host, and when `silent`
-    nothing.
+    """A DNS server that returns `records`, or NXDOMAIN if there are none.
+
+    It does not respond while `silent` is set.
     """
 
     def __init__(self) -> None:
@@ -34,16 +35,16 @@ class NameServer(asyncio.DatagramProtocol):
     def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
         if self.silent or self.transport is None:
             return
-        asked = dns.message.from_wire(data)
-        answer = dns.message.make_response(asked)
-        answer.flags |= dns.flags.AA
+        query = dns.message.from_wire(data)
+        response = dns.message.make_response(query)
+        response.flags |= dns.flags.AA
         if self.records:
-            answer.answer.append(
-                dns.rrset.from_text(asked.question[0].name, 0, "IN", "SRV", *self.records)
+            response.answer.append(
+                dns.rrset.from_text(query.question[0].name, 0, "IN", "SRV", *self.records)
             )
         else:
-            answer.set_rcode(dns.rcode.NXDOMAIN)
-        self.transport.sendto(answer.to_wire(), addr)
+            response.set_rcode(dns.rcode.NXDOMAIN)
+        self.transport.sendto(response.to_wire(), addr)
 
 
 @asynccontextmanager
@@ -59,46 +60,47 @@ async def name_server() -> AsyncIterator[tuple[NameServer, dns.asyncresolver.Res
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_record_names_hosts_and_their_ports_and_follows_its_changes(
+async def test_srv_source_follows_record_changes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Who was named stays while nobody answers; each trouble is said once. A target of "." is
-    nobody.
+    """Known peers are kept during a DNS outage, and each error is logged once.
+
+    A target of "." is ignored.
     """
     monkeypatch.setattr("supervisor.gossip.discovery.dns.DISCOVERY_INTERVAL_S", 0.01)
     monkeypatch.setattr("supervisor.gossip.discovery.dns.DISCOVERY_NAME_S", 0.3)
-    said: list[str] = []
+    messages: list[str] = []
     async with name_server() as (server, resolver), asyncio.timeout(WAIT_S):
-        source = SrvSource("_stead._udp.example.org", said.append, resolver=lambda: resolver)
-        found = source.addresses()
-        assert await anext(found) == frozenset()
-        assert said == ["_stead._udp.example.org: no such host; retrying every 0.01 s"]
+        source = SrvSource("_stead._udp.example.org", messages.append, resolver=lambda: resolver)
+        updates = source.addresses()
+        assert await anext(updates) == frozenset()
+        assert messages == ["_stead._udp.example.org: no such host; retrying every 0.01 s"]
         server.records = [
             "0 0 7001 127.0.0.1.",
             "0 0 7002 localhost.",
             "0 0 9 .",
             "0 0 0 127.0.0.1.",
         ]
-        addresses = await anext(found)
+        addresses = await anext(updates)
         assert {("127.0.0.1", 7001), ("127.0.0.1", 7002)} <= addresses
         assert {port for _, port in addresses} == {7001, 7002}
-        assert said[1:] == ["the SRV records resolve again"]
+        assert messages[1:] == ["the SRV records resolve again"]
         server.silent = True
-        assert await anext(found) == addresses
-        assert await anext(found) == addresses
-        assert said[2:] == [
+        assert await anext(updates) == addresses
+        assert await anext(updates) == addresses
+        assert messages[2:] == [
             "_stead._udp.example.org: the DNS servers are not responding; retrying every 0.01 s"
         ]
         server.silent, server.records = False, ["0 0 7003 127.0.0.1."]
-        assert await anext(found) == {("127.0.0.1", 7003)}
+        assert await anext(updates) == {("127.0.0.1", 7003)}
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("record", ["a..b", "x" * 64, "\\"])
-async def test_a_record_that_cannot_be_is_said(record: str) -> None:
-    said: list[str] = []
+async def test_invalid_record_name_is_reported(record: str) -> None:
+    messages: list[str] = []
     async with name_server() as (_, resolver), asyncio.timeout(WAIT_S):
-        source = SrvSource(record, said.append, resolver=lambda: resolver)
+        source = SrvSource(record, messages.append, resolver=lambda: resolver)
         assert await anext(source.addresses()) == frozenset()
-    assert len(said) == 1
+    assert len(messages) == 1
     assert source.error_reporter.current_error

@@ -1,4 +1,8 @@
-"""The driver with real nodes and real sockets on loopback."""
+"""Tests for `Driver`, which connects a gossip node to UDP and TCP sockets, on loopback.
+
+The node is a pure state machine. It returns effects, such as sending a datagram, and the driver
+executes them.
+"""
 
 from __future__ import annotations
 
@@ -40,72 +44,71 @@ WAIT_S = 60.0
 
 @dataclass
 class Member:
-    """One member of a test's ring."""
+    """A running driver and the effects that it has reported."""
 
     driver: Driver
-    heard: list[Effect] = field(default_factory=list)
+    effects: list[Effect] = field(default_factory=list)
 
     @property
     def node(self) -> Node:
         return self.driver.node
 
-    def living(self) -> set[bytes]:
-        return {member.id for member in self.node.members.list_live_members()}
+    def live_ids(self) -> set[bytes]:
+        return {entry.id for entry in self.node.members.list_live_members()}
 
 
-async def member(
+async def start_member(
     number: int,
     key: bytes | None = b"k" * 32,
     listen: str = "127.0.0.1",
-    at: str = "",
+    advertise: str = "",
     **options: Any,
 ) -> Member:
-    """`at` is the host that it tells others, where that is not what it listens on."""
+    """Start a member. `advertise` sets its advertised host if that differs from `listen`."""
     keyring = Keyring("ring" if key else "", key)
     sockets = open_sockets((listen, 0), is_encrypted=key is not None)
-    chance = random.Random(number)
+    rng = random.Random(number)
     node = Node(
         key=MemberKey(bytes([number]) * 32),
         generation=1,
-        session=chance.randbytes(8),
-        address=(at or listen, sockets.address[1]),
+        session=rng.randbytes(8),
+        address=(advertise or listen, sockets.address[1]),
         name=f"host-{number}",
         ring=keyring.ring_id,
         preset=LOCAL,
-        codec=Codec(keyring, chance.randbytes),
-        rng=chance,
+        codec=Codec(keyring, rng.randbytes),
+        rng=rng,
         records=Records(keyring.ring_id),
     )
-    heard: list[Effect] = []
-    driver = Driver(node, sockets, on_effect=heard.append, clock=clock.now, **options)
+    effects: list[Effect] = []
+    driver = Driver(node, sockets, on_effect=effects.append, clock=clock.now, **options)
     await driver.start()
-    return Member(driver, heard)
+    return Member(driver, effects)
 
 
 @asynccontextmanager
-async def ring(count: int, **options: Any) -> AsyncIterator[list[Member]]:
-    """Members that have been told of the first one."""
-    members = [await member(number, **options) for number in range(1, count + 1)]
-    for each in members[1:]:
-        each.driver.execute_effects(
-            each.node.join([members[0].node.members.me.address], clock.now())
+async def running_ring(count: int, **options: Any) -> AsyncIterator[list[Member]]:
+    """Start `count` members that join through the first member."""
+    members = [await start_member(number, **options) for number in range(1, count + 1)]
+    for member in members[1:]:
+        member.driver.execute_effects(
+            member.node.join([members[0].node.members.me.address], clock.now())
         )
     try:
         yield members
     finally:
-        for each in members:
-            await each.driver.close()
+        for member in members:
+            await member.driver.close()
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("key", [b"k" * 32, None])
-async def test_members_that_know_one_address_find_all_and_share_what_they_say(
+async def test_members_form_a_ring_from_one_address_and_replicate_records(
     key: bytes | None,
 ) -> None:
-    """A ring with a key, and one without on loopback: one view, one record everywhere."""
-    async with ring(4, key=key) as members:
+    async with running_ring(4, key=key) as members:
         await until_async(
-            "the ring has formed", lambda: all(len(each.living()) == 4 for each in members)
+            "the ring has formed", lambda: all(len(member.live_ids()) == 4 for member in members)
         )
         record = members[1].node.draft(
             "group/web.default/config", b"port = 1", expect=None, now=clock.now()
@@ -113,17 +116,17 @@ async def test_members_that_know_one_address_find_all_and_share_what_they_say(
         members[1].driver.execute_effects(members[1].node.adopt(record, clock.now()))
         await until_async(
             "the record has spread",
-            lambda: all(each.node.records.get(record.key) == record for each in members),
+            lambda: all(member.node.records.get(record.key) == record for member in members),
         )
 
 
 @pytest.mark.asyncio
 async def test_a_document_larger_than_a_datagram_goes_over_a_stream() -> None:
-    """A file of the largest size is everywhere, whole."""
+    """The document has the maximum file size."""
     body = random.Random(1).randbytes(128 * 1024)
-    async with ring(3) as members:
+    async with running_ring(3) as members:
         await until_async(
-            "the ring has formed", lambda: all(len(each.living()) == 3 for each in members)
+            "the ring has formed", lambda: all(len(member.live_ids()) == 3 for member in members)
         )
         record = members[2].node.draft(
             "group/web.default/file/logo", body, expect=None, now=clock.now()
@@ -131,77 +134,75 @@ async def test_a_document_larger_than_a_datagram_goes_over_a_stream() -> None:
         members[2].driver.execute_effects(members[2].node.adopt(record, clock.now()))
         await until_async(
             "the record has spread",
-            lambda: all(each.node.records.get(record.key) == record for each in members),
+            lambda: all(member.node.records.get(record.key) == record for member in members),
         )
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_member_that_falls_silent_is_held_dead_by_all_and_one_that_says_goodbye_departed() -> (  # noqa: E501
-    None
-):
-    async with ring(4) as members:
+async def test_silent_member_becomes_dead_and_leaving_member_becomes_departed() -> None:
+    async with running_ring(4) as members:
         await until_async(
-            "the ring has formed", lambda: all(len(each.living()) == 4 for each in members)
+            "the ring has formed",
+            lambda: all(len(observer.live_ids()) == 4 for observer in members),
         )
-        left, lost, *others = members
-        left.driver.execute_effects(left.node.depart(clock.now()))
-        await left.driver.close()
+        departed, lost, *others = members
+        departed.driver.execute_effects(departed.node.depart(clock.now()))
+        await departed.driver.close()
         await lost.driver.close()
 
-        def health(each: Member, of: Member) -> MemberHealth | None:
-            found = each.node.members.get(of.node.members.me.id)
-            return found.health if found is not None else None
+        def get_health(observer: Member, subject: Member) -> MemberHealth | None:
+            entry = observer.node.members.get(subject.node.members.me.id)
+            return entry.health if entry is not None else None
 
         await until_async(
             "the lost member is dead",
-            lambda: all(health(each, lost) is MemberHealth.DEAD for each in others),
+            lambda: all(get_health(observer, lost) is MemberHealth.DEAD for observer in others),
         )
         await until_async(
             "the other member has departed",
-            lambda: all(health(each, left) is MemberHealth.DEPARTED for each in others),
+            lambda: all(
+                get_health(observer, departed) is MemberHealth.DEPARTED for observer in others
+            ),
         )
         assert any(
             isinstance(effect, MemberChanged)
             and effect.health is MemberHealth.DEAD
             and effect.reason
-            for effect in others[0].heard
+            for effect in others[0].effects
         )
 
 
 @pytest.mark.asyncio
 async def test_a_host_without_the_key_learns_and_changes_nothing() -> None:
-    async with ring(2) as members:
+    async with running_ring(2) as members:
         await until_async(
-            "the ring has formed", lambda: all(len(each.living()) == 2 for each in members)
+            "the ring has formed", lambda: all(len(member.live_ids()) == 2 for member in members)
         )
-        stranger = await member(9, key=b"x" * 32)
+        stranger = await start_member(9, key=b"x" * 32)
         stranger.driver.execute_effects(
-            stranger.node.join([each.driver.address for each in members], clock.now())
+            stranger.node.join([member.driver.address for member in members], clock.now())
         )
         await until_async(
             "the key is refused",
-            lambda: all(each.node.counters.get("refused key", 0) > 0 for each in members),
+            lambda: all(member.node.counters.get("refused key", 0) > 0 for member in members),
         )
-        assert len(stranger.living()) == 1
-        assert all(len(each.living()) == 2 for each in members)
+        assert len(stranger.live_ids()) == 1
+        assert all(len(member.live_ids()) == 2 for member in members)
         await stranger.driver.close()
 
 
 @pytest.mark.asyncio
-async def test_rubbish_on_either_socket_costs_only_itself() -> None:
-    """Datagrams of all kinds, streams that lie about lengths, half frames: counted, and the ring
-    goes on.
-    """
-    async with ring(2) as members:
+async def test_garbage_datagrams_and_frames_are_counted_and_ignored() -> None:
+    async with running_ring(2) as members:
         await until_async(
-            "the ring has formed", lambda: all(len(each.living()) == 2 for each in members)
+            "the ring has formed", lambda: all(len(member.live_ids()) == 2 for member in members)
         )
         target = members[0]
-        chance = random.Random(7)
+        rng = random.Random(7)
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
             for size in (0, 1, 3, 44, 60, 200, 1400, 1401, 9000):
-                udp.sendto(chance.randbytes(size), target.driver.address)
+                udp.sendto(rng.randbytes(size), target.driver.address)
         for data in (
             b"",
             b"\xff\xff\xff\xff",
@@ -227,24 +228,24 @@ async def test_rubbish_on_either_socket_costs_only_itself() -> None:
                 >= 8
             ),
         )
-        assert all(len(each.living()) == 2 for each in members)
+        assert all(len(member.live_ids()) == 2 for member in members)
 
 
 @pytest.mark.asyncio
-async def test_members_of_both_families_are_one_ring() -> None:
-    """Who listens on [::] talks with IPv4 and IPv6; addresses are told as they are."""
+async def test_ipv4_and_ipv6_members_form_one_ring() -> None:
+    """A member that listens on [::] accepts both families."""
     members = [
-        await member(1, listen="::", at="127.0.0.1"),
-        await member(2),
-        await member(3, listen="::", at="::1"),
+        await start_member(1, listen="::", advertise="127.0.0.1"),
+        await start_member(2),
+        await start_member(3, listen="::", advertise="::1"),
     ]
-    for each in members[1:]:
-        each.driver.execute_effects(
-            each.node.join([("127.0.0.1", members[0].driver.address[1])], clock.now())
+    for member in members[1:]:
+        member.driver.execute_effects(
+            member.node.join([("127.0.0.1", members[0].driver.address[1])], clock.now())
         )
     await until_async(
         "the ring has formed",
-        lambda: all(len(each.living()) == 3 for each in (members[0], members[2])),
+        lambda: all(len(member.live_ids()) == 3 for member in (members[0], members[2])),
     )
     body = bytes(100 * 1024)
     record = members[2].node.draft(
@@ -254,28 +255,26 @@ async def test_members_of_both_families_are_one_ring() -> None:
     await until_async(
         "the record has spread", lambda: members[0].node.records.get(record.key) == record
     )
-    for each in members:
-        await each.driver.close()
+    for member in members:
+        await member.driver.close()
 
 
 @pytest.mark.asyncio
-async def test_a_ring_without_a_key_hears_nobody_from_elsewhere() -> None:
-    """Also where routing lets foreign packets reach a loopback address: an address of a network is
-    enough to be refused.
-    """
+async def test_unencrypted_ring_rejects_non_loopback_sources() -> None:
+    """This applies even if routing delivers the packet to a loopback address."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         probe.connect(("192.0.2.1", 9))
-        own = probe.getsockname()[0]
-    if own.startswith("127."):
+        own_ip = probe.getsockname()[0]
+    if own_ip.startswith("127."):
         pytest.skip("this host has loopback only")
-    target = await member(1, key=None)
+    target = await start_member(1, key=None)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
-        udp.bind((own, 0))
+        udp.bind((own_ip, 0))
         udp.sendto(b"x" * 60, target.driver.address)
     await until_async(
         "the datagram is dropped", lambda: target.driver.drops["plain text from elsewhere"] == 1
     )
-    _, writer = await asyncio.open_connection(*target.driver.address, local_addr=(own, 0))
+    _, writer = await asyncio.open_connection(*target.driver.address, local_addr=(own_ip, 0))
     await until_async("the stream is refused", lambda: target.driver.drops["stream refused"] == 1)
     writer.transport.abort()
     assert target.node.counters["received"] == 0
@@ -284,16 +283,17 @@ async def test_a_ring_without_a_key_hears_nobody_from_elsewhere() -> None:
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_callers_who_say_nothing_hold_their_places_only_for_a_moment(
+async def test_silent_connections_release_their_slots_after_a_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """More than the places are refused at once; those that had one are cut, and then others are
-    heard.
+    """Connections beyond the limit are refused immediately.
+
+    Members can connect after the timeout.
     """
     monkeypatch.setattr(driver, "FIRST_FRAME_TIMEOUT_S", 2.0)
-    async with ring(1) as (target,), contextlib.AsyncExitStack() as stack:
+    async with running_ring(1) as (target,), contextlib.AsyncExitStack() as stack:
         readers: list[asyncio.StreamReader] = []
-        # a busy machine cuts the first before the last is there: then there are more
+        # On a busy machine, early connections may time out before the last opens, so repeat.
         while target.driver.drops["stream refused"] < 3:
             opened = await asyncio.gather(
                 *(
@@ -309,53 +309,57 @@ async def test_callers_who_say_nothing_hold_their_places_only_for_a_moment(
             for reader in readers:
                 with contextlib.suppress(ConnectionError):
                     assert await reader.read() == b""
-        other = await member(2)
+        other = await start_member(2)
         stack.push_async_callback(other.driver.close)
         other.driver.execute_effects(other.node.join([target.driver.address], clock.now()))
         await until_async(
             "the other member has joined",
             lambda: (
-                len(target.living()) == len(other.living()) == 2
+                len(target.live_ids()) == len(other.live_ids()) == 2
                 and target.node.counters["streams answer"] > RING_STREAMS_MAX
             ),
         )
 
 
 @pytest.mark.asyncio
-async def test_what_the_network_refuses_is_counted_and_stops_nothing() -> None:
-    """No route of that family, too large, no port, nobody there: the next effect is carried out all
-    the same.
+async def test_send_errors_are_counted_and_later_effects_still_run() -> None:
+    """The failures are a wrong address family, an oversized datagram, port 0 and a reserved
+    address.
     """
-    sender = await member(1)
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as there:
-        there.bind(("127.0.0.1", 0))
-        there.settimeout(WAIT_S)
-        to = there.getsockname()
-        hopeless = [
+    sender = await start_member(1)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as receiver:
+        receiver.bind(("127.0.0.1", 0))
+        receiver.settimeout(WAIT_S)
+        address = receiver.getsockname()
+        undeliverable = [
             SendDatagram(("::1", 9), b"x"),
-            SendDatagram(to, bytes(70_000)),
+            SendDatagram(address, bytes(70_000)),
             SendDatagram(("127.0.0.1", 0), b"x"),
             SendDatagram(("240.0.0.1", 9), b"x"),
         ]
-        sender.driver.execute_effects([*hopeless, SendDatagram(to, b"heard")])
-        assert there.recv(100) == b"heard"
+        sender.driver.execute_effects([*undeliverable, SendDatagram(address, b"heard")])
+        assert receiver.recv(100) == b"heard"
     assert sum(
-        count for word, count in sender.driver.drops.items() if word.startswith("send ")
-    ) == len(hopeless)
+        count for reason, count in sender.driver.drops.items() if reason.startswith("send ")
+    ) == len(undeliverable)
     assert sender.driver.drops["send EMSGSIZE"] == 1
     await sender.driver.close()
 
 
 @pytest.mark.asyncio
-async def test_a_stream_that_is_closed_before_it_is_open_is_never_opened() -> None:
-    """The probe that it was for is over."""
-    caller = await member(1)
-    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as full:
-        full.bind(("127.0.0.1", 0))
-        full.listen(0)
-        with socket.create_connection(full.getsockname()):  # nobody accepts: the next ones wait
+async def test_closing_a_connecting_stream_cancels_the_connection() -> None:
+    """This happens when the probe that needed the stream has finished."""
+    caller = await start_member(1)
+    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as full_listener:
+        full_listener.bind(("127.0.0.1", 0))
+        full_listener.listen(0)
+        # Fill the backlog, so that later connections block.
+        with socket.create_connection(full_listener.getsockname()):
             caller.driver.execute_effects(
-                [OpenStream(91, full.getsockname()), OpenStream(92, full.getsockname())]
+                [
+                    OpenStream(91, full_listener.getsockname()),
+                    OpenStream(92, full_listener.getsockname()),
+                ]
             )
             await until_async("the tasks have started", lambda: len(asyncio.all_tasks()) >= 3)
             caller.driver.execute_effects([CloseStream(91), CloseStream(92)])
@@ -368,13 +372,13 @@ async def test_a_stream_that_is_closed_before_it_is_open_is_never_opened() -> No
 async def test_a_stream_that_is_accepted_while_the_driver_closes_is_closed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Its reading task is cancelled before the first step, so nothing in that task can close it."""
-    target = await member(1)
-    real, closing = Node.accept_stream, []
+    """The reader task is cancelled before it starts, so it cannot close the stream itself."""
+    target = await start_member(1)
+    original, closing = Node.accept_stream, []
 
     def accepted(node: Node, caller: tuple[str, int], now: float) -> tuple[int, list[Effect]]:
         closing.append(asyncio.get_running_loop().create_task(target.driver.close()))
-        return real(node, caller, now)
+        return original(node, caller, now)
 
     monkeypatch.setattr(Node, "accept_stream", accepted)
     reader, writer = await asyncio.open_connection(*target.driver.address)
@@ -386,8 +390,11 @@ async def test_a_stream_that_is_accepted_while_the_driver_closes_is_closed(
 
 
 @pytest.mark.asyncio
-async def test_a_visitor_takes_over_its_stream_and_no_place_of_a_member() -> None:
-    """By its first frame; more of them are open than members may have."""
+async def test_stream_claimed_by_the_visit_callback_frees_its_gossip_slot() -> None:
+    """The callback recognizes another protocol by its first frame.
+
+    The test opens more such streams than gossip allows.
+    """
 
     def visit(
         data: bytes, _: Any, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
@@ -398,7 +405,7 @@ async def test_a_visitor_takes_over_its_stream_and_no_place_of_a_member() -> Non
         writer.write(await reader.readexactly(3))
         writer.close()
 
-    target = await member(1, visit=visit)
+    target = await start_member(1, visit=visit)
     try:
         opened = []
         for _ in range(RING_STREAMS_MAX + 3):
@@ -423,11 +430,11 @@ async def test_a_visitor_takes_over_its_stream_and_no_place_of_a_member() -> Non
 
 @pytest.mark.asyncio
 async def test_a_connection_that_was_just_accepted_is_closed_with_the_driver() -> None:
-    """asyncio's own server would forget it, and the test would fail for an unclosed socket."""
-    target = await member(1)
+    """A plain asyncio server would leak this socket."""
+    target = await start_member(1)
     with socket.create_connection(target.driver.address) as client:
         client.settimeout(DEADLINE_S)
-        # the loop sees the connection, and accepts it after this step, before the next
+        # Let the loop notice the connection, so that it is accepted just before the close.
         await asyncio.sleep(0)
         await asyncio.get_running_loop().create_task(target.driver.close())
         with contextlib.suppress(ConnectionResetError):
@@ -435,68 +442,67 @@ async def test_a_connection_that_was_just_accepted_is_closed_with_the_driver() -
 
 
 @pytest.mark.asyncio
-async def test_what_follows_from_telling_an_effect_comes_after_the_effects_before() -> None:
-    """Whoever is told may ask for more at once; the order of what was asked stays."""
-    told: list[str] = []
-    teller = await member(1)
+async def test_effects_added_by_a_callback_run_after_the_queued_effects() -> None:
+    topics: list[str] = []
+    sender = await start_member(1)
 
-    def hear(effect: Effect) -> None:
+    def on_effect(effect: Effect) -> None:
         assert isinstance(effect, JournalNote)
-        told.append(effect.topic)
+        topics.append(effect.topic)
         if effect.topic == "a":
-            teller.driver.execute_effects([JournalNote("c", "")])
+            sender.driver.execute_effects([JournalNote("c", "")])
 
-    teller.driver._on_effect = hear
-    teller.driver.execute_effects([JournalNote("a", ""), JournalNote("b", "")])
-    assert told == ["a", "b", "c"]
-    await teller.driver.close()
+    sender.driver._on_effect = on_effect
+    sender.driver.execute_effects([JournalNote("a", ""), JournalNote("b", "")])
+    assert topics == ["a", "b", "c"]
+    await sender.driver.close()
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_bug_in_one_tick_is_told_and_the_next_tick_comes(
+async def test_exception_in_a_tick_is_reported_and_ticking_continues(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Loudly, and without spinning: the timer is set before the node is called."""
+    """The retry timer is set before the node is called, so the driver neither stalls nor spins."""
     monkeypatch.setattr(driver, "TICK_RETRY_S", 0.05)
-    told: list[dict[str, Any]] = []
-    asyncio.get_running_loop().set_exception_handler(lambda _, context: told.append(context))
-    real, broken = Node.tick, [True]
+    contexts: list[dict[str, Any]] = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: contexts.append(context))
+    original, pending_failures = Node.tick, [True]
 
     def tick(node: Node, now: float) -> list[Effect]:
-        if broken:
-            broken.pop()
+        if pending_failures:
+            pending_failures.pop()
             raise ZeroDivisionError
-        return real(node, now)
+        return original(node, now)
 
     monkeypatch.setattr(Node, "tick", tick)
-    async with ring(2) as members:
+    async with running_ring(2) as members:
         await until_async(
             "every member has probed",
-            lambda: all(each.node.counters["probes"] > 0 for each in members),
+            lambda: all(member.node.counters["probes"] > 0 for member in members),
         )
-    assert [type(each["exception"]) for each in told] == [ZeroDivisionError]
+    assert [type(context["exception"]) for context in contexts] == [ZeroDivisionError]
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_newcomer_gets_all_that_a_ring_may_hold() -> None:
-    """Thirty megabytes of documents, a frame a turn."""
-    async with ring(2) as members:
+async def test_new_member_syncs_a_ring_of_maximum_size() -> None:
+    """The ring holds 30 MB of documents."""
+    async with running_ring(2) as members:
         await until_async(
-            "the ring has formed", lambda: all(len(each.living()) == 2 for each in members)
+            "the ring has formed", lambda: all(len(member.live_ids()) == 2 for member in members)
         )
-        chance = random.Random(5)
+        rng = random.Random(5)
         for number in range(240):
-            old = members[0]
-            record = old.node.draft(
+            author = members[0]
+            record = author.node.draft(
                 f"group/g{number}.default/file/f",
-                chance.randbytes(127 * 1024),
+                rng.randbytes(127 * 1024),
                 expect=None,
                 now=clock.now(),
             )
-            old.driver.execute_effects(old.node.adopt(record, clock.now()))
-        newcomer = await member(3)
+            author.driver.execute_effects(author.node.adopt(record, clock.now()))
+        newcomer = await start_member(3)
         newcomer.driver.execute_effects(
             newcomer.node.join([members[0].driver.address], clock.now())
         )
@@ -508,8 +514,8 @@ async def test_a_newcomer_gets_all_that_a_ring_may_hold() -> None:
         await newcomer.driver.close()
 
 
-class Recorder:
-    """What a driver gives to the network, which is nowhere."""
+class RecordingSocket:
+    """A fake socket that records the destinations of datagrams."""
 
     family = socket.AF_INET
 
@@ -521,9 +527,9 @@ class Recorder:
 
 
 @pytest.mark.asyncio
-async def test_a_member_that_is_known_by_loopback_speaks_to_its_own_host_only() -> None:
-    """Another host would look for it on itself."""
-    keyring, outside, recorder = Keyring("ring", b"k" * 32), ("192.0.2.9", 9638), Recorder()
+async def test_member_that_advertises_loopback_talks_only_to_its_own_host() -> None:
+    """Another host would resolve the loopback address to itself."""
+    keyring, outside, recorder = Keyring("ring", b"k" * 32), ("192.0.2.9", 9638), RecordingSocket()
     node = Node(
         key=MemberKey(bytes(32)),
         generation=1,
@@ -556,12 +562,12 @@ async def test_an_answered_probe_leaves_no_timer_for_its_timeout(
 ) -> None:
     early_s, tick = [], Driver._tick
 
-    def counted(self: Driver) -> None:
+    def recording_tick(self: Driver) -> None:
         early_s.append(self.node.deadline() - clock.now())
         tick(self)
 
-    monkeypatch.setattr(Driver, "_tick", counted)
-    async with ring(2):
+    monkeypatch.setattr(Driver, "_tick", recording_tick)
+    async with running_ring(2):
         await asyncio.sleep(3 * LOCAL.period_s)
     assert early_s
     assert max(early_s) <= driver.EARLY_TIMER_TOLERANCE_S + 0.001

@@ -1,4 +1,7 @@
-"""Identity: nobody speaks for another, and what is out of bounds is no announcement."""
+"""Tests for member keys and for the signatures on announcements and records.
+
+An announcement is a member's signed statement of its own name, address and version counters.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ RING = b"ringring"
 ME, OTHER = MemberKey(b"1" * 32), MemberKey(b"2" * 32)
 
 
-def said(key: MemberKey = ME, **changes: object) -> Announcement:
+def make_announcement(key: MemberKey = ME, **changes: object) -> Announcement:
     fields = {
         "generation": 1,
         "incarnation": 0,
@@ -32,14 +35,12 @@ def said(key: MemberKey = ME, **changes: object) -> Announcement:
 
 
 def test_an_id_is_the_fingerprint_of_the_key() -> None:
-    """16 bytes, the same for the same key, another for another."""
     assert ME.id == member_id(ME.public_key) == MemberKey(b"1" * 32).id
     assert len(ME.id) == 16
     assert ME.id != OTHER.id
 
 
-def test_what_a_member_signs_verifies_with_its_key_only() -> None:
-    """Any change of key, message or signature is refused, and so is rubbish."""
+def test_signature_verifies_only_with_the_matching_key_and_message() -> None:
     signature = ME.sign(b"text")
     assert verify(ME.public_key, b"text", signature)
     assert not verify(OTHER.public_key, b"text", signature)
@@ -50,9 +51,8 @@ def test_what_a_member_signs_verifies_with_its_key_only() -> None:
 
 @pytest.mark.parametrize("field", Announcement._fields)
 def test_each_field_of_an_announcement_is_signed(field: str) -> None:
-    """Whatever is changed, the signature no longer fits."""
-    good = said()
-    value = getattr(good, field)
+    announcement = make_announcement()
+    value = getattr(announcement, field)
     changed = (
         not value
         if isinstance(value, bool)
@@ -60,12 +60,12 @@ def test_each_field_of_an_announcement_is_signed(field: str) -> None:
         if isinstance(value, int)
         else value[1:] + value[:1]
     )
-    assert verify_announcement(good, RING)
-    assert not verify_announcement(good._replace(**{field: changed}), RING)
+    assert verify_announcement(announcement, RING)
+    assert not verify_announcement(announcement._replace(**{field: changed}), RING)
 
 
-def test_an_announcement_for_one_ring_says_nothing_in_another() -> None:
-    assert not verify_announcement(said(), b"another!")
+def test_announcement_is_invalid_in_another_ring() -> None:
+    assert not verify_announcement(make_announcement(), b"another!")
 
 
 @pytest.mark.parametrize(
@@ -86,17 +86,17 @@ def test_an_announcement_for_one_ring_says_nothing_in_another() -> None:
         {"name": "a\nb"},
     ],
 )
-def test_an_announcement_out_of_bounds_is_refused_though_it_is_signed(
+def test_signed_announcement_with_invalid_fields_is_rejected(
     changes: dict[str, object],
 ) -> None:
-    """A key holder can sign anything: an address that leads elsewhere, a number that nobody can
-    pass, a name that breaks a terminal.
+    """A member can sign anything, including a misleading address, a counter that cannot be
+    exceeded or a name with control characters.
     """
-    assert not verify_announcement(said(**changes), RING)
+    assert not verify_announcement(make_announcement(**changes), RING)
 
 
-def test_an_address_may_be_of_either_kind() -> None:
-    assert verify_announcement(said(host="2001:db8::7"), RING)
+def test_ipv6_address_is_accepted() -> None:
+    assert verify_announcement(make_announcement(host="2001:db8::7"), RING)
 
 
 @pytest.mark.parametrize(
@@ -118,8 +118,7 @@ def test_each_field_of_a_record_is_signed(changes: dict[str, object]) -> None:
     assert not verify_record(record._replace(**changes), RING)
 
 
-def test_a_signature_of_one_kind_is_none_of_another() -> None:
-    """An announcement's signature is no record's, whatever the bytes."""
-    good = said()
+def test_announcement_signature_is_invalid_for_a_record() -> None:
+    announcement = make_announcement()
     record = sign_record(ME, ring=RING, record_key="ring/a", version=RecordVersion(1, 0), body=None)
-    assert not verify_record(record._replace(signature=good.signature), RING)
+    assert not verify_record(record._replace(signature=announcement.signature), RING)

@@ -1,4 +1,8 @@
-"""What is told, how often, and in which order."""
+"""Tests for `BroadcastQueue`, which selects the gossip items that ride on outgoing packets.
+
+`fill(room, limit)` returns up to `room` bytes of items and drops each item after `limit` sends. A
+claim says that a member is suspect or dead, and a notice advertises a new record version.
+"""
 
 import pytest
 from hypothesis import given
@@ -7,122 +11,123 @@ from hypothesis import strategies as st
 from supervisor.gossip.membership.broadcast_queue import EMPTY, BroadcastQueue, Urgency
 from supervisor.gossip.messages import MemberClaim, MemberHealth, RecordNotice, RecordVersion
 from supervisor.gossip.wire.codec import PACKET_ROOM, size_of
-from tests.support.ring.member_group import words_of
+from tests.support.ring.member_group import make_announcement
 
 
-def claim(
+def make_claim(
     subject: bytes, accuser: bytes = b"a" * 16, health: MemberHealth = MemberHealth.SUSPECT
 ) -> MemberClaim:
     return MemberClaim(health, subject, 1, 0, accuser)
 
 
-def notice(number: int) -> RecordNotice:
+def make_notice(number: int) -> RecordNotice:
     return RecordNotice(f"group/web.default/file/{number:04}", RecordVersion(1, 0), bytes(16))
 
 
-def doubt(queue: BroadcastQueue, number: int) -> MemberClaim:
-    said = claim(number.to_bytes(16, "big"))
-    queue.enqueue(Urgency.SUSPICION, said.subject, said, size_of(said))
-    return said
+def enqueue_suspicion(queue: BroadcastQueue, number: int) -> MemberClaim:
+    item = make_claim(number.to_bytes(16, "big"))
+    queue.enqueue(Urgency.SUSPICION, item.subject, item, size_of(item))
+    return item
 
 
-def file(queue: BroadcastQueue, number: int) -> RecordNotice:
-    said = notice(number)
-    queue.enqueue(Urgency.RECORD, said.key, said, size_of(said))
-    return said
+def enqueue_notice(queue: BroadcastQueue, number: int) -> RecordNotice:
+    item = make_notice(number)
+    queue.enqueue(Urgency.RECORD, item.key, item, size_of(item))
+    return item
 
 
-def test_an_item_is_told_a_bounded_number_of_times() -> None:
+def test_item_is_sent_a_limited_number_of_times() -> None:
     queue = BroadcastQueue()
     assert queue.idle
-    said = doubt(queue, 1)
+    item = enqueue_suspicion(queue, 1)
     assert not queue.idle
-    assert [queue.fill(1000, 4).claims for _ in range(6)] == [(said,)] * 4 + [()] * 2
+    assert [queue.fill(1000, 4).claims for _ in range(6)] == [(item,)] * 4 + [()] * 2
     assert queue.idle
     assert queue.count == queue.size == 0
 
 
-def test_the_least_sent_goes_first_and_among_those_the_newest() -> None:
+def test_least_sent_item_goes_first_and_ties_go_to_the_newest() -> None:
     queue = BroadcastQueue()
-    old, new = doubt(queue, 1), doubt(queue, 2)
+    old, new = enqueue_suspicion(queue, 1), enqueue_suspicion(queue, 2)
     room = size_of(old)
     assert queue.fill(room, 9).claims == (new,)
     assert queue.fill(room, 9).claims == (old,)
-    third = doubt(queue, 3)
+    third = enqueue_suspicion(queue, 3)
     assert [queue.fill(room, 9).claims[0] for _ in range(4)] == [third, third, old, new]
 
 
 def test_urgent_classes_go_first() -> None:
     queue = BroadcastQueue()
-    words = words_of("b")
-    file(queue, 1)
-    queue.enqueue(Urgency.ARRIVAL, b"b", words, size_of(words))
-    doubted = doubt(queue, 1)
-    death = claim(b"d" * 16, health=MemberHealth.DEAD)
+    announcement = make_announcement("b")
+    enqueue_notice(queue, 1)
+    queue.enqueue(Urgency.ARRIVAL, b"b", announcement, size_of(announcement))
+    suspected = enqueue_suspicion(queue, 1)
+    death = make_claim(b"d" * 16, health=MemberHealth.DEAD)
     queue.enqueue(Urgency.END, death.subject, death, size_of(death))
-    mine = words_of("me")
-    queue.enqueue(Urgency.REFUTATION, b"me", mine, size_of(mine))
-    assert queue.fill(size_of(mine), 9).announcements == (mine,)
-    load = queue.fill(PACKET_ROOM, 9)
-    assert load.announcements == (mine, words)
-    assert load.claims == (death, doubted)
+    refutation = make_announcement("me")
+    queue.enqueue(Urgency.REFUTATION, b"me", refutation, size_of(refutation))
+    assert queue.fill(size_of(refutation), 9).announcements == (refutation,)
+    payload = queue.fill(PACKET_ROOM, 9)
+    assert payload.announcements == (refutation, announcement)
+    assert payload.claims == (death, suspected)
 
 
 def test_a_flood_of_suspicions_leaves_records_a_quarter_of_the_packets() -> None:
-    """With one queue a ring with 5 % loss delivered a record to 56 % of its members."""
+    """With a single shared queue and 5% packet loss, a record reached only 56% of the members."""
     queue = BroadcastQueue()
     for number in range(2000):
-        doubt(queue, number)
+        enqueue_suspicion(queue, number)
     for number in range(200):
-        file(queue, number)
+        enqueue_notice(queue, number)
     loads = [queue.fill(PACKET_ROOM, 100) for _ in range(40)]
-    assert sum(bool(load.notices) for load in loads) == 10
-    assert sum(bool(load.claims) for load in loads) >= 30
+    assert sum(bool(payload.notices) for payload in loads) == 10
+    assert sum(bool(payload.claims) for payload in loads) >= 30
 
 
-def test_a_flood_of_records_leaves_suspicions_their_place() -> None:
+def test_flood_of_records_does_not_starve_suspicions() -> None:
     queue = BroadcastQueue()
     for number in range(2000):
-        file(queue, number)
-    doubted = doubt(queue, 1)
-    assert sum(doubted in queue.fill(PACKET_ROOM, 100).claims for _ in range(8)) >= 6
+        enqueue_notice(queue, number)
+    suspected = enqueue_suspicion(queue, 1)
+    assert sum(suspected in queue.fill(PACKET_ROOM, 100).claims for _ in range(8)) >= 6
 
 
-def test_news_of_a_member_replaces_older_news_of_it_but_accusers_stand_beside_each_other() -> None:
+def test_new_item_replaces_older_items_about_a_member_unless_they_are_kept() -> None:
+    """Suspicions from different accusers are kept side by side."""
     queue = BroadcastQueue()
-    doubt(queue, 1)
+    enqueue_suspicion(queue, 1)
     subject = (1).to_bytes(16, "big")
-    second = claim(subject, b"z" * 16)
+    second = make_claim(subject, b"z" * 16)
     queue.enqueue(Urgency.SUSPICION, subject, second, size_of(second), keep_older=True)
     assert queue.count == 2
-    words = words_of("b")
-    queue.enqueue(Urgency.ARRIVAL, subject, words, size_of(words))
+    announcement = make_announcement("b")
+    queue.enqueue(Urgency.ARRIVAL, subject, announcement, size_of(announcement))
     assert queue.count == 1
-    assert queue.fill(PACKET_ROOM, 9) == ((words,), (), (), ())
+    assert queue.fill(PACKET_ROOM, 9) == ((announcement,), (), (), ())
 
 
-def test_nobody_is_told_the_same_twice_in_a_row() -> None:
+def test_item_is_not_sent_to_the_same_receiver_twice_in_a_row() -> None:
     queue = BroadcastQueue()
-    doubt(queue, 1)
-    listener = queue.new_receiver_token()
-    assert queue.fill(PACKET_ROOM, 9, listener).claims
-    assert queue.fill(PACKET_ROOM, 9, listener) == EMPTY
+    enqueue_suspicion(queue, 1)
+    receiver = queue.new_receiver_token()
+    assert queue.fill(PACKET_ROOM, 9, receiver).claims
+    assert queue.fill(PACKET_ROOM, 9, receiver) == EMPTY
     assert queue.fill(PACKET_ROOM, 9, queue.new_receiver_token()).claims
 
 
-def test_the_queue_is_bounded_and_loses_the_most_sent_of_the_least_urgent(
+def test_full_queue_evicts_the_most_sent_item_of_the_lowest_urgency(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("supervisor.gossip.membership.broadcast_queue.QUEUE_MAX", 3)
     queue = BroadcastQueue()
-    first = file(queue, 1)
+    first = enqueue_notice(queue, 1)
     assert queue.fill(PACKET_ROOM, 9).notices == (first,)
-    second = file(queue, 2)
-    doubted = [doubt(queue, number) for number in range(2)]
+    second = enqueue_notice(queue, 2)
+    suspected = [enqueue_suspicion(queue, number) for number in range(2)]
     assert queue.count == 3
-    load = queue.fill(PACKET_ROOM, 9)
-    assert load.notices == (second,)
-    assert set(load.claims) == set(doubted)
+    payload = queue.fill(PACKET_ROOM, 9)
+    assert payload.notices == (second,)
+    assert set(payload.claims) == set(suspected)
 
 
 @given(
@@ -130,21 +135,23 @@ def test_the_queue_is_bounded_and_loses_the_most_sent_of_the_least_urgent(
     st.integers(0, PACKET_ROOM),
     st.integers(1, 5),
 )
-def test_whatever_waits_fits_the_room_and_the_count_is_right(
+def test_payloads_fit_and_each_item_is_sent_exactly_limit_times(
     items: list[tuple[bool, int]], room: int, limit: int
 ) -> None:
-    """Everything is told exactly `limit` times in the end."""
     queue = BroadcastQueue()
-    said = {file(queue, number) if is_file else doubt(queue, number) for is_file, number in items}
-    assert queue.count == len(said)
-    told = []
+    enqueued = {
+        enqueue_notice(queue, number) if is_notice else enqueue_suspicion(queue, number)
+        for is_notice, number in items
+    }
+    assert queue.count == len(enqueued)
+    sent = []
     for _ in range(3000):
-        load = queue.fill(room, limit)
-        carried = (*load.claims, *load.notices)
+        payload = queue.fill(room, limit)
+        carried = (*payload.claims, *payload.notices)
         assert sum(map(size_of, carried)) <= room
-        told += carried
+        sent += carried
         if queue.idle or not carried:
             break
-    if room >= max(map(size_of, said), default=0):
+    if room >= max(map(size_of, enqueued), default=0):
         assert queue.idle
-        assert all(told.count(each) == limit for each in said)
+        assert all(sent.count(item) == limit for item in enqueued)

@@ -1,9 +1,12 @@
-"""How well a member is, in its own view."""
+"""Tests for the Lifeguard local health score, with which a gossip member rates its own health.
+
+Zero is healthy. A higher score makes the member slower to suspect its peers.
+"""
 
 from supervisor.gossip.membership.local_health import LocalHealth
 
 
-def test_the_score_stays_between_nothing_and_its_limit() -> None:
+def test_score_is_clamped_between_zero_and_the_limit() -> None:
     health = LocalHealth(8)
     health.improve()
     assert health.score == 0
@@ -14,7 +17,7 @@ def test_the_score_stays_between_nothing_and_its_limit() -> None:
     assert health.score == 7
 
 
-def test_without_lifeguard_the_score_never_moves() -> None:
+def test_limit_of_zero_disables_the_score() -> None:
     health = LocalHealth(0)
     health.worsen(4)
     assert health.score == 0

@@ -1,4 +1,9 @@
-"""How long a suspect is given."""
+"""Tests for the timeout after which a suspected member is declared dead.
+
+As in Lifeguard, each independent confirmation shortens the timeout toward its minimum. The
+arguments of `Suspicion` are the start time, the minimum and maximum timeouts, the number of
+expected confirmations and the first accuser.
+"""
 
 import pytest
 from msgspec.structs import replace
@@ -8,14 +13,14 @@ from supervisor.gossip.membership.suspicion import MAX_EXTENSION_FACTOR, Suspici
 from supervisor.gossip.membership.suspicion_timer import NEVER, Suspicions
 from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.presets import LAN
-from tests.support.ring.member_group import key_of, words_of
+from tests.support.ring.member_group import key_of, make_announcement
 
 
-def suspect(name: str = "b") -> RingMember:
-    return RingMember(key_of(name).id, words_of(name), MemberHealth.SUSPECT, 0.0)
+def make_suspect(name: str = "b") -> RingMember:
+    return RingMember(key_of(name).id, make_announcement(name), MemberHealth.SUSPECT, 0.0)
 
 
-def test_independent_accusers_shorten_a_suspicion_and_nobody_counts_twice() -> None:
+def test_each_distinct_accuser_shortens_the_timeout_once() -> None:
     suspicion = Suspicion(100.0, 4.0, 24.0, 3, b"a")
     assert suspicion.expires_at == 124.0
     assert suspicion.confirm(b"b")
@@ -30,8 +35,11 @@ def test_independent_accusers_shorten_a_suspicion_and_nobody_counts_twice() -> N
     assert suspicion.confirmation_count == 3
 
 
-def test_a_member_that_doubts_itself_waits_longer_once_and_not_for_ever() -> None:
-    """Those who are well will speak if it is true; if nobody is, an end must come."""
+def test_poor_local_health_extends_the_timeout_up_to_a_limit() -> None:
+    """Healthy members will confirm a true suspicion.
+
+    It must still expire if no member is healthy.
+    """
     suspicion = Suspicion(0.0, 4.0, 24.0, 3, b"a")
     assert suspicion.postpone(24.0, 1, -1.0)
     assert suspicion.expires_at == 48.0
@@ -40,14 +48,14 @@ def test_a_member_that_doubts_itself_waits_longer_once_and_not_for_ever() -> Non
     assert not suspicion.postpone(MAX_EXTENSION_FACTOR * 24.0, 8, -1.0)
 
 
-def test_full_confirmation_needs_no_health_of_our_own() -> None:
+def test_fully_confirmed_suspicion_ignores_local_health() -> None:
     suspicion = Suspicion(0.0, 4.0, 24.0, 1, b"a")
     suspicion.confirm(b"b")
     assert not suspicion.postpone(4.0, 8, -1.0)
 
 
-def test_who_was_heard_meanwhile_gets_time_to_object_but_not_for_ever() -> None:
-    """It lives and has not heard of the suspicion, or hears nobody at all."""
+def test_recent_packet_from_the_suspect_extends_the_timeout_up_to_a_limit() -> None:
+    """The suspect is alive, but it has not learned of the suspicion or cannot receive packets."""
     suspicion = Suspicion(0.0, 4.0, 24.0, 1, b"a")
     suspicion.confirm(b"b")
     assert suspicion.postpone(4.0, 0, 3.0)
@@ -58,31 +66,31 @@ def test_who_was_heard_meanwhile_gets_time_to_object_but_not_for_ever() -> None:
     assert not suspicion.postpone(24.0, 0, 23.9)
 
 
-def test_suspicions_end_in_the_order_of_their_time_and_each_once() -> None:
+def test_suspicions_expire_once_in_deadline_order() -> None:
     suspicions = Suspicions(LAN)
     assert suspicions.next_deadline == NEVER
-    b, c = suspect("b"), suspect("c")
+    b, c = make_suspect("b"), make_suspect("c")
     suspicions.begin(b, b"a", 10, 0.0)
-    begun = suspicions.begin(c, b"a", 10, 1.0, short=True)
+    suspicion = suspicions.begin(c, b"a", 10, 1.0, short=True)
     assert suspicions.next_deadline == pytest.approx(1.0 + 2.6)
-    suspicions.schedule(c, begun)  # told twice of the same end
+    suspicions.schedule(c, suspicion)  # Schedule the same deadline again.
     assert suspicions.pop_expired(3.7) == [c]
     assert suspicions.pop_expired(3.7) == []
     assert suspicions.next_deadline == pytest.approx(6 * 2.6)
 
 
-def test_a_suspicion_that_is_over_for_its_member_ends_nothing() -> None:
+def test_cleared_suspicion_does_not_expire() -> None:
     suspicions = Suspicions(LAN)
-    b = suspect()
+    b = make_suspect()
     suspicions.begin(b, b"a", 10, 0.0)
     b.suspicion = None
     assert suspicions.pop_expired(100.0) == []
     assert suspicions.next_deadline == NEVER
 
 
-def test_a_confirmation_moves_the_end() -> None:
+def test_confirmations_bring_the_deadline_forward() -> None:
     suspicions = Suspicions(LAN)
-    b = suspect()
+    b = make_suspect()
     suspicion = suspicions.begin(b, b"a", 10, 0.0)
     for accuser in (b"b", b"c", b"d"):
         suspicion.confirm(accuser)
@@ -91,9 +99,9 @@ def test_a_confirmation_moves_the_end() -> None:
     assert suspicions.pop_expired(2.6) == [b]
 
 
-def test_sleep_moves_every_end_by_itself_once() -> None:
+def test_local_suspension_shifts_each_deadline_once() -> None:
     suspicions = Suspicions(LAN)
-    b = suspect()
+    b = make_suspect()
     suspicion = suspicions.begin(b, b"a", 10, 0.0, short=True)
     suspicions.schedule(b, suspicion)
     suspicions.extend_deadlines(50.0, now=51.0)
@@ -101,22 +109,23 @@ def test_sleep_moves_every_end_by_itself_once() -> None:
     assert suspicions.next_deadline == pytest.approx(53.6)
 
 
-def test_after_sleep_a_suspect_has_at_least_the_time_that_an_objection_takes() -> None:
+def test_suspect_has_time_to_refute_after_a_local_suspension() -> None:
     suspicions = Suspicions(LAN)
-    suspicion = suspicions.begin(suspect(), b"a", 10, 0.0, short=True)
+    suspicion = suspicions.begin(make_suspect(), b"a", 10, 0.0, short=True)
     suspicions.extend_deadlines(50.0, now=52.5)
     assert suspicion.expires_at == pytest.approx(52.5 + 2.6)
 
 
-def test_without_lifeguard_a_suspicion_has_one_length() -> None:
+def test_timeout_is_fixed_without_lifeguard() -> None:
     suspicions = Suspicions(replace(LAN, lifeguard=False))
-    suspicion = suspicions.begin(suspect(), b"a", 10, 0.0)
+    suspicion = suspicions.begin(make_suspect(), b"a", 10, 0.0)
     assert suspicion.expires_at == pytest.approx(2.6)
     assert not suspicion.confirm(b"b")
 
 
-def test_of_two_members_neither_can_be_confirmed_and_the_wait_is_neither_shortest_nor_longest() -> (
-    None
-):
+def test_ring_of_two_uses_twice_the_minimum_timeout() -> None:
+    """There is no third member that could confirm the suspicion."""
     suspicions = Suspicions(LAN)
-    assert suspicions.begin(suspect(), b"a", 2, 0.0).expires_at == pytest.approx(2 * 2.18, abs=0.01)
+    assert suspicions.begin(make_suspect(), b"a", 2, 0.0).expires_at == pytest.approx(
+        2 * 2.18, abs=0.01
+    )

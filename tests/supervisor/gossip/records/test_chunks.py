@@ -1,4 +1,4 @@
-"""Many things sent in pieces of a bounded size."""
+"""Tests for `ChunkReader`, which splits items into size-limited chunks within a total budget."""
 
 from __future__ import annotations
 
@@ -8,29 +8,36 @@ from hypothesis import strategies as st
 from supervisor.gossip.records.chunks import ChunkReader
 
 
-def taken(items: list[str], room: int, budget: int) -> list[list[str]]:
-    parcels, pieces = ChunkReader(iter(items), len, budget), list[list[str]]()
-    while parcels.has_more:
-        pieces.append(parcels.take(room))
-    assert parcels.take(room) == []
-    return pieces
+def read_chunks(items: list[str], chunk_size: int, budget: int) -> list[list[str]]:
+    reader, chunks = ChunkReader(iter(items), len, budget), list[list[str]]()
+    while reader.has_more:
+        chunks.append(reader.take(chunk_size))
+    assert reader.take(chunk_size) == []
+    return chunks
 
 
 @given(st.lists(st.text(min_size=1, max_size=9)), st.integers(1, 20), st.integers(0, 200))
-def test_all_that_the_budget_allows_comes_once_and_in_order(
-    items: list[str], room: int, budget: int
+def test_items_within_the_budget_are_returned_once_and_in_order(
+    items: list[str], chunk_size: int, budget: int
 ) -> None:
-    """No piece is empty or larger than the room, but for a single item that is; the first item
-    beyond the budget ends it.
+    """No chunk is empty, and only a single oversized item may exceed the chunk size.
+
+    Reading stops at the first item beyond the budget.
     """
-    pieces = taken(items, room, budget)
-    came = [item for piece in pieces for item in piece]
-    assert came == items[: len(came)]
-    assert sum(map(len, came)) <= budget
-    assert len(came) == len(items) or sum(map(len, items[: len(came) + 1])) > budget
-    assert all(piece and (len(piece) == 1 or sum(map(len, piece)) <= room) for piece in pieces)
+    chunks = read_chunks(items, chunk_size, budget)
+    returned = [item for chunk in chunks for item in chunk]
+    assert returned == items[: len(returned)]
+    assert sum(map(len, returned)) <= budget
+    assert len(returned) == len(items) or sum(map(len, items[: len(returned) + 1])) > budget
+    assert all(
+        chunk and (len(chunk) == 1 or sum(map(len, chunk)) <= chunk_size) for chunk in chunks
+    )
 
 
-def test_pieces_are_filled() -> None:
-    assert taken(["aa", "bb", "c", "dddddd", "e"], 5, 100) == [["aa", "bb", "c"], ["dddddd"], ["e"]]
-    assert taken([], 5, 100) == []
+def test_chunks_are_filled_greedily() -> None:
+    assert read_chunks(["aa", "bb", "c", "dddddd", "e"], 5, 100) == [
+        ["aa", "bb", "c"],
+        ["dddddd"],
+        ["e"],
+    ]
+    assert read_chunks([], 5, 100) == []

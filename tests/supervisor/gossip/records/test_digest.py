@@ -1,4 +1,4 @@
-"""The digest of a set that changes."""
+"""Tests for `SetDigest`, an incremental, bucketed hash that members use to compare their state."""
 
 from __future__ import annotations
 
@@ -10,44 +10,43 @@ from supervisor.gossip.records.digest import BUCKETS, SetDigest, bucket_of, hash
 ENTRIES = st.lists(st.binary(min_size=1, max_size=8), unique=True, max_size=30)
 
 
-def summed(entries: list[bytes]) -> SetDigest:
-    made = SetDigest()
+def make_digest(entries: list[bytes]) -> SetDigest:
+    digest = SetDigest()
     for entry in entries:
-        made.add(bucket_of(hash16(entry)), hash16(entry))
-    return made
+        digest.add(bucket_of(hash16(entry)), hash16(entry))
+    return digest
 
 
 @given(ENTRIES, st.data())
-def test_a_digest_is_of_the_set_and_not_of_its_history(
+def test_digest_is_independent_of_insertion_and_removal_order(
     entries: list[bytes], data: st.DataObject
 ) -> None:
-    """Other order, and entries that came and went: the same digests."""
-    came_and_went = data.draw(st.lists(st.sampled_from(entries), unique=True)) if entries else []
-    other = summed(data.draw(st.permutations(entries)))
-    for entry in came_and_went:
+    readded = data.draw(st.lists(st.sampled_from(entries), unique=True)) if entries else []
+    other = make_digest(data.draw(st.permutations(entries)))
+    for entry in readded:
         other.remove(bucket_of(hash16(entry)), hash16(entry))
-    for entry in reversed(came_and_went):
+    for entry in reversed(readded):
         other.add(bucket_of(hash16(entry)), hash16(entry))
-    one = summed(entries)
+    one = make_digest(entries)
     assert one.digest == other.digest
     assert one.bucket_sums() == other.bucket_sums()
 
 
 @given(ENTRIES, ENTRIES)
-def test_sets_that_differ_have_digests_that_differ_in_their_buckets_only(
+def test_only_buckets_with_different_entries_have_different_sums(
     one: list[bytes], other: list[bytes]
 ) -> None:
-    first, second = summed(one), summed(other)
+    first, second = make_digest(one), make_digest(other)
     differing = {bucket_of(hash16(entry)) for entry in set(one) ^ set(other)}
     assert (first.digest == second.digest) == (set(one) == set(other))
     sums = zip(first.bucket_sums(), second.bucket_sums(), strict=True)
     assert {bucket for bucket, (left, right) in enumerate(sums) if left != right} == differing
 
 
-def test_the_empty_set_is_zeros() -> None:
+def test_empty_set_has_a_zero_digest() -> None:
     assert SetDigest().digest == bytes(16)
     assert SetDigest().bucket_sums() == [bytes(16)] * BUCKETS
 
 
-def test_parts_do_not_run_into_each_other() -> None:
+def test_hash_depends_on_the_boundaries_between_parts() -> None:
     assert len({hash16(b"ab", b"c"), hash16(b"a", b"bc"), hash16(b"abc"), hash16(b"abc", b"")}) == 4

@@ -1,4 +1,8 @@
-"""How a member clears away the facts that it has withdrawn."""
+"""Tests for compacting the tombstones of withdrawn facts (records about one member).
+
+The member publishes a floor record, which invalidates all its facts with a lower version. Live
+facts are republished above the floor first.
+"""
 
 from __future__ import annotations
 
@@ -22,12 +26,10 @@ PREFIX = fact_prefix(KEY.id)
 
 
 class Author:
-    """A member that publishes its facts as a whole and does its upkeep; `told` is all that it has
-    ever told.
-    """
+    """A member that publishes facts and compacts tombstones. `written` lists all its records."""
 
     def __init__(self) -> None:
-        self.records, self.told, self.counter = Records(RING), list[Record](), 0
+        self.records, self.written, self.counter = Records(RING), list[Record](), 0
 
     def write(self, key: str, body: bytes | None, version: RecordVersion | None = None) -> None:
         if version is None:
@@ -35,15 +37,15 @@ class Author:
             version = RecordVersion(1, self.counter)
         record = sign_record(KEY, ring=RING, record_key=key, version=version, body=body)
         assert self.records.merge(record)
-        self.told.append(record)
+        self.written.append(record)
 
     def publish(self, facts: Mapping[str, bytes]) -> None:
         for record in self.records.facts_of(KEY.id):
             if record.key.removeprefix(PREFIX) not in facts:
                 self.write(record.key, None)
         for name, body in facts.items():
-            held = self.records.get(PREFIX + name)
-            if held is None or held.body != body:
+            current = self.records.get(PREFIX + name)
+            if current is None or current.body != body:
                 self.write(PREFIX + name, body)
         renew, floor = plan_tombstone_compaction(self.records, KEY.id)
         assert not (renew and floor)
@@ -54,47 +56,51 @@ class Author:
 
 
 @pytest.mark.slow
-def test_a_member_that_withdraws_for_ever_never_fills_its_share() -> None:
-    """A thousand jobs, each with a fact of its own: what is held stays bounded, the lasting facts
-    stay live all the time, and who hears everything in the reverse order ends with the same.
+def test_record_count_stays_bounded_under_constant_withdrawals() -> None:
+    """Each of 1,000 jobs has its own fact.
+
+    Long-lived facts stay visible throughout, and a replica that receives the records in reverse
+    order converges.
     """
-    author, most = Author(), 0
+    author, peak_count = Author(), 0
     for number in range(1000):
         author.publish({"host": b"web-1", f"service/job-{number}": b"runs"})
-        most = max(most, len(author.records))
+        peak_count = max(peak_count, len(author.records))
         assert len(author.records.facts_of(KEY.id)) == 2
-    assert most < 2 * COMPACTION_THRESHOLD
-    other = Records(RING)
-    for record in reversed(author.told[-1500:]):
-        other.merge(record)
-    assert other.digest == author.records.digest
-    assert not other.refusal_counts
+    assert peak_count < 2 * COMPACTION_THRESHOLD
+    replica = Records(RING)
+    for record in reversed(author.written[-1500:]):
+        replica.merge(record)
+    assert replica.digest == author.records.digest
+    assert not replica.refusal_counts
 
 
-def test_a_fact_below_the_floor_is_renewed_one_publication_before() -> None:
-    """So that nobody sees a member without a fact that it has never withdrawn."""
+def test_live_fact_is_renewed_before_the_floor_is_raised() -> None:
+    """Otherwise other members would briefly miss a fact that was never withdrawn."""
     author = Author()
     author.publish({"host": b"web-1"})
     step = 0
-    while not any(record.key.endswith("/floor") for record in author.told):
+    while not any(record.key.endswith("/floor") for record in author.written):
         step += 1
-        before = len(author.told)
+        before = len(author.written)
         author.publish({"host": b"web-1", f"service/{step}": b""})
-    floor = author.told[-1]
-    earlier = [record.version for record in author.told[:before] if record.key == f"{PREFIX}host"]
+    floor = author.written[-1]
+    earlier = [
+        record.version for record in author.written[:before] if record.key == f"{PREFIX}host"
+    ]
     assert max(earlier) >= floor.version
-    assert author.told[-1].key == f"{PREFIX}floor"
+    assert author.written[-1].key == f"{PREFIX}floor"
 
 
-def test_with_few_withdrawn_there_is_nothing_to_do() -> None:
+def test_no_compaction_happens_below_the_threshold() -> None:
     author = Author()
     for number in range(COMPACTION_THRESHOLD):
         author.publish({f"service/{number}": b""})
-    assert not any(record.key.endswith("/floor") for record in author.told)
+    assert not any(record.key.endswith("/floor") for record in author.written)
     assert plan_tombstone_compaction(author.records, KEY.id) == NO_UPDATE
 
 
-def test_a_member_without_live_facts_puts_the_floor_above_them_all() -> None:
+def test_floor_replaces_all_tombstones_if_no_fact_is_live() -> None:
     author = Author()
     for number in range(COMPACTION_THRESHOLD):
         author.publish({f"service/{number}": b""})

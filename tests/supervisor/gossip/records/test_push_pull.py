@@ -1,4 +1,9 @@
-"""One conversation of two members on a stream."""
+"""Tests for push/pull sync, in which two members reconcile their state over a stream.
+
+The members compare digests (`Sync`), then per-bucket sums (`Sums`), then the entries of differing
+buckets (`Ask`), and finally send what the other lacks (`Give`). The opener starts the exchange. A
+`Turn` is the result of processing one frame.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +58,7 @@ KEYS = [MemberKey(bytes([number]) * 32) for number in range(1, 13)]
 ID = b"i" * 16
 
 
-def said(key: MemberKey, generation: int = 1, incarnation: int = 0) -> Announcement:
+def make_announcement(key: MemberKey, generation: int = 1, incarnation: int = 0) -> Announcement:
     return announce(
         key,
         ring=RING,
@@ -66,15 +71,15 @@ def said(key: MemberKey, generation: int = 1, incarnation: int = 0) -> Announcem
     )
 
 
-SAID = [
-    said(key, generation, incarnation)
+ANNOUNCEMENTS = [
+    make_announcement(key, generation, incarnation)
     for key in KEYS[2:]
     for generation in (1, 2)
     for incarnation in (0, 1)
 ]
 
 
-def record(
+def make_record(
     author: MemberKey, key: str, version: tuple[int, int], body: bytes | None = b"body"
 ) -> Record:
     return sign_record(
@@ -82,40 +87,38 @@ def record(
     )
 
 
-POOL = [
-    record(key, fact_prefix(key.id) + name, version, body)
+RECORDS = [
+    make_record(key, fact_prefix(key.id) + name, version, body)
     for key in KEYS[:6]
     for name in ("service/redis", "service/web")
     for version in ((1, 1), (1, 2))
     for body in (b"a", None)
 ]
-POOL += [
-    record(KEYS[0], "group/redis.default/config", (revision, 0), b"%d" % revision)
+RECORDS += [
+    make_record(KEYS[0], "group/redis.default/config", (revision, 0), b"%d" % revision)
     for revision in range(1, 15)
 ]
-POOL += [
-    record(KEYS[1], f"group/web.default/file/{name}", (1, 0), bytes(RING_FILE_MAX))
+RECORDS += [
+    make_record(KEYS[1], f"group/web.default/file/{name}", (1, 0), bytes(RING_FILE_MAX))
     for name in "abcde"
 ]
 
 
 @dataclass
 class Side:
-    """A member as far as a conversation needs one: the real table and the real records, and of what
-    comes in it takes the newest.
-    """
+    """One end of a sync: a real member table and record store that accept newer data."""
 
     key: MemberKey
     dead: set[MemberId] = field(default_factory=set)
-    heard: list[Turn] = field(default_factory=list)
+    turns: list[Turn] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.members = Members(self.key.id, said(self.key), 0.0)
+        self.members = Members(self.key.id, make_announcement(self.key), 0.0)
         self.records = Records(
             RING, is_known_member=lambda member: self.members.get(member) is not None
         )
 
-    def hear(self, announcement: Announcement) -> None:
+    def apply_announcement(self, announcement: Announcement) -> None:
         member = self.members.get(member_id(announcement.public_key))
         if member is None:
             self.members.admit(
@@ -124,7 +127,7 @@ class Side:
         elif announcement[1:3] > member.announcement[1:3]:
             self.members.replace_announcement(member, announcement, MemberHealth.ALIVE, 0.0)
 
-    def doubt(self, claim: MemberClaim) -> None:
+    def apply_claim(self, claim: MemberClaim) -> None:
         member = self.members.get(claim.subject)
         if member is not None and (claim.generation, claim.incarnation) >= (
             member.generation,
@@ -132,29 +135,32 @@ class Side:
         ):
             self.members.set_health(member, MemberHealth(claim.health), claim.incarnation, 0.0)
 
-    def take(self, turn: Turn) -> Turn:
-        self.heard.append(turn)
+    def apply_turn(self, turn: Turn) -> Turn:
+        self.turns.append(turn)
         for announcement in turn.announcements:
-            self.hear(announcement)
+            self.apply_announcement(announcement)
         for claim in turn.claims:
-            self.doubt(claim)
-        for each in turn.records:
-            self.records.merge(each)
+            self.apply_claim(claim)
+        for record in turn.records:
+            self.records.merge(record)
         return turn
 
     def view(self) -> dict[MemberId, tuple[int, int, MemberHealth]]:
-        return {each.id: (each.generation, each.incarnation, each.health) for each in self.members}
+        return {
+            member.id: (member.generation, member.incarnation, member.health)
+            for member in self.members
+        }
 
 
 @dataclass
-class Talk:
-    """What went over the wire of one conversation."""
+class WireStats:
+    """Frame counts and sizes for one sync."""
 
     frames: int = 0
     size: int = 0
     largest: int = 0
 
-    def carry(self, value: object) -> Any:
+    def transmit(self, value: object) -> Any:
         data = encode(value)
         self.frames += 1
         self.size += len(data)
@@ -162,88 +168,87 @@ class Talk:
         return decode(data, thing="frame", limit=RING_FRAME_MAX)
 
 
-def converse(one: Side, two: Side, **purpose: Any) -> Talk:
-    """To the end, through real bytes; each side takes in what comes as it comes."""
-    talk = Talk()
+def run_sync(one: Side, two: Side, **purpose: Any) -> WireStats:
+    """Run a sync to completion with serialized frames, and return its statistics."""
+    stats = WireStats()
     opener, other = (
         SyncConversation(one.members, one.records, opener=True, **purpose),
         SyncConversation(two.members, two.records, opener=False),
     )
-    waiting = [(two, other, each) for each in opener.begin()]
-    while waiting:
-        side, sync, value = waiting.pop(0)
-        turn = side.take(sync.receive_frame(talk.carry(value)))
+    pending = [(two, other, frame) for frame in opener.begin()]
+    while pending:
+        side, sync, value = pending.pop(0)
+        turn = side.apply_turn(sync.receive_frame(stats.transmit(value)))
         assert not turn.abort_reason
-        to = (one, opener) if side is two else (two, other)
-        waiting += [(*to, each) for each in turn.write]
+        recipient = (one, opener) if side is two else (two, other)
+        pending += [(*recipient, frame) for frame in turn.write]
     assert opener.state is other.state is SyncState.OVER
-    assert one.heard[-1].done
-    assert two.heard[-1].done
-    return talk
+    assert one.turns[-1].done
+    assert two.turns[-1].done
+    return stats
 
 
-def filled(
+def make_side(
     key: MemberKey, announcements: list[Announcement], records: list[Record], dead: list[MemberKey]
 ) -> Side:
     side = Side(key)
     for announcement in announcements:
-        side.hear(announcement)
-    for each in dead:
-        if (member := side.members.get(each.id)) is not None and member is not side.members.me:
+        side.apply_announcement(announcement)
+    for dead_key in dead:
+        if (member := side.members.get(dead_key.id)) is not None and member is not side.members.me:
             side.members.set_health(member, MemberHealth.DEAD, member.incarnation, 0.0)
-    for each_record in records:
-        side.records.merge(each_record)
+    for record in records:
+        side.records.merge(record)
     side.records.refusal_counts.clear()
     return side
 
 
 SIDES = st.tuples(
-    st.lists(st.sampled_from(SAID), max_size=20),
-    st.lists(st.sampled_from(POOL), max_size=30),
+    st.lists(st.sampled_from(ANNOUNCEMENTS), max_size=20),
+    st.lists(st.sampled_from(RECORDS), max_size=30),
     st.lists(st.sampled_from(KEYS[2:]), max_size=4),
 )
 
 
 @given(SIDES, SIDES)
-def test_after_a_sync_both_hold_the_union(mine: Any, yours: Any) -> None:
-    """Whatever the two held before: the same members, the same records, equal digests; and a second
-    sync has nothing to say.
-    """
-    one, two = filled(KEYS[0], *mine), filled(KEYS[1], *yours)
-    every = [*one.records.iter_all(), *two.records.iter_all()]
+def test_after_a_sync_both_hold_the_union(first_state: Any, second_state: Any) -> None:
+    """A second sync then finds no differences."""
+    one, two = make_side(KEYS[0], *first_state), make_side(KEYS[1], *second_state)
+    all_records = [*one.records.iter_all(), *two.records.iter_all()]
     expected = {
-        member: max(held)
+        member: max(versions)
         for member in {*one.view(), *two.view()}
-        if (held := [s.view()[member] for s in (one, two) if member in s.view()])
+        if (versions := [s.view()[member] for s in (one, two) if member in s.view()])
     }
-    converse(one, two)
+    run_sync(one, two)
     assert one.view() == two.view() == expected
     union = Records(RING)
-    for each in every:
-        union.merge(each)
+    for record in all_records:
+        union.merge(record)
     assert one.records.digest == two.records.digest == union.digest
     assert not one.records.refusal_counts
     assert not two.records.refusal_counts
-    talk = converse(one, two)
-    assert (talk.frames, one.heard[-1], two.heard[-1].write) == (2, Turn(done=True), ([2],))
+    stats = run_sync(one, two)
+    assert (stats.frames, one.turns[-1], two.turns[-1].write) == (2, Turn(done=True), ([2],))
 
 
 def test_equal_states_cost_two_small_frames() -> None:
-    """Below 300 bytes with the codec's envelopes of some 90 bytes each."""
-    one, two = filled(KEYS[0], SAID, POOL, []), filled(KEYS[1], SAID, POOL, [])
-    converse(one, two)
-    assert converse(one, two).size < 60
+    """With about 90 bytes of encryption overhead per frame, the total stays below 300 bytes."""
+    one, two = (
+        make_side(KEYS[0], ANNOUNCEMENTS, RECORDS, []),
+        make_side(KEYS[1], ANNOUNCEMENTS, RECORDS, []),
+    )
+    run_sync(one, two)
+    assert run_sync(one, two).size < 60
 
 
 @pytest.mark.slow
-def test_a_ring_that_is_larger_than_a_frame_goes_over_in_pieces() -> None:
-    """More members than an array may have, more facts than a frame, and the other way files: every
-    frame within its limit.
-    """
+def test_large_state_is_split_into_frames_within_the_size_limit() -> None:
+    """Members and facts flow in one direction, and files in the other."""
     one, two = Side(KEYS[0]), Side(KEYS[1])
-    chance = random.Random(1)
+    rng = random.Random(1)
     for number in range(9000):
-        public = chance.randbytes(32)
+        public = rng.randbytes(32)
         announcement = Announcement(
             public, 1, 0, b"session.", "192.0.2.1", 1 + number, "é" * 253, False, bytes(64)
         )
@@ -255,83 +260,100 @@ def test_a_ring_that_is_larger_than_a_frame_goes_over_in_pieces() -> None:
         )
     for number in range(250):
         one.records.merge(
-            record(KEYS[0], f"{fact_prefix(KEYS[0].id)}service/{number}", (1, number), bytes(1500))
+            make_record(
+                KEYS[0], f"{fact_prefix(KEYS[0].id)}service/{number}", (1, number), bytes(1500)
+            )
         )
-    for each in POOL[-5:]:
-        two.records.merge(each)
-    talk = converse(one, two)
+    for record in RECORDS[-5:]:
+        two.records.merge(record)
+    stats = run_sync(one, two)
     assert one.view() == two.view()
     assert len(two.members) == 9002
     assert one.records.digest == two.records.digest
     assert len(one.records) == 255
-    assert talk.largest < RING_FRAME_MAX - 2000
-    assert talk.frames > 20
+    assert stats.largest < RING_FRAME_MAX - 2000
+    assert stats.frames > 20
 
 
-def test_what_is_beyond_the_bytes_of_one_conversation_comes_with_the_next(
+def test_data_beyond_the_byte_limit_arrives_in_later_syncs(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Progress every time; the end is the same."""
     monkeypatch.setattr(push_pull, "RING_SYNC_BYTES", 300_000)
     one, two = Side(KEYS[0]), Side(KEYS[1])
-    for each in POOL[-5:]:
-        one.records.merge(each)
+    for record in RECORDS[-5:]:
+        one.records.merge(record)
     counts = [len(two.records)]
     while one.records.digest != two.records.digest:
-        assert converse(one, two).size < 400_000
+        assert run_sync(one, two).size < 400_000
         counts.append(len(two.records))
     assert counts == [0, 2, 4, 5]
 
 
-def test_a_bucket_that_is_larger_than_a_frame_comes_in_pieces(
+def test_large_bucket_is_split_across_frames(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It is compared when its last piece has come: half a bucket would look as if the rest were
-    missing.
+    """The bucket is compared after its last part, because a partial bucket would look
+    incomplete.
     """
-    one, two = filled(KEYS[0], SAID, POOL[:40], []), filled(KEYS[1], SAID, POOL[14:-5], [])
-    frames_before = converse(
-        filled(KEYS[0], SAID, POOL[:40], []), filled(KEYS[1], SAID, POOL[14:-5], [])
+    one, two = (
+        make_side(KEYS[0], ANNOUNCEMENTS, RECORDS[:40], []),
+        make_side(KEYS[1], ANNOUNCEMENTS, RECORDS[14:-5], []),
+    )
+    frames_before = run_sync(
+        make_side(KEYS[0], ANNOUNCEMENTS, RECORDS[:40], []),
+        make_side(KEYS[1], ANNOUNCEMENTS, RECORDS[14:-5], []),
     ).frames
     both = set(one.records.iter_all()) & set(two.records.iter_all())
     monkeypatch.setattr(stream_messages, "FRAME_CAPACITY", 2 * stream_messages.RECORD_ENTRY.size)
-    talk = converse(one, two)
+    stats = run_sync(one, two)
     assert one.records.digest == two.records.digest
-    assert talk.frames > 2 * frames_before
-    sent = [record for turn in (*one.heard, *two.heard) for record in turn.records]
+    assert stats.frames > 2 * frames_before
+    sent = [item for turn in (*one.turns, *two.turns) for item in turn.records]
     assert len(sent) == len(set(sent))
     assert both
     assert not both & set(sent)
 
 
 def test_announcements_come_before_the_facts_that_need_them() -> None:
-    """A fact of an unknown member does not count, so nothing is lost only when the order is kept,
-    in both directions.
-    """
-    one = filled(
-        KEYS[0], [said(KEYS[2])], [record(KEYS[2], fact_prefix(KEYS[2].id) + "a", (1, 1))], []
+    """A fact about an unknown member is rejected, so the order matters in both directions."""
+    one = make_side(
+        KEYS[0],
+        [make_announcement(KEYS[2])],
+        [make_record(KEYS[2], fact_prefix(KEYS[2].id) + "a", (1, 1))],
+        [],
     )
-    two = filled(
-        KEYS[1], [said(KEYS[3])], [record(KEYS[3], fact_prefix(KEYS[3].id) + "a", (1, 1))], []
+    two = make_side(
+        KEYS[1],
+        [make_announcement(KEYS[3])],
+        [make_record(KEYS[3], fact_prefix(KEYS[3].id) + "a", (1, 1))],
+        [],
     )
-    converse(one, two)
+    run_sync(one, two)
     assert len(one.records) == len(two.records) == 2
 
 
-def test_a_death_and_a_departure_are_told() -> None:
-    """The death as a claim by who tells it, the departure by its document, even where digests of
-    records are equal.
+def test_deaths_and_departures_are_synced() -> None:
+    """A death is sent as a claim by the sender.
+
+    A departure is sent as its document, even if the record digests are equal.
     """
-    note = record(KEYS[0], departed_key(KEYS[3].id), (1, 0))
-    one = filled(KEYS[0], [said(KEYS[2], 2, 7), said(KEYS[3])], [note], [KEYS[2]])
+    departure = make_record(KEYS[0], departed_key(KEYS[3].id), (1, 0))
+    one = make_side(
+        KEYS[0],
+        [make_announcement(KEYS[2], 2, 7), make_announcement(KEYS[3])],
+        [departure],
+        [KEYS[2]],
+    )
     departed = one.members.get(KEYS[3].id)
     assert departed is not None
     one.members.set_health(departed, MemberHealth.DEPARTED, 0, 0.0)
-    two = filled(KEYS[1], [said(KEYS[2], 2, 7), said(KEYS[3])], [note], [])
-    converse(one, two)
-    claims = [claim for turn in two.heard for claim in turn.claims]
+    two = make_side(
+        KEYS[1], [make_announcement(KEYS[2], 2, 7), make_announcement(KEYS[3])], [departure], []
+    )
+    run_sync(one, two)
+    claims = [claim for turn in two.turns for claim in turn.claims]
     assert claims == [MemberClaim(MemberHealth.DEAD, KEYS[2].id, 2, 7, KEYS[0].id)]
-    assert [each for turn in two.heard for each in turn.records] == [note]
+    assert [record for turn in two.turns for record in turn.records] == [departure]
 
 
 @pytest.mark.parametrize(
@@ -344,22 +366,25 @@ def test_a_death_and_a_departure_are_told() -> None:
         ([(ID, 2, 0, 0)], [(ID, 1, 9, 2)], 1, 0),
         ([(ID, 1, 0, 2)], [(ID, 1, 1, 0)], 0, 1),
         ([(ID, 1, 0, 2)], [(ID, 1, 0, 0)], 1, 0),
-        ([(ID, 1, 0, 3)], [(ID, 1, 5, 0)], 1, 1),  # it has departed, and we lack its later words
-        ([(ID, 1, 0, 3)], [(ID, 2, 0, 0)], 0, 1),  # it has come back
+        # It departed, and we lack its later announcement.
+        ([(ID, 1, 0, 3)], [(ID, 1, 5, 0)], 1, 1),
+        ([(ID, 1, 0, 3)], [(ID, 2, 0, 0)], 0, 1),  # The member has rejoined.
     ],
 )
-def test_the_greater_standing_is_news(ours: Any, theirs: Any, lacking: int, wanted: int) -> None:
+def test_member_comparison_sends_newer_entries_and_requests_missing_ones(
+    ours: Any, theirs: Any, lacking: int, wanted: int
+) -> None:
     assert compare_members(ours, theirs) == ([ID] * lacking, [ID] * wanted)
 
 
 # --- fetch and ping
 
 
-def test_a_fetch_brings_what_counts_of_each_key() -> None:
-    """Not the history: that is for a sync. What is not there is left out."""
-    two = filled(KEYS[1], [], POOL, [])
+def test_fetch_returns_the_current_version_of_each_key() -> None:
+    """Older versions are left to a sync, and unknown keys are skipped."""
+    two = make_side(KEYS[1], [], RECORDS, [])
     one = Side(KEYS[0])
-    converse(
+    run_sync(
         one,
         two,
         want=[
@@ -368,9 +393,9 @@ def test_a_fetch_brings_what_counts_of_each_key() -> None:
             *(f"group/web.default/file/{name}" for name in "abcde"),
         ],
     )
-    assert [each.version.major for each in one.records.history("group/redis.default/config")] == [
-        14
-    ]
+    assert [
+        record.version.major for record in one.records.history("group/redis.default/config")
+    ] == [14]
     assert len(one.records.keys("group/web.default/file/")) == 5
     assert len(one.records) == 6
 
@@ -387,30 +412,32 @@ def test_a_fetch_asks_for_as_many_keys_as_fit() -> None:
     assert isinstance(stream_messages.parse_frame(frame), stream_messages.Fetch)
 
 
-def test_a_ping_is_answered_by_whoever_is_there() -> None:
-    """With its own id, so that another member on a reused address is recognised."""
+def test_ping_response_carries_the_id_of_the_responder() -> None:
+    """This reveals a different member on a reused address."""
     one, two = Side(KEYS[0]), Side(KEYS[1])
-    converse(one, two, ping=KEYS[5].id)
-    assert one.heard[-1].ping_responder == KEYS[1].id
-    assert one.heard[-1].done
+    run_sync(one, two, ping=KEYS[5].id)
+    assert one.turns[-1].ping_responder == KEYS[1].id
+    assert one.turns[-1].done
 
 
-# --- what others may send
+# --- invalid input
 
 BUCKET = bucket_of(ID)
 MEMBERS = stream_messages.pack_member_entries([(ID, 1, 0, 0)])
 BODIES = stream_messages.pack_record_entries([])
-NOTHING = Give((), (), (), b"", b"", False)
+EMPTY_GIVE = Give((), (), (), b"", b"", False)
 
 
-@cache  # a conversation changes nothing
-def who(opener: bool) -> Side:
-    return filled(KEYS[0], SAID, POOL, []) if opener else filled(KEYS[1], [], [], [])
+@cache  # Conversations do not modify a side, so it can be shared.
+def get_side(opener: bool) -> Side:
+    return (
+        make_side(KEYS[0], ANNOUNCEMENTS, RECORDS, []) if opener else make_side(KEYS[1], [], [], [])
+    )
 
 
-def conversation(opener: bool, state: SyncState) -> SyncConversation:
-    """A side that waits in a state, as a real conversation would bring it there."""
-    side = who(opener)
+def make_conversation(opener: bool, state: SyncState) -> SyncConversation:
+    """Return a conversation that has been advanced to the given state."""
+    side = get_side(opener)
     sync = SyncConversation(
         side.members, side.records, opener=opener, ping=ID if state is SyncState.PONG else None
     )
@@ -419,7 +446,7 @@ def conversation(opener: bool, state: SyncState) -> SyncConversation:
     frames_to: dict[tuple[bool, SyncState], list[Frame]] = {
         (True, SyncState.GO_ASK): [Sums(bytes(1024), bytes(1024))],
         (True, SyncState.GIVE): [Sums(bytes(1024), bytes(1024))],
-        (True, SyncState.GO_GIVE): [Sums(bytes(1024), bytes(1024)), everything()],
+        (True, SyncState.GO_GIVE): [Sums(bytes(1024), bytes(1024)), request_everything()],
         (False, SyncState.ASK): [stream_messages.Sync(bytes(16), bytes(16))],
         (False, SyncState.GO_GIVE): [
             stream_messages.Sync(bytes(16), bytes(16)),
@@ -432,9 +459,9 @@ def conversation(opener: bool, state: SyncState) -> SyncConversation:
     return sync
 
 
-def everything() -> Give:
-    """As somebody who wants all that there is."""
-    side = who(True)
+def request_everything() -> Give:
+    """Return a frame that requests all members and records."""
+    side = get_side(True)
     wanted = [
         stream_messages.RECORD_REQUEST.pack(entry.key_hash, entry.digest)
         for bucket in range(64)
@@ -454,12 +481,12 @@ STATES = [
     (False, SyncState.GIVE),
     (False, SyncState.OVER),
 ]
-EACH: list[Frame] = [
+ALL_FRAMES: list[Frame] = [
     stream_messages.Sync(bytes(16), bytes(16)),
     Same(),
     Sums(bytes(1024), b""),
     Ask((), False),
-    NOTHING,
+    EMPTY_GIVE,
     Go(),
     stream_messages.Fetch(()),
     Ping(ID),
@@ -468,14 +495,12 @@ EACH: list[Frame] = [
 
 
 @pytest.mark.parametrize(("opener", "state"), STATES)
-@pytest.mark.parametrize("frame", EACH, ids=lambda frame: type(frame).__name__)
-def test_a_frame_out_of_turn_ends_the_conversation(
+@pytest.mark.parametrize("frame", ALL_FRAMES, ids=lambda frame: type(frame).__name__)
+def test_unexpected_frame_aborts_the_conversation(
     opener: bool, state: SyncState, frame: Frame
 ) -> None:
-    """Every frame in every state is either in the table or a counted end; a replayed one is the
-    latter.
-    """
-    sync = conversation(opener, state)
+    """Every frame in every state either has a handler or aborts the conversation."""
+    sync = make_conversation(opener, state)
     if state is SyncState.OVER:
         sync.state = SyncState.OVER
     assert sync.state is state
@@ -528,9 +553,9 @@ def test_a_frame_out_of_turn_ends_the_conversation(
         [9, ID, ID],
     ],
 )
-def test_a_frame_of_a_wrong_shape_ends_the_conversation(value: object) -> None:
+def test_malformed_frame_aborts_the_conversation(value: object) -> None:
     for opener, state in STATES:
-        assert conversation(opener, state).receive_frame(value) == Turn(
+        assert make_conversation(opener, state).receive_frame(value) == Turn(
             done=True, abort_reason=AbortReason.SHAPE
         )
 
@@ -588,11 +613,9 @@ def test_a_frame_of_a_wrong_shape_ends_the_conversation(value: object) -> None:
         ([Ask((), True)] * RING_SYNC_FRAMES, AbortReason.SIZE),
     ],
 )
-def test_entries_that_nobody_would_send_end_the_conversation(
-    asks: list[Ask], fault: AbortReason
-) -> None:
-    """Twice, elsewhere, without end, or no end at all."""
-    sync = conversation(False, SyncState.ASK)
+def test_invalid_bucket_parts_abort_the_conversation(asks: list[Ask], fault: AbortReason) -> None:
+    """The cases are duplicate, misplaced, unterminated and endless buckets."""
+    sync = make_conversation(False, SyncState.ASK)
     turn = Turn()
     for ask in asks:
         assert not turn.done
@@ -600,19 +623,19 @@ def test_entries_that_nobody_would_send_end_the_conversation(
     assert turn == Turn(done=True, abort_reason=fault)
 
 
-def test_who_sends_for_ever_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_endless_sender_is_cut_off_at_the_byte_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(push_pull, "RING_SYNC_BYTES", 1_000_000)
-    sync = conversation(True, SyncState.GIVE)
-    gift = serialize(Give((), (), (POOL[-1],), b"", b"", True))
+    sync = make_conversation(True, SyncState.GIVE)
+    give_frame = serialize(Give((), (), (RECORDS[-1],), b"", b"", True))
     turns = 0
-    while not (turn := sync.receive_frame(gift)).done:
+    while not (turn := sync.receive_frame(give_frame)).done:
         turns += 1
     assert (turn.abort_reason, turns) == (AbortReason.SIZE, 7)
 
 
-def test_who_asks_for_the_same_thing_a_thousand_times_gets_it_once() -> None:
-    """No frame is worth more than what there is: a stream is no amplifier."""
-    one = filled(KEYS[0], SAID, POOL, [])
+def test_duplicate_requests_get_a_single_response() -> None:
+    """A stream must not amplify traffic."""
+    one = make_side(KEYS[0], ANNOUNCEMENTS, RECORDS, [])
     sync = SyncConversation(one.members, one.records, opener=True)
     sync.begin()
     sync.receive_frame(serialize(Sums(bytes(1024), bytes(1024))))
@@ -626,15 +649,15 @@ def test_who_asks_for_the_same_thing_a_thousand_times_gets_it_once() -> None:
         False,
     )
     turn = sync.receive_frame(serialize(want))
-    gift = stream_messages.parse_frame(turn.write[0])
-    assert isinstance(gift, Give)
-    assert (len(gift.announcements), len(gift.records), turn.done) == (1, 1, True)
+    give_frame = stream_messages.parse_frame(turn.write[0])
+    assert isinstance(give_frame, Give)
+    assert (len(give_frame.announcements), len(give_frame.records), turn.done) == (1, 1, True)
 
 
-def test_who_was_told_all_has_nothing_to_ask_for() -> None:
-    sync = conversation(False, SyncState.GIVE)
+def test_requests_in_the_final_phase_abort_the_conversation() -> None:
+    sync = make_conversation(False, SyncState.GIVE)
     assert (
-        sync.receive_frame(serialize(NOTHING._replace(member_requests=ID))).abort_reason
+        sync.receive_frame(serialize(EMPTY_GIVE._replace(member_requests=ID))).abort_reason
         == AbortReason.TURN
     )
 
@@ -657,17 +680,19 @@ VALUES = st.recursive(
     st.sampled_from(STATES),
     st.lists(
         st.builds(
-            lambda word, rest: [word, *rest], st.integers(0, 10), st.lists(VALUES, max_size=6)
+            lambda frame_type, rest: [frame_type, *rest],
+            st.integers(0, 10),
+            st.lists(VALUES, max_size=6),
         ),
         max_size=5,
     ),
 )
 @pytest.mark.slow
-def test_no_value_makes_an_exception(where: tuple[bool, SyncState], values: list[Any]) -> None:
-    """Anything that msgpack can carry, in every state: an answer or an end, and after the end only
-    the end.
-    """
-    sync, ended = conversation(*where), False
+def test_arbitrary_values_never_raise(
+    initial_state: tuple[bool, SyncState], values: list[Any]
+) -> None:
+    """Any msgpack value leads to a response or an abort. A finished conversation stays finished."""
+    sync, ended = make_conversation(*initial_state), False
     for value in values:
         turn = sync.receive_frame(value)
         assert not (ended and not turn.abort_reason)
@@ -676,36 +701,35 @@ def test_no_value_makes_an_exception(where: tuple[bool, SyncState], values: list
 
 @pytest.mark.slow
 @given(st.data())
-def test_a_real_conversation_with_one_changed_value_ends_or_goes_on(data: st.DataObject) -> None:
-    """Frames that are nearly right, at every place of a real exchange: no exception, no endless
-    exchange.
-    """
+def test_conversation_with_one_mutated_value_terminates_without_raising(
+    data: st.DataObject,
+) -> None:
     one, two = (
-        filled(KEYS[0], SAID[:10], POOL[:20], [KEYS[3]]),
-        filled(KEYS[1], SAID[10:], POOL[20:], []),
+        make_side(KEYS[0], ANNOUNCEMENTS[:10], RECORDS[:20], [KEYS[3]]),
+        make_side(KEYS[1], ANNOUNCEMENTS[10:], RECORDS[20:], []),
     )
     opener, other = (
         SyncConversation(one.members, one.records, opener=True),
         SyncConversation(two.members, two.records, opener=False),
     )
-    at = data.draw(st.integers(0, 6))
-    waiting: list[tuple[Side, SyncConversation, Any]] = [
-        (two, other, each) for each in opener.begin()
+    mutation_index = data.draw(st.integers(0, 6))
+    pending: list[tuple[Side, SyncConversation, Any]] = [
+        (two, other, frame) for frame in opener.begin()
     ]
     for count in range(40):
-        if not waiting:
+        if not pending:
             break
-        side, sync, value = waiting.pop(0)
-        if count == at:
+        side, sync, value = pending.pop(0)
+        if count == mutation_index:
             value = decode(encode(value), thing="frame")
-            where: Any = value
-            while isinstance(where, list) and where:
-                index = data.draw(st.integers(0, len(where) - 1))
-                if not isinstance(where[index], list) or data.draw(st.booleans()):
-                    where[index] = data.draw(VALUES)
+            container: Any = value
+            while isinstance(container, list) and container:
+                index = data.draw(st.integers(0, len(container) - 1))
+                if not isinstance(container[index], list) or data.draw(st.booleans()):
+                    container[index] = data.draw(VALUES)
                     break
-                where = where[index]
-        turn = side.take(sync.receive_frame(value))
-        to = (one, opener) if side is two else (two, other)
-        waiting += [(*to, each) for each in turn.write]
-    assert not waiting
+                container = container[index]
+        turn = side.apply_turn(sync.receive_frame(value))
+        recipient = (one, opener) if side is two else (two, other)
+        pending += [(*recipient, frame) for frame in turn.write]
+    assert not pending

@@ -1,4 +1,9 @@
-"""The records that a member holds: one merge rule, whatever comes in whatever order."""
+"""Tests for `Records`, the replicated store that must converge for any order of merges.
+
+A fact is a record that a member writes about itself, and a document is a record that any member can
+write. A record without a body is a tombstone. A member's floor record invalidates all its facts
+with a lower version.
+"""
 
 from __future__ import annotations
 
@@ -47,11 +52,9 @@ def document(author: MemberKey, key: str, revision: int, body: bytes | None = b"
     )
 
 
-def pool() -> list[Record]:
-    """Signed once: facts of two members with tombstones and floors, and documents with more
-    versions than are kept.
-    """
-    made = [
+def build_pool() -> list[Record]:
+    """Return signed facts, tombstones, floors and more document versions than the store keeps."""
+    records = [
         fact(author, name, (generation, counter), body)
         for author in KEYS[:2]
         for name in ("service/redis", "service/web")
@@ -59,33 +62,31 @@ def pool() -> list[Record]:
         for counter in (1, 2, 3)
         for body in (b"a", None)
     ]
-    made += [
+    records += [
         fact(author, "floor", (generation, 2), b"") for author in KEYS[:2] for generation in (1, 2)
     ]
-    made += [
+    records += [
         document(author, CONFIG, revision, b"%d" % revision)
         for author in KEYS[:2]
         for revision in range(1, 15)
     ]
-    made += [document(KEYS[0], CONFIG, revision, None) for revision in (3, 9)]
-    made += [
+    records += [document(KEYS[0], CONFIG, revision, None) for revision in (3, 9)]
+    records += [
         document(author, FILE, revision, body)
         for author in KEYS
         for revision in (1, 2)
         for body in (b"acl", None)
     ]
-    made += [document(KEYS[2], departed_key(KEYS[0].id), 1, b"gone")]
-    return made
+    records += [document(KEYS[2], departed_key(KEYS[0].id), 1, b"gone")]
+    return records
 
 
-POOL = pool()
-SOME = st.lists(st.sampled_from(POOL), max_size=40)
+POOL = build_pool()
+RECORD_LISTS = st.lists(st.sampled_from(POOL), max_size=40)
 
 
-class Twin:
-    """Obviously right and slow: remember every record that ever came, and work out at the end what
-    is held.
-    """
+class ReferenceStore:
+    """A slow reference model that keeps all records and computes the result on demand."""
 
     def __init__(self) -> None:
         self.seen: set[Record] = set()
@@ -93,45 +94,47 @@ class Twin:
     def merge(self, record: Record) -> None:
         self.seen.add(record)
 
-    def held(self) -> dict[str, list[Record]]:
-        found = {}
+    def get_histories(self) -> dict[str, list[Record]]:
+        histories = {}
         for key in {record.key for record in self.seen}:
-            where = classify_key(key)
-            assert where is not None
+            key_info = classify_key(key)
+            assert key_info is not None
             floors = [
-                each.version
-                for each in self.seen
-                if where.record_type.is_fact and each.key == f"{key[:40]}floor"
+                item.version
+                for item in self.seen
+                if key_info.record_type.is_fact and item.key == f"{key[:40]}floor"
             ]
-            valid = [each for each in self.seen if each.key == key]
+            valid = [item for item in self.seen if item.key == key]
             if floors and not key.endswith("/floor"):
-                valid = [each for each in valid if each.version >= max(floors)]
-            valid.sort(key=lambda each: (each.version, content_hash(each)), reverse=True)
-            withdrawn = [index for index, each in enumerate(valid) if each.body is None]
-            until = min([where.record_type.versions_kept, *(index + 1 for index in withdrawn)])
+                valid = [item for item in valid if item.version >= max(floors)]
+            valid.sort(key=lambda item: (item.version, content_hash(item)), reverse=True)
+            withdrawn = [index for index, item in enumerate(valid) if item.body is None]
+            keep_count = min(
+                [key_info.record_type.versions_kept, *(index + 1 for index in withdrawn)]
+            )
             if valid:
-                found[key] = valid[:until]
-        return found
+                histories[key] = valid[:keep_count]
+        return histories
 
 
-def merged(*streams: Iterable[Record]) -> Records:
-    made = Records(RING)
+def merge_all(*streams: Iterable[Record]) -> Records:
+    records = Records(RING)
     for stream in streams:
         for record in stream:
-            made.merge(record)
-    assert not made.refusal_counts
-    return made
+            records.merge(record)
+    assert not records.refusal_counts
+    return records
 
 
-def held(records: Records) -> dict[str, list[Record]]:
+def get_histories(records: Records) -> dict[str, list[Record]]:
     return {record.key: records.history(record.key) for record in records.iter_all()}
 
 
-def from_scratch(records: Records) -> Records:
-    return merged(records.iter_all())
+def rebuild(records: Records) -> Records:
+    return merge_all(records.iter_all())
 
 
-@given(SOME)
+@given(RECORD_LISTS)
 @example(POOL)
 @example(
     [
@@ -141,85 +144,81 @@ def from_scratch(records: Records) -> Records:
         fact(KEYS[0], "a", (1, 2)),
     ]
 )
-def test_what_is_held_is_what_the_slow_twin_holds(came: list[Record]) -> None:
-    twin, records = Twin(), Records(RING)
-    for record in came:
-        twin.merge(record)
+def test_store_matches_the_reference_model(received: list[Record]) -> None:
+    reference, records = ReferenceStore(), Records(RING)
+    for record in received:
+        reference.merge(record)
         records.merge(record)
-        assert held(records) == twin.held()
+        assert get_histories(records) == reference.get_histories()
     assert not records.refusal_counts
 
 
-@given(SOME, st.data())
-def test_neither_order_nor_repetition_matters(came: list[Record], data: st.DataObject) -> None:
+@given(RECORD_LISTS, st.data())
+def test_neither_order_nor_repetition_matters(received: list[Record], data: st.DataObject) -> None:
     """Any order and duplication of the same records gives equal stores and equal digests."""
     other = data.draw(
         st.permutations(
-            came + (data.draw(st.lists(st.sampled_from(came), max_size=10)) if came else [])
+            received
+            + (data.draw(st.lists(st.sampled_from(received), max_size=10)) if received else [])
         )
     )
-    one, two = merged(came), merged(other)
-    assert held(one) == held(two)
+    one, two = merge_all(received), merge_all(other)
+    assert get_histories(one) == get_histories(two)
     assert (one.digest, one.bucket_sums()) == (two.digest, two.bucket_sums())
 
 
-@given(SOME, SOME, SOME)
+@given(RECORD_LISTS, RECORD_LISTS, RECORD_LISTS)
 def test_merging_is_commutative_associative_and_idempotent(
     a: list[Record], b: list[Record], c: list[Record]
 ) -> None:
-    """Of whole stores, as two members do who exchange what they hold."""
-    left = merged(merged(a, merged(b).iter_all()).iter_all(), merged(c).iter_all())
-    right = merged(a, merged(b, merged(c).iter_all()).iter_all())
-    assert held(left) == held(right)
+    """The test merges whole stores, as two members do in a sync."""
+    left = merge_all(merge_all(a, merge_all(b).iter_all()).iter_all(), merge_all(c).iter_all())
+    right = merge_all(a, merge_all(b, merge_all(c).iter_all()).iter_all())
+    assert get_histories(left) == get_histories(right)
     assert left.digest == right.digest
     assert (
-        merged(merged(a).iter_all(), merged(b).iter_all()).digest
-        == merged(merged(b).iter_all(), merged(a).iter_all()).digest
+        merge_all(merge_all(a).iter_all(), merge_all(b).iter_all()).digest
+        == merge_all(merge_all(b).iter_all(), merge_all(a).iter_all()).digest
     )
-    assert merged(merged(a).iter_all(), merged(a).iter_all()).digest == merged(a).digest
+    assert merge_all(merge_all(a).iter_all(), merge_all(a).iter_all()).digest == merge_all(a).digest
 
 
-@given(SOME)
-def test_versions_never_go_back(came: list[Record]) -> None:
-    """What counts of a key is only ever replaced by something greater; a fact may go, but only
-    under a floor, for good.
-    """
-    records, best, floored = (
+@given(RECORD_LISTS)
+def test_versions_never_go_back(received: list[Record]) -> None:
+    """A record is only replaced by a higher version. A fact below a floor never returns."""
+    records, best, floors = (
         Records(RING),
         dict[str, tuple[RecordVersion, bytes]](),
         dict[str, RecordVersion](),
     )
-    for record in came:
-        news = records.merge(record)
-        now = records.get(record.key)
-        if now is not None:
-            assert (now.version, content_hash(now)) >= best.get(
+    for record in received:
+        is_new = records.merge(record)
+        current = records.get(record.key)
+        if current is not None:
+            assert (current.version, content_hash(current)) >= best.get(
                 record.key, (RecordVersion(0, 0), b"")
             )
-            best[record.key] = (now.version, content_hash(now))
-            assert now.version >= floored.get(
+            best[record.key] = (current.version, content_hash(current))
+            assert current.version >= floors.get(
                 record.key[:40], RecordVersion(0, 0)
-            ) or now.key.endswith("/floor")
+            ) or current.key.endswith("/floor")
         if record.key.endswith("/floor"):
-            floored[record.key[:40]] = max(
-                record.version, floored.get(record.key[:40], RecordVersion(0, 0))
+            floors[record.key[:40]] = max(
+                record.version, floors.get(record.key[:40], RecordVersion(0, 0))
             )
-        assert not (news and record not in records.history(record.key))
+        assert not (is_new and record not in records.history(record.key))
 
 
-@given(SOME, st.sets(st.sampled_from(KEYS[:2])))
-def test_digests_and_caps_are_kept_up_to_what_is_held(
-    came: list[Record], gone: set[MemberKey]
+@given(RECORD_LISTS, st.sets(st.sampled_from(KEYS[:2])))
+def test_digests_and_quota_usage_match_a_rebuilt_store(
+    received: list[Record], dropped: set[MemberKey]
 ) -> None:
-    """After any merging and forgetting they are those of a store that was filled with the rest at
-    once.
-    """
-    records = merged(came)
-    for key in gone:
+    records = merge_all(received)
+    for key in dropped:
         records.drop_member(key.id)
         assert not records.facts_of(key.id, include_withdrawn=True)
         assert records.get(departed_key(key.id)) is None
-    fresh = from_scratch(records)
+    fresh = rebuild(records)
     assert (fresh.digest, fresh.bucket_sums()) == (records.digest, records.bucket_sums())
     assert fresh._document_usage == records._document_usage
     assert fresh._facts_size == records._facts_size
@@ -231,72 +230,77 @@ def test_digests_and_caps_are_kept_up_to_what_is_held(
     ]
 
 
-@given(SOME, SOME)
-def test_what_two_members_tell_each_other_makes_them_equal(
-    mine: list[Record], yours: list[Record]
+@given(RECORD_LISTS, RECORD_LISTS)
+def test_exchanging_bucket_differences_makes_two_stores_equal(
+    first_records: list[Record], second_records: list[Record]
 ) -> None:
-    """Bucket by bucket, from one side's entries: what to send, and what to ask for; each of it is
-    news to the other.
-    """
-    one, two = merged(mine), merged(yours)
-    together = merged(mine, yours)
+    one, two = merge_all(first_records), merge_all(second_records)
+    together = merge_all(first_records, second_records)
     for bucket in range(64):
         sending, lacking = two.diff_bucket(bucket, one.entries(bucket))
         wanted = [one.find(entry.key_hash, entry.digest) for entry in lacking]
         assert None not in wanted
-        for record in [each for each in wanted if each is not None]:
+        for record in [item for item in wanted if item is not None]:
             two.merge(record)
         for record in sending:
             one.merge(record)
-    assert held(one) == held(two) == held(together)
+    assert get_histories(one) == get_histories(two) == get_histories(together)
     assert one.digest == two.digest
 
 
-def test_equal_members_lack_nothing() -> None:
-    records = merged(POOL)
+def test_equal_stores_have_no_bucket_differences() -> None:
+    records = merge_all(POOL)
     assert all(
         records.diff_bucket(bucket, records.entries(bucket)) == ([], []) for bucket in range(64)
     )
 
 
-def test_an_entry_of_a_key_that_is_not_held_is_asked_for() -> None:
+def test_entry_with_an_unknown_key_is_requested() -> None:
     entry = RecordEntry(b"k" * 16, RecordVersion(1, 0), b"d" * 16)
     assert Records(RING).diff_bucket(entry.key_hash[0] % 64, [entry]) == ([], [entry])
-    assert merged(POOL).find(entry.key_hash, entry.digest) is None
+    assert merge_all(POOL).find(entry.key_hash, entry.digest) is None
 
 
-# --- what does not count
+# --- invalid records
 
 
-def broken(record: Record, **change: object) -> Record:
+def tamper(record: Record, **change: object) -> Record:
     return record._replace(**change)
 
 
-GOOD = fact(KEYS[0], "service/redis", (1, 1))
+VALID_FACT = fact(KEYS[0], "service/redis", (1, 1))
 
 
 @pytest.mark.parametrize(
-    ("record", "why"),
+    ("record", "reason"),
     [
-        (broken(GOOD, body=b"y"), Refusal.SIGNATURE),
-        (broken(GOOD, signature=b""), Refusal.SIGNATURE),
-        (broken(GOOD, version=RecordVersion(1, 2)), Refusal.SIGNATURE),
+        (tamper(VALID_FACT, body=b"y"), Refusal.SIGNATURE),
+        (tamper(VALID_FACT, signature=b""), Refusal.SIGNATURE),
+        (tamper(VALID_FACT, version=RecordVersion(1, 2)), Refusal.SIGNATURE),
         (
             sign_record(
-                KEYS[0], ring=b"another!", record_key=GOOD.key, version=GOOD.version, body=GOOD.body
+                KEYS[0],
+                ring=b"another!",
+                record_key=VALID_FACT.key,
+                version=VALID_FACT.version,
+                body=VALID_FACT.body,
             ),
             Refusal.SIGNATURE,
         ),
         (
             sign_record(
-                KEYS[1], ring=RING, record_key=GOOD.key, version=GOOD.version, body=GOOD.body
+                KEYS[1],
+                ring=RING,
+                record_key=VALID_FACT.key,
+                version=VALID_FACT.version,
+                body=VALID_FACT.body,
             ),
             Refusal.AUTHOR,
         ),
         (fact(KEYS[0], "service/redis", (0, 1)), Refusal.VERSION),
         (fact(KEYS[0], "service/redis", (1, -1)), Refusal.VERSION),
         (fact(KEYS[0], "service/redis", (limits.RING_GENERATION_MAX + 1, 0)), Refusal.VERSION),
-        (broken(GOOD, version=RecordVersion(1, 1 << 80)), Refusal.VERSION),
+        (tamper(VALID_FACT, version=RecordVersion(1, 1 << 80)), Refusal.VERSION),
         (
             sign_record(
                 KEYS[0], ring=RING, record_key=CONFIG, version=RecordVersion(1, 1), body=b""
@@ -317,29 +321,29 @@ GOOD = fact(KEYS[0], "service/redis", (1, 1))
         (document(KEYS[0], "x" * 100_000, 1), Refusal.KEY),
         (document(KEYS[0], "", 1), Refusal.KEY),
         (fact(KEYS[0], "", (1, 1)), Refusal.KEY),
-        (broken(GOOD, key=None), Refusal.SHAPE),
-        (broken(GOOD, key="group/\ud800.x/config"), Refusal.SHAPE),
-        (broken(GOOD, version=(1, 1)), Refusal.SHAPE),
-        (broken(GOOD, version=RecordVersion(True, 1)), Refusal.SHAPE),
-        (broken(GOOD, author="a"), Refusal.SHAPE),
-        (broken(GOOD, author=[]), Refusal.SHAPE),
-        (broken(GOOD, body="text"), Refusal.SHAPE),
-        (broken(GOOD, signature=None), Refusal.SHAPE),
+        (tamper(VALID_FACT, key=None), Refusal.SHAPE),
+        (tamper(VALID_FACT, key="group/\ud800.x/config"), Refusal.SHAPE),
+        (tamper(VALID_FACT, version=(1, 1)), Refusal.SHAPE),
+        (tamper(VALID_FACT, version=RecordVersion(True, 1)), Refusal.SHAPE),
+        (tamper(VALID_FACT, author="a"), Refusal.SHAPE),
+        (tamper(VALID_FACT, author=[]), Refusal.SHAPE),
+        (tamper(VALID_FACT, body="text"), Refusal.SHAPE),
+        (tamper(VALID_FACT, signature=None), Refusal.SHAPE),
     ],
 )
-def test_a_record_that_does_not_count_is_refused_by_one_word(record: Record, why: Refusal) -> None:
-    """It is counted, nothing is raised, and nothing has changed."""
+def test_invalid_record_is_refused_with_a_reason(record: Record, reason: Refusal) -> None:
+    """The refusal is counted, no exception is raised, and the store is unchanged."""
     records = Records(RING)
     assert not records.merge(record)
-    assert records.refusal_counts == {why: 1}
+    assert records.refusal_counts == {reason: 1}
     assert (len(records), records.digest) == (0, bytes(16))
 
 
-def test_what_is_bound_to_a_stranger_does_not_count() -> None:
-    """Facts of an unknown or forgotten member are refused: they would never expire."""
+def test_records_about_unknown_members_are_refused() -> None:
+    """Such records would never expire."""
     known = {KEYS[0].id}
     records = Records(RING, is_known_member=known.__contains__)
-    assert records.merge(GOOD)
+    assert records.merge(VALID_FACT)
     for record in (
         fact(KEYS[1], "service/redis", (1, 1)),
         document(KEYS[0], departed_key(KEYS[1].id), 1, b"gone"),
@@ -348,99 +352,101 @@ def test_what_is_bound_to_a_stranger_does_not_count() -> None:
     assert records.refusal_counts == {Refusal.UNKNOWN: 2}
     known.clear()
     records.drop_member(KEYS[0].id)
-    assert not records.merge(GOOD)
+    assert not records.merge(VALID_FACT)
     assert len(records) == 0
 
 
 def test_a_deleted_document_is_listed_so_that_hosts_can_wait_for_the_deletion() -> None:
     key = "group/web.default/secret/password"
-    records = merged([document(KEYS[0], key, 1), document(KEYS[0], key, 2, None)])
+    records = merge_all([document(KEYS[0], key, 1), document(KEYS[0], key, 2, None)])
     assert (records.keys("group/"), records.document_keys("group/")) == ([], [key])
 
 
 def test_a_document_outlives_its_author() -> None:
-    records = merged([document(KEYS[0], CONFIG, 1), GOOD])
+    records = merge_all([document(KEYS[0], CONFIG, 1), VALID_FACT])
     records.drop_member(KEYS[0].id)
     assert records.get(CONFIG) is not None
-    assert records.get(GOOD.key) is None
+    assert records.get(VALID_FACT.key) is None
 
 
 def test_a_fact_of_an_earlier_start_never_replaces_one_of_a_later_start() -> None:
-    """However far the earlier start has counted."""
-    records = merged(
+    """The generation takes precedence over the counter."""
+    records = merge_all(
         [
             fact(KEYS[0], "service/redis", (2, 0), b"new"),
             fact(KEYS[0], "service/redis", (1, 1 << 40), b"old"),
         ]
     )
-    assert [each.body for each in records.facts_of(KEYS[0].id)] == [b"new"]
+    assert [item.body for item in records.facts_of(KEYS[0].id)] == [b"new"]
 
 
-def test_a_withdrawn_fact_stays_withdrawn_when_a_laggard_repeats_it() -> None:
-    records = merged([fact(KEYS[0], "service/redis", (1, 2), None), GOOD])
+def test_withdrawn_fact_is_not_revived_by_stale_gossip() -> None:
+    records = merge_all([fact(KEYS[0], "service/redis", (1, 2), None), VALID_FACT])
     assert records.facts_of(KEYS[0].id) == []
     assert records.keys("member/") == []
-    below_floor = merged(
-        [fact(KEYS[0], "service/redis", (1, 2), None), fact(KEYS[0], "floor", (1, 3), b""), GOOD]
+    below_floor = merge_all(
+        [
+            fact(KEYS[0], "service/redis", (1, 2), None),
+            fact(KEYS[0], "floor", (1, 3), b""),
+            VALID_FACT,
+        ]
     )
     assert below_floor.facts_of(KEYS[0].id) == []
-    assert [each.key for each in below_floor.facts_of(KEYS[0].id, include_withdrawn=True)] == [
+    assert [item.key for item in below_floor.facts_of(KEYS[0].id, include_withdrawn=True)] == [
         fact_prefix(KEYS[0].id) + "floor"
     ]
 
 
-def test_a_withdrawn_document_gives_up_its_history() -> None:
-    """Else nothing could make room in a ring that is full."""
-    records = merged([document(KEYS[0], CONFIG, revision) for revision in range(1, 6)])
-    assert [each.version.major for each in records.history(CONFIG)] == [5, 4, 3, 2, 1]
+def test_deleting_a_document_drops_its_history() -> None:
+    """Otherwise there would be no way to free space in a full ring."""
+    records = merge_all([document(KEYS[0], CONFIG, revision) for revision in range(1, 6)])
+    assert [item.version.major for item in records.history(CONFIG)] == [5, 4, 3, 2, 1]
     records.merge(document(KEYS[0], CONFIG, 6, None))
-    assert [each.version.major for each in records.history(CONFIG)] == [6]
+    assert [item.version.major for item in records.history(CONFIG)] == [6]
     records.merge(document(KEYS[0], CONFIG, 7))
-    assert [each.version.major for each in records.history(CONFIG)] == [7, 6]
+    assert [item.version.major for item in records.history(CONFIG)] == [7, 6]
 
 
-def test_two_bodies_of_one_revision_are_both_kept_and_everybody_picks_the_same() -> None:
-    """Equal versions must not diverge; the one that lost can still be looked at."""
+def test_concurrent_revisions_are_both_kept_with_a_deterministic_winner() -> None:
+    """Replicas must not diverge, and the losing version must remain available for inspection."""
     one, two = document(KEYS[0], CONFIG, 1, b"one"), document(KEYS[1], CONFIG, 1, b"two")
     winner = max(one, two, key=content_hash)
-    assert merged([one, two]).get(CONFIG) == merged([two, one]).get(CONFIG) == winner
-    assert len(merged([one, two]).history(CONFIG)) == 2
+    assert merge_all([one, two]).get(CONFIG) == merge_all([two, one]).get(CONFIG) == winner
+    assert len(merge_all([one, two]).history(CONFIG)) == 2
 
 
 def test_a_huge_revision_cannot_wedge_a_document() -> None:
-    """One record with the last number would freeze a group's configuration for ever."""
-    records = merged([document(KEYS[0], CONFIG, 7)])
+    """A record with the maximum revision would freeze a group's configuration forever."""
+    records = merge_all([document(KEYS[0], CONFIG, 7)])
     for revision in (limits.RING_GENERATION_MAX, 8 + limits.RING_REVISION_STEP):
         assert not records.merge(document(KEYS[1], CONFIG, revision))
     assert records.refusal_counts == {Refusal.STEP: 2}
     assert records.merge(document(KEYS[1], CONFIG, 7 + limits.RING_REVISION_STEP))
 
 
-def test_a_newcomer_takes_a_revision_that_others_have_come_to() -> None:
-    assert merged([document(KEYS[0], CONFIG, 1 << 50)]).get(CONFIG) is not None
+def test_empty_store_accepts_a_high_revision() -> None:
+    assert merge_all([document(KEYS[0], CONFIG, 1 << 50)]).get(CONFIG) is not None
 
 
-def test_keys_are_those_with_a_body_sorted() -> None:
+def test_keys_are_sorted_and_exclude_tombstones() -> None:
     one, two = document(KEYS[0], CONFIG, 1), document(KEYS[0], FILE, 1)
-    gone, noted = (
+    tombstone, departure = (
         document(KEYS[0], "group/web.default/config", 1, None),
         document(KEYS[0], departed_key(KEYS[0].id), 1, b""),
     )
-    records = merged([two, one, gone, noted, GOOD])
+    records = merge_all([two, one, tombstone, departure, VALID_FACT])
     assert records.keys("group/") == [CONFIG, FILE]
-    assert records.keys("ring/") == [noted.key]
-    assert records.keys(fact_prefix(KEYS[0].id) + "service/") == [GOOD.key]
+    assert records.keys("ring/") == [departure.key]
+    assert records.keys(fact_prefix(KEYS[0].id) + "service/") == [VALID_FACT.key]
     assert records.keys(fact_prefix(KEYS[1].id)) == []
-    assert records.keys("") == sorted([CONFIG, FILE, GOOD.key, noted.key])
+    assert records.keys("") == sorted([CONFIG, FILE, VALID_FACT.key, departure.key])
 
 
 # --- caps
 
 
 def test_no_member_may_have_more_facts_than_the_cap(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What grows is refused; what replaces, shrinks or withdraws is taken, so that its author can
-    get below the cap again.
-    """
+    """Replacements and withdrawals are still accepted, so that the author can get below the cap."""
     monkeypatch.setattr(
         "supervisor.gossip.records.records.MEMBER_QUOTA",
         QuotaUsage(live_keys=2, total_keys=3, size=4000),
@@ -452,7 +458,7 @@ def test_no_member_may_have_more_facts_than_the_cap(monkeypatch: pytest.MonkeyPa
     assert records.merge(fact(KEYS[0], "a", (1, 2), b"other"))
     assert records.merge(fact(KEYS[0], "a", (1, 3), None))
     assert records.merge(fact(KEYS[0], "c", (1, 4)))
-    assert not records.merge(fact(KEYS[0], "d", (1, 5), None)), "withdrawn ones count as keys"
+    assert not records.merge(fact(KEYS[0], "d", (1, 5), None)), "tombstones count as keys"
     assert not records.merge(fact(KEYS[0], "c", (1, 5), bytes(4000)))
     assert records.refusal_counts == {Refusal.FULL: 3}
     assert records.merge(fact(KEYS[0], "floor", (1, 4), b"")) is False, "the floor is a key too"
@@ -461,7 +467,7 @@ def test_no_member_may_have_more_facts_than_the_cap(monkeypatch: pytest.MonkeyPa
         QuotaUsage(live_keys=3, total_keys=4, size=4000),
     )
     assert records.merge(fact(KEYS[0], "floor", (1, 4), b""))
-    assert [each.key[40:] for each in records.facts_of(KEYS[0].id, include_withdrawn=True)] == [
+    assert [item.key[40:] for item in records.facts_of(KEYS[0].id, include_withdrawn=True)] == [
         "floor",
         "c",
     ][::-1]
@@ -470,23 +476,23 @@ def test_no_member_may_have_more_facts_than_the_cap(monkeypatch: pytest.MonkeyPa
 def test_all_facts_together_have_a_cap(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("supervisor.gossip.records.records.RING_FACTS_BYTES", 1000)
     records = Records(RING)
-    assert records.merge(GOOD)
+    assert records.merge(VALID_FACT)
     assert not records.merge(fact(KEYS[1], "a", (1, 1), bytes(700)))
     assert records.merge(fact(KEYS[0], "service/redis", (1, 2), None))
     assert records.refusal_counts == {Refusal.FULL: 1}
 
 
-def test_documents_have_a_cap_that_a_withdrawal_gets_below(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deleting_a_document_frees_quota(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "supervisor.gossip.records.records.DOCUMENT_QUOTA",
         QuotaUsage(live_keys=1, total_keys=2, size=100_000),
     )
-    records = merged([document(KEYS[0], CONFIG, 1)])
+    records = merge_all([document(KEYS[0], CONFIG, 1)])
     with pytest.raises(LimitError):
         records.draft_document(FILE, b"", expect=None, author=KEYS[0])
     assert not records.merge(document(KEYS[0], FILE, 1))
     assert records.merge(document(KEYS[0], departed_key(KEYS[1].id), 1, b"")), (
-        "bound to a member, so counted with the members"
+        "a record about a member does not count toward the document quota"
     )
     assert records.merge(records.draft_document(CONFIG, None, expect=1, author=KEYS[0]))
     assert records.merge(records.draft_document(FILE, b"", expect=0, author=KEYS[0]))
@@ -511,7 +517,7 @@ def test_a_draft_is_the_next_revision_and_stores_nothing() -> None:
 
 def test_a_draft_against_another_revision_is_a_conflict() -> None:
     """Compare-and-set: of two concurrent changes of a document one fails, so none is lost."""
-    records = merged([document(KEYS[0], CONFIG, 4)])
+    records = merge_all([document(KEYS[0], CONFIG, 4)])
     for expect in (0, 3, 5):
         with pytest.raises(ConflictError, match="the current revision is 4") as error:
             records.draft_document(CONFIG, b"", expect=expect, author=KEYS[0])
@@ -520,8 +526,8 @@ def test_a_draft_against_another_revision_is_a_conflict() -> None:
         records.draft_document(FILE, b"", expect=1, author=KEYS[0])
 
 
-def test_a_withdrawn_document_goes_on_counting() -> None:
-    records = merged([document(KEYS[0], CONFIG, 4, None)])
+def test_revisions_continue_after_a_deletion() -> None:
+    records = merge_all([document(KEYS[0], CONFIG, 4, None)])
     assert records.draft_document(CONFIG, b"", expect=4, author=KEYS[0]).version == RecordVersion(
         5, 0
     )
@@ -529,33 +535,39 @@ def test_a_withdrawn_document_goes_on_counting() -> None:
 
 @pytest.mark.parametrize(
     "key",
-    ["", "nonsense", GOOD.key, "group/redis.default/secrets", fact_prefix(KEYS[0].id) + "floor"],
+    [
+        "",
+        "nonsense",
+        VALID_FACT.key,
+        "group/redis.default/secrets",
+        fact_prefix(KEYS[0].id) + "floor",
+    ],
 )
-def test_a_draft_of_something_that_is_no_document_is_refused(key: str) -> None:
+def test_draft_with_an_invalid_document_key_is_refused(key: str) -> None:
     with pytest.raises(FormatError):
         Records(RING).draft_document(key, b"", expect=None, author=KEYS[0])
 
 
 def test_a_draft_past_a_limit_is_refused() -> None:
-    records = merged([document(KEYS[0], CONFIG, limits.RING_GENERATION_MAX // 2)])
+    records = merge_all([document(KEYS[0], CONFIG, limits.RING_GENERATION_MAX // 2)])
     with pytest.raises(LimitError, match=f"the limit is {limits.RING_CONFIG_MAX}"):
         records.draft_document(
             CONFIG, bytes(limits.RING_CONFIG_MAX + 1), expect=None, author=KEYS[0]
         )
     step, current = limits.RING_REVISION_STEP, limits.RING_GENERATION_MAX
     records = Records(RING)
-    records._slots[CONFIG] = merged([document(KEYS[0], CONFIG, 1)])._slots[CONFIG]
+    records._slots[CONFIG] = merge_all([document(KEYS[0], CONFIG, 1)])._slots[CONFIG]
     last = document(KEYS[0], CONFIG, current)
-    # some billion steps later
+    # Simulate billions of earlier writes.
     records._slots[CONFIG].versions = (StoredVersion(last.version, content_hash(last), last),)
     assert step > 0
     with pytest.raises(LimitError, match="reached the maximum revision"):
         records.draft_document(CONFIG, b"", expect=None, author=KEYS[0])
 
 
-def test_a_revision_may_be_chosen_beyond_the_current_one_and_not_too_far() -> None:
-    """Habitat's form: whoever applies names the number."""
-    records = merged([document(KEYS[0], CONFIG, 5)])
+def test_explicit_revision_must_be_higher_and_within_the_step_limit() -> None:
+    """As in Habitat, the user may choose the revision number."""
+    records = merge_all([document(KEYS[0], CONFIG, 5)])
     assert records.draft_document(
         CONFIG, b"", expect=5, author=KEYS[0], revision=9
     ).version == RecordVersion(9, 0)
@@ -568,7 +580,7 @@ def test_a_revision_may_be_chosen_beyond_the_current_one_and_not_too_far() -> No
             records.draft_document(CONFIG, b"", expect=5, author=KEYS[0], revision=revision)
 
 
-def test_nobody_dismisses_a_stranger() -> None:
+def test_removal_of_an_unknown_member_is_refused() -> None:
     with pytest.raises(ConflictError, match="does not know"):
         Records(RING, is_known_member=lambda _: False).draft_document(
             departed_key(KEYS[1].id), b"", expect=None, author=KEYS[0]
@@ -576,32 +588,27 @@ def test_nobody_dismisses_a_stranger() -> None:
 
 
 def test_shuffled_replay_of_everything_changes_nothing() -> None:
-    """An hour of captured traffic, again and in any order."""
-    records, chance = merged(POOL), random.Random(1)
-    before = held(records), records.digest
+    records, rng = merge_all(POOL), random.Random(1)
+    before = get_histories(records), records.digest
     for _ in range(3):
-        again = POOL[:]
-        chance.shuffle(again)
-        assert not any(records.merge(record) for record in again)
-    assert (held(records), records.digest) == before
+        replayed = POOL[:]
+        rng.shuffle(replayed)
+        assert not any(records.merge(record) for record in replayed)
+    assert (get_histories(records), records.digest) == before
 
 
-def test_a_kind_of_record_keeps_as_many_bodies_as_in_every_released_version() -> None:
-    """Members compare all that they hold: with another number old and new ones would send each
-    other everything again and again.
-    """
+def test_number_of_kept_versions_matches_released_stead_versions() -> None:
+    """Members compare all stored versions, so hosts with different limits would resync forever."""
     assert {kind.name: kind.versions_kept for kind in RECORD_TYPES if kind.versions_kept != 1} == {
         "config": 11,
         "change": 21,
     }
 
 
-def test_a_document_of_a_later_version_is_held_and_passed_on_without_being_understood() -> None:
-    """Else a member that was not upgraded differs from the others for ever, and is sent all of it
-    again and again.
-    """
-    later = document(KEYS[0], "group/redis.default/budget", 3, b"what it says is for others")
-    held = merged([later])
-    assert (held.get(later.key), held.refusal_counts) == (later, {})
+def test_document_of_an_unknown_type_is_stored_but_cannot_be_drafted() -> None:
+    """Otherwise an older member would never converge with upgraded members."""
+    unknown = document(KEYS[0], "group/redis.default/budget", 3, b"what it says is for others")
+    records = merge_all([unknown])
+    assert (records.get(unknown.key), records.refusal_counts) == (unknown, {})
     with pytest.raises(FormatError):
-        held.draft_document(later.key, b"", expect=None, author=KEYS[0])
+        records.draft_document(unknown.key, b"", expect=None, author=KEYS[0])

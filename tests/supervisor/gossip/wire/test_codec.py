@@ -1,5 +1,6 @@
-"""The codec: what is encoded comes back, it fits a datagram, and whatever bytes arrive, nothing but
-Refused leaves it.
+"""Tests for encoding and decoding gossip packets and stream frames.
+
+Valid messages must round-trip and fit in a datagram. Invalid input may only raise `Refused`.
 """
 
 from __future__ import annotations
@@ -73,20 +74,20 @@ PACKET = st.builds(
 )
 
 
-def reason_of(act: Any) -> Reason | None:
-    """Why it is refused; None when it is not."""
+def get_refusal(function: Any) -> Reason | None:
+    """Call the function, and return the reason if it raises `Refused` or None otherwise."""
     try:
-        act()
+        function()
     except Refused as refused:
         return refused.reason
     return None
 
 
-def codec(key: bytes | None = KEY) -> Codec:
+def make_codec(key: bytes | None = KEY) -> Codec:
     return Codec(Keyring("ring", key), random.Random(1).randbytes)
 
 
-def bare(**changes: Any) -> Packet:
+def make_packet(**changes: Any) -> Packet:
     fields: dict[str, Any] = {
         "sender": b"s" * 16,
         "generation": 1,
@@ -106,35 +107,32 @@ def bare(**changes: Any) -> Packet:
 
 
 @given(PACKET, st.sampled_from([KEY, None]))
-def test_what_is_encoded_comes_back(packet: Packet, key: bytes | None) -> None:
-    """Every field of every item, sealed or plain; types too."""
-    back = codec(key).decode(codec(key).encode(packet))
-    assert back == packet
+def test_packet_round_trips_with_and_without_encryption(packet: Packet, key: bytes | None) -> None:
+    decoded = make_codec(key).decode(make_codec(key).encode(packet))
+    assert decoded == packet
     assert all(
-        type(one) is type(other) for one, other in zip(back.records, packet.records, strict=True)
+        type(one) is type(other) for one, other in zip(decoded.records, packet.records, strict=True)
     )
 
 
 @given(st.lists(ANNOUNCEMENT | CLAIM | RECORD | NOTICE))
-def test_items_of_packet_room_always_fit_a_datagram(items: list[Any]) -> None:
-    """size_of never says less than an item takes, and all other fields may be as large as they
-    can.
-    """
+def test_items_within_packet_room_fit_in_a_datagram(items: list[Any]) -> None:
+    """`size_of` must never underestimate, even when all header fields have their maximum size."""
     room, chosen = PACKET_ROOM, []
     for item in items:
         if size_of(item) <= room:
             room -= size_of(item)
             chosen.append(item)
-    most = RING_GENERATION_MAX
+    maximum = RING_GENERATION_MAX
     kinds = {
         kind: tuple(item for item in chosen if isinstance(item, kind))
         for kind in (Announcement, MemberClaim, Record, RecordNotice)
     }
-    packet = bare(
-        generation=most,
-        counter=most,
-        epoch=most,
-        seq=most,
+    packet = make_packet(
+        generation=maximum,
+        counter=maximum,
+        epoch=maximum,
+        seq=maximum,
         kind=int(MessageKind.PING_REQ),
         target=b"t" * 16,
         address=("2001:db8:1111:2222:3333:4444:5555:6666", 65535),
@@ -143,15 +141,15 @@ def test_items_of_packet_room_always_fit_a_datagram(items: list[Any]) -> None:
         records=kinds[Record],
         notices=kinds[RecordNotice],
     )
-    assert len(codec().encode(packet)) <= DATAGRAM_MAX
+    assert len(make_codec().encode(packet)) <= DATAGRAM_MAX
 
 
 def test_an_idle_ping_is_small() -> None:
-    """Two sent and two received a second are the whole cost of an idle member."""
+    """An idle member's only traffic is two such packets per second in each direction."""
     assert (
         len(
-            codec().encode(
-                bare(generation=1_700_000_000, counter=100_000, epoch=1_000_000, seq=100_000)
+            make_codec().encode(
+                make_packet(generation=1_700_000_000, counter=100_000, epoch=1_000_000, seq=100_000)
             )
         )
         < 140
@@ -159,23 +157,21 @@ def test_an_idle_ping_is_small() -> None:
 
 
 @given(st.binary(max_size=DATAGRAM_MAX - OVERHEAD))
-def test_any_bytes_under_the_right_key_are_a_packet_or_refused(plain: bytes) -> None:
+def test_arbitrary_plaintext_is_parsed_or_refused(plaintext: bytes) -> None:
     """A member that holds the key can send anything."""
-    assert reason_of(lambda: to_packet(unpack(plain))) in (None, Reason.SHAPE)
+    assert get_refusal(lambda: to_packet(unpack(plaintext))) in (None, Reason.SHAPE)
 
 
 @given(PACKET, st.data())
-def test_a_packet_that_is_changed_anywhere_is_a_packet_or_refused(
-    packet: Packet, data: st.DataObject
-) -> None:
-    plain = bytearray(msgpack.packb(packet))
+def test_mutated_packet_is_parsed_or_refused(packet: Packet, data: st.DataObject) -> None:
+    plaintext = bytearray(msgpack.packb(packet))
     for _ in range(data.draw(st.integers(1, 4))):
-        plain[data.draw(st.integers(0, len(plain) - 1))] = data.draw(st.integers(0, 255))
-    cut = data.draw(st.integers(0, len(plain)))
-    assert reason_of(lambda: to_packet(unpack(bytes(plain)))) in (None, Reason.SHAPE)
-    assert reason_of(lambda: to_packet(unpack(bytes(plain[:cut])))) is Reason.SHAPE or cut == len(
-        plain
-    )
+        plaintext[data.draw(st.integers(0, len(plaintext) - 1))] = data.draw(st.integers(0, 255))
+    cut = data.draw(st.integers(0, len(plaintext)))
+    assert get_refusal(lambda: to_packet(unpack(bytes(plaintext)))) in (None, Reason.SHAPE)
+    assert get_refusal(
+        lambda: to_packet(unpack(bytes(plaintext[:cut])))
+    ) is Reason.SHAPE or cut == len(plaintext)
 
 
 @pytest.mark.parametrize(
@@ -207,14 +203,14 @@ def test_a_packet_that_is_changed_anywhere_is_a_packet_or_refused(
     ],
 )
 def test_a_field_of_another_type_or_out_of_range_is_refused(changes: dict[str, Any]) -> None:
-    """Each rule has a packet that breaks only it."""
-    assert to_packet(unpack(msgpack.packb(bare()))) == bare()
+    """Each case violates exactly one rule."""
+    assert to_packet(unpack(msgpack.packb(make_packet()))) == make_packet()
     with pytest.raises(Refused):
-        to_packet(unpack(msgpack.packb(bare(**changes))))
+        to_packet(unpack(msgpack.packb(make_packet(**changes))))
 
 
 @pytest.mark.parametrize(
-    "plain",
+    "plaintext",
     [
         b"\x91" * 1300,
         b"\xdd\xff\xff\xff\xff",
@@ -225,15 +221,15 @@ def test_a_field_of_another_type_or_out_of_range_is_refused(changes: dict[str, A
         b"\xc1",
     ],
 )
-def test_bombs_are_refused(plain: bytes) -> None:
-    """Nesting, lengths that lie, maps, extensions, nothing at all."""
+def test_malicious_msgpack_is_refused(plaintext: bytes) -> None:
+    """The cases include deep nesting, false lengths, maps, extension types and empty input."""
     with pytest.raises(Refused):
-        to_packet(unpack(plain))
+        to_packet(unpack(plaintext))
 
 
-def test_an_oversized_datagram_is_refused_unopened() -> None:
+def test_oversized_datagram_is_refused_before_decryption() -> None:
     with pytest.raises(Refused) as caught:
-        codec().decode(bytes(DATAGRAM_MAX + 1))
+        make_codec().decode(bytes(DATAGRAM_MAX + 1))
     assert caught.value.reason is Reason.SIZE
 
 
@@ -243,15 +239,15 @@ def test_an_oversized_datagram_is_refused_unopened() -> None:
         lambda inner: st.lists(inner, max_size=4),
     )
 )
-def test_a_frame_comes_back_and_is_no_datagram(value: Any) -> None:
-    frame = codec().encode_frame(value)
-    assert codec().decode_frame(frame) == value
+def test_frame_round_trips_and_is_refused_as_a_datagram(value: Any) -> None:
+    frame = make_codec().encode_frame(value)
+    assert make_codec().decode_frame(frame) == value
     with pytest.raises(Refused) as caught:
-        codec().decode(frame)
+        make_codec().decode(frame)
     assert caught.value.reason in (Reason.PURPOSE, Reason.SIZE)
 
 
 @given(st.binary(max_size=300))
-def test_any_frame_under_the_right_key_is_a_value_or_refused(plain: bytes) -> None:
-    frame = Keyring("ring", KEY).seal(plain, purpose=TCP, nonce=b"n" * 24)
-    assert reason_of(lambda: codec().decode_frame(frame)) in (None, Reason.SHAPE)
+def test_arbitrary_encrypted_frame_is_parsed_or_refused(plaintext: bytes) -> None:
+    frame = Keyring("ring", KEY).seal(plaintext, purpose=TCP, nonce=b"n" * 24)
+    assert get_refusal(lambda: make_codec().decode_frame(frame)) in (None, Reason.SHAPE)

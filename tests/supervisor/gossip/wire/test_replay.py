@@ -1,4 +1,4 @@
-"""The replay window: each number of each sender once."""
+"""Tests for replay protection, which accepts each packet counter of each sender only once."""
 
 from __future__ import annotations
 
@@ -14,29 +14,27 @@ A, B = b"a" * 16, b"b" * 16
 def test_no_number_is_accepted_twice_and_recent_ones_are_accepted_in_any_order(
     numbers: list[int],
 ) -> None:
-    """The window against a set: a number within it is accepted exactly when it was not seen; an
-    older one never.
-    """
-    replays, seen, highest = ReplayWindows(), set[int](), -1
+    """A set serves as the reference model. Numbers older than the window are always rejected."""
+    windows, seen, highest = ReplayWindows(), set[int](), -1
     for number in numbers:
-        fresh = number not in seen and number > highest - REPLAY_WINDOW
-        assert replays.accept(A, 1, number) is (fresh or highest == -1)
+        is_fresh = number not in seen and number > highest - REPLAY_WINDOW
+        assert windows.accept(A, 1, number) is (is_fresh or highest == -1)
         seen.add(number)
         highest = max(highest, number)
 
 
-def test_senders_and_generations_have_windows_of_their_own() -> None:
-    """A restart counts from the beginning, and nobody uses up another's numbers."""
-    replays = ReplayWindows()
-    assert [replays.accept(A, 1, 5), replays.accept(A, 2, 5), replays.accept(B, 1, 5)] == [True] * 3
-    assert not replays.accept(A, 1, 5)
+def test_each_sender_and_generation_has_its_own_window() -> None:
+    """A restarted sender has a new generation and counts from the beginning."""
+    windows = ReplayWindows()
+    assert [windows.accept(A, 1, 5), windows.accept(A, 2, 5), windows.accept(B, 1, 5)] == [True] * 3
+    assert not windows.accept(A, 1, 5)
 
 
-def test_the_table_is_bounded_and_forgets_the_longest_silent_first() -> None:
-    replays = ReplayWindows(limit=2)
-    assert replays.accept(A, 1, 1)
-    assert replays.accept(B, 1, 1)
-    assert replays.accept(A, 1, 2)
-    assert replays.accept(b"c" * 16, 1, 1)  # B goes
-    assert not replays.accept(A, 1, 2)
-    assert replays.accept(B, 1, 1)
+def test_full_table_evicts_the_least_recently_active_sender() -> None:
+    windows = ReplayWindows(limit=2)
+    assert windows.accept(A, 1, 1)
+    assert windows.accept(B, 1, 1)
+    assert windows.accept(A, 1, 2)
+    assert windows.accept(b"c" * 16, 1, 1)  # This evicts B.
+    assert not windows.accept(A, 1, 2)
+    assert windows.accept(B, 1, 1)

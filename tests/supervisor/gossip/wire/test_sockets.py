@@ -1,4 +1,7 @@
-"""Sockets and budgets of the ring."""
+"""Tests for the gossip sockets and the rate limits on incoming datagrams and streams.
+
+A stranger is a source address that does not belong to a known member.
+"""
 
 from __future__ import annotations
 
@@ -32,8 +35,8 @@ def test_both_protocols_get_the_same_free_port() -> None:
     sockets.close()
 
 
-def test_a_taken_port_is_said_with_what_to_do() -> None:
-    """Whichever of the two protocols has it."""
+def test_port_in_use_error_suggests_the_listen_option() -> None:
+    """The port may be in use for either UDP or TCP."""
     for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
         with socket.socket(socket.AF_INET, kind) as taken:
             taken.bind(("127.0.0.1", 0))
@@ -49,7 +52,7 @@ def test_plain_text_is_for_loopback_only() -> None:
         open_sockets(("0.0.0.0", 0), is_encrypted=False)
 
 
-def test_a_socket_of_both_families_tells_ipv4_as_ipv4() -> None:
+def test_dual_stack_socket_reports_ipv4_sources_as_ipv4() -> None:
     sockets = open_sockets(("::", 0), is_encrypted=True)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         sender.bind(("127.0.0.1", 0))
@@ -63,38 +66,39 @@ def test_a_socket_of_both_families_tells_ipv4_as_ipv4() -> None:
     sockets.close()
 
 
-def test_strangers_can_only_use_up_what_is_meant_for_strangers() -> None:
-    """However many addresses they have."""
+def test_strangers_cannot_exhaust_the_budget_of_members() -> None:
     budget = ReceiveBudget(0.0)
-    taken = sum(
+    accepted = sum(
         budget.take((f"10.0.{number // 250}.{number % 250}", 9638), {MEMBER}, 0.0)
         for number in range(10_000)
     )
-    assert taken == RING_STRANGER_BURST
+    assert accepted == RING_STRANGER_BURST
     assert budget.take(MEMBER, {MEMBER}, 0.0)
 
 
 def test_a_host_that_floods_leaves_room_for_others_to_join() -> None:
-    """Whatever ports it sends from: other strangers still get the rest, but for the few that share
-    its bucket.
+    """Changing the source port does not help the host.
+
+    Only strangers in its bucket are affected.
     """
     budget = ReceiveBudget(0.0)
     assert (
         sum(budget.take(("192.0.2.3", port), frozenset(), 0.0) for port in range(10_000))
         == RING_STRANGER_BURST * RING_STRANGER_SHARE
     )
-    heard = sum(budget.take((f"10.0.0.{number}", 9638), frozenset(), 0.0) for number in range(250))
-    assert heard >= 200
+    accepted = sum(
+        budget.take((f"10.0.0.{number}", 9638), frozenset(), 0.0) for number in range(250)
+    )
+    assert accepted >= 200
 
 
-def test_a_thousand_hosts_that_join_at_once_are_all_heard_within_seconds() -> None:
-    """Each greets until it is heard, as discovery does: after one second, then ever less often;
-    whoever was heard is a member.
-    """
-    budget, chance = ReceiveBudget(0.0), random.Random(1)
-    least, most = JOIN_BACKOFF_S
+def test_thousand_simultaneous_joins_are_accepted_within_seconds() -> None:
+    """Each host retries with backoff until it is accepted, as peer discovery does."""
+    budget, rng = ReceiveBudget(0.0), random.Random(1)
+    min_backoff_s, max_backoff_s = JOIN_BACKOFF_S
     waiting = [
-        (chance.random(), f"10.0.{number // 250}.{number % 250}", least) for number in range(1000)
+        (rng.random(), f"10.0.{number // 250}.{number % 250}", min_backoff_s)
+        for number in range(1000)
     ]
     heapq.heapify(waiting)
     now = 0.0
@@ -102,21 +106,22 @@ def test_a_thousand_hosts_that_join_at_once_are_all_heard_within_seconds() -> No
         now, host, wait_s = heapq.heappop(waiting)
         if not budget.take((host, 9638), frozenset(), now):
             heapq.heappush(
-                waiting, (now + wait_s * chance.uniform(0.8, 1.2), host, min(wait_s * 2, most))
+                waiting,
+                (now + wait_s * rng.uniform(0.8, 1.2), host, min(wait_s * 2, max_backoff_s)),
             )
     assert now < 5
 
 
-def test_silent_callers_leave_places_for_members() -> None:
-    """Strangers get half of the streams, one host half of them; this host's own processes any."""
-    places = StreamSlots(0.0)
+def test_idle_connections_leave_stream_slots_for_members() -> None:
+    """Strangers together get half of the slots, as does any single host. Loopback is exempt."""
+    slots = StreamSlots(0.0)
     assert (
-        sum(places.take(f"10.0.0.{number}", 0.0, known=False) for number in range(20))
+        sum(slots.take(f"10.0.0.{number}", 0.0, known=False) for number in range(20))
         == RING_STREAMS_MAX // 2
     )
-    assert places.take(MEMBER[0], 0.0, known=True)
-    places.release("10.0.0.0", known=False)
-    assert places.take("10.0.0.9", 0.0, known=False)
+    assert slots.take(MEMBER[0], 0.0, known=True)
+    slots.release("10.0.0.0", known=False)
+    assert slots.take("10.0.0.9", 0.0, known=False)
     crowded = StreamSlots(0.0)
     assert sum(crowded.take(MEMBER[0], 0.0, known=True) for _ in range(20)) == RING_STREAMS_MAX // 2
     assert (
@@ -125,27 +130,28 @@ def test_silent_callers_leave_places_for_members() -> None:
     assert not crowded.take("10.0.0.1", 0.0, known=True)
 
 
-def test_strangers_begin_only_so_many_streams_a_second() -> None:
-    """A recorded conversation can be played again without a key, and each costs an answer; members
-    are not held up by it.
+def test_new_streams_from_strangers_are_rate_limited() -> None:
+    """A recorded stream can be replayed without the key, and each replay costs a response.
+
+    The limit does not affect members.
     """
-    places, (rate, burst) = StreamSlots(0.0), RING_STRANGER_STREAMS
-    begun = 0
-    for turn in range(10_000):
-        if places.take("10.0.0.1", turn / 1000, known=False):
-            places.release("10.0.0.1", known=False)
-            begun += 1
-    assert begun <= burst + 10 * rate
-    assert places.take(MEMBER[0], 10.0, known=True)
+    slots, (rate, burst) = StreamSlots(0.0), RING_STRANGER_STREAMS
+    accepted = 0
+    for millisecond in range(10_000):
+        if slots.take("10.0.0.1", millisecond / 1000, known=False):
+            slots.release("10.0.0.1", known=False)
+            accepted += 1
+    assert accepted <= burst + 10 * rate
+    assert slots.take(MEMBER[0], 10.0, known=True)
 
 
-def test_a_member_that_floods_uses_up_its_own() -> None:
+def test_flooding_member_exhausts_only_its_own_budget() -> None:
     budget = ReceiveBudget(0.0)
     assert sum(budget.take(MEMBER, {MEMBER}, 0.0) for _ in range(10_000)) == RING_MEMBER_BURST
     assert budget.take(STRANGER, {MEMBER, STRANGER}, 0.0)
 
 
-def test_a_budget_comes_back_with_time() -> None:
+def test_budget_refills_over_time() -> None:
     budget = ReceiveBudget(0.0)
     for port in range(10_000):
         budget.take((STRANGER[0], port), frozenset(), 0.0)
@@ -155,10 +161,10 @@ def test_a_budget_comes_back_with_time() -> None:
     )
 
 
-def test_what_the_kernel_dropped_is_told() -> None:
-    """A queue that nobody empties overflows; the socket says how often."""
+def test_receive_queue_overflows_are_counted() -> None:
     sockets = open_sockets(("127.0.0.1", 0), is_encrypted=True)
-    sockets.udp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)  # the kernel's least
+    # Use the smallest possible buffer.
+    sockets.udp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
     assert sockets.count_overflows() == 0
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         for _ in range(100):
@@ -167,8 +173,8 @@ def test_what_the_kernel_dropped_is_told() -> None:
     sockets.close()
 
 
-def test_the_receive_queue_is_as_large_as_the_system_allows() -> None:
-    """A burst waits there while we are busy: without it 300 datagrams are all."""
+def test_receive_buffer_is_larger_than_the_default() -> None:
+    """The default buffer holds only about 300 datagrams, which is too few for a burst."""
     sockets = open_sockets(("127.0.0.1", 0), is_encrypted=True)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
         assert sockets.udp_socket.getsockopt(

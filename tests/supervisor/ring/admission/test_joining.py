@@ -1,4 +1,4 @@
-"""New hosts get the ring's key from a running member, with a join token."""
+"""End-to-end tests in which a new host uses a join token to get the ring key from a member."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Supervised, Supervised]]:
-    with two_members(tmp_path_factory.mktemp("ring")) as found:
-        yield found
+    with two_members(tmp_path_factory.mktemp("ring")) as members:
+        yield members
 
 
 @contextmanager
@@ -43,17 +43,17 @@ def two_members(path: Path, *options: str) -> Iterator[tuple[Supervised, Supervi
         yield first, second
 
 
-def token_of(host: Supervised, *options: str) -> str:
-    done = stead(host, "ring", "token", "create", *options)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+def create_token(host: Supervised, *options: str) -> str:
+    result = stead(host, "ring", "token", "create", *options)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 @contextmanager
-def joining(path: Path, token: str, at: Supervised, *options: str) -> Iterator[Supervised]:
+def joining_host(path: Path, token: str, peer: Supervised, *options: str) -> Iterator[Supervised]:
     path.mkdir(exist_ok=True)
     (path / "token").write_text(token)
-    peers = f"--peer={port_of(at)}"
+    peers = f"--peer={port_of(peer)}"
     with supervised(
         Root(path),
         "--listen-gossip=127.0.0.1:0",
@@ -69,13 +69,15 @@ def test_a_host_with_a_token_joins_once(
     pair: tuple[Supervised, Supervised], tmp_path: Path
 ) -> None:
     first, second = pair
-    token = token_of(first, "--note", "for web-3")
-    with joining(tmp_path / "h3", token, first) as third:
-        third.until("it is in the ring", lambda: third.ask("ring status")["counts"]["alive"] == 3)
+    token = create_token(first, "--note", "for web-3")
+    with joining_host(tmp_path / "h3", token, first) as third:
+        third.until(
+            "the new host has joined", lambda: third.ask("ring status")["counts"]["alive"] == 3
+        )
         cached = KeyCache(third.root.keys).list()
-        assert [str(each.key) for each in cached] == [str(KEY.key)]
+        assert [str(entry.key) for entry in cached] == [str(KEY.key)]
     second.until(
-        "the use is known there",
+        "the second member knows that the token was used",
         lambda: "was used 1 of 1 times" in stead(second, "ring", "token", "list").stdout,
     )
     assert "for web-3" in stead(second, "ring", "token", "list").stdout
@@ -101,25 +103,27 @@ def test_a_host_with_a_token_joins_once(
 
 
 def test_a_restart_needs_no_token(pair: tuple[Supervised, Supervised], tmp_path: Path) -> None:
-    token = token_of(pair[0])
-    with joining(tmp_path / "h3", token, pair[0]):
+    token = create_token(pair[0])
+    with joining_host(tmp_path / "h3", token, pair[0]):
         pass
     (tmp_path / "h3" / "token").unlink()
     options = (f"--join-with=token:{tmp_path / 'h3' / 'token'}", f"--peer={port_of(pair[0])}")
-    with supervised(Root(tmp_path / "h3"), *LOCAL, *options) as again:
-        assert again.ask("ring status")["ring"] == "prod"
+    with supervised(Root(tmp_path / "h3"), *LOCAL, *options) as restarted:
+        assert restarted.ask("ring status")["ring"] == "prod"
 
 
-def test_members_that_are_asked_at_the_same_time_admit_no_host_too_many(tmp_path: Path) -> None:
-    """Twelve hosts ask two members, with a token for five; each asks twice, as if its answer had
-    been lost. News may take their usual time, which a busy machine needs.
+def test_concurrent_joins_do_not_exceed_the_tokens_use_limit(tmp_path: Path) -> None:
+    """Twelve hosts contact two members with a token for five.
+
+    Each host sends its request twice, as if the response had been lost. LAN timings give a busy
+    machine enough time to gossip.
     """
     with two_members(tmp_path, "--network=lan") as pair:
-        ask_at_the_same_time(pair)
+        check_concurrent_joins(pair)
 
 
-def ask_at_the_same_time(pair: tuple[Supervised, Supervised]) -> None:
-    token = JoinToken.parse(token_of(pair[0], "--uses", "5"), thing="token")
+def check_concurrent_joins(pair: tuple[Supervised, Supervised]) -> None:
+    token = JoinToken.parse(create_token(pair[0], "--uses", "5"), thing="token")
     pair[1].until(
         "both know the token",
         lambda: (
@@ -127,12 +131,12 @@ def ask_at_the_same_time(pair: tuple[Supervised, Supervised]) -> None:
             in stead(pair[1], "ring", "token", "list").stdout
         ),
     )
-    members = [parse_peer(port_of(each)) for each in pair]
+    members = [parse_peer(port_of(peer)) for peer in pair]
 
     async def prove(binding: bytes) -> dict[str, Any]:
         return {"kind": "token", **token.prove(binding)}
 
-    async def ask(host: Applicant, number: int) -> str:
+    async def request_key(host: Applicant, number: int) -> str:
         while True:
             try:
                 return (await host.request_key(members[number % 2])).text()
@@ -141,48 +145,50 @@ def ask_at_the_same_time(pair: tuple[Supervised, Supervised]) -> None:
             except DeniedError:
                 return ""
 
-    async def ask_twice(number: int) -> set[str]:
+    async def request_twice(number: int) -> set[str]:
         host = Applicant(
             ring="prod", fingerprint=token.fingerprint, prove=prove, key=PrivateKey.generate()
         )
-        return set(await asyncio.gather(ask(host, number), ask(host, number)))
+        return set(await asyncio.gather(request_key(host, number), request_key(host, number)))
 
     async def main() -> list[set[str]]:
-        return await asyncio.gather(*map(ask_twice, range(12)))
+        return await asyncio.gather(*map(request_twice, range(12)))
 
-    answers = asyncio.run(main())
-    assert [answers.count(each) for each in ({KEY.text()}, {""})] == [5, 7]
+    responses = asyncio.run(main())
+    assert [responses.count(expected) for expected in ({KEY.text()}, {""})] == [5, 7]
 
 
-def test_a_host_that_has_the_old_key_does_not_get_the_new_one(tmp_path: Path) -> None:
-    """While a key is replaced by hand, and after `remove --exclude`."""
+def test_old_token_does_not_yield_a_manually_replaced_key(tmp_path: Path) -> None:
+    """This holds during the replacement and after `ring key remove --exclude`."""
     with two_members(tmp_path) as pair:
-        exclude(pair)
+        check_key_exclusion(pair)
 
 
-def exclude(pair: tuple[Supervised, Supervised]) -> None:
+def check_key_exclusion(pair: tuple[Supervised, Supervised]) -> None:
     first, _ = pair
-    token = token_of(first)
+    token = create_token(first)
     fingerprint = first.ask("ring token list")["fingerprint"]
-    new = generate_ring_key("prod", "20260201000000")
-    for each in pair:
-        KeyCache(each.root.keys).store(new)
-        each.kill_supervisor()
-    answer = ask_once(token, first)
-    assert "does not admit hosts" in answer
-    first.until("it says why", lambda: "is being replaced manually" in journal(first))
+    new_key = generate_ring_key("prod", "20260201000000")
+    for host in pair:
+        KeyCache(host.root.keys).store(new_key)
+        host.kill_supervisor()
+    response = request_key_once(token, first)
+    assert "does not admit hosts" in response
+    first.until(
+        "the journal has the reason", lambda: "is being replaced manually" in journal(first)
+    )
     assert "new hosts cannot join until" in stead(first, "ring", "token", "create").stderr
     first.until("both are alive", lambda: first.ask("ring status")["counts"]["alive"] == 2)
-    done = stead(first, "ring", "key", "remove", KEY.key.revision, "--exclude")
-    assert "revoked all join tokens and join rules" in done.stderr, done.stderr
+    result = stead(first, "ring", "key", "remove", KEY.key.revision, "--exclude")
+    assert "revoked all join tokens and join rules" in result.stderr, result.stderr
     assert first.ask("ring token list")["rows"] == []
     assert first.ask("ring token list")["fingerprint"] != fingerprint
-    assert "does not admit hosts" in ask_once(token, first)
-    assert ask_once(token_of(first), first) == new.text()
+    assert "does not admit hosts" in request_key_once(token, first)
+    assert request_key_once(create_token(first), first) == new_key.text()
 
 
-def ask_once(text: str, at: Supervised) -> str:
-    """The key, or the error."""
+def request_key_once(text: str, peer: Supervised) -> str:
+    """Request the ring key once, and return the key or the error message."""
     token = JoinToken.parse(text, thing="token")
 
     async def prove(binding: bytes) -> dict[str, Any]:
@@ -192,17 +198,16 @@ def ask_once(text: str, at: Supervised) -> str:
         ring="prod", fingerprint=token.fingerprint, prove=prove, key=PrivateKey.generate()
     )
     try:
-        return asyncio.run(host.request_key(parse_peer(port_of(at)))).text()
+        return asyncio.run(host.request_key(parse_peer(port_of(peer)))).text()
     except SteadError as error:
         return str(error)
 
 
-def test_a_ring_without_tokens_does_not_answer_new_hosts(
+def test_revoking_all_tokens_changes_the_fingerprint_and_rejects_new_hosts(
     pair: tuple[Supervised, Supervised], tmp_path: Path
 ) -> None:
-    """Also after `revoke --all`, which changes the fingerprint."""
     before = json.loads(stead(pair[0], "ring", "token", "list", "--json").stdout)["fingerprint"]
-    token = token_of(pair[0])
+    token = create_token(pair[0])
     assert stead(pair[0], "ring", "token", "revoke", "--all").returncode == 0
     after = json.loads(stead(pair[0], "ring", "token", "list", "--json").stdout)
     assert (after["rows"], after["fingerprint"] == before) == ([], False)
@@ -219,9 +224,9 @@ def test_a_ring_without_tokens_does_not_answer_new_hosts(
     said(command, {"STEAD_JOIN_TOKEN": token}, "does not admit hosts to ring prod")
 
 
-def test_wrong_options_end_the_command(tmp_path: Path) -> None:
+def test_invalid_join_options_exit_with_an_error(tmp_path: Path) -> None:
     (tmp_path / "token").write_text("secret")
-    for options, code, word in (
+    for options, code, message in (
         (["--join-with=magic"], 2, "is not a supported join method"),
         (
             ["--join-with=aws-sts:role"],
@@ -238,12 +243,12 @@ def test_wrong_options_end_the_command(tmp_path: Path) -> None:
         ([f"--join-with=token:{tmp_path / 'none'}"], 5, "does not exist"),
         (["--join-with=token"], 5, "STEAD_JOIN_TOKEN"),
     ):
-        done = subprocess.run(
+        result = subprocess.run(
             [STEAD, "sup", "run", "--root", str(tmp_path), *options],
             capture_output=True,
             text=True,
             timeout=60,
             check=False,
         )
-        assert (done.returncode, word in done.stderr) == (code, True), done.stderr
-        assert "secret" not in done.stderr
+        assert (result.returncode, message in result.stderr) == (code, True), result.stderr
+        assert "secret" not in result.stderr

@@ -1,5 +1,6 @@
-"""supervisor/ring/admission/secret_permits.py: rules and proofs for readers of a group's
-secrets.
+"""Tests for the rules and proofs that let a host read a service group's secrets.
+
+A host proves its AWS role. The proof includes a binding, which ties it to one ring and one member.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ RING = b"ringring"
 RULE = '[[host]]\naccount = "123456789012"\nrole = "stead-host"\n'
 
 
-def test_a_proof_is_for_one_ring_and_one_member() -> None:
-    """Whoever copies it from the ring's records has no use for it."""
+def test_binding_is_unique_to_a_ring_and_a_member() -> None:
+    """A proof that is copied from the ring's records is useless to another member."""
     assert (
         len(
             {
@@ -55,7 +56,7 @@ def test_rules_need_a_role() -> None:
         read_rules_text(record._replace(body=encode({"text": 5})))
 
 
-def test_a_host_asks_only_for_what_is_stored_and_not_for_it() -> None:
+def test_host_requests_access_only_to_existing_secrets_that_it_cannot_read() -> None:
     records = Records(RING)
     body = seal("web.default", "password", "hunter2", [ONE.public_key]).encode_body()
     records.merge(

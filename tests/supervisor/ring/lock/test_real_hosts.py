@@ -1,4 +1,8 @@
-"""Real supervisors in a locked ring, with OpenSSH's agent and one stolen host."""
+"""End-to-end tests of a locked ring with real supervisors and OpenSSH keys.
+
+A locked ring only accepts changes that an operator has signed with an SSH key. A stolen host is a
+member on which an attacker has root access.
+"""
 
 import json
 import os
@@ -27,7 +31,7 @@ GROUP = "web.default"
 
 
 @pytest.fixture
-def people(tmp_path, monkeypatch):
+def users(tmp_path, monkeypatch):
     return People(tmp_path / "people", monkeypatch)
 
 
@@ -44,7 +48,9 @@ def start_ring(directory, count):
             options = (*OWN_PORTS, "--no-mdns", f"--hostname=h{number}", *peers)
             hosts.append(stack.enter_context(supervised(root, *options)))
         for host in hosts:
-            host.until("all have met", lambda host=host: status(host)["counts"]["alive"] == count)
+            host.until(
+                "all members are alive", lambda host=host: status(host)["counts"]["alive"] == count
+            )
         yield hosts
 
 
@@ -56,12 +62,12 @@ def run(host, *arguments, code=0, stdin="", **variables):
     return result.stdout
 
 
-def lock(host, path, **variables):
+def lock_ring(host, path, **variables):
     def has_facts():
         rows = host.ask("ring records", prefix="member/")["rows"]
         return sum(row["key"].endswith("/host") for row in rows) == status(host)["counts"]["alive"]
 
-    host.until("it knows the others' versions", has_facts)
+    host.until("the host knows the versions of its peers", has_facts)
     run(host, "ring", "lock", path, **variables)
 
 
@@ -83,12 +89,12 @@ def get_challenge(host, target, request):
     return bytes.fromhex(caught.value.data["challenge"])
 
 
-def test_one_of_ten_hosts_is_stolen(tmp_path, people):
+def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_path, users):
     with start_ring(tmp_path, 10) as hosts:
         first, second, *_, stolen = hosts
         for host in (first, second):
             host.load(WEB)
-        lock(first, people.write_file("ann"))
+        lock_ring(first, users.write_file("ann"))
         run(first, "--on", "h9", "svc", "load", WEB, "--group", "other")
         token = json.loads(run(first, "sup", "token", "create", "--role=administer", "--json"))
         old_records = []
@@ -105,17 +111,21 @@ def test_one_of_ten_hosts_is_stolen(tmp_path, people):
                 readers,
                 stdin=word,
             )
-            stolen.until("it has arrived", lambda: list_documents(stolen) == list_documents(first))
+            stolen.until(
+                "the documents have replicated",
+                lambda: list_documents(stolen) == list_documents(first),
+            )
             old_records += StolenHost(stolen.settings, "prod").records.iter_all()
         own_secret = ("config", "apply", "--secret", "web.other", "password", "--for", "h9")
         run(stolen, *own_secret, stdin="its own")
         for host in hosts:
             host.until(
-                "all agree", lambda host=host: list_documents(host) == list_documents(stolen)
+                "all hosts have the same documents",
+                lambda host=host: list_documents(host) == list_documents(stolen),
             )
         documents, pid = list_documents(first), first.row("web")["pid"]
 
-        people.log_in("thief")
+        users.log_in("thief")
         thief = StolenHost(stolen.settings, "prod")
         victim = bytes.fromhex(status(second)["member"])
         forgeries = thief.forge_documents(GROUP, victim, old_records)
@@ -126,11 +136,14 @@ def test_one_of_ten_hosts_is_stolen(tmp_path, people):
         variants = [list(records) for key, records in by_key if key != "ring/keys"]
         for index in (0, len(variants[0]) // 2, -1):
             planted = [records[index % len(records)] for records in variants]
-            thief.disable_lock([*planted, thief.forge_list(people.get_line("thief"))])
+            thief.disable_lock([*planted, thief.forge_list(users.get_line("thief"))])
             refusals = count_refusals(hosts[:-1])
             stolen.kill_supervisor()
             stolen.ask("ring join", addresses=[status(first)["address"]])
-            until("they were offered", lambda before=refusals: count_refusals(hosts[:-1]) > before)
+            until(
+                "the forgeries are refused",
+                lambda before=refusals: count_refusals(hosts[:-1]) > before,
+            )
         run(stolen, "ring", "key", "add", "--wait", "0.1")
         stolen.ask("ring depart", member="h1")
         stolen.ask("config apply", group=GROUP, body=b'word = "evil"', replace=True, wait_s=0)
@@ -162,11 +175,11 @@ def send_directly(host, command, token):
     return caught.value.error_code
 
 
-def test_a_signed_command_runs_once_and_only_where_the_operator_sent_it(tmp_path, people):
+def test_a_signed_command_runs_once_and_only_where_the_operator_sent_it(tmp_path, users):
     with start_ring(tmp_path, 3) as (first, second, third):
         for host in (second, third):
             host.load(WEB)
-        lock(first, people.write_file("ann"))
+        lock_ring(first, users.write_file("ann"))
         stop = {"command": "stop", "name": "web"}
 
         def sign(target, challenged):
@@ -185,7 +198,7 @@ def test_a_signed_command_runs_once_and_only_where_the_operator_sent_it(tmp_path
         assert second.row("web")["state"] == "ready"
 
 
-def test_an_rsa_key_in_an_agent_works_through_a_gateway_without_a_token(tmp_path, people):
+def test_an_rsa_key_in_an_agent_works_through_a_gateway_without_a_token(tmp_path, users):
     key = tmp_path / "rsa"
     subprocess.run(["ssh-keygen", "-q", "-t", "rsa", "-b", "4096", "-N", "", "-f", key], check=True)
     with ExitStack() as stack:
@@ -198,7 +211,7 @@ def test_an_rsa_key_in_an_agent_works_through_a_gateway_without_a_token(tmp_path
         variables = {"SSH_AUTH_SOCK": socket_path}
         subprocess.run(["ssh-add", "-q", key], env={**os.environ, **variables}, check=True)
         key.unlink()
-        lock(first, f"{key}.pub", **variables)
+        lock_ring(first, f"{key}.pub", **variables)
         lines = (entry["because"] for entry in journal(first))
         (url,) = (line.split()[-1] for line in lines if line.startswith("listening on http"))
         variables |= {"STEAD_SUP_URL": url, "STEAD_ROOT": str(tmp_path / "laptop")}
@@ -206,17 +219,18 @@ def test_an_rsa_key_in_an_agent_works_through_a_gateway_without_a_token(tmp_path
         second.until_state("web", "ready")
         run(first, "--on", "h1", "config", "apply", GROUP, "word=second", **variables)
         first.until(
-            "it is done", lambda: first.ask("deploy status", group=GROUP)["result"] == "done"
+            "the rollout is done",
+            lambda: first.ask("deploy status", group=GROUP)["result"] == "done",
         )
         assert "h1" in run(first, "--on", "all", "svc", "status", **variables)
         del variables["SSH_AUTH_SOCK"]
         run(first, "--on", "h1", "svc", "status", code=DeniedError.exit_code, **variables)
 
 
-def test_a_certificate_is_renewed_without_an_operator(tmp_path, people):
+def test_a_certificate_is_renewed_without_an_operator(tmp_path, users):
     with start_ring(tmp_path, 2) as (first, second):
         second.load(WEB)
-        lock(first, people.write_file("ann"))
+        lock_ring(first, users.write_file("ann"))
         run(first, "certificate", "authority", GROUP, "internal", "--for", "h1")
         run(first, "certificate", "add", GROUP, "www.example.org")
         key = f"group/{GROUP}/secret/certificate.www.example.org"
@@ -224,8 +238,8 @@ def test_a_certificate_is_renewed_without_an_operator(tmp_path, people):
         def get_version():
             return dict(list_documents(first)).get(key)
 
-        first.until("it is issued", get_version)
+        first.until("the certificate is issued", get_version)
         issued = get_version()
-        people.log_in("nobody")
+        users.log_in("nobody")
         run(second, "certificate", "renew", GROUP, "www.example.org")
-        first.until("it is renewed", lambda: get_version() != issued)
+        first.until("the certificate is renewed", lambda: get_version() != issued)

@@ -1,4 +1,7 @@
-"""The operators file, the succession of lists, and the scopes of commands."""
+"""Tests for the operator list of a locked ring, and for the scopes of signed commands.
+
+A locked ring only accepts changes that are signed with an SSH key from its operator list.
+"""
 
 import subprocess
 
@@ -20,12 +23,12 @@ from tests.support.ring.operator_keys import People, write_key
 
 
 @pytest.fixture
-def people(tmp_path, monkeypatch):
+def users(tmp_path, monkeypatch):
     return People(tmp_path, monkeypatch)
 
 
-def test_the_file_has_roles_groups_and_comments(people):
-    ann, ci = people.get_line("ann"), people.get_line("ci")
+def test_operators_file_supports_roles_groups_and_comments(users):
+    ann, ci = users.get_line("ann"), users.get_line("ci")
     text = f"# ours\r\n\t{ann}\r\n\r\nrole=operate groups=web.*,a.b {ci} bot # x\r\nany-host c.d"
     parsed = parse_operators(text, "file")
     assert [(entry.name, entry.role, entry.groups) for entry in parsed.operators] == [
@@ -58,16 +61,16 @@ def test_the_file_has_roles_groups_and_comments(people):
         "-----BEGIN OPENSSH PRIVATE KEY-----",
     ],
 )
-def test_an_unclear_file_is_rejected(people, text):
+def test_invalid_operators_file_is_rejected(users, text):
     with pytest.raises(FormatError):
-        parse_operators(text.format(ann=people.get_line("ann"), bob=people.get_line("bob")), "file")
+        parse_operators(text.format(ann=users.get_line("ann"), bob=users.get_line("bob")), "file")
 
 
 @pytest.mark.slow
-def test_a_list_needs_an_administrator_of_the_one_that_it_replaces(people):
+def test_new_list_must_be_signed_by_an_administrator_of_the_previous_list(users):
     def sign_next(signer, previous, *names, **changes):
-        people.log_in(signer)
-        wanted = parse_operators("\n".join(map(people.get_line, names)), "file")
+        users.log_in(signer)
+        wanted = parse_operators("\n".join(map(users.get_line, names)), "file")
         ancestors = (previous.id, *previous.ancestors)
         fields = {"generation": previous.generation + 1, "ancestors": ancestors, **changes}
         return sign_list(replace(wanted, **fields), wanted.list_administrators())
@@ -81,12 +84,12 @@ def test_a_list_needs_an_administrator_of_the_one_that_it_replaces(people):
     concurrent = sign_next("bob", sign_next("bob", first, "ann", "bob"), "ann", "bob")
     assert find_latest(second, [concurrent]) == second
     assert find_latest(second, [replace(third, open_groups=("*",))]) == second
-    pin = parse_operators(people.get_line("ann"), "file")
+    pin = parse_operators(users.get_line("ann"), "file")
     assert find_latest(pin, [third, second, first]) == third
 
 
 @pytest.mark.slow
-def test_a_user_with_several_keys_signs_with_the_most_privileged_one(people, tmp_path):
+def test_a_user_with_several_keys_signs_with_the_most_privileged_one(users, tmp_path):
     a, b, c = (write_key(tmp_path / "ann/.ssh", name) for name in "abc")
     operators = parse_operators(f"role=view {a}\nrole=operate {b}\n{c}", "file")
     fingerprints = [compute_fingerprint(key) for key in operators.list_keys_by_privilege()]
@@ -96,7 +99,7 @@ def test_a_user_with_several_keys_signs_with_the_most_privileged_one(people, tmp
 
 @pytest.mark.slow
 def test_a_key_file_that_ssh_keygen_cannot_use_is_reported_with_its_remedy(
-    people, tmp_path, monkeypatch
+    users, tmp_path, monkeypatch
 ):
     key = tmp_path / "ec2.pem"
     subprocess.run(["ssh-keygen", "-q", "-t", "rsa", "-m", "pem", "-N", "", "-f", key], check=True)
@@ -110,8 +113,8 @@ def test_a_key_file_that_ssh_keygen_cannot_use_is_reported_with_its_remedy(
     assert sign(b"text", [])
 
 
-def test_a_host_whose_list_is_damaged_stays_locked(people, tmp_path):
-    pin = parse_operators(people.get_line("ann"), "file")
+def test_a_host_whose_list_is_damaged_stays_locked(users, tmp_path):
+    pin = parse_operators(users.get_line("ann"), "file")
     assert files.read_operators(tmp_path) == NEVER_LOCKED
     files.write_operators(tmp_path, pin)
     for name, expected in zip(files.LIST_FILES, (pin, files.UNREADABLE), strict=True):
@@ -119,7 +122,7 @@ def test_a_host_whose_list_is_damaged_stays_locked(people, tmp_path):
         assert files.read_operators(tmp_path) == expected
 
 
-def test_scopes_name_existing_commands_and_none_that_only_views():
+def test_scopes_cover_only_existing_commands_that_are_not_read_only():
     commands = scopes.GROUP_SCOPES.keys() | scopes.RING_SCOPES.keys()
     assert commands <= HANDLERS.keys()
     assert "view" not in map(table.REQUIRED_ROLES.get, commands)

@@ -1,4 +1,8 @@
-"""An operator's new secret approves only a fallback that was approved before."""
+"""Tests for a secret's fallback, the previous value that is stored along with a new value.
+
+In a locked ring, an operator's signature approves each value. Signing a new secret must not approve
+a fallback that was never approved before.
+"""
 
 from types import SimpleNamespace
 

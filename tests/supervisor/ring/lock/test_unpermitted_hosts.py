@@ -1,4 +1,8 @@
-"""A host without a permit stays out of service, cannot disturb a group, and is never hidden."""
+"""Simulation tests for hosts that lack a permit to run a service group in a locked ring.
+
+In a locked ring, an operator's signature grants the permit. A host without one stays out of
+service, cannot disturb the group, and is named in status output.
+"""
 
 import json
 from types import SimpleNamespace
@@ -21,27 +25,27 @@ WEB = ServiceGroup.parse(GROUP)
 
 
 @pytest.fixture
-def people(tmp_path, monkeypatch):
+def users(tmp_path, monkeypatch):
     return People(tmp_path / "people", monkeypatch)
 
 
 @pytest.fixture
-def fleet(tmp_path, people):
+def fleet(tmp_path, users):
     with simulated_fleet(tmp_path) as fleet:
         yield fleet
 
 
-def lock(host, people):
+def lock_ring(host, users):
     """Lock the ring so that only permitted hosts may run the group."""
     host.wait(2)
-    run(host, "ring", "lock", people.write_file("ann", extra="permitted-hosts *"))
+    run(host, "ring", "lock", users.write_file("ann", extra="permitted-hosts *"))
     host.wait(2)
 
 
-def test_a_release_hook_does_not_wait_for_a_host_without_a_permit(fleet, people, monkeypatch):
+def test_a_release_hook_does_not_wait_for_a_host_without_a_permit(fleet, users, monkeypatch):
     a, _ = start_web(fleet, "rolling")
     outsider = fleet.add_host(load=False)
-    lock(a, people)
+    lock_ring(a, users)
     report = {
         release_hooks.RELEASE_HOOKS: release_hooks.write({GROUP: HookReport(HookState.RUNNING)})
     }
@@ -49,27 +53,29 @@ def test_a_release_hook_does_not_wait_for_a_host_without_a_permit(fleet, people,
     monkeypatch.setattr(outsider.inside.ring, "_get_facts", lambda: get_facts() | report)
     fleet.publish("t/blog/1")
     run(outsider, "svc", "load", "t/blog")
-    fleet.until("it has reported", lambda: a.inside.records.find_members_with_fact(*report))
+    fleet.until(
+        "the hook report has arrived", lambda: a.inside.records.find_members_with_fact(*report)
+    )
     release = fleet.publish("t/web/2", {"hooks/release": "#!/bin/sh\nexit 0\n"})
-    fleet.until("it is rolled out", lambda: a.serves(release=release))
+    fleet.until("the release is rolled out", lambda: a.serves(release=release))
 
 
-def load_unsigned(host, people, *options):
-    people.log_in("nobody")
+def load_unsigned(host, users, *options):
+    users.log_in("nobody")
     run(host, "svc", "load", "t/web", "--no-wait", *options)
-    people.log_in("ann")
+    users.log_in("ann")
 
 
-def add_serving_outsider(fleet, people, *options):
+def add_serving_outsider(fleet, users, *options):
     """Add a host that starts the service before it can learn of the lock."""
     host = fleet._create_host({"auto_scaling": False})
     fleet.isolate(host)
     host.power_on()
-    fleet.until("it is up", lambda: host.is_up)
-    load_unsigned(host, people, *options)
-    fleet.until("it serves", host.serves)
+    fleet.until("the host is up", lambda: host.is_up)
+    load_unsigned(host, users, *options)
+    fleet.until("the host serves", host.serves)
     fleet.heal()
-    fleet.until("it is locked", lambda: host.inside.ring.lock.is_locked)
+    fleet.until("the host knows of the lock", lambda: host.inside.ring.lock.is_locked)
     fleet.wait(30)
     return host
 
@@ -79,11 +85,11 @@ def read_steps(host):
     return status["result"], {row["host"]: row["step"] for row in status["rows"]}
 
 
-def test_a_new_host_enters_service_only_with_a_permit(fleet, people):
+def test_a_new_host_enters_service_only_with_a_permit(fleet, users):
     a, _ = start_web(fleet, "rolling")
-    lock(a, people)
+    lock_ring(a, users)
     late = fleet.add_host(load=False)
-    load_unsigned(late, people, "--strategy", "rolling")
+    load_unsigned(late, users, "--strategy", "rolling")
     fleet.wait(120)
     instance = fleet.aws.instances[late.name]
     assert (late.process(), instance.lifecycle_state) == (None, "Pending:Wait")
@@ -92,27 +98,27 @@ def test_a_new_host_enters_service_only_with_a_permit(fleet, people):
     assert read_steps(a) == ("done", {"h1": "done", "h2": "done", "h3": "left out"})
     run(late, "ring", "permit", GROUP)
     assert fleet.wait_for(lambda: late.serves(word="new"), 5)
-    fleet.until("it is in service", lambda: instance.lifecycle_state == "InService")
+    fleet.until("the instance is in service", lambda: instance.lifecycle_state == "InService")
 
 
-def test_rules_admit_the_first_hosts_of_a_group(fleet, people, tmp_path):
+def test_rules_admit_the_first_hosts_of_a_group(fleet, users, tmp_path):
     """This is how a stack joins a locked ring by its fingerprint."""
     fleet.publish("t/web/1")
     admin = fleet.add_host(load=False)
-    lock(admin, people)
+    lock_ring(admin, users)
     first = fleet.add_host(load=False)
-    load_unsigned(first, people, "--strategy", "rolling")
+    load_unsigned(first, users, "--strategy", "rolling")
     (tmp_path / "rules").write_text(SECRET_RULES)
     run(admin, "config", "secret-readers", GROUP, "--rules", str(tmp_path / "rules"))
-    fleet.until("it is a member", lambda: admin.inside.census.serving_members(GROUP))
+    fleet.until("the host is a group member", lambda: admin.inside.census.serving_members(GROUP))
 
 
-def test_serving_hosts_without_permits_keep_serving_and_never_restart_together(fleet, people):
+def test_serving_hosts_without_permits_keep_serving_and_never_restart_together(fleet, users):
     fleet.publish("t/web/1")
     admin = fleet.add_host(load=False)
-    lock(admin, people)
+    lock_ring(admin, users)
     set_password(admin, "old", "--for", "h1")
-    hosts = [add_serving_outsider(fleet, people, "--strategy", "rolling") for _ in range(2)]
+    hosts = [add_serving_outsider(fleet, users, "--strategy", "rolling") for _ in range(2)]
     run(admin, "config", "secret-readers", GROUP, "--add", "h2", "--add", "h3")
     for host in hosts:
         host.restart()
@@ -131,11 +137,11 @@ def test_serving_hosts_without_permits_keep_serving_and_never_restart_together(f
 
 @pytest.mark.parametrize("step", ["left out", "skipped"])
 def test_a_rollout_finishes_without_an_unpermitted_host_and_names_it(
-    fleet, people, monkeypatch, step
+    fleet, users, monkeypatch, step
 ):
     a, _ = start_web(fleet, "rolling")
-    lock(a, people)
-    outsider = add_serving_outsider(fleet, people, "--strategy", "rolling")
+    lock_ring(a, users)
+    outsider = add_serving_outsider(fleet, users, "--strategy", "rolling")
     if step == "skipped":  # An older version puts its own host in the roster.
         older = SimpleNamespace(lacks_permit=lambda *_: False, name_unpermitted=lambda *_: ())
         monkeypatch.setattr(proposer, "permits", older)
@@ -161,23 +167,23 @@ def test_a_rollout_in_an_unlocked_ring_names_stopped_members_but_no_former_ones(
     assert read_steps(a) == ("done", {"h1": "done", "h2": "left out", "h3": "left out"})
 
 
-def test_an_elector_without_a_permit_votes_but_does_not_lead(fleet, people):
+def test_an_elector_without_a_permit_votes_but_does_not_lead(fleet, users):
     fleet.publish("t/web/1")
     a, b, c = fleet.add_hosts(3)
-    lock(a, people)
+    lock_ring(a, users)
     run(a, "lease", "electorate", GROUP, "h1", "h2", "h3")
     for host in (b, c):
-        load_unsigned(host, people, "--topology", "leader")
+        load_unsigned(host, users, "--topology", "leader")
     fleet.wait(60)
     assert a.inside.leases.leader(WEB) is None
     run(a, "svc", "load", "t/web", "--topology", "leader")
     fleet.until("h1 leads", lambda: a.inside.leases.token(WEB) and a.serves())
 
 
-def test_a_restore_tells_a_missing_permit_from_a_missing_secret(fleet, people, tmp_path):
+def test_restore_distinguishes_a_missing_permit_from_a_missing_secret(fleet, users, tmp_path):
     (first,) = start_web(fleet, count=1)
     run(first, "certificate", "authority", GROUP, "internal", "--for", "h1")
-    lock(first, people)
+    lock_ring(first, users)
     fleet.wait(60)
     path = str(tmp_path / "saved")
     run(first, "ring", "snapshot", "save", path)
@@ -191,10 +197,10 @@ def test_a_restore_tells_a_missing_permit_from_a_missing_secret(fleet, people, t
     run(new, "ring", "snapshot", "restore", path, "--force")
 
 
-def test_a_new_permit_does_not_make_a_host_look_outdated_to_a_project(fleet, people):
+def test_a_new_permit_does_not_make_a_host_look_outdated_to_a_project(fleet, users):
     """A project waits for every listed document, and a new permit replaces a shard of its table."""
     a, _ = start_web(fleet)
-    lock(a, people)
+    lock_ring(a, users)
     required_versions = a.ask("group versions")
     fleet.add_host(load=False)
     fleet.wait(5)

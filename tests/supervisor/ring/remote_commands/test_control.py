@@ -1,4 +1,4 @@
-"""Which commands of operators a supervisor carries out, and which it passes on."""
+"""Tests for how a supervisor authorizes, forwards and audits operators' remote commands."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ from tests.support.gateway.fake_host import FakeHost, fake_host
 pytestmark = pytest.mark.asyncio
 
 
-def new_token(role: OperatorRole = OperatorRole.ADMINISTER) -> tuple[str, bytes]:
-    """A token, and the document with it."""
+def create_token(role: OperatorRole = OperatorRole.ADMINISTER) -> tuple[str, bytes]:
+    """Return a new operator token and the body of a token document that contains it."""
     text, presented = TOKEN_FORMAT.new(secrets.token_bytes)
-    made = OperatorToken(
+    entry = OperatorToken(
         name="ann", role=role, digest=presented.digest, expires_at=round(clock.wall() + 60)
     )
-    return text, operators.encode_tokens({presented.public_id: made})
+    return text, operators.encode_tokens({presented.public_id: entry})
 
 
-async def ask(
-    found: FakeHost, token: str, command: str, *, on: str = "", call_id: str = "", **fields: Any
+async def send_command(
+    fake: FakeHost, token: str, command: str, *, on: str = "", call_id: str = "", **fields: Any
 ) -> Any:
     call = {
         "token": token,
@@ -41,71 +41,74 @@ async def ask(
         "id": call_id or secrets.token_hex(16),
         "request": {"command": command, **fields},
     }
-    return await found.remote.handle_raw_call(call, print)
+    return await fake.remote.handle_raw_call(call, print)
 
 
 @pytest.mark.parametrize("encrypted", [True, False])
-async def test_without_a_ring_key_tokens_of_other_members_are_worth_nothing(
+async def test_unencrypted_ring_ignores_tokens_written_by_other_members(
     tmp_path: Path, encrypted: bool
 ) -> None:
-    """Every local user can be a member of such a ring, and write its documents."""
-    async with fake_host(tmp_path, encrypted=encrypted) as found:
-        text, body = new_token()
+    """Any local user can join an unencrypted ring and write its documents."""
+    async with fake_host(tmp_path, encrypted=encrypted) as fake:
+        text, body = create_token()
         stranger = MemberKey(b"s" * 32)
         record = sign_record(
             stranger,
-            ring=found.ring.keyring.ring_id,
+            ring=fake.ring.keyring.ring_id,
             record_key=operators.DOCUMENT,
             version=RecordVersion(1, 0),
             body=body,
         )
-        assert found.records.merge(record)
+        assert fake.records.merge(record)
         if encrypted:
-            assert await ask(found, text, "status") == []
+            assert await send_command(fake, text, "status") == []
             return
         with pytest.raises(DeniedError, match="unknown to this ring"):
-            await ask(found, text, "status")
-        assert sup_token.get_tokens(found.host) == {}  # else the next change would sign it
+            await send_command(fake, text, "status")
+        # Otherwise this host would sign the foreign token with its next change.
+        assert sup_token.get_tokens(fake.host) == {}
 
 
-async def test_without_a_ring_key_no_token_leaves_the_host(tmp_path: Path) -> None:
-    async with fake_host(tmp_path, encrypted=False) as found:
-        text, body = new_token()
-        found.ring.put(operators.DOCUMENT, body)
-        assert await ask(found, text, "status") == []
-        called: list[StreamWriter] = []
+async def test_unencrypted_ring_does_not_forward_tokens_to_other_hosts(tmp_path: Path) -> None:
+    async with fake_host(tmp_path, encrypted=False) as fake:
+        text, body = create_token()
+        fake.ring.put(operators.DOCUMENT, body)
+        assert await send_command(fake, text, "status") == []
+        connections: list[StreamWriter] = []
         async with await asyncio.start_server(
-            lambda _, writer: called.append(writer), "127.0.0.1", 0
-        ) as listening:
-            other = found.ring.meet(7, "h2", address=listening.sockets[0].getsockname())
+            lambda _, writer: connections.append(writer), "127.0.0.1", 0
+        ) as server:
+            other = fake.ring.meet(7, "h2", address=server.sockets[0].getsockname())
             with pytest.raises(ConflictError, match="the ring has no key") as caught:
-                await ask(found, text, "status", on=other.id.hex())
+                await send_command(fake, text, "status", on=other.id.hex())
         assert "stead ring key generate" in caught.value.next
-        assert not called
+        assert not connections
 
 
-async def test_the_id_of_a_command_does_not_give_its_result_to_another_operator(
+async def test_call_id_does_not_reveal_the_result_to_another_operator(
     tmp_path: Path,
 ) -> None:
-    async with fake_host(tmp_path) as found:
-        ann, body = new_token()
-        found.ring.put(operators.DOCUMENT, body)
+    async with fake_host(tmp_path) as fake:
+        ann, body = create_token()
+        fake.ring.put(operators.DOCUMENT, body)
         call_id = secrets.token_hex(16)
         for _ in range(2):
             with pytest.raises(FormatError, match="missing required field `body`"):
-                await ask(found, ann, "config apply", group="web.default", call_id=call_id)
-        bob, body = new_token(OperatorRole.OPERATE)
-        found.ring.put(operators.DOCUMENT, body)
+                await send_command(fake, ann, "config apply", group="web.default", call_id=call_id)
+        bob, body = create_token(OperatorRole.OPERATE)
+        fake.ring.put(operators.DOCUMENT, body)
         with pytest.raises(ConflictError, match="has the same ID as a different command"):
-            await ask(found, bob, "config apply", group="web.default", call_id=call_id)
+            await send_command(fake, bob, "config apply", group="web.default", call_id=call_id)
 
 
-async def test_reading_secrets_is_in_the_journal(tmp_path: Path) -> None:
-    async with fake_host(tmp_path) as found:
-        token, body = new_token()
-        found.ring.put(operators.DOCUMENT, body)
-        found.load("t/web/1.0/20260101000000", secret="hunter2")
-        assert "hunter2" not in str(await ask(found, token, "config show", target="web"))
-        assert not found.journal.path.exists()
-        assert "hunter2" in str(await ask(found, token, "config show", target="web", reveal=True))
-        assert b"config show, by ann: with secrets" in found.journal.path.read_bytes()
+async def test_revealing_secrets_is_recorded_in_the_journal(tmp_path: Path) -> None:
+    async with fake_host(tmp_path) as fake:
+        token, body = create_token()
+        fake.ring.put(operators.DOCUMENT, body)
+        fake.load("t/web/1.0/20260101000000", secret="hunter2")
+        assert "hunter2" not in str(await send_command(fake, token, "config show", target="web"))
+        assert not fake.journal.path.exists()
+        assert "hunter2" in str(
+            await send_command(fake, token, "config show", target="web", reveal=True)
+        )
+        assert b"config show, by ann: with secrets" in fake.journal.path.read_bytes()

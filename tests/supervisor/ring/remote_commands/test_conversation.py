@@ -1,4 +1,6 @@
-"""Messages between two members: only theirs, only once, and whole."""
+"""Tests for `Conversation`, the encrypted, replay-protected channel for commands between
+members.
+"""
 
 from __future__ import annotations
 
@@ -19,84 +21,88 @@ from supervisor.ring.remote_commands.conversation import (
 KEYS = Keyring("prod", bytes(32))
 
 
-def side(seed: int, *, calls: bool, keys: Keyring = KEYS) -> Conversation:
-    return Conversation(lambda: keys, Random(seed).randbytes, is_initiator=calls)
+def make_side(seed: int, *, is_initiator: bool, keys: Keyring = KEYS) -> Conversation:
+    return Conversation(lambda: keys, Random(seed).randbytes, is_initiator=is_initiator)
 
 
-def met() -> tuple[Conversation, Conversation]:
-    caller, called = side(1, calls=True), side(2, calls=False)
-    called.receive_greeting(caller.build_greeting())
-    caller.receive_greeting(called.build_greeting())
-    return caller, called
+def connect() -> tuple[Conversation, Conversation]:
+    """Return a caller and a callee that have exchanged greetings."""
+    caller, callee = make_side(1, is_initiator=True), make_side(2, is_initiator=False)
+    callee.receive_greeting(caller.build_greeting())
+    caller.receive_greeting(callee.build_greeting())
+    return caller, callee
 
 
-def whole(message: bytes, source: Conversation, target: Conversation) -> bytes | None:
-    found = [target.receive(frame) for frame in source.encrypt_frames(message)]
-    assert set(found[:-1]) <= {None}
-    return found[-1]
+def transfer(message: bytes, source: Conversation, target: Conversation) -> bytes | None:
+    """Send a message frame by frame, and return what the target reassembles."""
+    results = [target.receive(frame) for frame in source.encrypt_frames(message)]
+    assert set(results[:-1]) <= {None}
+    return results[-1]
 
 
 @pytest.mark.parametrize("size", [0, 1, FRAME_DATA_MAX, FRAME_DATA_MAX + 1, CONTROL_REPLY_MAX])
 def test_messages_of_any_size_arrive_both_ways(size: int) -> None:
-    caller, called = met()
+    caller, callee = connect()
     message = b"x" * size
-    assert whole(message, caller, called) == message
-    assert whole(message, called, caller) == message
-    assert whole(b"next", caller, called) == b"next"
+    assert transfer(message, caller, callee) == message
+    assert transfer(message, callee, caller) == message
+    assert transfer(b"next", caller, callee) == b"next"
 
 
-def test_a_recorded_conversation_is_worth_nothing() -> None:
-    """An attacker who has recorded a command cannot have it carried out again: the member has
-    another nonce.
-    """
-    caller, called = side(1, calls=True), side(2, calls=False)
+def test_recorded_command_cannot_be_replayed() -> None:
+    """The callee uses a new nonce for each conversation."""
+    caller, callee = make_side(1, is_initiator=True), make_side(2, is_initiator=False)
     greeting = caller.build_greeting()
-    called.receive_greeting(greeting)
-    caller.receive_greeting(called.build_greeting())
+    callee.receive_greeting(greeting)
+    caller.receive_greeting(callee.build_greeting())
     (command,) = caller.encrypt_frames(b"restart")
-    assert called.receive(command) == b"restart"
-    later = side(3, calls=False)
-    later.receive_greeting(greeting)
+    assert callee.receive(command) == b"restart"
+    new_callee = make_side(3, is_initiator=False)
+    new_callee.receive_greeting(greeting)
     with pytest.raises(TrustError, match="replayed or out-of-sequence"):
-        later.receive(command)
+        new_callee.receive(command)
 
 
 FORGED: dict[str, Callable[[Conversation, bytes], object]] = {
-    "sent twice": lambda called, frame: (called.receive(frame), called.receive(frame)),
-    "altered": lambda called, frame: called.receive(frame[:-1] + bytes([frame[-1] ^ 1])),
-    "of a stream of the ring": lambda called, _: called.receive(
+    "sent twice": lambda callee, frame: (callee.receive(frame), callee.receive(frame)),
+    "altered": lambda callee, frame: callee.receive(frame[:-1] + bytes([frame[-1] ^ 1])),
+    "of a stream of the ring": lambda callee, _: callee.receive(
         KEYS.seal(b"\x90", purpose=TCP, nonce=bytes(24))
     ),
-    "of another ring": lambda called, _: called.receive(
-        next(side(1, calls=True, keys=Keyring("test", bytes(32))).encrypt_frames(b""))
+    "of another ring": lambda callee, _: callee.receive(
+        next(make_side(1, is_initiator=True, keys=Keyring("test", bytes(32))).encrypt_frames(b""))
     ),
-    "reflected": lambda called, _: called.receive(next(called.encrypt_frames(b""))),
-    "empty": lambda called, _: called.receive(b""),
+    "reflected": lambda callee, _: callee.receive(next(callee.encrypt_frames(b""))),
+    "empty": lambda callee, _: callee.receive(b""),
 }
 
 
 @pytest.mark.parametrize("name", FORGED)
 def test_a_forged_frame_ends_the_conversation(name: str) -> None:
-    caller, called = met()
+    caller, callee = connect()
     (frame,) = caller.encrypt_frames(b"restart")
     with pytest.raises(SteadError):
-        FORGED[name](called, frame)
+        FORGED[name](callee, frame)
 
 
-def test_a_caller_is_not_greeted_by_another_caller() -> None:
+def test_initiator_rejects_a_greeting_from_another_initiator() -> None:
     with pytest.raises(TrustError):
-        side(1, calls=True).receive_greeting(side(2, calls=True).build_greeting())
+        make_side(1, is_initiator=True).receive_greeting(
+            make_side(2, is_initiator=True).build_greeting()
+        )
 
 
-def test_a_message_without_end_is_cut_off() -> None:
-    caller, called = met()
+def test_oversized_message_is_rejected() -> None:
+    caller, callee = connect()
     with pytest.raises(LimitError):
-        whole(b"x" * (CONTROL_REPLY_MAX + 2 * FRAME_DATA_MAX), caller, called)
+        transfer(b"x" * (CONTROL_REPLY_MAX + 2 * FRAME_DATA_MAX), caller, callee)
 
 
-def test_only_its_own_first_frames_are_recognized() -> None:
-    assert is_command_frame(side(1, calls=True).build_greeting())
+def test_only_a_valid_greeting_starts_a_conversation() -> None:
+    assert is_command_frame(make_side(1, is_initiator=True).build_greeting())
     assert not is_command_frame(KEYS.seal(b"", purpose=TCP, nonce=bytes(24)))
     assert not is_command_frame(b"SJ\x01")
     with pytest.raises(FormatError):
-        side(1, calls=False).receive_greeting(next(side(2, calls=True).encrypt_frames(b"short")))
+        make_side(1, is_initiator=False).receive_greeting(
+            next(make_side(2, is_initiator=True).encrypt_frames(b"short"))
+        )

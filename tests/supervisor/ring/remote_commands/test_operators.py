@@ -1,4 +1,7 @@
-"""Operators' tokens: what the ring keeps, and what is accepted."""
+"""Tests for storing and authenticating the tokens that operators use for remote commands.
+
+A session is a short-lived token that is derived from a parent token.
+"""
 
 from __future__ import annotations
 
@@ -19,72 +22,79 @@ from supervisor.ring.remote_commands.operators import (
 NOW = 1_800_000_000.0
 
 
-def token(number: int = 1, **more: object) -> tuple[str, OperatorToken]:
+def make_token(number: int = 1, **overrides: object) -> tuple[str, OperatorToken]:
     text = TOKEN_FORMAT.mint(number.to_bytes(10, "big"), bytes(32))
     presented = TOKEN_FORMAT.present(text)
     assert presented is not None
-    given = {"name": "ann", "role": OperatorRole.OPERATE, "expires_at": round(NOW + 60), **more}
-    return text, OperatorToken(digest=presented.digest, **given)
+    fields = {
+        "name": "ann",
+        "role": OperatorRole.OPERATE,
+        "expires_at": round(NOW + 60),
+        **overrides,
+    }
+    return text, OperatorToken(digest=presented.digest, **fields)
 
 
-def added(*numbers: int) -> dict[str, OperatorToken]:
-    found: dict[str, OperatorToken] = {}
+def make_tokens(*numbers: int) -> dict[str, OperatorToken]:
+    tokens: dict[str, OperatorToken] = {}
     for number in numbers:
-        text, made = token(number)
+        text, entry = make_token(number)
         presented = TOKEN_FORMAT.present(text)
         assert presented is not None
-        found = operators.add(found, presented, made, NOW)
-    return found
+        tokens = operators.add(tokens, presented, entry, NOW)
+    return tokens
 
 
-def test_the_document_keeps_no_secret_and_reads_back() -> None:
-    text, made = token()
-    body = operators.encode_tokens(added(1))
-    assert operators.decode_tokens(body) == added(1)
+def test_token_document_round_trips_and_contains_no_secret() -> None:
+    text, entry = make_token()
+    body = operators.encode_tokens(make_tokens(1))
+    assert operators.decode_tokens(body) == make_tokens(1)
     assert text[-30:].encode() not in body
-    assert "digest" not in repr(made)
+    assert "digest" not in repr(entry)
 
 
 def test_a_token_is_accepted_until_it_expires() -> None:
-    text, made = token()
-    assert operators.authenticate(added(1, 2), text, NOW)[1] == made
+    text, entry = make_token()
+    assert operators.authenticate(make_tokens(1, 2), text, NOW)[1] == entry
     with pytest.raises(DeniedError, match="has expired"):
-        operators.authenticate(added(1), text, NOW + 60)
+        operators.authenticate(make_tokens(1), text, NOW + 60)
 
 
-@pytest.mark.parametrize("text", ["", "x", token(9)[0], token(1)[0][:-1], token(1)[0].upper()])
-def test_anything_else_is_refused_alike(text: str) -> None:
+@pytest.mark.parametrize(
+    "text", ["", "x", make_token(9)[0], make_token(1)[0][:-1], make_token(1)[0].upper()]
+)
+def test_invalid_token_is_refused_without_being_echoed(text: str) -> None:
     with pytest.raises(
         DeniedError, match="is unknown to this ring" if text else "is missing"
     ) as caught:
-        operators.authenticate(added(1), text, NOW)
+        operators.authenticate(make_tokens(1), text, NOW)
     assert caught.value.data["status"] == 401
     assert not text or text not in str(caught.value)
 
 
-def test_a_session_ends_with_its_token() -> None:
-    found = added(1, 2)
-    parent, other = found
-    text, _ = token(3)
+def test_session_expires_and_is_revoked_with_its_parent_token() -> None:
+    tokens = make_tokens(1, 2)
+    parent, other = tokens
+    text, _ = make_token(3)
     presented = TOKEN_FORMAT.present(text)
     assert presented is not None
-    made = operators.create_session(found, parent, presented.digest, NOW, 3600)
-    assert (made.name, made.role, made.expires_at, made.parent_id) == (
+    entry = operators.create_session(tokens, parent, presented.digest, NOW, 3600)
+    assert (entry.name, entry.role, entry.expires_at, entry.parent_id) == (
         "ann",
         OperatorRole.OPERATE,
         round(NOW + 60),
         parent,
     )
-    found = operators.add(found, presented, made, NOW)
-    assert [*operators.revoke(found, parent)] == [other]
-    assert [*operators.revoke(found, presented.public_id)] == [parent, other]
+    tokens = operators.add(tokens, presented, entry, NOW)
+    assert [*operators.revoke(tokens, parent)] == [other]
+    assert [*operators.revoke(tokens, presented.public_id)] == [parent, other]
     with pytest.raises(NotFoundError):
-        operators.revoke(found, "none")
+        operators.revoke(tokens, "none")
 
 
-def test_the_document_fits_the_ring_and_drops_what_has_expired() -> None:
-    found = added(*range(OPERATOR_TOKENS_MAX))
-    long = {
+def test_full_document_fits_its_record_and_evicts_expired_tokens() -> None:
+    tokens = make_tokens(*range(OPERATOR_TOKENS_MAX))
+    largest = {
         public_id: OperatorToken(
             name="n" * 64,
             role=OperatorRole.ADMINISTER,
@@ -92,41 +102,41 @@ def test_the_document_fits_the_ring_and_drops_what_has_expired() -> None:
             expires_at=2**40,
             parent_id="a" * 16,
         )
-        for public_id in found
+        for public_id in tokens
     }
-    assert len(operators.encode_tokens(long)) <= RING_CONFIG_MAX
-    text, made = token(OPERATOR_TOKENS_MAX + 1)
+    assert len(operators.encode_tokens(largest)) <= RING_CONFIG_MAX
+    text, entry = make_token(OPERATOR_TOKENS_MAX + 1)
     presented = TOKEN_FORMAT.present(text)
     assert presented is not None
     with pytest.raises(LimitError):
-        operators.add(found, presented, made, NOW)
-    assert [*operators.add(found, presented, made, NOW + 60)] == [presented.public_id]
+        operators.add(tokens, presented, entry, NOW)
+    assert [*operators.add(tokens, presented, entry, NOW + 60)] == [presented.public_id]
 
 
-def test_a_host_whose_clock_is_wrong_ends_no_token_of_others() -> None:
-    text, made = token(9, expires_at=round(NOW + 10**8))
+def test_host_with_a_wrong_clock_does_not_evict_other_tokens() -> None:
+    text, entry = make_token(9, expires_at=round(NOW + 10**8))
     presented = TOKEN_FORMAT.present(text)
     assert presented is not None
-    later = operators.add(added(1, 2), presented, made, NOW + 10**7)
+    later = operators.add(make_tokens(1, 2), presented, entry, NOW + 10**7)
     assert len(later) == 3
     with pytest.raises(
         DeniedError,
         match=r"valid until 2027-01-15T08:01:00.*, and the time on this host is 2027-05-11",
     ):
-        operators.authenticate(later, token(1)[0], NOW + 10**7)
+        operators.authenticate(later, make_token(1)[0], NOW + 10**7)
 
 
-def test_one_operator_cannot_use_up_the_sessions_of_all() -> None:
-    found = added(1, 2)
-    first, second = found
+def test_sessions_are_limited_per_token() -> None:
+    tokens = make_tokens(1, 2)
+    first, second = tokens
     for number in range(3, 3 + OPERATOR_TOKENS_MAX):
-        presented = TOKEN_FORMAT.present(token(number)[0])
+        presented = TOKEN_FORMAT.present(make_token(number)[0])
         assert presented is not None
-        made = operators.create_session(found, first, presented.digest, NOW, number)
-        found = operators.add(found, presented, made, NOW)
-    assert {first, second} < set(found)
-    assert len(found) == 2 + OPERATOR_SESSIONS_MAX
-    assert presented.public_id in found  # the newest
+        entry = operators.create_session(tokens, first, presented.digest, NOW, number)
+        tokens = operators.add(tokens, presented, entry, NOW)
+    assert {first, second} < set(tokens)
+    assert len(tokens) == 2 + OPERATOR_SESSIONS_MAX
+    assert presented.public_id in tokens  # The newest session is kept.
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Which role each command needs from elsewhere."""
+"""Tests for the operator role that each command requires when it is run remotely."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from supervisor.ring.remote_commands import permissions
 from supervisor.ring.remote_commands.operators import OperatorToken
 
 
-def operator(role: OperatorRole) -> OperatorToken:
+def make_token(role: OperatorRole) -> OperatorToken:
     return OperatorToken(name="ann", role=role, digest=bytes(32), expires_at=1)
 
 
-def test_secrets_of_one_host_do_not_leave_it() -> None:
-    """Keys, and what was encrypted for this host."""
-    local = HANDLERS.keys() - REQUIRED_ROLES.keys()
-    assert local == {
+def test_commands_that_expose_host_secrets_are_local_only() -> None:
+    """These commands handle keys or data that was encrypted for this host."""
+    local_only = HANDLERS.keys() - REQUIRED_ROLES.keys()
+    assert local_only == {
         "remote",
         "backup",
         "restore",
@@ -34,7 +34,7 @@ def test_secrets_of_one_host_do_not_leave_it() -> None:
 
 
 @pytest.mark.parametrize(
-    ("request_", "needed"),
+    ("request_", "required_role"),
     [
         ({"command": "status"}, OperatorRole.VIEW),
         ({"command": "restart", "name": "web"}, OperatorRole.OPERATE),
@@ -43,30 +43,37 @@ def test_secrets_of_one_host_do_not_leave_it() -> None:
         ({"command": "config show", "reveal": True}, OperatorRole.ADMINISTER),
         ({"command": "verify checks"}, OperatorRole.VIEW),
         ({"command": "verify checks", "texts": ["[[command]]"]}, OperatorRole.ADMINISTER),
-        ({"command": "present"}, OperatorRole.ADMINISTER),  # with the secrets of all groups
-        ({"command": "run once", "ident": "backup"}, OperatorRole.OPERATE),  # a loaded job
+        ({"command": "present"}, OperatorRole.ADMINISTER),  # Returns the secrets of all groups.
+        ({"command": "run once", "ident": "backup"}, OperatorRole.OPERATE),  # Runs a loaded job.
         # installs and loads a package
         ({"command": "run once", "ident": "core/backup"}, OperatorRole.ADMINISTER),
     ],
 )
-def test_a_role_includes_those_below_it(request_: dict[str, object], needed: OperatorRole) -> None:
+def test_command_requires_its_role_or_a_higher_one(
+    request_: dict[str, object], required_role: OperatorRole
+) -> None:
     for role in OperatorRole:
-        if role.includes(needed):
-            assert permissions.require_role(operator(role), request_, REQUIRED_ROLES) is needed
+        if role.includes(required_role):
+            assert (
+                permissions.require_role(make_token(role), request_, REQUIRED_ROLES)
+                is required_role
+            )
         else:
             with pytest.raises(
                 DeniedError,
                 match=(
                     f"ann: has the role {role}, but {request_['command']} requires the role "
-                    f"{needed}"
+                    f"{required_role}"
                 ),
             ):
-                permissions.require_role(operator(role), request_, REQUIRED_ROLES)
+                permissions.require_role(make_token(role), request_, REQUIRED_ROLES)
 
 
 @pytest.mark.parametrize("command", ["ring key use", "remote", "", "unknown", None])
-def test_other_commands_are_refused_to_everybody(command: str | None) -> None:
+def test_local_only_and_unknown_commands_are_refused_for_administrators(
+    command: str | None,
+) -> None:
     with pytest.raises(UsageError, match="cannot be run remotely"):
         permissions.require_role(
-            operator(OperatorRole.ADMINISTER), {"command": command}, REQUIRED_ROLES
+            make_token(OperatorRole.ADMINISTER), {"command": command}, REQUIRED_ROLES
         )

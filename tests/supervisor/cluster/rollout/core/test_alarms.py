@@ -1,4 +1,7 @@
-"""Alarms as a health gate: what delays a turn, what counts as a failure, and what does neither."""
+"""Tests for cloud alarms as a rollout's health gate.
+
+An alarm can delay a member's turn (its slot to update) or count as a failure of the rollout.
+"""
 
 from __future__ import annotations
 
@@ -25,84 +28,92 @@ from tests.support.rollouts.situations import (
     DONE,
     IDS,
     PREPARED,
-    decided,
-    me,
+    decide_for,
+    local_member,
     report,
     view,
 )
 
-NAMES = ("errors",)
+ALARM_NAMES = ("errors",)
 
 
-def reading(state: AlarmState, since: float = 50.0, trouble: str = "") -> RolloutAlarmReading:
+def make_reading(
+    state: AlarmState, since: float = 50.0, read_error: str = ""
+) -> RolloutAlarmReading:
     return RolloutAlarmReading(
         rollout_id="x",
         read_at=60.0,
         alarms=(Alarm("errors", state, since, "12 > 5"),),
-        read_error=trouble,
+        read_error=read_error,
     )
 
 
 @pytest.mark.parametrize(
-    ("found", "because"),
+    ("alarm_reading", "expected_reason"),
     [
         (None, "alarm errors has not been read yet"),
-        (reading(AlarmState.OK), ""),
-        (reading(AlarmState.INSUFFICIENT_DATA), ""),
-        (reading(AlarmState.ALARM), "alarm errors is in ALARM since 00:00:50 UTC: 12 > 5"),
-        (reading(AlarmState.MISSING), "alarm errors does not exist in this region"),
-        (reading(AlarmState.OK, trouble="no answer"), "the alarms cannot be read: no answer"),
+        (make_reading(AlarmState.OK), ""),
+        (make_reading(AlarmState.INSUFFICIENT_DATA), ""),
+        (make_reading(AlarmState.ALARM), "alarm errors is in ALARM since 00:00:50 UTC: 12 > 5"),
+        (make_reading(AlarmState.MISSING), "alarm errors does not exist in this region"),
+        (
+            make_reading(AlarmState.OK, read_error="no answer"),
+            "the alarms cannot be read: no answer",
+        ),
     ],
 )
-def test_what_delays_a_turn(found: RolloutAlarmReading | None, because: str) -> None:
-    """Only without alarms nothing needs to be read."""
-    assert find_alarm_blocker(NAMES, found) == because
-    assert find_alarm_blocker((), found) == ""
+def test_turn_is_blocked_by_firing_missing_or_unreadable_alarm(
+    alarm_reading: RolloutAlarmReading | None, expected_reason: str
+) -> None:
+    """A rollout without alarms is never blocked."""
+    assert find_alarm_blocker(ALARM_NAMES, alarm_reading) == expected_reason
+    assert find_alarm_blocker((), alarm_reading) == ""
 
 
 def test_only_an_alarm_after_the_first_turn_is_a_failure() -> None:
-    """Not one from before, and none that cannot be read."""
-    assert find_alarm_failure(reading(AlarmState.ALARM), 40.0)
-    assert not find_alarm_failure(reading(AlarmState.ALARM), 55.0)
-    assert not find_alarm_failure(reading(AlarmState.ALARM), 0.0)
-    assert not find_alarm_failure(reading(AlarmState.MISSING), 40.0)
+    """An alarm that was already firing, or that cannot be read, is not caused by the rollout."""
+    assert find_alarm_failure(make_reading(AlarmState.ALARM), 40.0)
+    assert not find_alarm_failure(make_reading(AlarmState.ALARM), 55.0)
+    assert not find_alarm_failure(make_reading(AlarmState.ALARM), 0.0)
+    assert not find_alarm_failure(make_reading(AlarmState.MISSING), 40.0)
     assert not find_alarm_failure(None, 40.0)
 
 
-def test_a_reading_is_read_as_it_was_written() -> None:
-    """Anything else counts as none."""
-    made = reading(AlarmState.ALARM)
-    assert RolloutAlarmReading.parse(made.body()) == made
+def test_alarm_reading_round_trips_and_invalid_data_parses_as_none() -> None:
+    original = make_reading(AlarmState.ALARM)
+    assert RolloutAlarmReading.parse(original.body()) == original
     assert RolloutAlarmReading.parse(b"\x01") is None
-    assert RolloutAlarmReading.parse(made.body().replace(b"ALARM", b"OTHER")) is None
+    assert RolloutAlarmReading.parse(original.body().replace(b"ALARM", b"OTHER")) is None
 
 
-def seen(*reports: MemberReport, state: AlarmState = AlarmState.ALARM) -> View:
-    return dataclasses.replace(view(*reports), alarm_reading=reading(state))
+def view_with_alarm(*reports: MemberReport, state: AlarmState = AlarmState.ALARM) -> View:
+    return dataclasses.replace(view(*reports), alarm_reading=make_reading(state))
 
 
-def test_the_first_member_writes_the_alarm_and_then_all_go_back() -> None:
-    """As after a failure of one member; a member that has not begun stays as it is."""
+def test_first_member_records_the_alarm_and_the_group_rolls_back() -> None:
+    """An alarm acts like a member failure. Members that have not started stay unchanged."""
     done = replace(DONE, turn_began_at=40.0)
-    first = me(RolloutStep.DONE)
+    first = local_member(RolloutStep.DONE)
     first = replace(
         first,
         local_state=replace(
             first.local_state, report=replace(first.local_state.report, turn_began_at=40.0)
         ),
     )
-    decision = decided(first, seen(done, PREPARED, PREPARED))
+    decision = decide_for(first, view_with_alarm(done, PREPARED, PREPARED))
     assert decision.action is RolloutAction.ALARM
     assert (
-        decided(
-            me(RolloutStep.PREPARED, number=1, turn_blocked_reason="alarm"),
-            seen(done, PREPARED, PREPARED),
+        decide_for(
+            local_member(RolloutStep.PREPARED, number=1, turn_blocked_reason="alarm"),
+            view_with_alarm(done, PREPARED, PREPARED),
         ).action
         is RolloutAction.WAIT
     )
-    # `closed` says otherwise
+    # Before the first turn, an alarm only blocks turns, through `turn_blocked_reason`.
     assert (
-        decided(me(RolloutStep.PREPARED), seen(PREPARED, PREPARED, PREPARED)).action
+        decide_for(
+            local_member(RolloutStep.PREPARED), view_with_alarm(PREPARED, PREPARED, PREPARED)
+        ).action
         is RolloutAction.BEGIN
     )
 
@@ -111,46 +122,69 @@ def test_the_first_member_writes_the_alarm_and_then_all_go_back() -> None:
     )
     assert "errors is in ALARM" in alarmed.alarm_reason
     assert (
-        decided(me(RolloutStep.PREPARED, number=1), seen(done, PREPARED, PREPARED), alarmed).action
+        decide_for(
+            local_member(RolloutStep.PREPARED, number=1),
+            view_with_alarm(done, PREPARED, PREPARED),
+            alarmed,
+        ).action
         is RolloutAction.STOP
     )
     stopped = report(RolloutStep.NOT_STARTED)
-    back = decided(first, seen(done, stopped, stopped), alarmed)
-    assert (back.action, back.reason) == (RolloutAction.REVERT, alarmed.alarm_reason)
-    over = decided(
-        me(RolloutStep.REVERTED), seen(report(RolloutStep.REVERTED), stopped, stopped), alarmed
+    revert_decision = decide_for(first, view_with_alarm(done, stopped, stopped), alarmed)
+    assert (revert_decision.action, revert_decision.reason) == (
+        RolloutAction.REVERT,
+        alarmed.alarm_reason,
     )
-    assert (over.action, over.result) == (RolloutAction.CLOSE, Result.ROLLED_BACK)
+    close_decision = decide_for(
+        local_member(RolloutStep.REVERTED),
+        view_with_alarm(report(RolloutStep.REVERTED), stopped, stopped),
+        alarmed,
+    )
+    assert (close_decision.action, close_decision.result) == (
+        RolloutAction.CLOSE,
+        Result.ROLLED_BACK,
+    )
 
 
-def test_an_alarm_ends_a_turn_at_once() -> None:
-    """The member serves errors, and may pass its health-check period all the same. A budget lets it
-    finish.
-    """
-    switching = me(RolloutStep.SWITCHING, number=1)
+def test_alarm_reverts_an_updating_member_unless_the_failure_budget_covers_it() -> None:
+    """A member that serves errors could still pass its health-check period."""
+    switching = local_member(RolloutStep.SWITCHING, number=1)
     alarmed = dataclasses.replace(CHANGE, alarm_reason="alarm errors is in ALARM")
-    budget = dataclasses.replace(
+    with_budget = dataclasses.replace(
         alarmed, policy=dataclasses.replace(CHANGE.policy, failure_budget=1)
     )
     reports = view(DONE, report(RolloutStep.SWITCHING), PREPARED)
-    assert decided(switching, reports, alarmed).action is RolloutAction.REVERT
-    assert decided(switching, reports, budget).action is RolloutAction.WAIT
+    assert decide_for(switching, reports, alarmed).action is RolloutAction.REVERT
+    assert decide_for(switching, reports, with_budget).action is RolloutAction.WAIT
 
 
 def test_a_member_that_ignores_alarms_pauses_the_rollout() -> None:
-    """All versions know a pause. Whoever notices it writes it: the first member may be that one. An
-    urgent rollout waits for no alarm.
+    """All Stead versions understand a pause.
+
+    Any member may write it, because the first member may be the outdated one. Urgent rollouts
+    ignore alarms.
     """
-    seen = dataclasses.replace(
+    group_view = dataclasses.replace(
         view(PREPARED, PREPARED, PREPARED),
         version_conflict_reason="h3 runs Stead 0.1.0, which ignores --alarm",
     )
-    decision = decided(me(RolloutStep.PREPARED), seen)
+    decision = decide_for(local_member(RolloutStep.PREPARED), group_view)
     assert decision.action is RolloutAction.PAUSE
-    assert decided(me(RolloutStep.PREPARED, number=1), seen).action is RolloutAction.PAUSE
-    assert decided(me(RolloutStep.PREPARED), seen, urgent=True).action is RolloutAction.BEGIN
+    assert (
+        decide_for(local_member(RolloutStep.PREPARED, number=1), group_view).action
+        is RolloutAction.PAUSE
+    )
+    assert (
+        decide_for(local_member(RolloutStep.PREPARED), group_view, urgent=True).action
+        is RolloutAction.BEGIN
+    )
     paused = build_revision(
-        CHANGE, decision, IDS[0], me(RolloutStep.PREPARED).local_state, seen, wall_s=60.0
+        CHANGE,
+        decision,
+        IDS[0],
+        local_member(RolloutStep.PREPARED).local_state,
+        group_view,
+        wall_s=60.0,
     )
     assert (paused.mode, paused.command_reason) == (Mode.PAUSED, decision.reason)
     assert (
@@ -160,22 +194,25 @@ def test_a_member_that_ignores_alarms_pauses_the_rollout() -> None:
 
 
 def test_budget_and_auto_rollback_apply_to_alarms_too() -> None:
-    """All alarms of a rollout are one failure."""
+    """All alarms of a rollout together count as one failure."""
     alarmed = dataclasses.replace(CHANGE, alarm_reason="alarm errors is in ALARM")
     reports = view(DONE, PREPARED, PREPARED)
-    budget = dataclasses.replace(
+    with_budget = dataclasses.replace(
         alarmed, policy=dataclasses.replace(CHANGE.policy, failure_budget=1)
     )
     assert (
-        decided(me(RolloutStep.PREPARED, number=1), reports, budget).action is RolloutAction.BEGIN
+        decide_for(local_member(RolloutStep.PREPARED, number=1), reports, with_budget).action
+        is RolloutAction.BEGIN
     )
-    never = dataclasses.replace(
+    without_auto_rollback = dataclasses.replace(
         alarmed, policy=dataclasses.replace(CHANGE.policy, auto_rollback=False)
     )
-    halted: RolloutDecision = decided(me(RolloutStep.PREPARED, number=1), reports, never)
+    halted: RolloutDecision = decide_for(
+        local_member(RolloutStep.PREPARED, number=1), reports, without_auto_rollback
+    )
     assert halted.action is RolloutAction.WAIT
     assert (
         halted.reason
-        == assess_rollout(never, reports, 0.0).reason
+        == assess_rollout(without_auto_rollback, reports, 0.0).reason
         == "alarm errors is in ALARM; auto-rollback is off"
     )

@@ -1,4 +1,7 @@
-"""When a host asks the depot again for its group."""
+"""Tests for scheduling the requests with which a host polls a depot channel for new releases.
+
+A plain request returns immediately. A long poll waits in the depot until the channel changes.
+"""
 
 from __future__ import annotations
 
@@ -15,82 +18,85 @@ from supervisor.cluster.rollout.core.channel_requests import (
 
 PERIOD_S = 60.0
 PLAIN = ChannelRequest()
-WAITING = ChannelRequest(wait_s=CHANNEL_WAIT_S)
+LONG_POLL = ChannelRequest(wait_s=CHANNEL_WAIT_S)
 
 
-def after(
-    last: ChannelRequest,
+def next_request(
+    previous: ChannelRequest,
     *,
-    answered: bool = True,
+    succeeded: bool = True,
     took_s: float = 0.01,
-    chance: float = 0.5,
+    jitter: float = 0.5,
     **result: float,
 ) -> ChannelRequest:
     changed = bool(result.pop("changed", False))
     return build_next_request(
-        last,
-        RequestResult(succeeded=answered, changed=changed, took_s=took_s, **result),
+        previous,
+        RequestResult(succeeded=succeeded, changed=changed, took_s=took_s, **result),
         PERIOD_S,
-        chance,
+        jitter,
     )
 
 
 @pytest.mark.parametrize(
-    ("last", "changed", "took_s"),
+    ("previous", "changed", "took_s"),
     [
         (PLAIN, False, 0.01),
         (PLAIN, True, 0.01),
-        (WAITING, True, 0.01),
-        (WAITING, True, 20.0),
-        (WAITING, False, CHANNEL_WAIT_S),
+        (LONG_POLL, True, 0.01),
+        (LONG_POLL, True, 20.0),
+        (LONG_POLL, False, CHANNEL_WAIT_S),
     ],
 )
-def test_after_an_answer_the_next_request_waits_in_the_depot(
-    last: ChannelRequest, changed: bool, took_s: float
+def test_successful_request_is_followed_by_a_long_poll(
+    previous: ChannelRequest, changed: bool, took_s: float
 ) -> None:
-    """No moment passes in which a promotion is not noticed."""
-    assert after(last, changed=changed, took_s=took_s) == WAITING
+    """There must be no gap during which a promotion goes unnoticed."""
+    assert next_request(previous, changed=changed, took_s=took_s) == LONG_POLL
 
 
-def test_a_depot_that_does_not_wait_is_asked_at_an_interval_with_jitter() -> None:
-    """The first time it may only be about to restart."""
-    first = after(WAITING)
+def test_depot_without_long_polling_is_polled_at_an_interval_with_jitter() -> None:
+    """The first retry is quick, because the depot may only be restarting."""
+    first = next_request(LONG_POLL)
     assert first.delay_s == CHANNEL_RETRY_S[0]
-    assert [after(first, chance=chance).delay_s for chance in (0.0, 0.5)] == [8.0, 10.0]
-    again = after(after(first))
-    assert again.delay_s == 10.0
-    assert again.wait_s == CHANNEL_WAIT_S, "it may have been upgraded"
-    assert after(again, took_s=CHANNEL_WAIT_S) == WAITING
+    assert [next_request(first, jitter=jitter).delay_s for jitter in (0.0, 0.5)] == [8.0, 10.0]
+    third = next_request(next_request(first))
+    assert third.delay_s == 10.0
+    assert third.wait_s == CHANNEL_WAIT_S, "the depot may have been upgraded"
+    assert next_request(third, took_s=CHANNEL_WAIT_S) == LONG_POLL
 
 
-def test_a_request_that_was_cut_is_repeated_at_once() -> None:
-    """For the present state: a proxy that cuts every waiting request must not hide the depot."""
-    assert after(WAITING, answered=False, took_s=10.0) == PLAIN
-    assert after(PLAIN) == WAITING
+def test_interrupted_long_poll_is_retried_immediately_as_a_plain_request() -> None:
+    """The depot must stay usable behind a proxy that drops every long poll."""
+    assert next_request(LONG_POLL, succeeded=False, took_s=10.0) == PLAIN
+    assert next_request(PLAIN) == LONG_POLL
 
 
-def test_pauses_after_failures_grow_to_half_a_minute() -> None:
-    """A restart is over within the first of them; a cut that is followed by failures is one of
-    them.
-    """
-    request, pauses = WAITING, []
+def test_retry_delay_backs_off_to_30_seconds() -> None:
+    """The first delays are short enough to bridge a depot restart."""
+    request, delays = LONG_POLL, []
     for _ in range(8):
-        request = after(request, answered=False, chance=0.0)
+        request = next_request(request, succeeded=False, jitter=0.0)
         assert request.wait_s == 0.0
-        pauses.append(request.delay_s)
-    assert pauses == [1, 2, 4, 8, 16, 30, 30, 30]
-    assert after(request, answered=False, took_s=40.0).delay_s > 0, (
-        "a request that did not wait was not cut"
+        delays.append(request.delay_s)
+    assert delays == [1, 2, 4, 8, 16, 30, 30, 30]
+    assert next_request(request, succeeded=False, took_s=40.0).delay_s > 0, (
+        "only a failed long poll is retried immediately"
     )
-    assert after(request) == WAITING
-    assert after(PLAIN, answered=False, chance=0.99).delay_s < 1, "hosts spread"
+    assert next_request(request) == LONG_POLL
+    assert next_request(PLAIN, succeeded=False, jitter=0.99).delay_s < 1, (
+        "jitter spreads out the hosts"
+    )
 
 
-def test_a_refusal_says_when_to_come_back() -> None:
-    """Also one that came late."""
-    assert after(WAITING, answered=False, retry_after_s=60.0, chance=0.0).delay_s == 61.0
+def test_retry_after_is_honored() -> None:
+    """This also applies when the depot rejects the request after a delay."""
+    assert next_request(LONG_POLL, succeeded=False, retry_after_s=60.0, jitter=0.0).delay_s == 61.0
     assert (
-        after(WAITING, answered=False, took_s=10.0, retry_after_s=60.0, chance=0.0).delay_s == 61.0
+        next_request(
+            LONG_POLL, succeeded=False, took_s=10.0, retry_after_s=60.0, jitter=0.0
+        ).delay_s
+        == 61.0
     )
 
 

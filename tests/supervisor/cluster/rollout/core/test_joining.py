@@ -99,7 +99,7 @@ def test_a_service_that_does_not_follow_its_group_chooses_its_own_release(
         replace(ROLLED_BACK, result=Result.OPEN, quarantine=()),
     ],
 )
-def test_a_group_with_mixed_releases_gives_its_newest_proven_one(rollout: Rollout) -> None:
+def test_group_with_mixed_releases_offers_its_newest_verified_release(rollout: Rollout) -> None:
     others = [
         RolloutCandidate(id=b"", name="", running_state=RolloutTarget(release))
         for release in (OLD, GOOD, BAD)
@@ -112,9 +112,7 @@ def test_a_group_with_mixed_releases_gives_its_newest_proven_one(rollout: Rollou
 @pytest.mark.parametrize(
     "command", ["apply -", "svc load t/web --strategy=rolling", "svc load t/web"]
 )
-def test_an_installed_bad_release_is_neither_checked_nor_named(
-    host: Simulated, command: str
-) -> None:
+def test_installed_quarantined_release_is_ignored_on_load(host: Simulated, command: str) -> None:
     result = host.stead(*command.split(), "--wait=60", stdin=HOST_FILE)
     assert result.returncode == 0, result.stderr
     assert f"{GOOD} is loaded" in result.stderr
@@ -130,13 +128,13 @@ def test_a_dry_run_names_the_desired_release_without_installing_it(host: Simulat
     assert host.inside.installed_packages.find(GOOD) is None
 
 
-def test_sup_run_is_not_refused_by_the_bad_release(host: Simulated) -> None:
+def test_sup_run_is_not_blocked_by_the_quarantined_release(host: Simulated) -> None:
     with host.without_supervisor():
         preload_service(host.settings, "t/web", LoadOptions(strategy="rolling"), {})
     assert host.until_listed("web", "ready")["release"] == str(GOOD)
 
 
-def test_a_load_before_the_first_sync_leaves_the_release_open(host: Simulated) -> None:
+def test_load_before_the_first_sync_defers_the_choice_of_release(host: Simulated) -> None:
     with unknown_ring():
         assert host.load("t/web", strategy="rolling", wait_s=0)["release"] is None
     assert host.until_state("web", "ready")["release"] == str(GOOD)
@@ -173,7 +171,7 @@ def test_a_refusal_is_an_incident_only_during_a_bootstrap(
     assert "needs the bind database" in incident
 
 
-def test_the_file_of_a_new_host_provides_only_initial_values() -> None:
+def test_host_file_of_a_new_host_provides_only_initial_values() -> None:
     empty = ServiceGroup.parse("db.default")
     deleted, changed, new = (
         EntryId(EntryKind.FILE, str(group), name)

@@ -1,4 +1,8 @@
-"""A member that has never served does not decide a rollout while other members can."""
+"""Tests for rollouts that include a member whose service has never been healthy.
+
+Such a member withdraws instead of failing the rollout, provided that another member can verify the
+target state.
+"""
 
 import dataclasses
 
@@ -14,8 +18,8 @@ from tests.support.rollouts.situations import (
     DONE,
     IDS,
     PREPARED,
-    decided,
-    me,
+    decide_for,
+    local_member,
     report,
     view,
 )
@@ -26,7 +30,9 @@ CRASH = {"failure_reason": "the port is taken"}
 
 
 def build_broken_member(step=RolloutStep.SWITCHING, **inputs):
-    member = me(step, **{"serving": False, "served_s": 0.0, "has_served": False, **inputs})
+    member = local_member(
+        step, **{"serving": False, "served_s": 0.0, "has_served": False, **inputs}
+    )
     own_report = replace(member.local_state.report, never_served=True)
     return replace(member, local_state=replace(member.local_state, report=own_report))
 
@@ -39,12 +45,12 @@ def build_broken_member(step=RolloutStep.SWITCHING, **inputs):
         (RolloutStep.PREPARING, {"preparation_error": "a bind is missing"}),
     ],
 )
-def test_it_withdraws_instead_of_failing(step, failure):
-    assert decided(build_broken_member(step, **failure)).action is RolloutAction.WITHDRAW
+def test_never_served_member_withdraws_instead_of_failing(step, failure):
+    assert decide_for(build_broken_member(step, **failure)).action is RolloutAction.WITHDRAW
 
 
-def test_its_failure_counts_once_it_has_served_with_the_target():
-    assert decided(build_broken_member(has_served=True, **CRASH)).action is RolloutAction.FAIL
+def test_failure_counts_once_the_member_has_served_with_the_target():
+    assert decide_for(build_broken_member(has_served=True, **CRASH)).action is RolloutAction.FAIL
 
 
 @pytest.mark.parametrize(
@@ -56,16 +62,20 @@ def test_its_failure_counts_once_it_has_served_with_the_target():
         (NEVER_SERVED, {IDS[1]}, RolloutAction.FAIL),
     ],
 )
-def test_it_withdraws_only_if_another_member_can_verify_the_target(other, serving_peers, action):
+def test_member_withdraws_only_if_another_member_can_verify_the_target(
+    other, serving_peers, action
+):
     member = build_broken_member(serving_peers=frozenset(serving_peers), **CRASH)
-    assert decided(member, view(None, other, other), base_proven=True).action is action
+    assert decide_for(member, view(None, other, other), base_proven=True).action is action
 
 
-def test_the_next_member_replaces_it_as_the_canary():
+def test_next_member_replaces_a_withdrawn_canary():
     policy = dataclasses.replace(CHANGE.policy, canary=1, max_unavailable=Amount.parse("3", "k"))
-    seen = view(WITHDRAWN, PREPARED, PREPARED)
+    group_view = view(WITHDRAWN, PREPARED, PREPARED)
     actions = [
-        decided(me(RolloutStep.PREPARED, number=number), seen, policy=policy).action
+        decide_for(
+            local_member(RolloutStep.PREPARED, number=number), group_view, policy=policy
+        ).action
         for number in (1, 2)
     ]
     assert actions == [RolloutAction.BEGIN, RolloutAction.WAIT]
@@ -81,7 +91,9 @@ def test_the_next_member_replaces_it_as_the_canary():
     ],
 )
 def test_the_budget_covers_a_failure_only_if_a_member_succeeds(step, third, action, result):
-    member = me(step, failed=True)
-    seen = view(member.local_state.report, WITHDRAWN, third)
-    decision = decided(member, seen, policy=dataclasses.replace(CHANGE.policy, failure_budget=1))
+    member = local_member(step, failed=True)
+    group_view = view(member.local_state.report, WITHDRAWN, third)
+    decision = decide_for(
+        member, group_view, policy=dataclasses.replace(CHANGE.policy, failure_budget=1)
+    )
     assert (decision.action, decision.result) == (action, result)

@@ -1,5 +1,6 @@
-"""The index of a roster: it answers as a look at all members does, and asks only about those that
-have changed.
+"""Tests for the cached index of a rollout's roster (its ordered list of members).
+
+The index must yield the same decisions as a full scan while rereading only changed reports.
 """
 
 from __future__ import annotations
@@ -21,30 +22,30 @@ from supervisor.cluster.rollout.core.steps import (
 )
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount
-from tests.support.rollouts.large_rollouts import of
-from tests.support.rollouts.situations import NEW, OLD, PLACES, PREPARED, report
+from tests.support.rollouts.large_rollouts import make_large_rollout
+from tests.support.rollouts.situations import NEW, OLD, PREPARED, TARGETS_BY_STATE, report
 
-LARGE = of(1000)
-IDS = [seat.id for seat in LARGE.roster]
+LARGE = make_large_rollout(1000)
+IDS = [entry.id for entry in LARGE.roster]
 ALIVE = dict.fromkeys(IDS, MemberHealth.ALIVE)
 
 
-class Counted(dict[MemberId, MemberReport]):
-    """Reports that count how often one is looked up."""
+class CountingReports(dict[MemberId, MemberReport]):
+    """A mapping of member reports that counts lookups."""
 
     reads = 0
 
-    def get(self, member: MemberId) -> MemberReport | None:  # type: ignore[override]
+    def get(self, member_id: MemberId) -> MemberReport | None:  # type: ignore[override]
         self.reads += 1
-        return super().get(member)
+        return super().get(member_id)
 
 
-def member(member_id: MemberId, said: MemberReport) -> MemberInputs:
-    mine = LocalState(report=said, target=NEW, base=OLD, policy=LARGE.policy)
+def make_inputs(member_id: MemberId, member_report: MemberReport) -> MemberInputs:
+    mine = LocalState(report=member_report, target=NEW, base=OLD, policy=LARGE.policy)
     return MemberInputs(
         id=member_id,
         local_state=mine,
-        running_state=PLACES[said.running_state],
+        running_state=TARGETS_BY_STATE[member_report.running_state],
         serving=True,
         served_s=1.0,
         requested_preparation=NEW,
@@ -52,33 +53,37 @@ def member(member_id: MemberId, said: MemberReport) -> MemberInputs:
     )
 
 
-def test_a_view_that_follows_another_one_gives_the_decisions_of_a_new_one() -> None:
-    """Also where members with other reports of their own use it in turn."""
-    chance, change = (
+def test_cached_view_yields_the_same_decisions_as_a_fresh_view() -> None:
+    """This also holds when different members share the cached view."""
+    rng, rollout = (
         Random(1),
         dataclasses.replace(
-            of(6), policy=dataclasses.replace(LARGE.policy, max_unavailable=Amount(2))
+            make_large_rollout(6),
+            policy=dataclasses.replace(LARGE.policy, max_unavailable=Amount(2)),
         ),
     )
-    ids = [seat.id for seat in change.roster]
-    usual = [RolloutStep.PREPARED, RolloutStep.DONE] * 8 + [*RolloutStep]
+    ids = [entry.id for entry in rollout.roster]
+    weighted_steps = [RolloutStep.PREPARED, RolloutStep.DONE] * 8 + [*RolloutStep]
     view, actions = (
         View(reports=dict.fromkeys(ids, PREPARED), health=dict.fromkeys(ids, MemberHealth.ALIVE)),
         set(),
     )
     for _ in range(400):
         changed, health = (
-            chance.choice(ids),
-            chance.choice([MemberHealth.ALIVE] * 8 + [*MemberHealth]),
+            rng.choice(ids),
+            rng.choice([MemberHealth.ALIVE] * 8 + [*MemberHealth]),
         )
-        said = report(chance.choice(usual), serving=chance.random() < 0.9)
-        now = View(reports={**view.reports, changed: said}, health={**view.health, changed: health})
-        view, me = (
-            now.with_cache_from(view, change, [changed]),
-            member(chance.choice(ids), report(chance.choice(usual))),
+        member_report = report(rng.choice(weighted_steps), serving=rng.random() < 0.9)
+        updated_view = View(
+            reports={**view.reports, changed: member_report},
+            health={**view.health, changed: health},
         )
-        decision = decide(change, me, view)
-        assert decision == decide(change, me, dataclasses.replace(view))
+        view, inputs = (
+            updated_view.with_cache_from(view, rollout, [changed]),
+            make_inputs(rng.choice(ids), report(rng.choice(weighted_steps))),
+        )
+        decision = decide(rollout, inputs, view)
+        assert decision == decide(rollout, inputs, dataclasses.replace(view))
         actions.add(decision.action)
     assert actions >= {
         RolloutAction.BEGIN,
@@ -88,8 +93,8 @@ def test_a_view_that_follows_another_one_gives_the_decisions_of_a_new_one() -> N
     }
 
 
-def test_one_changed_report_of_a_thousand_is_all_that_a_decision_reads_again() -> None:
-    """Forward and back, for the member that also acts for the group."""
+def test_decision_rereads_only_the_changed_report() -> None:
+    """The test covers an update and a rollback, on the member that also coordinates the group."""
     for steps in (
         {},
         {
@@ -99,13 +104,15 @@ def test_one_changed_report_of_a_thousand_is_all_that_a_decision_reads_again() -
         },
     ):
         before = View(reports=dict.fromkeys(IDS, PREPARED) | steps, health=ALIVE)
-        me = member(IDS[0], before.reports[IDS[0]])
-        decision = decide(LARGE, me, before)
-        reports = Counted({**before.reports, IDS[500]: replace(PREPARED, reason="it waits")})
+        inputs = make_inputs(IDS[0], before.reports[IDS[0]])
+        decision = decide(LARGE, inputs, before)
+        reports = CountingReports(
+            {**before.reports, IDS[500]: replace(PREPARED, reason="it waits")}
+        )
         assert (
             decide(
                 LARGE,
-                me,
+                inputs,
                 View(reports=reports, health=ALIVE).with_cache_from(before, LARGE, [IDS[500]]),
             )
             == decision
@@ -114,30 +121,30 @@ def test_one_changed_report_of_a_thousand_is_all_that_a_decision_reads_again() -
 
 
 def test_the_status_of_a_thousand_members_reads_each_report_a_few_times() -> None:
-    reports = Counted(dict.fromkeys(IDS, replace(PREPARED, serving=False)) | {IDS[0]: PREPARED})
-    found = build_member_rows(LARGE, View(reports=reports, health=ALIVE))
-    assert found[0].reason.endswith(
-        "and 989 more are not serving, and at most 1 may be unavailable"
+    reports = CountingReports(
+        dict.fromkeys(IDS, replace(PREPARED, serving=False)) | {IDS[0]: PREPARED}
     )
+    rows = build_member_rows(LARGE, View(reports=reports, health=ALIVE))
+    assert rows[0].reason.endswith("and 989 more are not serving, and at most 1 may be unavailable")
     assert reports.reads < 30 * len(IDS)
 
 
 def test_members_that_were_lost_together_are_skipped_in_one_revision() -> None:
-    """All members acknowledge each revision."""
-    change, lost = (
+    """Revisions are expensive, because every member has to acknowledge each one."""
+    rollout, lost = (
         dataclasses.replace(
             LARGE, policy=dataclasses.replace(LARGE.policy, absent=AbsentPolicy(60.0))
         ),
         IDS[100:130],
     )
-    silence = dict.fromkeys(lost, 61.0) | {lost[-1]: 59.0}
+    unreachable_s = dict.fromkeys(lost, 61.0) | {lost[-1]: 59.0}
     view = View(
         reports=dict.fromkeys(IDS, PREPARED),
         health=ALIVE | dict.fromkeys(lost, MemberHealth.DEAD),
-        unreachable_s=silence,
+        unreachable_s=unreachable_s,
     )
-    me = member(IDS[0], report(RolloutStep.DONE, at=RunningState.TARGET))
+    inputs = make_inputs(IDS[0], report(RolloutStep.DONE, at=RunningState.TARGET))
     written = build_revision(
-        change, decide(change, me, view), me.id, me.local_state, view, wall_s=0.0
+        rollout, decide(rollout, inputs, view), inputs.id, inputs.local_state, view, wall_s=0.0
     )
-    assert [each.id for each in written.skipped] == lost[:-1]
+    assert [outcome.id for outcome in written.skipped] == lost[:-1]

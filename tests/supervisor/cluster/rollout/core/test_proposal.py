@@ -1,4 +1,8 @@
-"""What is proposed, and refused: roster, order, base, quarantine, and what a channel asks for."""
+"""Tests for proposing a rollout and for following a depot channel.
+
+A proposal chooses the roster (the members in update order) and the base (the state to roll back
+to). A channel's head is its latest release. A release that was rolled back is quarantined.
+"""
 
 from __future__ import annotations
 
@@ -45,10 +49,10 @@ ONE, TWO, THREE = (Ident("t", "web", "1.0", f"2026010100000{number}") for number
 
 
 SPEC = ServiceSpec(ident=Ident("t", "web"))
-TRACKS = dataclasses.replace(SPEC, condition=Condition.TRACK_CHANNEL)
+TRACKING_SPEC = dataclasses.replace(SPEC, condition=Condition.TRACK_CHANNEL)
 
 
-def member(
+def make_candidate(
     number: int,
     *,
     runs: RolloutTarget = RolloutTarget(ONE, 0),  # noqa: B008
@@ -66,31 +70,33 @@ def member(
     )
 
 
-def change(
+def propose_rollout(
     before: Rollout | None = None,
     target: RolloutTarget = RolloutTarget(TWO),  # noqa: B008
-    **how: Any,
+    **options: Any,
 ) -> Rollout:
     return propose(
         WEB,
         target,
         before=before,
-        candidates=[member(1), member(2)],
+        candidates=[make_candidate(1), make_candidate(2)],
         policy=Policy(),
         change_id="x",
         by="ann",
         why="",
         at=0.0,
-        **how,
+        **options,
     )
 
 
-def test_a_member_that_would_ignore_an_option_refuses_the_rollout() -> None:
-    """Also an unreachable one, which may return; not one that has left."""
-    older = replace(member(3), version=HostVersion("0.1.0", frozenset()))
+def test_rollout_is_refused_if_a_member_does_not_support_an_option() -> None:
+    """An unreachable member counts, because it may return. A departed member does not."""
+    older = replace(make_candidate(3), version=HostVersion("0.1.0", frozenset()))
     policy = Policy(alarms=("errors",))
     with pytest.raises(OlderMemberError, match="h3 runs Stead") as caught:
-        refuse_older_members(WEB, policy, [member(1), replace(older, health=MemberHealth.DEAD)])
+        refuse_older_members(
+            WEB, policy, [make_candidate(1), replace(older, health=MemberHealth.DEAD)]
+        )
     assert "stead sup upgrade on h3" in caught.value.next
     refuse_older_members(WEB, Policy(), [older])
     refuse_older_members(WEB, policy, [replace(older, health=MemberHealth.DEPARTED)])
@@ -99,50 +105,57 @@ def test_a_member_that_would_ignore_an_option_refuses_the_rollout() -> None:
     )
 
 
-def test_who_does_not_serve_goes_first_and_zones_stay_together() -> None:
-    """Nothing is lost by the first; a zone is done before the next begins; another change has
-    another order.
-    """
-    found = [member(number, zone="ab"[number % 2], serving=number != 5) for number in range(1, 9)]
-    names = [seat.name for seat in build_roster("x", found)]
+def test_roster_puts_non_serving_members_first_and_groups_by_zone() -> None:
+    """Updating a member that is down costs no capacity. Each rollout uses a different order."""
+    candidates = [
+        make_candidate(number, zone="ab"[number % 2], serving=number != 5) for number in range(1, 9)
+    ]
+    names = [entry.name for entry in build_roster("x", candidates)]
     assert names[0] == "h5"
     zones = ["ab"[int(name[1:]) % 2] for name in names[1:]]
     assert zones in (["a"] * 4 + ["b"] * 3, ["b"] * 3 + ["a"] * 4)
     assert (
-        len({tuple(seat.name for seat in build_roster(str(number), found)) for number in range(9)})
+        len(
+            {
+                tuple(entry.name for entry in build_roster(str(number), candidates))
+                for number in range(9)
+            }
+        )
         > 3
     )
 
 
-def test_the_dead_are_on_the_roster_and_the_departed_are_not() -> None:
-    """Nothing is guessed from silence."""
-    found = [
-        member(1, health=MemberHealth.DEAD),
-        member(2, health=MemberHealth.DEPARTED),
-        member(3),
+def test_roster_includes_dead_members_but_not_departed_ones() -> None:
+    """An unreachable member may still be running."""
+    candidates = [
+        make_candidate(1, health=MemberHealth.DEAD),
+        make_candidate(2, health=MemberHealth.DEPARTED),
+        make_candidate(3),
     ]
-    assert {seat.name for seat in build_roster("x", found)} == {"h1", "h3"}
+    assert {entry.name for entry in build_roster("x", candidates)} == {"h1", "h3"}
 
 
-def test_the_base_is_what_all_run_until_a_change_has_ended() -> None:
-    """Where they differ it is open, and then each member's own; afterwards it is the last good
-    state.
-    """
-    assert choose_base(None, [member(1), member(2)]) == RolloutTarget(ONE, 0)
-    assert choose_base(None, [member(1), member(2, runs=RolloutTarget(TWO, 0))]) == RolloutTarget(
-        None, 0
-    )
+def test_base_is_the_common_running_state_or_the_last_good_state() -> None:
+    """Before the first rollout, a value on which the members differ is left unset."""
+    assert choose_base(None, [make_candidate(1), make_candidate(2)]) == RolloutTarget(ONE, 0)
+    assert choose_base(
+        None, [make_candidate(1), make_candidate(2, runs=RolloutTarget(TWO, 0))]
+    ) == RolloutTarget(None, 0)
     assert choose_base(None, []) == ANY_STATE
-    going = change()
-    assert choose_base(going, [member(1, runs=RolloutTarget(TWO, 0))]) == RolloutTarget(ONE, 0)
-    assert choose_base(going.with_result(Result.DONE, ()), [member(1)]) == RolloutTarget(TWO, 0)
-    assert choose_base(going.with_result(Result.ROLLED_BACK, ()), [member(1)]) == RolloutTarget(
-        ONE, 0
-    )
+    in_progress = propose_rollout()
+    assert choose_base(
+        in_progress, [make_candidate(1, runs=RolloutTarget(TWO, 0))]
+    ) == RolloutTarget(ONE, 0)
+    assert choose_base(
+        in_progress.with_result(Result.DONE, ()), [make_candidate(1)]
+    ) == RolloutTarget(TWO, 0)
+    assert choose_base(
+        in_progress.with_result(Result.ROLLED_BACK, ()), [make_candidate(1)]
+    ) == RolloutTarget(ONE, 0)
 
 
-def test_what_makes_no_sense_is_refused_with_what_to_type_next() -> None:
-    """Nobody there, too many, the same again, a release that failed."""
+def test_invalid_proposals_are_refused() -> None:
+    """The cases are an empty group, an oversized group, a duplicate and a quarantined release."""
     with pytest.raises(NotFoundError, match="no members"):
         propose(
             WEB,
@@ -155,7 +168,7 @@ def test_what_makes_no_sense_is_refused_with_what_to_type_next() -> None:
             why="",
             at=0.0,
         )
-    crowd = [
+    too_many = [
         RolloutCandidate(id=number.to_bytes(16, "big"), name=str(number))
         for number in range(ROLLOUT_MEMBERS_MAX + 1)
     ]
@@ -164,7 +177,7 @@ def test_what_makes_no_sense_is_refused_with_what_to_type_next() -> None:
             WEB,
             RolloutTarget(TWO),
             before=None,
-            candidates=crowd,
+            candidates=too_many,
             policy=Policy(),
             change_id="x",
             by="",
@@ -172,19 +185,19 @@ def test_what_makes_no_sense_is_refused_with_what_to_type_next() -> None:
             at=0.0,
         )
     with pytest.raises(ConflictError, match="already in progress"):
-        change(change())
-    failed = change().with_result(
+        propose_rollout(propose_rollout())
+    failed = propose_rollout().with_result(
         Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", 1.0)
     )
     with pytest.raises(ConflictError, match="quarantine") as caught:
-        change(failed)
+        propose_rollout(failed)
     assert "--despite-quarantine" in str(caught.value.next)
-    assert change(failed, despite=True).quarantine == ()
-    assert change(failed, RolloutTarget(THREE)).quarantine == failed.quarantine
+    assert propose_rollout(failed, despite=True).quarantine == ()
+    assert propose_rollout(failed, RolloutTarget(THREE)).quarantine == failed.quarantine
 
 
 @pytest.mark.parametrize(
-    ("head", "condition", "target", "word"),
+    ("head", "condition", "target", "expected_reason"),
     [
         (None, Condition.LATEST, None, "is not in channel"),
         (ONE, Condition.LATEST, None, "the group's desired release"),
@@ -192,44 +205,44 @@ def test_what_makes_no_sense_is_refused_with_what_to_type_next() -> None:
         (TWO, Condition.LATEST, None, "quarantine"),
     ],
 )
-def test_a_channel_asks_for_what_is_new_and_not_for_what_failed(
-    head: Ident | None, condition: Condition, target: Ident | None, word: str
+def test_channel_head_is_rolled_out_only_if_it_is_new_and_not_quarantined(
+    head: Ident | None, condition: Condition, target: Ident | None, expected_reason: str
 ) -> None:
-    failed = change().with_result(
+    failed = propose_rollout().with_result(
         Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", 1.0)
     )
     verdict = evaluate_channel_head(
         failed, ONE, head, dataclasses.replace(SPEC, condition=condition)
     )
-    assert verdict.is_held_back is (word in ("quarantine", "is not in channel"))
+    assert verdict.is_held_back is (expected_reason in ("quarantine", "is not in channel"))
     assert verdict.target == target
-    assert word in verdict.reason
+    assert expected_reason in verdict.reason
 
 
 def test_a_quarantine_ends_when_the_channel_has_moved_on() -> None:
-    """A release that a person has sent out, and that the channel never had, stays in it."""
-    failed = change(head=TWO).with_result(
+    """A manually deployed release that was never the channel's head stays quarantined."""
+    failed = propose_rollout(head=TWO).with_result(
         Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", 1.0)
     )
     assert failed.with_channel_head(TWO) is failed
     for head in (ONE, None):
-        left = failed.with_channel_head(head)
-        assert (left.quarantine, left.channel_head) == ((), ONE)
-        assert evaluate_channel_head(left, ONE, TWO, SPEC).target == TWO
-    assert change(failed, RolloutTarget(THREE), head=THREE).quarantine == ()
-    by_hand = change(head=ONE).with_result(
+        updated = failed.with_channel_head(head)
+        assert (updated.quarantine, updated.channel_head) == ((), ONE)
+        assert evaluate_channel_head(updated, ONE, TWO, SPEC).target == TWO
+    assert propose_rollout(failed, RolloutTarget(THREE), head=THREE).quarantine == ()
+    manual = propose_rollout(head=ONE).with_result(
         Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", 1.0)
     )
-    assert by_hand.with_channel_head(THREE) is by_hand
-    assert change(by_hand, RolloutTarget(THREE), head=THREE).quarantine == by_hand.quarantine
+    assert manual.with_channel_head(THREE) is manual
+    assert propose_rollout(manual, RolloutTarget(THREE), head=THREE).quarantine == manual.quarantine
 
 
-def test_one_asks_the_depot_for_all_and_the_next_one_when_it_gets_no_answer() -> None:
-    """The leader where there is one; who does not follow the channel asks nobody."""
+def test_one_member_polls_the_depot_and_the_next_takes_over_on_failure() -> None:
+    """The leader is preferred. A member that does not follow the channel never polls."""
     one, two, three = (
         records.member(key, strategy="rolling") for key in (records.ME, records.PEER, records.THIRD)
     )
-    ids = [each.sys.member_id for each in (one, two, three)]
+    ids = [group_member.sys.member_id for group_member in (one, two, three)]
     assert choose_polling_member([one, two, three], "") == ids[0]
     assert choose_polling_member([one, two, three], ids[2]) == ids[2]
     assert (
@@ -252,9 +265,9 @@ def test_one_asks_the_depot_for_all_and_the_next_one_when_it_gets_no_answer() ->
     assert choose_polling_member([], "") == ""
 
 
-def test_a_host_that_may_soon_end_asks_for_all_only_if_no_other_can() -> None:
+def test_host_at_risk_of_termination_polls_only_as_a_last_resort() -> None:
     one, two = (records.member(key, strategy="rolling") for key in (records.ME, records.PEER))
-    ids = [each.sys.member_id for each in (one, two)]
+    ids = [group_member.sys.member_id for group_member in (one, two)]
     assert choose_polling_member([one, two], "", {ids[0]}) == ids[1]
     assert choose_polling_member([one, two], "", ids) == ids[0]
     assert (
@@ -264,7 +277,7 @@ def test_a_host_that_may_soon_end_asks_for_all_only_if_no_other_can() -> None:
 
 
 def test_a_group_whose_members_follow_different_channels_follows_none() -> None:
-    """Else it would go to and fro with whoever is there."""
+    """Otherwise the release would flap, depending on which member polls."""
     one, two = (
         records.member(key, hostname=name, followed_channel=name)
         for key, name in ((records.ME, "dev"), (records.PEER, "stable"))
@@ -273,21 +286,24 @@ def test_a_group_whose_members_follow_different_channels_follows_none() -> None:
     assert "dev dev, stable stable" in describe_channel_conflict([one, two])
 
 
-def test_a_channel_that_goes_back_is_followed_where_that_is_wanted() -> None:
-    """Also in the middle of a change, which it supersedes."""
-    going = change(head=TWO)
-    stays, goes_back = (
-        evaluate_channel_head(going, ONE, ONE, SPEC),
-        evaluate_channel_head(going, ONE, ONE, TRACKS),
+def test_track_channel_follows_a_channel_back_to_an_older_release() -> None:
+    """The older release supersedes a rollout in progress."""
+    in_progress = propose_rollout(head=TWO)
+    latest_verdict, tracking_verdict = (
+        evaluate_channel_head(in_progress, ONE, ONE, SPEC),
+        evaluate_channel_head(in_progress, ONE, ONE, TRACKING_SPEC),
     )
-    assert (stays.target, stays.is_held_back) == (None, True), "and the status says so"
-    assert (goes_back.target, goes_back.is_rollback) == (ONE, True), "which waits for no window"
-    assert evaluate_channel_head(None, TWO, ONE, TRACKS).target == ONE
-    assert going.with_command("x", mode=Mode.PAUSED).open
+    assert (latest_verdict.target, latest_verdict.is_held_back) == (None, True), (
+        "the status reports the hold"
+    )
+    assert (tracking_verdict.target, tracking_verdict.is_rollback) == (ONE, True), (
+        "a rollback ignores windows"
+    )
+    assert evaluate_channel_head(None, TWO, ONE, TRACKING_SPEC).target == ONE
+    assert in_progress.with_command("x", mode=Mode.PAUSED).open
 
 
-def test_who_does_not_roll_or_is_pinned_does_not_follow_its_group() -> None:
-    """And it can say so."""
+def test_pinned_or_non_rolling_service_opts_out_with_a_reason() -> None:
     rolling = dataclasses.replace(SPEC, strategy=Strategy.ROLLING)
     assert explain_opt_out(rolling, RolloutTarget(TWO)) == ""
     assert "strategy is none" in explain_opt_out(SPEC, RolloutTarget(TWO))
@@ -297,39 +313,37 @@ def test_who_does_not_roll_or_is_pinned_does_not_follow_its_group() -> None:
     )
 
 
-def test_what_wants_an_approval_waits_for_a_person_except_on_its_way_back() -> None:
-    """And what a person has to type is said; a channel that goes back in the middle of a change is
-    followed at once.
-    """
-    careful = dataclasses.replace(TRACKS, policy=Policy(approve=True))
-    verdict = evaluate_channel_head(None, ONE, TWO, careful)
+def test_approval_policy_holds_back_updates_but_not_rollbacks() -> None:
+    """The reason includes the command that approves the update."""
+    approval_spec = dataclasses.replace(TRACKING_SPEC, policy=Policy(approve=True))
+    verdict = evaluate_channel_head(None, ONE, TWO, approval_spec)
     assert (verdict.target, verdict.is_held_back) == (None, True)
     assert "stead rollout start web.default --release t/web/1.0" in verdict.reason
-    assert evaluate_channel_head(change(head=TWO), ONE, ONE, careful).target == ONE
+    assert evaluate_channel_head(propose_rollout(head=TWO), ONE, ONE, approval_spec).target == ONE
 
 
-def test_a_release_takes_the_configuration_along_that_is_on_its_way_and_the_other_way_round() -> (
-    None
-):
-    """Both are kept, whichever was asked for last; the release before comes with the configuration
-    before.
-    """
-    going = change(target=RolloutTarget(None, 5))
-    assert change(going, RolloutTarget(TWO), going=going.target).target == RolloutTarget(TWO, 5)
-    assert change(change(), RolloutTarget(None, 5), going=change().target).target == RolloutTarget(
-        TWO, 5
+def test_release_and_configuration_requests_are_merged_in_either_order() -> None:
+    """A request for the previous release also restores the previous configuration."""
+    in_progress = propose_rollout(target=RolloutTarget(None, 5))
+    assert propose_rollout(
+        in_progress, RolloutTarget(TWO), going=in_progress.target
+    ).target == RolloutTarget(TWO, 5)
+    assert propose_rollout(
+        propose_rollout(), RolloutTarget(None, 5), going=propose_rollout().target
+    ).target == RolloutTarget(TWO, 5)
+    both = propose_rollout(target=RolloutTarget(TWO, 5))
+    assert propose_rollout(both, RolloutTarget(ONE), going=both.target).target == RolloutTarget(
+        ONE, 0
     )
-    both = change(target=RolloutTarget(TWO, 5))
-    assert change(both, RolloutTarget(ONE), going=both.target).target == RolloutTarget(ONE, 0)
 
 
-def test_what_a_person_rolled_back_does_not_come_again_from_the_channel() -> None:
-    """Neither while the group goes back, nor when it is there: its head is still the bad one."""
-    done = change().with_result(Result.DONE, ())
+def test_channel_does_not_redeploy_a_manually_rolled_back_release() -> None:
+    """The channel's head is still the bad release, both during and after the rollback."""
+    done = propose_rollout().with_result(Result.DONE, ())
     undone = build_undo_rollout(
         done,
         RolloutTarget(ONE, 0),
-        candidates=[member(1), member(2)],
+        candidates=[make_candidate(1), make_candidate(2)],
         change_id="y",
         by="ann",
         why="rollback by ann",
@@ -340,21 +354,21 @@ def test_what_a_person_rolled_back_does_not_come_again_from_the_channel() -> Non
         RolloutTarget(ONE, 0),
         RolloutTarget(ONE, 0),
     )
-    assert evaluate_channel_head(undone, ONE, TWO, TRACKS).target is None
+    assert evaluate_channel_head(undone, ONE, TWO, TRACKING_SPEC).target is None
     bad = build_quarantine_entry(
         undone,
         RolloutDecision(RolloutAction.CLOSE, "rollback by ann", result=Result.ROLLED_BACK),
         1.0,
     )
     verdict = evaluate_channel_head(
-        undone.with_result(Result.ROLLED_BACK, (), bad=bad), ONE, TWO, TRACKS
+        undone.with_result(Result.ROLLED_BACK, (), bad=bad), ONE, TWO, TRACKING_SPEC
     )
     assert (verdict.target, verdict.is_held_back, "rollback by ann" in verdict.reason) == (
         None,
         True,
         True,
     )
-    aborted = dataclasses.replace(change(), mode=Mode.BACK)
+    aborted = dataclasses.replace(propose_rollout(), mode=Mode.BACK)
     assert (
         build_quarantine_entry(
             aborted,
@@ -365,7 +379,7 @@ def test_what_a_person_rolled_back_does_not_come_again_from_the_channel() -> Non
     )
     assert (
         build_quarantine_entry(
-            change(),
+            propose_rollout(),
             RolloutDecision(RolloutAction.CLOSE, "nobody is left", result=Result.ABORTED),
             1.0,
         )
@@ -373,78 +387,77 @@ def test_what_a_person_rolled_back_does_not_come_again_from_the_channel() -> Non
     )
 
 
-def test_where_a_person_has_sent_a_group_it_stays_until_the_channel_moves() -> None:
-    """While it goes there and afterwards, also two releases back; what the channel brought before
-    is no news.
+def test_manually_chosen_release_stays_until_the_channel_changes() -> None:
+    """This holds during and after the manual rollout, because the head was already deployed
+    once.
     """
-    sent = change(
+    manual = propose_rollout(
         target=RolloutTarget(ONE),
-        before=change(target=RolloutTarget(TWO), head=TWO).with_result(Result.DONE, ()),
+        before=propose_rollout(target=RolloutTarget(TWO), head=TWO).with_result(Result.DONE, ()),
     )
-    assert sent.channel_head == TWO
-    for now in (sent, sent.with_result(Result.DONE, ())):
-        verdict = evaluate_channel_head(now, ONE, TWO, TRACKS)
+    assert manual.channel_head == TWO
+    for rollout in (manual, manual.with_result(Result.DONE, ())):
+        verdict = evaluate_channel_head(rollout, ONE, TWO, TRACKING_SPEC)
         assert (
             verdict.target,
             verdict.is_held_back,
             "stead rollout start web.default" in verdict.reason,
         ) == (None, True, True)
-        assert evaluate_channel_head(now, ONE, THREE, TRACKS).target == THREE
-        assert evaluate_channel_head(now, ONE, TWO, TRACKS, has_moved=True).target == TWO, (
-            "it was elsewhere and came back"
-        )
+        assert evaluate_channel_head(rollout, ONE, THREE, TRACKING_SPEC).target == THREE
+        assert (
+            evaluate_channel_head(rollout, ONE, TWO, TRACKING_SPEC, has_moved=True).target == TWO
+        ), "the head changed and then returned to this release"
 
 
-def test_configuration_that_joins_a_release_waits_as_that_does() -> None:
-    """Somebody has paused it, or it is urgent: that was said of the release, which is not to start
-    by the way.
-    """
-    going = change().with_command("paused by ann", mode=Mode.PAUSED)
-    joined = change(going, RolloutTarget(None, 7), going=going.target)
+def test_configuration_merged_into_a_rollout_keeps_its_pause_and_urgency() -> None:
+    """A configuration change must not resume a paused release as a side effect."""
+    in_progress = propose_rollout().with_command("paused by ann", mode=Mode.PAUSED)
+    joined = propose_rollout(in_progress, RolloutTarget(None, 7), going=in_progress.target)
     assert (joined.target, joined.mode, joined.command_reason) == (
         RolloutTarget(TWO, 7),
         Mode.PAUSED,
         "paused by ann",
     )
-    assert change(going, RolloutTarget(THREE), going=going.target).mode is Mode.FORWARD, (
-        "another release is another wish"
-    )
-    assert change(
-        dataclasses.replace(change(), urgent=True), RolloutTarget(None, 7), going=RolloutTarget(TWO)
+    assert (
+        propose_rollout(in_progress, RolloutTarget(THREE), going=in_progress.target).mode
+        is Mode.FORWARD
+    ), "a different release does not inherit the pause"
+    assert propose_rollout(
+        dataclasses.replace(propose_rollout(), urgent=True),
+        RolloutTarget(None, 7),
+        going=RolloutTarget(TWO),
     ).urgent
 
 
-def test_the_last_good_state_is_found_behind_follow_ups() -> None:
-    """A change that brought one host along is none that could be undone."""
+def test_last_good_state_lookup_ignores_follow_up_rollouts() -> None:
+    """A follow-up only updates a lagging host, so there is nothing to undo."""
     first = dataclasses.replace(
-        change().with_result(Result.DONE, ()), revision_id=RevisionId(3, b"")
+        propose_rollout().with_result(Result.DONE, ()), revision_id=RevisionId(3, b"")
     )
     follow_up = dataclasses.replace(first, revision_id=RevisionId(6, b""), base=first.target)
     assert find_last_good_state([follow_up, first], follow_up.desired) == RolloutTarget(ONE, 0)
     assert find_last_good_state([follow_up], follow_up.desired) is None
 
 
-def test_what_all_have_come_to_by_other_means_is_taken_note_of() -> None:
-    """Only when everybody who had a part is here: one that was alone for a week does not speak for
-    the group.
+def test_state_that_all_members_reached_without_a_rollout_is_adopted() -> None:
+    """All earlier participants must be present, so that an isolated host cannot decide for the
+    group.
     """
-    done = change().with_result(Result.DONE, ())
-    newer = [member(number, runs=RolloutTarget(THREE, 0)) for number in (1, 2)]
+    done = propose_rollout().with_result(Result.DONE, ())
+    newer = [make_candidate(number, runs=RolloutTarget(THREE, 0)) for number in (1, 2)]
     assert find_common_state(done, newer, []) == RolloutTarget(THREE, 0)
-    assert find_common_state(done, [newer[0], member(2)], []) is None
+    assert find_common_state(done, [newer[0], make_candidate(2)], []) is None
     assert find_common_state(done, newer[:1], []) is None
     assert find_common_state(done, newer[:1], [newer[1].id]) == RolloutTarget(THREE, 0)
     assert (
         find_common_state(done, [newer[0], replace(newer[1], health=MemberHealth.DEAD)], []) is None
     )
-    noted = change(done, RolloutTarget(THREE, 0), settled=True)
-    assert noted.base == noted.target
+    adopted = propose_rollout(done, RolloutTarget(THREE, 0), settled=True)
+    assert adopted.base == adopted.target
 
 
-def test_a_service_that_was_never_started_takes_the_last_good_state_also_without_a_strategy() -> (
-    None
-):
-    """There is nothing that it would be taken from."""
+def test_first_start_uses_the_desired_state_even_without_an_update_strategy() -> None:
+    """There is no running release to preserve."""
     assert explain_opt_out(SPEC, RolloutTarget(TWO), is_first_start=True) == ""
     assert explain_opt_out(
         dataclasses.replace(SPEC, strategy=Strategy.AT_ONCE),
@@ -456,10 +469,8 @@ def test_a_service_that_was_never_started_takes_the_last_good_state_also_without
     )
 
 
-def test_a_host_takes_only_what_its_operator_said() -> None:
-    """A document of the ring does not make it run another package, or another version than it was
-    pinned to.
-    """
+def test_host_accepts_only_releases_that_match_its_spec() -> None:
+    """A rollout cannot make a host run another package or override a pinned version."""
     assert explain_spec_mismatch(ServiceSpec(ident=Ident("t", "web")), TWO) == ""
     assert explain_spec_mismatch(ServiceSpec(ident=Ident("t", "web", "1.0")), TWO) == ""
     assert "t/web/2.0" in explain_spec_mismatch(ServiceSpec(ident=Ident("t", "web", "2.0")), TWO)
@@ -467,9 +478,9 @@ def test_a_host_takes_only_what_its_operator_said() -> None:
     assert explain_spec_mismatch(ServiceSpec(ident=Ident("t", "other")), None) == ""
 
 
-def test_the_status_of_a_service_names_a_release_that_failed_in_its_group() -> None:
-    """Also before the member that follows the channel has said so."""
-    failed = change().with_result(
+def test_quarantine_entry_is_found_by_release() -> None:
+    """The service status uses this lookup before the polling member has reported the quarantine."""
+    failed = propose_rollout().with_result(
         Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", 1.0)
     )
     assert failed.find_quarantine_entry(TWO).reason == "it crashed"

@@ -1,4 +1,7 @@
-"""New members continue or close a rollout whose members are all gone."""
+"""Tests for rollouts whose original members have all been replaced.
+
+A new member either closes the rollout or takes it over with a new roster (a handover).
+"""
 
 import dataclasses
 
@@ -33,19 +36,19 @@ ALL_DEPARTED = dict.fromkeys(range(3), MemberHealth.DEPARTED)
 
 
 @pytest.mark.parametrize(
-    ("stopped", "unheard_s", "has_just_resumed", "action"),
+    ("stopped", "unreachable_s", "has_just_resumed", "action"),
     [
         ({b"a"}, REBOOT_WAIT_S, False, RolloutAction.CLOSE),
         ({b"a"}, REBOOT_WAIT_S - 1, False, RolloutAction.WAIT),
         ({b"a"}, REBOOT_WAIT_S, True, RolloutAction.WAIT),
-        # It may be running behind a partition.
+        # The host may still be running behind a partition.
         (set(), 10 * REBOOT_WAIT_S, False, RolloutAction.WAIT),
     ],
 )
 def test_a_new_host_waits_as_long_as_a_reboot_may_take(
-    stopped, unheard_s, has_just_resumed, action
+    stopped, unreachable_s, has_just_resumed, action
 ):
-    me = MemberInputs(
+    inputs = MemberInputs(
         id=b"new",
         local_state=LocalState(),
         running_state=ROLLBACK.desired,
@@ -55,17 +58,17 @@ def test_a_new_host_waits_as_long_as_a_reboot_may_take(
     assert (
         decide(
             ROLLBACK,
-            me,
-            View(stopped_supervisors=frozenset(stopped), unreachable_s={b"a": unheard_s}),
+            inputs,
+            View(stopped_supervisors=frozenset(stopped), unreachable_s={b"a": unreachable_s}),
         ).action
         is action
     )
 
 
 def test_a_release_that_failed_on_the_replaced_hosts_is_quarantined():
-    seen = view(report(RolloutStep.FAILED, failed=True), health=ALL_DEPARTED)
-    decision = decide(CHANGE, NEWCOMER_INPUTS, seen)
-    closed = build_revision(CHANGE, decision, NEWCOMER.id, LocalState(), seen, wall_s=0)
+    group_view = view(report(RolloutStep.FAILED, failed=True), health=ALL_DEPARTED)
+    decision = decide(CHANGE, NEWCOMER_INPUTS, group_view)
+    closed = build_revision(CHANGE, decision, NEWCOMER.id, LocalState(), group_view, wall_s=0)
     assert closed.result is Result.ROLLED_BACK
     assert closed.find_quarantine_entry(NEW.release)
 
@@ -83,9 +86,11 @@ def test_a_paused_rollout_stays_paused_after_a_handover():
     ("state", "action"), [(OLD, RolloutAction.HAND_OVER), (situations.OTHER, RolloutAction.CLOSE)]
 )
 def test_a_host_in_an_outdated_state_does_not_take_over_a_paused_rollout(state, action):
-    me = replace(NEWCOMER_INPUTS, running_state=state)
+    inputs = replace(NEWCOMER_INPUTS, running_state=state)
     assert (
-        decide(dataclasses.replace(CHANGE, mode=Mode.PAUSED), me, view(health=ALL_DEPARTED)).action
+        decide(
+            dataclasses.replace(CHANGE, mode=Mode.PAUSED), inputs, view(health=ALL_DEPARTED)
+        ).action
         is action
     )
 
@@ -108,10 +113,12 @@ def test_a_skipped_host_takes_over_only_if_it_is_reachable():
     ],
 )
 def test_members_that_all_withdraw_abort_only_if_no_other_can_take_over(member, result):
-    me = situations.me(RolloutStep.WITHDRAWN)
-    seen = view(*[report(RolloutStep.WITHDRAWN)] * 3)
-    progress = RolloutProgress(CHANGE, me.id, me.local_state, seen)
-    revision = build_handover_revision(progress, decide(CHANGE, me, seen), [member], wall_s=0)
+    inputs = situations.local_member(RolloutStep.WITHDRAWN)
+    group_view = view(*[report(RolloutStep.WITHDRAWN)] * 3)
+    progress = RolloutProgress(CHANGE, inputs.id, inputs.local_state, group_view)
+    revision = build_handover_revision(
+        progress, decide(CHANGE, inputs, group_view), [member], wall_s=0
+    )
     assert revision.result is result
 
 
@@ -139,33 +146,35 @@ def test_the_channel_repeats_a_release_that_only_inherited_a_failure(replaced_id
 
 
 @pytest.mark.parametrize("skipped", IDS[:2])
-@pytest.mark.parametrize("me", [NEWCOMER_INPUTS, situations.me(RolloutStep.WITHDRAWN, number=2)])
-def test_a_skip_does_not_hide_a_rollback_from_the_remaining_hosts(skipped, me):
+@pytest.mark.parametrize(
+    "inputs", [NEWCOMER_INPUTS, situations.local_member(RolloutStep.WITHDRAWN, number=2)]
+)
+def test_a_skip_does_not_hide_a_rollback_from_the_remaining_hosts(skipped, inputs):
     rollout = dataclasses.replace(
         CHANGE.with_member_skipped(skipped, "lost", absent=True), revision_id=RevisionId(6, b"six")
     )
-    seen = view(
+    group_view = view(
         report(RolloutStep.FAILED, failed=True),
         report(RolloutStep.NOT_STARTED),
         health=ALL_DEPARTED,
     )
-    decision = decide(rollout, me, seen)
+    decision = decide(rollout, inputs, group_view)
     assert decision.result is Result.ROLLED_BACK
-    closed = build_revision(rollout, decision, me.id, me.local_state, seen, wall_s=0)
+    closed = build_revision(rollout, decision, inputs.id, inputs.local_state, group_view, wall_s=0)
     assert closed.find_quarantine_entry(NEW.release)
 
 
-def hand_over_to_newcomer(rollout, seen):
-    progress = RolloutProgress(rollout, NEWCOMER.id, LocalState(), seen)
-    decision = decide(rollout, NEWCOMER_INPUTS, seen)
+def hand_over_to_newcomer(rollout, group_view):
+    progress = RolloutProgress(rollout, NEWCOMER.id, LocalState(), group_view)
+    decision = decide(rollout, NEWCOMER_INPUTS, group_view)
     return build_handover_revision(progress, decision, [NEWCOMER], wall_s=0)
 
 
 @pytest.mark.parametrize("never_served", [True, False])
 def test_a_handover_proves_only_a_base_that_may_have_been_healthy(never_served):
     prepared = replace(situations.PREPARED, never_served=never_served)
-    seen = view(prepared, prepared, prepared, health=ALL_DEPARTED)
-    assert hand_over_to_newcomer(CHANGE, seen).base_proven is not never_served
+    group_view = view(prepared, prepared, prepared, health=ALL_DEPARTED)
+    assert hand_over_to_newcomer(CHANGE, group_view).base_proven is not never_served
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
-"""A supervisor follows a rollout from the changes of the ring's tables, also one that is too large
-for earlier versions.
+"""Tests for how a supervisor tracks a rollout incrementally from gossip updates.
+
+Only one supervisor runs. The other hosts exist only as entries in its member and record tables.
 """
 
 from __future__ import annotations
@@ -34,44 +35,44 @@ GROUP, NEXT = ServiceGroup("app-0", "default"), "t/app-0/2.0/20260101000000"
 
 @pytest.fixture
 def host(tmp_path: Path) -> Iterator[Simulated]:
-    with without_gossip(Root(tmp_path)) as made:
-        lay_package(made.root, "t/app-0/1.0/20260101000000")
-        yield made
+    with without_gossip(Root(tmp_path)) as supervisor:
+        lay_package(supervisor.root, "t/app-0/1.0/20260101000000")
+        yield supervisor
 
 
-def start(host: Simulated) -> None:
+def start_rollout(host: Simulated) -> None:
     lay_package(host.root, NEXT)
     host.ask("deploy start", group=str(GROUP), release=NEXT, by="ann", wait_s=0)
 
 
-def first_host_knows(host: Simulated, *knows: str) -> None:
+def set_first_host_features(host: Simulated, *features: str) -> None:
     record = host.inside.records.get(f"{fact_prefix(key_of(0).id)}host")
     assert record is not None
-    tell(host, "host", [encode({**decode(record.body or b"", thing="host"), "knows": [*knows]})])
+    tell(host, "host", [encode({**decode(record.body or b"", thing="host"), "knows": [*features]})])
 
 
-def test_after_each_change_the_view_is_that_of_a_new_observer(host: Simulated) -> None:
+def test_incremental_view_matches_a_fresh_observer_after_every_change(host: Simulated) -> None:
     many_members(host.inside, 4, 1)
     host.load("t/app-0", strategy="rolling")
-    start(host)
-    observed, records, members = host.inside.rollouts, host.inside.records, host.inside.ring.members
-    change, first, second = (
-        observed.get_rollout(GROUP),
+    start_rollout(host)
+    rollouts, records, members = host.inside.rollouts, host.inside.records, host.inside.ring.members
+    rollout, first, second = (
+        rollouts.get_rollout(GROUP),
         *(members.by_id[key_of(number).id] for number in (0, 1)),
     )
-    assert change is not None
-    said = MemberReport(
-        revision_id=change.revision_id,
-        rollout_id=change.id,
+    assert rollout is not None
+    report = MemberReport(
+        revision_id=rollout.revision_id,
+        rollout_id=rollout.id,
         attempt=1,
         step=RolloutStep.PREPARED,
         running_state=RunningState.BASE,
     )
-    endangered = FactAuthors(at_risk.FACT_NAME)
-    for happen in (
-        lambda: tell(host, f"{REPORT_FACT_PREFIX}{GROUP}", [said.body()] * 3),
+    at_risk_hosts = FactAuthors(at_risk.FACT_NAME)
+    for apply_change in (
+        lambda: tell(host, f"{REPORT_FACT_PREFIX}{GROUP}", [report.body()] * 3),
         lambda: tell(
-            host, f"{REPORT_FACT_PREFIX}{GROUP}", [None, replace(said, serving=True).body()]
+            host, f"{REPORT_FACT_PREFIX}{GROUP}", [None, replace(report, serving=True).body()]
         ),
         lambda: tell(host, at_risk.FACT_NAME, [at_risk.encode_risk_fact("it is reclaimed")] * 2),
         lambda: tell(host, at_risk.FACT_NAME, [None]),
@@ -85,43 +86,47 @@ def test_after_each_change_the_view_is_that_of_a_new_observer(host: Simulated) -
             second, second.announcement._replace(generation=3), MemberHealth.ALIVE, clock.now()
         ),
     ):
-        before = observed.view(GROUP)
-        happen()
-        new = RosterObserver(
-            change,
-            observed.own_member_id,
+        before = rollouts.view(GROUP)
+        apply_change()
+        fresh_observer = RosterObserver(
+            rollout,
+            rollouts.own_member_id,
             0.0,
-            lambda each: observed.report(each, GROUP),
-            observed.get_supervisor_version,
+            lambda member_id: rollouts.report(member_id, GROUP),
+            rollouts.get_supervisor_version,
         )
-        assert observed.view(GROUP) == new.view(records, members, None, clock.now()) != before
-        assert endangered.find_in(records) == observed.view(GROUP).at_risk
+        assert (
+            rollouts.view(GROUP)
+            == fresh_observer.view(records, members, None, clock.now())
+            != before
+        )
+        assert at_risk_hosts.find_in(records) == rollouts.view(GROUP).at_risk
 
 
-def test_a_large_group_with_an_earlier_version_is_warned_of_refused_and_paused(
+def test_older_member_in_a_large_group_causes_a_warning_a_refusal_and_a_pause(
     host: Simulated, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     many_members(host.inside, 256, 1)
-    first_host_knows(host, "alarms")
-    said, upgrade = (
+    set_first_host_features(host, "alarms")
+    stderr, upgrade_hint = (
         host.stead("svc", "load", "t/app-0", "--strategy", "rolling").stderr,
         "run `stead sup upgrade` on web-0",
     )
-    assert "warning: app-0.default has 257 members, of which 1 run an older version" in said
-    assert upgrade in host.stead("ring", "status").stdout
+    assert "warning: app-0.default has 257 members, of which 1 run an older version" in stderr
+    assert upgrade_hint in host.stead("ring", "status").stdout
     monkeypatch.setattr(
         doctor_probes.client, "send_raw", lambda _, request, __: host.ask(request["command"])
     )
     assert [
         fix for _, _, fix in doctor_probes.add_supervisor(Facts(now=0), host.settings).ring_limits
-    ] == [upgrade]
+    ] == [upgrade_hint]
     with pytest.raises(ConflictError, match=r"web-0 runs Stead 0\.1\.0, which does not support"):
-        start(host)
+        start_rollout(host)
 
-    first_host_knows(host, "alarms", "large rollouts")
-    start(host)
+    set_first_host_features(host, "alarms", "large rollouts")
+    start_rollout(host)
     assert len(host.ask("deploy status", group=str(GROUP))["rows"]) == 257
 
-    first_host_knows(host, "alarms")
-    found = host.ask("deploy status", group=str(GROUP))
-    assert (found["result"], found["because"][:24]) == ("paused", "web-0 runs Stead 0.1.0, ")
+    set_first_host_features(host, "alarms")
+    status = host.ask("deploy status", group=str(GROUP))
+    assert (status["result"], status["because"][:24]) == ("paused", "web-0 runs Stead 0.1.0, ")

@@ -1,4 +1,4 @@
-"""A change rehearsed: what the rules make of a group and of what is injected, in virtual time."""
+"""Tests for the rollout simulator, which predicts a rollout's outcome under injected faults."""
 
 from __future__ import annotations
 
@@ -24,55 +24,60 @@ OLD, NEW = (
     RolloutTarget(Ident("t", "web", "1.0", f"2026010100000{number}"), 0) for number in (1, 2)
 )
 NAMES = [f"h{number}" for number in range(5)]
-HASTY = Policy(deadline_s=40.0, progress_s=60.0)  # less virtual time to play
+SHORT_DEADLINES = Policy(deadline_s=40.0, progress_s=60.0)  # Keeps the simulated time short.
 
 
-def played(*inject: str, policy: Policy | None = None, runs: int = 1) -> RehearsalSummary:
-    players = [
+def simulate(*faults: str, policy: Policy | None = None, runs: int = 1) -> RehearsalSummary:
+    profiles = [
         MemberProfile(id=name.encode().ljust(16), name=name, running_state=OLD, start_s=2.0)
         for name in NAMES
     ]
-    change = Rollout(
+    rollout = Rollout(
         group=ServiceGroup("web", "default"),
         id="x",
         target=NEW,
         base=OLD,
-        roster=tuple(RosterEntry(player.id, player.name) for player in players),
+        roster=tuple(RosterEntry(profile.id, profile.name) for profile in profiles),
         policy=policy or Policy(),
     )
     return summarize_runs(
-        change,
-        simulate_rollout(change, players, [Injection.parse(text) for text in inject], range(runs)),
+        rollout,
+        simulate_rollout(
+            rollout, profiles, [Injection.parse(text) for text in faults], range(runs)
+        ),
     )
 
 
-def test_a_good_change_takes_as_long_as_its_turns() -> None:
-    """Five members of some 13 s each, one at a time."""
-    found = played()
-    assert (found.results, found.has_stuck_run, found.most_unavailable, found.lowest_serving) == (
+def test_successful_rollout_takes_the_sum_of_its_member_updates() -> None:
+    """Five members are updated one at a time, and each takes about 13 seconds."""
+    summary = simulate()
+    assert (
+        summary.results,
+        summary.has_stuck_run,
+        summary.most_unavailable,
+        summary.lowest_serving,
+    ) == (
         ["done"],
         False,
         1,
         4,
     )
-    shortest, longest = found.duration_range_s  # type: ignore[misc]
+    shortest, longest = summary.duration_range_s  # type: ignore[misc]
     assert 60 < shortest <= longest < 100
 
 
-def test_two_at_a_time_are_faster_and_leave_fewer() -> None:
-    """That is the choice."""
-    found = played(policy=Policy(max_unavailable=Amount(2)))
-    assert (found.most_unavailable, found.lowest_serving) == (2, 3)
-    assert found.duration_range_s[1] < 60  # type: ignore[index]
+def test_updating_two_members_at_a_time_is_faster_but_reduces_capacity() -> None:
+    summary = simulate(policy=Policy(max_unavailable=Amount(2)))
+    assert (summary.most_unavailable, summary.lowest_serving) == (2, 3)
+    assert summary.duration_range_s[1] < 60  # type: ignore[index]
 
 
 @pytest.mark.parametrize(
     "fault", ["fails=crash", "fails=never-ready", "fails=sickens:3", "fails=crash@h3"]
 )
-def test_what_fails_comes_back_by_itself(fault: str) -> None:
-    """And never more than one is away."""
-    found = played(fault, policy=HASTY)
-    assert (found.results, found.has_stuck_run, found.most_unavailable) == (
+def test_failing_release_is_rolled_back_with_at_most_one_member_unavailable(fault: str) -> None:
+    summary = simulate(fault, policy=SHORT_DEADLINES)
+    assert (summary.results, summary.has_stuck_run, summary.most_unavailable) == (
         ["rolled back"],
         False,
         1,
@@ -80,21 +85,19 @@ def test_what_fails_comes_back_by_itself(fault: str) -> None:
 
 
 @pytest.mark.parametrize("fault", ["silent=h2", "dies=h2"])
-def test_who_is_not_heard_is_waited_for_and_named(fault: str) -> None:
-    """Unless the policy goes on without it."""
-    found = played(fault, policy=HASTY)
-    assert (found.has_stuck_run, found.results) == (True, ["does not end by itself"])
-    assert "h2 has been unreachable" in str(found.reason)
-    found = played(
-        fault, policy=replace(HASTY, absent=AbsentPolicy(60.0, Amount(20, percent=True)))
+def test_unreachable_member_blocks_the_rollout_unless_the_policy_skips_it(fault: str) -> None:
+    summary = simulate(fault, policy=SHORT_DEADLINES)
+    assert (summary.has_stuck_run, summary.results) == (True, ["does not end by itself"])
+    assert "h2 has been unreachable" in str(summary.reason)
+    summary = simulate(
+        fault, policy=replace(SHORT_DEADLINES, absent=AbsentPolicy(60.0, Amount(20, percent=True)))
     )
-    assert (found.has_stuck_run, found.results) == (False, ["done"])
+    assert (summary.has_stuck_run, summary.results) == (False, ["done"])
 
 
-def test_a_slow_member_is_slow_and_too_slow_is_a_failure() -> None:
-    """By its own deadline."""
-    assert played("slow=h1:20", policy=HASTY).results == ["done"]
-    assert played("slow=h1:60", policy=HASTY).results == ["rolled back"]
+def test_slow_member_fails_only_if_it_misses_the_deadline() -> None:
+    assert simulate("slow=h1:20", policy=SHORT_DEADLINES).results == ["done"]
+    assert simulate("slow=h1:60", policy=SHORT_DEADLINES).results == ["rolled back"]
 
 
 @pytest.mark.parametrize(
@@ -111,13 +114,12 @@ def test_a_slow_member_is_slow_and_too_slow_is_a_failure() -> None:
     ],
 )
 def test_an_unknown_fault_is_refused_with_an_example(text: str) -> None:
-    """Before anything is played."""
     with pytest.raises(FormatError, match="not a known fault") as caught:
         Injection.parse(text)
     assert "fails=crash" in str(caught.value.next)
 
 
-def test_a_fault_of_a_host_that_has_no_part_is_refused() -> None:
-    """A misspelt name would make a good rehearsal of nothing."""
+def test_fault_for_an_unknown_host_is_refused() -> None:
+    """Otherwise a misspelled host name would produce a misleading successful simulation."""
     with pytest.raises(FormatError, match="h9"):
-        played("dies=h9")
+        simulate("dies=h9")

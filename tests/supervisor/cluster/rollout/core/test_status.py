@@ -1,4 +1,4 @@
-"""What people are shown of a change: who holds it up, who serves, and what to type."""
+"""Tests for the rollout status shown to users: blocking hosts, reasons and suggested commands."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ from tests.support.rollouts.situations import CHANGE, DONE, PREPARED, report, vi
 KEY = MemberKey(bytes(32))
 
 
-def test_who_is_waited_for_holds_it_up_and_not_who_waits() -> None:
-    """A script may skip the one that is named."""
-    away = replace(DONE, serving=False)
-    stands = assess_rollout(CHANGE, view(away, PREPARED, PREPARED), 0.0)
+def test_blocking_host_is_the_unavailable_host_and_not_the_waiting_one() -> None:
+    """A script may skip the host that the status names."""
+    not_serving = replace(DONE, serving=False)
+    status = assess_rollout(CHANGE, view(not_serving, PREPARED, PREPARED), 0.0)
     assert (
-        stands.state,
-        stands.blocking_host,
-        "h2 is waiting: h1 is not serving" in stands.reason,
+        status.state,
+        status.blocking_host,
+        "h2 is waiting: h1 is not serving" in status.reason,
     ) == (
         "rolling",
         "h1",
@@ -41,9 +41,10 @@ def test_who_is_waited_for_holds_it_up_and_not_who_waits() -> None:
     )
 
 
-def test_of_a_dead_host_nobody_says_that_it_serves() -> None:
-    """It said so before it died; and what it had under an older change says nothing of this one."""
-    older = replace(report(RolloutStep.DONE, mark=RevisionId(1, b"one")), rollout_id="before")
+def test_serving_state_is_unknown_for_dead_hosts_and_stale_reports() -> None:
+    older = replace(
+        report(RolloutStep.DONE, revision_id=RevisionId(1, b"one")), rollout_id="before"
+    )
     first, second, third = build_member_rows(
         CHANGE, view(report(RolloutStep.SWITCHING), older, PREPARED, health={0: MemberHealth.DEAD})
     )
@@ -56,33 +57,33 @@ def test_of_a_dead_host_nobody_says_that_it_serves() -> None:
     assert (third.running_description, third.is_serving) == ("old", True)
 
 
-def test_a_way_back_says_why_and_which_host_has_not_answered_yet() -> None:
-    """As `deploy rollback` shows it when it returns at once."""
-    back = dataclasses.replace(CHANGE, mode=Mode.UNDO, command_reason="rollback by ann")
-    stands = assess_rollout(back, view(), 0.0)
-    assert (stands.state, stands.reason, stands.blocking_host) == (
+def test_rollback_status_shows_the_reason_and_the_unacknowledged_host() -> None:
+    """`deploy rollback` prints this status when it does not wait."""
+    rollback = dataclasses.replace(CHANGE, mode=Mode.UNDO, command_reason="rollback by ann")
+    status = assess_rollout(rollback, view(), 0.0)
+    assert (status.state, status.reason, status.blocking_host) == (
         "turning back",
         "rollback by ann; waiting for h1 to acknowledge",
         "h1",
     )
 
 
-def test_a_reason_that_several_hosts_have_stands_once() -> None:
+def test_hosts_with_the_same_failure_reason_are_grouped() -> None:
     reasons = ("no such table", "no space", "no such table")
     outcomes = tuple(
-        RolloutOutcome(seat.id, seat.name, RolloutStep.FAILED, why)
-        for seat, why in zip(CHANGE.roster, reasons, strict=True)
+        RolloutOutcome(entry.id, entry.name, RolloutStep.FAILED, reason)
+        for entry, reason in zip(CHANGE.roster, reasons, strict=True)
     )
-    stands = assess_rollout(
+    status = assess_rollout(
         dataclasses.replace(CHANGE, result=Result.ROLLED_BACK, outcomes=outcomes), view(), 0.0
     )
-    assert stands.reason == "h1, h3: no such table; h2: no space"
+    assert status.reason == "h1, h3: no such table; h2: no space"
 
 
-def test_a_freeze_names_who_said_it_and_the_command_that_ends_it() -> None:
-    """Of the group where that is held, else of the ring."""
+def test_freeze_description_names_its_author_and_the_unfreeze_command() -> None:
+    """The command differs for a group freeze and a ring-wide freeze."""
 
-    def shelf(key: str) -> dict[str, Record]:
+    def make_freeze_records(key: str) -> dict[str, Record]:
         body = freeze.Freeze(author="ann@h1", reason="a match").body()
         return {
             key: sign_record(
@@ -90,49 +91,51 @@ def test_a_freeze_names_who_said_it_and_the_command_that_ends_it() -> None:
             )
         }
 
-    held = freeze.describe_freeze(shelf(freeze.key_of(CHANGE.group)), CHANGE.group, 0.0)
-    assert held == (
+    description = freeze.describe_freeze(
+        make_freeze_records(freeze.key_of(CHANGE.group)), CHANGE.group, 0.0
+    )
+    assert description == (
         "web.default is frozen by ann@h1 (a match) until you run stead rollout unfreeze web.default"
     )
-    assert freeze.describe_freeze(shelf(freeze.RING_FREEZE_KEY), CHANGE.group, 0.0).endswith(
-        "until you run stead rollout unfreeze"
-    )
+    assert freeze.describe_freeze(
+        make_freeze_records(freeze.RING_FREEZE_KEY), CHANGE.group, 0.0
+    ).endswith("until you run stead rollout unfreeze")
 
 
-def test_a_change_that_no_member_takes_says_why() -> None:
-    """Also after it was written to the ring, whose records have room for few reasons."""
-    left = [
+def test_rollout_rejected_by_all_members_reports_the_reason() -> None:
+    """The reason must survive serialization, although a record has room for only a few reasons."""
+    outcomes = [
         RolloutOutcome(
-            seat.id,
-            seat.name,
+            entry.id,
+            entry.name,
             "left",
             "t/web/2 does not match t/web/1, which is loaded on this host",
         )
-        for seat in CHANGE.roster
+        for entry in CHANGE.roster
     ]
-    ended = CHANGE.with_result(Result.ABORTED, left)
-    sealed = sign_record(
+    ended = CHANGE.with_result(Result.ABORTED, outcomes)
+    record = sign_record(
         KEY,
         ring=bytes(8),
         record_key="group/web.default/change",
         version=RecordVersion(1, 0),
         body=ended.body(),
     )
-    stands = assess_rollout(read(sealed, CHANGE.group), view(), 0.0)
-    assert (stands.state, stands.reason) == (
+    status = assess_rollout(read(record, CHANGE.group), view(), 0.0)
+    assert (status.state, status.reason) == (
         "aborted",
         "h1: t/web/2 does not match t/web/1, which is loaded on this host",
     )
 
 
 @pytest.mark.parametrize(
-    ("reason", "proving", "expected"),
+    ("reason", "in_period", "expected"),
     [("any words", True, True), ("any words", False, False), ("health-check period", False, True)],
 )
 def test_event_reports_the_health_check_period_of_new_and_old_members(
-    reason: str, proving: bool, expected: bool
+    reason: str, in_period: bool, expected: bool
 ) -> None:
-    sent = replace(report(RolloutStep.SWITCHING), reason=reason, in_health_check_period=proving)
+    sent = replace(report(RolloutStep.SWITCHING), reason=reason, in_health_check_period=in_period)
     observed = view(MemberReport.parse(sent.body(), "report"), PREPARED, PREPARED)
     event = build_event(CHANGE, observed, assess_rollout(CHANGE, observed, 0.0))
     assert event == RolloutEvent(
@@ -146,13 +149,13 @@ def test_event_reports_the_health_check_period_of_new_and_old_members(
     )
 
 
-@pytest.mark.parametrize(("unheard_s", "can_skip"), [(1.0, False), (60.0, True)])
+@pytest.mark.parametrize(("unreachable_s", "can_skip"), [(1.0, False), (60.0, True)])
 def test_event_advises_skipping_only_a_host_that_stays_unreachable(
-    unheard_s: float, can_skip: bool
+    unreachable_s: float, can_skip: bool
 ) -> None:
     observed = dataclasses.replace(
         view(report(RolloutStep.SWITCHING), PREPARED, PREPARED),
-        unreachable_s={CHANGE.roster[0].id: unheard_s},
+        unreachable_s={CHANGE.roster[0].id: unreachable_s},
     )
     assert build_event(CHANGE, observed, assess_rollout(CHANGE, observed, 0.0)) == RolloutEvent(
         state="rolling", host="h1", can_skip=can_skip, updating={"h1": 1}, total=3

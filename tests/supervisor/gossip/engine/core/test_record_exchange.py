@@ -1,4 +1,4 @@
-"""What a member may tell of itself."""
+"""Tests for validating facts, the records that a member publishes about itself."""
 
 from __future__ import annotations
 
@@ -9,27 +9,27 @@ from steadlib.limits import RING_FACT_MAX, RING_FACTS
 from supervisor.gossip.engine.core.record_exchange import select_publishable_facts, validate_fact
 
 
-def test_what_others_would_not_take_is_left_out_and_said_and_the_rest_is_told() -> None:
-    """One name that is too long must not silence a host, let alone end its supervisor."""
+def test_invalid_facts_are_reported_and_valid_facts_are_published() -> None:
+    """One overlong name must not suppress a host's other facts or crash its supervisor."""
     facts = {
         "host": b"x",
         f"lease/{'g' * 200}.default/leader": b"x",
         "service/web.default": bytes(RING_FACT_MAX + 1),
         "service/db.default": b"y",
     }
-    taken, refused = select_publishable_facts(facts)
-    assert taken == {"host": b"x", "service/db.default": b"y"}
-    assert len(refused) == 2
+    publishable, errors = select_publishable_facts(facts)
+    assert publishable == {"host": b"x", "service/db.default": b"y"}
+    assert len(errors) == 2
 
 
-def test_of_too_many_facts_the_first_are_told() -> None:
+def test_facts_beyond_the_limit_are_dropped() -> None:
     facts = {f"service/s{number}.default": b"x" for number in range(RING_FACTS + 3)}
-    taken, refused = select_publishable_facts(facts)
-    assert list(taken) == list(facts)[:RING_FACTS]
-    assert refused[0].startswith("3 facts")
+    publishable, errors = select_publishable_facts(facts)
+    assert list(publishable) == list(facts)[:RING_FACTS]
+    assert errors[0].startswith("3 facts")
 
 
-def test_a_fact_has_a_name_and_a_size() -> None:
+def test_fact_name_and_size_are_limited() -> None:
     with pytest.raises(FormatError):
         validate_fact("service/" + "x" * 300, b"")
     with pytest.raises(LimitError):

@@ -1,4 +1,8 @@
-"""The join conversation: the host recognizes its ring, and a proof is bound to one conversation."""
+"""Tests for the handshake in which a new host requests the ring key from a member.
+
+The host verifies the ring's fingerprint. Both sides derive a binding, a value unique to the
+session, which prevents a join proof from being replayed.
+"""
 
 import pytest
 from nacl.public import PrivateKey
@@ -10,50 +14,52 @@ from supervisor.ring.admission.core import handshake
 
 RING = MemberKey(b"r" * 32)
 PROD = ring_id("prod")
-KNOWN = handshake.fingerprint(RING.public_key)
+FINGERPRINT = handshake.fingerprint(RING.public_key)
 
 
-def meet(*, ring=RING, expected=KNOWN, name="prod", purpose=handshake.RING_KEY_PURPOSE):
-    """The session of host and member."""
-    own = PrivateKey.generate()
-    host = handshake.parse_request(handshake.build_request(name, own), PROD)
-    answer, member = handshake.build_offer(ring, PROD, host, PrivateKey.generate())
-    return handshake.accept_offer(answer, name, own, expected, purpose), member
+def perform_handshake(
+    *, ring=RING, expected=FINGERPRINT, name="prod", purpose=handshake.RING_KEY_PURPOSE
+):
+    """Perform a handshake, and return the sessions of the new host and the member."""
+    host_key = PrivateKey.generate()
+    host = handshake.parse_request(handshake.build_request(name, host_key), PROD)
+    offer, member = handshake.build_offer(ring, PROD, host, PrivateKey.generate())
+    return handshake.accept_offer(offer, name, host_key, expected, purpose), member
 
 
 def test_both_sides_share_a_session():
-    host, member = meet()
+    host, member = perform_handshake()
     assert host.binding == member.binding
     assert member.open(host.seal("proof", {"a": b"1"})) == ("proof", {"a": b"1"})
     assert host.open(member.seal("key", "text")) == ("key", "text")
 
 
 def test_each_conversation_has_its_own_binding():
-    assert len({meet()[0].binding for _ in range(3)}) == 3
-    host, member = meet(purpose="something else")
+    assert len({perform_handshake()[0].binding for _ in range(3)}) == 3
+    host, member = perform_handshake(purpose="something else")
     assert host.binding != member.binding
 
 
-def test_a_member_of_another_ring_is_not_believed():
+def test_offer_from_another_ring_is_rejected():
     with pytest.raises(TrustError, match="fingerprint"):
-        meet(ring=MemberKey(b"x" * 32))
+        perform_handshake(ring=MemberKey(b"x" * 32))
 
 
-def test_an_offer_for_another_host_is_not_believed():
-    """Recorded from another conversation: the signature names the host's key."""
+def test_offer_for_another_host_is_rejected():
+    """The signature covers the host's key, so a recorded offer cannot be replayed."""
     other = handshake.parse_request(handshake.build_request("prod", PrivateKey.generate()), PROD)
-    answer, _ = handshake.build_offer(RING, PROD, other, PrivateKey.generate())
+    offer, _ = handshake.build_offer(RING, PROD, other, PrivateKey.generate())
     with pytest.raises(TrustError, match="signature"):
         handshake.accept_offer(
-            answer, "prod", PrivateKey.generate(), handshake.fingerprint(RING.public_key)
+            offer, "prod", PrivateKey.generate(), handshake.fingerprint(RING.public_key)
         )
 
 
-def test_a_first_message_is_recognized():
+def test_request_starts_with_the_magic_bytes():
     assert handshake.build_request("prod", PrivateKey.generate()).startswith(b"SJ\x01")
 
 
-def test_a_first_message_to_another_ring_is_none():
+def test_request_for_another_ring_or_protocol_is_ignored():
     assert (
         handshake.parse_request(handshake.build_request("test", PrivateKey.generate()), PROD)
         is None
@@ -61,13 +67,14 @@ def test_a_first_message_to_another_ring_is_none():
     assert handshake.parse_request(b"SR\x01" + bytes(40), PROD) is None
 
 
-def test_a_key_that_makes_a_known_secret_is_refused():
+def test_low_order_public_key_is_refused():
+    """An all-zero key would make the shared secret predictable."""
     with pytest.raises(TrustError, match="not valid"):
         handshake.build_offer(RING, PROD, bytes(32), PrivateKey.generate())
 
 
 def test_an_altered_message_is_refused():
-    host, member = meet()
+    host, member = perform_handshake()
     sealed = bytearray(host.seal("proof", {}))
     sealed[-1] ^= 1
     for data in (bytes(sealed), b"", b"x" * 10):

@@ -1,4 +1,4 @@
-"""Which hosts the join rules admit, and what is wrong with a file of rules."""
+"""Tests for parsing and matching join rules, which admit hosts to a ring by their AWS identity."""
 
 import pytest
 
@@ -26,7 +26,7 @@ HOST = HostIdentity(
 )
 
 
-def rule(**values):
+def make_rule(**values):
     return HostRule(**{"line": 1, "account": ACCOUNT} | values)
 
 
@@ -47,8 +47,8 @@ def rule(**values):
         ({"tags": {"ring": "prod"}}, "the rule specifies no role, so it does not apply to aws-sts"),
     ],
 )
-def test_a_rule_matches_in_all_that_it_names(values, reason):
-    assert explain_mismatch(rule(**values), HOST) == reason
+def test_rule_matches_only_if_all_its_conditions_match(values, reason):
+    assert explain_mismatch(make_rule(**values), HOST) == reason
 
 
 def test_an_identity_document_proves_no_role():
@@ -56,29 +56,29 @@ def test_an_identity_document_proves_no_role():
         proof=ProofKind.DOCUMENT, account=ACCOUNT, instance_id="i-1", tags={"ring": "prod"}
     )
     assert (
-        explain_mismatch(rule(role="*"), document)
+        explain_mismatch(make_rule(role="*"), document)
         == "the rule specifies a role, so it does not apply to aws-instance"
     )
-    assert explain_mismatch(rule(tags={"ring": "prod"}), document) == ""
+    assert explain_mismatch(make_rule(tags={"ring": "prod"}), document) == ""
 
 
 def test_tags_are_needed_only_for_rules_that_could_match():
-    unread = HostIdentity(
+    host_without_tags = HostIdentity(
         proof=ProofKind.STS, account=ACCOUNT, role="stead-host", instance_id="i-1"
     )
-    rules = [rule(role="db"), rule(role="*", tags={"ring": "prod"})]
-    assert find_candidate_rules(rules, unread) == rules[1:]
+    rules = [make_rule(role="db"), make_rule(role="*", tags={"ring": "prod"})]
+    assert find_candidate_rules(rules, host_without_tags) == rules[1:]
     assert rules[1].needs_tags
     with pytest.raises(
         DeniedError, match="line 1: the role is stead-host, not db; line 1: the tag ring is unknown"
     ):
-        require_matching_rule(rules, unread)
+        require_matching_rule(rules, host_without_tags)
     with pytest.raises(DeniedError, match="matches no join rule"):
-        find_candidate_rules([], unread)
+        find_candidate_rules([], host_without_tags)
     assert require_matching_rule(rules, HOST) == rules[1]
 
 
-def test_a_file():
+def test_rules_file_is_parsed():
     text = f"""# comment
 [[host]]
 account = "{ACCOUNT}"
@@ -102,7 +102,7 @@ lookup-role = "arn:aws:iam::{ACCOUNT}:role/stead/lookup"
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("[[host]]\nrolle = 'a'", "line 2: unknown key rolle; did you mean role?"),
         ("\n[[hosts]]", "line 2: unknown key hosts; did you mean host?"),
@@ -131,15 +131,15 @@ lookup-role = "arn:aws:iam::{ACCOUNT}:role/stead/lookup"
         ("certificates = 1", "line 1: certificates is not a table"),
     ],
 )
-def test_a_mistake_is_named_with_its_line(text, words):
+def test_parse_error_includes_the_line_number(text, message):
     with pytest.raises(FormatError) as caught:
         read_rules(text, subject="rules.toml")
-    assert words in str(caught.value)
+    assert message in str(caught.value)
     assert str(caught.value).startswith("rules.toml: ")
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         (
             f"role = 'arn:aws:iam::{ACCOUNT}:role/stead/stead-host'",
@@ -160,21 +160,21 @@ def test_a_mistake_is_named_with_its_line(text, words):
         ),
     ],
 )
-def test_what_can_match_no_host_is_refused_in_a_new_file(text, words):
-    """A stored file keeps its other rules."""
+def test_unmatchable_rule_is_rejected_only_in_a_new_file(text, message):
+    """A file that is already stored must still load, so that its other rules keep working."""
     text = f"[[host]]\naccount = '{ACCOUNT}'\n{text}"
-    with pytest.raises(FormatError, match=words):
+    with pytest.raises(FormatError, match=message):
         read_rules(text, is_new=True)
     assert len(read_rules(text).hosts) == 1
 
 
-def test_limits():
+def test_rule_count_and_file_size_are_limited():
     with pytest.raises(LimitError):
         read_rules(f"[[host]]\naccount = '{ACCOUNT}'\nrole = 'a'\n" * 101)
     with pytest.raises(LimitError):
         read_rules("#" * 70_000)
 
 
-def test_many_stars_are_matched_quickly():
+def test_pattern_with_many_wildcards_is_matched_quickly():
     host = HostIdentity(proof=ProofKind.STS, account=ACCOUNT, role="-" * 64)
-    assert explain_mismatch(rule(role="*-" * 12 + "x"), host).startswith("the role is")
+    assert explain_mismatch(make_rule(role="*-" * 12 + "x"), host).startswith("the role is")

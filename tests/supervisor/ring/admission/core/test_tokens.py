@@ -1,4 +1,7 @@
-"""Join tokens: what is stored, and how often a token admits."""
+"""Tests for join tokens, which admit a limited number of new hosts to a ring.
+
+The replicated join document stores each token's ID, expiry time and uses, but not its secret.
+"""
 
 import pytest
 
@@ -7,43 +10,46 @@ from supervisor.ring.admission.core import tokens
 from supervisor.ring.admission.core.tokens import JoinDocument, JoinToken, TokenEntry
 
 TOKEN = JoinToken("prod", "0" * 32, b"s" * 16)
-NAMED = TOKEN.signing_key.id
+TOKEN_ID = TOKEN.signing_key.id
 A, B = b"a" * 16, b"b" * 16
 
 
-def document(**more):
+def make_document(**fields):
     return tokens.add_token(
-        JoinDocument(b"k" * 32), NAMED, TokenEntry(**{"expires_at": 100, "max_uses": 1, **more}), 0
+        JoinDocument(b"k" * 32),
+        TOKEN_ID,
+        TokenEntry(**{"expires_at": 100, "max_uses": 1, **fields}),
+        0,
     )
 
 
-def test_a_token_is_one_word_and_comes_back():
+def test_token_text_round_trips_and_errors_hide_the_secret():
     text = TOKEN.text()
     assert JoinToken.parse(f"{text}\n", thing="file") == TOKEN
     assert text.split() == [text]
     assert b"s" * 16 not in repr(TOKEN).encode()
-    for wrong in ("", text[:-1], text.upper(), f"{text}0"):
+    for invalid in ("", text[:-1], text.upper(), f"{text}0"):
         with pytest.raises(FormatError) as caught:
-            JoinToken.parse(wrong, thing="file")
+            JoinToken.parse(invalid, thing="file")
         assert TOKEN.secret.hex() not in str(caught.value)
 
 
-def test_a_proof_is_bound_to_its_conversation():
+def test_proof_is_valid_only_for_its_session():
     proof = TOKEN.prove(b"1" * 32)
-    assert tokens.verify_proof(proof, b"1" * 32) == NAMED
-    for wrong, binding in (
+    assert tokens.verify_proof(proof, b"1" * 32) == TOKEN_ID
+    for invalid, binding in (
         (proof, b"2" * 32),
         ({}, b"1" * 32),
         (proof | {"token": 1}, b"1" * 32),
         (proof | {"signature": b""}, b"1" * 32),
     ):
         with pytest.raises(DeniedError):
-            tokens.verify_proof(wrong, binding)
+            tokens.verify_proof(invalid, binding)
 
 
-def test_the_document_does_not_contain_what_is_needed_to_use_a_token():
-    body = tokens.encode_document(document())
-    assert tokens.decode_document(body) == document()
+def test_document_contains_no_token_secrets():
+    body = tokens.encode_document(make_document())
+    assert tokens.decode_document(body) == make_document()
     for secret in (
         TOKEN.secret,
         TOKEN.secret.hex().encode(),
@@ -54,51 +60,53 @@ def test_the_document_does_not_contain_what_is_needed_to_use_a_token():
 
 
 def test_a_token_admits_as_many_hosts_as_it_has_uses():
-    once = tokens.record_use(document(), NAMED, A, 0)
-    assert tokens.record_use(once, NAMED, A, 1) is once, (
-        "the answer was lost: the same host asks again"
+    once = tokens.record_use(make_document(), TOKEN_ID, A, 0)
+    assert tokens.record_use(once, TOKEN_ID, A, 1) is once, (
+        "a retry by the same host does not count as another use"
     )
     with pytest.raises(DeniedError, match="was used 1 of 1 times"):
-        tokens.record_use(once, NAMED, B, 1)
-    twice = tokens.record_use(tokens.record_use(document(max_uses=2), NAMED, A, 0), NAMED, B, 0)
-    assert twice.tokens[NAMED].admitted_hosts == (A, B)
+        tokens.record_use(once, TOKEN_ID, B, 1)
+    twice = tokens.record_use(
+        tokens.record_use(make_document(max_uses=2), TOKEN_ID, A, 0), TOKEN_ID, B, 0
+    )
+    assert twice.tokens[TOKEN_ID].admitted_hosts == (A, B)
 
 
-def test_a_token_ends():
-    spent = tokens.record_use(document(), NAMED, A, 99)
+def test_token_expires():
+    spent = tokens.record_use(make_document(), TOKEN_ID, A, 99)
     for host in (A, B):
         with pytest.raises(DeniedError, match="expired"):
-            tokens.record_use(spent, NAMED, host, 100)
+            tokens.record_use(spent, TOKEN_ID, host, 100)
     assert spent.has_unexpired_token(99)
     assert not spent.has_unexpired_token(100)
     assert list(tokens.add_token(spent, A, TokenEntry(200, 1), 100).tokens) == [A], (
-        "expired ones are dropped"
+        "expired tokens are dropped"
     )
 
 
 def test_a_revoked_token_is_not_known():
-    both = tokens.add_token(document(), A, TokenEntry(100, 1), 0)
-    left = tokens.revoke(both, [tokens.find_token_id(both, NAMED.hex()[:6])])
-    assert list(left.tokens) == [A], "others stay"
+    both = tokens.add_token(make_document(), A, TokenEntry(100, 1), 0)
+    remaining = tokens.revoke(both, [tokens.find_token_id(both, TOKEN_ID.hex()[:6])])
+    assert list(remaining.tokens) == [A], "other tokens are kept"
     with pytest.raises(DeniedError, match="is unknown"):
-        tokens.record_use(left, NAMED, A, 0)
+        tokens.record_use(remaining, TOKEN_ID, A, 0)
     with pytest.raises(NotFoundError):
-        tokens.find_token_id(left, NAMED.hex())
+        tokens.find_token_id(remaining, TOKEN_ID.hex())
     with pytest.raises(NotFoundError):
-        tokens.find_token_id(document(), "")
-    near = NAMED[:8] + bytes(8)
+        tokens.find_token_id(make_document(), "")
+    similar_id = TOKEN_ID[:8] + bytes(8)
     with pytest.raises(ConflictError):
         tokens.find_token_id(
-            tokens.add_token(document(), near, TokenEntry(100, 1), 0), NAMED.hex()[:8]
+            tokens.add_token(make_document(), similar_id, TokenEntry(100, 1), 0), TOKEN_ID.hex()[:8]
         )
 
 
-def test_limits():
+def test_token_count_use_count_and_document_size_are_limited():
     full = JoinDocument(b"k" * 32, {n.to_bytes(16, "big"): TokenEntry(100, 1) for n in range(500)})
     with pytest.raises(LimitError):
-        tokens.add_token(full, NAMED, TokenEntry(100, 1), 0)
+        tokens.add_token(full, TOKEN_ID, TokenEntry(100, 1), 0)
     with pytest.raises(LimitError):
-        tokens.add_token(document(), A, TokenEntry(100, 1001), 0)
+        tokens.add_token(make_document(), A, TokenEntry(100, 1001), 0)
     used = tuple(n.to_bytes(16, "big") for n in range(1000))
     with pytest.raises(LimitError):
         tokens.encode_document(
@@ -117,26 +125,31 @@ def test_limits():
         tokens.encode({"seed": b"1" * 32, "tokens": {b"a": 1}}),
     ],
 )
-def test_a_body_that_is_none(body):
+def test_malformed_document_is_rejected(body):
     with pytest.raises(FormatError):
         tokens.decode_document(body)
 
 
 def test_an_instance_is_admitted_once():
-    """Without a token: the first use makes the entry."""
-    once = tokens.record_single_use(document(), A, B, 50, "i-1", 0)
+    """An EC2 instance joins without a token, so its first use creates the entry."""
+    once = tokens.record_single_use(make_document(), A, B, 50, "i-1", 0)
     assert tokens.record_single_use(once, A, B, 50, "i-1", 1) is once
     with pytest.raises(DeniedError, match="was used"):
-        tokens.record_single_use(once, A, NAMED, 50, "i-1", 1)
+        tokens.record_single_use(once, A, TOKEN_ID, 50, "i-1", 1)
 
 
-def test_a_used_identity_document_stays_used():
-    """Whoever has a copy would get in after a revocation."""
-    used = tokens.record_single_use(document(), A, b"h" * 16, 100, "i-1", 0)
-    for left in (tokens.revoke(used, [A, NAMED]), tokens.revoke_all(used, b"n" * 32)):
-        assert list(left.tokens) == [A]
+def test_used_identity_document_stays_used_after_revocation():
+    """Otherwise anyone with a copy of the document could join after a revocation."""
+    used = tokens.record_single_use(make_document(), A, b"h" * 16, 100, "i-1", 0)
+    for remaining in (tokens.revoke(used, [A, TOKEN_ID]), tokens.revoke_all(used, b"n" * 32)):
+        assert list(remaining.tokens) == [A]
         with pytest.raises(DeniedError):
             tokens.record_single_use(
-                tokens.decode_document(tokens.encode_document(left)), A, b"o" * 16, 100, "i-1", 1
+                tokens.decode_document(tokens.encode_document(remaining)),
+                A,
+                b"o" * 16,
+                100,
+                "i-1",
+                1,
             )
-    assert left.seed == b"n" * 32
+    assert remaining.seed == b"n" * 32
