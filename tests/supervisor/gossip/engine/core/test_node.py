@@ -1012,7 +1012,7 @@ def test_removal_with_a_huge_generation_does_not_ban_a_member_forever() -> None:
     victim.peers = {author.address}
     body = encode({"generation": 1 << 62, "by": author.id, "why": "a lie"})
     record = author.node.draft(departed_key(victim.id), body, expect=None, now=author.clock())
-    author.act("adopt", record, author.node.adopt(record, author.clock()))
+    author.execute_effects("adopt", record, author.node.adopt(record, author.clock()))
     ring.periods(5)
     assert victim.node.own_announcement.departing is False
     for _ in range(MISSED_RESTARTS_MAX + 1):
