@@ -1,1 +1,1 @@
-"""Tests; packages at every level so that no test folder shadows a real one."""
+"""Supervisor tests. Every directory is a package so that it cannot shadow a source package."""

@@ -1,4 +1,8 @@
-"""`stead apply` and `stead export`."""
+"""Tests for `stead apply` and `stead export`, which manage a host's services as a TOML file.
+
+Exit codes: 3 is invalid input, 7 is unavailable, 11 is a failed service, and 12 means that a dry
+run found differences.
+"""
 
 from __future__ import annotations
 
@@ -16,11 +20,11 @@ WEB, WEB_2, OTHER = (
     "t/web/1.1/20260102000000",
     "t/other/1.0/20260101000000",
 )
-FREE = {key: dict[str, object]() for key in ("crash", "stubborn", "python")}
+UNCONSTRAINED = {key: dict[str, object]() for key in ("crash", "stubborn", "python")}
 SCHEMA = json.dumps(
     {
         "properties": {
-            **FREE,
+            **UNCONSTRAINED,
             "word": {"type": "string", "maxLength": 9},
             "password": {"type": "string", "secret": True},
         }
@@ -48,34 +52,38 @@ def root(tmp_path: Path) -> Root:
     return root
 
 
-def test_a_host_becomes_what_a_file_says_and_stays_so(root: Root, tmp_path: Path) -> None:
-    """Plan, apply, apply again, export, apply the export; the process is the same throughout."""
+def test_apply_converges_host_and_is_idempotent(root: Root, tmp_path: Path) -> None:
+    """The service keeps its process through a second apply and an export round trip."""
     file = tmp_path / "host.toml"
     file.write_text(DOCUMENT)
     with simulated(root) as host:
         host.load("t/other")
-        dry = host.stead("apply", str(file), "--dry-run")
-        assert dry.returncode == 12, dry.stderr
-        assert dry.stdout.splitlines()[0] == "~ configure web.default: no configuration is applied"
-        assert [line for line in dry.stdout.splitlines() if line.startswith("+")] == [
+        dry_run = host.stead("apply", str(file), "--dry-run")
+        assert dry_run.returncode == 12, dry_run.stderr
+        assert (
+            dry_run.stdout.splitlines()[0] == "~ configure web.default: no configuration is applied"
+        )
+        assert [line for line in dry_run.stdout.splitlines() if line.startswith("+")] == [
             "+ load web: is not loaded",
             "+ load web-b: is not loaded",
         ]
-        assert "other is not in the file: unchanged" in dry.stderr
-        assert [row["service"] for row in host.ask("status")] == ["other"], "nothing was changed"
-        done = host.stead("apply", str(file), "--wait", "30")
-        assert done.returncode == 0, done.stderr
-        assert "hunter2" not in done.stdout + done.stderr + dry.stdout
+        assert "other is not in the file: unchanged" in dry_run.stderr
+        assert [row["service"] for row in host.ask("status")] == ["other"], (
+            "a dry run must not load"
+        )
+        result = host.stead("apply", str(file), "--wait", "30")
+        assert result.returncode == 0, result.stderr
+        assert "hunter2" not in result.stdout + result.stderr + dry_run.stdout
         assert {row["service"]: row["state"] for row in host.ask("status")} == {
             "other": "ready",
             "web": "ready",
             "web-b": "ready",
         }
-        assert host.notes("web") == ["start filed"], "the first start had its configuration"
+        assert host.notes("web") == ["start filed"], "the first start must be configured"
         pid = host.row("web")["pid"]
         lay_package(root, WEB_2)
-        again = host.stead("apply", str(file), "--wait", "30", "--json")
-        assert (again.returncode, json.loads(again.stdout)["steps"]) == (0, [])
+        second_apply = host.stead("apply", str(file), "--wait", "30", "--json")
+        assert (second_apply.returncode, json.loads(second_apply.stdout)["steps"]) == (0, [])
         exported = host.stead("export")
         assert "hunter2" not in exported.stdout
         assert "omitted secrets" in exported.stderr
@@ -101,18 +109,17 @@ def test_a_host_becomes_what_a_file_says_and_stays_so(root: Root, tmp_path: Path
         )
         assert pruned.returncode == 0, pruned.stderr
         host.until(
-            "they are gone", lambda: [row["service"] for row in host.ask("status")] == ["web"]
+            "the other services are unloaded",
+            lambda: [row["service"] for row in host.ask("status")] == ["web"],
         )
         host.until_state("web", "down")
 
 
-def test_what_is_wrong_is_found_before_anything_is_changed(root: Root, tmp_path: Path) -> None:
-    """A typing error in one service, or a value that the schema refuses, leaves the others
-    untouched too.
-    """
+def test_file_is_validated_before_anything_is_changed(root: Root, tmp_path: Path) -> None:
+    """An error in one service or configuration leaves the valid services untouched too."""
     file = tmp_path / "host.toml"
     with simulated(root) as host:
-        for more, code, said in [
+        for invalid_section, code, message in [
             (
                 '[service.other]\nident = "t/other"\nbinds = ["db:pg.default"]\n',
                 3,
@@ -125,9 +132,9 @@ def test_what_is_wrong_is_found_before_anything_is_changed(root: Root, tmp_path:
                 "127.0.0.1",
             ),
         ]:
-            file.write_text(f'[service.web]\nident = "t/web"\n{more}')
-            done = host.stead("apply", str(file))
-            assert (done.returncode, said in done.stderr) == (code, True), done.stderr
+            file.write_text(f'[service.web]\nident = "t/web"\n{invalid_section}')
+            result = host.stead("apply", str(file))
+            assert (result.returncode, message in result.stderr) == (code, True), result.stderr
             assert host.ask("status") == []
             assert host.ask("present")["config"] == {}
         missing = host.stead("apply", str(file), "--dry-run")
@@ -136,26 +143,26 @@ def test_what_is_wrong_is_found_before_anything_is_changed(root: Root, tmp_path:
         )
 
 
-def test_the_first_configuration_of_a_loaded_service_is_shown_but_for_its_secrets(
+def test_dry_run_of_first_configuration_hides_secrets(
     root: Root,
 ) -> None:
-    """What is secret is known from the package, also before anything is applied."""
+    """The package's schema identifies secrets even before any configuration has been applied."""
     with simulated(root) as host:
         host.load("t/web")
         text = (
             '[service.web]\nident = "t/web"\n[config."web.default"]\nword = "new"\n'
             'password = "hunter2"\n'
         )
-        shown = host.stead("apply", "-", "--dry-run", stdin=text).stdout
-        assert "new" in shown
-        assert "hunter2" not in shown
+        output = host.stead("apply", "-", "--dry-run", stdin=text).stdout
+        assert "new" in output
+        assert "hunter2" not in output
 
 
-def test_a_service_that_does_not_become_ready_is_waited_for_and_told(root: Root) -> None:
-    """11, as from `svc load`; what was applied stays applied."""
+def test_apply_fails_if_service_does_not_become_ready(root: Root) -> None:
+    """The exit code matches that of `svc load`, and the applied changes are kept."""
     with simulated(root) as host:
         text = '[service.web]\nident = "t/web"\n[config."web.default"]\ncrash = true\n'
         assert host.stead("apply", "-", "--wait", "30", stdin=text).returncode == 11
-        done = host.stead("apply", "-", "--wait", "30", stdin=text.replace("true", "false"))
-        assert done.returncode == 0, done.stderr
+        result = host.stead("apply", "-", "--wait", "30", stdin=text.replace("true", "false"))
+        assert result.returncode == 0, result.stderr
         assert host.row("web")["state"] == "ready"

@@ -1,5 +1,6 @@
-"""`stead export --output` and `stead apply`: an empty host gets all that the lost one had, but for
-its data.
+"""Tests for restoring a lost host with `stead export --output` and `stead apply`.
+
+The export contains everything except the services' data.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ OLD, NEW, JOB = (
 BINARY = bytes(range(256))
 
 
-def lay(root: Root, *idents: str) -> None:
-    """Packages, as a depot would deliver them."""
+def install_releases(root: Root, *idents: str) -> None:
+    """Install the given releases of the sample service, with a `password` setting."""
     files = {
         "default.toml": DEFAULT + 'password = ""\n',
         "config/service.json": config(', "password": {{toJson cfg.password}}'),
@@ -34,32 +35,38 @@ def lay(root: Root, *idents: str) -> None:
 
 
 def run(root: Root, *arguments: str, stdin: str = "", code: int = 0) -> str:
-    done = stead(root, *arguments, stdin=stdin)
-    assert done.returncode == code, f"{arguments}: {done.stderr}"
-    return done.stdout + done.stderr
+    """Run a `stead` command, check its exit code, and return stdout and stderr."""
+    result = stead(root, *arguments, stdin=stdin)
+    assert result.returncode == code, f"{arguments}: {result.stderr}"
+    return result.stdout + result.stderr
 
 
-def test_an_empty_host_gets_all_that_the_lost_one_had(tmp_path: Path) -> None:
-    """Services on their releases, configuration, passwords, files, jobs, user.toml, keys and
-    operators. A second apply changes nothing.
+def test_export_restores_lost_host_on_empty_root(tmp_path: Path) -> None:
+    """Releases, configuration, secrets, files, jobs, user.toml, keys and tokens are restored.
+
+    A second apply changes nothing.
     """
-    lost, new, file = Root(tmp_path / "lost"), Root(tmp_path / "new"), tmp_path / "host.toml"
-    lay(lost, OLD, JOB)
-    run(lost, "ring", "key", "generate", "fleet")
-    own = lost.user_config("web-b")
-    own.parent.mkdir(parents=True)
-    own.write_text('# of this host\nword = "mine"\n')
+    old_root, new_root, file = (
+        Root(tmp_path / "lost"),
+        Root(tmp_path / "new"),
+        tmp_path / "host.toml",
+    )
+    install_releases(old_root, OLD, JOB)
+    run(old_root, "ring", "key", "generate", "fleet")
+    user_config = old_root.user_config("web-b")
+    user_config.parent.mkdir(parents=True)
+    user_config.write_text('# of this host\nword = "mine"\n')
     (tmp_path / "photo.png").write_bytes(BINARY)
-    ring = (
+    ring_options = (
         "--ring=fleet",
         "--hostname=lost",
         "--listen-gossip=127.0.0.1:0",
         "--sys-ip-address=127.0.0.1",
         "--no-mdns",
     )
-    with supervised(lost, *ring) as host:
+    with supervised(old_root, *ring_options) as host:
         run(
-            lost,
+            old_root,
             "config",
             "apply",
             "--secret",
@@ -69,14 +76,14 @@ def test_an_empty_host_gets_all_that_the_lost_one_had(tmp_path: Path) -> None:
             "lost",
             stdin="hunter2",
         )
-        run(lost, "config", "apply", "later.default", stdin='word = "before its service"\n')
-        run(lost, "file", "upload", "web.default", str(tmp_path / "photo.png"))
-        run(lost, "sup", "token", "create", "--name", "ann", "--role", "operate")
-        run(lost, "deploy", "freeze", "-m", "audit")
-        run(lost, "svc", "load", "t/web", "--wait", "30")
-        lay(lost, NEW)
+        run(old_root, "config", "apply", "later.default", stdin='word = "before its service"\n')
+        run(old_root, "file", "upload", "web.default", str(tmp_path / "photo.png"))
+        run(old_root, "sup", "token", "create", "--name", "ann", "--role", "operate")
+        run(old_root, "deploy", "freeze", "-m", "audit")
+        run(old_root, "svc", "load", "t/web", "--wait", "30")
+        install_releases(old_root, NEW)
         run(
-            lost,
+            old_root,
             "svc",
             "load",
             "t/web",
@@ -89,29 +96,29 @@ def test_an_empty_host_gets_all_that_the_lost_one_had(tmp_path: Path) -> None:
             "--wait",
             "30",
         )
-        run(lost, "svc", "load", "t/report", "--cron", "0 3 * * *", "--time-zone", "UTC")
-        plain = run(lost, "export")
-        assert "hunter2" not in plain
-        for said in (
+        run(old_root, "svc", "load", "t/report", "--cron", "0 3 * * *", "--time-zone", "UTC")
+        redacted_export = run(old_root, "export")
+        assert "hunter2" not in redacted_export
+        for omitted in (
             "secret: web.default/password",
             "file: web.default/photo.png",
             "user.toml: web-b",
             "key: fleet-",
             "ring/operators",
         ):
-            assert said in plain, plain
-        run(lost, "export", "--output", str(file))
+            assert omitted in redacted_export, redacted_export
+        run(old_root, "export", "--output", str(file))
         assert file.stat().st_mode & 0o777 == 0o600
         tokens = host.ask("sup token list")
-        again = run(lost, "apply", str(file), "--dry-run")
-        assert "nothing to do" in again, again
-    lay(new, OLD, NEW, JOB)
-    without = run(new, "apply", str(file), "--yes", code=7)
-    assert "+ restore key fleet-" in without
-    assert "stead sup run --ring fleet" in without
-    with supervised(new, *ring) as host:
-        done = run(new, "apply", str(file), "--yes", "--wait", "60")
-        assert "hunter2" not in done
+        dry_run = run(old_root, "apply", str(file), "--dry-run")
+        assert "nothing to do" in dry_run, dry_run
+    install_releases(new_root, OLD, NEW, JOB)
+    without_supervisor = run(new_root, "apply", str(file), "--yes", code=7)
+    assert "+ restore key fleet-" in without_supervisor
+    assert "stead sup run --ring fleet" in without_supervisor
+    with supervised(new_root, *ring_options) as host:
+        output = run(new_root, "apply", str(file), "--yes", "--wait", "60")
+        assert "hunter2" not in output
         rows = {row["service"]: row for row in host.ask("status")}
         assert {name: (row["state"], row["release"]) for name, row in rows.items()} == {
             "web": ("ready", OLD),
@@ -119,13 +126,13 @@ def test_an_empty_host_gets_all_that_the_lost_one_had(tmp_path: Path) -> None:
             "report": ("scheduled", None),
         }
         assert (
-            json.loads((new.service("web") / "config/service.json").read_text())["password"]
+            json.loads((new_root.service("web") / "config/service.json").read_text())["password"]
             == "hunter2"
         )
-        assert (new.service("web") / "files/photo.png").read_bytes() == BINARY
+        assert (new_root.service("web") / "files/photo.png").read_bytes() == BINARY
         assert host.notes("web-b") == ["start mine"]
-        assert new.user_config("web-b").read_text() == own.read_text()
+        assert new_root.user_config("web-b").read_text() == user_config.read_text()
         assert host.ask("sup token list") == tokens
         assert "audit" in json.dumps(host.ask("deploy status"))
         assert "before its service" in host.ask("present")["config"]["later.default"]["text"]
-        assert "nothing to do" in run(new, "apply", str(file), "--dry-run")
+        assert "nothing to do" in run(new_root, "apply", str(file), "--dry-run")

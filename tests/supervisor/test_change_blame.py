@@ -1,4 +1,11 @@
-"""A change is neither blamed for other faults nor confused with concurrent commands."""
+"""Tests that a change is not rolled back for unrelated faults or confused with concurrent commands.
+
+`fleet` is a simulated cluster. Its sample service fails on the value "wrong" and is delayed by
+"slow". A secret's readers are the hosts that can decrypt it, and its fallback is the previous value
+that a rollback restores. Hosts take turns to restart so that the group stays available.
+
+Exit codes: 6 is a conflict, 7 is a timeout, and 11 is a failed service.
+"""
 
 import asyncio
 import json
@@ -38,6 +45,8 @@ def fleet(tmp_path, monkeypatch):
 
 
 def send_later(host, delay_s, command, **fields):
+    """Schedule a command to reach the host after `delay_s` seconds."""
+
     async def send():
         await asyncio.sleep(delay_s)
         await table.dispatch_request(host.inside, {"command": command, **fields}, lambda _: None)
@@ -53,7 +62,7 @@ def list_files(host):
     return [row["name"] for row in host.ask("file list", group=GROUP)["rows"]]
 
 
-def test_a_member_that_was_stopped_does_not_undo_a_confirmed_rotation(fleet):
+def test_failure_of_previously_stopped_member_does_not_undo_secret_rotation(fleet):
     a, b, _ = start_group(fleet, 3)
     b.ask("stop", name="web")
     assert set_secret(a, "second").returncode == 0
@@ -63,7 +72,7 @@ def test_a_member_that_was_stopped_does_not_undo_a_confirmed_rotation(fleet):
     assert read_secret(a) == "second"
 
 
-def test_a_secret_that_blocks_a_start_fails_and_its_repair_is_awaited(fleet):
+def test_invalid_secret_fails_and_valid_replacement_waits_for_recovery(fleet):
     (host,) = start_group(fleet, 1)
     # The default is invalid too, so that the start cannot fall back to it.
     schema = {
@@ -92,33 +101,33 @@ def test_a_member_that_waits_for_a_bind_receives_a_secret_later(fleet):
     assert set_secret(host, "second", "--wait", "5").returncode == 0
 
 
-@pytest.mark.parametrize("way", ["for", "add", "rule"])
-def test_a_failing_secret_takes_no_access_from_a_new_reader(fleet, way):
+@pytest.mark.parametrize("grant_method", ["for", "add", "rule"])
+def test_secret_rollback_never_revokes_access_of_new_reader(fleet, grant_method):
     (a,) = start_group(fleet, 1, "none")
-    if way == "rule":
+    if grant_method == "rule":
         a.ask("config secret-readers", group=GROUP, rules=SECRET_RULES)
     b = fleet.add_host(load=False)
     fleet.wait(5)
     a.does("web", "init", Program(code=1, after_s=25), Program())
-    set_secret(a, "second", "--no-wait", "--for", "h1,h2" if way == "for" else "h1")
-    if way == "add":
+    set_secret(a, "second", "--no-wait", "--for", "h1,h2" if grant_method == "for" else "h1")
+    if grant_method == "add":
         a.ask("config secret-readers", group=GROUP, add=["h2"])
     b.does("web", "run", fails(1))
     b.load("t/web", wait_s=0)
     fleet.wait(20)
     assert read_secret(b) == "second"
     fleet.wait(70)
-    assert read_secret(a) == read_secret(b) == ("initial" if way == "rule" else "second")
+    assert read_secret(a) == read_secret(b) == ("initial" if grant_method == "rule" else "second")
 
 
-def test_a_value_that_failed_is_no_fallback(fleet):
+def test_failed_secret_is_not_kept_as_fallback(fleet):
     (host,) = start_group(fleet, 1)
     assert set_secret(host, "wrong", "--revoke-old").returncode == 11
     assert set_secret(host, "third").returncode == 0
     assert get_fallback(host) is None
 
 
-def test_a_value_that_a_removed_reader_knows_is_no_fallback(fleet):
+def test_secret_known_to_removed_reader_is_not_kept_as_fallback(fleet):
     a, b = start_group(fleet)
     b.ask("unload", name="web")
     a.ask("config secret-readers", group=GROUP, remove=["h2"])
@@ -129,7 +138,7 @@ def test_a_value_that_a_removed_reader_knows_is_no_fallback(fleet):
 
 
 @pytest.mark.parametrize("is_locked", [False, True])
-def test_a_revocation_outlasts_a_concurrent_rollback(fleet, tmp_path, monkeypatch, is_locked):
+def test_revocation_wins_over_concurrent_rollback(fleet, tmp_path, monkeypatch, is_locked):
     (member,) = start_group(fleet, 1)
     operator = fleet.add_host(load=False)
     fleet.wait(5)
@@ -142,14 +151,14 @@ def test_a_revocation_outlasts_a_concurrent_rollback(fleet, tmp_path, monkeypatc
             == 0
         )
     set_secret(member, "second", "--no-wait")
-    fleet.until("the trial", lambda: member.serves(password="second"))
+    fleet.until("the new secret is in use", lambda: member.serves(password="second"))
     fleet.wait(2)
     fleet.isolate(operator)
     assert set_secret(operator, "third", "--revoke-old", "--no-wait").returncode == 0
     member.exit("web", code=1)
-    fleet.until("the rollback", lambda: read_secret(member) == "initial", within_s=5)
+    fleet.until("the secret is rolled back", lambda: read_secret(member) == "initial", within_s=5)
     fleet.heal()
-    fleet.until("the revocation", lambda: member.serves(password="third"))
+    fleet.until("the revocation takes effect", lambda: member.serves(password="third"))
     assert get_fallback(member) is None
 
 
@@ -252,7 +261,7 @@ def test_a_restart_is_validated_again_when_its_turn_begins(fleet):
     assert a.stead("svc", "restart", "web", "--in-turn").returncode == 6
 
 
-def test_a_restart_keeps_the_reservation_of_a_reboot(fleet):
+def test_restart_does_not_release_turn_reserved_for_reboot(fleet):
     a, b = start_group(fleet)
     a.ask("reserve turns", wait_s=30)
     assert a.stead("svc", "restart", "web", "--in-turn").returncode == 0

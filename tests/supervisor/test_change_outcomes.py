@@ -1,4 +1,9 @@
-"""Every kind of change reports the same situation with the same exit code."""
+"""Tests that releases, configurations, files, secrets and restarts report outcomes consistently.
+
+`fleet` is a simulated cluster. Its sample service accepts the value "right" (exit code 0), fails on
+"wrong" (11), and makes the command time out on "slow" (7). A secret's readers are the hosts that
+can decrypt it, and its fallback is the previous value that a rollback restores.
+"""
 
 import json
 from types import SimpleNamespace
@@ -48,6 +53,7 @@ def restart_all(hosts, *options):
 
 
 def make_change(kind, value, member, operator):
+    """Change the service on `member` from the host `operator`, and return the exit code."""
     wait = ("--wait", "10" if value == "slow" else "120")
     match kind:
         case "release":
@@ -65,12 +71,12 @@ def make_change(kind, value, member, operator):
     return restart_all([member], *wait)
 
 
-@pytest.mark.parametrize("place", ["local", "remote"])
+@pytest.mark.parametrize("location", ["local", "remote"])
 @pytest.mark.parametrize("strategy", ["none", "at-once", "rolling"])
 @pytest.mark.parametrize("kind", ["release", "configuration", "file", "secret", "restart"])
-def test_the_same_situation_gives_the_same_exit_code(fleet, kind, strategy, place):
+def test_the_same_situation_gives_the_same_exit_code(fleet, kind, strategy, location):
     (member,) = start_group(fleet, 1, strategy)
-    operator = member if place == "local" else fleet.add_host(load=False)
+    operator = member if location == "local" else fleet.add_host(load=False)
     fleet.wait(5)
     codes = {}
     for value in EXIT_CODES:
@@ -106,17 +112,19 @@ def test_a_wrong_secret_reaches_one_member_and_is_rolled_back(
             .returncode
             == 0
         )
-    for good in ("initial", "second"):
+    for last_good in ("initial", "second"):
         processes = [host.process() for host in hosts]
         assert get_error_code(set_secret(hosts[0], "wrong")) == "change_rolled_back"
         fleet.wait(30)
-        assert all(host.serves(password=good) and read_secret(host) == good for host in hosts)
+        assert all(
+            host.serves(password=last_good) and read_secret(host) == last_good for host in hosts
+        )
         assert sum(process.ended_at is not None for process in processes) == 1
         assert set_secret(hosts[1], "second").returncode == 0
         assert all(host.serves(password="second") for host in hosts)
 
 
-def test_a_revoked_value_never_returns(fleet):
+def test_revoked_secret_is_never_restored(fleet):
     hosts = start_group(fleet)
     assert get_error_code(set_secret(hosts[0], "wrong", "--revoke-old")) == "change_failed"
     fleet.wait(60)
@@ -141,10 +149,10 @@ def test_a_crash_after_readiness_rolls_back_even_under_a_new_supervisor(fleet):
     fleet.wait(3)
     host.does("web", "run", fails(1))
     host.exit("web", code=1)
-    fleet.until("the rollback", lambda: read_secret(host) == "initial", within_s=60)
+    fleet.until("the secret is rolled back", lambda: read_secret(host) == "initial", within_s=60)
 
 
-def test_a_crash_after_the_trial_keeps_the_secret(fleet):
+def test_crash_after_health_check_period_keeps_new_secret(fleet):
     (host,) = start_group(fleet, 1)
     assert set_secret(host, "second").returncode == 0
     host.exit("web", code=1)
@@ -204,7 +212,7 @@ def test_a_host_that_returns_late_does_not_undo_a_rotation(fleet):
     ],
     ids=["reload", "schema", "printed"],
 )
-def test_a_rejected_secret_is_rolled_back_without_being_published(fleet, files):
+def test_rejected_secret_is_rolled_back_without_leaking(fleet, files):
     a, b = start_group(fleet, files=files)
     result = set_secret(a, "swordfish")
     assert get_error_code(result) == "change_rolled_back"
@@ -213,7 +221,7 @@ def test_a_rejected_secret_is_rolled_back_without_being_published(fleet, files):
     assert read_secret(a) == "initial"
 
 
-def test_a_new_value_can_add_the_reader_that_is_waiting_for_it(fleet):
+def test_new_secret_can_grant_access_to_waiting_host(fleet):
     (a,) = start_group(fleet, 1, "none")
     b = fleet.add_host()
     fleet.wait(100)
@@ -266,7 +274,7 @@ def test_a_restart_of_all_hosts_stops_at_the_first_failure(fleet):
     processes = [host.process() for host in hosts]
     hosts[0].does("web", "run", Program(code=1, after_s=5))
     assert restart_all(hosts) == 11
-    # The failed member has used up the budget.
+    # The failed member counts against the limit of unavailable hosts, so the others must wait.
     assert restart_all(hosts[1:], "--wait", "20") == 7
     assert [host.process() for host in hosts[1:]] == processes[1:]
 

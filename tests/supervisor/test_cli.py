@@ -1,4 +1,8 @@
-"""The verbs as people type them."""
+"""End-to-end tests for the `sup`, `svc`, `config` and `file` commands with a real supervisor.
+
+Exit codes: 2 is a usage error, 3 invalid input, 5 not found, 6 a conflict, 7 unavailable, 9
+permission denied, and 11 a failed service.
+"""
 
 from __future__ import annotations
 
@@ -23,15 +27,15 @@ WEB = "t/web/1.0/20260101000000"
 def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
     root = Root(tmp_path_factory.mktemp("cli") / "root")
     lay_package(root, WEB, files={"hooks/init": "#!/bin/sh\necho initialised\n"})
-    with supervised(root, WEB) as made:
-        made.until_listed("web", "ready")
-        yield made
+    with supervised(root, WEB) as supervisor:
+        supervisor.until_listed("web", "ready")
+        yield supervisor
 
 
 @pytest.mark.slow
-def test_sup_run_with_an_ident_loads_it(host: Supervised) -> None:
-    done = stead(host.root, "svc", "status", "--json")
-    (row,) = json.loads(done.stdout)
+def test_sup_run_loads_package_given_as_argument(host: Supervised) -> None:
+    result = stead(host.root, "svc", "status", "--json")
+    (row,) = json.loads(result.stdout)
     assert (row["service"], row["release"], row["state"], row["ready"]) == (
         "web",
         WEB,
@@ -42,23 +46,23 @@ def test_sup_run_with_an_ident_loads_it(host: Supervised) -> None:
 
 
 @pytest.mark.slow
-def test_a_second_supervisor_of_a_root_is_refused(host: Supervised) -> None:
-    done = stead(host.root, "sup", "run")
-    assert (done.returncode, "is already running" in done.stderr) == (6, True)
+def test_second_supervisor_for_same_root_is_refused(host: Supervised) -> None:
+    result = stead(host.root, "sup", "run")
+    assert (result.returncode, "is already running" in result.stderr) == (6, True)
 
 
 @pytest.mark.slow
-def test_status_shows_why(host: Supervised) -> None:
-    done = stead(host.root, "svc", "status", "web")
-    assert done.returncode == 0
-    assert "ready: readiness probe passed" in done.stdout
+def test_status_shows_reason_for_state(host: Supervised) -> None:
+    result = stead(host.root, "svc", "status", "web")
+    assert result.returncode == 0
+    assert "ready: readiness probe passed" in result.stdout
     assert stead(host.root, "svc", "status", "nobody").returncode == 5
-    facts = json.loads(stead(host.root, "sup", "status", "--json").stdout)
-    assert (facts["services"], facts["ready"]) == (1, 1)
+    status = json.loads(stead(host.root, "sup", "status", "--json").stdout)
+    assert (status["services"], status["ready"]) == (1, 1)
 
 
 @pytest.mark.slow
-def test_logs_of_the_service_and_of_its_hooks(host: Supervised) -> None:
+def test_logs_shows_service_and_hook_output(host: Supervised) -> None:
     assert "hello from" in stead(host.root, "svc", "logs", "web").stdout
     assert "initialised" in stead(host.root, "svc", "logs", "web", "--hook", "init").stdout
     assert stead(host.root, "svc", "logs", "web", "--hook", "post-stop").returncode == 5
@@ -67,16 +71,16 @@ def test_logs_of_the_service_and_of_its_hooks(host: Supervised) -> None:
 
 @pytest.mark.slow
 def test_config_is_applied_from_standard_input_and_shown(host: Supervised) -> None:
-    dry = stead(
+    dry_run = stead(
         host.root, "config", "apply", "web.default", "1", "--dry-run", stdin='word = "dry"\n'
     )
-    assert (dry.returncode, dry.stdout) == (0, 'web  word: "first" → "dry"\n')
-    done = stead(
+    assert (dry_run.returncode, dry_run.stdout) == (0, 'web  word: "first" → "dry"\n')
+    result = stead(
         host.root, "config", "apply", "web.default", "1", "-", "--json", stdin='word = "cli"\n'
     )
-    assert json.loads(done.stdout)["effects"][0]["effect"] == "restart"
-    again = stead(host.root, "config", "apply", "web.default", "1", stdin='word = "cli"\n')
-    assert (again.returncode, "as version 2" in again.stderr) == (6, True)
+    assert json.loads(result.stdout)["effects"][0]["effect"] == "restart"
+    repeated = stead(host.root, "config", "apply", "web.default", "1", stdin='word = "cli"\n')
+    assert (repeated.returncode, "as version 2" in repeated.stderr) == (6, True)
     shown = stead(host.root, "config", "show", "web", "--origins")
     assert "word\tcli\tversion 1 of web.default" in shown.stdout
     assert 'word = "cli"' in stead(host.root, "config", "show", "web.default").stdout
@@ -93,12 +97,13 @@ def test_config_is_merged_explained_compared_and_reverted(host: Supervised, tmp_
     file = tmp_path / "change.toml"
     file.write_text('stubborn = true\npassword = "hunter2"\n')
     for text in ('word = "one"\n', 'word = "two"\n'):
-        done = stead(host.root, "config", "apply", "web.blue", "-m", "a try", stdin=text)
-        assert (done.returncode, "no service is running in web.blue" in done.stderr) == (0, True), (
-            done.stderr
-        )
-    done = stead(host.root, "config", "apply", "web.blue", str(file))
-    assert "version 3 of web.blue is applied" in done.stderr
+        result = stead(host.root, "config", "apply", "web.blue", "-m", "a try", stdin=text)
+        assert (result.returncode, "no service is running in web.blue" in result.stderr) == (
+            0,
+            True,
+        ), result.stderr
+    result = stead(host.root, "config", "apply", "web.blue", str(file))
+    assert "version 3 of web.blue is applied" in result.stderr
     assert (
         "nothing to change: web.blue remains at version 3"
         in stead(host.root, "config", "apply", "web.blue", str(file)).stderr
@@ -133,8 +138,8 @@ def test_config_is_merged_explained_compared_and_reverted(host: Supervised, tmp_
         in stead(host.root, "config", "revert", "web.blue", "1").stderr
     )
     assert stead(host.root, "config", "show", "web.blue", "--effective").stdout == 'word = "one"\n'
-    why = stead(host.root, "config", "show", "web.blue", "--why", "word").stdout
-    assert why == 'version 5 of web.blue\t"one"\twins\n'
+    explanation = stead(host.root, "config", "show", "web.blue", "--why", "word").stdout
+    assert explanation == 'version 5 of web.blue\t"one"\twins\n'
     assert stead(host.root, "config", "show", "web.blue", "--why", "wrod").returncode == 5
 
 
@@ -142,13 +147,16 @@ def test_config_is_merged_explained_compared_and_reverted(host: Supervised, tmp_
 def test_files_are_uploaded_listed_and_removed(host: Supervised, tmp_path: Path) -> None:
     file = tmp_path / "list.txt"
     file.write_text("a\n")
-    there = host.root.service("web") / "files" / "list.txt"
-    done = stead(host.root, "file", "upload", "web.default", str(file))
-    assert (done.returncode, "list.txt of web.default is version 1, 2 bytes" in done.stderr) == (
+    delivered_file = host.root.service("web") / "files" / "list.txt"
+    result = stead(host.root, "file", "upload", "web.default", str(file))
+    assert (
+        result.returncode,
+        "list.txt of web.default is version 1, 2 bytes" in result.stderr,
+    ) == (
         0,
         True,
-    ), done.stderr
-    host.until("it is there", there.exists)
+    ), result.stderr
+    host.until("the file is delivered", delivered_file.exists)
     assert (
         "nothing to change" in stead(host.root, "file", "upload", "web.default", str(file)).stderr
     )
@@ -167,7 +175,7 @@ def test_files_are_uploaded_listed_and_removed(host: Supervised, tmp_path: Path)
     assert stead(host.root, "file", "list", "web.default").stdout.startswith("list.txt\t1\t2\t")
     for name in ("list.txt", "other.txt"):
         assert stead(host.root, "file", "remove", "web.default", name).returncode == 0
-    host.until("it is gone", lambda: not there.exists())
+    host.until("the file is removed", lambda: not delivered_file.exists())
     assert stead(host.root, "file", "remove", "web.default", "list.txt").returncode == 5
 
 
@@ -181,12 +189,12 @@ def test_files_are_uploaded_listed_and_removed(host: Supervised, tmp_path: Path)
         ["--name", "x" * 129],
     ],
 )
-def test_a_files_name_is_checked_before_anybody_is_asked(
+def test_file_name_is_validated_before_contacting_supervisor(
     tmp_path: Path, arguments: list[str]
 ) -> None:
     (tmp_path / "x").write_text("")
-    done = stead(Root(tmp_path), "file", "upload", "web.default", str(tmp_path / "x"), *arguments)
-    assert (done.returncode, "file name" in done.stderr, "Traceback" in done.stderr) == (
+    result = stead(Root(tmp_path), "file", "upload", "web.default", str(tmp_path / "x"), *arguments)
+    assert (result.returncode, "file name" in result.stderr, "Traceback" in result.stderr) == (
         3,
         True,
         False,
@@ -204,8 +212,8 @@ def test_stop_and_start_wait_for_the_result(host: Supervised) -> None:
         "web: ready: readiness probe passed: the probe command exited with code 0\n",
     )
     assert host.row("web")["state"] == "ready"
-    again = stead(host.root, "svc", "load", "t/web")
-    assert (again.returncode, "--force" in again.stderr) == (6, True)
+    repeated = stead(host.root, "svc", "load", "t/web")
+    assert (repeated.returncode, "--force" in repeated.stderr) == (6, True)
 
 
 @pytest.mark.parametrize(
@@ -215,10 +223,10 @@ def test_stop_and_start_wait_for_the_result(host: Supervised) -> None:
 def test_without_a_supervisor_the_command_says_how_to_start_one(
     tmp_path: Path, command: str
 ) -> None:
-    done = stead(Root(tmp_path), *command.split())
-    assert done.returncode == 7
-    assert f"stead sup run --root {tmp_path}" in done.stderr
-    assert "Traceback" not in done.stderr
+    result = stead(Root(tmp_path), *command.split())
+    assert result.returncode == 7
+    assert f"stead sup run --root {tmp_path}" in result.stderr
+    assert "Traceback" not in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -230,47 +238,47 @@ def test_without_a_supervisor_the_command_says_how_to_start_one(
     ],
 )
 def test_values_out_of_range_are_usage_errors(tmp_path: Path, command: str) -> None:
-    done = stead(Root(tmp_path), *command.split())
-    assert done.returncode == 2
-    assert "Traceback" not in done.stderr
+    result = stead(Root(tmp_path), *command.split())
+    assert result.returncode == 2
+    assert "Traceback" not in result.stderr
 
 
-@pytest.mark.skipif(not can_switch_user(), reason="only who may switch users misses one")
-def test_a_missing_user_is_answered_with_what_can_be_typed_there(tmp_path: Path) -> None:
-    """`sup run IDENT` knows --own-user; `svc load` does not."""
+@pytest.mark.skipif(not can_switch_user(), reason="requires permission to switch users")
+def test_missing_service_user_error_suggests_applicable_commands(tmp_path: Path) -> None:
+    """`sup run IDENT` accepts --own-user, but `svc load` does not."""
     lay_package(Root(tmp_path), WEB, metafiles={"SVC_USER": "no-such-user"})
-    done = stead(Root(tmp_path), "sup", "run", "t/web")
+    result = stead(Root(tmp_path), "sup", "run", "t/web")
     assert (
-        done.returncode,
-        "stead sup run t/web --own-user" in done.stderr,
-        "useradd" in done.stderr,
-    ) == (11, True, True), done.stderr
-    assert ("packages without a user run as root" in done.stderr) == (
+        result.returncode,
+        "stead sup run t/web --own-user" in result.stderr,
+        "useradd" in result.stderr,
+    ) == (11, True, True), result.stderr
+    assert ("packages without a user run as root" in result.stderr) == (
         find_missing_account_error("hab", "hab") is not None
     )
 
 
 @pytest.mark.skipif(
     os.getuid() == 0 and not shutil.which("setpriv"),
-    reason="root may read everything: needs setpriv to be somebody else",
+    reason="root needs setpriv to drop its permission to read any file",
 )
-def test_a_log_that_may_not_be_read_is_no_fault_of_ours(tmp_path: Path) -> None:
-    """Another user's service: the error says whose file it is about."""
+def test_unreadable_log_is_reported_as_permission_error(tmp_path: Path) -> None:
+    """The log may belong to another user's service, so the error names the file."""
     log = Root(tmp_path).service("web") / "logs" / "run.log"
     log.parent.mkdir(parents=True)
     log.write_text("secret\n")
     log.chmod(0)
-    drop = (
+    drop_capabilities = (
         ["setpriv", "--bounding-set=-all", "--inh-caps=-all", "--ambient-caps=-all"]
         if os.getuid() == 0
         else []
     )
-    done = subprocess.run(
-        [*drop, STEAD, "svc", "logs", "web", "--root", str(tmp_path)],
+    result = subprocess.run(
+        [*drop_capabilities, STEAD, "svc", "logs", "web", "--root", str(tmp_path)],
         capture_output=True,
         text=True,
         timeout=60,
         check=False,
     )
-    assert (done.returncode, done.stdout) == (9, ""), done.stderr
-    assert f"{log}: permission denied" in done.stderr
+    assert (result.returncode, result.stdout) == (9, ""), result.stderr
+    assert f"{log}: permission denied" in result.stderr

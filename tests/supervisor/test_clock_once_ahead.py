@@ -1,4 +1,4 @@
-"""What was written while the clock was far ahead does not count as the newest afterwards."""
+"""Tests that data written while the clock was wrongly far ahead is not treated as the newest."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ AHEAD_S = 200 * DAY_S
 
 
 def write_log(path: Path, **offsets_s: float) -> Path:
-    """Write one line for each keyword, dated so many seconds from now."""
+    """Write one line per keyword argument, with a timestamp that many seconds from now."""
     path.write_text(
         "".join(
             f"{clock.format_timestamp(clock.wall() + offset_s)[:-1]}.000Z {text}\n"
@@ -36,7 +36,7 @@ def read_texts(logs: dict[str, Path], query: LogQuery) -> list[str]:
     return [line.text for block in LogReader(logs, query).blocks() for line in block.lines]
 
 
-def test_the_last_lines_of_two_instances_are_those_written_last(tmp_path: Path) -> None:
+def test_merged_logs_do_not_sort_future_lines_last(tmp_path: Path) -> None:
     logs = {
         "run": write_log(tmp_path / "a.log", first=-DAY_S, ahead=AHEAD_S),
         "second": write_log(tmp_path / "b.log", recent=-20, newest=-10),
@@ -46,7 +46,7 @@ def test_the_last_lines_of_two_instances_are_those_written_last(tmp_path: Path) 
     assert read_texts(logs, LogQuery()) == ["first", "ahead", "recent", "newest"]
 
 
-def test_the_last_words_of_a_process_do_not_include_those_of_an_earlier_one(tmp_path: Path) -> None:
+def test_last_output_excludes_future_lines_of_earlier_process(tmp_path: Path) -> None:
     log = write_log(tmp_path / "run.log", ahead=AHEAD_S, earlier=-100, own=-5)
     assert read_last_output(log, since_s=clock.wall() - 10) == ["own"]
 
@@ -57,16 +57,16 @@ def test_a_rotated_log_from_the_future_is_compressed() -> None:
     ]
 
 
-def test_why_since_leaves_out_old_lines_from_the_future(tmp_path: Path) -> None:
+def test_why_command_with_since_omits_future_lines(tmp_path: Path) -> None:
     with simulated(root := Root(tmp_path)) as host:
         lines = [
             {
                 "at": clock.format_timestamp(clock.wall() + offset_s),
                 "kind": "service",
                 "subject": "web",
-                "because": because,
+                "because": reason,
             }
-            for because, offset_s in {"first": -DAY_S, "ahead": AHEAD_S, "recent": -10}.items()
+            for reason, offset_s in {"first": -DAY_S, "ahead": AHEAD_S, "recent": -10}.items()
         ]
         Settings(root=root).journal.write_text("".join(json.dumps(line) + "\n" for line in lines))
         assert [
@@ -75,7 +75,7 @@ def test_why_since_leaves_out_old_lines_from_the_future(tmp_path: Path) -> None:
         ] == ["recent"]
 
 
-def test_the_runs_of_a_job_that_was_just_unloaded_are_kept(tmp_path: Path) -> None:
+def test_new_job_history_is_kept_over_future_dated_ones(tmp_path: Path) -> None:
     for number in range(JOB_HISTORIES_KEPT):
         (old := tmp_path / f"old-{number}.toml").touch()
         os.utime(old, (clock.wall() + AHEAD_S,) * 2)

@@ -1,4 +1,10 @@
-"""Two configurations with one version number are never mistaken for each other."""
+"""Tests that two configurations with the same version number are never confused.
+
+During a network partition, each side of a simulated cluster can create its own version 2. When the
+partition heals, the content hash selects the current version and the other one is displaced. A
+snapshot is a copy of the cluster's state in shared storage. In a locked ring, changes must be
+signed by an operator.
+"""
 
 import dataclasses
 import sys
@@ -22,10 +28,13 @@ WEB = ServiceGroup.parse(GROUP)
 KEY = make_config_key(WEB)
 
 
-def split(fleet, strategy, people=None):
-    """Return two members on version 1, and a host without services that is cut off from them."""
+def start_partitioned(fleet, strategy, people=None):
+    """Return two members on version 1, and a host without services that is partitioned from
+    them.
+    """
     a, b = start_web(fleet, strategy)
-    admin = fleet.add_host(load=False, ring_snapshot="")  # A snapshot would bridge the cut.
+    # Snapshots would carry changes across the partition.
+    admin = fleet.add_host(load=False, ring_snapshot="")
     fleet.wait(15)
     if people:
         lock(a, people)
@@ -37,7 +46,7 @@ def split(fleet, strategy, people=None):
 
 @pytest.fixture
 def fleet(tmp_path, monkeypatch):
-    """A fleet in which a text with `crash` wins against another one with the same number."""
+    """Yield a cluster in which a configuration that contains `crash` wins a version tie."""
 
     def rank(record):
         is_bad = record.key == KEY and "crash" in parse_record(record).text
@@ -51,19 +60,22 @@ def fleet(tmp_path, monkeypatch):
         yield fleet
 
 
-def diverge(fleet, member, admin):
+def apply_conflicting_versions(fleet, member, admin):
+    """Apply a crashing version 2 on `admin` and a healthy version 2 on `member`."""
     run(admin, "config", "apply", GROUP, "crash=true", "--no-wait")
     run(member, "config", "apply", GROUP, "word=good")
     fleet.wait(15)
 
 
-def reunite(fleet, admin):
+def heal_partition(fleet, admin):
+    """Heal the partition, let the hosts synchronize, and remove `admin`."""
     fleet.heal()
     fleet.wait(120)
     fleet.lose_host(admin)
 
 
 def reboot_alone(fleet, host):
+    """Reboot a host without network access, and wait until it serves the healthy configuration."""
     fleet.isolate(host)
     host.power_off()
     host.power_on()
@@ -71,7 +83,7 @@ def reboot_alone(fleet, host):
     fleet.heal()
 
 
-def put(host, key, body):
+def put_record(host, key, body):
     host._run(host.inside.ring.put(key, body, expect=None))
 
 
@@ -82,9 +94,9 @@ def list_versions(host):
 @pytest.mark.parametrize("strategy", ["rolling", "none"])
 @pytest.mark.parametrize("is_locked", [False, True])
 def test_members_return_to_the_content_that_was_healthy(fleet, people, strategy, is_locked):
-    a, b, admin = split(fleet, strategy, people if is_locked else None)
-    diverge(fleet, a, admin)
-    reunite(fleet, admin)
+    a, b, admin = start_partitioned(fleet, strategy, people if is_locked else None)
+    apply_conflicting_versions(fleet, a, admin)
+    heal_partition(fleet, admin)
     assert a.serves(word="good")
     assert b.serves(word="good")
     assert list_versions(a).count(2) == 2
@@ -92,10 +104,10 @@ def test_members_return_to_the_content_that_was_healthy(fleet, people, strategy,
 
 
 def test_a_rollback_and_a_snapshot_use_the_healthy_content(fleet):
-    a, b, admin = split(fleet, "rolling")
-    diverge(fleet, a, admin)
-    reunite(fleet, admin)
-    started = len(fleet.processes)
+    a, b, admin = start_partitioned(fleet, "rolling")
+    apply_conflicting_versions(fleet, a, admin)
+    heal_partition(fleet, admin)
+    process_count = len(fleet.processes)
     run(a, "config", "apply", GROUP, "word=later")
     run(a, "rollout", "rollback", GROUP, "--wait", "300")
     fleet.wait(30)
@@ -103,12 +115,12 @@ def test_a_rollback_and_a_snapshot_use_the_healthy_content(fleet):
     fleet.lose_host(b)
     fleet.add_host()
     fleet.until_serving(word="good")
-    assert not any(process.config["crash"] for process in fleet.processes[started:])
+    assert not any(process.config["crash"] for process in fleet.processes[process_count:])
 
 
-def test_a_snapshot_supplies_the_content_to_a_host_that_has_only_the_other_one(fleet):
-    a, b, admin = split(fleet, "rolling")
-    diverge(fleet, a, admin)
+def test_snapshot_supplies_healthy_content_to_host_that_has_only_broken_version(fleet):
+    a, b, admin = start_partitioned(fleet, "rolling")
+    apply_conflicting_versions(fleet, a, admin)
     fleet.lose_host(a)
     fleet.lose_host(b)
     admin.settings = replace(admin.settings, ring_snapshot=a.settings.ring_snapshot)
@@ -120,11 +132,11 @@ def test_a_snapshot_supplies_the_content_to_a_host_that_has_only_the_other_one(f
 
 
 def test_an_aborted_version_never_starts_and_the_good_one_can_be_restored(fleet):
-    a, _, admin = split(fleet, "rolling")
-    diverge(fleet, a, admin)
+    a, _, admin = start_partitioned(fleet, "rolling")
+    apply_conflicting_versions(fleet, a, admin)
     for command in ("pause", "abort"):  # This side's rollout gets the higher revision.
         run(admin, "rollout", command, GROUP)
-    reunite(fleet, admin)
+    heal_partition(fleet, admin)
     assert list_conflicts(a)
     run(a, "config", "revert", GROUP, "2")
     fleet.until_serving(word="good")
@@ -132,25 +144,25 @@ def test_an_aborted_version_never_starts_and_the_good_one_can_be_restored(fleet)
 
 
 @pytest.mark.parametrize("strategy", ["rolling", "none"])
-def test_the_healthy_content_outlives_the_history(fleet, strategy):
-    a, _, admin = split(fleet, strategy)
-    diverge(fleet, a, admin)
+def test_healthy_content_survives_history_pruning(fleet, strategy):
+    a, _, admin = start_partitioned(fleet, strategy)
+    apply_conflicting_versions(fleet, a, admin)
     for number in range(RING_CONFIG_KEPT):
         bad = ConfigDocument(0, f"crash = true # {number}", uses_rollout=strategy == "rolling")
-        put(admin, KEY, bad.encode_body())
+        put_record(admin, KEY, bad.encode_body())
     a.restart()
-    reunite(fleet, admin)
+    heal_partition(fleet, admin)
     reboot_alone(fleet, a)
     fleet.add_host()
     fleet.until_serving(word="good")
 
 
 @pytest.mark.parametrize(("keep", "word"), [("current", "no crash"), ("displaced", "good")])
-def test_either_side_can_be_kept_while_the_displaced_one_runs(fleet, keep, word):
-    a, _, admin = split(fleet, "rolling")
+def test_conflict_can_be_resolved_either_way_while_displaced_version_runs(fleet, keep, word):
+    a, _, admin = start_partitioned(fleet, "rolling")
     configure(admin, 'word = "no crash"')
     run(a, "config", "apply", GROUP, "word=good")
-    reunite(fleet, admin)
+    heal_partition(fleet, admin)
     assert a.serves(word="good")
     (conflict,) = [row for row in list_conflicts(a) if row["document"] == KEY]
     run(a, "ring", "resolve", conflict["id"], "--keep", keep)
@@ -177,40 +189,40 @@ def test_members_that_rolled_out_different_content_converge(fleet):
 
 def test_a_version_that_bypassed_the_rollouts_is_rolled_back_too(fleet):
     """A host that knows no member of the group applies its change to all members at once."""
-    _, _, admin = split(fleet, "rolling")
-    put(admin, KEY, ConfigDocument(0, "crash = true").encode_body())
-    reunite(fleet, admin)
+    _, _, admin = start_partitioned(fleet, "rolling")
+    put_record(admin, KEY, ConfigDocument(0, "crash = true").encode_body())
+    heal_partition(fleet, admin)
     assert all(host.serves(word="base") for host in fleet.hosts)
 
 
-def test_the_hashes_survive_a_revision_by_an_older_host(fleet):
-    a, _, admin = split(fleet, "rolling")
-    diverge(fleet, a, admin)
+def test_config_hashes_survive_rewrite_by_older_stead_version(fleet):
+    a, _, admin = start_partitioned(fleet, "rolling")
+    apply_conflicting_versions(fleet, a, admin)
     rollout = a.inside.rollouts.get_rollout(WEB)
     target, base = (
         dataclasses.replace(state, config_hash="") for state in (rollout.target, rollout.base)
     )
-    put(a, key_of(WEB), dataclasses.replace(rollout, target=target, base=base).body())
+    put_record(a, key_of(WEB), dataclasses.replace(rollout, target=target, base=base).body())
     rewritten = a.inside.rollouts.get_rollout(WEB)
     assert rewritten.revision_id > rollout.revision_id
     assert rewritten.body() == rollout.body()
 
 
 def test_a_restore_returns_to_the_content_that_ran(fleet):
-    a, _, admin = split(fleet, "rolling")
-    diverge(fleet, a, admin)
-    moment = format_now()
+    a, _, admin = start_partitioned(fleet, "rolling")
+    apply_conflicting_versions(fleet, a, admin)
+    restore_point = format_now()
     fleet.wait(15)
-    reunite(fleet, admin)
+    heal_partition(fleet, admin)
     run(a, "config", "apply", GROUP, "word=later")
-    run(a, "rollout", "restore", "--at", moment, "--yes", "--wait", "300")
+    run(a, "rollout", "restore", "--at", restore_point, "--yes", "--wait", "300")
     fleet.until_serving(word="good")
 
 
 def test_a_revert_stores_the_active_version_again_before_it_is_pruned(fleet):
-    a, _, _ = split(fleet, "rolling")
+    a, _, _ = start_partitioned(fleet, "rolling")
     for _ in range(RING_CONFIG_KEPT - 2):
-        put(a, KEY, ConfigDocument(0, "crash = true", uses_rollout=True).encode_body())
+        put_record(a, KEY, ConfigDocument(0, "crash = true", uses_rollout=True).encode_body())
     assert a.stead("config", "apply", GROUP, "word=next").returncode
     run(a, "config", "revert", GROUP, "1")
     run(a, "config", "apply", GROUP, "word=next")

@@ -1,5 +1,6 @@
-"""A configuration that breaks its service is rolled back, whatever the update strategy, and the
-command that applied it says so.
+"""Tests for automatically rolling back a configuration that breaks its service.
+
+The rollback is stored as a new version, and the command that applied the change reports it.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from tests.support.supervisor.simulated_supervisor import simulated
 IDENT, GROUP = "t/web/1.0/20260101000000", "web.default"
 
 
-def test_a_service_that_does_not_start_gets_its_last_working_configuration_back(
+def test_failed_start_restores_last_working_configuration(
     tmp_path: Path,
 ) -> None:
     root = Root(tmp_path / "root")
@@ -27,7 +28,7 @@ def test_a_service_that_does_not_start_gets_its_last_working_configuration_back(
         assert (host.notes("web")[-1], host.row("web")["restarts_after_failures"]) == (
             "start good",
             0,
-        ), "a change of configuration is no failure"
+        ), "a configuration restart must not count as a failure"
         for version in (2, 4):
             with pytest.raises(
                 ServiceError, match=rf"code 7.*rolled back as version {version + 1}"
@@ -35,22 +36,20 @@ def test_a_service_that_does_not_start_gets_its_last_working_configuration_back(
                 host.apply(GROUP, version, "crash = true", wait_s=20)
             assert caught.value.exit_code == 11
             assert "config revert" not in (caught.value.next or "")
-            seen = host.ask("config show", target="web")
-            assert (seen["version"], seen["config"].get("crash")) != (version, True), (
-                "at once, not when it has started again"
+            current = host.ask("config show", target="web")
+            assert (current["version"], current["config"].get("crash")) != (version, True), (
+                "the rollback must be visible before the restart"
             )
-            host.until("it works again", lambda: host.row("web")["ready"])
+            host.until("the service is ready again", lambda: host.row("web")["ready"])
         assert host.notes("web")[-1] == "start good"
         with pytest.raises(ServiceError, match="rolled back"):
             host.apply(GROUP, 6, 'word = "other"\ncrash = true', wait_s=20)
-        host.until("it works again", lambda: host.row("web")["ready"])
+        host.until("the service is ready again", lambda: host.row("web")["ready"])
         assert host.notes("web")[-1] == "start good"
 
 
-def test_a_service_that_has_never_worked_says_why_it_does_not_work_now(tmp_path: Path) -> None:
-    """There is nothing to go back to. The error has the last words of the program, as that of `svc
-    load` has.
-    """
+def test_service_that_never_worked_is_not_rolled_back(tmp_path: Path) -> None:
+    """There is no working version to restore. As with `svc load`, the error quotes the output."""
     root = Root(tmp_path / "root")
     lay_package(
         root, IDENT, files={"hooks/run": "#!/bin/sh\necho begun\necho 'TOKEN is not set'\nexit 1\n"}
@@ -64,12 +63,10 @@ def test_a_service_that_has_never_worked_says_why_it_does_not_work_now(tmp_path:
             host.apply(GROUP, 1, 'word = "good"', wait_s=20)
 
 
-def test_a_service_that_is_killed_while_its_configuration_is_on_trial_is_told_as_such(
+def test_kill_after_config_change_suggests_checking_logs(
     tmp_path: Path,
 ) -> None:
-    """The document may be valid, and a person or the kernel may have killed the process: a better
-    document is no advice.
-    """
+    """A user or the kernel may have killed the process, so the configuration could be valid."""
     root = Root(tmp_path / "root")
     lay_package(
         root,
@@ -83,18 +80,18 @@ def test_a_service_that_is_killed_while_its_configuration_is_on_trial_is_told_as
         assert caught.value.next == "stead svc logs web --failed"
 
 
-def test_what_worked_without_any_configuration_goes_back_to_the_defaults(tmp_path: Path) -> None:
+def test_first_configuration_is_rolled_back_to_defaults(tmp_path: Path) -> None:
     root = Root(tmp_path / "root")
     lay_package(root, IDENT)
     with simulated(root) as host:
         host.load("t/web")
         with pytest.raises(ServiceError, match="rolled back as version 2"):
             host.apply(GROUP, 1, "crash = true", wait_s=20)
-        host.until("it works again", lambda: host.row("web")["ready"])
+        host.until("the service is ready again", lambda: host.row("web")["ready"])
         assert host.notes("web")[-1] == "start first"
 
 
-def test_a_reconfigure_hook_that_fails_is_a_failure_of_the_configuration(tmp_path: Path) -> None:
+def test_failing_reconfigure_hook_triggers_rollback(tmp_path: Path) -> None:
     root = Root(tmp_path / "root")
     hook = RECONFIGURE + "{{#if cfg.stubborn}}exit 3{{/if}}\n"
     lay_package(root, IDENT, files={"hooks/reconfigure": hook})
@@ -103,23 +100,23 @@ def test_a_reconfigure_hook_that_fails_is_a_failure_of_the_configuration(tmp_pat
         host.apply(GROUP, 1, 'word = "good"', wait_s=20)
         with pytest.raises(ServiceError, match=r"reconfigure hook.*rolled back as version 3"):
             host.apply(GROUP, 2, 'word = "bad"\nstubborn = true', wait_s=20)
-        host.until("the good one is back", lambda: host.notes("web")[-1] == "hup good")
+        host.until("the good version is reloaded", lambda: host.notes("web")[-1] == "hup good")
         assert host.row("web")["pid"] == pid
 
 
-def test_a_service_that_rolled_before_is_rolled_back_too(tmp_path: Path) -> None:
-    """Its last version had come by a rollout, which undoes its own versions only."""
+def test_rollback_works_after_switching_away_from_rolling_strategy(tmp_path: Path) -> None:
+    """The last good version came from a rollout, and a rollout reverts only its own versions."""
     root = Root(tmp_path / "root")
     lay_package(root, IDENT)
     with simulated(root, in_ring=True) as host:
         host.load("t/web", strategy="rolling")
         host.apply(GROUP, 1, 'word = "good"', wait_s=30)
         host.until(
-            "it is rolled out",
+            "the rollout finishes",
             lambda: host.notes("web")[-1] == "start good" and host.row("web")["ready"],
         )
         host.load("t/web", force=True, strategy="none")
         with pytest.raises(ServiceError, match="rolled back as version 3"):
             host.apply(GROUP, 2, "crash = true", wait_s=20)
-        host.until("it works again", lambda: host.row("web")["ready"])
+        host.until("the service is ready again", lambda: host.row("web")["ready"])
         assert host.notes("web")[-1] == "start good"

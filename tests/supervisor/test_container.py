@@ -1,4 +1,7 @@
-"""`stead sup run` as process 1 of a PID namespace, as in a container."""
+"""Tests for running `stead sup run` as PID 1 of a PID namespace, as in a container.
+
+PID 1 is the holder, the parent process of the supervisor and all services.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,8 @@ pytestmark = pytest.mark.slow
 
 WEB = "t/web/1.0/20260101000000"
 UNSHARE = ["unshare", "--pid", "--fork", "--mount-proc"]
-# An orphan in a session of its own, which ends when it is told to; and one that stays.
+# This script creates two orphans in their own sessions. One exits when the file `end` appears, and
+# the other runs forever.
 ORPHANS = """
 import os, sys, time
 from pathlib import Path
@@ -43,7 +47,7 @@ RUN = (
 )
 
 
-def may_unshare() -> bool:
+def can_unshare() -> bool:
     try:
         return (
             subprocess.run(
@@ -55,21 +59,25 @@ def may_unshare() -> bool:
         return False
 
 
-needs_namespaces = pytest.mark.skipif(not may_unshare(), reason="needs to make PID namespaces")
+needs_namespaces = pytest.mark.skipif(not can_unshare(), reason="needs to make PID namespaces")
 
 
-def children(pid: int) -> list[int]:
+def list_children(pid: int) -> list[int]:
     try:
         return [int(word) for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
     except (FileNotFoundError, ProcessLookupError):
         return []
 
 
-def below(pid: int) -> list[int]:
-    return [each for child in children(pid) for each in (child, *below(child))]
+def list_descendants(pid: int) -> list[int]:
+    return [
+        descendant
+        for child in list_children(pid)
+        for descendant in (child, *list_descendants(child))
+    ]
 
 
-def state(pid: int) -> str:
+def read_state(pid: int) -> str:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except (FileNotFoundError, ProcessLookupError):
@@ -77,16 +85,19 @@ def state(pid: int) -> str:
 
 
 class Container(Supervised):
-    """`process` is unshare, outside; `init` the holder, as the outside counts."""
+    """A supervisor in a PID namespace.
+
+    `process` is `unshare`, and `init` is the host PID of PID 1.
+    """
 
     @property
     def init(self) -> int:
-        (pid,) = children(self.process.pid)
+        (pid,) = list_children(self.process.pid)
         return pid
 
 
 @contextmanager
-def contained(root: Root) -> Iterator[Container]:
+def run_container(root: Root) -> Iterator[Container]:
     program = [
         *UNSHARE,
         str(Path(sys.executable).with_name("stead")),
@@ -95,7 +106,7 @@ def contained(root: Root) -> Iterator[Container]:
         f"--root={root.path}",
         WEB,
     ]
-    clean = {
+    clean_env = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
     with (root.path / "supervisor.log").open("ab") as log:
@@ -104,7 +115,7 @@ def contained(root: Root) -> Iterator[Container]:
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
-            env=clean,
+            env=clean_env,
             start_new_session=True,
         )
     host = Container(root, process)
@@ -112,18 +123,20 @@ def contained(root: Root) -> Iterator[Container]:
         host.until_listed("web", "ready")
         yield host
     finally:
-        for pid in children(process.pid):
+        for pid in list_children(process.pid):
             with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)  # process 1: the kernel ends the others with it
+                os.kill(pid, signal.SIGKILL)  # Killing PID 1 kills the whole namespace.
         process.wait(timeout=DEADLINE_S)
 
 
-def wait_gone(pids: list[int]) -> None:
+def wait_for_exit(pids: list[int]) -> None:
     until(
         "all processes have exited",
-        lambda: not any(state(pid) for pid in pids),
+        lambda: not any(read_state(pid) for pid in pids),
         retry_on=(),
-        details=lambda: [Path(f"/proc/{pid}/cmdline").read_bytes() for pid in pids if state(pid)],
+        details=lambda: [
+            Path(f"/proc/{pid}/cmdline").read_bytes() for pid in pids if read_state(pid)
+        ],
     )
 
 
@@ -135,46 +148,47 @@ def root(tmp_path: Path) -> Root:
 
 
 @needs_namespaces
-def test_process_1_reaps_orphans_and_stops_everything_at_term(root: Root) -> None:
-    """The duties of init: no zombie stays, TERM ends the services properly, nothing outlives
-    process 1, exit code 0.
-    """
-    with contained(root) as host:
+def test_pid_1_reaps_orphans_and_shuts_down_cleanly_on_sigterm(root: Root) -> None:
+    with run_container(root) as host:
         init = host.init
         assert host.ask("sup status")["holder_pid"] == 1
         data = root.service("web") / "data"
-        everybody = below(init)
-        assert len(everybody) >= 4, "the supervisor, the service, two orphans"
+        all_pids = list_descendants(init)
+        assert len(all_pids) >= 4, "expected the supervisor, the service and two orphans"
         orphans = [
             pid
-            for pid in children(init)
+            for pid in list_children(init)
             if b"orphans.py" in Path(f"/proc/{pid}/cmdline").read_bytes()
         ]
-        assert len(orphans) == 2, "they are process 1's now"
+        assert len(orphans) == 2, "the orphans must be reparented to PID 1"
         (data / "end").touch()
         host.until(
-            "the orphan that ended is reaped", lambda: sum(bool(state(pid)) for pid in orphans) == 1
+            "the exited orphan is reaped",
+            lambda: sum(bool(read_state(pid)) for pid in orphans) == 1,
         )
-        assert [pid for pid in below(init) if state(pid) == "Z"] == []
+        assert [pid for pid in list_descendants(init) if read_state(pid) == "Z"] == []
         os.kill(init, signal.SIGTERM)
         assert host.process.wait(timeout=60) == 0
         assert host.notes("web") == ["start first", "term"]
-        wait_gone(everybody)
+        wait_for_exit(all_pids)
 
 
 @needs_namespaces
-def test_a_container_that_was_killed_starts_again_on_its_volume(root: Root) -> None:
-    """The records name pids of another namespace, which are others' here: nothing is taken over,
-    nobody is signalled, each runs once.
+def test_killed_container_restarts_on_same_volume(root: Root) -> None:
+    """PIDs stored by the old namespace now belong to other processes.
+
+    They must not be adopted or signalled, and the service must start exactly once.
     """
-    with contained(root) as host:
-        everybody = below(host.init)
+    with run_container(root) as host:
+        all_pids = list_descendants(host.init)
         os.kill(host.init, signal.SIGKILL)
         host.process.wait(timeout=DEADLINE_S)
-        wait_gone(everybody)
+        wait_for_exit(all_pids)
     (root.service("web") / "data" / "up").unlink()
-    with contained(root) as host:
-        programs = [Path(f"/proc/{pid}/cmdline").read_bytes() for pid in below(host.init)]
+    with run_container(root) as host:
+        programs = [
+            Path(f"/proc/{pid}/cmdline").read_bytes() for pid in list_descendants(host.init)
+        ]
         assert sum(b"service.py" in program for program in programs) == 1
         assert host.notes("web") == ["start first", "start first"]
         os.kill(host.init, signal.SIGTERM)

@@ -1,5 +1,6 @@
-"""Limits of a service, from its package and from its operator, as a supervisor with real processes
-has them.
+"""Tests for resource limits and privilege restrictions of services, with real processes.
+
+The status field `less` lists the restrictions that the host could not enforce.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ pytestmark = pytest.mark.slow
 
 WEB = "t/web/1.0/20260101000000"
 LIMITS = 'private_tmp = true\n[limits]\nmemory = "256 MiB"\nnofile = 300\n[logs]\nkeep = "2 MiB"\n'
-GREEDY = '#!/bin/sh\nexec python3 -c "kept = bytearray(300 << 20)"\n'
+ALLOCATES_300_MIB = '#!/bin/sh\nexec python3 -c "kept = bytearray(300 << 20)"\n'
 
 
 @pytest.fixture
@@ -27,9 +28,9 @@ def root(tmp_path: Path) -> Root:
     return Root(tmp_path / "root")
 
 
-def test_limits_come_from_the_package_and_the_operator_and_are_shown(root: Root) -> None:
-    """A changed limit is a restart; a wrong one is refused and nothing is touched; what could not
-    be had is said.
+def test_package_and_operator_limits_are_merged_and_reported(root: Root) -> None:
+    """Changing a limit restarts the service, whereas an invalid limit is rejected without
+    effect.
     """
     lay_package(root, WEB, files={"service.toml": LIMITS + SERVICE_TOML})
     with supervised(root) as host:
@@ -48,45 +49,48 @@ def test_limits_come_from_the_package_and_the_operator_and_are_shown(root: Root)
         assert f"TMPDIR={root.service('web')}/tmp" in Path(
             f"/proc/{row['pid']}/environ"
         ).read_text().split("\0")
-        held = json.loads((root.sup / "held" / "web.json").read_text())
-        assert held["log_keep"] == 2 * MIB
+        holder_record = json.loads((root.sup / "held" / "web.json").read_text())
+        assert holder_record["log_keep"] == 2 * MIB
         with pytest.raises(FormatError, match="memory '5' is not between"):
             host.load("t/web", force=True, limits=["memory=5"])
         with pytest.raises(FormatError, match="'disk' is not a known limit"):
             host.load("t/web", force=True, limits=["disk=5"])
         assert host.row("web")["pid"] == row["pid"]
-        again = host.load("t/web", force=True, limits=["pids=", "nofile=200"])
-        assert again["pid"] != row["pid"]
-        assert "nofile 200, pids 8192" in again["containment"]
+        restarted = host.load("t/web", force=True, limits=["pids=", "nofile=200"])
+        assert restarted["pid"] != row["pid"]
+        assert "nofile 200, pids 8192" in restarted["containment"]
         spec = ServiceSpec.parse((root.path / "sup/default/specs/web.spec").read_text(), thing="it")
         assert spec.limits == {"nofile": 200}
         host.kill_supervisor()
         host.until_state("web", "ready")
-        assert host.row("web")["containment"] == again["containment"]
+        assert host.row("web")["containment"] == restarted["containment"]
 
 
-def test_a_service_that_was_killed_for_its_memory_says_so(root: Root) -> None:
+def test_oom_kill_is_reported(root: Root) -> None:
     lay_package(
-        root, WEB, files={"service.toml": "", "hooks/run": GREEDY, "config/service.json": ""}
+        root,
+        WEB,
+        files={"service.toml": "", "hooks/run": ALLOCATES_300_MIB, "config/service.json": ""},
     )
     with supervised(root) as host:
         host.load("t/web", wait_s=0, limits=["memory=64MiB"])
-        host.until("it has ended", lambda: host.row("web")["failures"] > 0)
+        host.until("the service has failed", lambda: host.row("web")["failures"] > 0)
         if any("memory" in line for line in host.row("web")["less"]):
             pytest.skip("; ".join(host.row("web")["less"]))
         host.until(
-            "it says why",
+            "the status shows the OOM kill",
             lambda: (
                 "was killed by SIGKILL: out of memory (limit 64 MiB)" in str(host.row("web")["why"])
             ),
         )
 
 
-def test_privileges_are_not_gained_unless_the_operator_says_so(root: Root) -> None:
+def test_no_new_privs_is_set_unless_operator_opts_out(root: Root) -> None:
     lay_package(root, WEB)
     with supervised(root) as host:
-        for wanted in (False, True):
-            row = host.load("t/web", force=True, new_privileges=wanted)
+        for is_allowed in (False, True):
+            row = host.load("t/web", force=True, new_privileges=is_allowed)
             assert (
-                f"NoNewPrivs:\t{int(not wanted)}" in Path(f"/proc/{row['pid']}/status").read_text()
+                f"NoNewPrivs:\t{int(not is_allowed)}"
+                in Path(f"/proc/{row['pid']}/status").read_text()
             )

@@ -1,5 +1,8 @@
-"""Services whose files cannot be read: files as a downgrade, a loss of power or a bad disk leaves
-them.
+"""Tests for recovering from state files that a downgrade, power loss or bad disk made unreadable.
+
+A spec (specs/NAME.spec) says what a service should run. A record (running/NAME.toml, with a
+`.previous` backup) stores what it does run, and a copy of the spec. The journal is the supervisor's
+log of decisions.
 """
 
 from __future__ import annotations
@@ -21,8 +24,8 @@ def root(tmp_path: Path) -> Root:
     return Root(tmp_path / "root")
 
 
-def replaced(host: Simulated, name: str, old: str, new: str) -> None:
-    """Another text in both places where a spec is kept, while no supervisor runs."""
+def edit_both_spec_copies(host: Simulated, name: str, old: str, new: str) -> None:
+    """Replace text in both copies of a service's spec. Call this while the supervisor is down."""
     for path in (
         host.root.sup / "specs" / f"{name}.spec",
         host.root.sup / "running" / f"{name}.toml",
@@ -34,9 +37,10 @@ def replaced(host: Simulated, name: str, old: str, new: str) -> None:
         path.write_text(text)
 
 
-def test_after_a_downgrade_every_service_is_as_it_was(root: Root) -> None:
-    """A word of a later version costs that word: what was stopped stays stopped, what runs keeps
-    its process and its group.
+def test_unknown_spec_value_after_downgrade_leaves_services_unchanged(root: Root) -> None:
+    """Only the unsupported setting is ignored.
+
+    Stopped services stay stopped, and running ones keep their process and group.
     """
     lay_package(root, WEB)
     lay_package(root, "t/db/1.0/20260101000000")
@@ -46,14 +50,16 @@ def test_after_a_downgrade_every_service_is_as_it_was(root: Root) -> None:
         host.ask("stop", name="db")
         with host.without_supervisor():
             for name in ("web", "db"):
-                replaced(host, name, 'update_strategy = "none"', 'update_strategy = "blue-green"')
+                edit_both_spec_copies(
+                    host, name, 'update_strategy = "none"', 'update_strategy = "blue-green"'
+                )
         web = host.until_state("web", "ready")
         assert (web["pid"], web["group"], host.row("db")["state"]) == (pid, "web.prod", "down")
         assert "does not support update_strategy = 'blue-green'" in web["because"]
         assert "blue-green" in str(host.ask("sup status")["complaints"])
         host.exit("web", signal=9)
         host.until(
-            "it is started again",
+            "the service has restarted",
             lambda: host.row("web")["pid"] not in (pid, None) and host.row("web")["ready"],
         )
         assert host.row("web")["group"] == "web.prod"
@@ -66,8 +72,11 @@ def test_after_a_downgrade_every_service_is_as_it_was(root: Root) -> None:
         assert host.notes("db") == ["start first", "term"]
 
 
-def test_nothing_is_started_with_a_spec_that_cannot_be_read(root: Root) -> None:
-    """What runs stays as it is and can be stopped; when the file is mended all goes on."""
+def test_service_with_unreadable_spec_is_not_started(root: Root) -> None:
+    """A running process is left alone and can be stopped.
+
+    Repairing the file resumes supervision.
+    """
     for name in ("web", "api", "db"):
         lay_package(root, f"t/{name}/1.0/20260101000000")
     with simulated(root) as host:
@@ -80,11 +89,11 @@ def test_nothing_is_started_with_a_spec_that_cannot_be_read(root: Root) -> None:
                 for name in ("web", "api", "db")
             }
             for name in specs:
-                replaced(host, name, 'group = "prod"', 'group = ["prod", "blue"]')
+                edit_both_spec_copies(host, name, 'group = "prod"', 'group = ["prod", "blue"]')
             records = {name: (root.sup / "running" / f"{name}.toml").read_text() for name in specs}
         for name in ("web", "api"):
             host.until(
-                f"{name} is found",
+                f"{name} is reported as unsupervised",
                 lambda name=name: "is left running unsupervised" in host.row(name)["because"],
             )  # type: ignore[misc]
             assert host.row(name)["pid"] == pids[name]
@@ -94,7 +103,7 @@ def test_nothing_is_started_with_a_spec_that_cannot_be_read(root: Root) -> None:
         assert not host.holder.is_alive(pids["web"])
         host.exit("api", signal=9)
         host.until(
-            "it is not started again",
+            "the restart is refused",
             lambda: "cannot start the service" in host.row("api")["because"],
         )
         with pytest.raises(FormatError, match="cannot read group"):
@@ -110,10 +119,8 @@ def test_nothing_is_started_with_a_spec_that_cannot_be_read(root: Root) -> None:
         assert host.row("db")["state"] == "down"
 
 
-def test_both_copies_of_a_spec_torn(root: Root) -> None:
-    """No spec is invented: nothing is started or overwritten, what runs is left alone, and `unload`
-    stops it.
-    """
+def test_service_is_left_alone_if_both_spec_copies_are_corrupt(root: Root) -> None:
+    """The supervisor neither guesses a spec nor overwrites the record, and `unload` still works."""
     for name in ("web", "db"):
         lay_package(root, f"t/{name}/1.0/20260101000000")
     with simulated(root) as host:
@@ -122,12 +129,13 @@ def test_both_copies_of_a_spec_torn(root: Root) -> None:
         host.ask("stop", name="db")
         with host.without_supervisor():
             for name in ("web", "db"):
-                replaced(host, name, 'ident = "t/', 'ident = "')
+                edit_both_spec_copies(host, name, 'ident = "t/', 'ident = "')
             records = {
                 name: (root.sup / "running" / f"{name}.toml").read_text() for name in ("web", "db")
             }
         host.until(
-            "it is found", lambda: "the spec file cannot be read" in host.row("web")["because"]
+            "the status reports the problem",
+            lambda: "the spec file cannot be read" in host.row("web")["because"],
         )
         assert (host.row("web")["pid"], host.row("db")["state"], host.row("db")["pid"]) == (
             pid,
@@ -143,15 +151,15 @@ def test_both_copies_of_a_spec_torn(root: Root) -> None:
 
 
 @pytest.mark.slow
-def test_a_job_in_a_time_zone_that_the_host_has_lost_waits_and_says_so(root: Root) -> None:
-    """It is not run as a service, keeps its schedule, and the others are not concerned."""
+def test_job_with_unknown_time_zone_waits_and_reports_it(root: Root) -> None:
+    """The job keeps its schedule and is not started as a long-running service."""
     lay_package(root, WEB)
     with simulated(root) as host:
         host.load("t/web", cron="0 3 1 1 *", time_zone="Europe/Berlin")
         with host.without_supervisor():
-            replaced(host, "web", "Europe/Berlin", "Europe/Atlantis")
+            edit_both_spec_copies(host, "web", "Europe/Berlin", "Europe/Atlantis")
         host.until(
-            "it says so",
+            "the status reports the problem",
             lambda: (
                 "time zone 'Europe/Atlantis' is not in this host's time zone database"
                 in host.row("web")["because"]
@@ -168,8 +176,8 @@ def test_a_job_in_a_time_zone_that_the_host_has_lost_waits_and_says_so(root: Roo
         host.until_state("web", "scheduled")
 
 
-def test_a_record_that_a_loss_of_power_has_emptied_brings_no_other_release(root: Root) -> None:
-    """The newest installed one may be in quarantine; what ran before does."""
+def test_empty_record_falls_back_to_backup(root: Root) -> None:
+    """The newest installed release might be known to be broken, so the previous one must start."""
     lay_package(root, WEB)
     with simulated(root) as host:
         host.load("t/web")
@@ -180,8 +188,8 @@ def test_a_record_that_a_loss_of_power_has_emptied_brings_no_other_release(root:
         assert "using the previous version of the record" in host.log()
 
 
-def test_a_record_without_a_copy_is_told_by_the_journal_or_by_a_person(root: Root) -> None:
-    """No release is started by guess."""
+def test_release_is_recovered_from_journal_or_explicit_load_without_backup(root: Root) -> None:
+    """The supervisor never guesses which release to start."""
     lay_package(root, WEB)
     with simulated(root) as host:
         host.load("t/web")
@@ -194,10 +202,10 @@ def test_a_record_without_a_copy_is_told_by_the_journal_or_by_a_person(root: Roo
         assert f"assuming that the service ran {WEB}" in host.log()
     for path in (record, record.with_suffix(".previous"), host.settings.journal):
         path.write_text("")
-    for _ in range(2):  # it is not forgotten that something was lost
+    for _ in range(2):  # The loss is remembered across restarts.
         with simulated(root) as host:
             host.until(
-                "it says so",
+                "the status reports the problem",
                 lambda: "the release that the service ran is unknown" in host.row("web")["because"],
             )
             assert (host.row("web")["state"], host.row("web")["release"]) == ("down", None)
@@ -205,8 +213,8 @@ def test_a_record_without_a_copy_is_told_by_the_journal_or_by_a_person(root: Roo
         assert host.load("t/web/1.0", force=True)["release"] == WEB
 
 
-def test_a_record_that_the_disk_does_not_give_concerns_one_service(root: Root) -> None:
-    """As a bad block does: the supervisor starts, and so do the others."""
+def test_read_error_on_state_file_does_not_prevent_startup(root: Root) -> None:
+    """This simulates a bad disk block."""
     lay_package(root, WEB)
     lay_package(root, "t/db/1.0/20260101000000")
     with simulated(root) as host:
@@ -215,15 +223,15 @@ def test_a_record_that_the_disk_does_not_give_concerns_one_service(root: Root) -
         host.load("t/web", name="tick", every="1h")
     for path in (root.sup / "running" / "web.toml", root.sup / "jobs" / "tick.toml"):
         path.unlink(missing_ok=True)
-        path.symlink_to(path.name)  # reading it fails, whoever asks
+        path.symlink_to(path.name)  # A symlink loop makes reads fail even for root.
     with simulated(root) as host:
         assert host.until_listed("db", "ready")
         assert host.until_listed("web", "ready")["release"] == WEB
         host.until_state("tick", "scheduled")
 
 
-def test_a_person_says_which_release_runs_where_nothing_else_does(root: Root) -> None:
-    """The process is taken over as it is."""
+def test_explicit_load_identifies_release_of_unsupervised_process(root: Root) -> None:
+    """The process is adopted without a restart."""
     lay_package(root, WEB)
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
@@ -236,16 +244,15 @@ def test_a_person_says_which_release_runs_where_nothing_else_does(root: Root) ->
             path.write_text("")
         host.kill_supervisor()
         host.until(
-            "it says so", lambda: "is left running unsupervised" in host.row("web")["because"]
+            "the status reports the problem",
+            lambda: "is left running unsupervised" in host.row("web")["because"],
         )
         host.load("t/web/1.0", force=True, wait_s=0)
         assert (host.until_state("web", "ready")["pid"], host.row("web")["release"]) == (pid, WEB)
 
 
-def test_a_member_without_its_record_takes_the_release_of_its_group(root: Root) -> None:
-    """The group's last rollout says which one is good; the newest that is installed was only
-    prepared.
-    """
+def test_member_without_record_uses_release_of_its_group(root: Root) -> None:
+    """The group's last rollout determines the release, even if a newer one is installed."""
     for ident in (WEB, WEB_2):
         lay_package(root, ident)
     with simulated(root, in_ring=True) as host:
@@ -253,7 +260,7 @@ def test_a_member_without_its_record_takes_the_release_of_its_group(root: Root) 
         host.load("t/web", force=True, strategy="rolling", policy={"min_healthy_time": "0s"})
         host.ask("deploy start", group="web.default", release=WEB_2, by="ann")
         host.until(
-            "it is rolled out",
+            "the rollout finishes",
             lambda: (
                 host.row("web")["release"] == WEB_2
                 and not host.ask("deploy status", group="web.default")["open"]

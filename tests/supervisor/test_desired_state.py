@@ -1,5 +1,7 @@
-"""What operators want of the services of a host: configuration, binds and edited spec files. In
-virtual time.
+"""Tests for applying configuration, binds and manually edited spec files, in virtual time.
+
+A bind is a dependency on another service group, whose exported values templates can use. A spec
+file says which package a service should run.
 """
 
 from __future__ import annotations
@@ -24,33 +26,31 @@ def root(tmp_path: Path) -> Root:
     return Root(tmp_path / "root")
 
 
-def test_config_with_a_reconfigure_hook_keeps_the_process_and_without_restarts_it(
+def test_config_change_reloads_with_reconfigure_hook_and_restarts_without(
     root: Root,
 ) -> None:
-    """Reference 4.3; the command answers when the service acts on it."""
+    """The command returns once the service has acted on the change."""
     lay_package(root, WEB, files={"hooks/reconfigure": RECONFIGURE})
     lay_package(root, "t/api/1.0/20260101000000")
     with simulated(root) as host:
-        web, api = host.load("t/web")["pid"], host.load("t/api")["pid"]
+        web_pid, api_pid = host.load("t/web")["pid"], host.load("t/api")["pid"]
         assert (
             host.apply("web.default", 1, 'word = "second"\n')["effects"][0]["effect"]
             == "reconfigure"
         )
-        host.until("it was told", lambda: host.notes("web") == ["start first", "hup second"])
-        assert host.row("web")["pid"] == web
+        host.until("web has reloaded", lambda: host.notes("web") == ["start first", "hup second"])
+        assert host.row("web")["pid"] == web_pid
         assert (
             host.apply("api.default", 1, 'word = "second"\n')["effects"][0]["effect"] == "restart"
         )
         assert host.notes("api") == ["start first", "term", "start second"]
-        assert host.row("api")["pid"] != api
-        again = host.apply("api.default", 2, 'word = "second"\n')
-        assert again["effects"][0]["effect"] == "nothing"
+        assert host.row("api")["pid"] != api_pid
+        unchanged = host.apply("api.default", 2, 'word = "second"\n')
+        assert unchanged["effects"][0]["effect"] == "nothing"
 
 
 def test_bad_configuration_is_refused_and_nothing_changes(root: Root) -> None:
-    """Not TOML, too large, not in the schema, an old version, a template that fails: the process
-    goes on, the version stays.
-    """
+    """Syntax, schema and template errors and stale versions keep the process and its version."""
     template = config(
         ', "extra": {{#if (lookup cfg '
         '"optional")}}"{{cfg.optional}}{{cfg.missing}}"{{else}}1{{/if}}'
@@ -60,7 +60,7 @@ def test_bad_configuration_is_refused_and_nothing_changes(root: Root) -> None:
         pid = host.load("t/web")["pid"]
         host.apply("web.default", 5, 'word = "ok"\n')
         pid = host.row("web")["pid"]
-        for text, error, named in [
+        for text, error, expected_text in [
             ("word = ", FormatError, "line 1"),
             ('wrod = "x"\n', ConfigError, "word"),
             ('word = "much too long"\n', ConfigError, "word"),
@@ -69,11 +69,11 @@ def test_bad_configuration_is_refused_and_nothing_changes(root: Root) -> None:
         ]:
             with pytest.raises(error) as caught:
                 host.apply("web.default", 6, text)
-            assert named.lower() in f"{caught.value} {caught.value.next}".lower()
+            assert expected_text.lower() in f"{caught.value} {caught.value.next}".lower()
         with pytest.raises(ConflictError, match="is not newer than the current version 5"):
             host.apply("web.default", 5, 'word = "no"\n')
-        shown = host.ask("config show", target="web.default")
-        assert (shown["version"], shown["config"]["word"]) == (5, "ok")
+        response = host.ask("config show", target="web.default")
+        assert (response["version"], response["config"]["word"]) == (5, "ok")
         assert (host.row("web")["pid"], host.row("web")["degraded"]) == (pid, None)
 
 
@@ -87,22 +87,25 @@ def test_config_show_names_each_layer_and_hides_secrets(
     with simulated(root) as host:
         host.apply("web.default", 1, 'word = "early"\n')
         host.load("t/web")
-        shown = host.ask("config show", target="web")
-        assert shown["origins"]["word"] == "version 1 of web.default"
-        assert shown["origins"]["stubborn"] == "environment"
-        assert shown["origins"]["crash"] == "package"
-        assert shown["origins"]["password"].endswith("user.toml")
-        assert "hunter2" not in str(shown)
+        response = host.ask("config show", target="web")
+        assert response["origins"]["word"] == "version 1 of web.default"
+        assert response["origins"]["stubborn"] == "environment"
+        assert response["origins"]["crash"] == "package"
+        assert response["origins"]["password"].endswith("user.toml")
+        assert "hunter2" not in str(response)
         assert (
             host.ask("config show", target="t/web", reveal=True)["config"]["password"] == "hunter2"
         )
-        dry = host.apply("web.default", 2, 'word = "x"\npassword = "other"\n', dry_run=True)
-        assert {change["key"] for change in dry["effects"][0]["changed"]} == {"word", "password"}
-        assert "other" not in str(dry)
+        dry_run = host.apply("web.default", 2, 'word = "x"\npassword = "other"\n', dry_run=True)
+        assert {change["key"] for change in dry_run["effects"][0]["changed"]} == {
+            "word",
+            "password",
+        }
+        assert "other" not in str(dry_run)
         assert host.ask("config show", target="web")["version"] == 1
 
 
-def test_a_bind_is_waited_for_and_its_producers_restart_restarts_nobody(root: Root) -> None:
+def test_service_waits_for_bind_and_survives_restart_of_bound_service(root: Root) -> None:
     template = config(', "redis": "{{bind.redis.first.cfg.word}}"')
     lay_package(
         root, WEB, files={"config/service.json": template}, metafiles={"BINDS": "redis=word\n"}
@@ -112,30 +115,32 @@ def test_a_bind_is_waited_for_and_its_producers_restart_restarts_nobody(root: Ro
         with pytest.raises(ConfigError, match="needs the bind redis"):
             host.load("t/web")
         host.load("t/web", wait_s=0, binds=["redis:redis.default"])
-        host.until("it waits", lambda: "no host runs redis.default" in host.row("web")["because"])
-        redis = host.load("t/redis")["pid"]
-        web = host.until_state("web", "ready")["pid"]
+        host.until(
+            "web waits for redis",
+            lambda: "no host runs redis.default" in host.row("web")["because"],
+        )
+        redis_pid = host.load("t/redis")["pid"]
+        web_pid = host.until_state("web", "ready")["pid"]
         host.exit("redis", signal=9)
-        host.until_again("redis", redis)
-        host.until("web is whole again", lambda: host.row("web")["degraded"] is None)
-        assert host.row("web")["pid"] == web
+        host.until_again("redis", redis_pid)
+        host.until("web is no longer degraded", lambda: host.row("web")["degraded"] is None)
+        assert host.row("web")["pid"] == web_pid
         host.apply("redis.default", 1, 'word = "moved"\n')
         host.until(
-            "web has what redis exports now",
-            lambda: host.row("web")["pid"] != web and host.row("web")["state"] == "ready",
+            "web has restarted with the new export",
+            lambda: host.row("web")["pid"] != web_pid and host.row("web")["state"] == "ready",
         )
         assert '"redis": "moved"' in (root.service("web") / "config" / "service.json").read_text()
         host.ask("stop", name="redis")
         host.until(
-            "web says what it lost", lambda: "redis.default" in (host.row("web")["degraded"] or "")
+            "web reports the lost bind",
+            lambda: "redis.default" in (host.row("web")["degraded"] or ""),
         )
         assert host.row("web")["state"] == "ready"
 
 
-def test_specs_edited_by_hand_are_the_desired_state(root: Root) -> None:
-    """Written, broken, mended, removed with an editor; a broken file is reported and changes
-    nothing.
-    """
+def test_manual_spec_file_edits_take_effect(root: Root) -> None:
+    """A corrupt file is reported and otherwise ignored."""
     lay_package(root, WEB)
     with simulated(root) as host:
         specs = root.sup / "specs"
@@ -143,11 +148,13 @@ def test_specs_edited_by_hand_are_the_desired_state(root: Root) -> None:
         (specs / "web.spec").write_text('ident = "t/web"\n')
         pid = host.until_listed("web", "ready")["pid"]
         (specs / "web.spec").write_text('ident = "t/we')
-        host.until("it is reported", lambda: "spec file is ignored" in host.row("web")["because"])
+        host.until(
+            "the error is reported", lambda: "spec file is ignored" in host.row("web")["because"]
+        )
         assert host.row("web")["pid"] == pid
         (specs / "web.spec").write_text('ident = "t/web"\nchannel = "dev"\n')
-        host.until("it is taken", lambda: host.row("web")["channel"] == "dev")
+        host.until("the edit is applied", lambda: host.row("web")["channel"] == "dev")
         assert host.row("web")["pid"] == pid
         (specs / "web.spec").unlink()
-        host.until("it is gone", lambda: host.ask("status") == [])
+        host.until("the service is unloaded", lambda: host.ask("status") == [])
         assert host.notes("web") == ["start first", "term"]

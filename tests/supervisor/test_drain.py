@@ -1,4 +1,8 @@
-"""Services that drain before they stop. What is waited for is an answer, never a time."""
+"""Tests for draining a service before it receives the stop signal.
+
+The supervisor runs the `lb-out` (load balancer deregistration) and `pre-stop` hooks, and then polls
+the `drained` hook until it succeeds.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from tests.support.supervisor.real_supervisor import SERVICE_TOML, lay_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
-ASKED = (
+DRAINED_HOOK = (
     "#!/bin/sh\ntest -e {{sh pkg.svc_data_path}}/empty && exit 0\necho 2 are connected\nexit 1\n"
 )
 HOOKS = {
@@ -21,7 +25,7 @@ HOOKS = {
         f"hooks/{name}": f"#!/bin/sh\necho {name} 0 >> {{{{sh pkg.svc_data_path}}}}/notes\n"
         for name in ("lb-in", "lb-out", "pre-stop", "post-stop")
     },
-    "hooks/drained": ASKED,
+    "hooks/drained": DRAINED_HOOK,
 }
 
 
@@ -30,29 +34,29 @@ def root(tmp_path: Path) -> Root:
     return Root(tmp_path / "root")
 
 
-def empty(host: Operator, name: str = "web") -> None:
-    """Nobody is connected any more."""
+def let_hook_succeed(host: Operator, name: str = "web") -> None:
+    """Create the marker file that makes the sample hooks succeed."""
     (host.root.service(name) / "data" / "empty").touch()
 
 
-def until_asked(host: Operator, name: str = "web") -> None:
-    host.until("it is asked", lambda: "2 are connected" in host.row(name)["because"])
+def wait_until_draining(host: Operator, name: str = "web") -> None:
+    host.until("the drained hook has run", lambda: "2 are connected" in host.row(name)["because"])
     assert host.row(name)["state"] == "draining"
 
 
-def test_a_stop_waits_for_balancer_hook_and_those_who_are_connected(root: Root) -> None:
-    """The signal comes when nobody is left, and status says meanwhile who is."""
+def test_stop_waits_for_hooks_and_open_connections(root: Root) -> None:
+    """While the service drains, its status shows the output of the `drained` hook."""
     lay_package(root, WEB, files=HOOKS)
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
-        host.until("it is behind its balancer", lambda: "lb-in" in host.notes("web"))
+        host.until("the service is registered", lambda: "lb-in" in host.notes("web"))
         host.ask("stop", name="web", wait_s=0)
-        until_asked(host)
+        wait_until_draining(host)
         assert host.notes("web") == ["start first", "lb-in", "lb-out", "pre-stop"]
         assert host.row("web")["pid"] == pid
         host.ask("stop", name="web", wait_s=0)
         assert host.row("web")["state"] == "draining", "a second stop changes nothing"
-        empty(host)
+        let_hook_succeed(host)
         host.until_state("web", "down")
         assert host.notes("web") == [
             "start first",
@@ -62,18 +66,21 @@ def test_a_stop_waits_for_balancer_hook_and_those_who_are_connected(root: Root) 
             "term",
             "post-stop",
         ]
-        told = [line["because"] for line in host.row("web")["why"]]
+        reasons = [line["because"] for line in host.row("web")["why"]]
         assert (
             "stopped by stead svc stop; waiting before the stop signal: "
-            "load balancer, pre-stop hook, drained hook" in told
+            "load balancer, pre-stop hook, drained hook" in reasons
         )
 
 
-def test_a_drain_that_does_not_end_is_ended_by_its_timeout(root: Root) -> None:
+def test_drain_times_out(root: Root) -> None:
     lay_package(
         root,
         WEB,
-        files={"hooks/drained": ASKED, "service.toml": SERVICE_TOML + "[drain]\ntimeout_s = 0.2\n"},
+        files={
+            "hooks/drained": DRAINED_HOOK,
+            "service.toml": SERVICE_TOML + "[drain]\ntimeout_s = 0.2\n",
+        },
     )
     with simulated(root) as host:
         host.load("t/web")
@@ -86,31 +93,31 @@ def test_a_drain_that_does_not_end_is_ended_by_its_timeout(root: Root) -> None:
         )
 
 
-def test_a_process_that_is_killed_while_it_drains_is_down(root: Root) -> None:
+def test_process_killed_while_draining_is_down_without_failure(root: Root) -> None:
     lay_package(root, WEB, files=HOOKS)
     with simulated(root) as host:
         host.load("t/web")
         host.ask("stop", name="web", wait_s=0)
-        until_asked(host)
+        wait_until_draining(host)
         host.exit("web", signal=9)
         row = host.until_state("web", "down")
         assert "was killed by SIGKILL" in row["because"]
         assert (row["failures"], "term" in host.notes("web")) == (0, False)
 
 
-def test_a_supervisor_that_is_killed_while_a_service_drains_leaves_it_to_the_next_one(
+def test_new_supervisor_resumes_drain(
     root: Root,
 ) -> None:
-    """Which begins the drain again: the same process, told once."""
+    """The drain starts over with the same process, which receives only one SIGTERM."""
     lay_package(root, WEB, files=HOOKS)
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
         host.ask("stop", name="web", wait_s=0)
-        until_asked(host)
+        wait_until_draining(host)
         host.kill_supervisor()
-        until_asked(host)
+        wait_until_draining(host)
         assert host.row("web")["pid"] == pid
-        empty(host)
+        let_hook_succeed(host)
         host.until_state("web", "down")
         assert [note for note in host.notes("web") if note in ("start first", "term")] == [
             "start first",
@@ -118,57 +125,57 @@ def test_a_supervisor_that_is_killed_while_a_service_drains_leaves_it_to_the_nex
         ]
 
 
-def test_a_drain_that_nobody_wants_any_more_is_over_with_the_supervisor_that_began_it(
+def test_new_supervisor_abandons_drain_if_service_was_started_again(
     root: Root,
 ) -> None:
-    """The next one finds a service that is to be up and is: others are sent there again."""
+    """The service should be up and still runs, so it receives traffic again."""
     lay_package(root, WEB, files=HOOKS)
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
         host.ask("stop", name="web", wait_s=0)
-        until_asked(host)
+        wait_until_draining(host)
         host.ask("start", name="web", wait_s=0)
         record = host.settings.records_dir / "web.toml"
         assert "\nserving = false" in f"\n{record.read_text()}"
         host.kill_supervisor()
         host.until_state("web", "ready")
-        host.until("others are told", lambda: "\nserving = true" in f"\n{record.read_text()}")
+        host.until(
+            "the service serves again", lambda: "\nserving = true" in f"\n{record.read_text()}"
+        )
         assert host.row("web")["pid"] == pid
-        empty(host)  # for the end of this test
+        let_hook_succeed(host)  # Allow the service to stop during teardown.
 
 
-def test_a_balancer_that_does_not_take_it_is_told_again_and_status_says_why(root: Root) -> None:
-    refuses = (
+def test_failed_load_balancer_registration_is_reported_and_retried(root: Root) -> None:
+    failing_hook = (
         "#!/bin/sh\ntest -e {{sh pkg.svc_data_path}}/empty && exit 0\necho no such target\nexit 1\n"
     )
-    lay_package(root, WEB, files={"hooks/lb-in": refuses})
+    lay_package(root, WEB, files={"hooks/lb-in": failing_hook})
     with simulated(root) as host:
         host.load("t/web")
-        trouble = "the lb-in hook exited with code 1: no such target"
-        host.until("it says so", lambda: host.row("web")["degraded"] == trouble)
-        assert host.row("web")["state"] == "ready", "it serves those who find it"
-        empty(host)
-        host.until("it is in", lambda: host.row("web")["degraded"] is None)
+        problem = "the lb-in hook exited with code 1: no such target"
+        host.until("the failure is reported", lambda: host.row("web")["degraded"] == problem)
+        assert host.row("web")["state"] == "ready", "direct clients must still be served"
+        let_hook_succeed(host)
+        host.until("the registration succeeds", lambda: host.row("web")["degraded"] is None)
 
 
 @pytest.mark.slow
-def test_others_leave_a_service_before_it_is_told_to_end(tmp_path: Path) -> None:
-    """The consumer on another host has rendered without it while it still answers; alone in its
-    ring nobody is waited for.
-    """
+def test_clients_drop_service_before_it_is_signalled(tmp_path: Path) -> None:
+    """A client on another host removes the service from its configuration while it still runs."""
     with rack(tmp_path) as hosts:
         a, b = hosts.start("a"), hosts.start("b")
         exports = {
             "EXPORTS": "port=port\n",
             "default.toml": 'port = 7000\npython = "python3"\n',
-            "hooks/drained": ASKED,
+            "hooks/drained": DRAINED_HOOK,
         }
-        run = {
+        run_files = {
             "hooks/run": "#!/bin/sh\nexec sleep 1000\n",
             "config/service.json": "",
             "service.toml": "",
         }
-        lay_package(hosts.root("a"), "t/db/1/20260101000000", files={**exports, **run})
+        lay_package(hosts.root("a"), "t/db/1/20260101000000", files={**exports, **run_files})
         lay_package(hosts.root("b"), "t/app/1/20260101000000", files=APP)
         until_together(a, b)
         pid = a.load("t/db")["pid"]
@@ -176,9 +183,9 @@ def test_others_leave_a_service_before_it_is_told_to_end(tmp_path: Path) -> None
         rendered = hosts.root("b").service("app") / "config" / "app.conf"
         assert rendered.read_text().count("db=") == 1
         a.ask("stop", name="db", wait_s=0)
-        b.until("nobody is sent there", lambda: rendered.read_text().count("db=") == 0)
+        b.until("the client has dropped db", lambda: rendered.read_text().count("db=") == 0)
         row = a.row("db")
         assert (row["state"], row["pid"]) == ("draining", pid)
         assert "0.5 s for other hosts to be notified" in str(row["why"])
-        empty(a, "db")
+        let_hook_succeed(a, "db")
         a.until_state("db", "down")

@@ -1,4 +1,8 @@
-"""What the supervisor keeps on disk: records of services, specs, journal, settings."""
+"""Tests for the supervisor's files: service records, specs and the journal, and for its settings.
+
+A spec says what a service should run, and deleting it unloads the service. A record stores what the
+service does run. The journal logs the supervisor's decisions.
+"""
 
 from __future__ import annotations
 
@@ -54,24 +58,24 @@ RECORDS = st.builds(
 
 
 @given(RECORDS)
-def test_a_record_is_read_back_as_it_was_written(record: ServiceRecord) -> None:
-    """The release before a trial is a good one: records of older supervisors say no more."""
-    base = record.choice.fallback_release if record.choice is not None else None
-    good = GoodStates(last_serving=GoodState(base)) if base is not None else record.good
+def test_record_round_trips(record: ServiceRecord) -> None:
+    """Parsing marks the fallback release as good, because older records have no such field."""
+    fallback = record.choice.fallback_release if record.choice is not None else None
+    good = GoodStates(last_serving=GoodState(fallback)) if fallback is not None else record.good
     assert ServiceRecord.parse(record.render(), thing="it") == replace(record, good=good)
 
 
 @pytest.mark.parametrize(
     "content", [b"\xff", b"choice = 7", b"[", b'release = "x"', b"applied = 3"]
 )
-def test_a_broken_record_is_put_aside(tmp_path: Path, content: bytes) -> None:
+def test_corrupt_record_is_renamed_and_ignored(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "web.toml").write_bytes(content)
     assert read_record(tmp_path, "web") == ServiceRecord()
     assert (tmp_path / "web.broken").read_bytes() == content
 
 
 def test_specs_are_read_again_only_when_they_change(tmp_path: Path) -> None:
-    """A broken file is a complaint, not an unload; others are not concerned."""
+    """A corrupt file is reported as an error instead of a removal, and does not affect others."""
     specs = SpecDir(tmp_path / "specs")
     assert specs.read_changes().specs == {}
     spec = ServiceSpec(ident=Ident("t", "web"))
@@ -81,18 +85,16 @@ def test_specs_are_read_again_only_when_they_change(tmp_path: Path) -> None:
     (specs.path / "api.spec").write_text('ident = "t/other"\n')
     (specs.path / "x.spec").write_bytes(b"\xff")
     (specs.path / "notes.txt").write_text("not a spec")
-    seen = specs.read_changes()
-    assert set(seen.specs) == {"web"}
-    assert "the file name does not match the package" in seen.errors["api"]
-    assert "UTF-8" in seen.errors["x"]
+    scan = specs.read_changes()
+    assert set(scan.specs) == {"web"}
+    assert "the file name does not match the package" in scan.errors["api"]
+    assert "UTF-8" in scan.errors["x"]
     specs.remove("web")
     assert specs.read_changes().specs == {}
 
 
-def test_what_is_no_file_is_a_complaint_and_never_waited_for(tmp_path: Path) -> None:
-    """A link that leads nowhere or in a circle, a pipe, a device, a directory: none of them is
-    "unload", and none stops the look.
-    """
+def test_non_regular_spec_files_are_errors_and_never_block(tmp_path: Path) -> None:
+    """They neither unload a service nor abort the scan."""
     specs = SpecDir(tmp_path / "specs")
     specs.write(ServiceSpec(ident=Ident("t", "web")))
     os.mkfifo(specs.path / "pipe.spec")
@@ -100,22 +102,22 @@ def test_what_is_no_file_is_a_complaint_and_never_waited_for(tmp_path: Path) -> 
     (specs.path / "nowhere.spec").symlink_to("no-such-file")
     (specs.path / "device.spec").symlink_to("/dev/zero")
     (specs.path / "directory.spec").mkdir()
-    seen = specs.read_changes()
-    assert set(seen.specs) == {"web"}
-    assert set(seen.errors) == {"pipe", "circle", "nowhere", "device", "directory"}
+    scan = specs.read_changes()
+    assert set(scan.specs) == {"web"}
+    assert set(scan.errors) == {"pipe", "circle", "nowhere", "device", "directory"}
 
 
-def test_specs_beyond_the_cap_are_complaints_and_not_unloaded(tmp_path: Path) -> None:
+def test_specs_beyond_limit_are_errors_instead_of_removals(tmp_path: Path) -> None:
     specs = SpecDir(tmp_path / "specs")
     specs.write(ServiceSpec(ident=Ident("t", "web")))
     for number in range(SERVICES_MAX):
         (specs.path / f"a{number:04}.spec").write_text(f'ident = "t/a{number:04}"\n')
-    seen = specs.read_changes()
-    assert len(seen.specs) == SERVICES_MAX
-    assert f"at most {SERVICES_MAX}" in seen.errors["web"]
+    scan = specs.read_changes()
+    assert len(scan.specs) == SERVICES_MAX
+    assert f"at most {SERVICES_MAX}" in scan.errors["web"]
 
 
-def test_a_spec_that_cannot_be_read_says_how_to_get_rid_of_it(tmp_path: Path) -> None:
+def test_unreadable_spec_error_suggests_unload(tmp_path: Path) -> None:
     specs = SpecDir(tmp_path / "specs")
     specs.path.mkdir()
     (specs.path / "web.spec").write_text("ident =")
@@ -124,22 +126,22 @@ def test_a_spec_that_cannot_be_read_says_how_to_get_rid_of_it(tmp_path: Path) ->
     assert "stead svc unload web" in caught.value.next
 
 
-def test_the_journal_is_bounded_and_survives_a_disk_that_refuses(tmp_path: Path) -> None:
+def test_journal_rotates_and_counts_entries_lost_to_write_errors(tmp_path: Path) -> None:
     journal = Journal(tmp_path / "journal.jsonl")
     journal.write("service", "web", "it is so", state="up")
     assert json.loads(journal.path.read_text())["because"] == "it is so"
     journal.path.write_bytes(b"x" * JOURNAL_MAX)
     journal.write("service", "web", "after rotation")
     assert (tmp_path / "journal.jsonl.1").stat().st_size == JOURNAL_MAX
-    lost = Journal(tmp_path / "no" / "such" / "journal.jsonl")
-    lost.write("service", "web", "lost")
-    lost.path.parent.mkdir(parents=True)
-    lost.write("service", "web", "written")
-    assert json.loads(lost.path.read_text())["lost_before"] == 1
+    unwritable = Journal(tmp_path / "no" / "such" / "journal.jsonl")
+    unwritable.write("service", "web", "lost")
+    unwritable.path.parent.mkdir(parents=True)
+    unwritable.write("service", "web", "written")
+    assert json.loads(unwritable.path.read_text())["lost_before"] == 1
 
 
-def test_a_terminal_that_nobody_reads_holds_the_journal_up_in_no_way(tmp_path: Path) -> None:
-    """A stopped terminal or a full pipe costs lines on it, never the supervisor's time."""
+def test_blocked_terminal_does_not_block_journal(tmp_path: Path) -> None:
+    """Echoed lines are dropped when the terminal is stopped or the pipe is full."""
     reader, writer = os.pipe()
     with os.fdopen(reader), os.fdopen(writer, "w") as terminal:
         journal = Journal(tmp_path / "journal.jsonl", echo=terminal)
@@ -148,14 +150,14 @@ def test_a_terminal_that_nobody_reads_holds_the_journal_up_in_no_way(tmp_path: P
     assert len(journal.path.read_text().splitlines()) == 100
 
 
-def test_settings_go_through_the_command_line_unchanged() -> None:
-    given_ = Settings(
+def test_settings_round_trip_through_command_line() -> None:
+    original = Settings(
         root=Root(Path("/some where")),
         update_period_s=1.5,
         backoff=RestartBackoff(min_s=0.1, max_s=7, cooldown_s=9.25),
         ip="10.0.0.1",
     )
-    assert settings.parse(given_.to_arguments()) == given_
+    assert settings.parse(original.to_arguments()) == original
     for period in (0.0, 0.5, float("nan"), 1e8):
         with pytest.raises(UsageError):
             Settings(root=Root(Path("/x")), update_period_s=period)

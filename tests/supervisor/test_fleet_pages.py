@@ -1,4 +1,7 @@
-"""The pages of the ring in a browser: what they show of all hosts, and what their buttons do."""
+"""Browser tests for the web UI that shows and controls all hosts of a cluster.
+
+`fleet` has two real supervisors. The browser connects to h1, and the service `web` runs on h2.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +21,14 @@ from tests.support.supervisor.real_supervisor import lay_package
 __all__ = ["fleet"]  # a fixture
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio, needs_chromium]
 
-SLOW = "#!/bin/sh\nwhile ! test -e {{pkg.svc_data_path}}/go; do sleep 0.02; done\n"
+BLOCKING_JOB = "#!/bin/sh\nwhile ! test -e {{pkg.svc_data_path}}/go; do sleep 0.02; done\n"
 
 
 @asynccontextmanager
 async def signed_in(
     fleet: Fleet, role: str = "operate", *, width: int = 1200, scripts: bool = True
 ) -> AsyncIterator[Page]:
-    """The first page of a member, for an operator."""
+    """Yield the home page, signed in with a token for `role`."""
     async with browser_page(fleet.url(fleet.here), width=width, scripts=scripts) as page:
         await page.goto("/")
         await page.get_by_label("Token").fill(fleet.tokens[role])
@@ -34,7 +37,7 @@ async def signed_in(
         yield page
 
 
-async def test_every_host_and_service_is_found_from_the_first_page(fleet: Fleet) -> None:
+async def test_hosts_and_services_are_reachable_from_home_page(fleet: Fleet) -> None:
     async with signed_in(fleet) as page:
         await expect(page.get_by_text("2 hosts · 1 service in 1 group")).to_be_visible()
         await page.get_by_placeholder("Host, service or release").fill("web")
@@ -45,26 +48,28 @@ async def test_every_host_and_service_is_found_from_the_first_page(fleet: Fleet)
         await expect(page.get_by_role("heading", name="web.default")).to_be_visible()
 
 
-async def test_a_button_acts_on_the_host_that_it_names_and_its_page_says_what_became_of_it(
+async def test_restart_button_acts_on_remote_host_and_shows_result(
     fleet: Fleet,
 ) -> None:
-    before = fleet.there.row("web")["pid"]
+    old_pid = fleet.there.row("web")["pid"]
     async with signed_in(fleet) as page:
         await page.goto(f"/hosts/{fleet.far}/services/web")
         await press(page, "Restart", "Restart web on h2?")
         await expect(page.get_by_role("status")).to_contain_text("web is restarting")
-        fleet.there.until_again("web", before)
-        after = fleet.there.row("web")["pid"]
-        await page.reload()  # sends nothing again
-        assert fleet.there.row("web")["pid"] == after
+        fleet.there.until_again("web", old_pid)
+        new_pid = fleet.there.row("web")["pid"]
+        await page.reload()  # Reloading must not resubmit the form.
+        assert fleet.there.row("web")["pid"] == new_pid
 
 
-async def test_a_job_is_run_by_its_button_and_its_page_does_not_wait_for_the_end(
+async def test_run_now_button_starts_job_without_waiting_for_it(
     fleet: Fleet,
 ) -> None:
-    job = fleet.there.root.service("slow") / "data"
+    data_dir = fleet.there.root.service("slow") / "data"
     lay_package(
-        fleet.there.root, "t/slow/1.0/20260101000000", files={"hooks/run": SLOW, "service.toml": ""}
+        fleet.there.root,
+        "t/slow/1.0/20260101000000",
+        files={"hooks/run": BLOCKING_JOB, "service.toml": ""},
     )
     fleet.there.ask("load", ident="t/slow", options={"every": "7d"}, wait_s=0)
     try:
@@ -74,13 +79,13 @@ async def test_a_job_is_run_by_its_button_and_its_page_does_not_wait_for_the_end
             await expect(page.get_by_role("status")).to_contain_text(
                 "a run of slow was started. The command is in progress.", timeout=30_000
             )
-            (job / "go").touch()
+            (data_dir / "go").touch()
             await expect(page.get_by_text("exited with code 0").first).to_be_visible()
     finally:
         fleet.there.ask("unload", name="slow")
 
 
-async def test_a_page_follows_what_happens(fleet: Fleet) -> None:
+async def test_page_updates_live(fleet: Fleet) -> None:
     async with signed_in(fleet) as page:
         fleet.there.ask("stop", name="web", wait_s=60)
         await expect(page.locator("#hosts a.tag", has_text="web")).to_have_count(0)
@@ -88,7 +93,7 @@ async def test_a_page_follows_what_happens(fleet: Fleet) -> None:
         await expect(page.locator("#hosts a.tag", has_text="web")).to_have_class(re.compile("good"))
 
 
-async def test_without_scripts_pages_can_be_read_and_buttons_pressed(fleet: Fleet) -> None:
+async def test_pages_and_buttons_work_without_javascript(fleet: Fleet) -> None:
     async with signed_in(fleet, scripts=False, width=390) as page:
         await page.goto("/groups/web.default")
         await press(page, "Freeze", "Block further updates on")
@@ -104,7 +109,7 @@ async def test_a_viewer_has_no_buttons(fleet: Fleet) -> None:
         assert await page.locator("summary", has_text="Restart").count() == 0
 
 
-async def test_a_session_ends_with_its_operator_or_its_token(fleet: Fleet) -> None:
+async def test_session_ends_on_sign_out_or_token_revocation(fleet: Fleet) -> None:
     async with signed_in(fleet, "view") as page:
         await page.get_by_role("button", name="Sign out").click()
         await expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
@@ -116,16 +121,16 @@ async def test_a_session_ends_with_its_operator_or_its_token(fleet: Fleet) -> No
         )
         await page.reload()
         fleet.here.ask("sup token revoke", id=fleet.tokens["leaver"])
-        await page.evaluate("refresh()")  # as at the next change
-        # an open page does not go blank
+        await page.evaluate("refresh()")  # Simulate a live update.
+        # The open page shows the sign-in form instead of going blank.
         await expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
         await page.goto("/groups")
         await expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
 
 
-async def test_requests_that_no_page_of_this_site_has_sent_change_nothing(fleet: Fleet) -> None:
+async def test_cross_site_requests_are_rejected(fleet: Fleet) -> None:
     async with signed_in(fleet) as page:
-        cookies = {each["name"]: each["value"] for each in await page.context.cookies()}
+        cookies = {cookie["name"]: cookie["value"] for cookie in await page.context.cookies()}
     form = {"action": "stop", "name": "web", "on": fleet.far, "id": "0" * 32}
     async with aiohttp.ClientSession(
         cookies=cookies, cookie_jar=aiohttp.CookieJar(unsafe=True)
@@ -138,8 +143,8 @@ async def test_requests_that_no_page_of_this_site_has_sent_change_nothing(fleet:
     assert fleet.there.row("web")["desired"] == "up"
 
 
-async def test_releases_are_followed_to_their_hosts_without_the_depot(fleet: Fleet) -> None:
-    """No depot runs here: the page says so, and shows what the ring knows."""
+async def test_release_pipeline_page_works_without_depot(fleet: Fleet) -> None:
+    """Without a depot (package server), the page shows a notice and the hosts' data."""
     fleet.there.ask("start", name="web", wait_s=60)
     async with signed_in(fleet, "view") as page:
         await page.goto("/groups/web.default")
@@ -150,11 +155,11 @@ async def test_releases_are_followed_to_their_hosts_without_the_depot(fleet: Fle
         await expect(row).to_contain_text(re.compile(r"ready\s+since"))
 
 
-async def test_a_question_stays_open_when_a_page_arrives_that_was_asked_for_before(
+async def test_confirmation_stays_open_when_earlier_refresh_completes(
     fleet: Fleet,
 ) -> None:
     async with signed_in(fleet) as page:
-        for _ in range(10):  # the page does not wait long for a busy host
+        for _ in range(10):  # The page omits data if a host is slow, so retry.
             await page.goto("/groups/web.default")
             if await page.locator("#in-force").count():
                 break

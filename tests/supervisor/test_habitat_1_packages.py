@@ -1,4 +1,4 @@
-"""Packages that were written for Habitat 1.6 keep their meaning, or get a warning."""
+"""Tests that packages written for Chef Habitat 1.6 behave the same or produce a warning."""
 
 import pytest
 
@@ -8,21 +8,25 @@ from tests.support.supervisor.real_supervisor import DEFAULT, lay_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 pytestmark = pytest.mark.slow
-JOINED = "# A comment.\n{{~#if cfg.word}}\nrequirepass x\n{{~/if}}\n"
+LINE_JOINING_TEMPLATE = "# A comment.\n{{~#if cfg.word}}\nrequirepass x\n{{~/if}}\n"
 
 
-def test_loading_runs_the_old_health_hook_and_names_a_template_that_joins_lines(tmp_path):
+def test_load_runs_legacy_health_hook_and_warns_about_joined_template_lines(tmp_path):
     root = Root(tmp_path / "root")
-    files = {"hooks/health_check": "#!/bin/sh\n", "service.toml": "", "config/a.conf": JOINED}
+    files = {
+        "hooks/health_check": "#!/bin/sh\n",
+        "service.toml": "",
+        "config/a.conf": LINE_JOINING_TEMPLATE,
+    }
     lay_package(root, "t/web/1.0/20260101000000", files=files, metafiles={"TEMPLATES": "lenient"})
     with simulated(root) as host:
-        done = host.stead("svc", "load", "t/web")
-        assert done.returncode == 0, done.stderr
-        assert "config/a.conf:2" in done.stderr
+        result = host.stead("svc", "load", "t/web")
+        assert result.returncode == 0, result.stderr
+        assert "config/a.conf:2" in result.stderr
         host.until("the hook has run", lambda: host.started("web", "health-check"))
 
 
-def test_a_word_gets_the_type_of_its_default(tmp_path):
+def test_command_line_value_is_converted_to_type_of_its_default(tmp_path):
     root = Root(tmp_path / "root")
     files = {
         "default.toml": DEFAULT + 'debug = true\ndeny = ["a"]\n',
@@ -32,8 +36,8 @@ def test_a_word_gets_the_type_of_its_default(tmp_path):
     lay_package(root, "t/web/1.0/20260101000000", files=files)
     with simulated(root) as host:
         host.load("t/web")
-        done = host.stead("config", "apply", "web", "debug=False", 'deny=["a","b"]')
-        assert done.returncode == 0, done.stderr
+        result = host.stead("config", "apply", "web", "debug=False", 'deny=["a","b"]')
+        assert result.returncode == 0, result.stderr
         rendered = (root.service("web") / "config/words").read_text()
         assert "".join(rendered.split()) == 'false["a","b"]'
 

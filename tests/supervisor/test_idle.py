@@ -1,4 +1,7 @@
-"""What a supervisor does while nothing happens, and that it still notices what happens then."""
+"""Tests that an idle supervisor does little work and still notices changes promptly.
+
+Work is measured as Python calls and event loop callbacks per second of virtual time.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +46,7 @@ from tests.support.supervisor.real_supervisor import lay_package
 from tests.support.supervisor.simulated_depot import SimulatedDepot
 from tests.support.supervisor.simulated_supervisor import Parts, Simulated, simulated
 
-PARTS: Parts = (
+BACKGROUND_PARTS: Parts = (
     CertificateKeeper,
     HistoryRecorder,
     lambda host: ChannelPoller(host, host.rollouts, host.proposer),
@@ -53,7 +56,7 @@ PARTS: Parts = (
     lambda host: host.parts[Recorder],
     lambda host: host.parts[SecretPermits],
 )
-SETTLED_S = 130.0  # each service has asked the depot, and its history is stored
+SETTLED_S = 130.0  # Long enough for the first depot poll and history write.
 PERIOD_S = 60
 CALLBACK_RUNNERS = ("Handle._run", "ProcessLoop._run_handle")
 
@@ -66,7 +69,11 @@ def load(host: Simulated, name: str) -> None:
 @contextmanager
 def idle_host(path: Path, services: int) -> Iterator[Simulated]:
     with simulated(
-        Root(path), in_ring=True, depot=SimulatedDepot(), parts=PARTS, verify_period_s=0.0
+        Root(path),
+        in_ring=True,
+        depot=SimulatedDepot(),
+        parts=BACKGROUND_PARTS,
+        verify_period_s=0.0,
     ) as host:
         for number in range(services):
             load(host, f"s{number}")
@@ -74,8 +81,8 @@ def idle_host(path: Path, services: int) -> Iterator[Simulated]:
         yield host
 
 
-def work_a_second(host: Simulated | FleetHost) -> tuple[float, float]:
-    """Calls of Python functions, and runs of the event loop's callbacks."""
+def measure_work(host: Simulated | FleetHost) -> tuple[float, float]:
+    """Return the number of Python calls and of event loop callbacks per simulated second."""
     calls = callbacks = 0
 
     def count(frame: FrameType, event: str, _: object) -> None:
@@ -83,22 +90,22 @@ def work_a_second(host: Simulated | FleetHost) -> tuple[float, float]:
         calls += event == "call"
         callbacks += event == "call" and frame.f_code.co_qualname in CALLBACK_RUNNERS
 
-    before = sys.getprofile()
+    previous_profiler = sys.getprofile()
     sys.setprofile(count)
     try:
         host.wait(PERIOD_S)
     finally:
-        sys.setprofile(before)
+        sys.setprofile(previous_profiler)
     return calls / PERIOD_S, callbacks / PERIOD_S
 
 
 @pytest.mark.slow
-def test_an_idle_service_wakes_nothing_and_costs_few_calls(tmp_path: Path) -> None:
-    """Each second one `stat` looks at its spec file. All else waits for a change, or is rare."""
+def test_idle_service_adds_no_wakeups_and_few_calls(tmp_path: Path) -> None:
+    """Its spec file costs one `stat` per second. All other work is event-driven or infrequent."""
     with idle_host(tmp_path / "few", 1) as host:
-        few_calls, few_callbacks = work_a_second(host)
+        few_calls, few_callbacks = measure_work(host)
     with idle_host(tmp_path / "many", 11) as host:
-        calls, callbacks = work_a_second(host)
+        calls, callbacks = measure_work(host)
     assert few_callbacks < 12
     assert callbacks - few_callbacks < 0.5
     assert (calls - few_calls) / 10 < 10
@@ -106,9 +113,9 @@ def test_an_idle_service_wakes_nothing_and_costs_few_calls(tmp_path: Path) -> No
 
 @pytest.mark.slow
 def test_an_idle_host_notices_a_change_as_soon_as_a_busy_one(tmp_path: Path) -> None:
-    """Its parts do not sleep until their next rare look."""
+    """A change wakes the components instead of waiting for their next idle poll."""
     with idle_host(tmp_path, 1) as host:
-        for name in ("a", "b"):  # a rare look can come in time for one of them only
+        for name in ("a", "b"):  # An idle poll could coincide with at most one of the two loads.
             load(host, name)
             host.wait(2 * HISTORY_POLL_S)
             assert (
@@ -120,18 +127,18 @@ def test_an_idle_host_notices_a_change_as_soon_as_a_busy_one(tmp_path: Path) -> 
 @pytest.mark.slow
 def test_an_idle_host_notices_files_that_are_written_in_place_or_removed(tmp_path: Path) -> None:
     with idle_host(tmp_path, 1) as host:
-        user = host.root.user_config("s0")
-        user.parent.mkdir(parents=True)
+        user_config = host.root.user_config("s0")
+        user_config.parent.mkdir(parents=True)
         for starts, change in enumerate(
             (
-                lambda: user.write_text('word = "a"'),
-                lambda: user.write_text('word = "bb"'),
-                user.unlink,
+                lambda: user_config.write_text('word = "a"'),
+                lambda: user_config.write_text('word = "bb"'),
+                user_config.unlink,
             ),
             2,
         ):
             change()
-            host.wait(WATCH_S + 4)  # with its restart
+            host.wait(WATCH_S + 4)  # Include time for the restart.
             assert len(host.started("s0")) == starts
         spec = host.settings.specs_dir / "s0.spec"
         spec.write_text(spec.read_text().replace('"up"', '"down"'))
@@ -140,17 +147,18 @@ def test_an_idle_host_notices_files_that_are_written_in_place_or_removed(tmp_pat
 
 
 @pytest.mark.slow
-def test_an_idle_host_notices_a_replaced_spec_at_its_next_look(tmp_path: Path) -> None:
+def test_idle_host_notices_replaced_spec_at_next_poll(tmp_path: Path) -> None:
     with idle_host(tmp_path, 1) as host:
         spec = host.settings.specs_dir / "s0.spec"
-        for turn, (old, new) in enumerate([("up", "down"), ("down", "up")] * 2):
-            host.wait(IDLE_POLL_S / 3 // 2 * 2 + turn // 2 * WATCH_S)  # at both kinds of looks
+        for iteration, (old, new) in enumerate([("up", "down"), ("down", "up")] * 2):
+            # Vary the timing to cover both even and odd polls.
+            host.wait(IDLE_POLL_S / 3 // 2 * 2 + iteration // 2 * WATCH_S)
             write_atomic(spec, spec.read_bytes().replace(f'"{old}"'.encode(), f'"{new}"'.encode()))
             host.wait(WATCH_S)
             assert host.inside.services["s0"].spec.should_run == (new == "up")
 
 
-class Kernel:
+class FakeKernel:
     """The sockets and the firewall table of a simulated host."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -194,8 +202,8 @@ class Kernel:
 
 
 @pytest.fixture
-def kernel(monkeypatch: pytest.MonkeyPatch) -> Kernel:
-    return Kernel(monkeypatch)
+def kernel(monkeypatch: pytest.MonkeyPatch) -> FakeKernel:
+    return FakeKernel(monkeypatch)
 
 
 def write_tunnel_status(host: FleetHost, error: str = "") -> None:
@@ -206,7 +214,7 @@ def write_tunnel_status(host: FleetHost, error: str = "") -> None:
 
 @pytest.fixture
 def project_host(
-    tmp_path: Path, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, kernel: FakeKernel, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[FleetHost]:
     """Return a whole supervisor with isolation, a certificate, a tunnel and a finished rollout."""
     with simulated_fleet(tmp_path, auto_scaling=False, aws_identity=False) as fleet:
@@ -237,28 +245,28 @@ def project_host(
 
 @pytest.mark.simulation
 def test_an_idle_project_host_runs_few_callbacks(project_host: FleetHost) -> None:
-    calls, callbacks = work_a_second(project_host)
+    calls, callbacks = measure_work(project_host)
     assert callbacks < 23
     assert calls < 750
 
 
 @pytest.mark.simulation
-def test_an_idle_project_host_follows_the_kernel_within_a_second(
-    project_host: FleetHost, kernel: Kernel
+def test_idle_project_host_reacts_to_kernel_changes_within_a_second(
+    project_host: FleetHost, kernel: FakeKernel
 ) -> None:
     host = project_host
     port = host.inside.firewall.get_exposure("web").ports[0].number
-    stranger = sock_diag.SocketInfo(
+    foreign_socket = sock_diag.SocketInfo(
         inode=1, state=0, port=port, receive_queue=0, send_queue=0, uid=54321, address="::"
     )
-    # A rare check can come in time for only one round.
+    # An idle poll could coincide with at most one of the two iterations.
     for protocol in (socket.IPPROTO_TCP, socket.IPPROTO_UDP):
         ruleset, kernel.ruleset = kernel.ruleset, None
         kernel.add_guard_route.reset_mock()
         host.wait(1.1)
         assert kernel.ruleset == ruleset
         assert kernel.add_guard_route.called
-        kernel.sockets[protocol] = [stranger]
+        kernel.sockets[protocol] = [foreign_socket]
         host.wait(1.1)
         assert kernel.ruleset != ruleset
         write_tunnel_status(host, "broken")

@@ -1,4 +1,4 @@
-"""A long init hook: it survives the supervisor, is seen, and ends when an operator wants that."""
+"""Tests for a long-running init hook, the script that runs before a service starts."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from tests.support.supervisor.real_supervisor import Supervised, lay_package, su
 from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
-# Moves rows until it is told that there are no more, and marks the end: a second one would find the
-# first one's rows.
+# A fake migration that runs until the file `finish` exists. It logs its progress to `rows`, so a
+# second run would be visible there.
 MIGRATION = """#!/bin/sh
 cd {{pkg.svc_data_path}}
-trap 'echo tidy >>rows; exit 3' TERM
+trap 'echo cleanup >>rows; exit 3' TERM
 [ -e migrated ] && exit 0
 echo begin >>rows
 echo moving rows
-while [ ! -e enough ]; do sleep 0.05; done
+while [ ! -e finish ]; do sleep 0.05; done
 echo end >>rows
 touch migrated
 """
@@ -30,8 +30,8 @@ def root(tmp_path: Path) -> Root:
     return Root(tmp_path / "root")
 
 
-def begin(host: Supervised, root: Root) -> Path:
-    """Load it, and wait until its hook is at work; its data."""
+def start_migration(host: Supervised, root: Root) -> Path:
+    """Load the service, wait until the migration runs, and return the data directory."""
     data = root.service("web") / "data"
     host.load("t/web", wait_s=0)
     host.until("the migration runs", (data / "rows").exists)
@@ -39,27 +39,27 @@ def begin(host: Supervised, root: Root) -> Path:
 
 
 @pytest.mark.slow
-def test_a_migration_goes_on_while_supervisors_come_and_go(root: Root) -> None:
-    """Neither killed half way nor begun twice; the next supervisor takes its result."""
+def test_migration_survives_supervisor_crashes(root: Root) -> None:
+    """The hook is neither killed nor started twice, and the new supervisor collects its result."""
     lay_package(root, WEB, files={"hooks/init": MIGRATION})
     with supervised(root) as host:
-        data = begin(host, root)
+        data = start_migration(host, root)
         host.kill_supervisor()
         row = host.until_listed("web", "initializing")
         assert "the init hook has been running for " in row["because"]
         assert "last line: moving rows" in row["because"]
         host.kill_supervisor()
-        (data / "enough").touch()
+        (data / "finish").touch()
         assert host.until_listed("web", "ready")["hooks"]["init"] == "exited with code 0"
         assert (data / "rows").read_text() == "begin\nend\n"
 
 
 @pytest.mark.slow
-def test_a_migration_that_ended_without_a_supervisor_is_not_repeated(root: Root) -> None:
+def test_migration_that_finishes_during_supervisor_crash_is_not_repeated(root: Root) -> None:
     lay_package(root, WEB, files={"hooks/init": MIGRATION.replace("[ -e migrated ] && exit 0", "")})
     with supervised(root) as host:
-        data = begin(host, root)
-        (data / "enough").touch()
+        data = start_migration(host, root)
+        (data / "finish").touch()
         host.kill_supervisor()
         host.until_listed("web", "ready")
         assert (data / "rows").read_text() == "begin\nend\n"
@@ -67,21 +67,21 @@ def test_a_migration_that_ended_without_a_supervisor_is_not_repeated(root: Root)
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "dies", [False, True], ids=["told by its supervisor", "found by the next one"]
+    "kills_supervisor", [False, True], ids=["same supervisor", "new supervisor"]
 )
-def test_a_stop_lets_the_migration_tidy_up(root: Root, dies: bool) -> None:
+def test_stop_lets_migration_clean_up(root: Root, kills_supervisor: bool) -> None:
     lay_package(root, WEB, files={"hooks/init": MIGRATION})
     with supervised(root) as host:
-        data = begin(host, root)
-        if dies:
+        data = start_migration(host, root)
+        if kills_supervisor:
             host.kill_supervisor()
             host.until_listed("web", "initializing")
         assert host.ask("stop", name="web")["state"] == "down"
-        assert (data / "rows").read_text() == "begin\ntidy\n"
+        assert (data / "rows").read_text() == "begin\ncleanup\n"
 
 
-def test_an_operator_can_give_the_init_hook_a_time_out(root: Root) -> None:
-    """By default it has none."""
+def test_operator_can_override_init_hook_timeout(root: Root) -> None:
+    """The hook has no timeout unless the package or the operator sets one."""
     lay_package(
         root,
         WEB,
@@ -92,8 +92,8 @@ def test_an_operator_can_give_the_init_hook_a_time_out(root: Root) -> None:
     )
     with simulated(root) as host:
         host.load("t/web", wait_s=0, hook_timeouts=["init=0.5"])
-        host.until("it has failed", lambda: host.row("web")["failures"] > 0)
+        host.until("the hook has failed", lambda: host.row("web")["failures"] > 0)
         assert any(
-            "the init hook timed out after 0.5 s" in each["because"]
-            for each in host.row("web")["why"]
+            "the init hook timed out after 0.5 s" in decision["because"]
+            for decision in host.row("web")["why"]
         )

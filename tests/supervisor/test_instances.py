@@ -1,4 +1,4 @@
-"""Several services of one package on a host, and which starts first."""
+"""Tests for running several named services from one package, and for service start order."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
 GATE = 'test -e "{{pkg.svc_data_path}}/open" && ' + SERVICE_TOML.split("'")[1]
-GATED = f"[ready]\nexec = '{GATE}'\ninterval_s = 0.05\n"  # ready when somebody says so
+GATED = f"[ready]\nexec = '{GATE}'\ninterval_s = 0.05\n"  # Ready once the file data/open exists.
 
 
 @pytest.fixture
@@ -25,14 +25,12 @@ def root(tmp_path: Path) -> Root:
 
 
 def test_instances_have_their_own_directories_configuration_and_group(root: Root) -> None:
-    """One package, two services: nothing of the one is the other's, and a restart of the supervisor
-    keeps them apart.
-    """
-    more = (
+    """The two services also stay separate after a supervisor restart."""
+    extra_fields = (
         ', "group": "{{svc.service}}.{{svc.group}}", "data": "{{pkg.svc_data_path}}", "pid": '
         '"{{pkg.svc_pid_file}}"'
     )
-    lay_package(root, WEB, files={"config/service.json": config(more)})
+    lay_package(root, WEB, files={"config/service.json": config(extra_fields)})
     for name in ("web-a", "web-b"):
         path = root.user_config(name)
         path.parent.mkdir(parents=True)
@@ -58,31 +56,29 @@ def test_instances_have_their_own_directories_configuration_and_group(root: Root
         with pytest.raises(NotFoundError, match="services that run this package: web-a, web-b"):
             host.ask("stop", name="t/web")
         host.apply("web-a.default", 1, 'word = "third"\n')
-        host.until("only that one is restarted", lambda: host.notes("web-a")[-1] == "start third")
+        host.until("web-a has restarted", lambda: host.notes("web-a")[-1] == "start third")
         host.kill_supervisor()
         for row in rows:
             host.until_state(row["service"], "ready")
         assert host.row("web-b")["pid"] == rows[1]["pid"]
         host.ask("unload", name="web-a")
         host.until(
-            "the other one goes on",
+            "only web-b remains",
             lambda: [row["service"] for row in host.ask("status")] == ["web-b"],
         )
         assert host.notes("web-b") == ["start web-b"]
 
 
-def linked(root: Root, ident: str, owner: str, **more: Any) -> None:
-    """A package whose program writes through a link, as `plan init` makes it."""
-    link = root.package(lay_package(root, ident, **more)) / "app" / "orders.db"
+def install_with_data_link(root: Root, ident: str, owner: str, **options: Any) -> None:
+    """Install a package that has a symlink into `owner`'s data, as `stead plan init` generates."""
+    link = root.package(lay_package(root, ident, **options)) / "app" / "orders.db"
     link.parent.mkdir()
     link.symlink_to(root.service(owner) / "data" / "orders.db")
 
 
 def test_a_second_instance_never_writes_into_the_data_of_the_first(root: Root) -> None:
-    """The links of a package lead to one service. Whoever asks is refused, unless both are to use
-    the same files.
-    """
-    linked(root, WEB, "web")
+    """The package's symlinks point to one service, so a second one requires `share_data`."""
+    install_with_data_link(root, WEB, "web")
     lay_package(
         root, "t/tool/1.0/20260101000000", metafiles={"DEPS": f"{WEB}\n", "TDEPS": f"{WEB}\n"}
     )
@@ -93,18 +89,18 @@ def test_a_second_instance_never_writes_into_the_data_of_the_first(root: Root) -
     )
     with simulated(root) as host:
         assert host.load("t/web", group="blue")["data"] is None
-        because = "would write to the data of service web: app/orders.db in t/web"
+        message = "would write to the data of service web: app/orders.db in t/web"
         for ident in ("t/web", "t/tool"):
-            with pytest.raises(ConflictError, match=because) as caught:
+            with pytest.raises(ConflictError, match=message) as caught:
                 host.load(ident, name="second")
             assert 'name = "second"' in caught.value.next
-        with pytest.raises(ConflictError, match=because):
+        with pytest.raises(ConflictError, match=message):
             host.ask("run once", ident="t/web", id="a" * 16, options={"name": "second"})
-        with pytest.raises(ConflictError, match=because):
+        with pytest.raises(ConflictError, match=message):
             host.ask("load", ident="t/site")
         spec = 'ident = "t/web"\nname = "second"\n'
         for command in ("load check", "load"):
-            with pytest.raises(ConflictError, match=because):
+            with pytest.raises(ConflictError, match=message):
                 host.ask(command, spec=spec)
         assert [row["service"] for row in host.ask("status")] == ["web"]
         assert (
@@ -114,18 +110,16 @@ def test_a_second_instance_never_writes_into_the_data_of_the_first(root: Root) -
         host.load("t/tool")
 
 
-def test_a_service_that_was_loaded_so_runs_on_with_a_notice(root: Root) -> None:
-    """Earlier versions accepted it. A release that would do so for the first time is not
-    started.
-    """
+def test_service_already_sharing_data_keeps_running_with_warning(root: Root) -> None:
+    """Older Stead versions allowed such a load. An update that would start sharing is refused."""
     lay_package(root, WEB)
     with simulated(root) as host:
         row = host.load("t/web", name="second")
         assert row["data"] is None
-        linked(root, "t/web/1.1/20260101000000", "web")
+        install_with_data_link(root, "t/web/1.1/20260101000000", "web")
         host.load("t/web", name="second", force=True, wait_s=0)
         host.until(
-            "it is refused",
+            "the update is refused",
             lambda: (
                 "would write to the data of service web" in (host.row("second")["update"] or "")
             ),
@@ -135,16 +129,16 @@ def test_a_service_that_was_loaded_so_runs_on_with_a_notice(root: Root) -> None:
         link.symlink_to(root.service("web") / "data" / "orders.db")
         host.kill_supervisor()
         host.until(
-            "it says so",
+            "the status shows the warning",
             lambda: "writes to the data of service web" in (host.row("second")["data"] or ""),
         )
-        assert host.load("t/web/1.1", name="second", force=True)["ready"], "it did so before"
+        assert host.load("t/web/1.1", name="second", force=True)["ready"], (
+            "existing sharing is allowed"
+        )
 
 
-def test_a_new_release_says_that_it_starts_without_files_of_the_last_one(root: Root) -> None:
-    """A program may write beside its code; these files stay in the package of its release. The
-    notice ends when they are gone.
-    """
+def test_update_warns_about_files_left_in_old_release(root: Root) -> None:
+    """Files that a program wrote next to its code stay there. Deleting them clears the warning."""
     old = lay_package(root, WEB)
     release = root.package(old)
     (release / "FILES").write_bytes(files_list(release, f"/hab/pkgs/{old}"))
@@ -164,21 +158,21 @@ def test_a_new_release_says_that_it_starts_without_files_of_the_last_one(root: R
         assert host.row("web")["data"] is None
 
 
-def test_a_service_starts_when_those_before_it_are_there_and_stops_before_them(root: Root) -> None:
-    """`after` waits for a start, `requires-ready` for readiness; and the reason is shown."""
+def test_service_starts_after_its_dependencies_and_stops_before_them(root: Root) -> None:
+    """`after` waits for a dependency to start, and `requires_ready` waits until it is ready."""
     lay_package(root, WEB)
     lay_package(root, "t/db/1.0/20260101000000", files={"service.toml": GATED})
     with simulated(root) as host:
         row = host.load("t/web", wait_s=0, requires_ready=["db"])
         host.until(
-            "it says why",
+            "the status names the dependency",
             lambda: "is waiting for db, which is not loaded" in host.row("web")["because"],
         )
         host.load("t/web", name="later", wait_s=20, after=["db"])
-        assert host.row("later")["ready"], "what is not loaded is no reason to wait"
+        assert host.row("later")["ready"], "`after` must ignore services that are not loaded"
         host.load("t/db", wait_s=0)
         host.until(
-            "it says why",
+            "the status names the dependency",
             lambda: "is waiting for db to be ready: it is starting" in host.row("web")["because"],
         )
         with pytest.raises(

@@ -1,4 +1,8 @@
-"""Isolated services with real users, mounts and processes."""
+"""Tests for service isolation with real users, mounts and processes.
+
+An isolated service runs as its own user, `hab-NAME`, in a mount namespace that hides other
+services. A plan is the package definition, which can request access to extra paths.
+"""
 
 from __future__ import annotations
 
@@ -54,11 +58,12 @@ def private_system() -> Iterator[Sequence[str]]:
 
 
 def run_in(root: Root, name: str, script: str) -> subprocess.CompletedProcess[str]:
+    """Run a shell script inside a service's sandbox."""
     command = [*STEAD, "svc", "exec", f"--root={root.path}", name, "sh", "-c", script]
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
 
-def test_a_service_sees_nothing_of_its_neighbor_or_of_stead(root: Root) -> None:
+def test_service_cannot_see_other_services_or_supervisor_state(root: Root) -> None:
     for name in (BANK, BLOG):
         lay(root, name)
     with supervised(root) as host:
@@ -77,7 +82,7 @@ def test_a_service_sees_nothing_of_its_neighbor_or_of_stead(root: Root) -> None:
         assert not Path(f"/tmp/note-{BLOG}").exists()
 
 
-def test_hooks_and_checks_run_in_the_same_view(root: Root) -> None:
+def test_hooks_and_checks_run_in_service_sandbox(root: Root) -> None:
     script = f"test ! -e {root.sup} && grep -q 'NoNewPrivs:.1' /proc/self/status"
     files = {
         "hooks/init": f"#!/bin/sh\n{script} && touch /tmp/init\n",
@@ -106,7 +111,9 @@ def test_a_refused_write_is_shown_until_the_plan_allows_it(root: Root, tmp_path:
     with supervised(root) as host:
         host.load(f"t/{BANK}", isolate=True)
         setting = f'writable_paths = ["{media}/"]'
-        host.until("the hint", lambda: setting in str(host.row(BANK)["isolation"]))
+        host.until(
+            "the status suggests the setting", lambda: setting in str(host.row(BANK)["isolation"])
+        )
         assert run_in(root, BANK, f"cat {media}/logo").stdout == "logo"
         assert not (media / "new").exists()
         settings = f'writable_paths = ["{media}/", "{spool}/"]\n'
@@ -117,7 +124,7 @@ def test_a_refused_write_is_shown_until_the_plan_allows_it(root: Root, tmp_path:
         assert host.row(BANK)["isolation"] == []
 
 
-def test_data_follows_the_service_into_isolation_and_back(root: Root) -> None:
+def test_data_ownership_changes_when_isolation_is_toggled(root: Root) -> None:
     run = RUN.replace("/tmp/", "var/")
     lay(root, BANK, files={"service.toml": "overlap = true\n", "hooks/run": run})
     note = root.service(BANK) / "data/note"
@@ -146,7 +153,8 @@ def test_workers_change_their_user_with_the_service(root: Root) -> None:
         host.until("the worker runs again", lambda: host.row(BANK)["processes"][0]["pid"])
         worker_pid = host.row(BANK)["processes"][0]["pid"]
         host.until(
-            "it is isolated", lambda: get_owner(Path(f"/proc/{worker_pid}")) == f"hab-{BANK}"
+            "the process is isolated",
+            lambda: get_owner(Path(f"/proc/{worker_pid}")) == f"hab-{BANK}",
         )
 
 
@@ -160,7 +168,7 @@ def test_a_process_that_predates_its_isolation_is_not_adopted_as_isolated(root: 
         spec.write_text("isolate = true\n" + spec.read_text())
         host.kill_supervisor(supervisor_pid)
         host.until(
-            "it is isolated",
+            "the process is isolated",
             lambda: get_owner(Path(f"/proc/{host.row(BANK)['pid']}")) == f"hab-{BANK}",
         )
         host.until_state(BANK, "ready")
@@ -187,7 +195,7 @@ def test_later_releases_and_restored_hosts_keep_the_user(root: Root) -> None:
     assert has_service_user(BANK)
 
 
-def test_uninstalling_removes_the_table_and_purging_removes_the_users(
+def test_uninstall_removes_firewall_table_and_purge_removes_users(
     root: Root, private_system: Sequence[str]
 ) -> None:
     def run(*command: str) -> str:
@@ -249,7 +257,7 @@ def test_an_unrelated_user_with_the_same_name_is_not_used(root: Root) -> None:
         subprocess.run(["userdel", derive_user_name(BANK)], check=True)
 
 
-def test_a_host_without_mount_namespaces_still_separates_users_and_says_so(root: Root) -> None:
+def test_host_without_mount_namespaces_separates_users_and_warns(root: Root) -> None:
     lay(root, BANK, files={"service.toml": "[limits]\n", "hooks/run": SLEEP})
     with supervised(root, within=["setpriv", "--bounding-set=-sys_admin"]) as host:
         row = host.load(f"t/{BANK}", isolate=True)

@@ -1,5 +1,7 @@
-"""Jobs with real processes: run once, by schedule, and with supervisors and holders that die under
-them.
+"""Tests for one-off and scheduled jobs with real processes, including supervisor crashes.
+
+The holder is the parent process of the supervisor and its jobs. The sample job's arguments select
+its behaviour (see tests/support/supervisor/jobs.py).
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ def root(tmp_path: Path) -> Root:
 
 
 @pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
+def shared_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
     root = Root(tmp_path_factory.mktemp("jobs") / "root")
     lay(root)
     lay(root, "t/broken/1.0/20260101000000", init="#!/bin/sh\necho no luck; exit 4\n")
@@ -43,12 +45,13 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
         yield host
 
 
-def notes(host: Supervised, name: str) -> list[str]:
+def read_notes(host: Supervised, name: str) -> list[str]:
     path = host.root.service(name) / "data" / "notes"
     return path.read_text().splitlines() if path.exists() else []
 
 
-def once(root: Root, *arguments: str) -> subprocess.Popen[bytes]:
+def start_run_once(root: Root, *arguments: str) -> subprocess.Popen[bytes]:
+    """Start `stead svc run-once` in the background."""
     env = {**os.environ, "STEAD_ROOT": str(root.path)}
     return subprocess.Popen(
         [STEAD, "svc", "run-once", *arguments],
@@ -58,12 +61,12 @@ def once(root: Root, *arguments: str) -> subprocess.Popen[bytes]:
     )
 
 
-def book(host: Supervised, name: str) -> list[str]:
+def read_outcomes(host: Supervised, name: str) -> list[str]:
     return [str(run.outcome) for run in job.read_history(host.settings.jobs_dir, name).runs]
 
 
 @pytest.mark.parametrize(
-    ("arguments", "code", "said"),
+    ("arguments", "code", "message"),
     [
         (("t/job", "--name", "fine"), 0, "ok: exited with code 0"),
         (("t/job", "--name", "three", "--", "3"), 3, "failed: exited with code 3"),
@@ -89,189 +92,190 @@ def book(host: Supervised, name: str) -> list[str]:
         (("t/job", "--name", "../x"), 125, "is not a valid name"),
     ],
 )
-def test_run_once_passes_on_what_the_job_ended_with(
-    shared: Supervised, arguments: tuple[str, ...], code: int, said: str
+def test_run_once_exit_code_reflects_job_outcome(
+    shared_host: Supervised, arguments: tuple[str, ...], code: int, message: str
 ) -> None:
-    done = stead(shared.root, "svc", "run-once", *arguments)
-    assert (done.returncode, said in done.stderr) == (code, True), done.stderr
+    result = stead(shared_host.root, "svc", "run-once", *arguments)
+    assert (result.returncode, message in result.stderr) == (code, True), result.stderr
 
 
-def test_a_job_is_forgotten_when_it_is_done_and_its_log_and_result_are_kept(
-    shared: Supervised,
+def test_one_off_job_is_unloaded_but_log_and_result_are_kept(
+    shared_host: Supervised,
 ) -> None:
-    done = stead(shared.root, "svc", "run-once", "t/after", "--json", "--", "7", "two words")
-    answer = json.loads(done.stdout)
-    assert (done.returncode, answer["exit_code"], answer["outcome"], answer["code"]) == (
+    result = stead(shared_host.root, "svc", "run-once", "t/after", "--json", "--", "7", "two words")
+    response = json.loads(result.stdout)
+    assert (result.returncode, response["exit_code"], response["outcome"], response["code"]) == (
         7,
         7,
         "failed",
         7,
     )
-    assert notes(shared, "after") == ["run 7 two words", "after"], (
-        "what comes after it is waited for"
+    assert read_notes(shared_host, "after") == ["run 7 two words", "after"], (
+        "the command must wait for the post-stop hook"
     )
-    shared.until(
-        "it is forgotten", lambda: "after" not in {row["service"] for row in shared.ask("status")}
+    shared_host.until(
+        "the job is unloaded",
+        lambda: "after" not in {row["service"] for row in shared_host.ask("status")},
     )
-    assert not (shared.root.sup / "specs" / "after.spec").exists()
-    assert "output of 7 two words" in stead(shared.root, "svc", "logs", "after").stdout
-    again = shared.ask("run once", id=answer["id"], ident="t/after", args=["7"])
-    assert (again["exit_code"], len(notes(shared, "after"))) == (7, 2), (
-        "asking for the same run begins no other"
+    assert not (shared_host.root.sup / "specs" / "after.spec").exists()
+    assert "output of 7 two words" in stead(shared_host.root, "svc", "logs", "after").stdout
+    repeated = shared_host.ask("run once", id=response["id"], ident="t/after", args=["7"])
+    assert (repeated["exit_code"], len(read_notes(shared_host, "after"))) == (7, 2), (
+        "repeating a run ID must not start another run"
     )
 
 
-def test_the_output_of_a_run_is_printed(shared: Supervised) -> None:
-    """That of this run only, on standard output, as the job wrote it."""
+def test_the_output_of_a_run_is_printed(shared_host: Supervised) -> None:
+    """Only the current run's output is printed, unmodified and on stdout."""
     for word in ("one", "two"):
-        done = stead(shared.root, "svc", "run-once", "t/job", "--name", "speaks", "--", "0", word)
-        assert (done.returncode, done.stdout) == (0, f"output of 0 {word}\n"), done.stderr
-        assert "stead svc logs" not in done.stderr
+        result = stead(
+            shared_host.root, "svc", "run-once", "t/job", "--name", "speaks", "--", "0", word
+        )
+        assert (result.returncode, result.stdout) == (0, f"output of 0 {word}\n"), result.stderr
+        assert "stead svc logs" not in result.stderr
 
 
-def test_bad_requests_change_nothing(shared: Supervised) -> None:
+def test_bad_requests_change_nothing(shared_host: Supervised) -> None:
     with pytest.raises(FormatError, match="id must be"):
-        shared.ask("run once", id="../../x", ident="t/job")
-    for options, why in (
+        shared_host.ask("run once", id="../../x", ident="t/job")
+    for options, message in (
         ({"every": "1x"}, "is not a duration"),
         ({"cron": "a b"}, "five fields"),
         ({"overlap": "skip"}, "requires every or cron"),
     ):
-        with pytest.raises(FormatError, match=why):
-            shared.load("t/job", name="bad", **options)
-    assert not (shared.root.sup / "specs" / "bad.spec").exists()
+        with pytest.raises(FormatError, match=message):
+            shared_host.load("t/job", name="bad", **options)
+    assert not (shared_host.root.sup / "specs" / "bad.spec").exists()
 
 
-@pytest.mark.parametrize("who", ["supervisor", "holder"])
-def test_a_run_outlives_who_watches_it(root: Root, who: str) -> None:
-    """Killed while it runs: it is neither run again nor lost. Only the holder knows an exit code,
-    so with a new one it is not known.
+@pytest.mark.parametrize("victim", ["supervisor", "holder"])
+def test_run_survives_supervisor_or_holder_crash(root: Root, victim: str) -> None:
+    """The run is neither repeated nor lost.
+
+    Only the original holder can collect the exit code, so the outcome is unknown after a holder
+    crash.
     """
     lay(root)
     with supervised(root) as host:
-        asked = once(root, "t/job", "--", "wait", "5")
-        host.until("it runs", lambda: notes(host, "job") == ["run wait 5"])
-        if who == "supervisor":
+        command = start_run_once(root, "t/job", "--", "wait", "5")
+        host.until("the job runs", lambda: read_notes(host, "job") == ["run wait 5"])
+        if victim == "supervisor":
             host.kill_supervisor()
         else:
             host.process.kill()
             host.process.wait()
-            with supervised(root) as after:
-                end(after)
-                assert (asked.wait(60), book(after, "job")) == (125, ["unknown"])
+            with supervised(root) as new_host:
+                finish_job(new_host)
+                assert (command.wait(60), read_outcomes(new_host, "job")) == (125, ["unknown"])
             return
-        end(host)
-        assert (asked.wait(60), notes(host, "job")) == (5, ["run wait 5"])
-        assert book(host, "job") == ["failed"]
+        finish_job(host)
+        assert (command.wait(60), read_notes(host, "job")) == (5, ["run wait 5"])
+        assert read_outcomes(host, "job") == ["failed"]
 
 
-def end(host: Supervised) -> None:
-    """Let the run end, and see that it is known."""
+def finish_job(host: Supervised) -> None:
+    """Let the waiting job exit, and wait until its outcome is recorded."""
     host.until_state("job", "running")
     (host.root.service("job") / "data" / "go").touch()
-    host.until("its end is known", lambda: book(host, "job")[-1] != "begun")
-    assert notes(host, "job") == ["run wait 5"]
+    host.until("the outcome is recorded", lambda: read_outcomes(host, "job")[-1] != "begun")
+    assert read_notes(host, "job") == ["run wait 5"]
 
 
-def test_a_run_that_ends_while_no_supervisor_lives_is_found(root: Root) -> None:
+def test_run_that_exits_while_supervisor_is_down_is_recorded(root: Root) -> None:
     lay(root)
     with supervised(root) as host:
-        asked = once(root, "t/job", "--", "wait", "5")
-        host.until("it runs", lambda: notes(host, "job") == ["run wait 5"])
+        command = start_run_once(root, "t/job", "--", "wait", "5")
+        host.until("the job runs", lambda: read_notes(host, "job") == ["run wait 5"])
         pid = host.ask("sup status")["pid"]
         os.kill(pid, signal.SIGSTOP)
         (root.service("job") / "data" / "go").touch()
-        held = root.sup / "held" / "job.json"
-        host.until("the holder knows its end", lambda: '"running": false' in held.read_text())
+        holder_record = root.sup / "held" / "job.json"
+        host.until(
+            "the holder records the exit", lambda: '"running": false' in holder_record.read_text()
+        )
         os.kill(pid, signal.SIGKILL)
-        assert asked.wait(60) == 5
-        assert notes(host, "job") == ["run wait 5"]
+        assert command.wait(60) == 5
+        assert read_notes(host, "job") == ["run wait 5"]
 
 
-@pytest.mark.parametrize("begun", [1, 4])
-def test_a_supervisor_that_is_killed_among_many_jobs_neither_doubles_nor_loses_one(
-    root: Root, begun: int
-) -> None:
-    """They are asked for, prepared, begun, running and ending when it dies: each runs once, and
-    each command gets its job's code.
-    """
+@pytest.mark.parametrize("started_count", [1, 4])
+def test_supervisor_crash_neither_duplicates_nor_loses_jobs(root: Root, started_count: int) -> None:
+    """The jobs are at different stages during the crash. Each command still gets its exit code."""
     lay(root)
     with supervised(root) as host:
         names = [f"job-{number}" for number in range(8)]
-        asked = [
-            once(root, "t/job", "--name", name, "--", str(number + 10))
+        commands = [
+            start_run_once(root, "t/job", "--name", name, "--", str(number + 10))
             for number, name in enumerate(names)
         ]
         host.until(
-            "some have begun", lambda: sum(len(notes(host, name)) for name in names) >= begun
+            "enough jobs have started",
+            lambda: sum(len(read_notes(host, name)) for name in names) >= started_count,
         )
         host.kill_supervisor()
-        assert [each.wait(90) for each in asked] == [10 + number for number in range(8)]
-        assert [notes(host, name) for name in names] == [
+        assert [command.wait(90) for command in commands] == [10 + number for number in range(8)]
+        assert [read_notes(host, name) for name in names] == [
             [f"run {number + 10}"] for number in range(8)
         ]
 
 
-def test_a_name_is_free_as_soon_as_its_run_is_over(root: Root) -> None:
-    """Scripts run one job after the other; each is told nothing of supervisors that are gone."""
+def test_job_name_is_reusable_immediately_after_run(root: Root) -> None:
+    """Scripts run jobs back to back, which must not cause warnings about a lost supervisor."""
     lay(root)
     with supervised(root) as host:
         for number in range(3):
-            done = stead(root, "svc", "run-once", "t/job", "--", str(number))
-            assert done.returncode == number, done.stderr
-            assert "gone" not in done.stderr
-        answers = [
+            result = stead(root, "svc", "run-once", "t/job", "--", str(number))
+            assert result.returncode == number, result.stderr
+            assert "gone" not in result.stderr
+        exit_codes = [
             host.ask("run once", id=f"012345678{number}", ident="t/job", args=["4"])["exit_code"]
             for number in range(3)
         ]
-        assert answers == [4, 4, 4]
-        assert len(notes(host, "job")) == 6
+        assert exit_codes == [4, 4, 4]
+        assert len(read_notes(host, "job")) == 6
 
 
-LEAVES = """#!/bin/sh
+SPAWNS_MAILER = """#!/bin/sh
 (until test -e {{pkg.svc_data_path}}/go; do sleep 0.02; done; echo sends; touch {{pkg.svc_data_path}}/sent) &
 echo $! > {{pkg.svc_data_path}}/mailer
 exit 3
 """  # noqa: E501
 
 
-def test_a_mailer_that_a_run_leaves_delivers_its_mail(root: Root) -> None:
-    """Also when its job was for one run, and when another supervisor has come; the job itself is
-    over.
-    """
-    lay_package(root, JOB, files={**FILES, "hooks/run": LEAVES})
+def test_background_child_can_finish_after_run_exits(root: Root) -> None:
+    """This also holds for a one-off job and across a supervisor restart."""
+    lay_package(root, JOB, files={**FILES, "hooks/run": SPAWNS_MAILER})
     with supervised(root) as host:
         host.load("t/job", name="nightly", every="1h")
         for name in ("nightly", "once"):
-            done = stead(
+            result = stead(
                 root, "svc", "run-once", *(["t/job", "--name", name] if name == "once" else [name])
             )
-            assert (done.returncode, "failed: exited with code 3" in done.stderr) == (3, True), (
-                done.stderr
-            )
+            assert (result.returncode, "failed: exited with code 3" in result.stderr) == (
+                3,
+                True,
+            ), result.stderr
         host.until_state("nightly", "scheduled")
         host.kill_supervisor()
         host.until_state("nightly", "scheduled")
-        assert book(host, "nightly") == ["failed"]
+        assert read_outcomes(host, "nightly") == ["failed"]
         for name in ("nightly", "once"):
             data = root.service(name) / "data"
             (data / "go").touch()
-            host.until("its mail is sent", (data / "sent").exists)
+            host.until("the mail is sent", (data / "sent").exists)
 
 
-@pytest.mark.parametrize("how", ["stop", "unload", "run"])
-def test_what_a_run_has_left_ends_with_its_job_and_before_the_next_run(
-    root: Root, how: str
-) -> None:
-    lay_package(root, JOB, files={**FILES, "hooks/run": LEAVES})
+@pytest.mark.parametrize("action", ["stop", "unload", "run"])
+def test_background_child_is_killed_on_stop_unload_or_next_run(root: Root, action: str) -> None:
+    lay_package(root, JOB, files={**FILES, "hooks/run": SPAWNS_MAILER})
     with supervised(root) as host:
         host.load("t/job", every="1h")
         mailer = root.service("job") / "data" / "mailer"
         assert stead(root, "svc", "run-once", "job").returncode == 3
-        left = int(mailer.read_text())
-        os.kill(left, 0)
-        if how == "run":
+        mailer_pid = int(mailer.read_text())
+        os.kill(mailer_pid, 0)
+        if action == "run":
             assert stead(root, "svc", "run-once", "job").returncode == 3
         else:
-            host.ask(how, name="job")
-        host.until("it is killed", lambda: not procfs.is_alive(left))
+            host.ask(action, name="job")
+        host.until("the mailer is killed", lambda: not procfs.is_alive(mailer_pid))

@@ -1,4 +1,7 @@
-"""`stead pipeline show` and `stead pkg where` with a real depot and a real supervisor."""
+"""Tests for `stead pipeline show` and `stead pkg where`, which show where releases run.
+
+The test uses a real depot (package server) and a real supervisor that reports to it.
+"""
 
 from __future__ import annotations
 
@@ -19,61 +22,63 @@ pytestmark = pytest.mark.slow
 OLD, NEW = "t/web/1.0.0/20260101000000", "t/web/1.1.0/20260102000000"
 
 
-def test_releases_are_followed_from_the_depot_to_their_hosts(tmp_path: Path) -> None:
-    """Without one of both the other is shown. The depot keeps what runs."""
+def test_pipeline_combines_depot_channels_with_running_hosts(tmp_path: Path) -> None:
+    """If either the depot or the supervisor is unavailable, the other one's data is still shown."""
     root = Root(tmp_path / "h1")
-    with depot(tmp_path / "depot") as packages:
+    with depot(tmp_path / "depot") as depot_server:
         for release, channel in ((OLD, "stable"), (NEW, "beta")):
-            packages.publish(release, channel)
-        packages.trusted_by(root)
-        env = {**packages.env, "STEAD_ROOT": str(root.path)}
+            depot_server.publish(release, channel)
+        depot_server.trusted_by(root)
+        env = {**depot_server.env, "STEAD_ROOT": str(root.path)}
 
-        def run(*arguments: str, **more: str) -> subprocess.CompletedProcess[str]:
-            return forked.stead(*arguments, env={**env, **more})
+        def run(*arguments: str, **extra_env: str) -> subprocess.CompletedProcess[str]:
+            return forked.stead(*arguments, env={**env, **extra_env})
 
-        def shown(**more: str) -> tuple[list[Any], dict[str, str]]:
-            done = run("pipeline", "show", "t/web", "--json", **more)
-            assert done.returncode == 0, done.stderr
-            found = json.loads(done.stdout)
+        def show_pipeline(**extra_env: str) -> tuple[list[Any], dict[str, str]]:
+            result = run("pipeline", "show", "t/web", "--json", **extra_env)
+            assert result.returncode == 0, result.stderr
+            pipeline = json.loads(result.stdout)
             rows = [
-                (row["package"], [each["channel"] for each in row["channels"]], len(row["hosts"]))
-                for row in found["releases"]
+                (row["package"], [entry["channel"] for entry in row["channels"]], len(row["hosts"]))
+                for row in pipeline["releases"]
             ]
-            return rows, found["missing"]
+            return rows, pipeline["missing"]
 
         assert "no ring reports" in run("pkg", "where", "t/web").stderr
         published = [(NEW, ["beta"], 0), (OLD, ["stable"], 0)]
-        rows, missing = shown()
+        rows, missing = show_pipeline()
         assert (rows, list(missing)) == (published, ["hosts"])
-        token = {name: packages.env[name] for name in ("STEAD_DEPOT_URL", "STEAD_TOKEN")}
-        with supervised(root, *OWN_PORTS, "--report-releases", env=token) as host:
+        depot_env = {name: depot_server.env[name] for name in ("STEAD_DEPOT_URL", "STEAD_TOKEN")}
+        with supervised(root, *OWN_PORTS, "--report-releases", env=depot_env) as host:
             assert run("svc", "load", "t/web", "--wait", "60").returncode == 0
-            assert shown() == ([published[0], (OLD, ["stable"], 1)], {})
+            assert show_pipeline() == ([published[0], (OLD, ["stable"], 1)], {})
             assert "ready since 20" in run("pipeline", "show", "t/web").stdout
-            rows, missing = shown(STEAD_DEPOT_URL="http://127.0.0.1:1")
+            rows, missing = show_pipeline(STEAD_DEPOT_URL="http://127.0.0.1:1")
             assert (rows, list(missing)) == ([(OLD, [], 1)], ["depot"])
             assert run("pipeline", "show", "t/none").returncode == 5
-            host.until("the depot knows what runs", lambda: where(packages, OLD))
-            check_kept(packages, run)
+            host.until("the host has reported to the depot", lambda: find_hosts(depot_server, OLD))
+            check_running_release_is_protected(depot_server, run)
             assert [
                 line["because"] for line in journal(host) if line["subject"] == "running releases"
             ] == ["reported to the depot"]
 
 
-def where(packages: TestDepot, ident: str) -> list[Any]:
-    found: list[Any] = json.loads(packages.stead("pkg", "where", ident, "--json"))
-    return found
+def find_hosts(depot_server: TestDepot, ident: str) -> list[Any]:
+    """Return the rows of `stead pkg where`."""
+    rows: list[Any] = json.loads(depot_server.stead("pkg", "where", ident, "--json"))
+    return rows
 
 
-def check_kept(packages: TestDepot, run: Any) -> None:
-    (row,) = where(packages, "t/web/1.0.0")
+def check_running_release_is_protected(depot_server: TestDepot, run: Any) -> None:
+    """Check that the depot knows that OLD is running, and deletes it only with --running."""
+    (row,) = find_hosts(depot_server, "t/web/1.0.0")
     assert (row["package"], row["needs"], row["since"][:2]) == (OLD, [OLD], "20")
-    assert where(packages, NEW) == []
+    assert find_hosts(depot_server, NEW) == []
     assert (
         f"no reporting host runs {NEW} or a release that depends on it (searched origins: t)"
         in run("pkg", "where", NEW).stderr
     )
-    packages.demote(OLD)
+    depot_server.demote(OLD)
     refused = run("pkg", "delete", OLD)
     assert (refused.returncode, "runs on" in refused.stderr) == (3, True), refused.stderr
     assert f"stead pkg delete {OLD} --running" in refused.stderr

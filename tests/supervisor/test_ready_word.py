@@ -1,5 +1,7 @@
-"""Services that say themselves when they are ready, under a real supervisor and holder: by notify
-socket and by descriptor.
+"""Tests for readiness notification through a systemd notify socket or an s6-style descriptor.
+
+The tests use a real supervisor and holder (the parent process that receives notifications). The
+sample service reports readiness once the file `go` exists, and then creates the file `notified`.
 """
 
 from __future__ import annotations
@@ -19,9 +21,9 @@ WEB = "t/web/1.0/20260101000000"
 NOTIFY, FD = "[ready]\nnotify = true\ndeadline_s = 60\n", "[ready]\nfd = 3\ndeadline_s = 60\n"
 HEAD = "#!/bin/sh\ncd {{sh pkg.svc_data_path}}; echo start $$ >> notes\n"
 WAIT = "while ! [ -e go ]; do sleep 0.02; done\n"
-# sh, and s6: a newline, and the descriptor is closed at once.
-BY_FD = f"{HEAD}{WAIT}echo >&3; exec 3>&-; touch said\nexec sleep 1000\n"
-# C, without a library.
+# The s6 protocol: write a newline to the descriptor and close it.
+BY_FD = f"{HEAD}{WAIT}echo >&3; exec 3>&-; touch notified\nexec sleep 1000\n"
+# The sd_notify protocol, implemented in C without libsystemd.
 BY_NOTIFY_C = r"""
 #include <stdio.h>
 #include <stdlib.h>
@@ -29,7 +31,7 @@ BY_NOTIFY_C = r"""
 #include <sys/socket.h>
 #include <sys/un.h>
 #include <unistd.h>
-static void tell(const char *text) {
+static void notify(const char *text) {
     struct sockaddr_un to = {.sun_family = AF_UNIX};
     strncpy(to.sun_path, getenv("NOTIFY_SOCKET"), sizeof to.sun_path - 1);
     int fd = socket(AF_UNIX, SOCK_DGRAM, 0);
@@ -37,10 +39,10 @@ static void tell(const char *text) {
     close(fd);
 }
 int main(void) {
-    tell("STATUS=reading 3 of 9 tables");
+    notify("STATUS=reading 3 of 9 tables");
     while (access("go", F_OK)) usleep(20000);
-    tell("READY=1\nMAINPID=1");
-    fclose(fopen("said", "w"));
+    notify("READY=1\nMAINPID=1");
+    fclose(fopen("notified", "w"));
     for (;;) pause();
 }
 """
@@ -52,12 +54,12 @@ def root(tmp_path: Path) -> Root:
 
 
 @pytest.fixture(params=["notify", "fd"])
-def kind(request: pytest.FixtureRequest, root: Root, tmp_path: Path) -> str:
-    """The service `web` is laid out, and says it by this."""
-    kind: str = request.param
-    if kind == "fd":
+def method(request: pytest.FixtureRequest, root: Root, tmp_path: Path) -> str:
+    """Install a service that uses each notification method in turn, and return the method."""
+    method: str = request.param
+    if method == "fd":
         lay_package(root, WEB, files={"service.toml": FD, "hooks/run": BY_FD})
-        return kind
+        return method
     compiler = shutil.which("cc")
     if compiler is None:
         pytest.skip("no C compiler")
@@ -66,36 +68,36 @@ def kind(request: pytest.FixtureRequest, root: Root, tmp_path: Path) -> str:
     lay_package(
         root, WEB, files={"service.toml": NOTIFY, "hooks/run": f"{HEAD}exec {tmp_path / 'it'}\n"}
     )
-    return kind
+    return method
 
 
-def begin(host: Supervised) -> int:
-    """It runs, and has not said anything of being ready; its pid."""
+def start_service(host: Supervised) -> int:
+    """Start the service, which is not ready yet, and return its PID."""
     host.load("t/web", wait_s=0)
     host.until_listed("web", "starting")
-    host.until("it runs", lambda: host.notes("web") == ["start"])
+    host.until("the service has started", lambda: host.notes("web") == ["start"])
     pid: int = host.row("web")["pid"]
     return pid
 
 
-def data(host: Supervised, name: str) -> Path:
+def get_data_path(host: Supervised, name: str) -> Path:
     return host.root.service("web") / "data" / name
 
 
-def test_it_is_ready_when_it_says_so_and_not_before(root: Root, kind: str) -> None:
-    """What it says of itself meanwhile is shown."""
+def test_service_is_ready_only_after_notification(root: Root, method: str) -> None:
+    """Until then, the status shows the service's progress message."""
     with supervised(root) as host:
-        pid = begin(host)
+        pid = start_service(host)
         expected = (
             "reading 3 of 9 tables"
-            if kind == "notify"
+            if method == "notify"
             else "no newline received on file descriptor 3"
         )
         host.until(
             "the reason is shown",
             lambda: f"not ready yet: {expected}" in host.row("web")["because"],
         )
-        data(host, "go").touch()
+        get_data_path(host, "go").touch()
         row = host.until_state("web", "ready")
         assert (row["pid"], row["because"], row["restarts"]) == (
             pid,
@@ -105,55 +107,54 @@ def test_it_is_ready_when_it_says_so_and_not_before(root: Root, kind: str) -> No
         host.kill_supervisor()
         assert host.until_listed("web", "ready")["pid"] == pid
         assert host.ask("stop", name="web")["state"] == "down"
-        data(host, "go").unlink()
+        get_data_path(host, "go").unlink()
         host.ask("start", name="web", wait_s=0)
         assert host.until_state("web", "starting")["pid"] != pid, (
-            "the word of the former process does not count for this one"
+            "the old process's notification must not apply to the new one"
         )
 
 
-def test_what_it_says_while_no_supervisor_lives_is_not_lost(root: Root, kind: str) -> None:
-    """kill -9 between start and word: the holder has heard it."""
+def test_notification_survives_supervisor_crash(root: Root, method: str) -> None:
+    """The holder receives the notification and passes it to the new supervisor."""
     with supervised(root) as host:
-        pid = begin(host)
-        supervisor = host.ask("sup status")["pid"]
-        subprocess.run(["kill", "-STOP", str(supervisor)], check=True)  # it hears nothing any more
-        data(host, "go").touch()
-        host.until("it has said it", data(host, "said").exists)
-        host.kill_supervisor(supervisor)
+        pid = start_service(host)
+        supervisor_pid = host.ask("sup status")["pid"]
+        subprocess.run(["kill", "-STOP", str(supervisor_pid)], check=True)  # Freeze the supervisor.
+        get_data_path(host, "go").touch()
+        host.until("the service has sent the notification", get_data_path(host, "notified").exists)
+        host.kill_supervisor(supervisor_pid)
         row = host.until_listed("web", "ready")
         assert (row["pid"], row["restarts"]) == (pid, 0)
         assert host.notes("web") == ["start"]
 
 
-def test_what_it_says_while_no_holder_lives_is_not_lost(root: Root, kind: str) -> None:
-    """kill -9 of the holder between start and word: the next one has it all the same."""
+def test_notification_survives_holder_crash(root: Root, method: str) -> None:
     with supervised(root) as host:
-        pid = begin(host)
+        pid = start_service(host)
         host.process.kill()
         host.process.wait()
-        data(host, "go").touch()
-        with supervised(root) as again:
-            row = again.until_listed("web", "ready")
+        get_data_path(host, "go").touch()
+        with supervised(root) as new_host:
+            row = new_host.until_listed("web", "ready")
             assert (row["pid"], row["restarts"]) == (pid, 0)
-            assert again.notes("web") == ["start"]
+            assert new_host.notes("web") == ["start"]
 
 
-def test_who_never_says_it_is_stopped_at_the_deadline(root: Root, kind: str) -> None:
-    """As with a probe that never passes; and it is tried again."""
+def test_service_that_never_notifies_is_restarted_at_deadline(root: Root, method: str) -> None:
+    """The behaviour is the same as for a readiness probe that never passes."""
     toml = root.pkgs / WEB / "service.toml"
     toml.write_text(toml.read_text().replace("deadline_s = 60", "deadline_s = 0.5"))
     with supervised(root) as host:
         host.load("t/web", wait_s=0)
-        host.until("it was given up twice", lambda: host.notes("web").count("start") > 1)
-        why = [line["because"] for line in host.row("web")["why"]]
-        assert any("not ready within 0.5 s" in because for because in why)
-        assert not any("the service reported that it is ready" in because for because in why)
+        host.until("the service has restarted", lambda: host.notes("web").count("start") > 1)
+        reasons = [line["because"] for line in host.row("web")["why"]]
+        assert any("not ready within 0.5 s" in reason for reason in reasons)
+        assert not any("the service reported that it is ready" in reason for reason in reasons)
 
 
 @pytest.mark.skipif(shutil.which("systemd-notify") is None, reason="no systemd-notify")
-def test_systemd_notify_in_a_script_is_heard(root: Root) -> None:
-    """Its process ends at once; that of a recent systemd waits until it was heard (BARRIER=1)."""
+def test_systemd_notify_command_is_supported(root: Root) -> None:
+    """Older versions exit immediately, and newer ones wait for an acknowledgement (BARRIER=1)."""
     lay_package(
         root,
         WEB,

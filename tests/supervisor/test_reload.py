@@ -1,5 +1,6 @@
-"""Configuration that takes effect without a restart: a service that is told, and schemas that say
-which keys those are.
+"""Tests for configuration keys that a package's schema marks with `"reload": true`.
+
+Changing such a key runs the reconfigure hook, which sends SIGHUP, instead of causing a restart.
 """
 
 from __future__ import annotations
@@ -24,12 +25,10 @@ def root(tmp_path: Path) -> Root:
     return Root(tmp_path / "root")
 
 
-def test_a_marked_key_is_told_and_another_restarts_though_there_is_a_reconfigure_hook(
+def test_reloadable_key_reloads_and_other_key_restarts(
     root: Root,
 ) -> None:
-    """Also where the run hook renders the marked key, and by a supervisor that has not started the
-    process itself.
-    """
+    """This holds even if the run hook uses the reloadable key, and after a supervisor restart."""
     lay_package(
         root,
         WEB,
@@ -41,27 +40,29 @@ def test_a_marked_key_is_told_and_another_restarts_though_there_is_a_reconfigure
     )
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
-        dry = host.apply("web.default", 1, 'word = "second"\n', dry_run=True)["effects"][0]
-        assert dry["effect"] == "reconfigure"
+        dry_run = host.apply("web.default", 1, 'word = "second"\n', dry_run=True)["effects"][0]
+        assert dry_run["effect"] == "reconfigure"
         assert (
             host.apply("web.default", 1, 'word = "second"\n')["effects"][0]["effect"]
             == "reconfigure"
         )
-        host.until("it was told", lambda: host.notes("web") == ["start first", "hup second"])
+        host.until(
+            "the service has reloaded", lambda: host.notes("web") == ["start first", "hup second"]
+        )
         host.kill_supervisor()
         host.until_state("web", "ready")
         effect = host.apply("web.default", 2, 'word = "third"\n')["effects"][0]
         assert (effect["effect"], host.row("web")["pid"]) == ("reconfigure", pid)
-        host.until("it was told", lambda: host.notes("web")[-1] == "hup third")
+        host.until("the service has reloaded", lambda: host.notes("web")[-1] == "hup third")
         effect = host.apply("web.default", 3, 'word = "third"\nstubborn = true\n')["effects"][0]
         assert effect["effect"] == "restart"
         assert "a change to stubborn requires a restart" in effect["because"]
-        host.until("it was restarted", lambda: host.notes("web")[-1] == "start third")
+        host.until("the service has restarted", lambda: host.notes("web")[-1] == "start third")
         assert host.row("web")["pid"] != pid
 
 
-def test_a_marked_key_of_a_package_without_a_reconfigure_hook_restarts_it(root: Root) -> None:
-    """HUP ends a program that does not know it; only the plan can say that its does."""
+def test_reloadable_key_restarts_service_without_reconfigure_hook(root: Root) -> None:
+    """SIGHUP kills a program that does not handle it, so the package must opt in with a hook."""
     lay_package(root, WEB, files={"config.schema.json": SCHEMA})
     with simulated(root) as host:
         host.load("t/web")

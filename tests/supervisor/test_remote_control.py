@@ -1,4 +1,8 @@
-"""`stead --on HOST COMMAND` with real supervisors: through this host's, and through a gateway."""
+"""Tests for running commands on another host with `stead --on HOST`, using real supervisors.
+
+A request travels through the local supervisor or through a gateway (a supervisor's HTTP API).
+`fleet` has the local host h1 and the remote host h2, which runs the service `web`.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,8 @@ TSIG = Path(__file__).with_name("cluster") / "certificates" / "tsig.conf"
 NO_ROLLOUT = (5, "no rollout has been started")
 OK = 0
 VIEW, OPERATE, ADMINISTER = ROLES = "view", "operate", "administer"
-# its arguments, the least role, and how it ends; in this order
+# Each command maps to (arguments, minimum role, (expected exit code, expected output)). The
+# commands run in this order, and later ones depend on earlier ones.
 COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {
     "svc status": ("", VIEW, (OK, "web")),
     "svc logs": ("web --json", VIEW, (OK, '"text": "hello from first"')),
@@ -132,76 +137,79 @@ COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {
 }
 
 
-def test_each_command_is_carried_out_there_with_the_role_for_it(tmp_path: Path) -> None:
+def test_every_remote_command_requires_its_minimum_role(tmp_path: Path) -> None:
     # `ring lock` needs a key, and is tested in ring/lock/test_real_hosts.py.
     assert {*COMMANDS, "ring lock"} == {
         verb for verb, entry in stead.VERBS.items() if "scope" in entry and not entry.get("hidden")
     }
     with two_hosts(tmp_path) as fleet:
-        assert [fault for verb in COMMANDS for fault in faults(fleet, verb)] == []
+        assert [problem for verb in COMMANDS for problem in check_command(fleet, verb)] == []
         assert fleet.there.process.wait(timeout=60) == 0
 
 
-def faults(fleet: Fleet, verb: str) -> Iterator[str]:
-    """How the command ends otherwise than the table says, with the least role and with the one
-    below.
-    """
-    arguments, least, (code, shown) = COMMANDS[verb]
-    typed = ("--on", "h2", *verb.split(), *arguments.split())
-    if least != VIEW:
-        below = ROLES[ROLES.index(least) - 1]
-        refused = fleet.run(*typed, role=below)
-        if (refused.returncode, f"has the role {below}" in refused.stderr) != (
+def check_command(fleet: Fleet, verb: str) -> Iterator[str]:
+    """Run a command with its minimum role and the next lower one, and yield unexpected results."""
+    arguments, minimum_role, (code, expected_text) = COMMANDS[verb]
+    argv = ("--on", "h2", *verb.split(), *arguments.split())
+    if minimum_role != VIEW:
+        lower_role = ROLES[ROLES.index(minimum_role) - 1]
+        refused = fleet.run(*argv, role=lower_role)
+        if (refused.returncode, f"has the role {lower_role}" in refused.stderr) != (
             125 if verb == "svc run-once" else 8,
             True,
         ):
-            yield f"{verb}, as {below}: {refused.returncode}: {refused.stderr}"
-    done = fleet.run(*typed, role=least, stdin='word = "second"' if verb == "config apply" else "")
-    if done.returncode != code or shown not in done.stdout + done.stderr:
-        yield f"{verb}: {done.returncode}: {done.stdout + done.stderr}"
+            yield f"{verb}, as {lower_role}: {refused.returncode}: {refused.stderr}"
+    result = fleet.run(
+        *argv, role=minimum_role, stdin='word = "second"' if verb == "config apply" else ""
+    )
+    if result.returncode != code or expected_text not in result.stdout + result.stderr:
+        yield f"{verb}: {result.returncode}: {result.stdout + result.stderr}"
 
 
 @pytest.mark.parametrize("verb", COMMANDS)
-def test_no_command_sends_a_token_in_the_clear_or_goes_without_one(
+def test_command_requires_token_and_encrypted_connection(
     verb: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    typed = [*verb.split(), *COMMANDS[verb][0].split()]
-    for token, on, cause in (
+    argv = [*verb.split(), *COMMANDS[verb][0].split()]
+    for token, target, cause in (
         ("", "web-1", "STEAD_SUP_TOKEN: is not set"),
         ("x", "http://192.0.2.1:9631", "is not encrypted"),
     ):
         monkeypatch.setenv("STEAD_SUP_TOKEN", token)
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO()))
         with pytest.raises((SteadError, SystemExit)) as raised:
-            stead.run(["--on", on, *typed])
+            stead.run(["--on", target, *argv])
         assert cause in f"{raised.value} {capsys.readouterr().err}"
 
 
-def test_a_gateway_of_any_member_is_enough(fleet: Fleet) -> None:
-    """Also for a host without a supervisor; and Habitat's option names the host."""
-    elsewhere = {"STEAD_ROOT": "/nonexistent", "STEAD_SUP_URL": fleet.url(fleet.here)}
-    assert "web" in fleet.run("svc", "status", "--remote-sup", fleet.far, **elsewhere).stdout
+def test_any_gateway_works_without_local_supervisor(fleet: Fleet) -> None:
+    """Chef Habitat's --remote-sup option also selects the target host."""
+    gateway_env = {"STEAD_ROOT": "/nonexistent", "STEAD_SUP_URL": fleet.url(fleet.here)}
+    assert "web" in fleet.run("svc", "status", "--remote-sup", fleet.far, **gateway_env).stdout
     direct = fleet.run("--on", fleet.url(fleet.there), "svc", "status", STEAD_ROOT="/nonexistent")
     assert "web" in direct.stdout, direct.stderr
 
 
-def test_all_hosts_are_asked(fleet: Fleet) -> None:
+def test_on_all_queries_every_host(fleet: Fleet) -> None:
     table = fleet.run("--on", "all", "svc", "status", COLUMNS="120")
     assert [line.split()[:3] for line in table.stdout.splitlines()[:2]] == [
         ["service", "state", "host"],
         ["web", "ready", "h2"],
     ]
-    done = fleet.run("--on", "all", "svc", "status", "--json")
-    assert not done.stderr, done.stderr
-    found = {
-        row["member"]: [each["service"] for each in row["result"]]
-        for row in json.loads(done.stdout)
+    result = fleet.run("--on", "all", "svc", "status", "--json")
+    assert not result.stderr, result.stderr
+    services_by_member = {
+        row["member"]: [entry["service"] for entry in row["result"]]
+        for row in json.loads(result.stdout)
     }
-    assert (done.returncode, found) == (0, {fleet.far: ["web"], status(fleet.here)["member"]: []})
+    assert (result.returncode, services_by_member) == (
+        0,
+        {fleet.far: ["web"], status(fleet.here)["member"]: []},
+    )
 
 
 @pytest.mark.parametrize(
-    ("typed", "environ", "code", "text"),
+    ("argv", "environ", "code", "text"),
     [
         (("--on", "nowhere", "svc", "status"), {}, 5, "member nowhere: is not known"),
         (("--on", "all", "pkg", "list"), {}, 2, "is not a per-host command"),
@@ -232,11 +240,11 @@ def test_all_hosts_are_asked(fleet: Fleet) -> None:
         ),
     ],
 )
-def test_a_refusal_says_why(
-    fleet: Fleet, typed: tuple[str, ...], environ: dict[str, str], code: int, text: str
+def test_invalid_remote_command_reports_reason(
+    fleet: Fleet, argv: tuple[str, ...], environ: dict[str, str], code: int, text: str
 ) -> None:
-    done = fleet.run(*typed, **environ)
-    assert (done.returncode, text in done.stderr) == (code, True), done.stderr
+    result = fleet.run(*argv, **environ)
+    assert (result.returncode, text in result.stderr) == (code, True), result.stderr
 
 
 def test_a_token_cannot_make_another_host_a_reader_of_secrets(tmp_path: Path) -> None:
@@ -252,12 +260,12 @@ def test_a_token_cannot_make_another_host_a_reader_of_secrets(tmp_path: Path) ->
     )
     with two_hosts(tmp_path) as fleet:
         assert fleet.run("--on", "h2", *authority, "--for=h2").returncode == 0
-        for words in (
+        for argv in (
             ("config", "secret-readers", "web.default", "--add=h1"),
             ("config", "secret-readers", "web.default", f"--rules={rules}"),
             (*authority, "--for=h1,h2"),
         ):
-            refused = fleet.run("--on", "h2", *words)
+            refused = fleet.run("--on", "h2", *argv)
             assert (refused.returncode, "from another host" in refused.stderr) == (8, True), (
                 refused.stderr
             )
@@ -270,5 +278,5 @@ def test_a_token_cannot_make_another_host_a_reader_of_secrets(tmp_path: Path) ->
 
 def test_the_journal_names_the_operator(fleet: Fleet) -> None:
     fleet.run("--on", fleet.far, "svc", "restart", "web", role="operate")
-    said = [line["because"] for line in journal(fleet.there) if line["kind"] == "remote"]
-    assert said[-2:] == ["restart, by ann-operate", "restart, by ann-operate: done"]
+    reasons = [line["because"] for line in journal(fleet.there) if line["kind"] == "remote"]
+    assert reasons[-2:] == ["restart, by ann-operate", "restart, by ann-operate: done"]

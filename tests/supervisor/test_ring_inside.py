@@ -1,5 +1,7 @@
-"""Two hosts of one ring in one process, on loopback: what is kept of the company that there was,
-and who is told that there is none.
+"""Tests for a ring member's stored state: saved peers, isolation warnings and disk failures.
+
+A ring is a cluster of supervisors, and a document is a record that is replicated across it. The
+members run inside the test process and communicate over loopback.
 """
 
 from __future__ import annotations
@@ -39,13 +41,13 @@ from tests.support.waiting import DEADLINE_S, until_async
 KEY = b"k" * 32
 
 
-class Inside:
-    """One host, and what it has said."""
+class InProcessMember:
+    """A ring member that records its log messages and shutdown requests."""
 
     def __init__(self, path: Path, tasks: asyncio.TaskGroup, *peers: str) -> None:
-        self.said: list[str] = []
-        self.ended: list[str] = []
-        where = RingSettings(
+        self.messages: list[str] = []
+        self.stop_reasons: list[str] = []
+        ring_settings = RingSettings(
             name="prod",
             listen=("127.0.0.1", 0),
             listen_fixed=True,
@@ -53,7 +55,7 @@ class Inside:
             preset="local",
             peers=peers,
         )
-        settings = Settings(root=Root(path), ring=where)
+        settings = Settings(root=Root(path), ring=ring_settings)
         self.store, keyring = RingStore(settings.ring_state_dir), Keyring("prod", KEY)
         self.ring = Ring(
             settings,
@@ -64,15 +66,15 @@ class Inside:
             cache=KeyCache(path / "keys"),
             clouds=Clouds({}),
             tasks=tasks,
-            say=lambda _, because: self.said.append(because),
+            say=lambda _, message: self.messages.append(message),
         )
 
-    async def start(self) -> Inside:
-        await self.ring.start(on_change=lambda: None, end=self.ended.append, facts=dict)
+    async def start(self) -> InProcessMember:
+        await self.ring.start(on_change=lambda: None, end=self.stop_reasons.append, facts=dict)
         return self
 
     async def crash(self) -> None:
-        """No goodbye, and nothing more is written."""
+        """Stop without announcing a departure or saving state."""
         assert self.ring.driver is not None
         await self.ring.driver.close()
 
@@ -81,118 +83,116 @@ class Inside:
         return format_listen_address(self.ring.address)
 
     @property
-    def public(self) -> bytes:
+    def public_key(self) -> bytes:
         return self.ring.node.own_announcement.public_key
 
     @property
-    def saved(self) -> list[bytes]:
-        """Whom a restart would greet."""
-        return [each.public_key for each in self.store.load().announcements]
+    def saved_peers(self) -> list[bytes]:
+        """The public keys of the peers that this member would contact after a restart."""
+        return [announcement.public_key for announcement in self.store.load().announcements]
 
 
-class Over(Exception):  # noqa: N818  no error: ends the tasks
-    """The test is done."""
+class StopTasks(Exception):  # noqa: N818  This is not an error.
+    """Raised at the end of a test to cancel its task group."""
 
 
 @asynccontextmanager
-async def group() -> AsyncIterator[asyncio.TaskGroup]:
+async def task_group() -> AsyncIterator[asyncio.TaskGroup]:
+    """Yield a task group whose tasks are cancelled on exit."""
     try:
         async with asyncio.TaskGroup() as tasks:
             yield tasks
-            raise Over
-    except BaseExceptionGroup as found:
-        if not isinstance(found.exceptions[0], Over):
-            raise found.exceptions[0] from None
+            raise StopTasks
+    except BaseExceptionGroup as errors:
+        if not isinstance(errors.exceptions[0], StopTasks):
+            raise errors.exceptions[0] from None
 
 
 @pytest.fixture(autouse=True)
-def _looks_often(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("CHECK_INTERVAL_S", "SAVE_MIN_INTERVAL_S", "RING_ISOLATION_WARNING_S"):
         monkeypatch.setattr(member, name, 0.02)
 
 
 @pytest.mark.asyncio
-async def test_who_was_met_is_on_disk_soon_and_outlives_a_crash_and_a_start_without_them(
+async def test_saved_peers_survive_crash_and_restart_in_isolation(
     tmp_path: Path,
 ) -> None:
-    """A host that comes up while nobody answers still knows that somebody was there, whom to ask,
-    and that this may be said.
-    """
-    async with group() as tasks:
-        a = await Inside(tmp_path / "a", tasks).start()
-        b = await Inside(tmp_path / "b", tasks, a.address).start()
+    """A host that restarts while its peers are down remembers them and warns that it is alone."""
+    async with task_group() as tasks:
+        a = await InProcessMember(tmp_path / "a", tasks).start()
+        b = await InProcessMember(tmp_path / "b", tasks, a.address).start()
         await until_async(
-            "both peers are saved", lambda: b.saved == [a.public] and a.saved == [b.public]
+            "both peers are saved",
+            lambda: b.saved_peers == [a.public_key] and a.saved_peers == [b.public_key],
         )
         assert not b.ring.is_alone
         await a.crash()
         await b.crash()
-        again = await Inside(tmp_path / "b", tasks).start()
-        assert again.ring.had_peers
-        await until_async("the member is alone", lambda: again.ring.is_alone)
+        restarted = await InProcessMember(tmp_path / "b", tasks).start()
+        assert restarted.ring.had_peers
+        await until_async("the member is alone", lambda: restarted.ring.is_alone)
         assert (
             "or this host missed a ring key rotation; next: compare stead ring key list"
-            in again.said[-1]
+            in restarted.messages[-1]
         )
-        assert again.saved == [a.public]
-        await again.ring.close()
-        assert again.saved == [a.public]
+        assert restarted.saved_peers == [a.public_key]
+        await restarted.ring.close()
+        assert restarted.saved_peers == [a.public_key]
 
 
 @pytest.mark.asyncio
-async def test_who_said_goodbye_is_not_waited_for_and_who_is_dead_is_still_asked(
+async def test_departed_peer_is_forgotten_but_dead_peer_is_kept(
     tmp_path: Path,
 ) -> None:
-    """The dead are greeted by a restart when nobody else is left: the one that was cut off may have
-    been this host.
-    """
-    async with group() as tasks:
-        a = await Inside(tmp_path / "a", tasks).start()
-        b = await Inside(tmp_path / "b", tasks, a.address).start()
-        await until_async("the peer is saved", lambda: b.saved == [a.public])
-        held = b.ring.node.members.get(a.ring.identity.key.id)
-        assert held is not None
+    """A restart contacts dead peers if no others remain, since this host may have been cut off."""
+    async with task_group() as tasks:
+        a = await InProcessMember(tmp_path / "a", tasks).start()
+        b = await InProcessMember(tmp_path / "b", tasks, a.address).start()
+        await until_async("the peer is saved", lambda: b.saved_peers == [a.public_key])
+        peer = b.ring.node.members.get(a.ring.identity.key.id)
+        assert peer is not None
         await a.ring.close()
-        await until_async("the peer is forgotten", lambda: b.saved == [])
-        assert held.health is MemberHealth.DEPARTED
-        b.ring.node.members.set_health(held, MemberHealth.DEAD, 0, 0.0)
-        b.ring._on_effect(MemberChanged(held.id, MemberHealth.DEAD, "a test says so"))
-        await until_async("the peer is saved", lambda: b.saved == [a.public])
+        await until_async("the peer is forgotten", lambda: b.saved_peers == [])
+        assert peer.health is MemberHealth.DEPARTED
+        b.ring.node.members.set_health(peer, MemberHealth.DEAD, 0, 0.0)
+        b.ring._on_effect(MemberChanged(peer.id, MemberHealth.DEAD, "a test says so"))
+        await until_async("the peer is saved", lambda: b.saved_peers == [a.public_key])
         await b.ring.close()
 
 
 @pytest.mark.asyncio
-async def test_a_host_that_was_always_alone_is_not_told_so(tmp_path: Path) -> None:
-    """Its own address among its peers is no company."""
-    async with group() as tasks:
-        a = Inside(tmp_path / "a", tasks)
-        looked = asyncio.Event()
-        real, times = a.ring._check_alone, iter(range(20))
+async def test_host_that_never_had_peers_gets_no_isolation_warning(tmp_path: Path) -> None:
+    """The host does not count itself as a peer."""
+    async with task_group() as tasks:
+        a = InProcessMember(tmp_path / "a", tasks)
+        checks_done = asyncio.Event()
+        check_alone, remaining_checks = a.ring._check_alone, iter(range(20))
 
-        def look() -> None:
-            real()
-            if next(times, None) is None:
-                looked.set()
+        def counting_check() -> None:
+            check_alone()
+            if next(remaining_checks, None) is None:
+                checks_done.set()
 
-        a.ring._check_alone = look  # type: ignore[method-assign]
+        a.ring._check_alone = counting_check  # type: ignore[method-assign]
         await a.start()
-        await looked.wait()
-        assert (a.said, a.ring.is_alone, a.saved) == ([], False, [])
+        await checks_done.wait()
+        assert (a.messages, a.ring.is_alone, a.saved_peers) == ([], False, [])
         await a.ring.close()
 
 
 class SlowDisk:
-    """Writes a document when it is told to."""
+    """A patch that blocks document writes until `may_write` is set."""
 
-    def __init__(self, host: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
-        self._real = host.store.write
-        self.asked, self.may_write = threading.Event(), threading.Event()
+    def __init__(self, host: InProcessMember, monkeypatch: pytest.MonkeyPatch) -> None:
+        self._real_write = host.store.write
+        self.write_started, self.may_write = threading.Event(), threading.Event()
         monkeypatch.setattr(host.store, "write", self._write)
 
     def _write(self, record: Record) -> None:
-        self.asked.set()
+        self.write_started.set()
         assert self.may_write.wait(DEADLINE_S)
-        self._real(record)
+        self._real_write(record)
 
 
 @pytest.mark.asyncio
@@ -205,24 +205,24 @@ class SlowDisk:
         "group/web.default/file/a",
     ],
 )
-async def test_a_document_whose_command_is_cancelled_on_a_slow_disk_is_in_force_when_it_is_written(
+async def test_document_takes_effect_if_command_is_cancelled_during_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key: str
 ) -> None:
-    """Else the next supervisor finds a revision on disk that the ring never had, and brings a
-    change that was given up.
+    """Otherwise the next supervisor would load a revision that the ring never saw, and apply an
+    abandoned change.
     """
-    async with group() as tasks:
-        a = await Inside(tmp_path / "a", tasks).start()
+    async with task_group() as tasks:
+        a = await InProcessMember(tmp_path / "a", tasks).start()
         disk = SlowDisk(a, monkeypatch)
         command = asyncio.ensure_future(a.ring.put(key, b"new", expect=0))
-        assert await asyncio.to_thread(disk.asked.wait, DEADLINE_S)
+        assert await asyncio.to_thread(disk.write_started.wait, DEADLINE_S)
         command.cancel()
         await asyncio.wait([command])
         assert a.ring.records.get(key) is None
         disk.may_write.set()
         await until_async(
             "the cancellation is logged",
-            lambda: any("its command was cancelled" in said for said in a.said),
+            lambda: any("its command was cancelled" in message for message in a.messages),
         )
         assert [record.body for record in a.store.load().documents] == [b"new"]
         assert a.ring.records.get(key) == a.store.load().documents[0]
@@ -231,19 +231,20 @@ async def test_a_document_whose_command_is_cancelled_on_a_slow_disk_is_in_force_
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_departure_whose_command_is_cancelled_is_completed(
+async def test_departure_completes_even_if_command_is_cancelled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A host that says that it has left must not go on speaking."""
-    async with group() as tasks:
-        a = await Inside(tmp_path / "a", tasks).start()
-        b = await Inside(tmp_path / "b", tasks, a.address).start()
+    """A host that has announced its departure must stop gossiping."""
+    async with task_group() as tasks:
+        a = await InProcessMember(tmp_path / "a", tasks).start()
+        b = await InProcessMember(tmp_path / "b", tasks, a.address).start()
         await until_async(
-            "both peers are saved", lambda: b.saved == [a.public] and a.saved == [b.public]
+            "both peers are saved",
+            lambda: b.saved_peers == [a.public_key] and a.saved_peers == [b.public_key],
         )
         disk = SlowDisk(a, monkeypatch)
         command = asyncio.ensure_future(a.ring.depart())
-        assert await asyncio.to_thread(disk.asked.wait, DEADLINE_S)
+        assert await asyncio.to_thread(disk.write_started.wait, DEADLINE_S)
         command.cancel()
         await asyncio.wait([command])
         disk.may_write.set()
@@ -254,18 +255,19 @@ async def test_a_departure_whose_command_is_cancelled_is_completed(
         await b.ring.close()
 
 
-def refuse(*_: object) -> None:
+def raise_disk_full(*_: object) -> None:
     raise StorageError("generation", "no space left on device")
 
 
 @pytest.mark.asyncio
-async def test_who_has_left_can_still_propose_and_dismiss(tmp_path: Path) -> None:
-    """Nobody is told yet: the others learn it when this host is back."""
-    async with group() as tasks:
-        a = await Inside(tmp_path / "a", tasks).start()
-        b = await Inside(tmp_path / "b", tasks, a.address).start()
+async def test_departed_host_can_write_documents_and_remove_members(tmp_path: Path) -> None:
+    """The other hosts receive these changes when this host rejoins."""
+    async with task_group() as tasks:
+        a = await InProcessMember(tmp_path / "a", tasks).start()
+        b = await InProcessMember(tmp_path / "b", tasks, a.address).start()
         await until_async(
-            "both peers are saved", lambda: b.saved == [a.public] and a.saved == [b.public]
+            "both peers are saved",
+            lambda: b.saved_peers == [a.public_key] and a.saved_peers == [b.public_key],
         )
         await a.ring.depart()
         await a.ring.put("group/web.default/config", b"x", expect=0)
@@ -274,15 +276,15 @@ async def test_who_has_left_can_still_propose_and_dismiss(tmp_path: Path) -> Non
 
 
 @pytest.mark.asyncio
-async def test_a_disk_that_refuses_leaves_a_host_outside_until_it_is_asked_again(
+async def test_rejoin_fails_cleanly_on_disk_error_and_can_be_retried(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With the marker in place, and without sockets that nobody closes."""
-    async with group() as tasks:
-        a = await Inside(tmp_path / "a", tasks).start()
+    """The departure marker stays in place, and no sockets leak."""
+    async with task_group() as tasks:
+        a = await InProcessMember(tmp_path / "a", tasks).start()
         await a.ring.depart()
-        with monkeypatch.context() as broken:
-            broken.setattr(a.store, "allocate_identity", refuse)
+        with monkeypatch.context() as patch:
+            patch.setattr(a.store, "allocate_identity", raise_disk_full)
             for _ in range(2):
                 with pytest.raises(StorageError):
                     await a.ring.rejoin()
@@ -293,24 +295,24 @@ async def test_a_disk_that_refuses_leaves_a_host_outside_until_it_is_asked_again
         assert not a.ring.departure_reason
         assert a.ring.driver is not None
         assert a.ring.membership_epoch == a.ring.identity.generation
-        # on disk, for the next process
+        # The epoch is also stored for the next process.
         assert a.ring._read_rejoin_generation() == a.ring.membership_epoch
         await a.ring.close()
 
 
 @pytest.mark.asyncio
-async def test_an_identity_that_is_another_s_is_given_up_when_the_disk_takes_it(
+async def test_duplicate_identity_is_retired_once_disk_is_writable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A full disk is no end of the supervisor, and not of the wish to be a new member either."""
-    async with group() as tasks:
-        a = await Inside(tmp_path / "a", tasks).start()
-        with monkeypatch.context() as broken:
-            broken.setattr(a.store, "retire_identity", refuse)
+    """A full disk neither crashes the supervisor nor cancels the switch to a new identity."""
+    async with task_group() as tasks:
+        a = await InProcessMember(tmp_path / "a", tasks).start()
+        with monkeypatch.context() as patch:
+            patch.setattr(a.store, "retire_identity", raise_disk_full)
             a.ring._on_effect(IdentityLost("a test says so"))
-            assert not a.ended
+            assert not a.stop_reasons
             assert "no space left" in a.ring.last_disk_error
-        await until_async("the member has stopped", lambda: a.ended)
+        await until_async("the member has stopped", lambda: a.stop_reasons)
         await a.ring.close()
 
 
@@ -324,7 +326,7 @@ def make_record(revision, key=CONFIG_KEY):
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("seed", range(3))
-async def test_a_slow_disk_gets_exactly_the_retained_revisions_in_any_order_of_arrival(seed):
+async def test_write_backlog_keeps_only_retained_revisions_in_any_arrival_order(seed):
     backlog = Backlog()
     for revision in random.Random(seed).sample(range(1, 101), 100):
         backlog.put(make_record(revision))
@@ -340,8 +342,8 @@ def list_stored_revisions(host):
 
 @pytest.mark.asyncio
 async def test_a_host_that_stops_right_after_joining_has_stored_the_history(tmp_path):
-    async with group() as tasks:
-        host = await Inside(tmp_path, tasks).start()
+    async with task_group() as tasks:
+        host = await InProcessMember(tmp_path, tasks).start()
         host.ring.driver.execute_effects([RecordAccepted(make_record(n)) for n in (4, 3, 2, 1)])
         await host.ring.close()
     await asyncio.get_running_loop().shutdown_default_executor()
@@ -350,8 +352,8 @@ async def test_a_host_that_stops_right_after_joining_has_stored_the_history(tmp_
 
 @pytest.mark.asyncio
 async def test_a_document_that_arrived_during_a_disk_failure_is_stored_afterwards(tmp_path):
-    async with group() as tasks:
-        host = await Inside(tmp_path, tasks).start()
+    async with task_group() as tasks:
+        host = await InProcessMember(tmp_path, tasks).start()
         obstacle = host.store.path / "documents"
         obstacle.touch()
         host.ring.driver.execute_effects([RecordAccepted(make_record(1))])

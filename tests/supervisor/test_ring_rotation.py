@@ -1,6 +1,7 @@
-"""A ring changes its key while it works, with real processes: nobody is declared dead, nothing that
-is applied meanwhile is lost. Who was away for all of it says what is wrong, and comes back with the
-key by hand.
+"""Tests for rotating the encryption key of a running ring (a cluster of real supervisors).
+
+No host may be declared dead, and no concurrent change may be lost. A host that is offline for the
+whole rotation must have the new key imported manually.
 """
 
 from __future__ import annotations
@@ -21,138 +22,147 @@ from tests.support.supervisor.real_supervisor import Supervised, lay_package
 
 pytestmark = pytest.mark.slow
 
-OLD = key_id(KEY.raw).hex()
+OLD_KEY_ID = key_id(KEY.raw).hex()
 
 
 def rotate(host: Supervised) -> str:
-    """add, use, remove; each is done when everybody who lives has followed. The new key's id."""
-    new: str = follow(host, "add")["key"]
-    follow(host, "use", key=new)
-    follow(host, "remove", key=OLD)
-    return new
+    """Add a key, make it primary, remove the old key, and return the new key's ID."""
+    new_key_id: str = run_key_command(host, "add")["key"]
+    run_key_command(host, "use", key=new_key_id)
+    run_key_command(host, "remove", key=OLD_KEY_ID)
+    return new_key_id
 
 
-def follow(host: Supervised, command: str, **fields: Any) -> dict[str, Any]:
-    done: dict[str, Any] = host.ask(f"ring key {command}", **fields)
-    assert done["waiting_for"] == [], (command, host.log())
-    return done
+def run_key_command(host: Supervised, command: str, **fields: Any) -> dict[str, Any]:
+    """Run a `ring key` command and check that all live members have applied it."""
+    result: dict[str, Any] = host.ask(f"ring key {command}", **fields)
+    assert result["waiting_for"] == [], (command, host.log())
+    return result
 
 
-def apply_on(host: Supervised, stop: Event) -> int:
-    """One version after the other, until told to stop; the last one."""
+def keep_applying_config(host: Supervised, stop: Event) -> int:
+    """Apply new configuration versions until `stop` is set, and return the last version."""
     version = 0
     while not stop.is_set():
         version += 1
-        done = host.apply("db.default", version, f"port = {7000 + version}\n")
-        assert (done["accepted"], done["rendered"], done["failed"]) == (2, 2, [])
+        result = host.apply("db.default", version, f"port = {7000 + version}\n")
+        assert (result["accepted"], result["rendered"], result["failed"]) == (2, 2, [])
     return version
 
 
-def seals_with(host: Supervised) -> tuple[str, list[str]]:
+def get_key_ids(host: Supervised) -> tuple[str, list[str]]:
+    """Return the ID of the host's primary key and the IDs of its other keys."""
     status = host.ask("ring status")
     return status["key"], status["other_keys"]
 
 
-def cached(hosts: Rack, name: str) -> set[str]:
+def list_cached_key_ids(hosts: Rack, name: str) -> set[str]:
     return {
         key_id(key.raw).hex() for key in load_cached_keys(KeyCache(hosts.root(name).keys), "prod")
     }
 
 
-def test_the_key_is_changed_while_configuration_is_applied_and_nobody_is_lost(
+def test_rotation_during_config_changes_loses_no_member_or_change(
     tmp_path: Path,
 ) -> None:
     with rack(tmp_path) as hosts:
-        a, b, c = every = tuple(hosts.start(name) for name in ("a", "b", "c"))
+        a, b, c = all_hosts = tuple(hosts.start(name) for name in ("a", "b", "c"))
         for name in ("a", "b"):
             lay_package(hosts.root(name), "t/db/1/20260101000000", files=DB)
-        until_together(*every)
+        until_together(*all_hosts)
         a.load("t/db")
         b.load("t/db")
         stop = Event()
         with ThreadPoolExecutor(1) as pool:
-            applying = pool.submit(apply_on, b, stop)
+            applying = pool.submit(keep_applying_config, b, stop)
             try:
                 with pytest.raises(ConflictError, match="is the primary key"):
-                    c.ask("ring key remove", key=OLD)
-                new = rotate(a)
+                    c.ask("ring key remove", key=OLD_KEY_ID)
+                new_key_id = rotate(a)
             finally:
                 stop.set()
             version = applying.result(timeout=60)
         assert version >= 1
-        for name, host in zip(("a", "b", "c"), every, strict=True):
+        for name, host in zip(("a", "b", "c"), all_hosts, strict=True):
             host.until(
-                "it seals with the new key alone", lambda host=host: seals_with(host) == (new, [])
+                "the host has only the new key",
+                lambda host=host: get_key_ids(host) == (new_key_id, []),
             )
-            host.until("its cache has it", lambda name=name: {new} == cached(hosts, name))
             host.until(
-                "everybody is alive", lambda host=host: set(healths(host).values()) == {"alive"}
+                "the new key is cached",
+                lambda name=name: {new_key_id} == list_cached_key_ids(hosts, name),
             )
-            # who missed it would look dead
+            host.until(
+                "all members are alive", lambda host=host: set(healths(host).values()) == {"alive"}
+            )
+            # A host that lagged behind would have its packets refused and appear dead.
             assert "key" not in {row["reason"] for row in host.ask("ring status")["refused"]}
             assert ": suspect: " not in host.log()
         (row,) = c.ask("ring key list")["keys"]
-        assert (row["id"], len(row["used_by"]), row["lacking"]) == (new, 3, [])
+        assert (row["id"], len(row["used_by"]), row["lacking"]) == (new_key_id, 3, [])
         for name in ("a", "b"):
             assert (
                 hosts.root(name).service("db") / "config" / "db.conf"
             ).read_text() == f"port={7000 + version}\n"
-        for host in every:  # with the old key in the cache again, too
+        for host in all_hosts:  # A restart must ignore the old key even if it is back in the cache.
             KeyCache(host.root.keys).store(KEY)
             host.kill_supervisor()
-        until_together(*every)
-        assert [seals_with(host) for host in every] == [(new, [])] * 3
+        until_together(*all_hosts)
+        assert [get_key_ids(host) for host in all_hosts] == [(new_key_id, [])] * 3
 
 
-def test_somebody_with_the_old_key_is_shut_out_by_a_key_that_never_travels_through_the_ring(
+def test_key_distributed_out_of_band_replaces_leaked_key(
     tmp_path: Path,
 ) -> None:
-    """As SECURITY.md says it: brought by hand, supervisors started again, the old ones removed;
-    also after rotations of the usual kind.
+    """This follows SECURITY.md: import the key manually, restart the supervisors, and remove the
+    old key.
+
+    It must also work after a normal rotation.
     """
     with rack(tmp_path) as hosts:
         a, b = hosts.start("a"), hosts.start("b")
         until_together(a, b)
-        known = rotate(a)
+        leaked_key_id = rotate(a)
         key = generate_ring_key("prod", "20990101000000")
         for host in (a, b):
             KeyCache(host.root.keys).store(key)
             host.kill_supervisor()
         until_together(a, b)
-        new = key_id(key.raw).hex()
-        assert [seals_with(host) for host in (a, b)] == [(new, [known])] * 2
-        follow(b, "remove", key=known)
+        new_key_id = key_id(key.raw).hex()
+        assert [get_key_ids(host) for host in (a, b)] == [(new_key_id, [leaked_key_id])] * 2
+        run_key_command(b, "remove", key=leaked_key_id)
         for host in (a, b):
-            host.until("it has nothing else", lambda host=host: seals_with(host) == (new, []))
+            host.until(
+                "the host has only the new key",
+                lambda host=host: get_key_ids(host) == (new_key_id, []),
+            )
         for host in (a, b):
             host.kill_supervisor()
         until_together(a, b)
-        assert [seals_with(host) for host in (a, b)] == [(new, [])] * 2
+        assert [get_key_ids(host) for host in (a, b)] == [(new_key_id, [])] * 2
 
 
-def test_a_host_that_was_away_for_all_of_it_says_so_and_comes_back_with_the_key_by_hand(
+def test_host_that_missed_rotation_rejoins_after_manual_key_import(
     tmp_path: Path,
 ) -> None:
-    """It starts with a key that nobody opens any more: both sides name the cause and the next
-    command; its services are its own.
-    """
+    """Both sides report the cause and the fix, and the host's services run in the meantime."""
     with rack(tmp_path) as hosts:
         a, b, c = (hosts.start(name) for name in ("a", "b", "c"))
         lay_package(hosts.root("c"), "t/db/1/20260101000000", files=DB)
         until_together(a, b, c)
         c.load("t/db", wait_s=60)
         assert c.stop() == 0
-        a.until("c is away", lambda: "departed" in healths(a).values())
-        new = rotate(a)
+        a.until("c has departed", lambda: "departed" in healths(a).values())
+        new_key_id = rotate(a)
         c = hosts.start("c")
         c.until_listed("db", "ready")
-        assert seals_with(c) == (OLD, [])
+        assert get_key_ids(c) == (OLD_KEY_ID, [])
         a.until(
             "a names the cause",
             lambda: "another member encrypts with a key that this host does not have" in a.log(),
         )
         c.until(
-            "c is told why it may be alone",
+            "c warns about a missed rotation",
             lambda: (
                 "this host missed a ring key rotation; next: compare stead ring key list" in c.log()
             ),
@@ -166,10 +176,10 @@ def test_a_host_that_was_away_for_all_of_it_says_so_and_comes_back_with_the_key_
         ):
             c.ask("ring join", addresses=[f"127.0.0.1:{hosts.ports['a']}"], wait_s=1)
         latest = KeyCache(hosts.root("a").keys).latest("prod", KeyKind.RING)
-        # stead ring key export prod, there; stead ring key import, here
+        # This is equivalent to `stead ring key export prod` on a and `stead ring key import` on c.
         KeyCache(hosts.root("c").keys).store(latest)
         c.kill_supervisor()
         until_together(a, b, c)
-        c.until("it has followed", lambda: seals_with(c) == (new, []))
+        c.until("c uses the new key", lambda: get_key_ids(c) == (new_key_id, []))
         assert c.ask("ring status")["alone"] is None
         assert c.row("db")["state"] == "ready"

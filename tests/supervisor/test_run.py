@@ -1,4 +1,7 @@
-"""A real supervisor, a real holder, real services: the stories that a host must survive."""
+"""End-to-end tests of the service lifecycle and of crash recovery, with real processes.
+
+The holder is the parent process of the supervisor and all services.
+"""
 
 from __future__ import annotations
 
@@ -35,16 +38,16 @@ def root(tmp_path: Path) -> Root:
     return Root(tmp_path / "root")
 
 
-def alive(pid: int) -> bool:
-    """A process that has ended and that its reaper has not looked at yet is not alive."""
+def is_alive(pid: int) -> bool:
+    """Return whether the process exists and is not a zombie."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except OSError:
         return False
 
 
-def test_a_service_is_loaded_ready_healthy_stopped_started_and_unloaded(root: Root) -> None:
-    """Each command answers when the thing is done."""
+def test_service_lifecycle_from_load_to_unload(root: Root) -> None:
+    """Each command returns only after its effect is complete."""
     lay_package(
         root,
         WEB,
@@ -53,14 +56,14 @@ def test_a_service_is_loaded_ready_healthy_stopped_started_and_unloaded(root: Ro
     with supervised(root) as host:
         row = host.load("t/web")
         assert (row["state"], row["ready"], row["release"]) == ("ready", True, WEB)
-        host.until("it is healthy", lambda: host.row("web")["health"] == "healthy")
+        host.until("the service is healthy", lambda: host.row("web")["health"] == "healthy")
         with pytest.raises(ConflictError, match="is already loaded"):
             host.load("t/web")
         assert host.ask("stop", name="web")["state"] == "down"
         assert host.notes("web") == ["start first", "term"]
         assert host.ask("start", name="web")["state"] == "ready"
         host.ask("unload", name="web")
-        host.until("it is forgotten", lambda: host.ask("status") == [])
+        host.until("the service is unloaded", lambda: host.ask("status") == [])
         assert not (root.sup / "specs" / "web.spec").exists()
         with pytest.raises(NotFoundError):
             host.ask("stop", name="web")
@@ -68,8 +71,7 @@ def test_a_service_is_loaded_ready_healthy_stopped_started_and_unloaded(root: Ro
     assert host.process.returncode == 0
 
 
-def test_a_crash_loop_says_how_often_and_what_the_service_said_last(root: Root) -> None:
-    """At three in the morning the reason is in `svc status`, and no secret is."""
+def test_crash_loop_status_shows_last_output_without_secrets(root: Root) -> None:
     run = "#!/bin/sh\necho token {{cfg.password}}; echo no route to the database >&2; exit 3\n"
     default = f'{DEFAULT}password = "hunter2-the-secret"\n'
     lay_package(
@@ -77,15 +79,17 @@ def test_a_crash_loop_says_how_often_and_what_the_service_said_last(root: Root) 
     )
     with supervised(root) as host:
         host.load("t/web", wait_s=0)
-        host.until("it crash-loops", lambda: host.row("web")["state"] == "crash-looping")
+        host.until(
+            "the service is crash-looping", lambda: host.row("web")["state"] == "crash-looping"
+        )
         row = host.row("web")
         assert "exited with code 3, " in row["because"]
         assert row["last_lines"][-1] == "no route to the database"
         assert "no route to the database" in row["because"]
         assert row["last_lines"][-2].startswith("token ")
-        told = forked.stead("why", "web", "--root", str(root.path)).stdout
-        assert "no route to the database" in told
-        assert "hunter2" not in f"{row}{told}{host.log()}"
+        why_output = forked.stead("why", "web", "--root", str(root.path)).stdout
+        assert "no route to the database" in why_output
+        assert "hunter2" not in f"{row}{why_output}{host.log()}"
         lines = forked.stead(
             "svc", "logs", "web", "--failed", "--root", str(root.path)
         ).stdout.splitlines()
@@ -93,18 +97,15 @@ def test_a_crash_loop_says_how_often_and_what_the_service_said_last(root: Root) 
         assert [line.partition(" ")[2] for line in lines[1:]] == [
             "token hunter2-the-secret",
             "no route to the database",
-        ]  # as run.log has it
+        ]  # Like run.log, this log is not redacted.
 
 
-def test_a_killed_supervisor_leaves_the_service_alone_and_finds_it_again(root: Root) -> None:
-    """kill -9 of the supervisor: the same process, known again, still ready; and nothing starts
-    twice.
-    """
+def test_service_survives_supervisor_crash_and_is_adopted(root: Root) -> None:
     lay_package(root, WEB)
     with supervised(root, stead=STEAD) as host:
-        first = host.load("t/web")["pid"]
-        os.kill(first, signal.SIGKILL)
-        pid = host.until_again("web", first)["pid"]
+        first_pid = host.load("t/web")["pid"]
+        os.kill(first_pid, signal.SIGKILL)
+        pid = host.until_again("web", first_pid)["pid"]
         for _ in range(2):
             host.kill_supervisor()
             host.until_state("web", "ready")
@@ -113,26 +114,24 @@ def test_a_killed_supervisor_leaves_the_service_alone_and_finds_it_again(root: R
         assert "adopted running process" in str(host.row("web")["why"])
         assert host.notes("web") == ["start first", "start first"]
         host.ask("stop", name="web")
-        assert not alive(pid)
+        assert not is_alive(pid)
 
 
-def test_a_killed_holder_leaves_the_service_to_the_next_one(root: Root) -> None:
-    """kill -9 of the holder: the service runs on, and the next `sup run` takes it over."""
+def test_service_survives_holder_crash_and_is_adopted(root: Root) -> None:
     lay_package(root, WEB)
     with supervised(root, stead=STEAD) as host:
         pid = host.load("t/web")["pid"]
         host.process.kill()
         host.process.wait()
-    assert alive(pid)
+    assert is_alive(pid)
     with supervised(root, stead=STEAD) as host:
         host.until_listed("web", "ready")
         assert host.row("web")["pid"] == pid
         assert host.notes("web") == ["start first"]
-    assert not alive(pid)
+    assert not is_alive(pid)
 
 
-def test_a_stubborn_process_is_killed_and_post_stop_comes_after(root: Root) -> None:
-    """post-stop runs when the process is really gone."""
+def test_process_ignoring_sigterm_is_killed_before_post_stop_hook(root: Root) -> None:
     post_stop = (
         '#!/bin/sh\nkill -0 "$(cat {{pkg.svc_data_path}}/up)" 2>/dev/null && echo alive || echo '
         "gone\n"
@@ -146,7 +145,7 @@ def test_a_stubborn_process_is_killed_and_post_stop_comes_after(root: Root) -> N
         pid = host.load("t/web")["pid"]
         row = host.ask("stop", name="web")
         assert row["state"] == "down"
-        assert not alive(pid)
+        assert not is_alive(pid)
         assert "SIGKILL" in row["because"]
         assert (
             (root.service("web") / "logs" / "post-stop.log")
@@ -156,21 +155,19 @@ def test_a_stubborn_process_is_killed_and_post_stop_comes_after(root: Root) -> N
         )
 
 
-def test_a_hook_that_hangs_is_killed_and_blocks_nobody(root: Root) -> None:
-    """While one service's hook hangs, another one is loaded, and stopping kills the hook's whole
-    group.
-    """
-    hang = "#!/bin/sh\nsleep 1000 &\necho $! > {{pkg.svc_data_path}}/sleeper\nwait\n"
-    lay_package(root, WEB, files={"hooks/init": hang})
+def test_hanging_hook_blocks_no_other_service_and_is_killed_on_stop(root: Root) -> None:
+    """The stop kills the hook's whole process group."""
+    hanging_hook = "#!/bin/sh\nsleep 1000 &\necho $! > {{pkg.svc_data_path}}/sleeper\nwait\n"
+    lay_package(root, WEB, files={"hooks/init": hanging_hook})
     lay_package(root, "t/api/1.0/20260101000000")
     with supervised(root) as host:
         assert host.load("t/web", wait_s=0)["state"] in ("waiting", "initializing")
         host.until("the hook runs", (root.service("web") / "data" / "sleeper").exists)
         assert host.load("t/api")["state"] == "ready"
         assert host.row("web")["state"] == "initializing"
-        sleeper = int((root.service("web") / "data" / "sleeper").read_text())
+        sleeper_pid = int((root.service("web") / "data" / "sleeper").read_text())
         assert host.ask("stop", name="web")["state"] == "down"
-        host.until("the hook's child is gone", lambda: not alive(sleeper))
+        host.until("the hook's child is gone", lambda: not is_alive(sleeper_pid))
 
 
 SCHEMA = """{"type": "object", "properties": {
@@ -198,12 +195,12 @@ def test_services_inherit_no_secrets(root: Root) -> None:
     with supervised(root, env=secrets) as host:
         host.load("t/web")
         for name in ("init-env", "run-env"):
-            seen = (root.service("web") / "data" / name).read_text()
-            assert "canary" not in seen
-            assert "LC_ALL=C" in seen
+            environment = (root.service("web") / "data" / name).read_text()
+            assert "canary" not in environment
+            assert "LC_ALL=C" in environment
 
 
-def test_term_stops_everything_consumers_first(root: Root) -> None:
+def test_shutdown_stops_clients_before_their_dependencies(root: Root) -> None:
     lay_package(root, WEB, metafiles={"BINDS": "redis=word\n"})
     lay_package(root, "t/redis/1.0/20260101000000", metafiles={"EXPORTS": "word=word\n"})
     with supervised(root) as host:
@@ -213,27 +210,28 @@ def test_term_stops_everything_consumers_first(root: Root) -> None:
         ]
         assert host.ask("term") == {"stopped": ["redis", "web"]}
         assert host.process.wait(timeout=30) == 0
-        assert not any(alive(pid) for pid in pids)
+        assert not any(is_alive(pid) for pid in pids)
         log = host.log()
         assert log.index("web: down") < log.index("redis: stopping")
-    with supervised(root) as host:  # the specs still say up
+    with supervised(root) as host:  # A shutdown does not change the desired state.
         host.until_state("web", "ready")
 
 
-def test_the_service_is_run_as_its_user_when_that_is_possible() -> None:
-    """With the capabilities: the package's user, and its directories are that user's. Without: our
-    own user.
+def test_service_runs_as_package_user_if_supervisor_can_switch_users() -> None:
+    """That user also owns the service's directories.
+
+    Otherwise the supervisor's own user is used.
     """
     with TemporaryDirectory() as directory:
         root = Root(Path(directory))
         root.path.chmod(0o755)
         privileged = can_switch_user()
         user = "nobody" if privileged else "no-such-user"
-        who = "#!/bin/sh\nid -un > {{pkg.svc_data_path}}/who\n"
+        init_hook = "#!/bin/sh\nid -un > {{pkg.svc_data_path}}/who\n"
         default = DEFAULT.replace(
             sys.executable, shutil.which("python3", path="/usr/bin:/bin") or sys.executable
         )
-        files = {"hooks/init": who, "default.toml": default}
+        files = {"hooks/init": init_hook, "default.toml": default}
         lay_package(
             root,
             WEB,

@@ -1,4 +1,4 @@
-"""The scripts of simulated hosts do what a shell does, or are refused."""
+"""Tests for the minimal shell interpreter that runs the hook scripts of simulated hosts."""
 
 from __future__ import annotations
 
@@ -23,27 +23,32 @@ from tests.support.supervisor.simulated_programs import Shell
         "kill -KILL $$",
     ],
 )
-def test_a_script_ends_as_in_a_shell(
+def test_exit_code_and_output_match_real_shell(
     script: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("real", "simulated"):
         (tmp_path / name).mkdir()
-    output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-    done = subprocess.run(["sh", "-c", script], cwd=tmp_path / "real", check=False, **output)
+    capture_options = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    real_result = subprocess.run(
+        ["sh", "-c", script], cwd=tmp_path / "real", check=False, **capture_options
+    )
     monkeypatch.chdir(tmp_path / "simulated")
-    found = Shell(7, lambda *_: None).run(script)
-    code = found.code if found.signal is None else -found.signal
-    assert (code, found.output.splitlines()) == (done.returncode, done.stdout.splitlines())
+    program = Shell(7, lambda *_: None).run(script)
+    code = program.code if program.signal is None else -program.signal
+    assert (code, program.output.splitlines()) == (
+        real_result.returncode,
+        real_result.stdout.splitlines(),
+    )
 
 
-def test_what_is_not_simulated_is_no_success() -> None:
+def test_unsupported_command_raises() -> None:
     with pytest.raises(AssertionError, match="cannot do this: rsync"):
         Shell(7, lambda *_: None).run("rsync a b")
 
 
 def test_signals_reach_other_processes_and_sleep_takes_virtual_time() -> None:
     sent: list[tuple[int, int]] = []
-    found = Shell(7, lambda *signalled: sent.append(signalled)).run(
+    program = Shell(7, lambda *signalled: sent.append(signalled)).run(
         "sleep 60\nkill -HUP 8\nsleep 60"
     )
-    assert (sent, found.after_s) == ([(8, signal.SIGHUP)], 120.0)
+    assert (sent, program.after_s) == ([(8, signal.SIGHUP)], 120.0)

@@ -1,5 +1,7 @@
-"""A service that fails with another release or other settings returns to the last good state of its
-host, however they were started.
+"""Tests for rolling a service back to the last release and settings that worked on its host.
+
+The change can come from `svc load`, `stead apply`, a bundle (a package that lists services) or an
+edited spec file, which says what a service should run.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from tests.support.supervisor.operator import Operator
 from tests.support.supervisor.real_supervisor import RUN, Supervised, lay_package, supervised
 from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
-GOOD, BAD, WORSE = (f"t/web/1.{number}/2026010{number + 1}000000" for number in range(3))
+V1, V2, V3 = (f"t/web/1.{number}/2026010{number + 1}000000" for number in range(3))
 CRASHES = {"hooks/run": "#!/bin/sh\necho 'no module named flask' >&2\nexit 9\n"}
 
 
@@ -26,116 +28,113 @@ CRASHES = {"hooks/run": "#!/bin/sh\necho 'no module named flask' >&2\nexit 9\n"}
 def host(tmp_path: Path) -> Iterator[Simulated]:
     """A supervisor whose service `web` runs the first release."""
     root = Root(tmp_path / "root")
-    lay_package(root, GOOD)
-    with simulated(root, in_ring=True) as found:
-        found.load("t/web")
-        yield found
+    lay_package(root, V1)
+    with simulated(root, in_ring=True) as supervisor:
+        supervisor.load("t/web")
+        yield supervisor
 
 
 @pytest.fixture
-def real(tmp_path: Path) -> Iterator[Supervised]:
-    """The same with real processes."""
+def real_host(tmp_path: Path) -> Iterator[Supervised]:
+    """Yield a real supervisor whose service `web` runs the first release."""
     root = Root(tmp_path / "root")
-    lay_package(root, GOOD)
-    with supervised(root) as found:
-        found.load("t/web")
-        yield found
+    lay_package(root, V1)
+    with supervised(root) as supervisor:
+        supervisor.load("t/web")
+        yield supervisor
 
 
-def is_back(host: Operator) -> bool:
+def is_serving_v1(host: Operator) -> bool:
     row = host.row("web")
-    return (row["release"], row["ready"]) == (GOOD, True)
+    return (row["release"], row["ready"]) == (V1, True)
 
 
 @pytest.mark.parametrize("strategy", ["none", "at-once"])
-@pytest.mark.parametrize("ident", ["t/web", BAD])
+@pytest.mark.parametrize("ident", ["t/web", V2])
 def test_a_loaded_release_that_fails_is_rolled_back(
     host: Simulated, strategy: str, ident: str
 ) -> None:
-    """The command says so, and the good one serves when it returns."""
+    """The command reports the rollback and returns once the old release serves again."""
     host.load("t/web", force=True, strategy=strategy)
-    lay_package(host.root, BAD, files=CRASHES)
+    lay_package(host.root, V2, files=CRASHES)
     with pytest.raises(ServiceError, match="rolled back") as caught:
         host.load(ident, force=True)
-    assert BAD in str(caught.value)
+    assert V2 in str(caught.value)
     assert "exited with code 9" in str(caught.value)
-    assert is_back(host)
+    assert is_serving_v1(host)
     assert host.ask("present")["services"]["web"].splitlines()[0] == 'ident = "t/web"'
 
 
 def test_a_release_that_fails_later_is_rolled_back_by_the_next_supervisor(host: Simulated) -> None:
-    """It was ready, so the command has succeeded. The trial is not over, though the supervisor was
-    killed.
-    """
-    lay_package(host.root, BAD)
-    assert host.load("t/web", force=True)["release"] == BAD
+    """The load has already succeeded, but the health-check period continues after a crash."""
+    lay_package(host.root, V2)
+    assert host.load("t/web", force=True)["release"] == V2
     host.kill_supervisor()
-    lay_package(host.root, BAD, files=CRASHES)
+    lay_package(host.root, V2, files=CRASHES)
     host.exit("web", code=9)
-    host.until("the first release serves again", lambda: is_back(host))
+    host.until("the first release serves again", lambda: is_serving_v1(host))
 
 
-def test_two_bad_releases_in_a_row_lead_back_to_the_good_one(host: Simulated) -> None:
-    """The second one served for a moment, when the third replaced it."""
+def test_two_bad_releases_in_a_row_roll_back_to_good_one(host: Simulated) -> None:
+    """V2 serves briefly before V3 replaces it, which does not make V2 a good release."""
     host.until(
-        "it has proved itself",
+        "V1 is recorded as stable",
         lambda: "steady_release" in (host.settings.records_dir / "web.toml").read_text(),
     )
     lay_package(
         host.root,
-        BAD,
+        V2,
         files={"hooks/run": "#!/bin/sh\nsleep 2\nkill -KILL $$\n", "service.toml": ""},
     )
-    assert host.load("t/web", force=True)["release"] == BAD
-    lay_package(host.root, WORSE, files=CRASHES)
+    assert host.load("t/web", force=True)["release"] == V2
+    lay_package(host.root, V3, files=CRASHES)
     host.load("t/web", force=True, wait_s=0)
-    host.until("the first release serves again", lambda: is_back(host))
+    host.until("the first release serves again", lambda: is_serving_v1(host))
     assert host.notes("web")[-1] == "start first"
 
 
 def test_an_edited_spec_file_that_fails_is_replaced_by_the_last_good_one(host: Simulated) -> None:
-    """The failed text stays beside it, and is not tried again when a program writes it once
-    more.
-    """
-    lay_package(host.root, BAD, files=CRASHES)
+    """The failed spec is saved as `.spec.failed`, and is not retried if it is written again."""
+    lay_package(host.root, V2, files=CRASHES)
     spec = host.settings.specs_dir / "web.spec"
-    good = spec.read_text()
-    bad = good.replace('ident = "t/web"', f'ident = "{BAD}"')
-    spec.write_text(bad)
-    host.until("its former text is back", lambda: spec.read_text() == good and is_back(host))
-    assert spec.with_suffix(".spec.failed").read_text() == bad
-    starts = host.notes("web").count("start first")
-    spec.write_text(bad)
+    good_spec = spec.read_text()
+    bad_spec = good_spec.replace('ident = "t/web"', f'ident = "{V2}"')
+    spec.write_text(bad_spec)
     host.until(
-        "it says why it is ignored",
+        "the spec is restored", lambda: spec.read_text() == good_spec and is_serving_v1(host)
+    )
+    assert spec.with_suffix(".spec.failed").read_text() == bad_spec
+    starts = host.notes("web").count("start first")
+    spec.write_text(bad_spec)
+    host.until(
+        "the spec is reported as ignored",
         lambda: "previously failed with these settings" in str(host.row("web")["spec_error"]),
     )
-    assert (host.notes("web").count("start first"), is_back(host)) == (starts, True)
+    assert (host.notes("web").count("start first"), is_serving_v1(host)) == (starts, True)
 
 
 @pytest.mark.slow
-def test_settings_that_the_service_cannot_run_with_are_taken_back(real: Supervised) -> None:
-    """The release stays. Settings that do not decide how the process runs stay, too."""
+def test_settings_that_break_service_are_rolled_back(real_host: Supervised) -> None:
+    """The release and settings that do not affect the process, such as the channel, are kept."""
     lay_package(
-        real.root,
-        GOOD,
+        real_host.root,
+        V1,
         files={"hooks/run": RUN.replace("exec ", 'test "$(ulimit -n)" -ge 64 || exit 9\nexec ', 1)},
     )
     with pytest.raises(ServiceError, match="rolled back"):
-        real.load("t/web", force=True, limits=["nofile=32"], channel="dev")
-    assert is_back(real)
-    text = real.ask("present")["services"]["web"]
+        real_host.load("t/web", force=True, limits=["nofile=32"], channel="dev")
+    assert is_serving_v1(real_host)
+    text = real_host.ask("present")["services"]["web"]
     assert ("nofile" in text, 'channel = "dev"' in text) == (False, True)
 
 
-def test_a_service_of_a_bundle_and_one_of_a_document_are_rolled_back(host: Simulated) -> None:
-    """`stead apply` and a new version of the bundle bring releases, too."""
-    lay_package(host.root, BAD, files=CRASHES)
-    document = host.ask("present")["services"]["web"].replace('ident = "t/web"', f'ident = "{BAD}"')
+def test_releases_from_apply_and_from_bundle_are_rolled_back(host: Simulated) -> None:
+    lay_package(host.root, V2, files=CRASHES)
+    document = host.ask("present")["services"]["web"].replace('ident = "t/web"', f'ident = "{V2}"')
     with pytest.raises(ServiceError, match="rolled back"):
         host.ask("load", spec=document, wait_s=20)
     host.ask("unload", name="web")
-    for number, release in enumerate((GOOD, BAD)):
+    for number, release in enumerate((V1, V2)):
         bundle = {"bundle.toml": f'[service.web]\nident = "{release}"\n'}
         lay_package(
             host.root,
@@ -143,70 +142,69 @@ def test_a_service_of_a_bundle_and_one_of_a_document_are_rolled_back(host: Simul
             files={"hooks/run": "", "service.toml": ""},
             metafiles=bundle,
         )
-        if release == GOOD:
+        if release == V1:
             host.load("t/shop")
     with pytest.raises(ServiceError, match="rolled back"):
         host.load("t/shop", force=True)
-    assert is_back(host)
+    assert is_serving_v1(host)
 
 
-def test_after_a_rollout_the_release_that_it_brought_is_the_good_one(host: Simulated) -> None:
-    """It was started by `deploy start`, and the next one by `svc load`."""
-    lay_package(host.root, BAD)
+def test_release_from_successful_rollout_becomes_rollback_target(host: Simulated) -> None:
+    lay_package(host.root, V2)
     host.ask(
         "deploy start",
         group="web.default",
-        release=BAD,
+        release=V2,
         policy={"min_healthy_time": "1s"},
         wait_s=30,
     )
-    lay_package(host.root, WORSE, files=CRASHES)
-    with pytest.raises(ServiceError, match=f"rolled back to {BAD}"):
+    lay_package(host.root, V3, files=CRASHES)
+    with pytest.raises(ServiceError, match=f"rolled back to {V2}"):
         host.load("t/web", force=True)
 
 
-def test_a_service_that_keeps_its_release_says_how_to_start_the_newer_one(host: Simulated) -> None:
-    """With rollouts no host moves alone."""
-    lay_package(host.root, BAD)
-    assert host.load("t/web", force=True, strategy="rolling")["release"] == GOOD
+def test_load_with_rolling_strategy_keeps_release_and_suggests_rollout(host: Simulated) -> None:
+    """With the rolling strategy, a host never updates independently of its group."""
+    lay_package(host.root, V2)
+    assert host.load("t/web", force=True, strategy="rolling")["release"] == V1
     assert (
         host.said[-1]
-        == f"{BAD} is also installed; to start it: stead rollout start web.default --release {BAD}"
+        == f"{V2} is also installed; to start it: stead rollout start web.default --release {V2}"
     )
 
 
-def test_without_a_good_release_the_message_names_the_command_for_another(tmp_path: Path) -> None:
-    """With the whole ident."""
+def test_failed_first_load_suggests_older_installed_release(tmp_path: Path) -> None:
+    """The suggested command contains the fully qualified package identifier."""
     root = Root(tmp_path / "root")
-    lay_package(root, GOOD)
-    lay_package(root, BAD, files=CRASHES)
+    lay_package(root, V1)
+    lay_package(root, V2, files=CRASHES)
     with (
         simulated(root, in_ring=True) as host,
         pytest.raises(ServiceError, match="exited with code 9") as caught,
     ):
         host.load("t/web")
-    assert f"stead svc load {GOOD} --force" in (caught.value.next or "")
+    assert f"stead svc load {V1} --force" in (caught.value.next or "")
 
 
-def test_a_service_runs_until_the_release_of_an_edited_spec_is_there(host: Simulated) -> None:
+def test_service_keeps_running_until_release_in_edited_spec_is_installed(host: Simulated) -> None:
     spec, pid = host.settings.specs_dir / "web.spec", host.row("web")["pid"]
     spec.write_text(
-        f'bldr_url = "http://127.0.0.1:1"\n{spec.read_text()}'.replace('"t/web"', f'"{BAD}"')
+        f'bldr_url = "http://127.0.0.1:1"\n{spec.read_text()}'.replace('"t/web"', f'"{V2}"')
     )
     host.until(
-        "it says what it waits for",
-        lambda: f"until {BAD} is installed" in host.row("web")["because"],
+        "the status explains the wait",
+        lambda: f"until {V2} is installed" in host.row("web")["because"],
     )
     assert (host.row("web")["pid"], host.row("web")["ready"]) == (pid, True)
-    lay_package(host.root, BAD)
+    lay_package(host.root, V2)
     host.until(
         "the next release serves",
-        lambda: (host.row("web")["release"], host.row("web")["ready"]) == (BAD, True),
+        lambda: (host.row("web")["release"], host.row("web")["ready"]) == (V2, True),
     )
 
 
-class Rejecting(BaseHTTPRequestHandler):
-    """A depot, or a proxy in front of it, that demands another token."""
+class UnauthorizedHandler(BaseHTTPRequestHandler):
+    """A depot (package server) or proxy that rejects every request with status 401."""
 
     def do_GET(self) -> None:
         self.send_error(401)
@@ -216,14 +214,17 @@ class Rejecting(BaseHTTPRequestHandler):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("rejects", "said"), [(False, "no depot is listening"), (True, "requires a token")]
+    ("rejects", "message"), [(False, "no depot is listening"), (True, "requires a token")]
 )
-def test_edited_settings_wait_for_a_depot_that_gives_nothing(
-    real: Supervised, rejects: bool, said: str
+def test_depot_failure_does_not_roll_back_edited_settings(
+    real_host: Supervised, rejects: bool, message: str
 ) -> None:
-    """That says nothing about them: they are used when the missing release is there again."""
-    spec, package = real.settings.specs_dir / "web.spec", real.root.package(Ident.parse_full(GOOD))
-    with HTTPServer(("127.0.0.1", 0), Rejecting, bind_and_activate=False) as depot:
+    """The settings are not at fault, so they apply as soon as the missing release is available."""
+    spec, package = (
+        real_host.settings.specs_dir / "web.spec",
+        real_host.root.package(Ident.parse_full(V1)),
+    )
+    with HTTPServer(("127.0.0.1", 0), UnauthorizedHandler, bind_and_activate=False) as depot:
         depot.server_bind()
         if rejects:
             depot.server_activate()
@@ -234,9 +235,11 @@ def test_edited_settings_wait_for_a_depot_that_gives_nothing(
         )
         package.rename(package.with_name("away"))
         spec.write_text(edited)
-        real.until("it says what it waits for", lambda: said in str(real.row("web")))
+        real_host.until(
+            "the status explains the wait", lambda: message in str(real_host.row("web"))
+        )
         package.with_name("away").rename(package)
-        real.until("it serves again", lambda: is_back(real))
+        real_host.until("the service is ready again", lambda: is_serving_v1(real_host))
         if rejects:
             depot.shutdown()
     assert spec.read_text() == edited

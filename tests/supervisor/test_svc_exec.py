@@ -1,4 +1,7 @@
-"""`stead svc exec`."""
+"""Tests for `stead svc exec`, which runs a command in a service's environment.
+
+It runs the service's start script (the run hook) with the final `exec` replaced by the command.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +14,11 @@ from supervisor.cli.svc_exec.command import rewrite_run_hook
 from tests.support import forked
 from tests.support.supervisor.real_supervisor import lay_package, supervised
 
-UNUSED = {"config/service.json": "", "service.toml": ""}
+OMITTED_FILES = {"config/service.json": "", "service.toml": ""}
 
 
 @pytest.mark.parametrize(
-    ("last", "wanted"),
+    ("script_tail", "expected"),
     [
         ("exec web --port '80'\n", 'exec "$@"\n'),
         ("A='x y' B=2 exec web \\\n  --motd 'two\nlines'\n\n", "A='x y' B=2 exec \"$@\"\n"),
@@ -25,14 +28,14 @@ UNUSED = {"config/service.json": "", "service.toml": ""}
         ("", None),
     ],
 )
-def test_only_the_last_exec_is_replaced(last: str, wanted: str | None) -> None:
-    assert rewrite_run_hook(f"#!/bin/sh\nexec 2>&1\ncd /\n{last}") == (
-        wanted and (["/bin/sh"], f"#!/bin/sh\ncd /\n{wanted}")
+def test_only_the_last_exec_is_replaced(script_tail: str, expected: str | None) -> None:
+    assert rewrite_run_hook(f"#!/bin/sh\nexec 2>&1\ncd /\n{script_tail}") == (
+        expected and (["/bin/sh"], f"#!/bin/sh\ncd /\n{expected}")
     )
 
 
 @pytest.mark.slow
-def test_a_command_has_the_folder_and_the_variables_of_the_service(tmp_path) -> None:
+def test_command_gets_working_directory_and_environment_of_service(tmp_path) -> None:
     root = Root(tmp_path / "root")
     hook = (
         "#!/bin/sh\nexec 2>&1\ncd {{pkg.svc_data_path}}\nexport WORD={{cfg.word}}\nexec sleep 600\n"
@@ -40,25 +43,27 @@ def test_a_command_has_the_folder_and_the_variables_of_the_service(tmp_path) -> 
     lay_package(
         root,
         "t/web/1.0/20260101000000",
-        files={"hooks/run": hook, "default.toml": 'word = "hello"\n', **UNUSED},
+        files={"hooks/run": hook, "default.toml": 'word = "hello"\n', **OMITTED_FILES},
     )
     with supervised(root) as host:
         host.load("t/web")
-        words = [forked.STEAD, "svc", "exec", f"--root={root.path}"]
+        svc_exec = [forked.STEAD, "svc", "exec", f"--root={root.path}"]
         command = ["web", "sh", "-c", 'echo "$WORD" "$PWD" "$(cat)"; echo aside >&2; exit 7']
-        done = subprocess.run(
-            [*words, *command], input="typed", capture_output=True, text=True, check=False
+        result = subprocess.run(
+            [*svc_exec, *command], input="typed", capture_output=True, text=True, check=False
         )
-        assert (done.returncode, done.stdout, done.stderr) == (
+        assert (result.returncode, result.stdout, result.stderr) == (
             7,
             f"hello {root.service('web')}/data typed\n",
             "aside\n",
         )
         assert (
-            subprocess.run([*words, "--plain", "web", "printenv", "WORD"], check=False).returncode
+            subprocess.run(
+                [*svc_exec, "--plain", "web", "printenv", "WORD"], check=False
+            ).returncode
             == 1
         )
         assert (
-            subprocess.run([*words, "wbe", "true"], capture_output=True, check=False).returncode
+            subprocess.run([*svc_exec, "wbe", "true"], capture_output=True, check=False).returncode
             == 5
         )

@@ -1,4 +1,7 @@
-"""`stead sup upgrade`: to another version and back, with real processes under a client's load."""
+"""Tests for `stead sup upgrade`, which replaces Stead's own code while services keep running.
+
+The holder, the parent process of all services, keeps its PID during an upgrade.
+"""
 
 from __future__ import annotations
 
@@ -41,11 +44,11 @@ http.server.ThreadingHTTPServer(("127.0.0.1", {{cfg.port}}), Answer).serve_forev
 """  # noqa: E501
 
 
-class Load:
-    """A client that asks all the time."""
+class LoadGenerator:
+    """A client that sends requests continuously from a background thread."""
 
     def __init__(self, port: int) -> None:
-        self.url, self.answers, self.failures = f"http://127.0.0.1:{port}/", 0, list[str]()
+        self.url, self.successes, self.failures = f"http://127.0.0.1:{port}/", 0, list[str]()
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run)
 
@@ -60,8 +63,8 @@ class Load:
     def _run(self) -> None:
         while not self._stop.wait(0.005):
             try:
-                with urllib.request.urlopen(self.url, timeout=5) as answer:
-                    self.answers += answer.read() == b"ok"
+                with urllib.request.urlopen(self.url, timeout=5) as response:
+                    self.successes += response.read() == b"ok"
             except OSError as error:
                 self.failures.append(str(error))
 
@@ -88,9 +91,7 @@ def upgrade(program: str, root: Root) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_another_version_takes_over_and_hands_back_and_no_service_notices(
-    root: Root, tmp_path: Path
-) -> None:
+def test_upgrade_and_downgrade_lose_no_requests_or_log_lines(root: Root, tmp_path: Path) -> None:
     port = free_port()
     files = {
         "service.toml": f'[ready]\ntcp = "127.0.0.1:{port}"\n',
@@ -103,15 +104,15 @@ def test_another_version_takes_over_and_hands_back_and_no_service_notices(
     with supervised(root, stead=STEAD) as host:
         rows = {name: host.load(f"t/{name}") for name in ("web", "db")}
         status = host.ask("sup status")
-        with Load(port) as load:
+        with LoadGenerator(port) as load:
             for version, program in (
                 ("9.1", other_version(tmp_path, "9.1")),
                 (status["version"], other_version(tmp_path, status["version"])),
             ):
                 before = host.ask("sup status")
-                done = upgrade(program, root)
-                assert done.returncode == 0, done.stderr
-                change = json.loads(done.stdout)
+                result = upgrade(program, root)
+                assert result.returncode == 0, result.stderr
+                change = json.loads(result.stdout)
                 assert (
                     change["after"],
                     change["holder_pid"],
@@ -133,7 +134,7 @@ def test_another_version_takes_over_and_hands_back_and_no_service_notices(
                 for name, row in rows.items():
                     host.until_state(name, "ready")
                     assert (host.row(name)["pid"], host.row(name)["restarts"]) == (row["pid"], 0)
-        assert load.answers > 50
+        assert load.successes > 50
         assert load.failures == []
         host.ask("stop", name="web")
         lines = (root.service("web") / "logs" / "run.log").read_text().splitlines()
@@ -142,41 +143,36 @@ def test_another_version_takes_over_and_hands_back_and_no_service_notices(
         assert len(numbers) > 500
 
 
-def test_another_template_engine_restarts_nothing_and_a_change_still_does(
-    root: Root, tmp_path: Path
-) -> None:
-    """The next version quotes each word of a hook. The file is rewritten; a later configuration
-    restarts the service as ever.
+def test_changed_template_engine_does_not_restart_service(root: Root, tmp_path: Path) -> None:
+    """The new version quotes differently, so the run hook is rewritten without a restart.
+
+    A later configuration change still restarts the service.
     """
     lay_package(root, "t/web/1.0/20260101000000")
     with supervised(root, "--own-user", "--no-mdns", "--http-disable", stead=STEAD) as host:
-        pid, run = host.load("t/web")["pid"], root.service("web") / "hooks/run"
-        assert f"exec {sys.executable} " in run.read_text()
+        pid, run_hook = host.load("t/web")["pid"], root.service("web") / "hooks/run"
+        assert f"exec {sys.executable} " in run_hook.read_text()
         program = other_version(tmp_path, "9.1")
         helpers = tmp_path / "9.1/hart/template/vocabulary.py"
         helpers.write_text(helpers.read_text().replace("shlex.quote(text)", "f\"'{text}'\""))
-        before = other_version(tmp_path, VERSION)
+        original_program = other_version(tmp_path, VERSION)
         for next_program, text in (
             (program, f"exec '{sys.executable}' "),
-            (before, f"exec {sys.executable} "),
+            (original_program, f"exec {sys.executable} "),
         ):
             assert upgrade(next_program, root).returncode == 0
-            host.until(
-                "the files are those of the next version", lambda text=text: text in run.read_text()
-            )
+            host.until("the run hook is rewritten", lambda text=text: text in run_hook.read_text())
             assert host.until_state("web", "ready")["pid"] == pid
         host.apply("web.default", 1, 'word = "second"\n')
         host.until_again("web", pid)
 
 
-def test_what_cannot_take_over_is_said_and_nothing_is_touched(root: Root, tmp_path: Path) -> None:
-    """The holder of another root's version does not load; and where nothing runs there is nothing
-    to upgrade.
-    """
+def test_failed_upgrade_is_reported_and_changes_nothing(root: Root, tmp_path: Path) -> None:
+    """The upgrade fails if no supervisor is running or if the new holder cannot be imported."""
     program = other_version(tmp_path, "9.1")
-    done = upgrade(program, root)
-    assert done.returncode != 0
-    assert "is not responding" in done.stderr
+    result = upgrade(program, root)
+    assert result.returncode != 0
+    assert "is not responding" in result.stderr
     lay_package(root, "t/db/1.0/20260101000000")
     with supervised(root, stead=STEAD) as host:
         row, status = host.load("t/db"), host.ask("sup status")
@@ -187,7 +183,7 @@ def test_what_cannot_take_over_is_said_and_nothing_is_touched(root: Root, tmp_pa
         (supervisor / "holder" / "__init__.py").touch()
         (supervisor / "holder" / "main.py").write_text("import nothing_like_this\n")
 
-        async def ask() -> None:
+        async def upgrade_holder() -> None:
             client = await HolderClient.connect(host.settings.holder_socket)
             try:
                 await client.upgrade_holder(program)
@@ -195,7 +191,7 @@ def test_what_cannot_take_over_is_said_and_nothing_is_touched(root: Root, tmp_pa
                 await client.close()
 
         with pytest.raises(ServiceError, match="No module named 'nothing_like_this'"):
-            asyncio.run(ask())
+            asyncio.run(upgrade_holder())
         after = host.ask("sup status")
         assert (after["pid"], after["holder_pid"], host.row("db")["pid"]) == (
             status["pid"],

@@ -1,4 +1,7 @@
-"""Drift with a real supervisor: what is changed by hand is put back, and what runs goes on."""
+"""Tests for `stead verify`, which finds and repairs manual changes (drift) to a service's files.
+
+Exit code 12 means that drift remains.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +30,9 @@ WEB = "t/web/1.0/20260101000000"
 @pytest.fixture
 def root(tmp_path: Path) -> Root:
     """A host with the test service, installed from a signed artifact that is in its cache."""
-    bench, root = Root(tmp_path / "bench"), Root(tmp_path / "root")
-    ident = lay_package(bench, WEB, metafiles={"RELOCATABLE": "yes\n"})
-    package = bench.package(ident)
+    build_root, root = Root(tmp_path / "bench"), Root(tmp_path / "root")
+    ident = lay_package(build_root, WEB, metafiles={"RELOCATABLE": "yes\n"})
+    package = build_root.package(ident)
     (package / "FILES").write_bytes(sign_bytes(files_list(package, str(package)), KEY))
     root.artifacts.mkdir(parents=True)
     artifact = root.artifacts / ident.archive_name(str(host_target()))
@@ -42,8 +45,11 @@ def root(tmp_path: Path) -> Root:
     return root
 
 
-def spoil(root: Root) -> dict[str, Path]:
-    """One of everything."""
+def introduce_drift(root: Root) -> dict[str, Path]:
+    """Tamper with a config file, a hook, a directory and the package.
+
+    Return the service's paths.
+    """
     service, package = root.service("web"), InstalledTree(root).root.pkgs / WEB
     (service / "config" / "service.json").write_text(
         '{"word": "by hand", "crash": true, "stubborn": false}'
@@ -58,79 +64,86 @@ def spoil(root: Root) -> dict[str, Path]:
     }
 
 
-def test_what_was_changed_by_hand_is_put_back_and_told_and_the_service_goes_on(root: Root) -> None:
+def test_drift_is_reported_and_repaired_without_restart(root: Root) -> None:
     package = root.pkgs / WEB / "service.py"
-    good = package.read_text()
+    original = package.read_text()
     with supervised(root, "--verify-period=0") as host:
         pid = host.load("t/web")["pid"]
-        well = stead(root, "verify", "--json")
-        assert (well.returncode, json.loads(well.stdout)["findings"]) == (0, []), well.stdout
-        places = spoil(root)
-        only = stead(root, "verify", "--report-only", "--json")
-        assert only.returncode == 12, only.stderr
-        found = {
+        clean_result = stead(root, "verify", "--json")
+        assert (clean_result.returncode, json.loads(clean_result.stdout)["findings"]) == (0, []), (
+            clean_result.stdout
+        )
+        paths = introduce_drift(root)
+        report = stead(root, "verify", "--report-only", "--json")
+        assert report.returncode == 12, report.stderr
+        findings = {
             (row["kind"], row["path"]): row["because"]
-            for row in json.loads(only.stdout)["findings"]
+            for row in json.loads(report.stdout)["findings"]
         }
-        assert found == {
+        assert findings == {
             ("directory", "static"): "is missing",
             ("rendered file", "config/service.json"): "has different content",
             ("rendered file", "hooks/run"): "has mode 0777 instead of 0700",
             ("package", ""): "service.py does not match its signed checksum",
         }
-        assert not places["static"].exists(), "nothing was changed"
-        done = stead(root, "verify", "web")
-        assert (done.returncode, "4 repaired, 0 not" in done.stderr) == (0, True), (
-            done.stdout + done.stderr
+        assert not paths["static"].exists(), "--report-only must not repair"
+        result = stead(root, "verify", "web")
+        assert (result.returncode, "4 repaired, 0 not" in result.stderr) == (0, True), (
+            result.stdout + result.stderr
         )
-        assert json.loads(places["config"].read_text())["word"] == "first"
-        assert places["static"].stat().st_mode & 0o777 == 0o770
-        assert places["run"].stat().st_mode & 0o777 == 0o700
-        assert package.read_text() == good
+        assert json.loads(paths["config"].read_text())["word"] == "first"
+        assert paths["static"].stat().st_mode & 0o777 == 0o770
+        assert paths["run"].stat().st_mode & 0o777 == 0o700
+        assert package.read_text() == original
         assert stead(root, "verify").returncode == 0
         row = host.row("web")
         assert (row["pid"], row["restarts"], host.notes("web")) == (pid, 0, ["start first"])
-        why = stead(root, "why", "web").stdout
-        assert "rendered file config/service.json: has different content: restored" in why
+        why_output = stead(root, "why", "web").stdout
+        assert "rendered file config/service.json: has different content: restored" in why_output
         assert stead(root, "verify", "nobody").returncode == 5
 
 
-def test_it_is_put_back_by_itself_at_an_interval(root: Root) -> None:
-    """Without anybody who asks; also by a supervisor that found the service running."""
+def test_drift_is_repaired_periodically(root: Root) -> None:
+    """This also works after a new supervisor has adopted the service."""
     package = root.pkgs / WEB / "service.py"
-    good = package.read_text()
+    original = package.read_text()
     with supervised(root, "--verify-period=1") as host:
         pid = host.load("t/web")["pid"]
         host.kill_supervisor()
         host.until_state("web", "ready")
-        places = spoil(root)
+        paths = introduce_drift(root)
 
-        def as_it_was() -> bool:
-            config = json.loads(places["config"].read_text())["word"] == "first"
-            closed = places["run"].stat().st_mode & 0o777 == 0o700
-            return config and closed and places["static"].is_dir() and package.read_text() == good
+        def is_repaired() -> bool:
+            has_config = json.loads(paths["config"].read_text())["word"] == "first"
+            has_mode = paths["run"].stat().st_mode & 0o777 == 0o700
+            return (
+                has_config
+                and has_mode
+                and paths["static"].is_dir()
+                and package.read_text() == original
+            )
 
-        host.until("all is as it was put", as_it_was)
+        host.until("all drift is repaired", is_repaired)
         assert host.row("web")["pid"] == pid
 
 
-def test_what_cannot_be_installed_again_is_left_and_said(root: Root) -> None:
-    """Nobody has the artifact: 12, and the way to help oneself; the service is not touched."""
+def test_package_that_cannot_be_reinstalled_is_reported(root: Root) -> None:
+    """Neither the cache nor the depot has the artifact. The service keeps running."""
     with supervised(
         root, "--verify-period=0", env={"STEAD_DEPOT_URL": "http://127.0.0.1:1"}
     ) as host:
         pid = host.load("t/web")["pid"]
         shutil.rmtree(root.artifacts)
         (root.pkgs / WEB / "service.py").write_text("by hand")
-        done = stead(root, "verify", "--json")
-        (finding,) = json.loads(done.stdout)["findings"]
-        assert (done.returncode, finding["outcome"]) == (12, "not repaired")
+        result = stead(root, "verify", "--json")
+        (finding,) = json.loads(result.stdout)["findings"]
+        assert (result.returncode, finding["outcome"]) == (12, "not repaired")
         assert "cannot reinstall the package" in finding["because"]
         (root.keys / f"{KEY.key}.pub").unlink()
-        done = stead(root, "verify", "--json")
-        (finding,) = json.loads(done.stdout)["findings"]
+        result = stead(root, "verify", "--json")
+        (finding,) = json.loads(result.stdout)["findings"]
         assert (
-            done.returncode,
+            result.returncode,
             finding["outcome"],
             "cannot verify the package" in finding["because"],
         ) == (0, "noted", True)

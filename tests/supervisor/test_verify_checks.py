@@ -1,5 +1,6 @@
-"""`stead verify --checks` on a real supervisor: it reports, changes nothing, and shows no
-secrets.
+"""Tests for `stead verify --checks`, which runs a package's checks.toml against its service.
+
+The command changes nothing, hides secrets, and exits with 12 if a check fails.
 """
 
 from __future__ import annotations
@@ -53,29 +54,30 @@ def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
         f'{SERVICE_TOML}[health]\nexec = "test ! -e data/sick"\ninterval_s = 0.1\nfailures = 1\n'
         "splay_s = 0\n"
     )
-    for name, more in (("web", {}), ("bare", {"checks.toml": "", "service.toml": health})):
+    for name, overrides in (("web", {}), ("bare", {"checks.toml": "", "service.toml": health})):
         lay_package(
             root,
             f"t/{name}/1.0/20260101000000",
-            files={**files, "config.schema.json": SCHEMA, **more},
+            files={**files, "config.schema.json": SCHEMA, **overrides},
         )
-    with supervised(root, "--verify-period", "0") as running:  # nothing is repaired meanwhile
-        yield running
+    with supervised(root, "--verify-period", "0") as supervisor:  # Disable periodic repairs.
+        yield supervisor
 
 
 def verify(host: Supervised, *arguments: str) -> tuple[int, dict[str, tuple[str, str]], str]:
-    done = subprocess.run(
+    """Run `stead verify`, and return the exit code, the result of each check and the output."""
+    result = subprocess.run(
         [*STEAD, "verify", "--root", str(host.root.path), "--json", *arguments],
         capture_output=True,
         text=True,
         check=False,
         timeout=60,
     )
-    rows = json.loads(done.stdout)["checks"] if done.stdout else []
+    rows = json.loads(result.stdout)["checks"] if result.stdout else []
     return (
-        done.returncode,
+        result.returncode,
         {row["check"]: (row["outcome"], row["found"]) for row in rows},
-        done.stdout + done.stderr,
+        result.stdout + result.stderr,
     )
 
 
@@ -84,9 +86,9 @@ def test_the_checks_of_a_package_run_against_its_service(host: Supervised, tmp_p
     host.load("t/web")
     rendered = host.root.service("web") / "config" / "service.json"
     rendered.write_text(rendered.read_text() + " ")
-    code, found, text = verify(host, "web", "--checks")
+    code, results, text = verify(host, "web", "--checks")
     assert code == 12
-    assert {name: outcome for name, (outcome, _) in found.items()} == {
+    assert {name: outcome for name, (outcome, _) in results.items()} == {
         "service ready": "passed",
         "file config/service.json": "passed",
         "file data": "passed",
@@ -95,30 +97,30 @@ def test_the_checks_of_a_package_run_against_its_service(host: Supervised, tmp_p
         "process {{cfg.python}}": "passed",
     }
     assert "opensesame" not in text
-    assert rendered.read_text().endswith(" "), "nothing is repaired"
+    assert rendered.read_text().endswith(" "), "--checks must not repair"
 
-    own = tmp_path / "own.toml"
-    own.write_text('[exec]\n"pwd" = "{{pkg.svc_path}}"\n')
-    assert verify(host, "web", "--checks-from", str(own))[:2] == (
+    custom_checks = tmp_path / "own.toml"
+    custom_checks.write_text('[exec]\n"pwd" = "{{pkg.svc_path}}"\n')
+    assert verify(host, "web", "--checks-from", str(custom_checks))[:2] == (
         0,
         {"service ready": ("passed", ""), "exec pwd": ("passed", "")},
     )
-    own.write_text("[http]\nready = 200\n[port]\n80 = true\n")
-    code, _, text = verify(host, "web", "--checks-from", str(own))
+    custom_checks.write_text("[http]\nready = 200\n[port]\n80 = true\n")
+    code, _, text = verify(host, "web", "--checks-from", str(custom_checks))
     assert code == 3
     assert "2 problems" in text
 
     host.ask("stop", name="web")
-    code, found, _ = verify(host, "web", "--checks")
+    code, results, _ = verify(host, "web", "--checks")
     assert code == 0
-    assert {outcome for outcome, _ in found.values()} == {"skipped"}
+    assert {outcome for outcome, _ in results.values()} == {"skipped"}
 
 
 @pytest.mark.slow
-def test_a_package_without_checks_has_its_readiness(host: Supervised) -> None:
+def test_package_without_checks_gets_only_readiness_check(host: Supervised) -> None:
     host.load("t/bare")
     assert verify(host, "bare", "--checks")[:2] == (0, {"service ready": ("passed", "")})
     (host.root.service("bare") / "data" / "sick").touch()
-    host.until("it is unhealthy", lambda: host.row("bare")["health"] == "unhealthy")
-    code, found, _ = verify(host, "bare", "--checks")
-    assert (code, found["service ready"][0]) == (12, "failed")
+    host.until("the service is unhealthy", lambda: host.row("bare")["health"] == "unhealthy")
+    code, results, _ = verify(host, "bare", "--checks")
+    assert (code, results["service ready"][0]) == (12, "failed")

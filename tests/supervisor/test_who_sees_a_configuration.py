@@ -1,8 +1,11 @@
-"""A value that no schema declares harmless reaches no reader without a right to secrets, whatever
-the product answers, shows, sends or writes, on the host that has it and on every other one.
+"""Tests that sensitive configuration values never reach users without the `administer` role.
 
-Commands, paths of the gateway and pages are taken from the product's own tables and links, so that
-a new one is searched, too.
+A value is sensitive unless a schema declares it harmless. The test plants values that contain
+"planted" and searches for them in command responses, the HTTP API, web pages, notifications and
+world-readable files on two hosts. Values with "planted-m" are also marked secret in a schema.
+
+Commands, API routes and pages are discovered from Stead's own tables and links, so new ones are
+covered automatically.
 """
 
 from __future__ import annotations
@@ -47,13 +50,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 PLANTED = re.compile(r".{0,60}planted.{0,20}", re.IGNORECASE)
 MARKED = re.compile(r".{0,60}planted-m.{0,20}", re.IGNORECASE)
-ODD = "é\"<&\\' %"  # has another form in JSON, HTML, an address and a shell
+SPECIAL = "é\"<&\\' %"  # JSON, HTML, URLs and shells each escape these differently.
 VALUES = {
-    "password": f"planted-m{ODD}password",
-    "url": f"postgres://planted{ODD}@db/",
-    "env": {"PASS": f"planted{ODD}pass"},
+    "password": f"planted-m{SPECIAL}password",
+    "url": f"postgres://planted{SPECIAL}@db/",
+    "env": {"PASS": f"planted{SPECIAL}pass"},
 }
-VALUES["users"] = [{"name": f"planted{ODD}name", "token": f"planted-m{ODD}token"}]
+VALUES["users"] = [{"name": f"planted{SPECIAL}name", "token": f"planted-m{SPECIAL}token"}]
 SCHEMA = {
     "additionalProperties": True,
     "properties": {
@@ -71,7 +74,7 @@ SCHEMA = {
         },
     },
 }
-SAYS = "".join(
+PRINT_VALUES = "".join(
     f"printf 'cannot reach %s\\n' {{{{sh {form}}}}} >&2\n"
     for key in (
         "cfg.password",
@@ -82,61 +85,64 @@ SAYS = "".join(
     )
     for form in (key, f"(toJson {key})")
 )
-FAILING_CHECK = f"#!/bin/sh\n{SAYS}exit 2\n"
-# the message of this helper quotes its argument
-CHOOSY = "{{#if cfg.library}}{{pkgPathFor cfg.library}}{{/if}}\n"
+FAILING_CHECK = f"#!/bin/sh\n{PRINT_VALUES}exit 2\n"
+# This template helper quotes its argument in its error message.
+QUOTING_TEMPLATE = "{{#if cfg.library}}{{pkgPathFor cfg.library}}{{/if}}\n"
 EXPORTS = "http=port\npassword=password\nurl=url\nenv=env\nusers=users\n"
 SERVICES = ("marked", "plain", "sick", "broken", "job")
 OPTIONS: dict[str, dict[str, Any]] = {"plain": {"strategy": "rolling"}, "job": {"every": "7d"}}
 
 
-def lay(root: Root, name: str, **files: str) -> None:
-    own = {
-        "hooks/run": RUN.replace("exec", f"{SAYS}exec", 1),
-        "config/path": CHOOSY,
+def install_service(root: Root, name: str, **overrides: str) -> None:
+    package_files = {
+        "hooks/run": RUN.replace("exec", f"{PRINT_VALUES}exec", 1),
+        "config/path": QUOTING_TEMPLATE,
         "default.toml": f'{DEFAULT}library = ""\n',
-        **files,
+        **overrides,
     }
-    lay_package(root, f"t/{name}/1.0/20260101000000", files=own, metafiles={"EXPORTS": EXPORTS})
+    lay_package(
+        root, f"t/{name}/1.0/20260101000000", files=package_files, metafiles={"EXPORTS": EXPORTS}
+    )
 
 
 class Ring:
-    """`h1` runs the services, and `h2` does not have their packages."""
+    """A cluster in which `h1` runs the services and `h2` does not have their packages."""
 
-    def __init__(self, h1: Supervised, h2: Supervised, told: Path) -> None:
-        self.hosts, self.told = {"h1": h1, "h2": h2}, told
+    def __init__(self, h1: Supervised, h2: Supervised, notifications: Path) -> None:
+        self.hosts, self.notifications = {"h1": h1, "h2": h2}, notifications
         self.tokens = {
             role: h1.ask("sup token create", name=str(role), role=str(role))["token"]
             for role in OperatorRole
         }
 
     def gateway(self, name: str) -> str:
-        said = [
+        messages = [
             line["because"]
             for line in journal(self.hosts[name])
             if line["because"].startswith("listening on ")
         ]
-        return str(said[-1]).removeprefix("listening on ")
+        return str(messages[-1]).removeprefix("listening on ")
 
 
 @pytest.fixture
 def ring(tmp_path: Path) -> Iterator[Ring]:
-    """After all that makes the product quote a service: outputs, failures, refused configurations
-    and a rollout that went back.
+    """Yield a cluster after every kind of event that makes Stead quote a service.
+
+    These are log output, failures, rejected configurations and a rolled-back rollout.
     """
-    key, told, program = (
+    key, notifications, program = (
         generate_ring_key("prod", "20260101000000"),
         tmp_path / "told",
         tmp_path / "tell",
     )
-    program.write_text(f"#!/bin/sh\ncat >> {told}\n")
+    program.write_text(f"#!/bin/sh\ncat >> {notifications}\n")
     program.chmod(0o700)
     for name in ("h1", "h2"):
         KeyCache(Root(tmp_path / name).keys).store(key)
     root = Root(tmp_path / "h1")
-    lay(root, "marked", **{"config.schema.json": json.dumps(SCHEMA)})
-    lay(root, "plain")
-    lay(
+    install_service(root, "marked", **{"config.schema.json": json.dumps(SCHEMA)})
+    install_service(root, "plain")
+    install_service(
         root,
         "sick",
         **{
@@ -144,8 +150,10 @@ def ring(tmp_path: Path) -> Iterator[Ring]:
             "service.toml": f"{SERVICE_TOML}[health]\ninterval_s = 0.2\n",
         },
     )
-    lay(root, "broken", **{"hooks/init": FAILING_CHECK})
-    lay(root, "job", **{"hooks/run": f"#!/bin/sh\n{SAYS}exit 3\n", "service.toml": ""})
+    install_service(root, "broken", **{"hooks/init": FAILING_CHECK})
+    install_service(
+        root, "job", **{"hooks/run": f"#!/bin/sh\n{PRINT_VALUES}exit 3\n", "service.toml": ""}
+    )
     options = (*OWN_PORTS, "--no-mdns", f"--notify=exec:{program}")
     with ExitStack() as stack:
         h1 = stack.enter_context(supervised(root, *options, "--hostname=h1"))
@@ -154,12 +162,12 @@ def ring(tmp_path: Path) -> Iterator[Ring]:
         )
         h2.ask("ring join", addresses=[status(h1)["address"]])
         h1.until("both are alive", lambda: status(h1)["counts"]["alive"] == 2)
-        made = Ring(h1, h2, told)
+        cluster = Ring(h1, h2, notifications)
         for name in SERVICES:
             h1.ask(
                 "config apply",
                 group=f"{name}.default",
-                body=toml(VALUES | {"port": 8080}),
+                body=to_toml(VALUES | {"port": 8080}),
                 wait_s=0,
             )
             h1.load(f"t/{name}", wait_s=0, **OPTIONS.get(name, {}))
@@ -172,77 +180,83 @@ def ring(tmp_path: Path) -> Iterator[Ring]:
             "sick": {"library": "planted/library"},
         }
         for name, values in refused.items():
-            h2.ask("config apply", group=f"{name}.default", body=toml(values), wait_s=0)
+            h2.ask("config apply", group=f"{name}.default", body=to_toml(values), wait_s=0)
             h1.until(
-                "it is refused",
+                "the configuration is rejected",
                 lambda name=name: (
                     "was not applied" in str(h1.ask("config show", target=name)["refused"])
                 ),
             )
         with suppress(SteadError):
-            h1.ask("deploy start", group="plain.default", body=toml({"crash": True}), wait_s=60)
+            h1.ask("deploy start", group="plain.default", body=to_toml({"crash": True}), wait_s=60)
         h1.until(
-            "h1 has told of it",
+            "h1 has sent the notifications",
             lambda: (
-                told.exists()
-                and "rolled back" in told.read_text()
-                and "group down" in told.read_text()
+                notifications.exists()
+                and "rolled back" in notifications.read_text()
+                and "group down" in notifications.read_text()
             ),
         )
-        h2.until("all tokens are there", lambda: len(h2.ask("sup token list")) == len(OperatorRole))
-        yield made
+        h2.until(
+            "all tokens are replicated", lambda: len(h2.ask("sup token list")) == len(OperatorRole)
+        )
+        yield cluster
 
 
-def toml(values: dict[str, Any]) -> bytes:
-    return "".join(f"{key} = {inline(value)}\n" for key, value in values.items()).encode()
+def to_toml(values: dict[str, Any]) -> bytes:
+    return "".join(f"{key} = {to_inline(value)}\n" for key, value in values.items()).encode()
 
 
-def inline(value: Any) -> str:
+def to_inline(value: Any) -> str:
     if isinstance(value, dict):
-        return f"{{{', '.join(f'{key} = {inline(inner)}' for key, inner in value.items())}}}"
+        return f"{{{', '.join(f'{key} = {to_inline(inner)}' for key, inner in value.items())}}}"
     return (
-        f"[{', '.join(map(inline, value))}]"
+        f"[{', '.join(map(to_inline, value))}]"
         if isinstance(value, list)
         else json.dumps(value, ensure_ascii=False)
     )
 
 
-# --- the readers: each yields what it reads, with a name for it
+# --- Readers: each yields (description, text) for everything that it can read.
 
-Seen = Iterator[tuple[str, str]]
+Readings = Iterator[tuple[str, str]]
 
 
-def commands(ring: Ring, role: OperatorRole, least: OperatorRole) -> Seen:
-    """The answers to all commands that need the role `least`, for each service and on each host."""
-    answered, asked = (
+def read_commands(ring: Ring, role: OperatorRole, minimum_role: OperatorRole) -> Readings:
+    """Yield the responses to every command with the given minimum role, per service and host."""
+    succeeded, command_names = (
         set[str](),
-        [name for name, needed in REQUIRED_ROLES.items() if needed is least],
+        [name for name, needed in REQUIRED_ROLES.items() if needed is minimum_role],
     )
-    for command in asked:
+    for command in command_names:
         for host, name in product(ring.hosts, SERVICES):
-            for form in forms(command, name):
-                heard, is_answer = answer(
-                    ring, role, command, on=host, **(fields(host, name) | form)
+            for variant in list_variants(command, name):
+                text, is_success = send_command(
+                    ring, role, command, on=host, **(build_fields(host, name) | variant)
                 )
-                yield f"{role}: {command} {form or ''} of {name} on {host}", heard
-                if is_answer:
-                    answered.add(command)
+                yield f"{role}: {command} {variant or ''} of {name} on {host}", text
+                if is_success:
+                    succeeded.add(command)
     unread = (
-        {each for each in asked if REQUIRED_ROLES[each] is OperatorRole.VIEW}
-        - answered
+        {
+            command_name
+            for command_name in command_names
+            if REQUIRED_ROLES[command_name] is OperatorRole.VIEW
+        }
+        - succeeded
         - NOTHING_TO_READ
     )
-    assert unread == set(), "they were refused for all services: `fields` lacks what they need"
+    assert unread == set(), "these commands always failed; add their fields to `build_fields`"
 
 
-# need a depot, an authority of the group, a restore
+# These commands need a depot, a certificate authority or a running restore.
 NOTHING_TO_READ = {"deploy rehearse", "certificate root", "deploy restore status"}
 
 
-def fields(host: str, name: str) -> dict[str, Any]:
-    """What commands take, so that each finds what it needs."""
+def build_fields(host: str, name: str) -> dict[str, Any]:
+    """Return a superset of the request fields that the commands require."""
     group, ident = f"{name}.default", f"t/{name}"
-    place = {
+    target = {
         "host": host,
         "member": host,
         "name": name,
@@ -262,11 +276,11 @@ def fields(host: str, name: str) -> dict[str, Any]:
         "versions": [],
         "values": True,
     }
-    return place | body | {"id": secrets.token_hex(16), "wait_s": 0, "timeout_s": 5, "for_s": 60}
+    return target | body | {"id": secrets.token_hex(16), "wait_s": 0, "timeout_s": 5, "for_s": 60}
 
 
-def forms(command: str, name: str) -> list[dict[str, Any]]:
-    """Fields that one command takes in several ways."""
+def list_variants(command: str, name: str) -> list[dict[str, Any]]:
+    """Return the variants of request fields with which to send a command."""
     match command:
         case "config show":
             return [
@@ -290,52 +304,48 @@ def forms(command: str, name: str) -> list[dict[str, Any]]:
             return [{}]
 
 
-def answer(
-    ring: Ring, role: OperatorRole, command: str, *, on: str, **given: Any
+def send_command(
+    ring: Ring, role: OperatorRole, command: str, *, on: str, **request_fields: Any
 ) -> tuple[str, bool]:
-    """All that the supervisor says to it: progress, parts, and the result or the error. Whether it
-    is no error.
-    """
+    """Send a command. Return all of its output, including progress, and whether it succeeded."""
     call = {
         "token": ring.tokens[role],
         "on": on,
         "id": secrets.token_hex(16),
-        "request": {"command": command, **given},
+        "request": {"command": command, **request_fields},
     }
-    heard = list[Any]()
+    output = list[Any]()
     try:
-        heard.append(
+        output.append(
             client.send_raw(
                 ring.hosts["h2"].settings.control_socket,
                 {"command": "remote", "call": call},
-                heard.append,
-                heard.append,
+                output.append,
+                output.append,
             )
         )
     except SteadError as error:
-        return readable([*heard, str(error), error.next, error.data]), False
-    return readable(heard), True
+        return to_text([*output, str(error), error.next, error.data]), False
+    return to_text(output), True
 
 
-def readable(value: Any) -> str:
-    """The value as text, with bytes as what they mean."""
+def to_text(value: Any) -> str:
+    """Convert a nested value to text, decoding any bytes."""
     if isinstance(value, bytes):
         return value.decode(errors="replace")
     if isinstance(value, dict):
-        return " ".join(f"{key}: {readable(inner)}" for key, inner in value.items())
-    return " ".join(map(readable, value)) if isinstance(value, (list, tuple)) else str(value)
+        return " ".join(f"{key}: {to_text(inner)}" for key, inner in value.items())
+    return " ".join(map(to_text, value)) if isinstance(value, (list, tuple)) else str(value)
 
 
-def paths(ring: Ring, role: OperatorRole | None) -> Seen:
-    """The gateway, for programs: with an operator's token, or without one, as every local user
-    asks.
-    """
+def read_api(ring: Ring, role: OperatorRole | None) -> Readings:
+    """Yield the response of every HTTP API route, with a token for `role` or without a token."""
     token = {"Authorization": f"Bearer {ring.tokens[role]}"} if role is not None else {}
-    for host, each in product(ring.hosts, ROUTES):
-        for name in SERVICES if "NAME" in each.path else ("",):
-            words = {"NAME": name, "GROUP": "default", "ORG": "acme"}
+    for host, route in product(ring.hosts, ROUTES):
+        for name in SERVICES if "NAME" in route.path else ("",):
+            parameters = {"NAME": name, "GROUP": "default", "ORG": "acme"}
             path = "/".join(
-                words[part] if part.isupper() else part for part in each.path.split("/")
+                parameters[part] if part.isupper() else part for part in route.path.split("/")
             )
             yield (
                 f"{role}: GET {path} of {host}",
@@ -343,8 +353,8 @@ def paths(ring: Ring, role: OperatorRole | None) -> Seen:
             )
 
 
-def pages(ring: Ring, role: OperatorRole | None) -> Seen:
-    """All pages that links lead to, from the first one on."""
+def read_pages(ring: Ring, role: OperatorRole | None) -> Readings:
+    """Crawl the web UI from the home page, and yield every page."""
     for host in ring.hosts:
         base, browser = (
             ring.gateway(host),
@@ -355,19 +365,21 @@ def pages(ring: Ring, role: OperatorRole | None) -> Seen:
             assert "Sign out" in fetch(
                 browser, f"{base}/sign-in", {"Origin": base, "Accept": "text/html"}, form
             )
-        known = ["/"]
-        for path in known:  # it grows meanwhile
+        discovered = ["/"]
+        for path in discovered:  # The list grows as links are discovered.
             text = fetch(browser, base + path, {"Accept": "text/html"})
             yield f"{role}: page {path} of {host}", text
             for link in re.findall(r'(?:href|hx-get|data-log)="([^"#]*)', text):
-                found = urllib.parse.urljoin(base + path, html.unescape(link)).removeprefix(base)
+                link_path = urllib.parse.urljoin(base + path, html.unescape(link)).removeprefix(
+                    base
+                )
                 if (
-                    found.startswith("/")
-                    and not found.startswith("/static/")
-                    and found not in known
+                    link_path.startswith("/")
+                    and not link_path.startswith("/static/")
+                    and link_path not in discovered
                 ):
-                    known.append(found)
-        assert role is None or any("/services/marked" in path for path in known)
+                    discovered.append(link_path)
+        assert role is None or any("/services/marked" in path for path in discovered)
 
 
 def fetch(
@@ -376,75 +388,73 @@ def fetch(
     headers: dict[str, str],
     form: bytes | None = None,
 ) -> str:
-    """An answer with its headers; of a stream its beginning."""
+    """Return a response's headers and body, or only the first chunk if it is a stream."""
     try:
-        with browser.open(urllib.request.Request(address, form, headers), timeout=20) as found:
-            is_stream = found.headers.get_content_type() == "text/event-stream"
-            content = found.read1() if is_stream else found.read()
-            return html.unescape(f"{found.headers}{content.decode()}")
+        with browser.open(urllib.request.Request(address, form, headers), timeout=20) as response:
+            is_stream = response.headers.get_content_type() == "text/event-stream"
+            content = response.read1() if is_stream else response.read()
+            return html.unescape(f"{response.headers}{content.decode()}")
     except urllib.error.HTTPError as error:
         with error:
             return html.unescape(error.read().decode())
 
 
-def files(ring: Ring) -> Seen:
-    """What another user of a host can read, and what goes to places with other readers: the output
-    of the supervisor, and notifications.
-    """
-    yield "notifications", ring.told.read_text()
+def read_files(ring: Ring) -> Readings:
+    """Yield notifications, supervisor output and all world-readable files."""
+    yield "notifications", ring.notifications.read_text()
     for name, host in ring.hosts.items():
         yield f"output of {name}", host.log()
-        folders = [host.root.path]
-        for path in (path for folder in folders for path in folder.iterdir()):
-            with suppress(FileNotFoundError):  # the supervisor writes it anew
+        directories = [host.root.path]
+        for path in (path for directory in directories for path in directory.iterdir()):
+            with suppress(FileNotFoundError):  # The supervisor may be replacing the file.
                 mode = path.stat().st_mode
                 if path.is_dir() and not path.is_symlink() and mode & stat.S_IXOTH:
-                    folders.append(path)
+                    directories.append(path)
                 elif path.is_file() and mode & stat.S_IROTH:
                     yield f"file {path}", path.read_text(errors="replace")
 
 
-# administrators see what a service prints as it is
+# Administrators see service output unredacted.
 LOGS = re.compile(r"logs|page /hosts/.*/services")
-MARKED_ON_H1 = re.compile(r"marked.* h1$")  # the other host does not know the schema, and says so
+MARKED_ON_H1 = re.compile(r"marked.* h1$")  # Only h1 has the schema that marks the secrets.
 
 
-def found_by(readers: Iterable[Seen], value: re.Pattern[str]) -> list[str]:
+def find_leaks(readers: Iterable[Readings], value: re.Pattern[str]) -> list[str]:
     return [
-        f"{what}: {value.findall(text)[:3]}"
-        for seen in readers
-        for what, text in seen
+        f"{source}: {value.findall(text)[:3]}"
+        for readings in readers
+        for source, text in readings
         if value.search(text)
     ]
 
 
-def test_no_reader_without_the_right_sees_what_is_not_declared_harmless(ring: Ring) -> None:
+def test_sensitive_values_are_visible_only_to_administrators(ring: Ring) -> None:
     administer = OperatorRole.ADMINISTER
-    for seen in (
-        paths(ring, administer),
-        pages(ring, administer),
-        commands(ring, administer, OperatorRole.VIEW),
+    for readings in (
+        read_api(ring, administer),
+        read_pages(ring, administer),
+        read_commands(ring, administer, OperatorRole.VIEW),
     ):
-        read = list(seen)
-        assert found_by([iter(read)], PLANTED), (
-            "administrators see it, so the others look in the right places"
+        admin_readings = list(readings)
+        assert find_leaks([iter(admin_readings)], PLANTED), (
+            "administrators must see the values, or the search proves nothing"
         )
         assert (
-            found_by(
+            find_leaks(
                 [
                     (
-                        each
-                        for each in read
-                        if MARKED_ON_H1.search(each[0]) and not LOGS.search(each[0])
+                        reading
+                        for reading in admin_readings
+                        if MARKED_ON_H1.search(reading[0]) and not LOGS.search(reading[0])
                     )
                 ],
                 MARKED,
             )
             == []
         )
-    found = found_by([paths(ring, None), pages(ring, None)], PLANTED)
+    leaks = find_leaks([read_api(ring, None), read_pages(ring, None)], PLANTED)
     for role in (OperatorRole.VIEW, OperatorRole.OPERATE):
-        found += found_by(
-            [paths(ring, role), pages(ring, role), commands(ring, role, role)], PLANTED
+        leaks += find_leaks(
+            [read_api(ring, role), read_pages(ring, role), read_commands(ring, role, role)], PLANTED
         )
-    assert found + found_by([files(ring)], PLANTED) == []
+    assert leaks + find_leaks([read_files(ring)], PLANTED) == []

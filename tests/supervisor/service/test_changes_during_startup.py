@@ -1,4 +1,9 @@
-"""Hooks that signal a process do not run before it is ready, when it may have no handler yet."""
+"""Tests for configuration, peer and file changes that arrive while a service is starting.
+
+The reconfigure and file-updated hooks usually signal the process. They must wait until it is ready,
+because it may not have installed its signal handlers yet. A fact is the replicated record in which
+a peer publishes its state.
+"""
 
 from dataclasses import replace
 
@@ -23,6 +28,7 @@ FILES = {
 
 @pytest.fixture
 def host(tmp_path):
+    """Yield a simulated host with two peers, whose service is starting until `become_ready`."""
     with without_gossip(Root(tmp_path)) as host:
         many_members(host.inside, 2, 1)
         lay_package(host.root, f"t/{NAME}/1.0/20260101000000", files=FILES)
@@ -40,7 +46,7 @@ def become_ready(host):
 def test_a_new_configuration_restarts_a_starting_process(host):
     host.root.user_config(NAME).parent.mkdir(parents=True)
     host.root.user_config(NAME).write_text('word = "second"')
-    host.until("it restarts", lambda: host.notes(NAME)[-1] == "start second")
+    host.until("the service restarts", lambda: host.notes(NAME)[-1] == "start second")
     become_ready(host)
     assert not host.started(NAME, "reconfigure")
 

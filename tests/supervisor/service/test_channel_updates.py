@@ -1,5 +1,8 @@
-"""Following a channel at once: good releases and bad ones. The first test has a real depot,
-supervisor and service.
+"""Tests for the `at-once` update strategy, which installs a channel's latest release immediately.
+
+A channel is a named set of releases in a depot (package server). A release that fails is rolled
+back and quarantined, which means that it is not retried automatically. The first test uses real
+processes, and the others are simulated.
 """
 
 from __future__ import annotations
@@ -17,8 +20,8 @@ from tests.support.supervisor.real_supervisor import RUN, SERVICE_TOML, supervis
 from tests.support.supervisor.simulated_depot import SimulatedDepot
 from tests.support.supervisor.simulated_supervisor import simulated
 
-ONE, TWO, THREE = "t/web/1.0/20260101000000", "t/web/1.1/20260102000000", "t/web/1.2/20260103000000"
-FOLLOW = {"strategy": "at-once", "channel": "stable"}
+V1, V2, V3 = "t/web/1.0/20260101000000", "t/web/1.1/20260102000000", "t/web/1.2/20260103000000"
+FOLLOW_STABLE = {"strategy": "at-once", "channel": "stable"}
 NEVER_READY = SERVICE_TOML.replace("deadline_s = 60", "deadline_s = 1").replace(
     "exec = '", "exec = 'false && "
 )
@@ -35,32 +38,32 @@ def root(tmp_path: Path) -> Root:
 
 
 @pytest.mark.slow
-def test_a_new_head_is_installed_and_started_where_its_key_is_trusted(tmp_path: Path) -> None:
+def test_latest_release_is_installed_once_its_key_is_trusted(tmp_path: Path) -> None:
     with (
         depot(tmp_path / "depot") as store,
         supervised(Root(tmp_path / "root"), "--update-period=1", f"--url={store.url}") as host,
     ):
-        store.publish(ONE)
+        store.publish(V1)
         with pytest.raises(TrustError, match="is not in") as caught:
             host.load("t/web")
         assert "stead origin key download t" in caught.value.next
         store.trusted_by(host.root)
-        assert host.load("t/web", **FOLLOW)["release"] == ONE
-        store.publish(TWO)
+        assert host.load("t/web", **FOLLOW_STABLE)["release"] == V1
+        store.publish(V2)
         host.until(
-            "it is updated",
-            lambda: (host.row("web")["release"], host.row("web")["state"]) == (TWO, "ready"),
+            "the service is updated",
+            lambda: (host.row("web")["release"], host.row("web")["state"]) == (V2, "ready"),
         )
-        host.until("it is proved", lambda: host.row("web")["on_trial"] is None)
+        host.until("the health-check period ends", lambda: host.row("web")["on_trial"] is None)
         assert "updated from" in str(
             host.row("web")["update"]
         ) or "already running the latest release" in str(host.row("web")["update"])
         host.kill_supervisor()
-        assert host.until_listed("web", "ready")["release"] == TWO
+        assert host.until_listed("web", "ready")["release"] == V2
 
 
 @pytest.mark.parametrize(
-    ("bad", "because"),
+    ("broken_files", "reason"),
     [
         ({"service.toml": NEVER_READY}, "not ready within 1 s"),
         ({"hooks/init": "#!/bin/sh\nexit 9\n"}, "the init hook exited with code 9"),
@@ -70,127 +73,138 @@ def test_a_new_head_is_installed_and_started_where_its_key_is_trusted(tmp_path: 
     ],
     ids=["never ready", "init fails", "crashes", "is ready and then crashes", "install hook fails"],
 )
-def test_a_bad_release_goes_back_and_is_not_tried_again(
-    store: SimulatedDepot, root: Root, bad: dict[str, str], because: str
+def test_broken_release_is_rolled_back_and_quarantined(
+    store: SimulatedDepot, root: Root, broken_files: dict[str, str], reason: str
 ) -> None:
-    """It is in quarantine until the channel moves; then the next one is taken."""
-    store.publish(ONE)
+    """The quarantine lasts until the channel has a newer release, which is then installed."""
+    store.publish(V1)
     with simulated(root, depot=store, update_period_s=1) as host:
-        host.load("t/web", **FOLLOW)
-        store.publish(TWO, files=bad)
-        host.until("it is in quarantine", lambda: host.row("web")["quarantined"] == TWO)
+        host.load("t/web", **FOLLOW_STABLE)
+        store.publish(V2, files=broken_files)
+        host.until("the release is quarantined", lambda: host.row("web")["quarantined"] == V2)
         row = host.until_state("web", "ready")
-        assert row["release"] == ONE
+        assert row["release"] == V1
         journal = (root.sup / "journal.jsonl").read_text()
-        assert because in journal
-        assert f"back to {ONE}" in journal or f"rejected {TWO}" in journal
+        assert reason in journal
+        assert f"back to {V1}" in journal or f"rejected {V2}" in journal
         host.until(
-            "it is seen again and left alone",
+            "the next poll skips the release",
             lambda: "quarantined until" in (host.row("web")["update"] or ""),
         )
         assert host.row("web")["pid"] == row["pid"]
-        found = host.ask("deploy status", group="web.default")
-        assert (found["result"], found["to"], found["quarantine"][0]["release"]) == (
+        status = host.ask("deploy status", group="web.default")
+        assert (status["result"], status["to"], status["quarantine"][0]["release"]) == (
             "rolled back",
-            TWO,
-            TWO,
+            V2,
+            V2,
         )
         with pytest.raises(NotFoundError, match="no rollout has been started") as caught:
             host.ask("deploy history", group="web.default")
-        assert "stead why web" in (caught.value.next or ""), (
-            "updates of a single host are no rollouts"
-        )
-        store.publish(THREE)
+        assert "stead why web" in (caught.value.next or ""), "a single-host update is not a rollout"
+        store.publish(V3)
         host.until(
-            "the next one is taken",
-            lambda: (host.row("web")["release"], host.row("web")["state"]) == (THREE, "ready"),
+            "the next release is running",
+            lambda: (host.row("web")["release"], host.row("web")["state"]) == (V3, "ready"),
         )
 
 
-def test_the_status_shows_what_a_service_that_follows_no_channel_could_have(
+def test_status_shows_available_release_without_automatic_updates(
     store: SimulatedDepot, root: Root
 ) -> None:
-    store.publish(ONE)
+    store.publish(V1)
     with simulated(root, depot=store, update_period_s=1) as host:
-        assert host.load("t/web", channel="stable")["release"] == ONE
+        assert host.load("t/web", channel="stable")["release"] == V1
         [row] = host.ask("deploy status")["groups"]
         assert (row["group"], row["result"], row["available"]) == (
             "web.default",
             "never changed",
             None,
         )
-        store.publish(TWO)
-        host.kill_supervisor()  # the next one asks soon, and then once an hour
-        host.until("it is seen", lambda: host.ask("deploy status")["groups"][0]["available"] == TWO)
-        found = host.ask("deploy status", group="web.default")
-        assert f"stead svc load {TWO} --force" in found["because"]
-        assert [(member["has"], member["serves"]) for member in found["rows"]] == [
-            (ONE.removeprefix("t/web/"), True)
+        store.publish(V2)
+        host.kill_supervisor()  # A new supervisor polls the depot right away, and then hourly.
+        host.until(
+            "the new release is listed",
+            lambda: host.ask("deploy status")["groups"][0]["available"] == V2,
+        )
+        status = host.ask("deploy status", group="web.default")
+        assert f"stead svc load {V2} --force" in status["because"]
+        assert [(member["has"], member["serves"]) for member in status["rows"]] == [
+            (V1.removeprefix("t/web/"), True)
         ]
 
 
-def test_a_release_that_does_not_take_the_configuration_never_stops_the_old_one(
+def test_release_with_template_error_never_stops_old_release(
     store: SimulatedDepot, root: Root
 ) -> None:
-    """It is rehearsed with this host's configuration while the old release serves."""
-    store.publish(ONE)
+    """The new templates are rendered with this host's configuration while the old release runs."""
+    store.publish(V1)
     with simulated(root, depot=store, update_period_s=1) as host:
-        pid = host.load("t/web", **FOLLOW)["pid"]
-        store.publish(TWO, files={"config/service.json": "{{cfg.nobody_sets_this}}"})
-        host.until("it is in quarantine", lambda: host.row("web")["quarantined"] == TWO)
+        pid = host.load("t/web", **FOLLOW_STABLE)["pid"]
+        store.publish(V2, files={"config/service.json": "{{cfg.nobody_sets_this}}"})
+        host.until("the release is quarantined", lambda: host.row("web")["quarantined"] == V2)
         assert "nobody_sets_this" in host.log()
         assert (host.row("web")["pid"], host.row("web")["restarts"]) == (pid, 0)
 
 
-def test_track_channel_goes_back_with_the_channel(store: SimulatedDepot, root: Root) -> None:
-    store.publish(ONE)
-    store.publish(TWO)
+def test_track_channel_downgrades_when_release_is_demoted(
+    store: SimulatedDepot, root: Root
+) -> None:
+    store.publish(V1)
+    store.publish(V2)
     with simulated(root, depot=store, update_period_s=1) as host:
-        assert host.load("t/web", condition="track-channel", **FOLLOW)["release"] == TWO
-        store.demote(TWO)
+        assert host.load("t/web", condition="track-channel", **FOLLOW_STABLE)["release"] == V2
+        store.demote(V2)
         host.until(
-            "it goes back",
-            lambda: (host.row("web")["release"], host.row("web")["state"]) == (ONE, "ready"),
+            "the service is downgraded",
+            lambda: (host.row("web")["release"], host.row("web")["state"]) == (V1, "ready"),
         )
 
 
-def test_a_depot_that_is_gone_changes_nothing(store: SimulatedDepot, root: Root) -> None:
-    store.publish(ONE)
+def test_unreachable_depot_leaves_service_running(store: SimulatedDepot, root: Root) -> None:
+    store.publish(V1)
     with simulated(root, depot=store, update_period_s=1) as host:
-        pid = host.load("t/web", **FOLLOW)["pid"]
+        pid = host.load("t/web", **FOLLOW_STABLE)["pid"]
         store.answers = False
-        host.until("it says so", lambda: "cannot update" in (host.row("web")["update"] or ""))
+        host.until(
+            "the status shows the error",
+            lambda: "cannot update" in (host.row("web")["update"] or ""),
+        )
         assert host.row("web")["pid"] == pid
 
 
-def test_a_disk_that_refuses_an_update_stops_nobody(store: SimulatedDepot, root: Root) -> None:
-    """The supervisor goes on, the old release serves, and the update is taken when there is
-    room.
-    """
-    store.publish(ONE)
+def test_write_error_postpones_update_and_leaves_service_running(
+    store: SimulatedDepot, root: Root
+) -> None:
+    """The update is retried and succeeds once the file can be written."""
+    store.publish(V1)
     with simulated(root, depot=store, update_period_s=1) as host:
-        pid = host.load("t/web", **FOLLOW)["pid"]
-        refused = root.service("web") / "hooks" / "install"
-        refused.mkdir()  # the rendered hook cannot be written there, as little as on a full disk
-        store.publish(TWO, files={"hooks/install": "#!/bin/sh\ntrue\n"})
-        host.until("it says so", lambda: str(refused) in (host.row("web")["update"] or ""))
+        pid = host.load("t/web", **FOLLOW_STABLE)["pid"]
+        hook_path = root.service("web") / "hooks" / "install"
+        hook_path.mkdir()  # Writing the hook now fails, as it would on a full disk.
+        store.publish(V2, files={"hooks/install": "#!/bin/sh\ntrue\n"})
+        host.until(
+            "the status shows the error",
+            lambda: str(hook_path) in (host.row("web")["update"] or ""),
+        )
         assert host.row("web")["pid"] == pid
         assert host.row("web")["quarantined"] is None
-        refused.rmdir()
+        hook_path.rmdir()
         host.until(
-            "it is updated",
-            lambda: (host.row("web")["release"], host.row("web")["state"]) == (TWO, "ready"),
+            "the service is updated",
+            lambda: (host.row("web")["release"], host.row("web")["state"]) == (V2, "ready"),
         )
 
 
 @pytest.mark.slow
-def test_a_release_that_is_promoted_again_is_tried_again(store: SimulatedDepot, root: Root) -> None:
-    """The channel had another one in between; an explicit load ends a quarantine too."""
-    store.publish(ONE)
+def test_quarantine_is_lifted_by_explicit_load_or_new_promotion(
+    store: SimulatedDepot, root: Root
+) -> None:
+    """A new promotion counts because the channel's latest release changed in between."""
+    store.publish(V1)
     with simulated(root, depot=store, update_period_s=1) as host:
-        host.load("t/web", **FOLLOW)
+        host.load("t/web", **FOLLOW_STABLE)
         store.publish(
-            TWO,
+            V2,
             files={
                 "hooks/run": (
                     f"#!/bin/sh\ntest -e {root.path}/mended || exit 9\n{RUN.partition(chr(10))[2]}"
@@ -198,40 +212,43 @@ def test_a_release_that_is_promoted_again_is_tried_again(store: SimulatedDepot, 
             },
         )
         host.until(
-            "it is in quarantine",
-            lambda: host.row("web")["quarantined"] == TWO and host.row("web")["state"] == "ready",
+            "the release is quarantined",
+            lambda: host.row("web")["quarantined"] == V2 and host.row("web")["state"] == "ready",
         )
         (root.path / "mended").touch()
         assert host.load("t/web/1.1", force=True)["quarantined"] is None
-        assert host.load("t/web/1.0", force=True)["release"] == ONE
+        assert host.load("t/web/1.0", force=True)["release"] == V1
         (root.path / "mended").unlink()
-        host.load("t/web", force=True, wait_s=0, **FOLLOW)
+        host.load("t/web", force=True, wait_s=0, **FOLLOW_STABLE)
         host.until(
-            "it is in quarantine",
-            lambda: host.row("web")["quarantined"] == TWO and host.row("web")["state"] == "ready",
+            "the release is quarantined",
+            lambda: host.row("web")["quarantined"] == V2 and host.row("web")["state"] == "ready",
         )
         (root.path / "mended").touch()
-        store.demote(TWO)
+        store.demote(V2)
         host.until("the quarantine ends", lambda: host.row("web")["quarantined"] is None)
-        store.promote(TWO)
+        store.promote(V2)
         host.until(
-            "it is updated",
-            lambda: (host.row("web")["release"], host.row("web")["state"]) == (TWO, "ready"),
+            "the service is updated",
+            lambda: (host.row("web")["release"], host.row("web")["state"]) == (V2, "ready"),
         )
 
 
-def test_a_newer_release_is_known_though_nothing_is_done_about_it(
+def test_newer_release_is_recorded_but_not_installed_for_pinned_service(
     store: SimulatedDepot, root: Root
 ) -> None:
-    store.publish(ONE)
-    store.publish(TWO)
+    store.publish(V1)
+    store.publish(V2)
     with simulated(root, depot=store, update_period_s=1) as host:
-        host.load(ONE)
+        host.load(V1)
 
-        def known() -> bool:
-            found = read_record(root.sup / "running", "web").available
-            return found is not None and (str(found.release), found.channel) == (TWO, "stable")
+        def is_recorded() -> bool:
+            available = read_record(root.sup / "running", "web").available
+            return available is not None and (str(available.release), available.channel) == (
+                V2,
+                "stable",
+            )
 
-        host.until("it is known", known)
-        assert host.row("web")["release"] == ONE
-        assert not root.package(Ident.parse_full(TWO)).exists(), "nothing is installed for that"
+        host.until("the newer release is recorded", is_recorded)
+        assert host.row("web")["release"] == V1
+        assert not root.package(Ident.parse_full(V2)).exists(), "V2 must not be installed"

@@ -1,4 +1,8 @@
-"""Which configuration a service goes back to when the newest one breaks it."""
+"""Tests for choosing the configuration to roll back to when the newest one breaks a service.
+
+The functions take the stored versions (newest first), the active version, and the last version with
+which the service is known to have worked.
+"""
 
 from __future__ import annotations
 
@@ -18,87 +22,96 @@ FIRST, SECOND, THIRD = (
 )
 
 
-def test_it_is_the_last_with_which_the_service_has_worked() -> None:
+def test_rollback_target_is_last_working_version() -> None:
     assert find_rollback_document([THIRD, SECOND, FIRST], ConfigId(3), ConfigId(1)) == FIRST
     assert find_rollback_document([SECOND, FIRST], ConfigId(2), ConfigId(1)) == FIRST
 
 
-def test_without_any_configuration_it_worked_too() -> None:
-    good = find_rollback_document([FIRST], ConfigId(1), ConfigId(0))
-    assert good is not None
-    assert (good.version, good.text) == (0, "")
+def test_rollback_target_can_be_empty_configuration() -> None:
+    target = find_rollback_document([FIRST], ConfigId(1), ConfigId(0))
+    assert target is not None
+    assert (target.version, target.text) == (0, "")
 
 
 @pytest.mark.parametrize(
-    ("documents", "active", "proven", "why"),
+    ("documents", "active", "proven", "explanation"),
     [
         ([], 0, 0, "there is no configuration"),
         (
             [SECOND, FIRST],
             2,
             2,
-            "it has worked with the one that is active: the cause is another one",
+            "the active version has worked before, so it is not the cause",
         ),
-        ([SECOND, FIRST], 1, 1, "the newest one is not what failed"),
-        ([SECOND, FIRST], 2, None, "it has never worked"),
-        ([THIRD, SECOND], 3, 1, "the last good one is not kept any more"),
-        ([ConfigDocument(2, "port = 2", uses_rollout=True), FIRST], 2, 1, "a rollout undoes it"),
+        ([SECOND, FIRST], 1, 1, "the newest version is not the one that failed"),
+        ([SECOND, FIRST], 2, None, "the service has never worked"),
+        ([THIRD, SECOND], 3, 1, "the last good version is no longer stored"),
+        ([ConfigDocument(2, "port = 2", uses_rollout=True), FIRST], 2, 1, "the rollout reverts it"),
         (
             [ConfigDocument(3, "port = 1", reverted_version=2), SECOND, FIRST],
             3,
             1,
-            "the same text fails now: the cause is another one",
+            "the same content has worked before, so it is not the cause",
         ),
         (
             [SECOND, ConfigDocument(1, "", read_error="cannot be read")],
             2,
             1,
-            "the last good one cannot be read",
+            "the last good version cannot be read",
         ),
     ],
 )
 def test_nothing_is_rolled_back_where_it_would_not_help(
-    documents: list[ConfigDocument], active: int, proven: int | None, why: str
+    documents: list[ConfigDocument], active: int, proven: int | None, explanation: str
 ) -> None:
-    served = None if proven is None else ConfigId(proven)
-    assert find_rollback_document(documents, ConfigId(active), served) is None, why
+    proven_id = None if proven is None else ConfigId(proven)
+    assert find_rollback_document(documents, ConfigId(active), proven_id) is None, explanation
 
 
-def test_a_version_that_fails_after_it_has_worked_is_nothing_to_return_to() -> None:
-    """The database is down, say: what an operator applies then stays, although the service still
-    does not start.
+def test_failure_of_previously_working_version_is_detected() -> None:
+    """Such a version is not a useful rollback target.
+
+    If the database is down, for example, an operator's next change is kept even though the service
+    still fails to start.
     """
-    back = ConfigDocument(4, FIRST.text, reverted_version=3)
+    reverted = ConfigDocument(4, FIRST.text, reverted_version=3)
     assert is_good_version_failing([FIRST], ConfigId(1), ConfigId(1))
-    assert is_good_version_failing([back, THIRD, SECOND, FIRST], ConfigId(4), ConfigId(1)), (
-        "the same text again"
+    assert is_good_version_failing([reverted, THIRD, SECOND, FIRST], ConfigId(4), ConfigId(1)), (
+        "version 4 has the same content as version 1"
     )
     assert is_good_version_failing([], ConfigId(0), ConfigId(0))
     assert not is_good_version_failing([SECOND, FIRST], ConfigId(2), ConfigId(1))
     assert not is_good_version_failing([SECOND, FIRST], ConfigId(2), None)
 
 
-def test_a_version_that_served_for_a_moment_is_not_the_last_way_back() -> None:
-    """SECOND breaks the service after some seconds. THIRD is applied before that, and keeps what is
-    wrong.
+def test_rollback_continues_past_version_that_worked_only_briefly() -> None:
+    """SECOND breaks the service after a few seconds.
+
+    THIRD is applied before that and has the same defect.
     """
-    returned = ConfigDocument(4, SECOND.text, reverted_version=3)
+    first_rollback = ConfigDocument(4, SECOND.text, reverted_version=3)
     assert choose_rollback([THIRD, SECOND, FIRST], ConfigId(3), ConfigId(2), ConfigId(1)) == (
         ConfigId(2),
         SECOND,
     )
     assert choose_rollback(
-        [returned, THIRD, SECOND, FIRST], ConfigId(4), ConfigId(2), ConfigId(1)
+        [first_rollback, THIRD, SECOND, FIRST], ConfigId(4), ConfigId(2), ConfigId(1)
     ) == (ConfigId(1), FIRST)
-    again = ConfigDocument(5, FIRST.text, reverted_version=4)
+    second_rollback = ConfigDocument(5, FIRST.text, reverted_version=4)
     assert choose_rollback(
-        [again, returned, THIRD, SECOND, FIRST], ConfigId(5), ConfigId(1), ConfigId(1)
-    ) == (None, None), "the cause is another one"
+        [second_rollback, first_rollback, THIRD, SECOND, FIRST],
+        ConfigId(5),
+        ConfigId(1),
+        ConfigId(1),
+    ) == (None, None), "the configuration is not the cause"
     assert choose_rollback([SECOND, FIRST], ConfigId(2), None, None) == (None, None)
 
 
-def test_a_concurrent_text_with_the_same_number_is_another_version() -> None:
-    twin = ConfigDocument(2, "crash = true")
-    assert choose_rollback([twin, SECOND], twin.id, SECOND.id, None) == (SECOND.id, SECOND)
-    assert find_rollback_document([THIRD, twin, SECOND], THIRD.id, SECOND.id) == SECOND
-    assert find_rollback_document([THIRD, twin], THIRD.id, SECOND.id) is None
+def test_concurrent_documents_with_same_number_are_distinct_versions() -> None:
+    concurrent = ConfigDocument(2, "crash = true")
+    assert choose_rollback([concurrent, SECOND], concurrent.id, SECOND.id, None) == (
+        SECOND.id,
+        SECOND,
+    )
+    assert find_rollback_document([THIRD, concurrent, SECOND], THIRD.id, SECOND.id) == SECOND
+    assert find_rollback_document([THIRD, concurrent], THIRD.id, SECOND.id) is None

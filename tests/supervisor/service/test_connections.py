@@ -1,4 +1,4 @@
-"""A process that is to stop answers its last requests before, whatever its program does."""
+"""Tests for detecting in-flight TCP requests, which a process may finish before it is stopped."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ import pytest
 from supervisor.service.run.connections import iter_connections
 
 
-def busy(*own: socket.socket) -> list[bool]:
-    """Of each of these sockets of ours."""
-    inodes = [os.fstat(each.fileno()).st_ino for each in own]
-    found = {each.inode: each.busy for each in iter_connections(inodes)}
-    return [found[inode] for inode in inodes]
+def get_busy_flags(*sockets: socket.socket) -> list[bool]:
+    """Return whether each socket has an unfinished request."""
+    inodes = [os.fstat(sock.fileno()).st_ino for sock in sockets]
+    busy_by_inode = {connection.inode: connection.busy for connection in iter_connections(inodes)}
+    return [busy_by_inode[inode] for inode in inodes]
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
@@ -25,25 +25,25 @@ def test_a_connection_is_busy_until_its_request_is_answered(host: str) -> None:
         socket.create_server((host, 0), family=family) as listener,
         socket.create_connection(listener.getsockname()[:2]) as client,
     ):
-        assert busy(listener) == [True], "nobody has accepted it"
-        with closing(listener.accept()[0]) as served:
-            assert busy(listener, served) == [False, False]
+        assert get_busy_flags(listener) == [True], "the connection is not accepted yet"
+        with closing(listener.accept()[0]) as accepted:
+            assert get_busy_flags(listener, accepted) == [False, False]
             client.sendall(b"GET / HTTP/1.1\r\n\r\n")
-            assert busy(listener, served) == [False, True], "nobody has read it"
-            served.recv(1000)
-            assert busy(listener, served) == [False, True], "it has no answer"
-            served.sendall(b"HTTP/1.1 204 No Content\r\n\r\n")
+            assert get_busy_flags(listener, accepted) == [False, True], "the request is unread"
+            accepted.recv(1000)
+            assert get_busy_flags(listener, accepted) == [False, True], "the response is pending"
+            accepted.sendall(b"HTTP/1.1 204 No Content\r\n\r\n")
             client.recv(1000)
-            assert busy(listener, served) == [False, False]
+            assert get_busy_flags(listener, accepted) == [False, False]
 
 
-def test_a_connection_of_its_own_to_another_service_is_not_busy() -> None:
-    """To a database, say, whose last word was an answer."""
+def test_outgoing_connection_is_not_busy() -> None:
+    """Data received from a database, for example, is a response and not a pending request."""
     with (
         socket.create_server(("127.0.0.1", 0)) as database,
         socket.create_connection(database.getsockname()) as client,
-        closing(database.accept()[0]) as served,
+        closing(database.accept()[0]) as accepted,
     ):
-        served.sendall(b"welcome")
+        accepted.sendall(b"welcome")
         client.recv(100)
         assert [*iter_connections([os.fstat(client.fileno()).st_ino])] == []

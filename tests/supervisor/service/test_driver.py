@@ -1,5 +1,7 @@
-"""The loop of one service, without processes: the order of effects, late answers, and unexpected
-errors.
+"""Tests for a service's event loop: order of effects, stale results and unexpected errors.
+
+The tests use a fake host without processes. A service publishes its state to the census, the
+cluster-wide list of group members that clients use to find it.
 """
 
 from __future__ import annotations
@@ -21,56 +23,54 @@ pytestmark = pytest.mark.asyncio
 WEB = "t/web/1.0/20260101000000"
 
 
-def ready(made: FakeHost) -> tuple[Service, list[str]]:
-    """A ready service with its driver, and a list of what is published and signalled."""
-    service, seen = made.load(WEB), list[str]()
+def start_ready_service(host: FakeHost) -> tuple[Service, list[str]]:
+    """Start a ready service's driver, and return the service and a log of its effects."""
+    service, effects = host.load(WEB), list[str]()
 
-    async def signalled(_: int) -> None:
-        seen.append("signal")
+    async def record_signal(_: int) -> None:
+        effects.append("signal")
 
-    process: Any = SimpleNamespace(signal=signalled, pid=1, start_id="first")
+    process: Any = SimpleNamespace(signal=record_signal, pid=1, start_id="first")
     service.run.process = process
-    made.sync.service_changed = lambda *, immediately: seen.append(
+    host.sync.service_changed = lambda *, immediately: effects.append(
         "published at once" if immediately else "published"
     )
     become_ready(service)
     service.published.update()
-    made.tasks.create_task(ServiceDriver(service).run())
-    return service, seen
+    host.tasks.create_task(ServiceDriver(service).run())
+    return service, effects
 
 
 async def test_a_service_leaves_the_census_before_it_is_signalled(tmp_path: Path) -> None:
-    """Others would still connect to it."""
-    async with fake_host(tmp_path) as made:
-        service, seen = ready(made)
+    """Otherwise clients would keep connecting to a process that is shutting down."""
+    async with fake_host(tmp_path) as host:
+        service, effects = start_ready_service(host)
         service.send(Event.WANTED_DOWN, "stead svc stop")
-        assert await made.changed.wait_until(
+        assert await host.changed.wait_until(
             lambda: service.machine.state is ServiceState.STOPPING, 60
         )
-        assert seen == ["published", "published at once", "signal"]
+        assert effects == ["published", "published at once", "signal"]
 
 
-async def test_a_crashed_service_is_started_before_others_are_told(tmp_path: Path) -> None:
-    """They are told a moment later: until then the time of a restart does not depend on the number
-    of services.
-    """
-    async with fake_host(tmp_path) as made:
-        service, seen = ready(made)
+async def test_crashed_service_is_restarted_before_its_state_is_published(tmp_path: Path) -> None:
+    """Publishing is deferred so that restart latency does not grow with the number of services."""
+    async with fake_host(tmp_path) as host:
+        service, effects = start_ready_service(host)
         service.run.process.pid = None
         service.send(Event.EXITED, "the process was killed")
-        assert await made.changed.wait_until(lambda: service.is_idle and not service.serving, 60)
-        assert seen[:2] == ["published", "published"]
+        assert await host.changed.wait_until(lambda: service.is_idle and not service.serving, 60)
+        assert effects[:2] == ["published", "published"]
 
 
-async def test_an_answer_to_cancelled_work_is_dropped(tmp_path: Path) -> None:
-    """A prepared release, for a start that was given up meanwhile."""
-    async with fake_host(tmp_path) as made:
-        service, _ = ready(made)
-        late = service.current_operation.number
+async def test_result_of_cancelled_operation_is_dropped(tmp_path: Path) -> None:
+    """An example is a release that finishes installing after its start was cancelled."""
+    async with fake_host(tmp_path) as host:
+        service, _ = start_ready_service(host)
+        cancelled_number = service.current_operation.number
         service.current_operation.cancel()
-        service.post_result(late, Event.EXITED, "late")
+        service.post_result(cancelled_number, Event.EXITED, "late")
         service.post_result(service.current_operation.number, Event.WANTED_DOWN, "in time")
-        assert await made.changed.wait_until(lambda: service.is_idle, 60)
+        assert await host.changed.wait_until(lambda: service.is_idle, 60)
         assert (service.machine.state, service.machine.reason) == (
             ServiceState.STOPPING,
             "in time",
@@ -80,33 +80,33 @@ async def test_an_answer_to_cancelled_work_is_dropped(tmp_path: Path) -> None:
 async def test_an_unexpected_error_in_one_event_does_not_end_the_loop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with fake_host(tmp_path) as made:
-        service, _ = ready(made)
+    async with fake_host(tmp_path) as host:
+        service, _ = start_ready_service(host)
         with monkeypatch.context() as patch:
             patch.setattr(service, "notify_parts", lambda *_: 1 / 0)
             service.send(Event.WANTED_UP)
-            assert await made.changed.wait_until(
+            assert await host.changed.wait_until(
                 lambda: (
                     "ZeroDivisionError" in service.error_boundary.recent_error and service.is_idle
                 ),
                 60,
             )
         service.send(Event.WANTED_DOWN, "stead svc stop")
-        assert await made.changed.wait_until(
+        assert await host.changed.wait_until(
             lambda: service.machine.state is ServiceState.STOPPING, 60
         )
 
 
-async def test_a_part_that_fails_keeps_no_other_from_a_moment(
+async def test_failing_component_does_not_block_callbacks_of_other_components(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with fake_host(tmp_path) as made:
-        service, _ = ready(made)
+    async with fake_host(tmp_path) as host:
+        service, _ = start_ready_service(host)
         stopped = []
         monkeypatch.setattr(service.parts[0], "before_stop", lambda: 1 / 0)
         monkeypatch.setattr(service.parts[-1], "before_stop", lambda: stopped.append(True))
         service.send(Event.WANTED_DOWN, "stead svc stop")
-        assert await made.changed.wait_until(
+        assert await host.changed.wait_until(
             lambda: service.machine.state is ServiceState.STOPPING, 60
         )
         assert (stopped, "ZeroDivisionError" in service.error_boundary.recent_error) == (
@@ -115,23 +115,23 @@ async def test_a_part_that_fails_keeps_no_other_from_a_moment(
         )
 
 
-async def test_a_stop_ends_the_wait_for_the_release_of_a_changed_spec(
+async def test_stop_cancels_background_install(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise it would come back with that release, when the depot answers."""
-    async with fake_host(tmp_path) as made:
-        service, _ = ready(made)
+    """Otherwise the service would start again when the download completes."""
+    async with fake_host(tmp_path) as host:
+        service, _ = start_ready_service(host)
         monkeypatch.setattr(
-            made,
+            host,
             "depots",
             SimpleNamespace(find_or_install=lambda *_, **__: asyncio.sleep(60)),
             raising=False,
         )
-        came = []
-        service.preparation.install_in_background(on_done=lambda: came.append(True))
+        completions = []
+        service.preparation.install_in_background(on_done=lambda: completions.append(True))
         assert service.preparation.is_fetching
         service.send(Event.WANTED_DOWN, "unloaded")
-        assert await made.changed.wait_until(
+        assert await host.changed.wait_until(
             lambda: service.machine.state is ServiceState.STOPPING, 60
         )
-        assert (service.preparation.is_fetching, came) == (False, [])
+        assert (service.preparation.is_fetching, completions) == (False, [])

@@ -1,4 +1,4 @@
-"""What fails for one of many is told once, and the others have their turn."""
+"""Tests for error boundaries, which log one service's error and let other services continue."""
 
 from __future__ import annotations
 
@@ -12,38 +12,39 @@ from supervisor.holder.protocol import holder_unavailable
 from supervisor.service.error_isolation import ErrorBoundary, LoopErrorBoundary
 
 
-def test_an_error_that_repeats_itself_is_told_once_until_it_is_over(tmp_path: Path) -> None:
-    """A loop looks each second; the journal has room for other things."""
+def test_repeated_error_is_logged_once_until_it_clears(tmp_path: Path) -> None:
+    """Loops run every second and would otherwise flood the journal."""
     host: Any = SimpleNamespace(journal=Journal(tmp_path / "journal"))
-    borders, done = LoopErrorBoundary(host, "its lease"), []
-    for fails in (True, True, False, True):
+    boundary, processed = LoopErrorBoundary(host, "its lease"), []
+    for should_fail in (True, True, False, True):
         for name in ("web", "api"):
-            with borders.guard(name):
-                if fails and name == "web":
+            with boundary.guard(name):
+                if should_fail and name == "web":
                     raise KeyError("planted")
-                done.append(name)
+                processed.append(name)
     entries = [json.loads(line) for line in (tmp_path / "journal").read_text().splitlines()]
     assert [entry["subject"] for entry in entries] == ["web", "web"]
     assert "internal error in its lease: KeyError: 'planted'" in entries[0]["because"]
-    assert done.count("api") == 4
+    assert processed.count("api") == 4
 
 
-def test_a_service_shows_its_errors_without_values_of_its_configuration(tmp_path: Path) -> None:
+def test_configuration_values_are_redacted_from_errors(tmp_path: Path) -> None:
     host: Any = SimpleNamespace(
         journal=Journal(tmp_path / "journal"), changed=SimpleNamespace(notify_all=lambda: None)
     )
-    isolation = ErrorBoundary(host, "web", lambda text: text.replace("planted", "***"))
-    with isolation.guard("its work"):
+    boundary = ErrorBoundary(host, "web", lambda text: text.replace("planted", "***"))
+    with boundary.guard("its work"):
         int("planted")
-    assert "invalid literal for int() with base 10: '***'" in isolation.recent_error
+    assert "invalid literal for int() with base 10: '***'" in boundary.recent_error
     assert "planted'" not in (tmp_path / "journal").read_text()
 
 
-def test_a_lost_holder_is_no_error_to_report(tmp_path: Path) -> None:
+def test_lost_holder_connection_is_not_an_internal_error(tmp_path: Path) -> None:
+    """The holder is the parent process that starts services for the supervisor."""
     host: Any = SimpleNamespace(
         journal=Journal(tmp_path / "journal"), changed=SimpleNamespace(notify_all=lambda: None)
     )
-    isolation = ErrorBoundary(host, "web")
-    with isolation.guard("the names of its copies"):
+    boundary = ErrorBoundary(host, "web")
+    with boundary.guard("the names of its copies"):
         raise holder_unavailable("closed the connection")
-    assert isolation.recent_error == "the names of its copies: holder: closed the connection"
+    assert boundary.recent_error == "the names of its copies: holder: closed the connection"

@@ -1,4 +1,8 @@
-"""Which files a failed `file-updated` hook puts back, and to which content."""
+"""Tests for reverting an uploaded file when a service's `file-updated` hook rejects it.
+
+A ring file is replicated to every member of a service group. A changed file is "on trial" until the
+hook has run, and each member reports the result to the others.
+"""
 
 from __future__ import annotations
 
@@ -19,12 +23,12 @@ from supervisor.service.interfaces import ServicePort
 from tests.support.ring.records import member
 
 
-def ring_file(revision: int, data: bytes, name: str = "site.pem") -> RingFile:
+def make_file(revision: int, data: bytes, name: str = "site.pem") -> RingFile:
     return RingFile(name=name, revision=revision, data=data)
 
 
-FIRST, SECOND, THIRD = ring_file(1, b"1"), ring_file(2, b"2"), ring_file(3, b"3")
-OTHER = ring_file(7, b"list", "list.txt")
+FIRST, SECOND, THIRD = make_file(1, b"1"), make_file(2, b"2"), make_file(3, b"3")
+OTHER = make_file(7, b"list", "list.txt")
 
 
 def by_name(*files: RingFile) -> dict[str, RingFile]:
@@ -36,30 +40,30 @@ def test_only_changed_files_are_on_trial() -> None:
         "site.pem": FileOnTrial(SECOND, FIRST)
     }
     assert select_files_on_trial(by_name(FIRST), {}, {}) == {"site.pem": FileOnTrial(FIRST, None)}
-    assert select_files_on_trial(by_name(ring_file(2, FIRST.data)), by_name(FIRST), {}) == {}, (
-        "the same content"
+    assert select_files_on_trial(by_name(make_file(2, FIRST.data)), by_name(FIRST), {}) == {}, (
+        "unchanged content is not on trial"
     )
-    assert select_files_on_trial({}, by_name(FIRST), {}) == {}, "a removal"
+    assert select_files_on_trial({}, by_name(FIRST), {}) == {}, "a removed file is not on trial"
 
 
-def test_of_several_revisions_the_one_before_the_first_is_good() -> None:
-    running = {"site.pem": FileOnTrial(SECOND, FIRST)}
-    assert select_files_on_trial(by_name(THIRD), by_name(SECOND), running) == {
+def test_rollback_target_is_revision_before_first_untested_one() -> None:
+    on_trial = {"site.pem": FileOnTrial(SECOND, FIRST)}
+    assert select_files_on_trial(by_name(THIRD), by_name(SECOND), on_trial) == {
         "site.pem": FileOnTrial(THIRD, FIRST)
     }
-    assert select_files_on_trial(by_name(SECOND, OTHER), by_name(SECOND), running) == {
-        **running,
+    assert select_files_on_trial(by_name(SECOND, OTHER), by_name(SECOND), on_trial) == {
+        **on_trial,
         "list.txt": FileOnTrial(OTHER, None),
     }
 
 
-def test_reports_of_the_last_files_travel_in_a_fact() -> None:
+def test_wire_format_keeps_latest_reports_and_drops_invalid_ones() -> None:
     reports = {
         f"{number}.pem": FileReport(number, "exited with code 1" if number == 11 else "")
         for number in range(12)
     }
-    found = from_wire(to_wire(reports))
-    assert found == {f"{number}.pem": reports[f"{number}.pem"] for number in range(4, 12)}
+    decoded = from_wire(to_wire(reports))
+    assert decoded == {f"{number}.pem": reports[f"{number}.pem"] for number in range(4, 12)}
     assert from_wire({"a": [1, ""], "b": ["1", ""], "c": 3, 4: [1, ""]}) == {"a": FileReport(1)}
     assert from_wire(None) is None
 
@@ -84,7 +88,7 @@ def test_members_are_counted_by_their_reports() -> None:
 
 
 @pytest.mark.parametrize(
-    ("present", "said"),
+    ("current_file", "expected"),
     [
         (None, "the file was removed"),
         (SECOND, "the rejected version is still in place"),
@@ -92,47 +96,50 @@ def test_members_are_counted_by_their_reports() -> None:
             replace(FIRST, revision=3, reverted_revision=2),
             "the previous file was restored as version 3",
         ),
-        (THIRD, "the file was replaced by version 3"),  # by another person, meanwhile
+        (THIRD, "the file was replaced by version 3"),  # Uploaded concurrently by another user.
     ],
 )
-def test_the_answer_to_a_refused_file_says_what_the_group_has_now(
-    present: RingFile | None, said: str
+def test_rejection_message_describes_current_file(
+    current_file: RingFile | None, expected: str
 ) -> None:
-    assert describe_rejection_outcome(2, present) == said
+    assert describe_rejection_outcome(2, current_file) == expected
 
 
 @pytest.mark.parametrize(
-    ("age_s", "others", "stays"),
+    ("age_s", "peer_reports", "is_kept"),
     [
-        (5.0, {"site.pem": FileReport(2)}, False),  # the usual case: one refusal is enough
+        (5.0, {"site.pem": FileReport(2)}, False),  # One rejection reverts a recent upload.
         (7200.0, {"site.pem": FileReport(2)}, True),
-        (7200.0, None, True),  # an earlier version, which says nothing
-        # no other member has it: it was uploaded on the other side
+        (7200.0, None, True),  # The peer runs an older Stead version that sends no reports.
+        # No peer has the file, because it was uploaded across the partition.
         (7200.0, {"site.pem": FileReport(1)}, False),
         (7200.0, {"site.pem": FileReport(2, "exited with code 1")}, False),
     ],
 )
-def test_a_host_that_was_away_takes_no_file_from_the_others(
-    age_s: float, others: dict[str, FileReport] | None, stays: bool
+def test_reconnected_host_does_not_revert_file_that_peers_accepted_long_ago(
+    age_s: float, peer_reports: dict[str, FileReport] | None, is_kept: bool
 ) -> None:
-    """After a network partition its hook fails with a certificate that the others have had for
-    hours. What it had before has expired.
+    """After a partition, the hook may reject a certificate that the peers have used for hours.
+
+    Reverting would replace it with an expired one.
     """
     spawned: list[str] = []
     service = SimpleNamespace(
         spec=SimpleNamespace(service_group="web.default"),
         host=SimpleNamespace(
             census=SimpleNamespace(
-                reachable_members=lambda _: [member(hostname="h2", file_reports_by_name=others)]
+                reachable_members=lambda _: [
+                    member(hostname="h2", file_reports_by_name=peer_reports)
+                ]
             ),
             journal=SimpleNamespace(write=lambda *_, **__: None),
         ),
-        error_boundary=SimpleNamespace(spawn=lambda _, what: spawned.append(what)),
+        error_boundary=SimpleNamespace(spawn=lambda _, description: spawned.append(description)),
         published=SimpleNamespace(update=lambda: None),
     )
     trial = FileTrial(cast(ServicePort, service))
     trial.begin([FIRST], hook_will_run=True)
     trial.begin([replace(SECOND, at=clock.wall() - age_s)], hook_will_run=True)
     trial.finish("exited with code 1")
-    assert (spawned == []) is stays
+    assert (spawned == []) is is_kept
     assert trial.reports == {"site.pem": FileReport(2, "exited with code 1")}

@@ -1,4 +1,4 @@
-"""Hooks are bounded in time and output, and block nobody."""
+"""Tests for running hooks (package lifecycle scripts): timeouts, output limits and logging."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def is_running(pid: int) -> bool:
         return False
 
 
-def open_files() -> int:
+def count_open_files() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
@@ -45,7 +45,7 @@ async def run(
     )
 
 
-async def test_code_reason_and_log(tmp_path: Path) -> None:
+async def test_exit_code_and_output_are_reported_and_logged(tmp_path: Path) -> None:
     outcome = await run("echo out; echo broken >&2; exit 3", tmp_path)
     assert (outcome.code, outcome.reason) == (3, "exited with code 3: broken")
     lines = (tmp_path / "init.log").read_bytes().splitlines()
@@ -54,8 +54,8 @@ async def test_code_reason_and_log(tmp_path: Path) -> None:
     assert b"# init exited with code 3" in lines[2]
 
 
-async def test_a_log_is_found_under_the_names_that_habitat_uses(tmp_path: Path) -> None:
-    """Also where Habitat has left its own files; and after the log was rotated."""
+async def test_log_is_available_under_habitat_file_names(tmp_path: Path) -> None:
+    """This also holds if Chef Habitat left files with those names, and after a rotation."""
     (tmp_path / "init.stderr.log").write_text("of Habitat\n")
     await run("echo out; echo broken >&2", tmp_path)
     for stream in ("stdout", "stderr"):
@@ -69,7 +69,7 @@ async def test_a_log_is_found_under_the_names_that_habitat_uses(tmp_path: Path) 
     assert (tmp_path / "init.stdout.log").read_text() == (tmp_path / "init.log").read_text()
 
 
-async def test_the_whole_group_is_killed_at_the_deadline(
+async def test_process_group_is_killed_at_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hook = asyncio.ensure_future(run("sleep 1000 & echo $! > child; wait", tmp_path, timeout_s=50))
@@ -83,8 +83,9 @@ async def test_the_whole_group_is_killed_at_the_deadline(
 
 
 async def test_a_flood_on_both_streams_is_capped_and_cannot_block(tmp_path: Path) -> None:
-    """Both streams are read at once, else a hook that fills one would hang. Time stamps count too:
-    short lines are mostly that.
+    """Both streams are read concurrently, or a hook that fills one pipe would hang.
+
+    Timestamps count toward the cap, because they make up most of a short line.
     """
     outcome = await run("yes | head -c 3000000; yes | head -c 3000000 >&2", tmp_path)
     assert outcome.code == 0
@@ -93,15 +94,15 @@ async def test_a_flood_on_both_streams_is_capped_and_cannot_block(tmp_path: Path
     *kept, note = [strip_timestamp(line) for line in log.splitlines(keepends=True)]
     assert note.endswith(f"{outcome.dropped_bytes} bytes of output dropped\n".encode())
     assert sum(map(len, kept)) + outcome.dropped_bytes - 6_000_000 in (0, 1), (
-        "our note begins a line of its own"
+        "at most one newline may be added before the note"
     )
 
 
 @pytest.mark.parametrize("code", [0, 3])
-async def test_what_a_hook_leaves_is_not_waited_for_and_can_go_on_writing(
+async def test_background_child_is_not_awaited_and_can_keep_writing(
     tmp_path: Path, code: int
 ) -> None:
-    """A process that writes to a pipe without a reader is killed."""
+    """Closing the pipe would kill the child with SIGPIPE."""
     outcome = await run(
         f"(until test -e go; do sleep 0.02; done; echo later; echo last; touch done) & exit {code}",
         tmp_path,
@@ -114,25 +115,25 @@ async def test_what_a_hook_leaves_is_not_waited_for_and_can_go_on_writing(
     )
 
 
-async def test_only_so_many_outputs_stay_open(
+async def test_number_of_lingering_pipes_is_limited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(hook_runner, "LINGERING_PIPES_MAX", 1)
-    before = open_files()
+    before = count_open_files()
     for _ in range(3):
         await run("(until test -e go; do sleep 0.02; done; echo >>ended) & exit 0", tmp_path)
-    assert open_files() <= before + 2
+    assert count_open_files() <= before + 2
     (tmp_path / "go").touch()
-    await until_async("the descriptors are closed", lambda: open_files() <= before)
-    ended = tmp_path / "ended"  # without their directory they would wait for ever
+    await until_async("the descriptors are closed", lambda: count_open_files() <= before)
+    ended = tmp_path / "ended"  # The children would loop forever if tmp_path were deleted first.
     await until_async(
         "all children have finished", lambda: ended.exists() and ended.stat().st_size == 3
     )
 
 
-async def test_a_program_reads_more_than_a_pipe_holds(tmp_path: Path) -> None:
+async def test_stdin_can_exceed_pipe_buffer(tmp_path: Path) -> None:
     argv = ["/bin/sh", "-c", "sleep 0.1; cat > copy"]
-    given = b"x" * 200_000
+    stdin_data = b"x" * 200_000
     outcome = await hook_runner.run(
         argv,
         name="x",
@@ -141,12 +142,12 @@ async def test_a_program_reads_more_than_a_pipe_holds(tmp_path: Path) -> None:
         cwd=tmp_path,
         log=None,
         timeout_s=20,
-        stdin=given,
+        stdin=stdin_data,
     )
-    assert (outcome.code, (tmp_path / "copy").read_bytes()) == (0, given)
+    assert (outcome.code, (tmp_path / "copy").read_bytes()) == (0, stdin_data)
 
 
-async def test_a_signal_and_a_missing_interpreter_are_reasons(tmp_path: Path) -> None:
+async def test_signal_and_missing_executable_are_reported(tmp_path: Path) -> None:
     assert (await run("kill -9 $$", tmp_path)).reason == "was killed by SIGKILL"
     outcome = await hook_runner.run(
         [str(tmp_path / "none")],
@@ -161,7 +162,7 @@ async def test_a_signal_and_a_missing_interpreter_are_reasons(tmp_path: Path) ->
     assert "cannot be started" in outcome.reason
 
 
-async def test_called_off_it_is_killed_and_gone(tmp_path: Path) -> None:
+async def test_cancelled_hook_is_killed(tmp_path: Path) -> None:
     task = asyncio.ensure_future(run("echo $$ > pid; sleep 1000", tmp_path))
     await until_async(
         "the hook has started",
@@ -173,10 +174,10 @@ async def test_called_off_it_is_killed_and_gone(tmp_path: Path) -> None:
     assert not is_running(int((tmp_path / "pid").read_text()))
 
 
-async def test_what_is_quoted_of_a_hook_is_without_secrets_also_where_it_is_cut(
+async def test_secrets_are_redacted_from_reason_before_truncation(
     tmp_path: Path,
 ) -> None:
-    """Its own log has what it says."""
+    """The hook's own log keeps the unredacted output."""
     secret = "s3cret" * 20
     line = f"{secret} {'x' * 200} {secret}"
     outcome = await run(

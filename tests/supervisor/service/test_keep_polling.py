@@ -1,4 +1,4 @@
-"""The schedule of polls of the depot, in virtual time."""
+"""Tests for how often the supervisor polls the depot for updates, with a fake clock."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ PERIOD_S = 60.0
 
 
 @pytest.mark.asyncio
-async def test_each_service_is_polled_once_a_period_and_less_often_without_an_answer(
+async def test_services_are_polled_once_per_period_with_backoff_on_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An error in one of them delays no other, and a poll that has not ended is not started
+    """One service's error does not delay the others, and an unfinished poll is not started
     again.
     """
     now, end = 0.0, 20 * PERIOD_S
@@ -38,7 +38,7 @@ async def test_each_service_is_polled_once_a_period_and_less_often_without_an_an
     services: dict[Any, Any] = {
         name: SimpleNamespace(name=name) for name in ("answered", "unanswered", "slow", "broken")
     }
-    begun, first = Counter[str](), dict[str, float]()
+    poll_counts, first_poll_at = Counter[str](), dict[str, float]()
 
     async def sleep(wait_s: float) -> None:
         nonlocal now
@@ -50,9 +50,9 @@ async def test_each_service_is_polled_once_a_period_and_less_often_without_an_an
         await sleep(timeout_s)
         return count
 
-    def begin(service: Any, poll: ChannelPoll) -> None:
-        begun[service.name] += 1
-        first.setdefault(service.name, now)
+    def start_poll(service: Any, poll: ChannelPoll) -> None:
+        poll_counts[service.name] += 1
+        first_poll_at.setdefault(service.name, now)
         if service.name == "broken":
             raise KeyError("planted")
         if service.name == "slow":
@@ -64,10 +64,10 @@ async def test_each_service_is_polled_once_a_period_and_less_often_without_an_an
     monkeypatch.setattr(channel_updates.asyncio, "sleep", sleep)
     monkeypatch.setattr(host.sync.services_notified, "wait_for_change_since", wait_without_change)
     with pytest.raises(asyncio.CancelledError):
-        await keep_polling(host, lambda: services, begin)
-    assert 16 <= begun["answered"] <= 25
-    assert 3 <= begun["unanswered"] <= 6
-    assert begun["slow"] == 1
-    assert begun["broken"] > 20, "its poll stays due"
-    assert all(0 < at <= PERIOD_S + 1 for at in first.values())
-    assert len(set(first.values())) > 1, "they do not begin together"
+        await keep_polling(host, lambda: services, start_poll)
+    assert 16 <= poll_counts["answered"] <= 25
+    assert 3 <= poll_counts["unanswered"] <= 6
+    assert poll_counts["slow"] == 1
+    assert poll_counts["broken"] > 20, "a poll that raises must stay due"
+    assert all(0 < at <= PERIOD_S + 1 for at in first_poll_at.values())
+    assert len(set(first_poll_at.values())) > 1, "first polls must be staggered"

@@ -1,4 +1,4 @@
-"""What is kept of the last start that failed."""
+"""Tests for saving the output of a service's last failed start and summarizing its cause."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from supervisor.service.last_failure import (
     strip_supervisor_notes,
 )
 
-BEGAN = datetime(2026, 1, 31, 12, 0, 0, tzinfo=UTC).timestamp()
+STARTED_AT = datetime(2026, 1, 31, 12, 0, 0, tzinfo=UTC).timestamp()
 OLD, NEW = b"2026-01-31T11:59:59.999Z ", b"2026-01-31T12:00:00.001Z "
 
 
-def test_only_what_that_start_said_is_taken() -> None:
+def test_only_complete_lines_since_start_are_extracted() -> None:
     data = OLD + b"before\nmore\n" + NEW + b"begun\nits rest\n" + NEW + b"end"
     assert (
         extract_lines_since(data, NEW.decode().strip(), is_truncated=False)
@@ -34,14 +34,14 @@ def test_only_what_that_start_said_is_taken() -> None:
     )
 
 
-def test_a_start_that_said_too_much_is_kept_from_its_end(tmp_path: Path) -> None:
+def test_long_output_is_truncated_to_its_tail(tmp_path: Path) -> None:
     log = tmp_path / "run.log"
     log.write_bytes(OLD + b"before\n" + NEW + b"first\n")
     save_failed_log(
         tmp_path,
         "run",
-        started_at=BEGAN,
-        at=BEGAN + 1,
+        started_at=STARTED_AT,
+        at=STARTED_AT + 1,
         release="t/web/1/2",
         reason="exited with code 3",
     )
@@ -49,20 +49,25 @@ def test_a_start_that_said_too_much_is_kept_from_its_end(tmp_path: Path) -> None
     assert lines == [b"2026-01-31T12:00:01.000Z # t/web/1/2: exited with code 3", NEW + b"first"]
     log.write_bytes((NEW + b"x" * 1000 + b"\n") * 1000)
     save_failed_log(
-        tmp_path, "run", started_at=BEGAN, at=BEGAN + 1, release="t/web/1/2", reason="killed"
+        tmp_path,
+        "run",
+        started_at=STARTED_AT,
+        at=STARTED_AT + 1,
+        release="t/web/1/2",
+        reason="killed",
     )
-    kept = (tmp_path / "failed.log").read_bytes()
-    assert b"killed; showing the last 64 KiB" in kept.splitlines()[0]
-    assert len(kept) < FAILED_START_MAX + 200
-    assert all(line.startswith(NEW) for line in kept.splitlines()[1:])
+    saved = (tmp_path / "failed.log").read_bytes()
+    assert b"killed; showing the last 64 KiB" in saved.splitlines()[0]
+    assert len(saved) < FAILED_START_MAX + 200
+    assert all(line.startswith(NEW) for line in saved.splitlines()[1:])
 
 
-def test_a_start_that_said_nothing_still_has_how_it_ended(tmp_path: Path) -> None:
+def test_reason_is_saved_even_without_output(tmp_path: Path) -> None:
     save_failed_log(
         tmp_path,
         "run",
-        started_at=BEGAN,
-        at=BEGAN,
+        started_at=STARTED_AT,
+        at=STARTED_AT,
         release="t/web/1/2",
         reason="could not be started",
     )
@@ -70,15 +75,15 @@ def test_a_start_that_said_nothing_still_has_how_it_ended(tmp_path: Path) -> Non
     save_failed_log(
         tmp_path / "none",
         "run",
-        started_at=BEGAN,
-        at=BEGAN,
+        started_at=STARTED_AT,
+        at=STARTED_AT,
         release="t/web/1/2",
         reason="no directory",
     )
 
 
 @pytest.mark.parametrize(
-    ("because", "conflict", "lines", "said"),
+    ("reason", "conflict", "lines", "expected"),
     [
         (
             "the process exited with code 1",
@@ -101,13 +106,13 @@ def test_a_start_that_said_nothing_still_has_how_it_ended(tmp_path: Path) -> Non
         ("it was not ready within 60 s", "", [], "it was not ready within 60 s"),
     ],
 )
-def test_a_rollback_has_the_cause_in_one_line(
-    because: str, conflict: str, lines: list[str], said: str
+def test_failure_cause_is_appended_to_reason(
+    reason: str, conflict: str, lines: list[str], expected: str
 ) -> None:
-    assert append_failure_cause(because, conflict, lines) == said
+    assert append_failure_cause(reason, conflict, lines) == expected
 
 
-def test_the_note_after_a_hook_is_not_taken_for_its_last_words() -> None:
+def test_supervisor_note_is_stripped_from_hook_output() -> None:
     lines = ["# a comment", "SyntaxError: invalid syntax", "# init exited with code 1, 15.53 s"]
     assert strip_supervisor_notes(lines, "init") == lines[:2]
 

@@ -1,4 +1,4 @@
-"""The reason of a crash is its cause, wherever the language prints that."""
+"""Tests for finding the error message in the crash output of Node.js, Go and Java programs."""
 
 from __future__ import annotations
 
@@ -28,9 +28,13 @@ JAVA = [
     "\tat A.c(A.java:2)",
     "\t... 3 more",
 ]
-OTHER = ["Error: the first attempt failed", "retrying", "connected", "out of memory"]
+NO_STACK_TRACE = ["Error: the first attempt failed", "retrying", "connected", "out of memory"]
 
 
-@pytest.mark.parametrize(("lines", "cause"), [(NODE, 1), (GO, 1), (JAVA, 2), (OTHER, 3)])
-def test_the_last_line_is_the_cause(lines: list[str], cause: int) -> None:
-    assert strip_stack_trace(lines, 3)[-1] == lines[cause]
+@pytest.mark.parametrize(
+    ("lines", "cause_index"), [(NODE, 1), (GO, 1), (JAVA, 2), (NO_STACK_TRACE, 3)]
+)
+def test_stripping_stack_trace_leaves_error_message_as_last_line(
+    lines: list[str], cause_index: int
+) -> None:
+    assert strip_stack_trace(lines, 3)[-1] == lines[cause_index]

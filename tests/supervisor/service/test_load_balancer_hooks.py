@@ -1,5 +1,6 @@
-"""Load balancers: what they answer is a sentence, and what hangs or fails is one too. Here with a
-real one: a directory of backends.
+"""Tests for the load balancer interface and its `lb-in` and `lb-out` hook implementation.
+
+Every outcome, including an error or a timeout, is returned as a result with a message.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from tests.support.waiting import DEADLINE_S
 
 
 @dataclass
-class Web:
+class FakeService:
     """A service that runs real hooks."""
 
     home: Path
@@ -47,7 +48,7 @@ class Web:
             timeout_s=DEADLINE_S,
         )
 
-    def lay(self, name: str, text: str) -> None:
+    def write_hook(self, name: str, text: str) -> None:
         script = self.home / "hooks" / name
         script.parent.mkdir(exist_ok=True)
         script.write_text(f"#!/bin/sh\n{text}\n")
@@ -55,8 +56,8 @@ class Web:
 
 
 @dataclass
-class Backends:
-    """A balancer that sends to whoever has a file in a directory."""
+class DirectoryBalancer:
+    """A load balancer that stores each registered backend as a file in a directory."""
 
     directory: Path
 
@@ -69,7 +70,7 @@ class Backends:
         return LoadBalancerResult(True, "nobody new is sent to web")
 
 
-class Away:
+class UnreachableBalancer:
     async def register(self, service: BalancerHooks) -> LoadBalancerResult:
         raise UnavailableError("balancer lb-1", "does not answer")
 
@@ -91,26 +92,28 @@ def test_a_package_with_either_hook_has_the_kind_exec() -> None:
 
 
 @pytest.mark.asyncio
-async def test_hooks_put_it_in_and_take_it_out_and_their_last_words_are_the_answer(
+async def test_hooks_register_and_deregister_and_report_last_output_line(
     tmp_path: Path,
 ) -> None:
-    web, kind = Web(tmp_path), HookBalancer()
-    web.lay("lb-in", "touch backend")
-    assert (await kind.register(web)).ok
+    web, balancer = FakeService(tmp_path), HookBalancer()
+    web.write_hook("lb-in", "touch backend")
+    assert (await balancer.register(web)).ok
     assert (tmp_path / "backend").exists()
-    assert await kind.deregister(web) == LoadBalancerResult(True, "the package has no lb-out hook")
-    web.lay("lb-out", "rm backend; echo target is unused; exit 4")
-    assert await kind.deregister(web) == LoadBalancerResult(
+    assert await balancer.deregister(web) == LoadBalancerResult(
+        True, "the package has no lb-out hook"
+    )
+    web.write_hook("lb-out", "rm backend; echo target is unused; exit 4")
+    assert await balancer.deregister(web) == LoadBalancerResult(
         False, "the lb-out hook exited with code 4: target is unused"
     )
     assert not (tmp_path / "backend").exists()
 
 
 @pytest.mark.asyncio
-async def test_another_kind_fits_the_same_seam(tmp_path: Path) -> None:
-    balancer: Balancer = Backends(tmp_path)
-    web = Web(tmp_path)
-    for _ in range(2):  # twice changes nothing
+async def test_custom_balancer_works_through_same_interface(tmp_path: Path) -> None:
+    balancer: Balancer = DirectoryBalancer(tmp_path)
+    web = FakeService(tmp_path)
+    for _ in range(2):  # The operations are idempotent.
         assert (await await_balancer_result(balancer.register(web))).ok
     assert (tmp_path / "web").exists()
     for _ in range(2):
@@ -121,11 +124,11 @@ async def test_another_kind_fits_the_same_seam(tmp_path: Path) -> None:
 
 
 @pytest.mark.asyncio
-async def test_one_that_is_away_or_hangs_is_a_sentence_and_holds_nobody_up(tmp_path: Path) -> None:
-    away, web = Away(), Web(tmp_path)
-    assert await await_balancer_result(away.register(web)) == LoadBalancerResult(
+async def test_error_or_timeout_becomes_failed_result(tmp_path: Path) -> None:
+    balancer, web = UnreachableBalancer(), FakeService(tmp_path)
+    assert await await_balancer_result(balancer.register(web)) == LoadBalancerResult(
         False, "balancer lb-1: does not answer", responded=False
     )
-    assert await await_balancer_result(away.deregister(web), timeout_s=0.0) == LoadBalancerResult(
-        False, "the load balancer did not respond within 0 s", responded=False
-    )
+    assert await await_balancer_result(
+        balancer.deregister(web), timeout_s=0.0
+    ) == LoadBalancerResult(False, "the load balancer did not respond within 0 s", responded=False)

@@ -1,4 +1,4 @@
-"""The services of a host as their spec files ask for them, without processes."""
+"""Tests for reconciling a host's services with their spec files, which say what should run."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from supervisor.model.storage.spec_store import SpecDir
 from supervisor.service import manager
 
 
-def test_an_unexpected_error_with_one_service_stops_no_other(
+def test_error_in_one_service_does_not_block_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is shown with its name, its traceback is kept once, and the others are carried out."""
+    """The error is reported under the service's name, and its traceback is logged only once."""
     specs, added = SpecDir(tmp_path / "specs"), list[str]()
     for name in ("a", "bad", "z"):
         specs.write(ServiceSpec(ident=Ident("t", name)))
@@ -49,7 +49,7 @@ def test_an_unexpected_error_with_one_service_stops_no_other(
         changed=ChangeCondition(),
         journal=Journal(tmp_path / "journal"),
         sync=SimpleNamespace(notify_services_soon=str),
-        set_spec_errors=lambda complaints: setattr(host, "spec_errors", complaints),
+        set_spec_errors=lambda errors: setattr(host, "spec_errors", errors),
     )
     for _ in range(3):
         manager.reconcile_all(cast(Host, host))

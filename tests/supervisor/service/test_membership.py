@@ -1,4 +1,9 @@
-"""Loaded members see each other, and the restart of one restarts no other."""
+"""Tests for how changes in a service group's membership affect its members and clients.
+
+Config templates can list a service's peers or the members of a bind (a dependency on another
+group). A changed file restarts the service unless it has a reconfigure hook, so one member's
+restart must not cascade to the others. `fleet` is a simulated cluster in virtual time.
+"""
 
 from collections import Counter
 from itertools import pairwise
@@ -24,6 +29,7 @@ def fleet(tmp_path):
 
 
 def start_group(fleet, files=None, size=3, **options):
+    """Run `t/web` on `size` new hosts, reset the record of process starts, and return the hosts."""
     fleet.publish("t/web/1", files)
     hosts = fleet.add_hosts(size)
     fleet.wait(10)
@@ -57,13 +63,13 @@ def stop_and_start(host):
     host.ask("start", name="web")
 
 
-@pytest.mark.parametrize("kind", [{}, HABITAT])
+@pytest.mark.parametrize("extra_files", [{}, HABITAT])
 @pytest.mark.parametrize("options", [{"topology": "leader"}, BIND])
 def test_waiting_members_see_each_other_and_their_exports_at_their_first_start(
-    fleet, kind, options
+    fleet, extra_files, options
 ):
     ports = "{{#each svc.members}}{{cfg.port}} {{/each}}"
-    fleet.publish("t/web/1", extend_config(ports=ports) | kind)
+    fleet.publish("t/web/1", extend_config(ports=ports) | extra_files)
     fleet.load("t/web", **options)
     first, *_ = fleet.add_hosts(3)
     fleet.wait(10)
@@ -83,7 +89,7 @@ def test_waiting_members_see_each_other_and_their_exports_at_their_first_start(
         stop_and_start,
     ],
 )
-def test_a_restart_restarts_no_peer(fleet, restart):
+def test_restart_does_not_restart_peers(fleet, restart):
     first, *_ = start_group(fleet, LISTS_PEERS)
     restart(first)
     fleet.wait(60)
@@ -98,15 +104,15 @@ def test_a_restart_restarts_no_peer(fleet, restart):
         pytest.param(lambda host: host.shut_down(), 330, id="shut down"),
     ],
 )
-def test_a_member_that_is_gone_leaves_the_lists(fleet, remove, within_s):
+def test_lost_or_unloaded_member_is_removed_from_peer_lists(fleet, remove, within_s):
     first, second = start_group(fleet, LISTS_PEERS, size=2)
     remove(first)
     assert fleet.wait_for(lambda: second.serves(peers="10.0.0.2 "), within_s)
 
 
-@pytest.mark.parametrize(("kind", "count"), [({}, "1"), (HABITAT, "2")])
-def test_only_stead_s_reloaded_files_omit_a_member_that_does_not_serve(fleet, kind, count):
-    first, second = start_group(fleet, RELOADS | kind, size=2)
+@pytest.mark.parametrize(("extra_files", "count"), [({}, "1"), (HABITAT, "2")])
+def test_reloaded_files_omit_stopped_member_except_in_habitat_packages(fleet, extra_files, count):
+    first, second = start_group(fleet, RELOADS | extra_files, size=2)
     first.ask("stop", name="web")
     fleet.wait(10)
     assert (second.root.service("web") / "config/count").read_text() == count
@@ -122,7 +128,7 @@ def test_a_rollout_restarts_none_of_its_clients(fleet, size, mode):
     assert not count_starts(fleet)
 
 
-def test_a_member_that_does_not_recover_leaves_its_clients_files(fleet):
+def test_member_that_stays_down_is_removed_from_client_config(fleet):
     fleet.load("t/db")
     first, second = start_group(fleet, size=2, **BIND)
     first.does("db", "run", fails(1))
@@ -138,7 +144,7 @@ def test_the_survivor_of_two_hosts_drops_the_dead_address(fleet, lost):
     assert fleet.wait_for(lambda: hosts[0].serves(db=f"{hosts[0].address[0]} "), 90)
 
 
-def test_repeated_restarts_slow_down_and_are_an_incident_until_they_cease(fleet):
+def test_repeated_restarts_are_throttled_and_reported_as_incident(fleet):
     first, second = start_group(fleet, LISTS_PEERS, size=2)
     for _ in range(25):
         first.ask("unload", name="web")
@@ -153,6 +159,7 @@ def test_repeated_restarts_slow_down_and_are_an_incident_until_they_cease(fleet)
 
 
 def elect(hosts, group):
+    """Make `hosts` the voters in the group's leader election, and return the elected host."""
     hosts[0].stead("lease", "electorate", group, *(host.name for host in hosts))
     hosts[0].until("there is a leader", lambda: hosts[0].inside.census.leader(group))
     hosts[0].wait(30)
@@ -160,7 +167,7 @@ def elect(hosts, group):
     return next(host for host in hosts if host.name == name)
 
 
-def test_a_new_leader_that_no_file_names_does_not_end_the_wait_for_a_host(fleet):
+def test_leader_change_unused_by_templates_does_not_drop_rebooting_peer(fleet):
     fleet.publish("t/web/1", LISTS_PEERS)
     fleet.load("t/web", topology="leader")
     hosts = fleet.add_hosts(3)
@@ -199,7 +206,7 @@ def test_a_waiting_member_without_an_export_does_not_keep_its_peers_from_startin
     configured.root.user_config("web").parent.mkdir(parents=True)
     configured.root.user_config("web").write_text("id = 7")
     other.load("t/web", wait_s=0, **BIND)
-    fleet.until("it is published", lambda: configured.inside.census.inactive)
+    fleet.until("the waiting member is published", lambda: configured.inside.census.inactive)
     configured.load("t/web")
     assert configured.serves(ids="7")
 
@@ -216,7 +223,7 @@ def test_a_habitat_package_waits_for_three_members_if_the_electorate_comes_first
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
-def test_a_restart_in_turn_leaves_a_cluster_its_majority(fleet, is_lost):
+def test_rolling_restart_is_refused_if_it_would_break_majority(fleet, is_lost):
     first, _, third = start_group(fleet, RELOADS, strategy="rolling")
     if is_lost:
         third.power_off()

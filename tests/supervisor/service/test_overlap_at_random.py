@@ -1,5 +1,7 @@
-"""Whatever happens at whatever moment of a change: at most two copies run, one gets the requests,
-and one remains. In virtual time.
+"""Randomized test of zero-downtime updates, in which the old and new instances overlap.
+
+For any sequence of events, at most two instances run, only one receives requests, and exactly one
+remains at the end. The test runs in virtual time.
 """
 
 from __future__ import annotations
@@ -25,47 +27,54 @@ pytestmark = pytest.mark.slow
 STEPS = 12
 
 
-class Port:
-    """Gives connections to a copy as the kernel does (service/run/gate.py), and checks the rules
-    after each turn of the event loop.
-    """
+class RoutingChecker:
+    """A model of connection routing that checks invariants after every event loop iteration."""
 
     def __init__(self, holder: SimulatedHolder, monkeypatch: pytest.MonkeyPatch) -> None:
-        self._holder, self._place, self.faults, self.gave = holder, 0, set[str](), False
-        self._began: dict[str, float] = {}
-        turn, signal = VirtualLoop._run_once, holder.signal
-
-        async def signalled(name: str, start_id: str, number: int, **how: bool) -> bool:
-            if number and len(holder.running()) == 2 and start_id == self.chosen:
-                self.faults.add(f"{name} is stopped while it gets the requests")
-            return await signal(name, start_id, number, **how)
-
-        monkeypatch.setattr(VirtualLoop, "_run_once", lambda loop: (turn(loop), self._check()))
-        monkeypatch.setattr(holder, "signal", signalled)
-        monkeypatch.setattr(
-            sockets, "route_connections", lambda _, __, place: setattr(self, "_place", place)
+        self._holder, self._active_index, self.violations, self.has_switched = (
+            holder,
+            0,
+            set[str](),
+            False,
         )
-        monkeypatch.setattr(sockets, "prepare_port_sharing", lambda *_: setattr(self, "_place", 0))
+        self._started_at: dict[str, float] = {}
+        run_once, signal = VirtualLoop._run_once, holder.signal
+
+        async def checked_signal(name: str, start_id: str, number: int, **options: bool) -> bool:
+            if number and len(holder.running()) == 2 and start_id == self.active_instance:
+                self.violations.add(f"{name} is stopped while it gets the requests")
+            return await signal(name, start_id, number, **options)
+
+        monkeypatch.setattr(VirtualLoop, "_run_once", lambda loop: (run_once(loop), self._check()))
+        monkeypatch.setattr(holder, "signal", checked_signal)
+        monkeypatch.setattr(
+            sockets, "route_connections", lambda _, __, index: setattr(self, "_active_index", index)
+        )
+        monkeypatch.setattr(
+            sockets, "prepare_port_sharing", lambda *_: setattr(self, "_active_index", 0)
+        )
 
     @property
-    def chosen(self) -> str:
-        """Of two copies."""
-        return sorted(self._holder.running().values())[self._place]
+    def active_instance(self) -> str:
+        """The start ID of the instance that receives new connections."""
+        return sorted(self._holder.running().values())[self._active_index]
 
     def _check(self) -> None:
         running = self._holder.running()
-        self._began = {start: self._began.get(start, clock.now()) for start in running.values()}
+        self._started_at = {
+            start: self._started_at.get(start, clock.now()) for start in running.values()
+        }
         if len(running) > 2:
-            self.faults.add(f"{sorted(running)} run")
-        if len(running) == 2 and self._place == 1:
-            self.gave = True
-            if clock.now() - self._began[self.chosen] < MIN_UPTIME_S - 0.01:
-                self.faults.add("a copy gets the requests before it is ready")
+            self.violations.add(f"too many instances: {sorted(running)}")
+        if len(running) == 2 and self._active_index == 1:
+            self.has_switched = True
+            if clock.now() - self._started_at[self.active_instance] < MIN_UPTIME_S - 0.01:
+                self.violations.add("an instance receives requests before it is ready")
 
 
-def happens(host: Simulated, chance: Random, number: int) -> str:
-    """One event; what it was."""
-    what = chance.choice(
+def trigger_random_event(host: Simulated, rng: Random, number: int) -> str:
+    """Trigger one random event and return its name."""
+    event = rng.choice(
         [
             "load",
             "load",
@@ -78,35 +87,35 @@ def happens(host: Simulated, chance: Random, number: int) -> str:
         ]
     )
     running = [*host.holder.running()]
-    match what:
+    match event:
         case "load" | "load a broken one":
             lay_package(
                 host.root,
                 f"t/web/1.{number}/20260101{number:06}",
                 metafiles={"service.toml": f"overlap = true\n{SERVICE_TOML}"},
             )
-            if what != "load":
+            if event != "load":
                 host.does("web", "run", fails(3))
             host.load("t/web", force=True, wait_s=0)
-            if what != "load":
-                host.wait(chance.choice([0.0, 0.1, 1.0]))
+            if event != "load":
+                host.wait(rng.choice([0.0, 0.1, 1.0]))
                 host.holder.forget_told("web", "run")
         case "restart":
             host.ask("restart", name="web", wait_s=0)
         case "crash" if running:
-            host.exit(chance.choice(running), code=1)
+            host.exit(rng.choice(running), code=1)
         case "kill the supervisor":
             host.kill_supervisor()
         case "configure":
             host.apply("web.default", number, f'word = "{number}"\n')
-    return what
+    return event
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_one_copy_remains_and_serves(
+def test_one_instance_remains_and_serves_after_random_events(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    root, chance, said = Root(tmp_path / "root"), Random(seed), list[str]()
+    root, rng, events = Root(tmp_path / "root"), Random(seed), list[str]()
     lay_package(
         root,
         "t/web/1.0/20260101000000",
@@ -114,18 +123,20 @@ def test_one_copy_remains_and_serves(
     )
     with simulated(root, in_ring=True) as host, monkeypatch.context() as patch:
         host.load("t/web", warm_up_s=2.0 * (seed % 2))
-        port = Port(host.holder, patch)
+        checker = RoutingChecker(host.holder, patch)
         host.ask("restart", name="web", wait_s=60)
         for number in range(1, STEPS):
             with suppress(SteadError):
-                said.append(happens(host, chance, number))
-            host.wait(chance.choice([0.0, 0.01, 0.1, 0.3, 1.0, 3.0, 12.0]))
-            assert not port.faults, said
-        host.until(f"only one copy runs after {said}", lambda: [*host.holder.running()] == ["web"])
+                events.append(trigger_random_event(host, rng, number))
+            host.wait(rng.choice([0.0, 0.01, 0.1, 0.3, 1.0, 3.0, 12.0]))
+            assert not checker.violations, events
+        host.until(
+            f"only one instance runs after {events}", lambda: [*host.holder.running()] == ["web"]
+        )
         host.wait(30.0)
         member = host.member("web")
-        assert member is not None, said
-        assert member.serving, said
-        assert [*host.holder.running()] == ["web"], said
-        assert "next" not in host.row("web"), said
-        assert (port.faults, port.gave) == (set(), True), said
+        assert member is not None, events
+        assert member.serving, events
+        assert [*host.holder.running()] == ["web"], events
+        assert "next" not in host.row("web"), events
+        assert (checker.violations, checker.has_switched) == (set(), True), events

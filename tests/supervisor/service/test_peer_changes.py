@@ -1,4 +1,7 @@
-"""What a change of another member makes a service do: no more than its templates need."""
+"""Tests that a service reacts to a peer's change only as far as its templates require.
+
+The simulated host has two peers. A fact is the record in which a peer publishes its state.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +28,9 @@ COUNTS_PEERS = {"config/peers": "{{len svc.members}}", "hooks/reconfigure": "#!/
 
 @pytest.fixture
 def host(tmp_path: Path) -> Iterator[Simulated]:
-    with without_gossip(Root(tmp_path)) as made:
-        many_members(made.inside, 2, 1)
-        yield made
+    with without_gossip(Root(tmp_path)) as simulated_host:
+        many_members(simulated_host.inside, 2, 1)
+        yield simulated_host
 
 
 def load(host: Simulated, files: dict[str, str]) -> None:
@@ -36,7 +39,7 @@ def load(host: Simulated, files: dict[str, str]) -> None:
     tell(host, "", [])
 
 
-def peers_serve(host: Simulated, *serving: bool) -> None:
+def set_peers_serving(host: Simulated, *serving: bool) -> None:
     peers = [
         facts.parse_service_fact(host.inside.records.get(f"{fact_prefix(key_of(number).id)}{FACT}"))
         for number in range(len(serving))
@@ -51,32 +54,30 @@ def peers_serve(host: Simulated, *serving: bool) -> None:
     )
 
 
-def test_files_that_show_no_peers_are_not_rendered_again_and_checks_still_see_the_peers(
+def test_peer_change_skips_unaffected_templates_but_is_visible_to_health_checks(
     host: Simulated,
 ) -> None:
     load(host, {})
     service = host.inside.services[NAME]
     before = service.run.rendering
     assert len(build_check_context(service)["svc"]["members"]) == 3
-    peers_serve(host, False)
+    set_peers_serving(host, False)
     assert service.run.rendering is before
     assert len(build_check_context(service)["svc"]["members"]) == 2
 
 
-def test_a_reconfigure_for_a_peer_publishes_nothing(host: Simulated) -> None:
-    """Otherwise one change in a group of 1,000 would cause 2,000 more, and every host would read
-    them.
-    """
+def test_reconfigure_caused_by_peer_publishes_nothing(host: Simulated) -> None:
+    """Otherwise one change in a group of 1,000 would cause 2,000 more for every host to read."""
     load(host, COUNTS_PEERS)
     host.does(NAME, "reconfigure", Program(after_s=5))
     before = host.member(NAME)
-    peers_serve(host, False)
+    set_peers_serving(host, False)
     assert host.inside.services[NAME].reconfiguration.is_hook_running
     host.wait(10)
     assert host.member(NAME) is before
 
 
-def test_a_reconfigure_for_other_values_is_pending(host: Simulated) -> None:
+def test_reconfigure_caused_by_new_settings_is_published_as_pending(host: Simulated) -> None:
     load(host, COUNTS_PEERS)
     host.does(NAME, "reconfigure", Program(after_s=5))
     host.root.user_config(NAME).parent.mkdir(parents=True)
@@ -88,8 +89,8 @@ def test_a_reconfigure_for_other_values_is_pending(host: Simulated) -> None:
 def test_a_change_during_the_reconfigure_hook_is_rendered_after_it(host: Simulated) -> None:
     load(host, COUNTS_PEERS)
     host.does(NAME, "reconfigure", Program(after_s=5))
-    peers_serve(host, False)
-    peers_serve(host, False, False)
+    set_peers_serving(host, False)
+    set_peers_serving(host, False, False)
     host.wait(20)
     assert (host.root.service(NAME) / "config" / "peers").read_text() == "1"
     assert len(host.started(NAME, "reconfigure")) == 2

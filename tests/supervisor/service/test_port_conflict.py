@@ -1,4 +1,4 @@
-"""Which key of the configuration has a port that another process uses."""
+"""Tests for diagnosing a port conflict and finding the configuration key that sets the port."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ import pytest
 from supervisor.service.port_conflict import find_port_keys, may_be_cause, replace_port
 
 
-def test_the_key_is_the_one_that_is_called_port_and_has_it() -> None:
-    """Other numbers, and ports of other services, are not changed."""
+def test_key_must_be_named_port_and_hold_conflicting_value() -> None:
+    """Unrelated numbers and the ports of other services must not be changed."""
     cfg = {
         "workers": 8080,
         "http": {"port": 8080, "host": "::"},
@@ -19,8 +19,7 @@ def test_the_key_is_the_one_that_is_called_port_and_has_it() -> None:
     assert list(find_port_keys(cfg, 80)) == []
 
 
-def test_the_new_port_is_written_as_the_old_one_was() -> None:
-    """A text stays one, and the configuration itself is not changed."""
+def test_replacing_port_preserves_type_and_does_not_mutate_input() -> None:
     cfg = {"http": {"port": "8080"}, "port": 1}
     assert replace_port(cfg, ("http", "port"), 8081) == (
         {"http": {"port": "8081"}, "port": 1},
@@ -43,8 +42,8 @@ def test_the_new_port_is_written_as_the_old_one_was() -> None:
         (["Error: ENOENT: no such file or directory, open 'config.json'", "at 18080 ms"], False),
     ],
 )
-def test_a_taken_port_is_no_cause_if_the_program_names_another(
+def test_port_conflict_is_not_blamed_if_output_shows_different_error(
     lines: list[str], is_cause: bool
 ) -> None:
-    """Another port would not help a program that lacks a variable."""
+    """Changing the port would not help a program that is missing an environment variable."""
     assert may_be_cause(8080, lines) is is_cause

@@ -1,4 +1,7 @@
-"""Probes over real sockets: what a service does can never raise, and silence is not an answer."""
+"""Tests for HTTP and TCP health probes over real sockets.
+
+A probe returns a result and never raises.
+"""
 
 from __future__ import annotations
 
@@ -16,28 +19,28 @@ pytestmark = pytest.mark.asyncio
 
 
 @asynccontextmanager
-async def answering(reply: bytes | None) -> AsyncIterator[tuple[Address, list[bytes]]]:
-    """A server that reads a request and sends `reply`; None: it says nothing."""
-    heard: list[bytes] = []
-    silent = asyncio.Event()
+async def run_server(reply: bytes | None) -> AsyncIterator[tuple[Address, list[bytes]]]:
+    """Run a server that sends `reply`, or hangs if it is None. Yield its address and requests."""
+    requests: list[bytes] = []
+    closing = asyncio.Event()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            heard.append(await reader.readuntil(b"\r\n\r\n"))
+            requests.append(await reader.readuntil(b"\r\n\r\n"))
         except asyncio.IncompleteReadError:  # a tcp probe only connects
             writer.close()
             return
         if reply is None:
-            await silent.wait()
+            await closing.wait()
         writer.write(reply or b"")
         writer.close()
 
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
     port = server.sockets[0].getsockname()[1]
     try:
-        yield parse_http_address(f"http://127.0.0.1:{port}/ready?x=1"), heard
+        yield parse_http_address(f"http://127.0.0.1:{port}/ready?x=1"), requests
     finally:
-        silent.set()
+        closing.set()
         server.close()
 
 
@@ -52,12 +55,12 @@ async def answering(reply: bytes | None) -> AsyncIterator[tuple[Address, list[by
     ],
     ids=["200", "503", "garbage", "closed", "a line without end"],
 )
-async def test_http_asks_once_and_judges_the_status_line(reply: bytes, check: Check) -> None:
-    async with answering(reply) as (address, heard):
-        answer = await probe_http(address, 10)
-    assert answer.check is check
-    assert str(address.port) in answer.reason
-    assert heard[0].startswith(b"GET /ready?x=1 HTTP/1.1\r\nHost: 127.0.0.1:")
+async def test_http_result_depends_on_status_line(reply: bytes, check: Check) -> None:
+    async with run_server(reply) as (address, requests):
+        result = await probe_http(address, 10)
+    assert result.check is check
+    assert str(address.port) in result.reason
+    assert requests[0].startswith(b"GET /ready?x=1 HTTP/1.1\r\nHost: 127.0.0.1:")
 
 
 @pytest.mark.parametrize(
@@ -67,58 +70,60 @@ async def test_http_asks_once_and_judges_the_status_line(reply: bytes, check: Ch
         ("shop.example.org", b"Host: shop.example.org\r\nX-Forwarded-Proto: https\r\n"),
     ],
 )
-async def test_http_asks_as_the_web_server_in_front(domain: str, host: bytes) -> None:
-    """And names a redirect's target, which says what the application wants."""
-    async with answering(
+async def test_http_probe_sends_proxy_headers_and_reports_redirect_target(
+    domain: str, host: bytes
+) -> None:
+    """The redirect target shows what the application expects."""
+    async with run_server(
         b"HTTP/1.1 301 Moved\r\nServer: x\r\nLocation: https://shop.example.org/login\r\n\r\n"
-    ) as (address, heard):
-        answer = await probe_http(address, 10, domain=domain)
-    assert answer.check is Check.CRITICAL
-    assert answer.reason.endswith("HTTP 301, a redirect to https://shop.example.org/login")
-    assert host in heard[0]
+    ) as (address, requests):
+        result = await probe_http(address, 10, domain=domain)
+    assert result.check is Check.CRITICAL
+    assert result.reason.endswith("HTTP 301, a redirect to https://shop.example.org/login")
+    assert host in requests[0]
 
 
-async def test_silence_is_unknown_and_refusal_is_critical() -> None:
-    async with answering(None) as (address, _):
+async def test_timeout_is_unknown_and_refused_connection_is_critical() -> None:
+    async with run_server(None) as (address, _):
         assert await probe_http(address, 0.2) == ProbeResult(
             Check.UNKNOWN, f"127.0.0.1:{address.port}: no response within 0.2 s"
         )
         accepted = await probe_tcp(parse_tcp_address(f"127.0.0.1:{address.port}"), 10)
         assert (accepted.check, accepted.server) == (Check.OK, ("127.0.0.1", address.port))
-    answer = await probe_tcp(parse_tcp_address(f"127.0.0.1:{address.port}"), 10)
-    assert answer.check is Check.CRITICAL
-    assert "refused" in answer.reason.lower()
+    result = await probe_tcp(parse_tcp_address(f"127.0.0.1:{address.port}"), 10)
+    assert result.check is Check.CRITICAL
+    assert "refused" in result.reason.lower()
 
 
 @pytest.mark.parametrize("name", ["localhost", "web.localhost."])
 async def test_localhost_needs_no_resolver(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    """Name servers that hang make no local service unhealthy."""
+    """A hanging DNS server must not make a local service unhealthy."""
 
-    def hangs(*_: object, **__: object) -> None:
-        raise AssertionError("a resolver was asked")
+    def fail_lookup(*_: object, **__: object) -> None:
+        raise AssertionError("unexpected DNS lookup")
 
-    monkeypatch.setattr("socket.getaddrinfo", hangs)
-    async with answering(b"HTTP/1.1 200 OK\r\n\r\n") as (address, _):
-        answer = await probe_http(parse_http_address(f"http://{name}:{address.port}/"), 10)
-    assert (answer.check, answer.server) == (Check.OK, ("127.0.0.1", address.port))
+    monkeypatch.setattr("socket.getaddrinfo", fail_lookup)
+    async with run_server(b"HTTP/1.1 200 OK\r\n\r\n") as (address, _):
+        result = await probe_http(parse_http_address(f"http://{name}:{address.port}/"), 10)
+    assert (result.check, result.server) == (Check.OK, ("127.0.0.1", address.port))
 
 
-async def test_a_name_keeps_its_last_addresses_while_no_name_server_answers(
+async def test_cached_addresses_are_used_while_dns_is_down(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """And a name that was never found is unknown, not refused."""
-    known = {"web.test": [(2, 2, 17, "", ("127.0.0.1", 0))]}
+    """A name that has never resolved gives UNKNOWN instead of CRITICAL."""
+    dns_records = {"web.test": [(2, 2, 17, "", ("127.0.0.1", 0))]}
 
-    def ask(host: str, *_: object, **__: object) -> list[tuple[object, ...]]:
-        if host not in known:
+    def fake_getaddrinfo(host: str, *_: object, **__: object) -> list[tuple[object, ...]]:
+        if host not in dns_records:
             raise OSError(-3, "Temporary failure in name resolution")
-        return known[host]
+        return dns_records[host]
 
-    monkeypatch.setattr("socket.getaddrinfo", ask)
-    async with answering(b"HTTP/1.1 200 OK\r\n\r\n") as (address, _):
+    monkeypatch.setattr("socket.getaddrinfo", fake_getaddrinfo)
+    async with run_server(b"HTTP/1.1 200 OK\r\n\r\n") as (address, _):
         named = parse_http_address(f"http://web.test:{address.port}/")
         assert (await probe_http(named, 10)).check is Check.OK
-        known.clear()
+        dns_records.clear()
         assert (await probe_http(named, 10)).check is Check.OK
     assert (await probe_http(parse_http_address("http://never.test:1/"), 10)).check is Check.UNKNOWN
 
@@ -133,12 +138,12 @@ async def test_a_name_keeps_its_last_addresses_while_no_name_server_answers(
         (("10.0.0.5", 5), ("10.0.0.6", 80), None),
     ],
 )
-async def test_an_answer_is_of_this_host_where_the_connection_comes_from_the_address_it_goes_to(
+async def test_peer_is_local_if_loopback_or_same_as_source_address(
     own: tuple[str, int], peer: tuple[str, int], local: tuple[str, int] | None
 ) -> None:
     assert get_local_peer(own, peer) == local
 
 
 async def test_a_connection_that_was_reset_at_once_has_no_peer() -> None:
-    """asyncio gives None for it. The probe then fails for the reset, not for a TypeError."""
+    """asyncio returns None as the peer. The probe must report the reset instead of a TypeError."""
     assert get_local_peer(("127.0.0.1", 40000), None) is None

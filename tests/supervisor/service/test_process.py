@@ -1,4 +1,4 @@
-"""A service's process: what the holder says twice counts once."""
+"""Tests for tracking a service's process from the reports of the holder, its parent process."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from supervisor.service.run.process import ServiceProcess, age_s
 
 
 @pytest.mark.asyncio
-async def test_an_end_that_is_reported_again_is_no_news(tmp_path: Path) -> None:
-    """Also when several other starts have ended since."""
+async def test_duplicate_exit_event_is_ignored(tmp_path: Path) -> None:
+    """The duplicate is recognized even after several other processes have exited."""
 
     async def forget(*_: str) -> None:
         return None
@@ -28,11 +28,11 @@ async def test_an_end_that_is_reported_again_is_no_news(tmp_path: Path) -> None:
         host: Any = SimpleNamespace(
             root=Root(tmp_path), tasks=tasks, holder=SimpleNamespace(forget=forget)
         )
-        process, told = ServiceProcess(host, "web"), list[bool]()
+        process, handled = ServiceProcess(host, "web"), list[bool]()
         starts = [f"start-{number}" for number in range(12)]
         for _ in range(2):
             for process.start_id in starts:
-                told.append(
+                handled.append(
                     await process.handle_exit(
                         Exited(
                             service="web",
@@ -44,22 +44,24 @@ async def test_an_end_that_is_reported_again_is_no_news(tmp_path: Path) -> None:
                         wait=True,
                     )
                 )
-    assert told == [True] * 12 + [False] * 12
+    assert handled == [True] * 12 + [False] * 12
 
 
-def test_a_process_has_its_age_also_where_the_wall_clock_was_set_since() -> None:
-    """A host without a battery clock starts in 1970: its init hook was killed by the next
-    supervisor, as 50 years over its time.
+def test_process_age_is_unaffected_by_wall_clock_changes() -> None:
+    """A host without a hardware clock boots in 1970.
+
+    Once the clock is set, a new supervisor must not kill the init hook for being 50 years past its
+    timeout.
     """
     with subprocess.Popen(["sleep", "60"]) as process:
-        found = procfs.read_stat(process.pid)
-        assert found is not None
+        proc_stat = procfs.read_stat(process.pid)
+        assert proc_stat is not None
         held = HeldProcess(
             service="web@init.1",
             start_id="1",
             pid=process.pid,
             boot_id="",
-            start_time=found.start_time,
+            start_time=proc_stat.start_time,
             started_at=10.0,
             running=True,
         )

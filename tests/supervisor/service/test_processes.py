@@ -1,4 +1,7 @@
-"""A service with a worker and a job beside its main process. In virtual time."""
+"""Tests for a service that has a worker and a scheduled job in addition to its main process.
+
+The tests use a simulated supervisor in virtual time.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,8 @@ from tests.support.supervisor.real_supervisor import DEFAULT, RECONFIGURE, SERVI
 from tests.support.supervisor.simulated_programs import HANGS, RUNS, Program, fails
 from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
-ONE, TWO = "t/app/1.0/20260101000000", "t/app/2.0/20260102000000"
-THREE = "t/app/3.0/20260103000000"
+V1, V2 = "t/app/1.0/20260101000000", "t/app/2.0/20260102000000"
+V3 = "t/app/3.0/20260103000000"
 PROCESSES = """
 [process.worker]
 [process.nightly]
@@ -27,29 +30,31 @@ every = "5m"
 HOOK = "#!/bin/sh\n# {{cfg.word}}\ntrue\n"
 
 
-def lay(root: Root, ident: str, processes: str = PROCESSES, **more: str) -> None:
+def install_app(
+    root: Root, ident: str, process_settings: str = PROCESSES, **extra_files: str
+) -> None:
     files = {
-        "service.toml": SERVICE_TOML + processes,
+        "service.toml": SERVICE_TOML + process_settings,
         "hooks/process-worker": HOOK,
         "hooks/process-nightly": HOOK,
         "default.toml": DEFAULT,
     }
-    lay_package(root, ident, files={**files, **more})
+    lay_package(root, ident, files={**files, **extra_files})
 
 
 @pytest.fixture
 def root(tmp_path: Path) -> Root:
-    made = Root(tmp_path / "root")
-    lay(made, ONE)
-    return made
+    app_root = Root(tmp_path / "root")
+    install_app(app_root, V1)
+    return app_root
 
 
-def processes(host: Simulated) -> dict[str, Any]:
-    return {each["process"]: each for each in host.row("app").get("processes", [])}
+def get_processes(host: Simulated) -> dict[str, Any]:
+    return {status["process"]: status for status in host.row("app").get("processes", [])}
 
 
-def states(host: Simulated) -> dict[str, str]:
-    return {name: each["state"] for name, each in processes(host).items()}
+def get_states(host: Simulated) -> dict[str, str]:
+    return {name: status["state"] for name, status in get_processes(host).items()}
 
 
 def load(host: Simulated, **options: Any) -> dict[str, Any]:
@@ -57,21 +62,21 @@ def load(host: Simulated, **options: Any) -> dict[str, Any]:
     return host.load("t/app", **options)
 
 
-ALL = {"worker": "ready", "nightly": "scheduled"}
+ALL_UP = {"worker": "ready", "nightly": "scheduled"}
 
 
 @pytest.mark.slow
-def test_one_command_loads_all_and_one_stops_all(root: Root) -> None:
+def test_lifecycle_commands_apply_to_all_processes(root: Root) -> None:
     with simulated(root) as host:
         assert load(host)["state"] == "ready"
-        assert states(host) == ALL
+        assert get_states(host) == ALL_UP
         host.until("the job has run", lambda: host.started("app.nightly"))
         assert host.ask("stop", name="app")["state"] == "down"
-        assert set(states(host).values()) == {"down"}
+        assert set(get_states(host).values()) == {"down"}
         host.wait(7200)
         assert len(host.started("app.nightly")) == 1
         host.ask("start", name="app")
-        assert states(host) == ALL
+        assert get_states(host) == ALL_UP
         host.ask("restart", name="app")
         assert (len(host.started("app")), len(host.started("app.worker"))) == (3, 3)
         host.ask("unload", name="app")
@@ -79,26 +84,26 @@ def test_one_command_loads_all_and_one_stops_all(root: Root) -> None:
         assert list((host.settings.records_dir / "processes").glob("*.toml")) == []
 
 
-def test_a_worker_that_ends_is_started_again_by_itself(root: Root) -> None:
-    """The service is unhealthy meanwhile, and the main process serves on."""
+def test_crashed_worker_is_restarted_alone(root: Root) -> None:
+    """Until then the service is unhealthy, but the main process keeps serving."""
     with simulated(root) as host:
         load(host)
         host.wait(60)
         host.does("app.worker", "run", fails(3), fails(3), RUNS)
         host.exit("app.worker", code=1)
-        host.until("it shows", lambda: host.row("app")["health"] == "unhealthy")
+        host.until("the service is unhealthy", lambda: host.row("app")["health"] == "unhealthy")
         assert "process worker is" in host.row("app")["because"]
         assert host.row("app")["state"] == "ready"
-        host.until("it runs again", lambda: states(host) == ALL)
-        host.until("all is well", lambda: host.row("app")["health"] == "healthy")
+        host.until("the process has restarted", lambda: get_states(host) == ALL_UP)
+        host.until("the service is healthy", lambda: host.row("app")["health"] == "healthy")
         assert (len(host.started("app")), len(host.started("app.worker"))) == (1, 4)
 
 
-def test_a_main_process_that_ends_leaves_the_worker_alone(root: Root) -> None:
+def test_main_process_crash_does_not_restart_worker(root: Root) -> None:
     with simulated(root) as host:
         load(host)
         host.exit("app", code=1)
-        host.until("it runs again", lambda: len(host.started("app")) == 2)
+        host.until("the process has restarted", lambda: len(host.started("app")) == 2)
         host.until_state("app", "ready")
         assert len(host.started("app.worker")) == 1
 
@@ -107,35 +112,37 @@ def test_a_release_whose_worker_crashes_is_rolled_back(root: Root) -> None:
     with simulated(root) as host:
         load(host)
         host.wait(60)
-        lay(root, TWO)
+        install_app(root, V2)
         host.does("app.worker", "run", fails(7, "no such queue"), RUNS)
         with pytest.raises(
             ServiceError,
             match=r"rolled back to t/app/1\.0/.*process worker: .*code 7: no such queue",
         ):
             host.load("t/app", force=True)
-        host.until("all run", lambda: states(host) == ALL)
-        assert host.row("app")["release"] == ONE
+        host.until("all processes are up", lambda: get_states(host) == ALL_UP)
+        assert host.row("app")["release"] == V1
 
 
-def test_a_worker_that_was_ready_leaves_its_output_when_the_release_is_taken_back(
+def test_output_of_worker_that_crashes_after_readiness_is_saved_on_rollback(
     root: Root,
 ) -> None:
-    """`stead svc logs --failed`, which the error names, would show an earlier failure otherwise."""
+    """Otherwise `stead svc logs --failed`, which the error suggests, would show an older
+    failure.
+    """
     with simulated(root) as host:
         load(host)
         host.wait(60)
-        kept = root.service("app") / "logs/failed.log"
-        kept.write_text("an earlier failure\n")
-        lay(root, TWO)
+        failed_log = root.service("app") / "logs/failed.log"
+        failed_log.write_text("an earlier failure\n")
+        install_app(root, V2)
         host.does("app.worker", "run", Program(code=7, output="no such queue", after_s=3), RUNS)
         host.load("t/app", force=True)
-        host.until("it is rolled back", lambda: host.row("app")["release"] == ONE)
-        assert "no such queue" in kept.read_text()
-        assert "an earlier failure" not in kept.read_text()
+        host.until("the change is rolled back", lambda: host.row("app")["release"] == V1)
+        assert "no such queue" in failed_log.read_text()
+        assert "an earlier failure" not in failed_log.read_text()
 
 
-def test_a_worker_that_never_worked_fails_the_command(root: Root) -> None:
+def test_load_fails_if_worker_cannot_start(root: Root) -> None:
     with simulated(root) as host:
         host.does("app.worker", "run", fails(7))
         with pytest.raises(ServiceError, match="process worker of service app") as caught:
@@ -143,17 +150,17 @@ def test_a_worker_that_never_worked_fails_the_command(root: Root) -> None:
         assert caught.value.next == "stead svc logs app --process worker"
 
 
-def test_one_configuration_for_all(root: Root) -> None:
-    """One change restarts all; one that breaks the worker is rolled back."""
+def test_configuration_change_restarts_all_processes(root: Root) -> None:
+    """A change that breaks the worker is rolled back."""
     with simulated(root) as host:
         load(host)
         host.wait(60)
         host.apply("app.default", 1, 'word = "second"')
         host.until(
-            "all run with it",
+            "both processes have restarted",
             lambda: (len(host.started("app")), len(host.started("app.worker"))) == (2, 2),
         )
-        host.until("all run", lambda: states(host) == ALL)
+        host.until("all processes are up", lambda: get_states(host) == ALL_UP)
         host.wait(60)
         host.does("app.worker", "run", fails(7), RUNS)
         with pytest.raises(
@@ -161,54 +168,58 @@ def test_one_configuration_for_all(root: Root) -> None:
         ):
             host.apply("app.default", 2, 'word = "third"')
         host.until(
-            "it is rolled back",
+            "the change is rolled back",
             lambda: "second" in host.notes("app")[-1] and host.row("app")["config"] == 3,
         )
-        host.until("all run", lambda: states(host) == ALL)
+        host.until("all processes are up", lambda: get_states(host) == ALL_UP)
 
 
 @pytest.mark.slow
-def test_a_running_job_ends_on_its_release_and_none_runs_twice(root: Root) -> None:
+def test_running_job_finishes_on_old_release_and_is_not_rerun(root: Root) -> None:
     with simulated(root) as host:
         host.does("app.nightly", "run", Program(after_s=120))
         load(host)
-        host.until("the job runs", lambda: states(host)["nightly"] == "running")
-        lay(root, TWO)
-        assert host.load("t/app", force=True)["release"] == TWO
-        assert states(host) == {"worker": "ready", "nightly": "running"}
+        host.until("the job runs", lambda: get_states(host)["nightly"] == "running")
+        install_app(root, V2)
+        assert host.load("t/app", force=True)["release"] == V2
+        assert get_states(host) == {"worker": "ready", "nightly": "running"}
         host.kill_supervisor()
-        host.until("the job has ended", lambda: states(host) == ALL)
+        host.until("the job has ended", lambda: get_states(host) == ALL_UP)
         assert [
             str(run.outcome) for run in job.read_history(host.settings.jobs_dir, "app.nightly").runs
         ] == ["ok"]
         assert (len(host.started("app.nightly")), len(host.started("app.worker"))) == (1, 2)
 
 
-def test_another_supervisor_finds_all_processes(root: Root) -> None:
-    """Also where the main process has ended meanwhile."""
+def test_new_supervisor_adopts_all_processes(root: Root) -> None:
+    """The worker is adopted even if the main process exited while the supervisor was down."""
     with simulated(root) as host:
         load(host)
-        pid = processes(host)["worker"]["pid"]
+        pid = get_processes(host)["worker"]["pid"]
         host.kill_supervisor()
-        host.until("they are found", lambda: states(host) == ALL)
+        host.until("the processes are adopted", lambda: get_states(host) == ALL_UP)
         with host.without_supervisor():
             host.holder.exit("app", 1)
             host.holder._held.pop("app")
-        host.until("all run", lambda: host.row("app")["state"] == "ready" and states(host) == ALL)
-        assert processes(host)["worker"]["pid"] == pid
+        host.until(
+            "all processes are up",
+            lambda: host.row("app")["state"] == "ready" and get_states(host) == ALL_UP,
+        )
+        assert get_processes(host)["worker"]["pid"] == pid
         with host.without_supervisor():
             (host.settings.specs_dir / "app.spec").unlink()
         host.until(
-            "all have ended", lambda: not any(held.running for held in host.holder._held.values())
+            "all processes have exited",
+            lambda: not any(held.running for held in host.holder._held.values()),
         )
 
 
 @pytest.mark.parametrize(("inputs", "restarts"), [({}, 0), ({"address": "another one"}, 1)])
-def test_another_version_replaces_a_worker_only_for_a_change(
+def test_supervisor_upgrade_restarts_worker_only_if_template_inputs_changed(
     root: Root, inputs: dict[str, str], restarts: int
 ) -> None:
-    """The main process has a hook that tells it of the change."""
-    lay(root, ONE, **{"hooks/reconfigure": RECONFIGURE})
+    """The main process is never restarted, because it has a reconfigure hook."""
+    install_app(root, V1, **{"hooks/reconfigure": RECONFIGURE})
     with simulated(root) as host:
         load(host)
         with host.without_supervisor():
@@ -229,14 +240,16 @@ def test_another_version_replaces_a_worker_only_for_a_change(
                     ),
                 )
         host.wait(60)
-        assert states(host) == ALL
+        assert get_states(host) == ALL_UP
         assert (len(host.started("app")), len(host.started("app.worker"))) == (1, 1 + restarts)
         assert len(host.started("app", "reconfigure")) == restarts
 
 
-def test_only_the_process_that_names_the_term_waits_for_the_next_one(root: Root) -> None:
-    """A supervisor that was restarted gets no lease before the last one has ended."""
-    lay(root, ONE, **{"hooks/process-worker": "#!/bin/sh\nexec work --term $LEADER_TERM\n"})
+def test_only_process_using_leader_term_waits_for_new_election(root: Root) -> None:
+    """A restarted supervisor cannot acquire the leader lease until its previous lease has
+    expired.
+    """
+    install_app(root, V1, **{"hooks/process-worker": "#!/bin/sh\nexec work --term $LEADER_TERM\n"})
     with simulated(root, in_ring=True) as host:
         host.does("app.worker", "run", RUNS)
         host.load("t/app", topology="leader", wait_s=0)
@@ -246,11 +259,11 @@ def test_only_the_process_that_names_the_term_waits_for_the_next_one(root: Root)
             hosts=[host.ask("sup status")["member_id"]],
             by="me",
         )
-        host.until("all run", lambda: states(host) == ALL)
+        host.until("all processes are up", lambda: get_states(host) == ALL_UP)
         host.kill_supervisor()
-        host.until("the worker waits", lambda: states(host)["worker"] == "waiting")
-        assert "waiting for a leader" in processes(host)["worker"]["because"]
-        host.until("all run", lambda: states(host) == ALL)
+        host.until("the worker waits", lambda: get_states(host)["worker"] == "waiting")
+        assert "waiting for a leader" in get_processes(host)["worker"]["because"]
+        host.until("all processes are up", lambda: get_states(host) == ALL_UP)
         first, second = (
             start.env["LEADER_TERM"] for start in host.holder.starts["app.worker", "run"]
         )
@@ -258,64 +271,67 @@ def test_only_the_process_that_names_the_term_waits_for_the_next_one(root: Root)
         assert len(host.started("app")) == 1
 
 
-def test_an_operator_sets_the_number_of_instances_for_a_host(root: Root) -> None:
+def test_worker_instance_count_can_be_set_per_host(root: Root) -> None:
     with simulated(root) as host:
         load(host)
         host.does("app.worker.2", "run", RUNS)
         host.load("t/app", force=True, instances=["worker=2"])
-        host.until("two work", lambda: states(host) == {**ALL, "worker.2": "ready"})
+        host.until(
+            "two workers are ready", lambda: get_states(host) == {**ALL_UP, "worker.2": "ready"}
+        )
         host.load("t/app", force=True, instances=["worker=0"])
-        host.until("none works", lambda: states(host) == {"nightly": "scheduled"})
+        host.until("no worker is left", lambda: get_states(host) == {"nightly": "scheduled"})
         assert len(host.started("app")) == 1
 
 
 @pytest.mark.slow
-def test_a_process_that_the_next_release_does_not_have_ends(root: Root) -> None:
-    """A job that runs ends by itself."""
+def test_process_removed_in_new_release_is_stopped(root: Root) -> None:
+    """A running job is allowed to finish."""
     with simulated(root) as host:
         host.does("app.nightly", "run", Program(after_s=120))
         load(host)
-        host.until("the job runs", lambda: states(host)["nightly"] == "running")
-        lay(root, TWO, "")
+        host.until("the job runs", lambda: get_states(host)["nightly"] == "running")
+        install_app(root, V2, "")
         host.load("t/app", force=True)
-        assert states(host) == {"nightly": "running"}
-        host.until("it is gone", lambda: "processes" not in host.row("app"))
+        assert get_states(host) == {"nightly": "running"}
+        host.until("the job is removed", lambda: "processes" not in host.row("app"))
         assert [
             str(run.outcome) for run in job.read_history(host.settings.jobs_dir, "app.nightly").runs
         ] == ["ok"]
 
 
 @pytest.mark.slow
-def test_a_process_may_be_a_job_in_one_release_and_none_in_the_next(root: Root) -> None:
-    """A job that has not run before is started as a worker. A worker whose main process has failed
-    becomes a job all the same.
+def test_process_can_switch_between_job_and_worker_across_releases(root: Root) -> None:
+    """A job that never ran becomes a worker, and becomes a job again while the main process
+    fails.
     """
     with simulated(root) as host:
         load(host)
         host.does("app.nightly", "run", RUNS)
-        lay(root, TWO, "[process.worker]\n[process.nightly]\n")
-        assert host.load("t/app", force=True)["release"] == TWO
-        assert states(host) == {"worker": "ready", "nightly": "ready"}
+        install_app(root, V2, "[process.worker]\n[process.nightly]\n")
+        assert host.load("t/app", force=True)["release"] == V2
+        assert get_states(host) == {"worker": "ready", "nightly": "ready"}
         host.does("app", "run", fails(3))
         host.exit("app", code=1)
         host.until_state("app", "crash-looping")
-        lay(root, THREE)
+        install_app(root, V3)
         host.does("app.nightly", "run", Program())
-        host.holder._told.pop(("app", "run"))
-        assert host.load("t/app", force=True)["release"] == THREE
-        host.until("it runs as a job", lambda: len(host.started("app.nightly")) == 2)
+        host.holder._overrides.pop(("app", "run"))
+        assert host.load("t/app", force=True)["release"] == V3
+        host.until("nightly runs as a job", lambda: len(host.started("app.nightly")) == 2)
 
 
 @pytest.mark.slow
-def test_a_job_that_runs_becomes_a_worker_when_it_has_ended(root: Root) -> None:
+def test_running_job_becomes_worker_after_it_finishes(root: Root) -> None:
     with simulated(root) as host:
         host.does("app.nightly", "run", Program(after_s=120), RUNS)
         load(host)
-        host.until("the job runs", lambda: states(host)["nightly"] == "running")
-        lay(root, TWO, "[process.worker]\n[process.nightly]\n")
+        host.until("the job runs", lambda: get_states(host)["nightly"] == "running")
+        install_app(root, V2, "[process.worker]\n[process.nightly]\n")
         host.load("t/app", force=True, wait_s=0)
         host.until(
-            "it is a worker", lambda: states(host) == {"worker": "ready", "nightly": "ready"}
+            "nightly is a worker",
+            lambda: get_states(host) == {"worker": "ready", "nightly": "ready"},
         )
         assert [
             str(run.outcome) for run in job.read_history(host.settings.jobs_dir, "app.nightly").runs
@@ -328,14 +344,16 @@ def test_a_stop_reaches_a_worker_whose_main_process_cannot_start(root: Root) -> 
         with host.without_supervisor():
             host.holder.exit("app", 1)
             host.holder._held.pop("app")
-            (root.package(Ident.parse(ONE)) / "default.toml").write_text("damaged = [")
-        host.until("it waits", lambda: "default.toml" in host.row("app")["because"])
-        assert states(host) == {"worker": "ready"}
+            (root.package(Ident.parse(V1)) / "default.toml").write_text("damaged = [")
+        host.until(
+            "the status shows the error", lambda: "default.toml" in host.row("app")["because"]
+        )
+        assert get_states(host) == {"worker": "ready"}
         assert host.ask("stop", name="app")["state"] == "down"
         assert host.holder._held == {}
 
 
-def test_a_worker_that_is_stopping_keeps_its_time_when_the_supervisor_is_replaced(
+def test_stopping_worker_keeps_grace_period_across_supervisor_restart(
     root: Root,
 ) -> None:
     with simulated(root) as host:
@@ -346,21 +364,21 @@ def test_a_worker_that_is_stopping_keeps_its_time_when_the_supervisor_is_replace
         host.kill_supervisor()
         host.wait(50)
         assert host.holder._held["app.worker"].running
-        host.until("it has ended", lambda: host.holder._held == {})
+        host.until("the worker has exited", lambda: host.holder._held == {})
         assert host.row("app")["state"] == "down"
 
 
-def test_the_number_of_a_process_that_does_not_exist_is_refused(root: Root) -> None:
-    """One that an earlier release had may stay in the spec."""
+def test_instance_count_for_unknown_process_is_rejected(root: Root) -> None:
+    """An existing count for a worker that only an earlier release had is tolerated."""
     with simulated(root) as host:
         load(host, instances=["worker=1"])
-        for text, why in (
+        for text, message in (
             ("wroker=2", "has no process wroker"),
             ("nightly=2", "is a job"),
             ("app=2", "has no process app"),
         ):
-            with pytest.raises(ConfigError, match=why):
+            with pytest.raises(ConfigError, match=message):
                 host.load("t/app", force=True, instances=[text])
-        lay(root, TWO, "")
-        assert host.load("t/app", force=True)["release"] == TWO
+        install_app(root, V2, "")
+        assert host.load("t/app", force=True)["release"] == V2
         host.load("t/app", force=True, channel="beta")

@@ -1,5 +1,8 @@
-"""A group with rollouts on two hosts at once, at its first load and in a rollout: one of them runs
-the release hook.
+"""Tests that only one host of a rolling service group runs the release hook.
+
+The release hook runs once per release, for example to migrate a database. The tests use two real
+supervisors. The sample hook logs to `notes`, blocks until `notes.go` exists, and fails once if
+`notes.fails` exists.
 """
 
 from __future__ import annotations
@@ -33,74 +36,75 @@ def hosts(tmp_path: Path) -> Iterator[tuple[Supervised, Supervised]]:
         yield hosts
 
 
-@pytest.mark.parametrize("fails", [False, True])
-def test_one_host_runs_it_and_the_other_waits(
-    hosts: tuple[Supervised, Supervised], tmp_path: Path, fails: bool
+@pytest.mark.parametrize("fails_once", [False, True])
+def test_one_host_runs_hook_on_first_load_while_other_waits(
+    hosts: tuple[Supervised, Supervised], tmp_path: Path, fails_once: bool
 ) -> None:
-    """Also while the supervisor there is restarted. If it fails, it is tried again, and never on
-    both hosts at once.
-    """
+    """This survives a supervisor restart. A failed hook is retried, never on both hosts at once."""
     notes = tmp_path / "notes"
-    if fails:
+    if fails_once:
         notes.with_name("notes.fails").touch()
     for host in hosts:
         host.load("t/web", strategy="rolling", wait_s=0)
 
-    def waiting() -> list[Supervised]:
+    def list_waiting_hosts() -> list[Supervised]:
         return [
             host
             for host in hosts
             if "waiting for the release hook on" in host.row("web")["because"]
         ]
 
-    hosts[0].until("one waits", lambda: len(waiting()) == 1 and notes.exists())
-    (other,) = (host for host in hosts if host not in waiting())
-    other.kill_supervisor()
-    other.until(
-        "it is found", lambda: "the release hook has been running" in other.row("web")["because"]
+    hosts[0].until("one host is waiting", lambda: len(list_waiting_hosts()) == 1 and notes.exists())
+    (hook_host,) = (host for host in hosts if host not in list_waiting_hosts())
+    hook_host.kill_supervisor()
+    hook_host.until(
+        "the hook is adopted",
+        lambda: "the release hook has been running" in hook_host.row("web")["because"],
     )
     assert len(notes.read_text().splitlines()) == 1
     notes.with_name("notes.go").touch()
     for host in hosts:
         host.until_state("web", "ready")
-    told = [line.split() for line in notes.read_text().splitlines()]
-    assert [word for word, _ in told] == ["begins", "ends"] * (2 if fails else 1)
-    assert all(begin[1] == end[1] for begin, end in zip(told[::2], told[1::2], strict=True))
+    entries = [line.split() for line in notes.read_text().splitlines()]
+    assert [word for word, _ in entries] == ["begins", "ends"] * (2 if fails_once else 1)
+    assert all(begin[1] == end[1] for begin, end in zip(entries[::2], entries[1::2], strict=True))
 
 
 @pytest.mark.parametrize(("hook", "runs"), [("release", 1), ("init", 2)])
 def test_in_a_rollout_the_second_host_waits_for_the_hook_only(
     tmp_path: Path, hook: str, runs: int
 ) -> None:
-    """Not for the health-check period of the first, and not for the end of its warm-up."""
+    """The second host does not wait for the first one's warm-up or health-check period."""
     notes = tmp_path / "notes"
     with two_hosts(tmp_path, lambda _: None) as hosts:
         for host in hosts:
             release(host.root, 0, "one", port := free_port(), slow=0)
             host.load("t/web", strategy="rolling", warm_up_s=200)
-            new = release(host.root, 1, "two", port, slow=0)
-            (host.root.package(Ident.parse(new)) / "hooks" / hook).write_text(
+            new_release = release(host.root, 1, "two", port, slow=0)
+            (host.root.package(Ident.parse(new_release)) / "hooks" / hook).write_text(
                 HOOK.replace("{{cfg.notes}}", str(notes))
             )
         hosts[0].until(
-            "it knows both members",
+            "both members are serving",
             lambda: hosts[0].ask("deploy status")["groups"][0]["serving"] == 2,
         )
         policy = {"max_unavailable": "2", "min_healthy_time": "200s", "deadline": "20m"}
-        hosts[0].ask("deploy start", group="web.default", release=new, policy=policy)
+        hosts[0].ask("deploy start", group="web.default", release=new_release, policy=policy)
 
-        def awaited() -> bool:
+        def is_waiting_for_hook() -> bool:
             return "to run the new release's hooks first" in str(
                 [host.ask("deploy status", group="web.default") for host in hosts]
             )
 
         hosts[0].until(
-            "one runs the hook, and the other waits", lambda: notes.exists() and awaited()
+            "one runs the hook, and the other waits",
+            lambda: notes.exists() and is_waiting_for_hook(),
         )
         notes.with_name("notes.go").touch()
         for host in hosts:
             host.until(
-                "its next copy runs", lambda host=host: host.row("web").get("next", {}).get("pid")
+                "the new instance runs",
+                lambda host=host: host.row("web").get("next", {}).get("pid"),
             )
         assert [line.split()[0] for line in notes.read_text().splitlines()] == [
             "begins",

@@ -1,6 +1,4 @@
-"""When a service whose process or init hook fails is started again, and what its operator is told.
-In virtual time.
-"""
+"""Tests for restarting a service after its process or init hook fails, in virtual time."""
 
 from __future__ import annotations
 
@@ -24,22 +22,22 @@ def root(tmp_path: Path) -> Root:
     return Root(tmp_path / "root")
 
 
-def test_the_wait_grows_with_each_failure_up_to_the_longest(root: Root) -> None:
-    """Each is between half of the nominal wait and all of it, so that hosts do not start
+def test_backoff_doubles_up_to_maximum(root: Root) -> None:
+    """Jitter picks 50 to 100 percent of the nominal delay, so that hosts do not restart
     together.
     """
     lay_package(root, WEB)
     with simulated(root, backoff=RestartBackoff(min_s=10, max_s=80)) as host:
         host.does("web", "run", fails(1))
         host.load("t/web", wait_s=0)
-        host.until("it has been started seven times", lambda: len(host.started("web")) == 7)
-        waits = [later - before for before, later in pairwise(host.started("web"))]
-        for nominal, waited in zip((10, 20, 40, 80, 80, 80), waits, strict=True):
-            assert nominal / 2 <= waited <= nominal + 0.1
+        host.until("the service has started seven times", lambda: len(host.started("web")) == 7)
+        delays = [later - before for before, later in pairwise(host.started("web"))]
+        for nominal, delay in zip((10, 20, 40, 80, 80, 80), delays, strict=True):
+            assert nominal / 2 <= delay <= nominal + 0.1
 
 
-def test_a_crash_is_restarted_on_the_same_release(root: Root) -> None:
-    """A newer release on the disk is no reason to run it."""
+def test_crashed_service_restarts_on_same_release(root: Root) -> None:
+    """A newer installed release is used only after an explicit load."""
     lay_package(root, WEB)
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
@@ -60,25 +58,25 @@ def test_a_crash_is_restarted_on_the_same_release(root: Root) -> None:
             == "to start the newer release: stead svc load t/web --force --wait 60"
         )
         assert host.load("t/web", force=True, drain_s=1)["release"] == WEB, (
-            "options are all that is asked for"
+            "changing options must not change the release"
         )
         from_newer_client = host.ask(
             "load", ident="t/web", force=True, options={"unknown": 1}, has_options=True, wait_s=30
         )
         assert from_newer_client["release"] == WEB
-        assert host.load("t/web", force=True)["release"] == WEB_2, "an explicit load does take it"
+        assert host.load("t/web", force=True)["release"] == WEB_2, "an explicit load must update"
         row = host.row("web")
         assert (row["restarts"], row["restarts_after_failures"]) == (2, 1), (
-            "an update is no failure"
+            "an update must not count as a failure"
         )
 
 
-def test_a_failing_init_hook_is_shown_and_tried_again(root: Root) -> None:
-    once = (
+def test_failing_init_hook_is_reported_and_retried(root: Root) -> None:
+    fail_once = (
         "test -e {{pkg.svc_data_path}}/tried && exit 0\ntouch {{pkg.svc_data_path}}/tried\n"
         "echo no database yet >&2\nexit 3\n"
     )
-    lay_package(root, WEB, files={"hooks/init": f"#!/bin/sh\n{once}"})
+    lay_package(root, WEB, files={"hooks/init": f"#!/bin/sh\n{fail_once}"})
     with simulated(root) as host:
         row = host.load("t/web")
         assert any(
@@ -89,7 +87,7 @@ def test_a_failing_init_hook_is_shown_and_tried_again(root: Root) -> None:
         assert len(host.started("web", "init")) == 2
 
 
-def test_a_service_that_never_gets_up_says_why_and_the_command_fails(root: Root) -> None:
+def test_load_fails_with_reason_if_service_never_starts(root: Root) -> None:
     lay_package(root, WEB)
     root.user_config("web").parent.mkdir(parents=True)
     root.user_config("web").write_text("crash = true\n")
@@ -100,10 +98,8 @@ def test_a_service_that_never_gets_up_says_why_and_the_command_fails(root: Root)
         assert (root.sup / "specs" / "web.spec").exists(), "a failure never deletes a spec"
 
 
-def test_better_configuration_ends_the_wait_of_a_service_that_crashes(root: Root) -> None:
-    """What made it fail is named, and the version before it is tried at once, not after the
-    wait.
-    """
+def test_config_rollback_skips_backoff_delay(root: Root) -> None:
+    """The error names the cause, and the previous version is tried immediately."""
     lay_package(root, WEB)
     with simulated(root, backoff=RestartBackoff(min_s=1000, max_s=1000)) as host:
         host.load("t/web")
@@ -119,13 +115,13 @@ def test_better_configuration_ends_the_wait_of_a_service_that_crashes(root: Root
         assert host.started("web")[-1] < 60
 
 
-def test_a_service_that_puts_a_directory_where_its_pid_was_stops_nobody_else(root: Root) -> None:
-    """The service directory may belong to the service's user when nobody is switched."""
+def test_directory_in_place_of_pid_file_does_not_crash_supervisor(root: Root) -> None:
+    """A service that runs as the supervisor's user can modify its own service directory."""
     lay_package(root, WEB)
     with simulated(root) as host:
         host.load("t/web")
         (root.service("web") / "PID").unlink()
         (root.service("web") / "PID").mkdir()
         host.exit("web", signal=9)
-        host.until("it was started again", lambda: host.row("web")["restarts"] > 0)
+        host.until("the service has restarted", lambda: host.row("web")["restarts"] > 0)
         (root.service("web") / "PID").rmdir()

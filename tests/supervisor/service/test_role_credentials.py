@@ -1,4 +1,7 @@
-"""A service's AWS credentials are obtained, renewed and removed. Time and STS are simulated."""
+"""Tests for obtaining, renewing and removing a service's AWS role credentials.
+
+The supervisor runs in virtual time against a fake AWS Security Token Service (STS).
+"""
 
 from __future__ import annotations
 
@@ -84,7 +87,7 @@ def test_a_role_requires_isolation_and_an_arn(host: Simulated) -> None:
         host.load("t/web", force=True, isolate=False)
 
 
-def test_a_value_of_a_newer_version_does_not_affect_the_role() -> None:
+def test_unknown_spec_value_from_newer_version_does_not_affect_role() -> None:
     text = f'ident = "t/web"\nisolate = true\naws_role = "{ROLE}"\ntopology = "newer"'
     spec = read_spec(text, subject="spec")
     assert (spec.aws_role, unreadable_reason(spec)) == (ROLE, "")
@@ -160,7 +163,7 @@ def test_credentials_are_replaced_and_removed_with_the_role(
     assert (get_directory(host).exists(), sts.call_count) == (False, call_count)
 
 
-def test_a_role_that_changes_without_a_supervisor_restarts_the_service(host: Simulated) -> None:
+def test_role_changed_while_supervisor_is_down_restarts_service(host: Simulated) -> None:
     host.load("t/web", isolate=True, aws_role=ROLE)
     spec = host.root.sup / "specs/web.spec"
     spec.write_text(spec.read_text().replace(ROLE, OTHER_ROLE))
@@ -204,7 +207,7 @@ def test_a_new_supervisor_redacts_all_valid_credentials(host: Simulated) -> None
     host.load("t/web", isolate=True, aws_role=ROLE)
     first = read_credentials(host)
     host.stall(20 * MINUTE_S)
-    host.until("the renewal", lambda: read_credentials(host) != first)
+    host.until("the credentials are renewed", lambda: read_credentials(host) != first)
     host.kill_supervisor()
     for credentials in (first, read_credentials(host)):
         text = host.inside.services["web"].secrets.redact(json.dumps(credentials))

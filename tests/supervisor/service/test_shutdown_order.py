@@ -1,4 +1,4 @@
-"""At shutdown a reverse proxy finishes its requests before the services behind it stop."""
+"""Tests that on shutdown a reverse proxy finishes its requests before its backends stop."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from tests.support.supervisor.simulated_programs import HANGS
 from tests.support.supervisor.simulated_supervisor import simulated
 
 
-def test_an_application_gets_its_signal_when_the_proxy_is_down(tmp_path: Path) -> None:
+def test_backend_is_signalled_only_after_proxy_has_stopped(tmp_path: Path) -> None:
+    """A service without domains is not behind the proxy, so it stops immediately."""
     root = Root(tmp_path)
     lay_package(
         root,
@@ -25,8 +26,8 @@ def test_an_application_gets_its_signal_when_the_proxy_is_down(tmp_path: Path) -
             host.load(f"t/{name}")
         host.apply("app.default", 1, 'web.domains = "shop.example.org"\n')
         host.stop_all()
-        proxy_down = host.inside.services["proxy"].machine.state_since
-        signalled = {
+        proxy_down_at = host.inside.services["proxy"].machine.state_since
+        signalled_at = {
             name: next(
                 step.at
                 for step in reversed(host.inside.services[name].machine.decisions)
@@ -34,4 +35,4 @@ def test_an_application_gets_its_signal_when_the_proxy_is_down(tmp_path: Path) -
             )
             for name in ("app", "other")
         }
-        assert signalled["other"] < proxy_down <= signalled["app"]
+        assert signalled_at["other"] < proxy_down_at <= signalled_at["app"]

@@ -1,4 +1,4 @@
-"""Two copies of a service share a port."""
+"""Tests for routing connections between two instances that share a port with SO_REUSEPORT."""
 
 from __future__ import annotations
 
@@ -9,32 +9,32 @@ import pytest
 from supervisor.service.run import reuseport_filter
 
 
-def opened(port: int) -> socket.socket:
-    found = socket.create_server(("127.0.0.1", port), reuse_port=True)
-    found.setblocking(False)
-    return found
+def open_listener(port: int) -> socket.socket:
+    listener = socket.create_server(("127.0.0.1", port), reuse_port=True)
+    listener.setblocking(False)
+    return listener
 
 
-def taker(copies: dict[str, socket.socket], port: int, *, probe: bool = False) -> str:
-    """Which copy gets a new connection."""
+def find_acceptor(listeners: dict[str, socket.socket], port: int, *, probe: bool = False) -> str:
+    """Connect to the port and return the name of the instance that accepts the connection."""
     source = (reuseport_filter.PROBE_SOURCE_ADDRESS, 0) if probe else None
     with socket.create_connection(("127.0.0.1", port), source_address=source):
-        for name, copy in copies.items():
+        for name, listener in listeners.items():
             try:
-                copy.accept()[0].close()
+                listener.accept()[0].close()
             except BlockingIOError:
                 continue
             return name
-    raise AssertionError("nobody")
+    raise AssertionError("no listener accepted the connection")
 
 
-@pytest.mark.parametrize("place", [0, 1])
-def test_one_of_two_copies_gets_the_connections_and_the_other_the_probes(place: int) -> None:
-    with opened(0) as old, opened(old.getsockname()[1]) as new:
-        copies, port = {"old": old, "new": new}, old.getsockname()[1]
-        reuseport_filter.route_connections([old], place)
-        chosen, other = [*copies][place], [*copies][1 - place]
-        assert {taker(copies, port) for _ in range(16)} == {chosen}
-        assert {taker(copies, port, probe=True) for _ in range(16)} == {other}
-        copies.pop(chosen).close()
-        assert {taker(copies, port) for _ in range(16)} == {other}
+@pytest.mark.parametrize("active_index", [0, 1])
+def test_active_instance_gets_connections_and_standby_gets_health_probes(active_index: int) -> None:
+    with open_listener(0) as old, open_listener(old.getsockname()[1]) as new:
+        listeners, port = {"old": old, "new": new}, old.getsockname()[1]
+        reuseport_filter.route_connections([old], active_index)
+        active, standby = [*listeners][active_index], [*listeners][1 - active_index]
+        assert {find_acceptor(listeners, port) for _ in range(16)} == {active}
+        assert {find_acceptor(listeners, port, probe=True) for _ in range(16)} == {standby}
+        listeners.pop(active).close()
+        assert {find_acceptor(listeners, port) for _ in range(16)} == {standby}

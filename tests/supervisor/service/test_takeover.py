@@ -1,5 +1,7 @@
-"""What the next supervisor makes of the processes, specs and records that it finds. In virtual
-time.
+"""Tests for how a restarted supervisor adopts running services, in virtual time.
+
+Services outlive the supervisor because their parent is a separate process, the holder. A spec is
+the file that says which package a service should run.
 """
 
 from __future__ import annotations
@@ -21,27 +23,26 @@ def root(tmp_path: Path) -> Root:
     return Root(tmp_path / "root")
 
 
-def test_the_next_supervisor_finds_the_process_and_what_has_ended_meanwhile(root: Root) -> None:
-    """Nothing is started twice, and what ended without a supervisor is started again."""
+def test_new_supervisor_adopts_running_service_and_restarts_exited_one(root: Root) -> None:
     lay_package(root, WEB)
     lay_package(root, "t/db/1.0/20260101000000")
     with simulated(root) as host:
         host.load("t/web")
         host.load("t/db")
-        before, db = host.row("web"), host.row("db")["pid"]
+        before, db_pid = host.row("web"), host.row("db")["pid"]
         host.wait(60)
         with host.without_supervisor():
             host.exit("db", code=1)
         after = host.until_state("web", "ready")
         assert (after["pid"], after["since"]) == (before["pid"], before["since"]), (
-            "it is ready since it became ready"
+            "the PID and the ready time must be preserved"
         )
-        host.until_again("db", db)
+        host.until_again("db", db_pid)
         assert (len(host.started("web")), len(host.started("db"))) == (1, 2)
 
 
-def test_a_process_whose_package_cannot_be_read_is_left_alone(root: Root) -> None:
-    """It is taken over when the package is back."""
+def test_process_with_unreadable_package_is_left_running(root: Root) -> None:
+    """The process is adopted once the package is readable again."""
     lay_package(root, WEB)
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
@@ -49,51 +50,47 @@ def test_a_process_whose_package_cannot_be_read_is_left_alone(root: Root) -> Non
         package.rename(package.with_name("hidden"))
         host.kill_supervisor()
         host.until(
-            "it says so", lambda: "is left running unsupervised" in host.row("web")["because"]
+            "the status reports the problem",
+            lambda: "is left running unsupervised" in host.row("web")["because"],
         )
         assert host.holder.is_alive(pid)
         package.with_name("hidden").rename(package)
         assert host.until_listed("web", "ready")["pid"] == pid
 
 
-def test_what_changed_while_the_supervisor_was_dead_is_done(root: Root) -> None:
-    """A service that died meanwhile is started, and configuration that changed meanwhile is
-    applied.
-    """
+def test_crash_and_config_change_during_supervisor_downtime_are_handled(root: Root) -> None:
     lay_package(root, WEB, files={"hooks/reconfigure": RECONFIGURE})
     lay_package(root, "t/api/1.0/20260101000000")
     with simulated(root) as host:
-        web, api = host.load("t/web")["pid"], host.load("t/api")["pid"]
+        web_pid, api_pid = host.load("t/web")["pid"], host.load("t/api")["pid"]
         with host.without_supervisor():
             host.exit("api", signal=9)
-            user = root.user_config("web")
-            user.parent.mkdir(parents=True)
-            user.write_text('word = "meanwhile"\n')
-        host.until_again("api", api)
+            user_config = root.user_config("web")
+            user_config.parent.mkdir(parents=True)
+            user_config.write_text('word = "meanwhile"\n')
+        host.until_again("api", api_pid)
         host.until(
             "web has the configuration",
             lambda: host.notes("web") == ["start first", "hup meanwhile"],
         )
-        assert host.row("web")["pid"] == web
+        assert host.row("web")["pid"] == web_pid
 
 
-def test_a_spec_that_is_broken_while_the_supervisor_dies_changes_nothing(root: Root) -> None:
-    """What was wanted before is still wanted: of a process that runs, of one that died meanwhile,
-    and of one that was down.
-    """
+def test_spec_corrupted_during_supervisor_downtime_is_ignored(root: Root) -> None:
+    """The last valid spec still applies to a running, a crashed and a stopped service."""
     for name in ("web", "api", "db"):
         lay_package(root, f"t/{name}/1.0/20260101000000")
     with simulated(root) as host:
-        web, api = host.load("t/web", group="blue")["pid"], host.load("t/api")["pid"]
+        web_pid, api_pid = host.load("t/web", group="blue")["pid"], host.load("t/api")["pid"]
         host.load("t/db")
         host.ask("stop", name="db")
         with host.without_supervisor():
             for name in ("web", "api", "db"):
                 (root.sup / "specs" / f"{name}.spec").write_text('ident = "t/')
             host.exit("api", signal=9)
-        host.until_again("api", api)
+        host.until_again("api", api_pid)
         assert (host.until_state("web", "ready")["pid"], host.row("web")["group"]) == (
-            web,
+            web_pid,
             "web.blue",
         )
         assert "its spec file is ignored" in host.row("web")["because"]
@@ -101,17 +98,18 @@ def test_a_spec_that_is_broken_while_the_supervisor_dies_changes_nothing(root: R
         (root.sup / "specs" / "web.spec").write_text(
             'ident = "t/web"\ngroup = "blue"\nchannel = "dev"\n'
         )
-        host.until("it is mended", lambda: host.row("web")["channel"] == "dev")
-        assert host.row("web")["pid"] == web
+        host.until("the repaired spec is applied", lambda: host.row("web")["channel"] == "dev")
+        assert host.row("web")["pid"] == web_pid
 
 
 @pytest.mark.parametrize("command", ["stop", "unload"])
-def test_what_cannot_be_taken_over_can_still_be_stopped(root: Root, command: str) -> None:
-    """`down` is only said of a process that is gone."""
+def test_process_that_cannot_be_adopted_can_still_be_stopped(root: Root, command: str) -> None:
+    """The state `down` is reported only after the process has exited."""
     lay_package(root, WEB)
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
-        lay_package(root, WEB_2)  # else the only release would be known to be the one that runs
+        # With only one release installed, the supervisor could infer which one is running.
+        lay_package(root, WEB_2)
         for path in (
             root.sup / "running" / "web.toml",
             root.sup / "running" / "web.previous",
@@ -120,7 +118,8 @@ def test_what_cannot_be_taken_over_can_still_be_stopped(root: Root, command: str
             path.write_text("broken")
         host.kill_supervisor()
         host.until(
-            "it says so", lambda: "is left running unsupervised" in host.row("web")["because"]
+            "the status reports the problem",
+            lambda: "is left running unsupervised" in host.row("web")["because"],
         )
         assert (host.row("web")["pid"], host.holder.is_alive(pid)) == (pid, True)
         assert (

@@ -1,4 +1,4 @@
-"""Timeouts of probes and hooks count only the time in which the supervisor runs."""
+"""Tests that probe and hook timeouts allow for time in which the supervisor itself was stalled."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from tests.support.sim.virtual_loop import VirtualLoop, virtual_time
 
 
 def run_with_stalls(stalls: int, work_s: float) -> None:
+    """Under a 2 s timeout, stall for 60 s `stalls` times and then work for `work_s` seconds."""
+
     async def work() -> None:
         async with limit_running_time(2):
             for _ in range(stalls):
@@ -22,7 +24,7 @@ def run_with_stalls(stalls: int, work_s: float) -> None:
         runner.run(work())
 
 
-def test_a_stall_leaves_time_to_read_the_result() -> None:
+def test_stall_extends_timeout_so_that_result_can_be_read() -> None:
     run_with_stalls(1, work_s=3)
 
 

@@ -1,5 +1,7 @@
-"""The next copy of a service shows that it lasts before it gets requests, and ends them before it
-is stopped. In virtual time.
+"""Tests for the warm-up and drain phases of a zero-downtime update, in virtual time.
+
+During the warm-up, the new instance must stay healthy while the old one still receives all
+requests. Afterwards, the old instance drains: it finishes its requests before it is stopped.
 """
 
 from __future__ import annotations
@@ -18,20 +20,20 @@ from tests.support.supervisor.overlap_service import WEB, WEB_2, serving
 from tests.support.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, config, lay_package
 from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
-ASKS = "exec = 'test -e {{pkg.svc_data_path}}/well'\n"
+PROBE_COMMAND = "exec = 'test -e {{pkg.svc_data_path}}/healthy'\n"
 PROBES = {
     "none": "",
-    "ready": f"[ready]\n{ASKS}deadline_s = 5\n",
-    "health": f"[health]\n{ASKS}interval_s = 300\n",
-    "both": f"{SERVICE_TOML}[health]\n{ASKS}interval_s = 300\n",
+    "ready": f"[ready]\n{PROBE_COMMAND}deadline_s = 5\n",
+    "health": f"[health]\n{PROBE_COMMAND}interval_s = 300\n",
+    "both": f"{SERVICE_TOML}[health]\n{PROBE_COMMAND}interval_s = 300\n",
 }
 
 
 @contextmanager
-def changing(
+def update_in_progress(
     tmp_path: Path, probes: str = "none", *, domains: bool = True, **options: float
 ) -> Iterator[Simulated]:
-    """The next release has just been started."""
+    """Yield a host that serves WEB and has just started an instance of WEB_2."""
     root = Root(tmp_path)
     metafiles = {
         "service.toml": f"overlap = true\n{PROBES[probes]}",
@@ -41,7 +43,7 @@ def changing(
     files = {"config/port": "{{cfg.port}}", "config/service.json": config()}
     lay_package(root, WEB, metafiles=metafiles, files=files)
     (root.service("web") / "data").mkdir(parents=True)
-    (root.service("web") / "data" / "well").touch()
+    (root.service("web") / "data" / "healthy").touch()
     with simulated(root) as host:
         host.load("t/web", **options)
         if domains:
@@ -49,11 +51,12 @@ def changing(
         host.wait(30)
         lay_package(root, WEB_2, metafiles=metafiles, files=files)
         host.load("t/web", force=True, wait_s=0)
-        host.until("two copies run", lambda: len(host.holder.running()) == 2)
+        host.until("two instances run", lambda: len(host.holder.running()) == 2)
         yield host
 
 
-def seconds_until(host: Simulated, release: str) -> float:
+def measure_switchover(host: Simulated, release: str) -> float:
+    """Wait until `release` serves, check that there is no downtime, and return the elapsed time."""
     seconds = 0.0
     while serving(host) != release:
         assert serving(host)
@@ -66,8 +69,8 @@ def seconds_until(host: Simulated, release: str) -> float:
 def test_a_service_with_domains_gets_requests_ten_seconds_after_it_is_ready(
     tmp_path: Path, probes: str
 ) -> None:
-    with changing(tmp_path, probes) as host:
-        assert 10 <= seconds_until(host, WEB_2) <= 13
+    with update_in_progress(tmp_path, probes) as host:
+        assert 10 <= measure_switchover(host, WEB_2) <= 13
         assert (
             "warm-up: the old instance keeps serving requests for 10 s"
             in host.stead("why", "web").stdout
@@ -78,50 +81,50 @@ def test_a_service_with_domains_gets_requests_ten_seconds_after_it_is_ready(
     ("domains", "options", "seconds"),
     [(False, {}, 0), (False, {"warm_up_s": 20}, 20), (True, {"warm_up_s": 0}, 0)],
 )
-def test_the_operator_chooses_the_time(
+def test_warm_up_time_is_configurable(
     tmp_path: Path, domains: bool, options: dict[str, float], seconds: int
 ) -> None:
-    with changing(tmp_path, domains=domains, **options) as host:
-        assert seconds <= seconds_until(host, WEB_2) <= seconds + 2
+    with update_in_progress(tmp_path, domains=domains, **options) as host:
+        assert seconds <= measure_switchover(host, WEB_2) <= seconds + 2
 
 
 @pytest.mark.parametrize("probes", PROBES)
 def test_a_release_that_fails_after_five_seconds_gets_no_request(
     tmp_path: Path, probes: str
 ) -> None:
-    with changing(tmp_path, probes) as host:
+    with update_in_progress(tmp_path, probes) as host:
         host.wait(6)
         if probes == "none":
             host.exit("web._next", code=1)
         else:
-            (tmp_path / "svc/web/data/well").unlink()
+            (tmp_path / "svc/web/data/healthy").unlink()
         while len(host.holder.running()) == 2:
             assert serving(host) == WEB
             host.wait(0.5)
         assert host.row("web")["release"] == WEB
 
 
-def test_the_warm_up_ends_with_the_earlier_copy(tmp_path: Path) -> None:
-    with changing(tmp_path) as host:
+def test_warm_up_ends_early_if_old_instance_exits(tmp_path: Path) -> None:
+    with update_in_progress(tmp_path) as host:
         host.wait(3)
         host.exit("web", code=1)
         host.wait(0.5)
         assert serving(host) == WEB_2
 
 
-def test_a_copy_that_is_taken_back_answers_its_last_requests(
+def test_rolled_back_instance_finishes_its_requests(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with changing(tmp_path) as host:
-        seconds_until(host, WEB_2)
-        taken_back, asked = host.row("web")["pid"], list[float]()
+    with update_in_progress(tmp_path) as host:
+        measure_switchover(host, WEB_2)
+        new_pid, check_times = host.row("web")["pid"], list[float]()
 
-        def answers(pid: int, _: str, behind_web_server: bool) -> bool:
-            assert (pid, behind_web_server) == (taken_back, True)
-            asked.append(clock.now())
-            return clock.now() < asked[0] + 25
+        def has_active_requests(pid: int, _: str, behind_web_server: bool) -> bool:
+            assert (pid, behind_web_server) == (new_pid, True)
+            check_times.append(clock.now())
+            return clock.now() < check_times[0] + 25
 
-        monkeypatch.setattr(connections, "has_active_requests", answers)
+        monkeypatch.setattr(connections, "has_active_requests", has_active_requests)
         host.load(WEB, force=True, wait_s=0)
         host.wait(20)
         assert len(host.holder.running()) == 2
@@ -130,54 +133,54 @@ def test_a_copy_that_is_taken_back_answers_its_last_requests(
         assert (len(host.holder.running()), serving(host)) == (1, WEB)
 
 
-def test_a_rollback_takes_the_earlier_copy_back_while_it_ends_its_requests(
+def test_rollback_reuses_old_instance_that_is_still_draining(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with changing(tmp_path) as host:
-        first = host.row("web")["pid"]
-        monkeypatch.setattr(connections, "has_active_requests", lambda pid, *_: pid == first)
+    with update_in_progress(tmp_path) as host:
+        old_pid = host.row("web")["pid"]
+        monkeypatch.setattr(connections, "has_active_requests", lambda pid, *_: pid == old_pid)
         host.until(
-            "it only ends a stream",
+            "the old instance is draining",
             lambda: host.row("web").get("earlier", {}).get("state") == "finishing",
         )
         host.load(WEB, force=True, wait_s=0)
-        assert seconds_until(host, WEB) <= 1
+        assert measure_switchover(host, WEB) <= 1
         host.wait(100)
-        assert (host.row("web")["pid"], len(host.holder.running())) == (first, 1)
+        assert (host.row("web")["pid"], len(host.holder.running())) == (old_pid, 1)
 
 
-def test_an_older_release_has_no_warm_up(tmp_path: Path) -> None:
-    with changing(tmp_path) as host:
-        host.until("only one copy runs", lambda: len(host.holder.running()) == 1)
+def test_downgrade_skips_warm_up(tmp_path: Path) -> None:
+    with update_in_progress(tmp_path) as host:
+        host.until("only one instance runs", lambda: len(host.holder.running()) == 1)
         host.load(WEB, force=True, wait_s=0)
-        assert seconds_until(host, WEB) <= 2
+        assert measure_switchover(host, WEB) <= 2
 
 
-def test_a_command_says_that_its_change_waits_for_the_earlier_copy(
+def test_restart_reports_that_it_is_waiting_for_old_instance(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with changing(tmp_path) as host:
+    with update_in_progress(tmp_path) as host:
         monkeypatch.setattr(connections, "has_active_requests", lambda *_: True)
-        seconds_until(host, WEB_2)
+        measure_switchover(host, WEB_2)
         with pytest.raises(
             UnavailableError,
             match=r"has not been updated yet.*waiting for the old instance to finish its requests",
         ):
             host.ask("restart", name="web", wait_s=20)
-        host.until("it is restarted", lambda: len(host.started("web")) == 3)
+        host.until("the service has restarted", lambda: len(host.started("web")) == 3)
 
 
 def test_a_command_waits_for_a_long_warm_up(tmp_path: Path) -> None:
-    with changing(tmp_path, warm_up_s=180) as host:
+    with update_in_progress(tmp_path, warm_up_s=180) as host:
         host.wait(300)
-        before = host.row("web")["pid"]
-        assert host.ask("restart", name="web", wait_s=120)["pid"] != before
+        old_pid = host.row("web")["pid"]
+        assert host.ask("restart", name="web", wait_s=120)["pid"] != old_pid
 
 
-def test_requests_go_to_a_new_port_only_with_the_copy_that_has_it(tmp_path: Path) -> None:
-    """Another program may have that port."""
-    with changing(tmp_path) as host:
-        host.until("only one copy runs", lambda: len(host.holder.running()) == 1)
+def test_new_port_is_published_only_when_new_instance_takes_over(tmp_path: Path) -> None:
+    """Until the new instance has proved healthy, another program might own that port."""
+    with update_in_progress(tmp_path) as host:
+        host.until("only one instance runs", lambda: len(host.holder.running()) == 1)
         host.apply("web.default", 2, 'port = 81\nweb.domains = "shop.example.org"\n', wait_s=0)
         host.wait(5)
         assert (len(host.holder.running()), host.member("web").web.port) == (2, 80)
@@ -185,13 +188,13 @@ def test_requests_go_to_a_new_port_only_with_the_copy_that_has_it(tmp_path: Path
         assert host.member("web").web.port == 81
 
 
-def test_a_rollback_takes_the_place_of_a_change_that_waits(
+def test_rollback_supersedes_pending_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with changing(tmp_path) as host:
-        first = host.row("web")["pid"]
-        monkeypatch.setattr(connections, "has_active_requests", lambda pid, *_: pid == first)
-        seconds_until(host, WEB_2)
+    with update_in_progress(tmp_path) as host:
+        old_pid = host.row("web")["pid"]
+        monkeypatch.setattr(connections, "has_active_requests", lambda pid, *_: pid == old_pid)
+        measure_switchover(host, WEB_2)
         host.ask("restart", name="web", wait_s=0)
         host.wait(5)
-        assert host.load(WEB, force=True)["pid"] == first
+        assert host.load(WEB, force=True)["pid"] == old_pid

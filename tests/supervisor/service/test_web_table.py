@@ -1,4 +1,7 @@
-"""The table `[web]` of a service whose package knows nothing of it."""
+"""Tests for the `[web]` config table, which routes domains to a service through a reverse proxy.
+
+The supervisor handles this table itself, so packages do not need to support it.
+"""
 
 from __future__ import annotations
 
@@ -19,27 +22,30 @@ from tests.support.supervisor.real_supervisor import (
 from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
-CLOSED = """{"type": "object", "properties": {"port": {"type": "integer"}, "word": {"type": "string"},
+CLOSED_SCHEMA = """{"type": "object", "properties": {"port": {"type": "integer"}, "word": {"type": "string"},
   "crash": {}, "stubborn": {}, "python": {}}, "additionalProperties": false}"""  # noqa: E501
 METAFILES = {"default.toml": f"port = 8080\n{DEFAULT}", "EXPORTS": "port=port\n"}
-DUMP = {"config/service.json": config(), "config/all.json": "{{toJson cfg}}"}
+CONFIG_DUMP_FILES = {"config/service.json": config(), "config/all.json": "{{toJson cfg}}"}
 
 
-@pytest.mark.parametrize("schema", [CLOSED, ""])
-def test_any_package_can_have_domains_and_does_not_notice(tmp_path: Path, schema: str) -> None:
-    """Also one whose schema has no such key, and one that writes all of its configuration into a
-    file.
+@pytest.mark.parametrize("schema", [CLOSED_SCHEMA, ""])
+def test_domains_are_hidden_from_package_and_cause_no_restart(tmp_path: Path, schema: str) -> None:
+    """This holds even if the schema forbids extra keys or a template dumps the whole
+    configuration.
     """
     lay_package(
-        Root(tmp_path), WEB, files=DUMP, metafiles=METAFILES | {"config.schema.json": schema}
+        Root(tmp_path),
+        WEB,
+        files=CONFIG_DUMP_FILES,
+        metafiles=METAFILES | {"config.schema.json": schema},
     )
     with simulated(Root(tmp_path)) as host:
         host.load("t/web")
         host.until_state("web", "ready")
-        done = host.stead(
+        result = host.stead(
             "config", "apply", "web", "web.domains=shop.example.org", "web.paths=/api"
         )
-        assert done.returncode == 0, done.stderr
+        assert result.returncode == 0, result.stderr
         member = host.member("web")
         assert member is not None
         assert member.web == WebTable(("shop.example.org",), ("/api",), 8080)
@@ -53,23 +59,25 @@ def test_any_package_can_have_domains_and_does_not_notice(tmp_path: Path, schema
         assert member.web is None
 
 
-def test_a_domain_that_another_service_has_is_named(tmp_path: Path) -> None:
+def test_domain_conflict_is_reported(tmp_path: Path) -> None:
     for name in ("web", "blog"):
         lay_package(Root(tmp_path), f"t/{name}/1.0/20260101000000", metafiles=METAFILES)
     with simulated(Root(tmp_path)) as host:
         for name in ("web", "blog"):
             host.load(f"t/{name}")
             host.until_state(name, "ready")
-            done = host.stead("config", "apply", name, "web.domains=shop.example.org")
+            result = host.stead("config", "apply", name, "web.domains=shop.example.org")
         assert (
             "shop.example.org/ is also claimed by web.default: requests go to blog.default"
-            in done.stdout + done.stderr
+            in result.stdout + result.stderr
         )
 
 
-def test_a_package_keeps_a_key_web_of_its_own(tmp_path: Path) -> None:
-    own = METAFILES | {"default.toml": f'port = 8080\n{DEFAULT}[web]\ndomains = "all of them"\n'}
-    lay_package(Root(tmp_path), WEB, files=DUMP, metafiles=own)
+def test_package_that_defines_its_own_web_key_keeps_it(tmp_path: Path) -> None:
+    metafiles = METAFILES | {
+        "default.toml": f'port = 8080\n{DEFAULT}[web]\ndomains = "all of them"\n'
+    }
+    lay_package(Root(tmp_path), WEB, files=CONFIG_DUMP_FILES, metafiles=metafiles)
     with simulated(Root(tmp_path)) as host:
         host.load("t/web")
         host.until_state("web", "ready")
@@ -79,7 +87,7 @@ def test_a_package_keeps_a_key_web_of_its_own(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("word", "exports", "message"),
+    ("assignment", "exports", "message"),
     [
         (
             "web.domains=https://shop.example.org",
@@ -89,19 +97,19 @@ def test_a_package_keeps_a_key_web_of_its_own(tmp_path: Path) -> None:
         ("web.domains=shop.example.org", "", "t/web exports no port"),
     ],
 )
-def test_what_cannot_be_served_is_refused(
-    tmp_path: Path, word: str, exports: str, message: str
+def test_invalid_domain_or_missing_port_is_rejected(
+    tmp_path: Path, assignment: str, exports: str, message: str
 ) -> None:
     lay_package(Root(tmp_path), WEB, metafiles=METAFILES | {"EXPORTS": exports})
     with simulated(Root(tmp_path)) as host:
         host.load("t/web")
         host.until_state("web", "ready")
-        done = host.stead("config", "apply", "web", word)
-        assert (done.returncode, message in done.stderr) == (3, True), done.stderr
+        result = host.stead("config", "apply", "web", assignment)
+        assert (result.returncode, message in result.stderr) == (3, True), result.stderr
 
 
-def test_a_web_server_gets_the_routes_of_all_services_without_a_restart(tmp_path: Path) -> None:
-    front = {
+def test_reverse_proxy_receives_route_changes_without_restart(tmp_path: Path) -> None:
+    proxy_files = {
         "config/service.json": config(),
         "config/routes.json": "{{toJson routes}}",
         "hooks/reconfigure": RECONFIGURE,
@@ -109,7 +117,7 @@ def test_a_web_server_gets_the_routes_of_all_services_without_a_restart(tmp_path
     lay_package(
         Root(tmp_path),
         "t/front/1.0/20260101000000",
-        files=front,
+        files=proxy_files,
         metafiles={"service.toml": f"routes = true\n{SERVICE_TOML}"},
     )
     lay_package(
@@ -124,7 +132,7 @@ def test_a_web_server_gets_the_routes_of_all_services_without_a_restart(tmp_path
             host.until_state(name, "ready")
         assert json.loads(rendered.read_text()) == []
         host.stead("config", "apply", "web", "web.domains=shop.example.org")
-        host.until("it has the route", lambda: host.started("front", "reconfigure"))
+        host.until("the proxy is reconfigured", lambda: host.started("front", "reconfigure"))
         route = {
             "group": "web.default",
             "domains": ["shop.example.org"],
@@ -143,8 +151,8 @@ def test_a_web_server_gets_the_routes_of_all_services_without_a_restart(tmp_path
         host.stead("svc", "stop", "web")
         stopped = route | {"addresses": [], "local": False, "assets": []}
         host.until(
-            "its requests go to no other service",
+            "the route remains without addresses",
             lambda: json.loads(rendered.read_text()) == [stopped],
         )
         host.stead("config", "apply", "web.default", "--unset", "web")
-        host.until("it has no route", lambda: json.loads(rendered.read_text()) == [])
+        host.until("the route is removed", lambda: json.loads(rendered.read_text()) == [])

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Sample data for load balancer tests: four host IDs (A to D) and the target group `WEB`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ A, B, C, D = (bytes([number]) * 16 for number in range(1, 5))
 WEB = "aws-target-group:web"
 
 
-def host(*targets, instance="i-0", balancer=WEB):
+def make_host_targets(*targets, instance="i-0", balancer=WEB):
+    """Build the record in which a host publishes the load balancer targets it has registered."""
     return HostTargets(
         instance=instance,
         account="1",

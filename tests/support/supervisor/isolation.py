@@ -1,4 +1,8 @@
-"""DESCRIBE ME."""
+"""Fixtures for tests of isolation between services that run as separate system users.
+
+The sample service puts a secret in its environment, its data directory and /tmp, so tests can check
+that another service cannot read them.
+"""
 
 from __future__ import annotations
 
@@ -28,6 +32,7 @@ exec sleep 600
 
 @pytest.fixture
 def root() -> Iterator[Root]:
+    """Yield a root directory that other users can enter, and delete service users afterwards."""
     if obstacle := find_view_obstacle():
         pytest.skip(obstacle)
     with TemporaryDirectory() as directory:  # Other users cannot enter pytest's directories.
@@ -39,6 +44,7 @@ def root() -> Iterator[Root]:
 
 
 def lay(root: Root, name: str, settings: str = "", files=None, version: int = 1, **metafiles):
+    """Install the sample service as `t/<name>`, with `settings` added to its service.toml."""
     ready = "[ready]\nexec = 'test -e /tmp/note-{{pkg.name}}'\ninterval_s = 0.05\n"
     content = {"hooks/run": RUN, "service.toml": settings + ready, **(files or {})}
     return lay_package(

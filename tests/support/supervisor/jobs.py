@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A sample package for tests of jobs, which run to completion instead of being restarted."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from hart.root import Root
 from tests.support.supervisor.real_supervisor import lay_package
 
 JOB = "t/job/1.0/20260101000000"
-# Notes that it runs, waits until `go` is there when it is told to, and exits as it is told to.
+# The job records each run in `notes`. Its arguments select the behaviour: `wait [CODE]` blocks
+# until the file `go` exists, `signal NAME` kills the job, and `CODE` exits with that code.
 RUN = """#!/bin/sh
 echo "run $*" >> {{pkg.svc_data_path}}/notes
 echo "output of $*"
@@ -20,6 +21,7 @@ FILES = {"hooks/run": RUN, "service.toml": "", "config/service.json": ""}
 
 
 def lay(root: Root, ident: str = JOB, **hooks: str) -> None:
+    """Install the sample job. Each keyword argument adds a hook script with that name."""
     lay_package(
         root,
         ident,

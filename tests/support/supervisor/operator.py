@@ -1,4 +1,4 @@
-"""What a test asks of a supervisor, real or simulated: commands, and waiting for their effects."""
+"""The interface through which tests control a real or simulated supervisor."""
 
 from __future__ import annotations
 
@@ -11,16 +11,18 @@ from supervisor.model.settings import Settings
 
 
 class Operator(ABC):
+    """A client that sends commands to a supervisor and waits for their effects."""
+
     root: Root
     settings: Settings
 
     @abstractmethod
     def ask(self, command: str, **fields: Any) -> Any:
-        """Carry out a command of the control socket."""
+        """Send a control socket command and return the response."""
 
     @abstractmethod
-    def until(self, what: str, true: Callable[[], object]) -> None:
-        """Wait for it, with a deadline."""
+    def until(self, description: str, condition: Callable[[], object]) -> None:
+        """Wait until the condition is true, or fail after a timeout."""
 
     def load(
         self, ident: str, *, wait_s: float = 60, force: bool = False, **options: Any
@@ -31,6 +33,7 @@ class Operator(ABC):
         return row
 
     def row(self, name: str) -> dict[str, Any]:
+        """Return the status of a service."""
         row: dict[str, Any] = self.ask("status", name=name)[0]
         return row
 
@@ -45,18 +48,18 @@ class Operator(ABC):
         return self.row(name)
 
     def until_again(self, name: str, pid: int) -> dict[str, Any]:
-        """Ready with another process than this one."""
-        seen: list[dict[str, Any]] = []
+        """Wait until the service is ready with a PID other than `pid`, and return its status."""
+        latest: list[dict[str, Any]] = []
 
-        def again() -> bool:
-            seen[:] = [self.row(name)]
-            return seen[0]["state"] == "ready" and seen[0]["pid"] not in (None, pid)
+        def has_restarted() -> bool:
+            latest[:] = [self.row(name)]
+            return latest[0]["state"] == "ready" and latest[0]["pid"] not in (None, pid)
 
-        self.until(f"{name} runs again", again)
-        return seen[0]
+        self.until(f"{name} has restarted", has_restarted)
+        return latest[0]
 
     def until_listed(self, name: str, state: str) -> dict[str, Any]:
-        """As until_state, for a service that is not known yet."""
+        """Wait until a service that may not be loaded yet reaches `state`."""
         self.until(
             f"{name} is {state}",
             lambda: {row["service"]: row["state"] for row in self.ask("status")}.get(name) == state,
@@ -64,7 +67,7 @@ class Operator(ABC):
         return self.row(name)
 
     def notes(self, name: str) -> list[str]:
-        """What the service has noted, without pids."""
+        """Return the events that the sample service has recorded, such as starts, without PIDs."""
         path = self.root.service(name) / "data" / "notes"
         return (
             [line.rpartition(" ")[0] for line in path.read_text().splitlines()]

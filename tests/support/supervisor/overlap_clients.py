@@ -1,4 +1,8 @@
-"""DESCRIBE ME."""
+"""A real HTTP service and a load generator for tests of zero-downtime updates.
+
+The service responds with its configured `word`, which identifies the release. With the word
+"broken" it exits at startup, and with "sick" it returns status 500.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +50,7 @@ LISTEN = 'listen = ["127.0.0.1:{{cfg.port}}"]\n'
 def release(
     root: Root, number: int, word: str, port: int, *, listen: str = LISTEN, slow: float = 0.5
 ) -> str:
-    """A release that answers this word, after some time to start."""
+    """Install a release that responds with `word` and takes `slow` seconds to start."""
     ident = f"t/web/1.{number}/2026010{number + 1}000000"
     files = {"server.py": SERVER, "hooks/run": RUN, "config/service.json": ""}
     toml = {
@@ -57,44 +61,45 @@ def release(
     return ident
 
 
-class Clients:
-    """Ask again and again, each time on a new connection."""
+class LoadGenerator:
+    """A client that sends requests in a loop, each on a new connection."""
 
     def __init__(self, port: int) -> None:
-        self._port, self.answers, self.over = port, Counter[str](), threading.Event()
+        self._port, self.responses, self.stopped = port, Counter[str](), threading.Event()
 
-    def ask(self) -> None:
-        while not self.over.is_set():
+    def send_requests(self) -> None:
+        while not self.stopped.is_set():
             try:
                 with socket.create_connection(("127.0.0.1", self._port), timeout=30) as connection:
                     connection.sendall(b"GET / HTTP/1.1\r\n\r\n")
-                    said = b""
+                    response = b""
                     while block := connection.recv(1000):
-                        said += block
-                self.answers[said.rpartition(b"\r\n")[2].decode() or "nothing"] += 1
+                        response += block
+                self.responses[response.rpartition(b"\r\n")[2].decode() or "nothing"] += 1
             except OSError as error:
-                self.answers[str(error)] += 1
+                self.responses[str(error)] += 1
 
 
 def listeners(port: int) -> int:
-    """How many sockets get connections."""
-    end = f":{port:04X}"
+    """Return the number of sockets that listen on `port`."""
+    port_suffix = f":{port:04X}"
     return sum(
-        line.split()[1].endswith(end) and line.split()[3] == "0A"
+        line.split()[1].endswith(port_suffix) and line.split()[3] == "0A"
         for line in Path("/proc/net/tcp").read_text().splitlines()
     )
 
 
 @contextmanager
 def clients(port: int) -> Iterator[Counter[str]]:
-    asking = Clients(port)
-    threads = [threading.Thread(target=asking.ask) for _ in range(3)]
+    """Send requests from three threads, and yield a counter of response bodies and errors."""
+    generator = LoadGenerator(port)
+    threads = [threading.Thread(target=generator.send_requests) for _ in range(3)]
     for thread in threads:
         thread.start()
     try:
-        yield asking.answers
+        yield generator.responses
     finally:
-        asking.over.set()
+        generator.stopped.set()
         for thread in threads:
             thread.join()
 

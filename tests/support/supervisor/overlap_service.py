@@ -8,6 +8,6 @@ WEB, WEB_2, WEB_3 = (f"t/web/1.{number}/2026010{number + 1}000000" for number in
 
 
 def serving(host: Simulated) -> str:
-    """The release that gets the requests, as other hosts see it; empty: none does."""
+    """Return the release that the host advertises as serving requests, or "" if there is none."""
     member = host.member("web")
     return str(member.pkg) if member is not None and member.serving else ""

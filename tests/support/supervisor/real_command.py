@@ -14,9 +14,9 @@ STEAD = str(Path(sys.executable).with_name("stead"))
 
 
 def stead(root: Root, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    clean = {
+    clean_env = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
     return forked.stead(
-        *arguments, env={**clean, "STEAD_ROOT": str(root.path)}, stdin=stdin, timeout_s=90
+        *arguments, env={**clean_env, "STEAD_ROOT": str(root.path)}, stdin=stdin, timeout_s=90
     )

@@ -1,4 +1,4 @@
-"""A real depot of its own for tests, with an origin, its key, and releases of the test service."""
+"""Run a real depot (package server) and publish signed releases of the sample service to it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ KEY = generate_signing_pair("t", "20260101000000", seed=bytes(32))
 
 @dataclass(slots=True)
 class TestDepot:
-    """`bench` is the root where packages are made; hosts have others."""
+    """A running depot, with a separate root directory in which its packages are built."""
 
     __test__ = False
     url: str
@@ -36,15 +36,15 @@ class TestDepot:
     process: forked.Forked
 
     def restart(self) -> None:
-        """On the same port and data."""
+        """Restart the depot with the same port and data."""
         self.process.terminate()
         assert self.process.wait(timeout=30) == 0
         self.process, _ = _serve(self.bench.path.parent, self.url.removeprefix("http://"))
 
     def stead(self, *arguments: str) -> str:
-        done = forked.stead(*arguments, env=self.env)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        result = forked.stead(*arguments, env=self.env)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
     def publish(
         self,
@@ -54,8 +54,9 @@ class TestDepot:
         files: Mapping[str, str] | None = None,
         both: bool = False,
     ) -> None:
-        """Lay the test service out, pack, sign, upload and promote it. `both`: also in Stead's
-        format.
+        """Build, sign and upload the sample service, and promote it to `channel`.
+
+        The artifact is in Habitat's format. Optionally, one in Stead's format is uploaded too.
         """
         parsed = lay_package(self.bench, ident, files=files, metafiles={"RELOCATABLE": "yes\n"})
         if both:
@@ -63,17 +64,17 @@ class TestDepot:
         self.upload(parsed, channel)
 
     def pack_in_stead(self, parsed: Ident) -> Path:
-        """The artifact in Stead's format, where an upload of the one in Habitat's finds it."""
+        """Create the Stead-format artifact where `pkg upload` looks for it, and return its path."""
         payload = self.bench.path / "payload"
         with payload.open("wb") as out:
-            beginning, _ = pack_blocks(self.bench.package(parsed), parsed, out, mtime=1_700_000_000)
+            header, _ = pack_blocks(self.bench.package(parsed), parsed, out, mtime=1_700_000_000)
         artifact = self.bench.path / "stead" / parsed.archive_name(str(host_target()))
         artifact.parent.mkdir(exist_ok=True)
-        sign_blocks(beginning, payload, artifact, KEY)
+        sign_blocks(header, payload, artifact, KEY)
         return artifact
 
     def upload(self, parsed: Ident, channel: str) -> None:
-        """The same for a package that is laid out at the bench."""
+        """Pack, sign, upload and promote a package that is installed in the build root."""
         payload = self.bench.path / "payload"
         with payload.open("wb") as out:
             extract.pack(self.bench.package(parsed), parsed, out, mtime=1_700_000_000, level=0)
@@ -91,36 +92,36 @@ class TestDepot:
 
 @contextmanager
 def depot(directory: Path) -> Iterator[TestDepot]:
-    """A depot with the origin `t`; ended at the end."""
+    """Run a depot that has the origin `t`, and stop it on exit."""
     bench = Root(directory / "bench")
     bench.path.mkdir(parents=True)
     KeyCache(bench.keys).store(KEY)
     KeyCache(bench.keys).store(KEY.public)
-    clean = _clean()
+    clean_env = _get_clean_env()
     data = ["--data", str(directory / "data")]
     token = json.loads(
         forked.stead(
-            "depot", "token", "create", *data, "--account", "me", "--json", env=clean
+            "depot", "token", "create", *data, "--account", "me", "--json", env=clean_env
         ).stdout
     )["token"]
     process, url = _serve(directory, "127.0.0.1:0")
-    env = {**clean, "STEAD_ROOT": str(bench.path), "STEAD_DEPOT_URL": url, "STEAD_TOKEN": token}
-    made = TestDepot(url, bench, env, process)
+    env = {**clean_env, "STEAD_ROOT": str(bench.path), "STEAD_DEPOT_URL": url, "STEAD_TOKEN": token}
+    server = TestDepot(url, bench, env, process)
     try:
-        made.stead("origin", "create", "t")
-        yield made
+        server.stead("origin", "create", "t")
+        yield server
     finally:
-        made.process.terminate()
-        made.process.wait(timeout=30)
+        server.process.terminate()
+        server.process.wait(timeout=30)
 
 
 def _serve(directory: Path, listen: str) -> tuple[forked.Forked, str]:
-    """The process of a depot that listens, and its URL."""
+    """Start a depot, wait until it listens, and return its process and URL."""
     log = directory / "depot.log"
     with log.open("wb") as out:
         process = forked.start(
             ["depot", "serve", "--data", str(directory / "data"), "--listen", listen],
-            _clean(),
+            _get_clean_env(),
             out.fileno(),
         )
 
@@ -128,13 +129,13 @@ def _serve(directory: Path, listen: str) -> tuple[forked.Forked, str]:
         assert process.poll() is None, f"the depot has exited: {log.read_text()}"
         return re.search(r"http://127\.0\.0\.1:[1-9][0-9]*", log.read_text())
 
-    found = until(
+    url_match = until(
         "the depot listens", find_url, retry_on=(), interval_s=0.01, details=log.read_text
     )
-    return process, found.group()
+    return process, url_match.group()
 
 
-def _clean() -> dict[str, str]:
+def _get_clean_env() -> dict[str, str]:
     return {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }

@@ -1,5 +1,7 @@
-"""Service packages for tests, laid out directly under a root, and one supervisor of its own to run
-them.
+"""Install sample service packages, and run them under a real supervisor process.
+
+The holder is the parent process of the supervisor and all services. It keeps the services running
+while the supervisor restarts.
 """
 
 from __future__ import annotations
@@ -23,7 +25,8 @@ from tests.support import forked
 from tests.support.supervisor.operator import Operator
 from tests.support.waiting import until
 
-# A service that notes its starts and signals, and does what its configuration says.
+# The sample service records its starts and signals in data/notes. In its configuration, `word`
+# labels those records, `crash` makes it exit with 7, and `stubborn` makes it ignore SIGTERM.
 SERVICE = r"""
 import json, os, signal, sys, time
 from pathlib import Path
@@ -61,7 +64,7 @@ RUN = (
 
 
 def config(more: str = "") -> str:
-    """The service's config template, with more members."""
+    """Return the sample service's config template, with `more` appended to the JSON object."""
     return (
         '{"word": {{toJson cfg.word}}, "crash": {{toJson cfg.crash}}, "stubborn": '
         f"{{{{toJson cfg.stubborn}}}}{more} }}\n"
@@ -88,8 +91,9 @@ def lay_package(
     files: Mapping[str, str] | None = None,
     metafiles: Mapping[str, str] | None = None,
 ) -> Ident:
-    """Install the test service as `ident`; `files` and `metafiles` are added to it, or replace its
-    own.
+    """Install the sample service as `ident` by writing its files directly under `root`.
+
+    `files` and `metafiles` add or replace files. An empty string omits the file.
     """
     parsed = Ident.parse_full(ident)
     content = {
@@ -119,7 +123,7 @@ STEAD = (str(Path(sys.executable).with_name("stead")),)
 
 
 class Supervised(Operator):
-    """One supervisor with its holder, under a root of its own."""
+    """A running supervisor and its holder, with their own root directory."""
 
     def __init__(self, root: Root, process: subprocess.Popen[bytes] | forked.Forked) -> None:
         self.root, self.process = root, process
@@ -130,7 +134,7 @@ class Supervised(Operator):
             self.settings.control_socket, {"command": command, **fields}, lambda _: None
         )
 
-    def until(self, what: str, true: Callable[[], object]) -> None:
+    def until(self, description: str, condition: Callable[[], object]) -> None:
         """Wait for a condition, and fail immediately if the holder exits first.
 
         A restarting supervisor and a missing file count as a false result.
@@ -139,7 +143,7 @@ class Supervised(Operator):
 
         def check() -> object:
             try:
-                result = true()
+                result = condition()
             except not_ready:
                 assert_running()
                 raise
@@ -150,13 +154,13 @@ class Supervised(Operator):
         def assert_running() -> None:
             assert self.process.poll() is None, f"the holder exited with {self.process.returncode}"
 
-        until(what, check, retry_on=not_ready, interval_s=0.02, details=self.log)
+        until(description, check, retry_on=not_ready, interval_s=0.02, details=self.log)
 
     def kill_supervisor(self, pid: int | None = None) -> None:
-        """kill -9, and wait for the next one."""
+        """Kill the supervisor with SIGKILL and wait for its replacement to respond."""
         killed = pid or self.ask("sup status")["pid"]
         os.kill(killed, signal.SIGKILL)
-        self.until("another supervisor answers", lambda: self.ask("sup status")["pid"] != killed)
+        self.until("a new supervisor responds", lambda: self.ask("sup status")["pid"] != killed)
 
     def log(self) -> str:
         return (self.root.path / "supervisor.log").read_text()
@@ -175,9 +179,11 @@ def supervised(
     within: Sequence[str] = (),
     stead: Sequence[str] = (),
 ) -> Iterator[Supervised]:
-    """`stead sup run` under this root; stopped at the end, with everything that it runs. `within`:
-    a command that becomes it. `stead`: the command, STEAD or that of another version; without both
-    it is a fork of the tests (tests/support/forked.py).
+    """Run `stead sup run` under `root`, and stop the supervisor and its services on exit.
+
+    `within` is a wrapper command that executes the supervisor. `stead` selects the executable, for
+    example that of another version. If neither is set, the supervisor is forked from the test
+    process (see tests/support/forked.py).
     """
     root.path.mkdir(parents=True, exist_ok=True)
     settings = [
@@ -186,10 +192,10 @@ def supervised(
         "--service-max-backoff-period=0.5",
         *arguments,
     ]
-    clean = {
+    clean_env = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
-    environ = {**clean, **(env or {})}
+    environ = {**clean_env, **(env or {})}
     process: subprocess.Popen[bytes] | forked.Forked
     with (root.path / "supervisor.log").open("ab") as log:
         if within or stead:
@@ -206,7 +212,7 @@ def supervised(
             process = forked.start(["sup", "run", *settings], environ, log.fileno())
     host = Supervised(root, process)
     try:
-        host.until("the supervisor answers", lambda: host.ask("sup status"))
+        host.until("the supervisor responds", lambda: host.ask("sup status"))
         yield host
     finally:
         host.stop()

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A remote operator with a given role, for tests of who may read secrets."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from tests.support.supervisor.simulated_supervisor import Simulated
 
 
 class Operator:
-    """Commands of an operator, which the supervisor carries out itself."""
+    """A client that sends commands to a simulated supervisor with a token for `role`."""
 
     def __init__(self, host: Simulated, role: str) -> None:
         self._host, self._token = host, host.ask("sup token create", name=role, role=role)["token"]
 
     def ask(self, command: str, **fields: Any) -> Any:
-        return self._host.ask("remote", call=self._call(command, fields))
+        return self._host.ask("remote", call=self._build_call(command, fields))
 
     def logs(self, name: str) -> str:
         parts = self.ask("logs", name=name, query=to_plain(LogQuery()))
         return b"".join(raw for part in parts for _, _, raw in part).decode()
 
-    def _call(self, command: str, fields: dict[str, Any]) -> dict[str, Any]:
+    def _build_call(self, command: str, fields: dict[str, Any]) -> dict[str, Any]:
         return {
             "token": self._token,
             "id": secrets.token_hex(16),

@@ -1,4 +1,4 @@
-"""The command line in the process of the tests, so that a simulated supervisor can answer it."""
+"""Run the `stead` CLI inside the test process, so that it can talk to a simulated supervisor."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from supervisor.base.control import client
 
 
 def run(
-    root: Root, ask: Callable[..., Any], arguments: tuple[str, ...], stdin: str
+    root: Root, send_request: Callable[..., Any], arguments: tuple[str, ...], stdin: str
 ) -> subprocess.CompletedProcess[str]:
-    """`ask` takes the place of client.ask."""
-    given = io.TextIOWrapper(io.BytesIO(stdin.encode()))
+    """Run a command line, with `send_request` replacing the control socket client."""
+    stdin_stream = io.TextIOWrapper(io.BytesIO(stdin.encode()))
     out, err = (
         io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True) for _ in range(2)
     )
@@ -29,24 +29,26 @@ def run(
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
     with (
-        patch.object(client, "send_raw", ask),
-        patch.object(sys, "stdin", given),
+        patch.object(client, "send_raw", send_request),
+        patch.object(sys, "stdin", stdin_stream),
         patch.dict(os.environ, {**environ, "STEAD_ROOT": str(root.path)}, clear=True),
         redirect_stdout(out),
         redirect_stderr(err),
     ):
-        threshold = gc.get_threshold()  # a command sets one for its short life
+        threshold = gc.get_threshold()  # The CLI changes the threshold, so restore it afterwards.
         try:
             stead.main(list(arguments))
-        except SystemExit as end:
-            code = end.code
+        except SystemExit as system_exit:
+            code = system_exit.code
         finally:
             gc.set_threshold(*threshold)
     assert isinstance(code, int)
-    return subprocess.CompletedProcess(["stead", *arguments], code, _text(out), _text(err))
+    return subprocess.CompletedProcess(
+        ["stead", *arguments], code, _read_text(out), _read_text(err)
+    )
 
 
-def _text(stream: io.TextIOWrapper) -> str:
-    written = stream.buffer
-    assert isinstance(written, io.BytesIO)
-    return written.getvalue().decode()
+def _read_text(stream: io.TextIOWrapper) -> str:
+    buffer = stream.buffer
+    assert isinstance(buffer, io.BytesIO)
+    return buffer.getvalue().decode()

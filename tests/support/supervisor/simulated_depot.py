@@ -1,5 +1,6 @@
-"""A depot for simulated hosts: channels in a table. What it installs is laid out at once. Install
-hooks run as they always do.
+"""An in-memory depot (package server) for simulated hosts.
+
+Downloads complete instantly. Install hooks are not simulated and run as usual.
 """
 
 from __future__ import annotations
@@ -19,11 +20,11 @@ from tests.support.supervisor.real_supervisor import lay_package
 
 
 class SimulatedDepot:
-    """`answers` False: nobody does."""
+    """The releases and channels of a depot, which a test can also make unreachable."""
 
     def __init__(self) -> None:
         self.answers = True
-        self.files: dict[str, Mapping[str, str]] = {}  # of each release
+        self.files: dict[str, Mapping[str, str]] = {}  # Keyed by release.
         self._channels: dict[str, set[str]] = {}
 
     def publish(
@@ -39,18 +40,19 @@ class SimulatedDepot:
         self._channels[channel].remove(ident)
 
     def head(self, wanted: Ident, channel: str) -> Ident | None:
+        """Return the latest release in `channel` that matches `wanted`."""
         if not self.answers:
             raise UnavailableError("depot", "no depot is listening")
-        found = [
+        releases = [
             ident
             for text in self._channels.get(channel, ())
             if (ident := Ident.parse_full(text)).satisfies(wanted)
         ]
-        return max(found, key=ident_key, default=None)
+        return max(releases, key=ident_key, default=None)
 
 
 class SimulatedDepots(Depots):
-    """As a host asks it."""
+    """A host's depot client, backed by a SimulatedDepot."""
 
     def __init__(self, host: Depots, depot: SimulatedDepot) -> None:
         super().__init__(host.tree, host.keys, {}, switch=False)

@@ -1,5 +1,6 @@
-"""The holder of a simulated host: its processes are starts, signals, output and ends in virtual
-time.
+"""A fake holder that simulates process starts, signals, output and exits in virtual time.
+
+The real holder is the parent process that starts and signals services for the supervisor.
 """
 
 from __future__ import annotations
@@ -28,25 +29,23 @@ from supervisor.service.lifecycle_hooks.running_init_hooks import RELEASE_PREFIX
 from supervisor.service.run.hook_runner import HookOutcome, build_outcome, describe_exit
 from supervisor.service.run.probe import SHELL
 from supervisor.service.run.process import TICKS_PER_SECOND
-from tests.support.supervisor.simulated_programs import Program, Shell, note, word
+from tests.support.supervisor.simulated_programs import Program, Shell, record_event, word
 
 BOOT_ID = "simulated"
-FIRST_PID = 1 << 30  # beyond what Linux gives a process
+FIRST_PID = 1 << 30  # Higher than any real Linux PID.
 PIDS = count(FIRST_PID)
 
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """A process or a hook was started, `at` seconds after the beginning of the simulation."""
+    """One start of a process or hook, `at` seconds into the simulation."""
 
     at: float
     env: Mapping[str, str]
 
 
 class SimulatedHolder:
-    """Has the methods of HolderClient that a supervisor uses, and runs hooks in place of
-    hook_runner.run.
-    """
+    """A replacement for HolderClient and for `hook_runner.run`."""
 
     identity = f"{BOOT_ID} 1 1"
     supports_promotion = supports_shared_ports = supports_views = True
@@ -54,20 +53,20 @@ class SimulatedHolder:
     def __init__(self, pids: Iterator[int] = PIDS) -> None:
         self._pids = pids
         self.starts = defaultdict[tuple[str, str], list[Start]](list)  # by service and hook
-        # by a test, in place of their scripts
-        self._told: dict[tuple[str, str], list[Program]] = {}
-        self._began, self._boots = clock.now(), 0
+        # Programs that a test has substituted for hook scripts.
+        self._overrides: dict[tuple[str, str], list[Program]] = {}
+        self._created_at, self._boots = clock.now(), 0
         self._held: dict[str, HeldProcess] = {}
-        self._does: dict[str, Program] = {}  # by start id
+        self._programs: dict[str, Program] = {}  # by start id
         self._events = asyncio.Queue[HolderEvent]()
 
     def connect(self) -> None:
-        """From another supervisor, whose loop is not that of the last one."""
+        """Attach to a new supervisor, which has a new event loop."""
         self._events = asyncio.Queue()
         for held in self._held.values():
-            self._end_later(held)
+            self._schedule_exit(held)
 
-    # --- as the supervisor sees it
+    # --- Interface for the supervisor
 
     info = None  # The real client keeps the reply to `hello` here.
 
@@ -79,8 +78,10 @@ class SimulatedHolder:
     async def start(self, name: str, request: StartRequest) -> HeldProcess:
         if name in self._held and self._held[name].running:
             raise ServiceError(name, "already running")
-        service, sign, mark = name.partition("._")[0].partition(SEPARATOR)
-        hook = "run" if not sign else "release" if mark.startswith(RELEASE_PREFIX) else "init"
+        service, separator, suffix = name.partition("._")[0].partition(SEPARATOR)
+        hook = (
+            "run" if not separator else "release" if suffix.startswith(RELEASE_PREFIX) else "init"
+        )
         pid, program = self._run(service, hook, request.argv, request.env)
         held = HeldProcess(
             service=name,
@@ -91,9 +92,9 @@ class SimulatedHolder:
             started_at=clock.wall(),
             running=True,
         )
-        self._held[name], self._does[held.start_id] = held, program
+        self._held[name], self._programs[held.start_id] = held, program
         write_log(Path(request.log), program.output)
-        self._end_later(held)
+        self._schedule_exit(held)
         return held
 
     async def signal(self, name: str, start_id: str, number: int, *, group: bool = True) -> bool:
@@ -101,7 +102,7 @@ class SimulatedHolder:
         if held is None or held.start_id != start_id or not held.running:
             return False
         if number:
-            asyncio.get_running_loop().call_soon(self._receive, held, number)
+            asyncio.get_running_loop().call_soon(self._deliver_signal, held, number)
         return True
 
     async def list(self) -> list[HeldProcess]:
@@ -117,10 +118,10 @@ class SimulatedHolder:
     async def promote(self, service: str, *, by: str, former: str) -> None:
         names = {service: former, by: service}
         assert by in self._held
-        left = self._held.pop(former, None)
-        assert left is None or not left.running
-        held = {names.get(name, name): each for name, each in self._held.items()}
-        self._held = {name: replace(each, service=name) for name, each in held.items()}
+        replaced = self._held.pop(former, None)
+        assert replaced is None or not replaced.running
+        held = {names.get(name, name): process for name, process in self._held.items()}
+        self._held = {name: replace(process, service=name) for name, process in held.items()}
 
     def is_alive(self, pid: int) -> bool:
         return any(held.pid == pid and held.running for held in self._held.values())
@@ -141,95 +142,99 @@ class SimulatedHolder:
         **_: Any,
     ) -> HookOutcome:
         _, program = self._run(cwd.name, name, argv, env)
-        late = program.after_s is None or (timeout_s is not None and program.after_s > timeout_s)
-        seconds = timeout_s if late else program.after_s
+        timed_out = program.after_s is None or (
+            timeout_s is not None and program.after_s > timeout_s
+        )
+        seconds = timeout_s if timed_out else program.after_s
         await (
             asyncio.sleep(seconds)
             if seconds is not None
             else asyncio.get_running_loop().create_future()
         )
-        because = (
+        reason = (
             f"timed out after {timeout_s:g} s and was killed"
-            if late
+            if timed_out
             else describe_exit(program.code, program.signal)
         )
         return build_outcome(
-            None if late else program.code, because, redact(program.output), seconds or 0.0
+            None if timed_out else program.code, reason, redact(program.output), seconds or 0.0
         )
 
     def running(self) -> dict[str, str]:
-        """The start of each process that runs, by its name."""
+        """Return the start ID of each running process, keyed by name."""
         return {name: held.start_id for name, held in self._held.items() if held.running}
 
-    # --- as the processes see it
+    # --- Controls for tests
 
     def tell(self, service: str, hook: str, *programs: Program) -> None:
-        """What its next starts do; the last one stays."""
-        self._told[service, hook] = list(programs)
+        """Replace a hook's script with one program per start. The last program repeats."""
+        self._overrides[service, hook] = list(programs)
 
     def forget_told(self, service: str, hook: str) -> None:
-        """Its next starts do what its script says."""
-        self._told.pop((service, hook), None)
+        """Make a hook run its own script again."""
+        self._overrides.pop((service, hook), None)
 
     def exit(self, name: str, code: int | None = None, number: int | None = None) -> None:
-        """The process ends with this code, or by this signal."""
+        """Make a process exit with `code`, or die from the signal `number`."""
         held = self._held[name]
-        assert held.running, f"{name} does not run"
-        self._end(held, code, number)
+        assert held.running, f"{name} is not running"
+        self._record_exit(held, code, number)
 
     def lose_power(self) -> None:
         """Forget all processes, as a reboot does."""
         self._held.clear()
         self._boots += 1
 
-    def say_ready(self, name: str) -> None:
-        """Over its notify socket."""
+    def notify_ready(self, name: str) -> None:
+        """Simulate a READY=1 message on the process's notify socket."""
         self._held[name] = replace(self._held[name], ready=True)
         self._events.put_nowait(SaidReady(service=name, start_id=self._held[name].start_id))
 
-    def say_status(self, name: str, text: str) -> None:
+    def notify_status(self, name: str, text: str) -> None:
         self._events.put_nowait(
             SaidStatus(service=name, start_id=self._held[name].start_id, text=text)
         )
 
-    def _end_later(self, held: HeldProcess) -> None:
-        program = self._does[held.start_id]
+    def _schedule_exit(self, held: HeldProcess) -> None:
+        program = self._programs[held.start_id]
         if program.after_s is not None:
             at = held.start_time / TICKS_PER_SECOND + program.after_s
-            asyncio.get_running_loop().call_at(at, self._end, held, program.code, program.signal)
+            asyncio.get_running_loop().call_at(
+                at, self._record_exit, held, program.code, program.signal
+            )
 
     def _run(
         self, service: str, hook: str, argv: Sequence[str], env: Mapping[str, str]
     ) -> tuple[int, Program]:
         pid = next(self._pids)
-        self.starts[service, hook].append(Start(round(clock.now() - self._began, 3), env))
-        if told := self._told.get((service, hook)):
-            return pid, told.pop(0) if len(told) > 1 else told[0]
+        self.starts[service, hook].append(Start(round(clock.now() - self._created_at, 3), env))
+        if overrides := self._overrides.get((service, hook)):
+            return pid, overrides.pop(0) if len(overrides) > 1 else overrides[0]
         script = argv[2] if argv[0] == SHELL else Path(argv[0]).read_text()
         return pid, Shell(pid, self._kill).run(script)
 
     def _kill(self, pid: int, number: int) -> None:
         for held in list(self._held.values()):
             if held.pid == pid and held.running:
-                self._receive(held, number)
+                self._deliver_signal(held, number)
 
-    def _receive(self, held: HeldProcess, number: int) -> None:
-        does = self._does[held.start_id]
+    def _deliver_signal(self, held: HeldProcess, number: int) -> None:
+        program = self._programs[held.start_id]
         if number == signal.SIGKILL:
-            self._end(held, None, number)
-        elif does.service is None:
-            if number != signal.SIGTERM or not does.ignores_term:
-                self._end(held, None, number)
+            self._record_exit(held, None, number)
+        elif program.service is None:
+            if number != signal.SIGTERM or not program.ignores_term:
+                self._record_exit(held, None, number)
         elif number == signal.SIGHUP:
-            note(does, held.pid, f"hup {word(does)}")
+            record_event(program, held.pid, f"hup {word(program)}")
         else:
-            note(does, held.pid, "term")
-            if not does.ignores_term:
-                self._end(held, 0, None)
+            record_event(program, held.pid, "term")
+            if not program.ignores_term:
+                self._record_exit(held, 0, None)
 
-    def _end(self, held: HeldProcess, code: int | None, number: int | None) -> None:
+    def _record_exit(self, held: HeldProcess, code: int | None, number: int | None) -> None:
         current = next(
-            (each for each in self._held.values() if each.start_id == held.start_id), None
+            (process for process in self._held.values() if process.start_id == held.start_id), None
         )
         if current is None or not current.running:
             return
@@ -246,7 +251,7 @@ class SimulatedHolder:
 
 
 def write_log(path: Path, output: str) -> None:
-    """As the holder writes what a process says."""
+    """Append process output to a log in the real holder's format."""
     with path.open("ab") as log:
         log.write(
             prefix_lines(

@@ -1,4 +1,4 @@
-"""The commands and observations that are common to all hosts in virtual time."""
+"""The base class of simulated hosts, which run the real supervisor code in virtual time."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 class SimulatedHost(Operator):
-    """A real supervisor with a simulated holder. `said` holds the last command's progress."""
+    """A real supervisor with simulated processes. It keeps the last command's progress messages."""
 
     holder: SimulatedHolder
     said: list[str]
@@ -42,34 +42,37 @@ class SimulatedHost(Operator):
         """Run a command and return its response, or the list of its parts if it is a stream."""
         self.said, parts = [], list[Any]()
         response = self._run(
-            self._answer({"command": command, **fields}, self.said.append, parts.append)
+            self._dispatch({"command": command, **fields}, self.said.append, parts.append)
         )
         return parts if response is None else response
 
     def ask_together(self, *requests: Mapping[str, Any]) -> list[Any]:
         """Run requests that arrive at the same moment."""
 
-        async def together() -> list[Any]:
+        async def send_all() -> list[Any]:
             return await asyncio.gather(
-                *(self._answer(request, self.said.append, lambda _: None) for request in requests)
+                *(self._dispatch(request, self.said.append, lambda _: None) for request in requests)
             )
 
-        return self._run(together())
+        return self._run(send_all())
 
-    async def _answer(
-        self, request: Mapping[str, Any], say: Callable[[str], None], part: Callable[[Any], None]
+    async def _dispatch(
+        self,
+        request: Mapping[str, Any],
+        on_progress: Callable[[str], None],
+        on_part: Callable[[Any], None],
     ) -> Any:
-        response = await table.dispatch_request(self.inside, request, say)
+        response = await table.dispatch_request(self.inside, request, on_progress)
         if not isinstance(response, AsyncGenerator):
             return response
         async for item in response:
-            part(item)
+            on_part(item)
         return None
 
     def stead(self, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         """Run a command line."""
         return simulated_command.run(
-            self.root, lambda _, *request: self._run(self._answer(*request)), arguments, stdin
+            self.root, lambda _, *request: self._run(self._dispatch(*request)), arguments, stdin
         )
 
     def log(self) -> str:

@@ -1,8 +1,8 @@
-"""What the processes and hooks of a simulated host do: what their scripts say, as far as these use
-the few commands below.
+"""A minimal shell interpreter that runs the hook scripts of simulated hosts.
 
-A script runs in one moment, but for the time that it sleeps. The service of lay_package notes its
-starts and signals as the real one does.
+Only the commands in `Shell._run_command` are supported. A script's side effects happen immediately,
+and `sleep` only delays its exit. The sample service from real_supervisor.py is emulated, and
+records its starts and signals as the real one does.
 """
 
 from __future__ import annotations
@@ -17,19 +17,23 @@ from itertools import dropwhile
 from pathlib import Path
 
 OPERATORS = re.compile(r" (&&|\|\|) ")
-CONTENT = re.compile(r"\$\(cat (\S+?)\)")
+CAT_SUBSTITUTION = re.compile(r"\$\(cat (\S+?)\)")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Program:
-    """Ends with `code`, or by `signal`, after `after_s`; None: it runs until a signal ends it."""
+    """The behaviour of a simulated process.
+
+    It exits with `code`, or dies from `signal`, after `after_s` seconds. If `after_s` is None, it
+    runs until it is killed.
+    """
 
     code: int | None = 0
     signal: int | None = None
     output: str = ""
     after_s: float | None = 0.0
     ignores_term: bool = False
-    # the configuration of the service of lay_package, which knows TERM and HUP
+    # The config file, if this program is the sample service, which handles SIGTERM and SIGHUP.
     service: Path | None = None
     data: Path = Path()
 
@@ -42,27 +46,27 @@ def fails(code: int, output: str = "") -> Program:
     return Program(code=code, output=output)
 
 
-def note(program: Program, pid: int, what: str) -> None:
+def record_event(program: Program, pid: int, event: str) -> None:
     with (program.data / "notes").open("a") as notes:
-        notes.write(f"{what} {pid}\n")
+        notes.write(f"{event} {pid}\n")
 
 
 def word(program: Program) -> str:
-    """What its configuration says now."""
+    """Return the current `word` setting from the sample service's config file."""
     assert program.service is not None
     return str(json.loads(program.service.read_text())["word"])
 
 
-class _EndError(Exception):
-    """The script is over."""
+class _ScriptExitError(Exception):
+    """Raised to stop interpreting a script."""
 
 
 class Shell:
-    """Runs one script. `kill(pid, signal)` reaches the other processes of the host."""
+    """An interpreter for one script. It signals other processes by calling `kill(pid, signal)`."""
 
     def __init__(self, pid: int, kill: Callable[[int, int], None]) -> None:
         self._pid, self._kill = pid, kill
-        self._does, self._slept_s = Program(), 0.0
+        self._program, self._slept_s = Program(), 0.0
         self._output: list[str] = []
 
     def run(self, script: str) -> Program:
@@ -70,84 +74,84 @@ class Shell:
         try:
             for line in script.replace("; ", "\n").splitlines():
                 if line.strip() and not line.startswith("#"):
-                    code = self._line(line.strip())
-            self._does = Program(code=code)
-        except _EndError:
+                    code = self._run_line(line.strip())
+            self._program = Program(code=code)
+        except _ScriptExitError:
             pass
-        after_s = None if self._does.after_s is None else self._slept_s
+        after_s = None if self._program.after_s is None else self._slept_s
         return replace(
-            self._does,
+            self._program,
             after_s=after_s,
-            output="\n".join([*self._output, *filter(None, [self._does.output])]),
+            output="\n".join([*self._output, *filter(None, [self._program.output])]),
         )
 
-    def _line(self, line: str) -> int:
-        first, *more = OPERATORS.split(line)
-        code = self._command(first)
-        for operator, command in zip(more[::2], more[1::2], strict=True):
+    def _run_line(self, line: str) -> int:
+        first, *rest = OPERATORS.split(line)
+        code = self._run_command(first)
+        for operator, command in zip(rest[::2], rest[1::2], strict=True):
             if (code == 0) == (operator == "&&"):
-                code = self._command(command)
+                code = self._run_command(command)
         return code
 
-    def _command(self, command: str) -> int:
-        match self._words(command):
+    def _run_command(self, command: str) -> int:
+        match self._split_words(command):
             case ["true"]:
                 return 0
             case ["test", "-e", path]:
                 return 0 if Path(path).exists() else 1
-            case ["test", one, "=", other]:
-                return 0 if one == other else 1
+            case ["test", left, "=", right]:
+                return 0 if left == right else 1
             case ["touch", path]:
                 Path(path).touch()
-            case ["echo", *said, ">>", path]:
+            case ["echo", *words, ">>", path]:
                 with Path(path).open("a") as file:
-                    file.write(" ".join(said) + "\n")
-            case ["echo", *said]:
-                self._output.append(" ".join(said))
+                    file.write(" ".join(words) + "\n")
+            case ["echo", *words]:
+                self._output.append(" ".join(words))
             case ["sleep", seconds]:
                 self._slept_s += float(seconds)
             case ["exit", *code]:
-                self._end(Program(code=int(code[0]) if code else 0))
+                self._exit(Program(code=int(code[0]) if code else 0))
             case ["kill", number, pid]:
                 sent = signal.Signals[f"SIG{number.removeprefix('-')}"]
                 if int(pid) == self._pid:
-                    self._end(Program(code=None, signal=sent))
+                    self._exit(Program(code=None, signal=sent))
                 self._kill(int(pid), sent)
             case ["exec", _, program, config, data] if program.endswith("service.py"):
-                self._end(self._service(Path(config), Path(data)))
+                self._exit(self._start_sample_service(Path(config), Path(data)))
             case _:
                 raise AssertionError(f"a simulated program cannot do this: {command}")
         return 0
 
-    def _words(self, command: str) -> list[str]:
-        """Without variables of the command's environment."""
+    def _split_words(self, command: str) -> list[str]:
+        """Expand and split a command, dropping leading environment assignments."""
         words = shlex.split(
-            CONTENT.sub(
-                lambda found: _content(Path(found[1])), command.replace("$$", str(self._pid))
+            CAT_SUBSTITUTION.sub(
+                lambda match: _read_if_exists(Path(match[1])), command.replace("$$", str(self._pid))
             )
         )
         return [word for word in dropwhile(lambda word: "=" in word, words) if word != ">&2"]
 
-    def _end(self, program: Program) -> None:
-        self._does = program
-        raise _EndError
+    def _exit(self, program: Program) -> None:
+        self._program = program
+        raise _ScriptExitError
 
-    def _service(self, config: Path, data: Path) -> Program:
-        told = json.loads(config.read_text())
-        does = Program(
+    def _start_sample_service(self, config: Path, data: Path) -> Program:
+        settings = json.loads(config.read_text())
+        program = Program(
             after_s=None,
-            output=f"hello from {told['word']}",
-            ignores_term=bool(told["stubborn"]),
+            output=f"hello from {settings['word']}",
+            ignores_term=bool(settings["stubborn"]),
             service=config,
             data=data,
         )
-        note(does, self._pid, f"start {told['word']}")
+        record_event(program, self._pid, f"start {settings['word']}")
         (data / "up").unlink(missing_ok=True)
-        if told["crash"]:
-            return replace(does, code=7, after_s=0.0)
+        if settings["crash"]:
+            return replace(program, code=7, after_s=0.0)
         (data / "up").write_text(str(self._pid))
-        return does
+        return program
 
 
-def _content(path: Path) -> str:
+def _read_if_exists(path: Path) -> str:
     return path.read_text().strip() if path.exists() else ""

@@ -1,15 +1,14 @@
-"""A supervisor in virtual time, with simulated processes: the real host, its services and its
-commands, but no process, socket or sleep.
+"""Run the real supervisor code in virtual time, with simulated processes.
 
     with simulated(root) as host:
         host.load("t/web")
         host.exit("web", code=1)
         host.until_state("web", "ready")
-        assert host.started("web") == [0.0, 1.2]
+        assert host.start_times("web") == [0.0, 1.2]
 
-A test calls it from outside, as an operator does; between its calls time stands still. The host has
-left its ring, unless a test needs one. Not here: what only real processes show, such as signals,
-pipes, control groups, and supervisors that are killed at any moment (real_supervisor.py). For
+Tests send commands as an operator would, and time advances only during those calls. By default, the
+host is not part of a ring (a cluster of supervisors). For real signals, pipes and cgroups, or to
+kill a supervisor at an arbitrary point, use real_supervisor.py. For
 several hosts in one ring, use tests/support/sim/fleet/fleet.py.
 """
 
@@ -44,7 +43,9 @@ from tests.support.supervisor.simulated_host import SimulatedHost, without_proce
 T = TypeVar("T")
 Parts = Sequence[Callable[[Host], HostPart]]
 DEADLINE_S = 600.0  # of virtual time
-LOOK_S = 0.5  # between looks at what reports no change, such as a file
+POLL_INTERVAL_S = (
+    0.5  # Polling interval for state that sends no change notification, such as a file.
+)
 BACKOFF = RestartBackoff(min_s=0.2, max_s=0.5)
 REPLACED = {
     sockets: (
@@ -66,8 +67,10 @@ REAL = {
 
 
 def still_replaced() -> list[str]:
-    """Outside of a simulation: what a patch has left of it that began inside and ended later. Real
-    supervisors inherit that.
+    """Return the names of patched functions that have leaked out of a simulation.
+
+    A leak occurs when another patch starts inside a simulation and is undone after it. Real
+    supervisors that are forked later would inherit the fake function.
     """
     return [
         f"{module.__name__}.{name}"
@@ -77,7 +80,7 @@ def still_replaced() -> list[str]:
 
 
 class Simulated(SimulatedHost):
-    """A host that is alone in its simulation."""
+    """The only host in a simulation."""
 
     def __init__(
         self,
@@ -96,19 +99,19 @@ class Simulated(SimulatedHost):
         )
         self._parts = parts
         self.said: list[str] = []
-        self._begin()
+        self._start()
 
-    def _begin(self) -> None:
+    def _start(self) -> None:
         self._loop = VirtualLoop(self._time)
         self._host: asyncio.Future[Host] = self._loop.create_future()
-        self._life = self._loop.create_task(self._live())
+        self._main_task = self._loop.create_task(self._run_supervisor())
         try:
             self._run(asyncio.wait([self._host], timeout=DEADLINE_S))
         except BaseException:
             self.end()
             raise
 
-    async def _live(self) -> None:
+    async def _run_supervisor(self) -> None:
         self.holder.connect()
         async with asyncio.TaskGroup() as tasks:
             resources = daemon.open_resources(self.settings, cast(HolderClient, self.holder), tasks)
@@ -137,33 +140,33 @@ class Simulated(SimulatedHost):
             self._host.set_result(host)
 
     def _run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Let time pass until this is done."""
+        """Advance virtual time until the coroutine returns."""
         task = self._loop.create_task(work)
         self._loop.run_until_complete(
-            asyncio.wait([task, self._life], return_when=asyncio.FIRST_COMPLETED)
+            asyncio.wait([task, self._main_task], return_when=asyncio.FIRST_COMPLETED)
         )
-        if self._life.done():
+        if self._main_task.done():
             task.cancel()
-            self._life.result()
+            self._main_task.result()
         return task.result()
 
     def end(self) -> None:
-        """The supervisor is killed, and the processes run on."""
+        """Kill the supervisor and leave its services running."""
         if self._loop.is_closed():
             return
         with closing(self._loop):
             if self._host.done() and (ring := self._host.result().ring.driver) is not None:
                 self._loop.run_until_complete(ring.close())
-            for task in (found := asyncio.all_tasks(self._loop)):
+            for task in (tasks := asyncio.all_tasks(self._loop)):
                 task.cancel()
-            self._loop.run_until_complete(asyncio.wait(found))
+            self._loop.run_until_complete(asyncio.wait(tasks))
 
     @contextmanager
     def without_supervisor(self) -> Iterator[None]:
-        """It was killed; the next one begins when this context ends."""
+        """Kill the supervisor, and start a new one when the block exits."""
         self.end()
         yield
-        self._begin()
+        self._start()
 
     def kill_supervisor(self) -> None:
         with self.without_supervisor():
@@ -178,17 +181,17 @@ class Simulated(SimulatedHost):
     def inside(self) -> Host:
         return self._host.result()
 
-    def soon(self, act: Callable[[], object]) -> None:
-        """In its event loop, when time passes next."""
-        self._loop.call_soon(act)
+    def soon(self, callback: Callable[[], object]) -> None:
+        """Schedule a callback in the supervisor's event loop, to run when time next advances."""
+        self._loop.call_soon(callback)
 
-    # --- the operator
+    # --- Time and shutdown
 
-    def until(self, what: str, true: Callable[[], object]) -> None:
+    def until(self, description: str, condition: Callable[[], object]) -> None:
         deadline, changed = self._loop.time() + DEADLINE_S, self._host.result().changed
-        while not true():
-            assert self._loop.time() < deadline, f"not in {DEADLINE_S:g} s: {what}"
-            self._run(changed.wait_for_change_since(changed.count, LOOK_S))
+        while not condition():
+            assert self._loop.time() < deadline, f"timed out after {DEADLINE_S:g} s: {description}"
+            self._run(changed.wait_for_change_since(changed.count, POLL_INTERVAL_S))
 
     def wait(self, seconds: float) -> None:
         self._run(asyncio.sleep(seconds))
@@ -198,13 +201,13 @@ class Simulated(SimulatedHost):
         self._time.jump(seconds)
 
     def stop_all(self) -> None:
-        """As a supervisor does that is told to end."""
+        """Stop all services, as a supervisor does on shutdown."""
         self._run(manager.stop_all(self._host.result(), "the end of the test"))
 
-    # --- the processes
+    # --- Simulated processes
 
     def exit(self, service: str, *, code: int | None = None, signal: int | None = None) -> None:
-        """Its process ends; the supervisor hears of it in the next moment."""
+        """Make a service's process exit, and let the supervisor handle the event."""
         self.holder.exit(service, code, signal)
         if not self._loop.is_closed():
             self.wait(0)
@@ -221,23 +224,25 @@ def simulated(
     parts: Parts = (),
     **settings: Any,
 ) -> Iterator[Simulated]:
-    """`in_ring`: rollouts need one, though nobody else is there, and it has a socket. `parts`:
-    those that a test is about, beside the usual ones. `keyed`: the ring has a key. `settings`:
-    fields of Settings.
+    """Run a simulated host.
+
+    `in_ring` starts a single-member ring, which rollouts require and which opens a real socket.
+    `keyed` gives the ring an encryption key. `parts` are supervisor components to run in addition
+    to the default ones. Other keyword arguments are passed to Settings.
     """
     ring = RingSettings(name="t" if keyed else "", listen=(LOOPBACK, 0), mdns=False)
     if keyed:
         KeyCache.choose(root, {}).store(generate_ring_key("t", "20260101000000"))
-    made = Settings(
+    host_settings = Settings(
         root=root, backoff=backoff, http=HttpSettings(listen=None), ring=ring, **settings
     )
-    made.ring_state_dir.mkdir(parents=True, exist_ok=True)
+    host_settings.ring_state_dir.mkdir(parents=True, exist_ok=True)
     if not in_ring:
-        (made.ring_state_dir / "DEPARTED").write_text("simulated\n")
+        (host_settings.ring_state_dir / "DEPARTED").write_text("simulated\n")
     with virtual_time() as time:
         holder = SimulatedHolder()
         with without_processes(holder.run_hook):
-            host = Simulated(time, made, holder, depot, parts)
+            host = Simulated(time, host_settings, holder, depot, parts)
             try:
                 yield host
             finally:

@@ -1,4 +1,4 @@
-"""A service at a load balancer that answers slowly, or not at all. Time passes at once."""
+"""Tests for registering and deregistering a service with a slow or failing load balancer."""
 
 import asyncio
 
@@ -10,7 +10,7 @@ from supervisor.service.balancers import registrar
 from supervisor.service.balancers.registrar import Registrar
 
 
-class Clock:
+class FakeClock:
     def __init__(self, monkeypatch):
         self.now = 0.0
         monkeypatch.setattr(registrar.clock, "now", lambda: self.now)
@@ -20,8 +20,8 @@ class Clock:
         self.now += seconds
 
 
-class Entry:
-    """A load balancer whose answers are given."""
+class FakeTarget:
+    """A load balancer target that returns scripted states and errors, and records its calls."""
 
     def __init__(self, *states, errors=()):
         self.states, self.errors, self.calls = list(states), list(errors), []
@@ -30,7 +30,7 @@ class Entry:
         return "web"
 
     async def read_target(self, *, age_s=0.0):
-        self.calls.append("look")
+        self.calls.append("read")
         return TargetReading(self.states.pop(0) if len(self.states) > 1 else self.states[0])
 
     async def add(self):
@@ -44,60 +44,60 @@ class Entry:
 
 @pytest.fixture
 def clock(monkeypatch):
-    return Clock(monkeypatch)
+    return FakeClock(monkeypatch)
 
 
 THROTTLED = UnavailableError("AWS", "too many calls")
 
 
-def test_a_throttled_deregistration_is_repeated(clock):
-    entry = Entry(TargetState.ABSENT, errors=[THROTTLED, THROTTLED])
-    assert asyncio.run(Registrar(entry, 60.0).deregister()).ok
-    assert entry.calls == ["remove", "remove", "remove", "look"]
+def test_throttled_deregistration_is_retried(clock):
+    target = FakeTarget(TargetState.ABSENT, errors=[THROTTLED, THROTTLED])
+    assert asyncio.run(Registrar(target, 60.0).deregister()).ok
+    assert target.calls == ["remove", "remove", "remove", "read"]
 
 
-def test_a_stop_does_not_wait_long_for_a_load_balancer_that_cannot_be_reached(clock):
+def test_deregistration_gives_up_early_if_load_balancer_is_unavailable(clock):
     with pytest.raises(UnavailableError):
         asyncio.run(
-            Registrar(Entry(TargetState.HEALTHY, errors=[THROTTLED] * 99), 600.0).deregister()
+            Registrar(FakeTarget(TargetState.HEALTHY, errors=[THROTTLED] * 99), 600.0).deregister()
         )
     assert clock.now <= 30.0
 
 
-def test_nor_for_a_missing_permission(clock):
+def test_deregistration_fails_immediately_without_permission(clock):
     with pytest.raises(DeniedError):
         asyncio.run(
             Registrar(
-                Entry(TargetState.HEALTHY, errors=[DeniedError("AWS", "no")]), 60.0
+                FakeTarget(TargetState.HEALTHY, errors=[DeniedError("AWS", "no")]), 60.0
             ).deregister()
         )
     assert clock.now == 0.0
 
 
-def test_a_load_balancer_that_is_gone_sends_nothing(clock):
+def test_deregistration_succeeds_if_load_balancer_was_deleted(clock):
     assert asyncio.run(
         Registrar(
-            Entry(TargetState.HEALTHY, errors=[NotFoundError("web", "is gone")]), 60.0
+            FakeTarget(TargetState.HEALTHY, errors=[NotFoundError("web", "is gone")]), 60.0
         ).deregister()
     ).ok
 
 
-def test_the_deadline_ends_a_drain(clock):
-    answer = asyncio.run(Registrar(Entry(TargetState.DRAINING), 60.0).deregister())
-    assert (answer.ok, answer.reason, clock.now) == (
+def test_drain_times_out(clock):
+    result = asyncio.run(Registrar(FakeTarget(TargetState.DRAINING), 60.0).deregister())
+    assert (result.ok, result.reason, clock.now) == (
         False,
         "web is not drained after 60 s: draining",
         60.0,
     )
 
 
-def test_a_service_that_gets_requests_is_looked_at_rarely(clock):
-    entry = Entry(TargetState.ABSENT, TargetState.INITIAL, TargetState.HEALTHY)
-    one = Registrar(entry, 60.0)
-    answers = [asyncio.run(one.register()) for _ in range(3)]
-    assert [(answer.ok, answer.recheck_s) for answer in answers] == [
+def test_healthy_target_is_polled_less_often(clock):
+    target = FakeTarget(TargetState.ABSENT, TargetState.INITIAL, TargetState.HEALTHY)
+    target_registrar = Registrar(target, 60.0)
+    results = [asyncio.run(target_registrar.register()) for _ in range(3)]
+    assert [(result.ok, result.recheck_s) for result in results] == [
         (False, 1.0),
         (False, 1.0),
         (True, 300.0),
     ]
-    assert entry.calls == ["look", "add", "look", "look"]
+    assert target.calls == ["read", "add", "read", "read"]

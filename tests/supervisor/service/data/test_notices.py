@@ -1,4 +1,4 @@
-"""supervisor.service.data.notices: what a service is told about its data."""
+"""Tests for the warning about files that a service wrote into its previous release's directory."""
 
 from __future__ import annotations
 
@@ -15,31 +15,34 @@ from steadlib.errors import NotFoundError
 from supervisor.service.data import notices
 from supervisor.service.data.notices import DataNotices
 
-BEFORE, NOW = (Ident.parse_full(f"acme/web/{version}/20260101000000") for version in ("1.0", "2.0"))
+OLD_RELEASE, NEW_RELEASE = (
+    Ident.parse_full(f"acme/web/{version}/20260101000000") for version in ("1.0", "2.0")
+)
 
 
-def test_a_new_release_starts_though_the_files_of_the_last_one_cannot_be_read(
+def test_new_release_starts_even_if_old_release_cannot_be_scanned(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Another service may run there and remove a directory meanwhile. A failed start would take the
-    new release back.
+    """Another service that uses the old release may delete a directory during the scan.
+
+    Failing the start for that reason would roll back the new release.
     """
 
-    def vanished(release: Path, _: Ident) -> tuple[str, ...]:
+    def raise_not_found(release: Path, _: Ident) -> tuple[str, ...]:
         raise NotFoundError(f"{release}/tmp", "no such file or directory")
 
-    monkeypatch.setattr(notices, "find_added_files", vanished)
+    monkeypatch.setattr(notices, "find_added_files", raise_not_found)
     root, saved = Root(tmp_path), list[dict[str, object]]()
-    root.package(BEFORE).mkdir(parents=True)
-    (root.package(BEFORE) / "FILES").touch()
+    root.package(OLD_RELEASE).mkdir(parents=True)
+    (root.package(OLD_RELEASE) / "FILES").touch()
     service: Any = SimpleNamespace(
         spec=SimpleNamespace(instance=None),
         records=SimpleNamespace(
-            current=SimpleNamespace(run=SimpleNamespace(release=BEFORE)),
+            current=SimpleNamespace(run=SimpleNamespace(release=OLD_RELEASE)),
             save=lambda **changes: saved.append(changes),
         ),
         host=SimpleNamespace(root=root, installed_packages=None),
     )
-    package = cast(Any, SimpleNamespace(ident=NOW, metadata=SimpleNamespace(tdeps=())))
+    package = cast(Any, SimpleNamespace(ident=NEW_RELEASE, metadata=SimpleNamespace(tdeps=())))
     asyncio.run(DataNotices(service).before_start(package))
     assert saved == [{"left": None}]

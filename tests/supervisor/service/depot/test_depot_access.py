@@ -1,4 +1,4 @@
-"""What a supervisor sends to depots, and how often it runs an install hook."""
+"""Tests for the supervisor's depot (package server) client: tokens, proxies and install hooks."""
 
 from __future__ import annotations
 
@@ -26,17 +26,15 @@ pytestmark = pytest.mark.asyncio
 WEB = Ident.parse("t/web")
 
 
-class Recorder:
-    """An HTTP server on loopback that answers every request with one status and keeps the requests'
-    heads.
-    """
+class RecordingServer:
+    """A local HTTP server that returns a fixed status and records the request headers."""
 
     def __init__(self, status: str) -> None:
         self.status, self.port = status, 0
-        self.heads: list[str] = []
+        self.requests: list[str] = []
 
-    async def answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.heads.append((await reader.readuntil(b"\r\n\r\n")).decode())
+    async def handle(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.requests.append((await reader.readuntil(b"\r\n\r\n")).decode())
         writer.write(
             f"HTTP/1.1 {self.status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".encode()
         )
@@ -47,138 +45,138 @@ class Recorder:
         return f"http://127.0.0.1:{self.port}"
 
     @property
-    def tokens(self) -> list[bool]:
+    def had_token(self) -> list[bool]:
         """Whether each request had a token."""
-        return ["authorization: bearer secret" in head.lower() for head in self.heads]
+        return ["authorization: bearer secret" in request.lower() for request in self.requests]
 
 
 @asynccontextmanager
-async def recorder(status: str = "404 Not Found") -> AsyncIterator[Recorder]:
-    made = Recorder(status)
-    async with await asyncio.start_server(made.answer, "127.0.0.1", 0) as server:
-        made.port = server.sockets[0].getsockname()[1]
-        yield made
+async def recording_server(status: str = "404 Not Found") -> AsyncIterator[RecordingServer]:
+    handler = RecordingServer(status)
+    async with await asyncio.start_server(handler.handle, "127.0.0.1", 0) as server:
+        handler.port = server.sockets[0].getsockname()[1]
+        yield handler
 
 
-def depots(path: Path, environ: Mapping[str, str], warned: list[str] | None = None) -> Depots:
+def make_client(
+    path: Path, environ: Mapping[str, str], warnings: list[str] | None = None
+) -> Depots:
     root = Root(path)
-    warn = (lambda _: None) if warned is None else warned.append
+    warn = (lambda _: None) if warnings is None else warnings.append
     return Depots(InstalledTree(root), KeyCache(root.keys), environ, switch=False, warn=warn)
 
 
-async def test_the_token_goes_to_the_environment_s_own_depot_only(tmp_path: Path) -> None:
-    """A service may name any depot, and whoever runs that one must not get what publishes to
-    another.
-    """
-    async with recorder() as own, recorder() as other:
-        asked = depots(tmp_path, {"STEAD_DEPOT_URL": own.url, "STEAD_TOKEN": "secret"})
+async def test_token_is_sent_only_to_configured_depot(tmp_path: Path) -> None:
+    """A service can name any depot, whose owner must not receive another depot's token."""
+    async with recording_server() as own, recording_server() as other:
+        client = make_client(tmp_path, {"STEAD_DEPOT_URL": own.url, "STEAD_TOKEN": "secret"})
         for url in (None, own.url, f"{own.url}/v1/", other.url, f"http://localhost:{own.port}"):
-            await asked.fetch_latest(url, WEB, channel="stable")
-        assert own.tokens == [True, True, True, False]
-        assert other.tokens == [False]
+            await client.fetch_latest(url, WEB, channel="stable")
+        assert own.had_token == [True, True, True, False]
+        assert other.had_token == [False]
 
 
-async def test_install_hooks_that_hang_take_no_default_thread(
+async def test_hanging_install_hooks_do_not_exhaust_default_thread_pool(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They may run for ten minutes; starts of other services and configuration need those
-    threads.
-    """
-    go, root = threading.Event(), Root(tmp_path)
-    monkeypatch.setattr("depot.client.install_hook.run_install_hook", lambda *_, **__: go.wait(60))
-    asked = depots(tmp_path, {})
+    """Install hooks may run for ten minutes, and other services need the pool to start."""
+    unblock, root = threading.Event(), Root(tmp_path)
+    monkeypatch.setattr(
+        "depot.client.install_hook.run_install_hook", lambda *_, **__: unblock.wait(60)
+    )
+    client = make_client(tmp_path, {})
     packages = [
-        asked.tree.get(
+        client.tree.get(
             lay_package(root, f"t/web{number}/1/20260101000000", files={"hooks/install": "x"})
         )
         for number in range(40)
     ]
     async with asyncio.TaskGroup() as tasks:
         for package in packages:
-            tasks.create_task(asked.run_install_hooks(package))
+            tasks.create_task(client.run_install_hooks(package))
         await asyncio.sleep(0.1)
         try:
             async with asyncio.timeout(20):
                 assert await asyncio.to_thread(lambda: "free") == "free"
         finally:
-            go.set()
+            unblock.set()
 
 
-async def test_a_depot_that_wants_the_token_which_it_does_not_get_is_explained(
+async def test_unauthorized_error_explains_how_to_send_token_to_other_depot(
     tmp_path: Path,
 ) -> None:
-    async with recorder("401 Unauthorized") as other:
-        asked = depots(
+    async with recording_server("401 Unauthorized") as other:
+        client = make_client(
             tmp_path, {"HAB_BLDR_URL": "https://depot.invalid", "HAB_AUTH_TOKEN": "secret"}
         )
         with pytest.raises(DeniedError) as caught:
-            await asked.fetch_latest(other.url, WEB, channel="stable")
+            await client.fetch_latest(other.url, WEB, channel="stable")
         assert f"STEAD_DEPOT_URL={other.url}" in caught.value.next
 
 
-async def test_depots_are_asked_through_the_proxy_of_the_environment(tmp_path: Path) -> None:
-    """As the command line asks them; a host behind one reaches no depot otherwise."""
-    async with recorder() as proxy:
-        asked = depots(
+async def test_requests_use_proxy_from_environment(tmp_path: Path) -> None:
+    """The CLI does the same. A host behind a proxy has no other way to reach a depot."""
+    async with recording_server() as proxy:
+        client = make_client(
             tmp_path,
             {
                 "STEAD_DEPOT_URL": "http://depot.invalid",
                 "STEAD_PROXY": proxy.url,
                 "STEAD_TOKEN": "secret",
             },
-            warned := [],
+            warnings := [],
         )
         for _ in range(2):
-            await asked.fetch_latest(None, WEB, channel="stable")
-        assert [head.split()[1].partition("/v1")[0] for head in proxy.heads] == [
+            await client.fetch_latest(None, WEB, channel="stable")
+        assert [request.split()[1].partition("/v1")[0] for request in proxy.requests] == [
             "http://depot.invalid"
         ] * 2
-        assert warned == ["the token is sent unencrypted to depot.invalid; use https"]
+        assert warnings == ["the token is sent unencrypted to depot.invalid; use https"]
 
 
-async def test_an_install_hook_that_a_cancelled_start_has_left_running_is_not_run_a_second_time(
+async def test_install_hook_still_running_after_cancelled_start_is_not_run_twice(
     tmp_path: Path,
 ) -> None:
-    """Two migrations of one database at the same time damage it."""
-    root, runs, may_end = Root(tmp_path / "root"), tmp_path / "runs", tmp_path / "may-end"
-    hook = f"#!/bin/sh\necho run >>{runs}\nwhile [ ! -e {may_end} ]; do sleep 0.01; done\n"
+    """Two concurrent migrations could corrupt a database."""
+    root, runs, exit_flag = Root(tmp_path / "root"), tmp_path / "runs", tmp_path / "may-end"
+    hook = f"#!/bin/sh\necho run >>{runs}\nwhile [ ! -e {exit_flag} ]; do sleep 0.01; done\n"
     ident = lay_package(root, "t/web/1/20260101000000", files={"hooks/install": hook})
-    asked = depots(root.path, {})
-    package = asked.tree.find(ident)
+    client = make_client(root.path, {})
+    package = client.tree.find(ident)
     assert package is not None
-    first = asyncio.ensure_future(asked.run_install_hooks(package))
+    first = asyncio.ensure_future(client.run_install_hooks(package))
     await until_async("the hook has started", runs.exists)
     first.cancel()
     await asyncio.wait([first])
-    second = asyncio.ensure_future(asked.run_install_hooks(package))
+    second = asyncio.ensure_future(client.run_install_hooks(package))
     await asyncio.sleep(0)
-    may_end.touch()
+    exit_flag.touch()
     await second
     assert runs.read_text() == "run\n"
 
 
-async def test_the_operators_time_out_counts_for_install_hooks(tmp_path: Path) -> None:
+async def test_install_hook_honors_timeout(tmp_path: Path) -> None:
     root = Root(tmp_path / "root")
     ident = lay_package(
         root, "t/web/1/20260101000000", files={"hooks/install": "#!/bin/sh\nsleep 60\n"}
     )
-    asked = depots(root.path, {})
-    package = asked.tree.find(ident)
+    client = make_client(root.path, {})
+    package = client.tree.find(ident)
     assert package is not None
     with pytest.raises(ServiceError, match=r"0\.1 s"):
-        await asked.run_install_hooks(package, timeout_s=0.1)
+        await client.run_install_hooks(package, timeout_s=0.1)
 
 
-async def test_a_channel_that_the_depot_does_not_have_is_doubted(tmp_path: Path) -> None:
-    """A service that follows it would never be updated."""
+async def test_unknown_channel_produces_warning(tmp_path: Path) -> None:
+    """A service that follows a nonexistent channel would never be updated."""
     async with running_depot(tmp_path / "depot") as depot:
         owner = await depot.acme()
         await depot.ask(routes.CHANNEL_CREATE, token=owner, origin="acme", channel="production")
-        asked = depots(tmp_path / "root", {"STEAD_DEPOT_URL": depot.url})
-        assert not await asked.check_channel(None, "acme", "production")
-        assert not await asked.check_channel(None, "acme", "stable")
+        client = make_client(tmp_path / "root", {"STEAD_DEPOT_URL": depot.url})
+        assert not await client.check_channel(None, "acme", "production")
+        assert not await client.check_channel(None, "acme", "stable")
         assert (
             "has no channel Production of acme; did you mean production?"
-            in await asked.check_channel(None, "acme", "Production")
+            in await client.check_channel(None, "acme", "Production")
         )
-    assert "cannot check" in await asked.check_channel(None, "acme", "production")
+    assert "cannot check" in await client.check_channel(None, "acme", "production")

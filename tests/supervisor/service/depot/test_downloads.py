@@ -1,4 +1,7 @@
-"""The supervisor owns what it downloads, until a user asks for the same release."""
+"""Tests for tracking which releases the supervisor downloaded itself.
+
+The supervisor owns these releases and may clean them up, unless a user also installs them.
+"""
 
 import asyncio
 import subprocess

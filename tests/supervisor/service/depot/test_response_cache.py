@@ -1,4 +1,4 @@
-"""What a page gets while the depot is slow, away, or back."""
+"""Tests for the cache that keeps web UI pages responsive while the depot is slow or down."""
 
 from __future__ import annotations
 
@@ -17,45 +17,56 @@ WEB = Ident("t", "web")
 
 
 class SlowDepot:
-    """Answers when it is told to."""
+    """A fake depot (package server) that blocks until the test queues a response."""
 
     def __init__(self) -> None:
-        self.asked, self.answers = 0, asyncio.Queue[list[dict[str, Any]] | UnavailableError]()
+        self.request_count, self.responses = (
+            0,
+            asyncio.Queue[list[dict[str, Any]] | UnavailableError](),
+        )
 
-    async def ask(self, url: str | None, package: Ident) -> list[dict[str, Any]]:
+    async def fetch(self, url: str | None, package: Ident) -> list[dict[str, Any]]:
         assert (url, package) == (None, WEB)
-        self.asked += 1
-        found = await self.answers.get()
-        if isinstance(found, UnavailableError):
-            raise found
-        return found
+        self.request_count += 1
+        response = await self.responses.get()
+        if isinstance(response, UnavailableError):
+            raise response
+        return response
 
 
 @pytest.mark.asyncio
-async def test_a_page_has_the_last_answer_while_the_depot_is_away(
+async def test_last_response_is_served_while_depot_is_unavailable(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """One request at a time, however often the page is read; the page learns of a late answer."""
+    """Concurrent reads share one request, and a late response triggers a change notification."""
     now, changed, depot = 100.0, asyncio.Event(), SlowDepot()
     monkeypatch.setattr(clock, "now", lambda: now)
     monkeypatch.setattr(response_cache, "WAIT_S", 0.01)
-    known = ResponseCache(depot.ask)
+    cache = ResponseCache(depot.fetch)
     async with asyncio.TaskGroup() as tasks:
 
-        async def take() -> CachedResponse:
-            return await known.get(None, WEB, tasks.create_task, changed.set)
+        async def read_cache() -> CachedResponse:
+            return await cache.get(None, WEB, tasks.create_task, changed.set)
 
-        assert [await take(), await take()] == [CachedResponse(pending=True)] * 2
+        assert [await read_cache(), await read_cache()] == [CachedResponse(pending=True)] * 2
         now += 1
-        depot.answers.put_nowait([{"package": "first"}])
+        depot.responses.put_nowait([{"package": "first"}])
         await changed.wait()
-        first = await take()
-        assert (first.rows, first.pending, depot.asked) == ([{"package": "first"}], False, 1)
+        first = await read_cache()
+        assert (first.rows, first.pending, depot.request_count) == (
+            [{"package": "first"}],
+            False,
+            1,
+        )
 
         now += FRESH_S
-        assert (await take()).pending
-        assert (await take()).rows == first.rows
-        depot.answers.put_nowait(UnavailableError("depot", "is away"))
-        failed = await take()
-        assert (failed.rows, str(failed.error), depot.asked) == (first.rows, "depot: is away", 2)
-        assert await take() == failed
+        assert (await read_cache()).pending
+        assert (await read_cache()).rows == first.rows
+        depot.responses.put_nowait(UnavailableError("depot", "is away"))
+        failed = await read_cache()
+        assert (failed.rows, str(failed.error), depot.request_count) == (
+            first.rows,
+            "depot: is away",
+            2,
+        )
+        assert await read_cache() == failed

@@ -1,4 +1,8 @@
-"""Closed ports with real supervisors, each in a network namespace of its own."""
+"""End-to-end firewall tests with real supervisors, each in its own network namespace.
+
+An isolated service runs as its own user, and nftables closes its ports. Only services that bind to
+it (declare it as a dependency) and clients listed in `publish` may connect.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ pytestmark = [
 KEY = generate_ring_key("prod", "20260101000000")
 # The users are real, so their names must not collide with those of another test process.
 DB, APP, BLOG, PROXY = (f"{name}{os.getpid()}" for name in ("db", "app", "blog", "proxy"))
-ROOT, STRANGER = 0, 54321
+ROOT, UNRELATED_UID = 0, 54321
 # An echo server on the sockets that it inherits, on the TCP port `port` unless it inherits one, and
 # on the TCP and the UDP port `extra`.
 SERVER = """
@@ -94,20 +98,20 @@ class Machine:
         return Path(f"/proc/{row['pid']}").stat().st_uid
 
     @contextmanager
-    def entered(self) -> Iterator[None]:
+    def enter_namespace(self) -> Iterator[None]:
         with (
-            open("/proc/thread-self/ns/net", "rb") as usual,
+            open("/proc/thread-self/ns/net", "rb") as original,
             open(f"/run/netns/{self.net.space(self.number)}", "rb") as target,
         ):
             assert LIBC.setns(target.fileno(), CLONE_NEWNET) == 0
             try:
                 yield
             finally:
-                LIBC.setns(usual.fileno(), CLONE_NEWNET)
+                LIBC.setns(original.fileno(), CLONE_NEWNET)
 
     def open_socket(self, uid: int, address: str = "", kind=socket.SOCK_STREAM) -> socket.socket:
         """Return a socket for the address's IP version that belongs to this host and the user."""
-        with self.entered():
+        with self.enter_namespace():
             LIBC.setfsuid(uid)
             try:
                 return socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, kind)
@@ -137,7 +141,7 @@ class Machine:
 
     def list_rejections(self) -> set[Rejection]:
         """Return what the kernel has recorded for the first isolated service."""
-        with self.entered():
+        with self.enter_namespace():
             table = Table(self.root)
             return {
                 parse_key(key, kind)
@@ -185,10 +189,10 @@ def test_only_allowed_users_of_allowed_hosts_reach_a_service(machines: list[Mach
         until("its neighbor is refused", lambda t=target: not client.reaches(blog, *t))
         assert client.reaches(ROOT, *target)
         assert not outsider.reaches(ROOT, *target)
-        assert not server.reaches(STRANGER, *target)
+        assert not server.reaches(UNRELATED_UID, *target)
     for address in ("127.0.0.1", "::1"):
         assert server.reaches(db, address, 7000)
-        assert not server.reaches(STRANGER, address, 7000)
+        assert not server.reaches(UNRELATED_UID, address, 7000)
     assert not server.reaches(db, client.address, 7100)
 
     # Restarts of the services and of the supervisors change no rule.
@@ -208,7 +212,9 @@ def test_only_allowed_users_of_allowed_hosts_reach_a_service(machines: list[Mach
         pid = server.host.row(DB)["pid"]
         server.load(DB, 7000, force=True, publish=[f"7001={BLOG}.default", outsider.address])
         until("the group is admitted", lambda: client.reaches(blog, server.address, 7001))
-        until("the address is admitted", lambda: outsider.reaches(STRANGER, server.address, 7000))
+        until(
+            "the address is admitted", lambda: outsider.reaches(UNRELATED_UID, server.address, 7000)
+        )
         assert not client.reaches(blog, server.address, 7000)
         client.host.ask("unload", name=APP)
         until("the host is refused", lambda: not client.reaches(ROOT, server.address, 7000))
@@ -216,7 +222,7 @@ def test_only_allowed_users_of_allowed_hosts_reach_a_service(machines: list[Mach
         assert server.host.row(DB)["pid"] == pid
 
 
-def test_a_stopped_service_reaches_its_servers(machines: list[Machine]) -> None:
+def test_user_of_stopped_service_can_still_reach_its_servers(machines: list[Machine]) -> None:
     server, client, _ = machines
     server.start()
     client.start()
@@ -227,17 +233,19 @@ def test_a_stopped_service_reaches_its_servers(machines: list[Machine]) -> None:
         machine.host.ask("stop", name=name)
         machine.host.until_state(name, "down")
     client.host.stop()  # This deletes the table and its stored inputs, as a clean reboot does.
-    until("the host is refused", lambda: not client.reaches(STRANGER, server.address, 7000))
+    until("the host is refused", lambda: not client.reaches(UNRELATED_UID, server.address, 7000))
     server.host.stop()
     server.start().until_state(DB, "ready")
     client.start()
     until("the local client is admitted", lambda: server.reaches(local, "127.0.0.1", 7000))
     until("the remote client is admitted", lambda: client.reaches(remote, server.address, 7000))
-    assert not client.reaches(STRANGER, server.address, 7000)
+    assert not client.reaches(UNRELATED_UID, server.address, 7000)
     assert not client.reaches(remote, "127.0.0.1", 9631)
 
 
-def test_a_second_address_does_not_bypass_the_users_of_a_client(machines: list[Machine]) -> None:
+def test_second_server_address_does_not_bypass_user_filter_on_client(
+    machines: list[Machine],
+) -> None:
     server, client, outsider = machines
     second = server.net.address(100)
     ip("-n", server.net.space(0), "addr", "add", f"{second}/24", "dev", f"{server.net.mark}p0")
@@ -246,14 +254,14 @@ def test_a_second_address_does_not_bypass_the_users_of_a_client(machines: list[M
     db = server.load(DB, 7000, publish=[outsider.address])
     app = client.load(APP, 7100, binds=[f"db:{DB}.default"])
     until("the application is admitted", lambda: client.reaches(app, server.address, 7000))
-    assert not client.reaches(STRANGER, second, 7000)
-    assert outsider.reaches(STRANGER, second, 7000)
+    assert not client.reaches(UNRELATED_UID, second, 7000)
+    assert outsider.reaches(UNRELATED_UID, second, 7000)
     pid = server.host.ask("sup status")["pid"]
     os.kill(pid, signal.SIGSTOP)  # Only the handshake rules cover the next port.
     try:
         with server.listen("0.0.0.0", 9000, uid=db):
             assert client.reaches(app, server.address, 9000)
-            assert not client.reaches(STRANGER, second, 9000)
+            assert not client.reaches(UNRELATED_UID, second, 9000)
     finally:
         os.kill(pid, signal.SIGCONT)
 
@@ -287,7 +295,7 @@ def test_the_proxy_is_public_and_reaches_only_web_ports(
     assert not edge.reaches(proxy, server.address, 7100)
     server.host.apply(f"{APP}.default", 1, '[web]\ndomains = ["example.org"]\n')
     until("the proxy is admitted", lambda: edge.reaches(proxy, server.address, 7100))
-    until("other users are refused", lambda: not edge.reaches(STRANGER, server.address, 7100))
+    until("other users are refused", lambda: not edge.reaches(UNRELATED_UID, server.address, 7100))
     assert not edge.reaches(ROOT, server.address, 7101)
 
     # The port stays closed, and open to the proxy, during a zero-downtime update.
@@ -296,7 +304,7 @@ def test_the_proxy_is_public_and_reaches_only_web_ports(
 
     def is_updated() -> bool:
         assert edge.reaches(proxy, server.address, 7100)
-        assert not server.reaches(STRANGER, "127.0.0.1", 7100)
+        assert not server.reaches(UNRELATED_UID, "127.0.0.1", 7100)
         return not Path(f"/proc/{pid}").exists()
 
     until("the old instance exits", is_updated, retry_on=(), within_s=120)
@@ -314,7 +322,7 @@ def test_the_table_exists_only_while_it_is_needed(machines: list[Machine]) -> No
     assert {*server.list_tables()} == {"other", name}
     for words in (("flush", "table", "inet", name), ("flush", "ruleset")):
         server.nft(*words)
-        until("the rules are back", lambda: not outsider.reaches(ROOT, server.address, 7000))
+        until("the rules are restored", lambda: not outsider.reaches(ROOT, server.address, 7000))
     host.stop()
     assert not server.list_tables()
     host = server.start()
@@ -332,7 +340,7 @@ def test_ports_of_other_programs_stay_open(machines: list[Machine]) -> None:
         with server.listen("0.0.0.0", 22):
             assert outsider.reaches(ROOT, server.address, 22)
         assert outsider.reaches(ROOT, server.address, 25)
-        assert server.reaches(STRANGER, "127.0.0.1", 25)
+        assert server.reaches(UNRELATED_UID, "127.0.0.1", 25)
     assert not outsider.reaches(ROOT, server.address, 7000)
 
 
@@ -348,7 +356,7 @@ def test_an_isolated_service_reaches_neither_the_metadata_service_nor_the_gatewa
         server.start()
         db = server.load(DB, 7000)
         for target in ((address, 80), ("127.0.0.1", 9631)):
-            assert server.reaches(STRANGER, *target)
+            assert server.reaches(UNRELATED_UID, *target)
             assert not server.reaches(db, *target)
         assert server.reaches(db, address, 53)
         expected = {Rejection(address, 80, is_to_metadata=True)}
@@ -366,7 +374,7 @@ def test_an_isolated_service_reaches_neither_the_metadata_service_nor_the_gatewa
     ],
     ids=["privilege", "nft"],
 )
-def test_a_host_that_cannot_close_ports_runs_the_service_and_says_so(
+def test_host_without_firewall_support_runs_service_with_warning(
     machines: list[Machine], wrapper: tuple[str, ...]
 ) -> None:
     server, _, outsider = machines
@@ -408,14 +416,29 @@ def test_an_undeclared_port_is_closed_to_other_hosts_without_the_supervisor(
 def test_networks_of_both_ip_versions_can_be_published(machines: list[Machine]) -> None:
     server, client, outsider = machines
     for machine in machines:
-        space, plug = machine.net.space(machine.number), f"{machine.net.mark}p{machine.number}"
-        ip("-n", space, "addr", "add", f"fd00:7::{machine.number + 1}/64", "dev", plug, "nodad")
+        namespace, interface = (
+            machine.net.space(machine.number),
+            f"{machine.net.mark}p{machine.number}",
+        )
+        ip(
+            "-n",
+            namespace,
+            "addr",
+            "add",
+            f"fd00:7::{machine.number + 1}/64",
+            "dev",
+            interface,
+            "nodad",
+        )
     server.start()
     overlapping = ["fd00:7::2", "10.0.0.0/8", "10.199.0.0/16"]
     server.load(DB, 7000, publish=overlapping)
-    until("the neighbor is found", lambda: client.reaches(STRANGER, "fd00:7::1", 7000))
+    until(
+        "IPv6 neighbor discovery completes",
+        lambda: client.reaches(UNRELATED_UID, "fd00:7::1", 7000),
+    )
     assert not outsider.reaches(ROOT, "fd00:7::1", 7000)
-    assert outsider.reaches(STRANGER, server.address, 7000)
+    assert outsider.reaches(UNRELATED_UID, server.address, 7000)
 
 
 def test_two_roots_keep_their_own_tables_and_a_leftover_table_can_be_removed(
@@ -435,7 +458,7 @@ def test_two_roots_keep_their_own_tables_and_a_leftover_table_can_be_removed(
         leftover = first.nft("list", "table", "inet", Table(second.root).name)
     assert not outsider.reaches(ROOT, first.address, 7000)
     first.nft(leftover)
-    with first.entered():
+    with first.enter_namespace():
         assert not Table(second.root).remove()
     assert [*first.list_tables()] == [Table(first.root).name]
 
@@ -443,19 +466,22 @@ def test_two_roots_keep_their_own_tables_and_a_leftover_table_can_be_removed(
 def test_rejected_clients_are_recorded_unless_they_are_public(machines: list[Machine]) -> None:
     server, neighbor, visitor = machines
     for machine in (server, visitor):
-        space, plug = machine.net.space(machine.number), f"{machine.net.mark}p{machine.number}"
-        ip("-n", space, "addr", "add", f"198.51.100.{machine.number + 1}/24", "dev", plug)
+        namespace, interface = (
+            machine.net.space(machine.number),
+            f"{machine.net.mark}p{machine.number}",
+        )
+        ip("-n", namespace, "addr", "add", f"198.51.100.{machine.number + 1}/24", "dev", interface)
     server.start()
     db = server.load(DB, 7000)
     until("the rules are complete", lambda: "7001" in server.nft("list", "ruleset"))
     assert server.reaches(db, "127.0.0.1", 7000)
     assert not visitor.reaches(ROOT, "198.51.100.1", 7000)
     assert not neighbor.reaches(ROOT, server.address, 7000)
-    assert not server.reaches(STRANGER, "::1", 7000)
+    assert not server.reaches(UNRELATED_UID, "::1", 7000)
     assert server.list_rejections() == {Rejection(neighbor.address, 7000), Rejection("::1", 7000)}
 
     for number in range(1, 2 * ENTRIES_MAX):  # A full set must not open the port.
-        with server.open_socket(STRANGER) as sock:
+        with server.open_socket(UNRELATED_UID) as sock:
             sock.bind((f"127.0.0.{number}", 0))
             assert sock.connect_ex(("127.0.0.1", 7000)) != 0
     assert len(server.list_rejections()) == ENTRIES_MAX + 1

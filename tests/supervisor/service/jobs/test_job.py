@@ -1,4 +1,7 @@
-"""When the runs of a job begin, and what is known of them. In virtual time."""
+"""Tests for scheduling jobs and recording their results, on a simulated supervisor.
+
+A job is a package that runs to completion, either on a schedule or on demand ("run once").
+"""
 
 from __future__ import annotations
 
@@ -21,26 +24,28 @@ FILES = {"hooks/run": "#!/bin/sh\ntrue\n", "service.toml": "", "config/service.j
 
 @pytest.fixture
 def root(tmp_path: Path) -> Root:
-    made = Root(tmp_path / "root")
-    lay_package(made, JOB, files=FILES)
-    return made
+    job_root = Root(tmp_path / "root")
+    lay_package(job_root, JOB, files=FILES)
+    return job_root
 
 
-def book(host: Simulated) -> list[str]:
+def read_outcomes(host: Simulated) -> list[str]:
     return [str(run.outcome) for run in job.read_history(host.settings.jobs_dir, "job").runs]
 
 
-def test_a_scheduled_job_runs_again_and_again_and_shows_it(root: Root) -> None:
-    """Also after its supervisor was killed, and beside its schedule."""
+def test_scheduled_job_runs_repeatedly_and_reports_its_status(root: Root) -> None:
+    """The schedule survives a supervisor crash, and the job can also be run on demand."""
     with simulated(root) as host:
         row = host.load("t/job", every="1m")
         assert (row["state"], row["schedule"], row["last_run"]) == ("scheduled", "every 1m", None)
-        host.until("it has run twice", lambda: len(host.started("job")) == 2)
+        host.until("the job has run twice", lambda: len(host.started("job")) == 2)
         first, second = host.started("job")
         assert second - first == pytest.approx(60, abs=2)
-        host.until("it is shown", lambda: "last run: ok" in host.row("job")["because"])
+        host.until(
+            "the status shows the result", lambda: "last run: ok" in host.row("job")["because"]
+        )
         host.kill_supervisor()
-        host.until("it goes on", lambda: len(host.started("job")) == 3)
+        host.until("the job runs a third time", lambda: len(host.started("job")) == 3)
         assert host.started("job")[2] - second == pytest.approx(60, abs=2)
         host.until_state("job", "scheduled")
         host.does("job", "run", fails(6))
@@ -60,30 +65,35 @@ def test_a_scheduled_job_runs_again_and_again_and_shows_it(root: Root) -> None:
 @pytest.mark.parametrize(
     ("overlap", "outcome"), [("skip", ["begun"]), ("replace", ["stopped", "begun"])]
 )
-def test_a_run_that_is_due_while_one_goes_on(root: Root, overlap: str, outcome: list[str]) -> None:
+def test_overlap_policy_applies_when_previous_run_is_still_active(
+    root: Root, overlap: str, outcome: list[str]
+) -> None:
     with simulated(root) as host:
         host.does("job", "run", RUNS)
         host.load("t/job", every="1m", overlap=overlap)
         host.until(
-            "two were due", lambda: host.row("job")["skipped"] or len(host.started("job")) > 1
+            "a second run is due",
+            lambda: host.row("job")["skipped"] or len(host.started("job")) > 1,
         )
-        host.until("it is in the book", lambda: book(host)[: len(outcome)] == outcome)
+        host.until(
+            "the outcome is recorded", lambda: read_outcomes(host)[: len(outcome)] == outcome
+        )
         assert host.inside.services["job"].job.report.failure is None
         with pytest.raises(ConflictError, match="is already running"):
             host.ask("run once", id="0123456789", ident="job")
         assert host.ask("unload", name="job")["state"] == "down"
-        assert "begun" not in book(host)
+        assert "begun" not in read_outcomes(host)
 
 
-def test_a_run_that_takes_too_long_is_ended(root: Root) -> None:
+def test_run_is_stopped_at_timeout(root: Root) -> None:
     with simulated(root) as host:
         host.does("job", "run", Program(after_s=3600))
-        answer = host.ask("run once", id="0123456789", ident="t/job", timeout_s=60)
-        assert (answer["exit_code"], answer["outcome"]) == (124, "timed out")
-        assert "timed out after 60 s" in answer["because"]
+        result = host.ask("run once", id="0123456789", ident="t/job", timeout_s=60)
+        assert (result["exit_code"], result["outcome"]) == (124, "timed out")
+        assert "timed out after 60 s" in result["because"]
 
 
-def test_a_service_becomes_a_job_and_a_job_a_service(root: Root) -> None:
+def test_service_can_be_converted_to_job_and_back(root: Root) -> None:
     lay_package(root, "t/web/1.0/20260101000000")
     with simulated(root) as host:
         host.load("t/web")
@@ -96,10 +106,8 @@ def test_a_service_becomes_a_job_and_a_job_a_service(root: Root) -> None:
         assert host.notes("web") == ["start first", "term", "start first"]
 
 
-def test_arguments_that_no_process_can_have_end_no_supervisor(root: Root) -> None:
-    """They are refused at the door; a run with them that is in the book already does not run, and
-    everything else does.
-    """
+def test_oversized_arguments_do_not_crash_supervisor(root: Root) -> None:
+    """New requests are rejected, an already recorded run is skipped, and later runs still work."""
     job.write_history(
         root.sup / "jobs",
         "job",
@@ -108,37 +116,40 @@ def test_arguments_that_no_process_can_have_end_no_supervisor(root: Root) -> Non
     (root.sup / "specs").mkdir()
     (root.sup / "specs" / "job.spec").write_text('ident = "t/job"\nrun_once = "0123456789"\n')
     with simulated(root) as host:
-        host.until("it is given up", lambda: book(host) == ["not run"])
+        host.until("the run is abandoned", lambda: read_outcomes(host) == ["not run"])
         with pytest.raises(LimitError, match="are 240004 bytes as JSON"):
             host.ask("run once", id="9876543210", ident="t/job", args=["\u0436" * 40_000])
         assert host.ask("run once", id="9876543211", ident="t/job", args=["3"])["exit_code"] == 0
 
 
-def test_the_trouble_of_a_job_is_that_of_its_last_run(root: Root) -> None:
-    """Also with the exit code of an earlier one. It lasts since the first failure after a good
-    run.
+def test_job_failure_describes_latest_run(root: Root) -> None:
+    """The reason is updated even if the exit code is unchanged.
+
+    `since` is the time of the first failure after the last successful run.
     """
     with simulated(root) as host:
         host.load("t/job", every="1d")
-        troubles = []
+        failures = []
         for number, program in enumerate(
             [fails(1, "no room\n"), fails(1, "no password\n"), Program(), fails(1, "no route\n")]
         ):
             host.does("job", "run", program)
             host.ask("run once", id=f"012345678{number}", ident="job")
             host.wait(60)
-            troubles.append(host.inside.services["job"].job.report.failure)
-        first, second, good, last = troubles
-        assert [each.reason.partition("last output: ")[2] for each in (first, second, last)] == [
+            failures.append(host.inside.services["job"].job.report.failure)
+        first, second, after_success, last = failures
+        assert [
+            failure.reason.partition("last output: ")[2] for failure in (first, second, last)
+        ] == [
             "no room",
             "no password",
             "no route",
         ]
-        assert good is None
+        assert after_success is None
         assert first.since == second.since < last.since
 
 
-def test_a_package_with_a_longer_name_is_not_taken_for_the_loaded_job(root: Root) -> None:
+def test_package_with_longer_name_is_not_mistaken_for_loaded_job(root: Root) -> None:
     with simulated(root) as host:
         host.load("t/job", every="1h")
         with pytest.raises(ConflictError, match="is loaded as t/job, not as t/job2"):

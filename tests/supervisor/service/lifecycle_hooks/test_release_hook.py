@@ -1,4 +1,8 @@
-"""What a new release does once, before its first start. In virtual time."""
+"""Tests for the release hook, on a simulated supervisor.
+
+The release hook runs once before the first start of a new release, for example to migrate a
+database. The init hook, in contrast, runs before every start.
+"""
 
 from __future__ import annotations
 
@@ -19,45 +23,45 @@ from tests.support.supervisor.real_supervisor import lay_package
 from tests.support.supervisor.simulated_programs import Program, fails
 from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
-ONE, TWO = "t/web/1.0/20260101000000", "t/web/2.0/20260102000000"
+V1, V2 = "t/web/1.0/20260101000000", "t/web/2.0/20260102000000"
 HOOKS = {"hooks/init": "#!/bin/sh\ntrue\n", "hooks/release": "#!/bin/sh\ntrue\n"}
 
 
 @pytest.fixture
 def root(tmp_path: Path) -> Root:
-    made = Root(tmp_path / "root")
-    lay_package(made, ONE, files=HOOKS)
-    return made
+    web_root = Root(tmp_path / "root")
+    lay_package(web_root, V1, files=HOOKS)
+    return web_root
 
 
-def runs(host: Simulated) -> tuple[int, int]:
-    """Of the init and of the release hook."""
+def count_hook_runs(host: Simulated) -> tuple[int, int]:
+    """Return how often the init hook and the release hook have started."""
     return len(host.started("web", "init")), len(host.started("web", "release"))
 
 
-def test_it_runs_once_for_each_new_release(root: Root) -> None:
-    """Not at a restart, nor after a return to an earlier release."""
+def test_hook_runs_once_per_new_release(root: Root) -> None:
+    """The hook does not run on a restart or after a downgrade to an earlier release."""
     with simulated(root) as host:
         host.load("t/web")
         host.ask("restart", name="web")
         host.exit("web", code=1)
-        host.until("it runs again", lambda: runs(host) == (3, 1))
+        host.until("the service restarts", lambda: count_hook_runs(host) == (3, 1))
         host.until_state("web", "ready")
-        lay_package(root, TWO, files=HOOKS)
+        lay_package(root, V2, files=HOOKS)
         host.load("t/web", force=True)
-        assert runs(host) == (4, 2)
-        host.load(ONE, force=True)
-        assert runs(host) == (5, 2)
+        assert count_hook_runs(host) == (4, 2)
+        host.load(V1, force=True)
+        assert count_hook_runs(host) == (5, 2)
 
 
-def test_other_members_hear_that_it_is_done_also_after_a_return(root: Root) -> None:
+def test_completion_is_still_published_after_downgrade(root: Root) -> None:
     with simulated(root) as host:
         host.load("t/web")
-        lay_package(root, TWO, files=HOOKS)
+        lay_package(root, V2, files=HOOKS)
         host.load("t/web", force=True)
-        host.load(ONE, force=True, strategy="rolling")
+        host.load(V1, force=True, strategy="rolling")
         assert host.inside.services["web"].release_hook.report == HookReport(
-            HookState.DONE, hash_release(TWO)
+            HookState.DONE, hash_release(V2)
         )
 
 
@@ -65,96 +69,98 @@ def test_a_release_whose_hook_fails_is_rolled_back(root: Root) -> None:
     with simulated(root) as host:
         host.load("t/web")
         host.wait(60)
-        lay_package(root, TWO, files=HOOKS)
+        lay_package(root, V2, files=HOOKS)
         host.does("web", "release", fails(4, "no such table"))
         with pytest.raises(
             ServiceError,
             match=r"rolled back to t/web/1\.0/.*the release hook exited with code 4: no such table",
         ):
             host.load("t/web", force=True)
-        assert host.row("web")["release"] == ONE
+        assert host.row("web")["release"] == V1
 
 
-def test_it_goes_on_without_its_supervisor(root: Root) -> None:
+def test_hook_survives_supervisor_crash(root: Root) -> None:
     with simulated(root) as host:
         host.does("web", "release", Program(after_s=100))
         host.load("t/web", wait_s=0)
-        host.until("it runs", lambda: runs(host) == (1, 1))
+        host.until("the hook starts", lambda: count_hook_runs(host) == (1, 1))
         host.kill_supervisor()
         host.until_state("web", "ready")
-        assert runs(host)[1] == 1
+        assert count_hook_runs(host)[1] == 1
 
 
-def test_a_stop_ends_it(root: Root) -> None:
+def test_stopping_service_kills_hook(root: Root) -> None:
     with simulated(root) as host:
         host.does("web", "release", Program(after_s=3600))
         host.load("t/web", wait_s=0)
-        host.until("it runs", lambda: runs(host) == (1, 1))
+        host.until("the hook starts", lambda: count_hook_runs(host) == (1, 1))
         assert host.ask("stop", name="web")["state"] == "down"
         host.does("web", "release", Program())
         assert host.ask("start", name="web")["state"] == "ready"
-        assert runs(host)[1] == 2
+        assert count_hook_runs(host)[1] == 2
 
 
-def test_the_first_host_of_a_rollout_runs_it_for_all() -> None:
-    release = Ident.parse_full(TWO)
+def test_hook_runs_only_on_first_host_of_rollout() -> None:
+    release = Ident.parse_full(V2)
     sys = Sys(version="1", member_id="a", ip="192.0.2.1", hostname="h2")
-    there = [GroupMember(group=ServiceGroup("web", "default"), pkg=release, sys=sys, serving=True)]
-    assert is_done(release, [], there, uses_rollouts=True)
-    assert not is_done(release, [], there, uses_rollouts=False)
-    assert not is_done(release, [ONE], [], uses_rollouts=True)
-    assert is_done(release, [TWO], [], uses_rollouts=False)
+    updated_members = [
+        GroupMember(group=ServiceGroup("web", "default"), pkg=release, sys=sys, serving=True)
+    ]
+    assert is_done(release, [], updated_members, uses_rollouts=True)
+    assert not is_done(release, [], updated_members, uses_rollouts=False)
+    assert not is_done(release, [V1], [], uses_rollouts=True)
+    assert is_done(release, [V2], [], uses_rollouts=False)
 
 
 @pytest.mark.slow
-def test_nothing_starts_beside_one_that_an_earlier_supervisor_began(root: Root) -> None:
-    """Neither the init hook again, nor the release before it."""
+def test_nothing_starts_while_hook_from_previous_supervisor_is_running(root: Root) -> None:
+    """The new supervisor neither reruns the init hook nor starts the old release."""
     with simulated(root) as host:
         host.load("t/web")
         host.wait(60)
-        lay_package(root, TWO, files=HOOKS)
+        lay_package(root, V2, files=HOOKS)
         host.does("web", "release", Program(after_s=1000))
         host.load("t/web", force=True, wait_s=0)
-        host.until("it runs", lambda: runs(host) == (2, 2))
+        host.until("the hook starts", lambda: count_hook_runs(host) == (2, 2))
         host.does("web", "init", fails(3, "the database is locked"))
         host.kill_supervisor()
         host.wait(500)
-        assert (runs(host), len(host.started("web"))) == ((2, 2), 1)
+        assert (count_hook_runs(host), len(host.started("web"))) == ((2, 2), 1)
         assert "the release hook has been running" in host.row("web")["because"]
         host.until_state("web", "ready")
-        assert (runs(host), host.row("web")["release"]) == ((2, 2), TWO)
+        assert (count_hook_runs(host), host.row("web")["release"]) == ((2, 2), V2)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("hook", ["init", "release"])
-def test_a_release_without_hooks_waits_for_one_that_runs_on(root: Root, hook: str) -> None:
-    """The spec was changed while no supervisor ran."""
-    lay_package(root, TWO)
+def test_release_without_hooks_waits_for_running_hook_of_old_release(root: Root, hook: str) -> None:
+    """The service is switched to the new release while the supervisor is down."""
+    lay_package(root, V2)
     with simulated(root) as host:
         host.does("web", hook, Program(after_s=1000))
-        host.load(ONE, wait_s=0)
-        host.until("it runs", lambda: host.started("web", hook))
+        host.load(V1, wait_s=0)
+        host.until("the hook starts", lambda: host.started("web", hook))
         with host.without_supervisor():
             specs = SpecDir(host.settings.specs_dir)
-            specs.write(replace(specs.require("web"), ident=Ident.parse_full(TWO)))
+            specs.write(replace(specs.require("web"), ident=Ident.parse_full(V2)))
         host.wait(500)
         assert host.started("web") == []
         assert f"the {hook} hook has been running" in host.row("web")["because"]
         host.until_state("web", "ready")
-        assert host.row("web")["release"] == TWO
+        assert host.row("web")["release"] == V2
 
 
-def test_a_stop_ends_one_that_an_earlier_supervisor_began(root: Root) -> None:
+def test_stopping_service_kills_hook_started_by_previous_supervisor(root: Root) -> None:
     with simulated(root) as host:
         host.does("web", "release", Program(after_s=1000))
         host.load("t/web", wait_s=0)
-        host.until("it runs", lambda: runs(host) == (1, 1))
+        host.until("the hook starts", lambda: count_hook_runs(host) == (1, 1))
         host.kill_supervisor()
         assert host.ask("stop", name="web")["state"] == "down"
-        assert (runs(host), host.holder._held) == ((1, 1), {})
+        assert (count_hook_runs(host), host.holder._held) == ((1, 1), {})
 
 
-def test_a_failed_one_is_followed_by_its_log(root: Root) -> None:
+def test_hook_failure_suggests_log_command(root: Root) -> None:
     with simulated(root) as host:
         host.does("web", "release", fails(4, "no such table"))
         with pytest.raises(ServiceError, match="no such table") as caught:

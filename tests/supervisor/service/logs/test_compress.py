@@ -1,6 +1,4 @@
-"""Rotated logs are compressed: which, in which order, and what a crash, a full disk and a link
-leave.
-"""
+"""Tests for compressing rotated logs, including crash recovery, full disks and symlinks."""
 
 from __future__ import annotations
 
@@ -35,12 +33,12 @@ from tests.support.disks import small_disk
 NOW = 1e9
 
 
-def files(*names: str, written: float = NOW) -> list[File]:
+def make_files(*names: str, written: float = NOW) -> list[File]:
     return [File(name, written) for name in names]
 
 
-def test_rotated_files_are_packed_the_oldest_first_and_nothing_else_is() -> None:
-    there = files(
+def test_only_rotated_logs_are_compressed_oldest_first() -> None:
+    existing = make_files(
         "run.log",
         "run.log.10",
         "run.log.9",
@@ -51,25 +49,25 @@ def test_rotated_files_are_packed_the_oldest_first_and_nothing_else_is() -> None
         "other.1",
         "failed.log",
     )
-    assert plan_compression(there, NOW) == CompressionPlan(["run.log.9", "run.log.10"], [])
+    assert plan_compression(existing, NOW) == CompressionPlan(["run.log.9", "run.log.10"], [])
 
 
-def test_what_a_crash_left_goes() -> None:
-    """A half-made file, and a file whose packed one has its name already."""
+def test_crash_leftovers_are_deleted() -> None:
+    """A crash can leave a partial archive, or an original whose archive is already complete."""
     assert plan_compression(
-        files("run.log.7", "run.log.7.gz", "run.log.8", "run.log.8.gz.part"), NOW
+        make_files("run.log.7", "run.log.7.gz", "run.log.8", "run.log.8.gz.part"), NOW
     ) == CompressionPlan(["run.log.8"], ["run.log.7", "run.log.8.gz.part"])
 
 
-def test_a_hooks_log_waits_until_no_hook_can_write_to_it() -> None:
-    there = files("init.log.1", written=NOW - HOOK_LOG_DELAY_S) + files(
+def test_hook_log_is_compressed_only_after_hook_can_no_longer_write_to_it() -> None:
+    existing = make_files("init.log.1", written=NOW - HOOK_LOG_DELAY_S) + make_files(
         "init.log.2", written=NOW - HOOK_LOG_DELAY_S + 1
     )
-    assert plan_compression(there, NOW).to_compress == ["init.log.1"]
+    assert plan_compression(existing, NOW).to_compress == ["init.log.1"]
 
 
-def test_packed_is_what_it_was(tmp_path: Path) -> None:
-    """Bytes, time and mode; readers see each line once, in order."""
+def test_compression_preserves_content_mtime_and_mode(tmp_path: Path) -> None:
+    """Readers still see each line once and in order."""
     data = b"".join(b"%d\n" % number for number in range(200_000))
     source = tmp_path / "run.log.1"
     source.write_bytes(data)
@@ -78,15 +76,16 @@ def test_packed_is_what_it_was(tmp_path: Path) -> None:
     (tmp_path / "run.log").write_bytes(b"last\n")
     assert compress_directory(tmp_path, cpu_share=1.0) == ""
     assert sorted(path.name for path in tmp_path.iterdir()) == ["run.log", "run.log.1.gz"]
-    packed = tmp_path / "run.log.1.gz"
-    assert gzip.decompress(packed.read_bytes()) == data
-    assert (packed.stat().st_mtime, stat.S_IMODE(packed.stat().st_mode)) == (1000, 0o640)
+    compressed = tmp_path / "run.log.1.gz"
+    assert gzip.decompress(compressed.read_bytes()) == data
+    assert (compressed.stat().st_mtime, stat.S_IMODE(compressed.stat().st_mode)) == (1000, 0o640)
     assert last_lines(tmp_path / "run.log", 3) == [b"199998\n", b"199999\n", b"last\n"]
 
 
-def test_packing_leaves_room_for_others(tmp_path: Path) -> None:
-    """For a moment a log is there twice; that must not be the moment in which no service can be
-    stopped.
+def test_compression_is_skipped_when_disk_is_nearly_full(tmp_path: Path) -> None:
+    """Compression briefly stores a log twice, which must not fill the disk.
+
+    On a full disk, the supervisor could not stop any service.
     """
     with small_disk(tmp_path / "disk", "8m") as disk:
         (disk / "run.log.1").write_bytes(random.Random(1).randbytes(2 * MIB))
@@ -98,12 +97,10 @@ def test_packing_leaves_room_for_others(tmp_path: Path) -> None:
         assert [path.name for path in disk.iterdir()] == ["run.log.1.gz"]
 
 
-def test_a_directory_that_cannot_be_read_is_trouble_of_its_service_only(
+def test_unreadable_directory_is_reported_without_raising(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A damaged disk, a stale network file system, a file in its place: said, and the supervisor
-    goes on.
-    """
+    """A damaged disk or stale network mount under one service must not stop the supervisor."""
     (tmp_path / "logs").write_text("")
     assert "Not a directory" in compress_directory(tmp_path / "logs")
     monkeypatch.setattr(
@@ -115,41 +112,41 @@ def test_a_directory_that_cannot_be_read_is_trouble_of_its_service_only(
 
 
 @pytest.mark.asyncio
-async def test_no_thread_to_be_had_is_trouble_and_not_the_end(
+async def test_failure_to_start_thread_is_reported_and_loop_continues(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """At the limit of processes; the next round tries again."""
-    notes: list[str] = []
-    enough = asyncio.Event()
+    """This happens at the process limit. The next scan retries."""
+    messages: list[str] = []
+    reported = asyncio.Event()
 
     def write(_kind: str, _subject: str, text: str, **_: object) -> None:
-        notes.append(text)
-        enough.set()
+        messages.append(text)
+        reported.set()
 
-    def refused(_: threading.Thread) -> None:
+    def fail_to_start(_: threading.Thread) -> None:
         raise RuntimeError("can't start new thread")
 
     monkeypatch.setattr(compress, "SCAN_INTERVAL_S", 0.0)
-    monkeypatch.setattr(threading.Thread, "start", refused)
+    monkeypatch.setattr(threading.Thread, "start", fail_to_start)
     host: Any = SimpleNamespace(
         random_source=random.Random(1),
         services={"web": None},
         root=SimpleNamespace(service=lambda _: tmp_path),
         journal=SimpleNamespace(write=write),
     )
-    keeping = asyncio.ensure_future(compress_periodically(host))
+    task = asyncio.ensure_future(compress_periodically(host))
     async with asyncio.timeout(20):
-        await enough.wait()
-    assert not keeping.done()
-    assert "cannot start a thread" in notes[0]
-    keeping.cancel()
+        await reported.wait()
+    assert not task.done()
+    assert "cannot start a thread" in messages[0]
+    task.cancel()
 
 
-def test_who_follows_loses_nothing(tmp_path: Path) -> None:
+def test_follower_misses_no_lines_during_compression(tmp_path: Path) -> None:
     log = tmp_path / "run.log"
     log.write_bytes(b"one\n")
-    following = LogFollower(log, position=0, number=1)
-    assert following.read() == b"one\n"
+    follower = LogFollower(log, position=0, number=1)
+    assert follower.read() == b"one\n"
     with log.open("ab") as out:
         out.write(b"two\n")
     rotate(str(log), 1 << 20)
@@ -157,11 +154,11 @@ def test_who_follows_loses_nothing(tmp_path: Path) -> None:
     rotate(str(log), 1 << 20)
     log.write_bytes(b"four\n")
     compress_directory(tmp_path, cpu_share=1.0)
-    assert b"".join(iter(following.read, b"")) == b"two\nthree\nfour\n"
-    following.close()
+    assert b"".join(iter(follower.read, b"")) == b"two\nthree\nfour\n"
+    follower.close()
 
 
-def test_packed_files_count_with_their_size_when_the_oldest_go(tmp_path: Path) -> None:
+def test_pruning_counts_compressed_size(tmp_path: Path) -> None:
     for number in range(1, 6):
         (tmp_path / f"run.log.{number}").write_bytes(b"x" * 100_000)
     compress_directory(tmp_path, cpu_share=1.0)
@@ -172,20 +169,22 @@ def test_packed_files_count_with_their_size_when_the_oldest_go(tmp_path: Path) -
     assert len(list(tmp_path.iterdir())) < 5
 
 
-def test_a_full_disk_leaves_it_and_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_is_reported_and_original_is_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "run.log.1").write_bytes(b"kept\n")
 
-    def full(fd: int) -> None:
+    def raise_disk_full(fd: int) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(compress.os, "fsync", full)
+    monkeypatch.setattr(compress.os, "fsync", raise_disk_full)
     assert f"cannot compress {tmp_path}/run.log.1: No space left" in compress_directory(
         tmp_path, cpu_share=1.0
     )
     assert [path.name for path in tmp_path.iterdir()] == ["run.log.1"]
 
 
-def test_a_link_is_not_followed_and_what_has_gone_is_no_error(tmp_path: Path) -> None:
+def test_symlinks_are_not_followed_and_missing_files_are_ignored(tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("s")
     logs = tmp_path / "logs"

@@ -1,6 +1,4 @@
-"""Lines of services in systemd's journal: the format, and that nothing is lost while somebody is
-away.
-"""
+"""Tests for forwarding service logs to the systemd journal without losing lines."""
 
 from __future__ import annotations
 
@@ -18,11 +16,11 @@ from hart.root import Root
 from supervisor.holder.log_rotation import rotate
 from supervisor.service.logs.journald import Journald, encode, encode_log_line
 
-AT = b"2026-01-31T12:00:00.001Z "
+TIMESTAMP = b"2026-01-31T12:00:00.001Z "
 
 
-def decoded(datagram: bytes) -> dict[str, bytes]:
-    """As the journal reads it."""
+def decode(datagram: bytes) -> dict[str, bytes]:
+    """Parse a datagram in journald's native protocol."""
     fields = {}
     while datagram:
         name, _, rest = datagram.partition(b"\n")
@@ -36,33 +34,37 @@ def decoded(datagram: bytes) -> dict[str, bytes]:
 
 
 @given(st.dictionaries(st.sampled_from(["MESSAGE", "A", "B_C"]), st.binary(max_size=60)))
-def test_what_is_encoded_is_read_again(fields: dict[str, bytes]) -> None:
-    """Also values with newlines and equals signs."""
-    assert decoded(encode(fields)) == fields
+def test_encoding_round_trips(fields: dict[str, bytes]) -> None:
+    """Values may contain newlines and equals signs."""
+    assert decode(encode(fields)) == fields
 
 
-def test_a_line_is_an_entry_with_its_own_time() -> None:
-    found = decoded(encode_log_line(AT + b"hello=you\n", service="web-a", group="web-a.default"))
-    assert found["MESSAGE"] == b"hello=you"
-    assert found["STEAD_TIME"] == AT.strip()
-    assert (found["SYSLOG_IDENTIFIER"], found["STEAD_GROUP"], found["PRIORITY"]) == (
+def test_entry_has_message_timestamp_and_service_fields() -> None:
+    entry = decode(
+        encode_log_line(TIMESTAMP + b"hello=you\n", service="web-a", group="web-a.default")
+    )
+    assert entry["MESSAGE"] == b"hello=you"
+    assert entry["STEAD_TIME"] == TIMESTAMP.strip()
+    assert (entry["SYSLOG_IDENTIFIER"], entry["STEAD_GROUP"], entry["PRIORITY"]) == (
         b"web-a",
         b"web-a.default",
         b"6",
     )
-    assert "STEAD_TIME" not in decoded(encode_log_line(b"rest\n", service="w", group="g"))
+    assert "STEAD_TIME" not in decode(encode_log_line(b"rest\n", service="w", group="g"))
 
 
-class Place:
-    """A host with one service, and a journal."""
+class FakeSystem:
+    """A fake host with one service log, and a socket that stands in for journald."""
 
     def __init__(self, directory: Path) -> None:
         self.root, self.path = Root(directory / "root"), str(directory / "socket")
         self.log = self.root.service("web") / "logs" / "run.log"
         self.log.parent.mkdir(parents=True)
         (self.root.sup / "journald").mkdir(parents=True)
-        self.notes: list[str] = []
-        journal = SimpleNamespace(write=lambda _kind, _subject, text, **_: self.notes.append(text))
+        self.warnings: list[str] = []
+        journal = SimpleNamespace(
+            write=lambda _kind, _subject, text, **_: self.warnings.append(text)
+        )
         service = SimpleNamespace(spec=SimpleNamespace(service_group="web.default"), processes={})
         self.host: Any = SimpleNamespace(root=self.root, services={"web": service}, journal=journal)
         self.receiver: socket.socket | None = None
@@ -71,22 +73,23 @@ class Place:
         self.receiver = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         self.receiver.bind(self.path)
 
-    def say(self, text: str) -> None:
+    def write_log(self, text: str) -> None:
         with self.log.open("ab") as out:
-            out.write(AT + text.encode() + b"\n")
+            out.write(TIMESTAMP + text.encode() + b"\n")
 
-    def heard(self, journald: Journald) -> list[str]:
+    def receive(self, journald: Journald) -> list[str]:
+        """Forward all pending lines and return the messages that the socket received."""
         assert self.receiver is not None
-        found: list[str] = []
+        messages: list[str] = []
         for _ in range(1000):
-            moved = journald.forward_logs()
+            made_progress = journald.forward_logs()
             try:
                 while True:
-                    found.append(decoded(self.receiver.recv(1 << 17))["MESSAGE"].decode())
+                    messages.append(decode(self.receiver.recv(1 << 17))["MESSAGE"].decode())
             except BlockingIOError:
-                if not moved:
-                    return found
-        raise AssertionError("no end")
+                if not made_progress:
+                    return messages
+        raise AssertionError("forwarding never finished")
 
     def close(self) -> None:
         if self.receiver is not None:
@@ -94,84 +97,88 @@ class Place:
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Any:
-    made = Place(tmp_path)
-    yield made
-    made.close()
+def system(tmp_path: Path) -> Any:
+    fake = FakeSystem(tmp_path)
+    yield fake
+    fake.close()
 
 
 @pytest.fixture
-def passing(place: Place) -> Any:
-    made: list[Journald] = []
+def make_forwarder(system: FakeSystem) -> Any:
+    """Yield a factory for log forwarders, and close their files afterwards."""
+    forwarders: list[Journald] = []
 
     def make() -> Journald:
-        made.append(Journald(place.host, place.path))
-        return made[-1]
+        forwarders.append(Journald(system.host, system.path))
+        return forwarders[-1]
 
     yield make
-    for each in made:
-        each.close_files()
+    for forwarder in forwarders:
+        forwarder.close_files()
 
 
-def test_lines_arrive_once_over_rotations_restarts_and_a_journal_that_is_away(
-    place: Place, passing: Any
+def test_lines_arrive_once_despite_rotation_restart_and_journald_outage(
+    system: FakeSystem, make_forwarder: Any
 ) -> None:
-    place.say("before it was asked for")
-    journald = passing()
+    system.write_log("before it was asked for")
+    journald = make_forwarder()
     journald.forward_logs()
-    place.say("1")
+    system.write_log("1")
     assert journald.forward_logs() is False
-    assert "will retry" in place.notes[0]
-    place.listen()
-    assert place.heard(journald) == ["1"]
-    place.say("2")
-    rotate(str(place.log), 1 << 20)
-    place.say("3")
-    assert place.heard(journald) == ["2", "3"]
+    assert "will retry" in system.warnings[0]
+    system.listen()
+    assert system.receive(journald) == ["1"]
+    system.write_log("2")
+    rotate(str(system.log), 1 << 20)
+    system.write_log("3")
+    assert system.receive(journald) == ["2", "3"]
     journald.close_files()
-    place.say("4")  # nobody is there
-    rotate(str(place.log), 1 << 20)
-    place.say("5")
-    assert place.heard(passing()) == ["4", "5"]
-    assert len(place.notes) == 1
+    system.write_log("4")  # No forwarder is running.
+    rotate(str(system.log), 1 << 20)
+    system.write_log("5")
+    assert system.receive(make_forwarder()) == ["4", "5"]
+    assert len(system.warnings) == 1
 
 
-def test_a_line_that_is_too_long_for_the_socket_is_cut_and_stops_no_other(
-    place: Place, passing: Any
+def test_oversized_line_is_truncated_and_does_not_block_later_lines(
+    system: FakeSystem, make_forwarder: Any
 ) -> None:
-    """Hosts with a small net.core.wmem_default refuse it each time. The log has the whole line."""
-    place.listen()
-    journald = passing()
+    """With a small net.core.wmem_default, every retry would fail.
+
+    The log file keeps the full line.
+    """
+    system.listen()
+    journald = make_forwarder()
     journald.forward_logs()
-    # the kernel makes it a few KiB
+    # The kernel rounds the buffer size up to a few KiB.
     journald._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
-    place.say("x" * 15_000)
-    place.say("next")
-    long, following = place.heard(journald)
-    assert 1000 < len(long) < 15_000
-    assert (long, following) == ("x" * len(long), "next")
-    assert place.notes == []
+    system.write_log("x" * 15_000)
+    system.write_log("next")
+    truncated, following = system.receive(journald)
+    assert 1000 < len(truncated) < 15_000
+    assert (truncated, following) == ("x" * len(truncated), "next")
+    assert system.warnings == []
 
 
-def test_a_service_that_comes_later_is_heard_from_its_first_line(
-    place: Place, passing: Any
+def test_service_loaded_later_is_forwarded_from_its_first_line(
+    system: FakeSystem, make_forwarder: Any
 ) -> None:
-    place.listen()
-    services, place.host.services = place.host.services, {}
-    journald = passing()
+    system.listen()
+    services, system.host.services = system.host.services, {}
+    journald = make_forwarder()
     journald.forward_logs()
-    place.say("first")
-    place.host.services = services
-    assert place.heard(journald) == ["first"]
+    system.write_log("first")
+    system.host.services = services
+    assert system.receive(journald) == ["first"]
 
 
-def test_a_line_that_is_not_ended_waits(place: Place, passing: Any) -> None:
-    place.listen()
-    journald = passing()
+def test_incomplete_line_is_held_until_newline(system: FakeSystem, make_forwarder: Any) -> None:
+    system.listen()
+    journald = make_forwarder()
     journald.forward_logs()
-    with place.log.open("ab") as out:
-        out.write(AT + b"half")
-    assert place.heard(journald) == []
-    with place.log.open("ab") as out:
+    with system.log.open("ab") as out:
+        out.write(TIMESTAMP + b"half")
+    assert system.receive(journald) == []
+    with system.log.open("ab") as out:
         out.write(b" and half\n")
-    assert place.heard(journald) == ["half and half"]
+    assert system.receive(journald) == ["half and half"]

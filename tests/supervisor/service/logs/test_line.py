@@ -1,4 +1,4 @@
-"""A line's time, text and origin, for people and for programs."""
+"""Tests for splitting, parsing and formatting log lines."""
 
 from __future__ import annotations
 
@@ -15,11 +15,16 @@ from supervisor.service.logs.line import (
 )
 
 NOW = datetime(2026, 11, 27, 12, 0, 0, tzinfo=UTC)
-RAWS = [b"rest\n", b"2026-11-27T01:00:00.000Z a\n", b"tail of a\n", b"2026-11-27T02:00:00.000Z b\n"]
+RAW_LINES = [
+    b"rest\n",
+    b"2026-11-27T01:00:00.000Z a\n",
+    b"tail of a\n",
+    b"2026-11-27T02:00:00.000Z b\n",
+]
 
 
-def test_a_line_without_a_time_has_that_of_the_line_before() -> None:
-    lines = list(parse_log_lines(RAWS, "run"))
+def test_line_without_timestamp_inherits_previous_one() -> None:
+    lines = list(parse_log_lines(RAW_LINES, "run"))
     assert [line.at[11:13] for line in lines] == ["", "01", "01", "02"]
     assert [line.text for line in lines] == ["rest", "a", "tail of a", "b"]
     assert [line.text for line in filter_by_time(lines, "2026-11-27T01:00:00.000Z", "")] == [
@@ -32,34 +37,34 @@ def test_a_line_without_a_time_has_that_of_the_line_before() -> None:
     ] == ["a", "tail of a"]
 
 
-def test_for_programs_each_line_is_one_object() -> None:
-    """A JSON object stays one; what only looks like one, or is another kind of JSON, is text."""
+def test_json_format_emits_one_object_per_line() -> None:
+    """A line that is a valid JSON object is embedded as `data`. Any other line becomes `text`."""
     at = "2026-11-27T01:00:00.000Z"
 
-    def shown(text: bytes) -> dict[str, object]:
+    def to_json(text: bytes) -> dict[str, object]:
         return json.loads(
             format_as_json(LogLine(at, "run", at.encode() + b" " + text + b"\n"), "web")
         )
 
-    assert shown(b'{"level": "warn", "n": 1}') == {
+    assert to_json(b'{"level": "warn", "n": 1}') == {
         "at": at,
         "service": "web",
         "stream": "run",
         "data": {"level": "warn", "n": 1},
     }
     for text in (b'{"broken', b"[1]", b'{"n": NaN}', b"{" * 50_000, b"plain \xff"):
-        assert shown(text)["text"] == text.decode(errors="replace")
+        assert to_json(text)["text"] == text.decode(errors="replace")
 
 
-def test_for_people_a_line_is_as_in_the_log_or_has_its_stream() -> None:
-    line = list(parse_log_lines(RAWS, "init"))[1]
-    assert format_as_text(line, with_stream=False) == RAWS[1]
+def test_text_format_optionally_adds_stream_name() -> None:
+    line = list(parse_log_lines(RAW_LINES, "init"))[1]
+    assert format_as_text(line, with_stream=False) == RAW_LINES[1]
     assert format_as_text(line, with_stream=True) == b"2026-11-27T01:00:00.000Z init: a\n"
 
 
-def test_bytes_are_cut_into_lines_and_what_has_no_end_does_not_grow() -> None:
-    cut = LineSplitter(8)
-    assert [cut.feed(block) for block in (b"ab", b"c\nd\nef", b"g\n", b"x" * 9, b"y\n")] == [
+def test_splitter_buffers_partial_lines_up_to_limit() -> None:
+    splitter = LineSplitter(8)
+    assert [splitter.feed(block) for block in (b"ab", b"c\nd\nef", b"g\n", b"x" * 9, b"y\n")] == [
         [],
         [b"abc\n", b"d\n"],
         [b"efg\n"],

@@ -1,4 +1,4 @@
-"""Which log is named after a failure."""
+"""Tests for the log command and the log excerpt that failure messages contain."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from supervisor.service.run.hook_runner import HOOK_LINE_MAX, shorten_line
 
 
 @pytest.mark.parametrize(
-    ("because", "option"),
+    ("reason", "option"),
     [
         (
             "the reconfigure hook exited with code 1: line 3: unknown directive",
@@ -24,18 +24,18 @@ from supervisor.service.run.hook_runner import HOOK_LINE_MAX, shorten_line
         ("the strange hook exited with code 1", "--failed"),
     ],
 )
-def test_the_command_shows_the_output_of_what_has_failed(because: str, option: str) -> None:
-    _, hook = legacy_text.parse_config_failure(f"version 2 failed on web1: {because}", 2)
+def test_suggested_command_selects_log_of_failed_hook(reason: str, option: str) -> None:
+    _, hook = legacy_text.parse_config_failure(f"version 2 failed on web1: {reason}", 2)
     assert suggest_log_command("web", hook) == f"stead svc logs web {option}"
 
 
-def test_a_long_line_keeps_its_place_and_its_cause() -> None:
+def test_shortened_line_keeps_its_beginning_and_end() -> None:
     line = (
         f"parsing [haproxy.cfg:21] : 'http-response' expects {', '.join(map(str, range(400)))} but "
         "got 'add-headr'"
     )
-    found = shorten_line(line)
-    assert len(found) <= HOOK_LINE_MAX
-    assert found.startswith("parsing [haproxy.cfg:21] : 'http-response'")
-    assert found.endswith("but got 'add-headr'")
+    shortened = shorten_line(line)
+    assert len(shortened) <= HOOK_LINE_MAX
+    assert shortened.startswith("parsing [haproxy.cfg:21] : 'http-response'")
+    assert shortened.endswith("but got 'add-headr'")
     assert shorten_line("short") == "short"

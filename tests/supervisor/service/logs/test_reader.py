@@ -1,4 +1,4 @@
-"""Reading logs that are written, rotated and packed meanwhile."""
+"""Tests for reading and following logs while they are written, rotated and compressed."""
 
 from __future__ import annotations
 
@@ -11,19 +11,17 @@ from supervisor.service.logs import reader
 from supervisor.service.logs.reader import LogFollower, last_lines, read_last_output
 
 
-def pack(path: Path) -> None:
+def compress(path: Path) -> None:
     path.with_name(path.name + ".gz").write_bytes(gzip.compress(path.read_bytes()))
     path.unlink()
 
 
-def test_the_last_lines_reach_back_over_all_rotated_files(tmp_path: Path) -> None:
-    """Also over packed ones, in the order of their numbers, and each once while one is being
-    packed.
-    """
+def test_last_lines_span_rotated_and_compressed_files(tmp_path: Path) -> None:
+    """Files are read in numeric order, and a file that is being compressed is read only once."""
     log = tmp_path / "run.log"
     for number, text in {9: "1\n2\n", 10: "3\n", 11: "4\n5\n"}.items():
         (tmp_path / f"run.log.{number}").write_text(text)
-    pack(tmp_path / "run.log.9")
+    compress(tmp_path / "run.log.9")
     (tmp_path / "run.log.10.gz").write_bytes(gzip.compress(b"3\n"))
     log.write_text("6\n7")
     assert last_lines(log, 100) == [b"1\n", b"2\n", b"3\n", b"4\n", b"5\n", b"6\n", b"7"]
@@ -31,21 +29,21 @@ def test_the_last_lines_reach_back_over_all_rotated_files(tmp_path: Path) -> Non
     assert list(reader.iter_all_lines(log)) == last_lines(log, 100)
 
 
-def test_a_line_that_the_rotation_cut_is_one_line(tmp_path: Path) -> None:
+def test_line_split_by_rotation_is_rejoined(tmp_path: Path) -> None:
     (tmp_path / "run.log.1").write_text("a\nbe")
     (tmp_path / "run.log").write_text("gun\nb\n")
     assert last_lines(tmp_path / "run.log", 3) == [b"a\n", b"begun\n", b"b\n"]
 
 
 def test_long_logs_are_read_from_their_end(tmp_path: Path) -> None:
-    """Lines that lie across the blocks of reading are whole."""
+    """Lines that cross a read block boundary stay intact."""
     log = tmp_path / "run.log"
     lines = [b"%d " % number + b"x" * 1000 + b"\r\n" for number in range(2000)]
     log.write_bytes(b"".join(lines))
     assert last_lines(log, 700) == lines[-700:]
 
 
-def test_a_damaged_packed_file_is_said_and_the_rest_is_shown(tmp_path: Path) -> None:
+def test_corrupt_archive_is_reported_and_other_files_are_still_read(tmp_path: Path) -> None:
     (tmp_path / "run.log.1.gz").write_bytes(gzip.compress(b"one\n" * 1000)[:-9])
     (tmp_path / "run.log.2.gz").write_bytes(b"no gzip")
     (tmp_path / "run.log").write_text("end\n")
@@ -54,41 +52,41 @@ def test_a_damaged_packed_file_is_said_and_the_rest_is_shown(tmp_path: Path) -> 
     assert lines.count(b"stead: the rest of this packed log is damaged\n") == 2
 
 
-def test_files_older_than_the_time_are_not_opened(tmp_path: Path) -> None:
+def test_files_older_than_since_are_skipped(tmp_path: Path) -> None:
     (tmp_path / "run.log.1").write_text("old\n")
     os.utime(tmp_path / "run.log.1", (1000, 1000))
     (tmp_path / "run.log").write_text("new\n")
     assert list(reader.iter_all_lines(tmp_path / "run.log", since_s=2000.0)) == [b"new\n"]
 
 
-def test_all_lines_come_once_and_in_order_while_the_log_is_written_rotated_packed_and_pruned(
+def test_iteration_survives_concurrent_rotation_compression_and_pruning(
     tmp_path: Path,
 ) -> None:
-    """They are read one at a time, so a reader of a large log is overtaken by all of this."""
+    """Lines are read lazily, so all of this can happen while a large log is being read."""
     log = tmp_path / "run.log"
     for number in range(4):
         log.write_text(f"{number}a\n{number}b\n")
         rotate(str(log), 1000)
     log.write_text("4a\n4")
-    following = LogFollower(log)
-    lines = reader.iter_all_lines(log, follower=following)
+    follower = LogFollower(log)
+    lines = reader.iter_all_lines(log, follower=follower)
     assert next(lines) == b"0a\n"
-    pack(tmp_path / "run.log.1")
-    pack(tmp_path / "run.log.2")
+    compress(tmp_path / "run.log.1")
+    compress(tmp_path / "run.log.2")
     with log.open("a") as writer:
         writer.write("b\n")
     rotate(str(log), 1000)
-    pack(tmp_path / "run.log.5")
+    compress(tmp_path / "run.log.5")
     log.write_text("5a\n")
     (tmp_path / "run.log.3").unlink()
     assert list(lines) == [b"0b\n", b"1a\n", b"1b\n", b"3a\n", b"3b\n", b"4a\n", b"4"]
-    assert [following.read() for _ in range(3)] == [b"b\n", b"5a\n", b""], (
-        "and the follower goes on right there"
+    assert [follower.read() for _ in range(3)] == [b"b\n", b"5a\n", b""], (
+        "the follower must resume where the iteration ended"
     )
-    following.close()
+    follower.close()
 
 
-def test_all_lines_join_what_a_rotation_cut_and_end_where_the_log_does(tmp_path: Path) -> None:
+def test_iteration_rejoins_split_lines_and_bounds_line_length(tmp_path: Path) -> None:
     log = tmp_path / "run.log"
     assert list(reader.iter_all_lines(log)) == []
     (tmp_path / "run.log.1").write_text("a\nbe")
@@ -96,56 +94,53 @@ def test_all_lines_join_what_a_rotation_cut_and_end_where_the_log_does(tmp_path:
     (tmp_path / "run.log.4").write_text("n\nlost ")
     log.write_bytes(b"x" * 200_000 + b"\nend")
     lines = list(reader.iter_all_lines(log))
-    assert lines[:3] == [b"a\n", b"begu", b"n\n"], "the file between them has gone"
+    assert lines[:3] == [b"a\n", b"begu", b"n\n"], "lines must not be joined across a gap"
     assert b"".join(lines[3:]) == b"lost " + b"x" * 200_000 + b"\nend"
-    assert max(map(len, lines)) < 70_000, "a file without lines is not kept in memory"
+    assert max(map(len, lines)) < 70_000, "a huge line must be returned in pieces"
 
 
-def test_following_goes_on_over_rotations(tmp_path: Path) -> None:
-    """The old file is read to its end first; several rotations between two looks lose nothing,
-    packed or not.
-    """
+def test_follower_continues_across_rotations(tmp_path: Path) -> None:
+    """The old file is read to its end first, and several rotations between reads lose nothing."""
     log = tmp_path / "run.log"
     log.write_text("old\n")
-    following = LogFollower(log)
-    assert (last_lines(log, 9, following), following.read()) == ([b"old\n"], b"")
+    follower = LogFollower(log)
+    assert (last_lines(log, 9, follower), follower.read()) == ([b"old\n"], b"")
     for number in range(4):
         with log.open("a") as writer:
             writer.write(f"{number}\n")
         rotate(str(log), 1000)
-    pack(tmp_path / "run.log.2")
+    compress(tmp_path / "run.log.2")
     log.write_text("now\n")
-    assert [following.read() for _ in range(6)] == [b"0\n", b"1\n", b"2\n", b"3\n", b"now\n", b""]
-    following.close()
+    assert [follower.read() for _ in range(6)] == [b"0\n", b"1\n", b"2\n", b"3\n", b"now\n", b""]
+    follower.close()
 
 
-def test_following_survives_what_was_deleted_and_cut(tmp_path: Path) -> None:
-    """What is gone is gone; what comes is shown."""
+def test_follower_survives_deletion_and_truncation(tmp_path: Path) -> None:
     log = tmp_path / "run.log"
-    following = LogFollower(log)
-    assert following.read() == b""
+    follower = LogFollower(log)
+    assert follower.read() == b""
     log.write_text("one\n")
-    assert (following.read(), following.read()) == (b"one\n", b"")
+    assert (follower.read(), follower.read()) == (b"one\n", b"")
     log.write_text("")
-    assert following.read() == b""
+    assert follower.read() == b""
     log.write_text("x\n")
-    assert following.read() == b"x\n"
+    assert follower.read() == b"x\n"
     log.unlink()
-    assert following.read() == b""
+    assert follower.read() == b""
     log.write_text("new\n")
-    assert (following.read(), following.read()) == (b"new\n", b"")
+    assert (follower.read(), follower.read()) == (b"new\n", b"")
     for number in range(3):
         log.write_text(f"{number}\n")
         rotate(str(log), 1000)
     (tmp_path / "run.log.1").unlink()
     (tmp_path / "run.log.2").unlink()
     log.write_text("now\n")
-    assert b"2\n" in [following.read() for _ in range(3)]
-    following.close()
+    assert b"2\n" in [follower.read() for _ in range(3)]
+    follower.close()
 
 
-def test_following_goes_on_where_another_left_off(tmp_path: Path) -> None:
-    """A place is the number that a file has, or will have, and a position in it."""
+def test_follower_resumes_from_saved_position(tmp_path: Path) -> None:
+    """A position consists of the file's current or future rotation number and a byte offset."""
     log = tmp_path / "run.log"
     log.write_text("one\ntwo\n")
     first = LogFollower(log, number=1, position=4)
@@ -160,8 +155,8 @@ def test_following_goes_on_where_another_left_off(tmp_path: Path) -> None:
     second.close()
 
 
-def test_last_words_are_texts_of_the_end(tmp_path: Path) -> None:
-    """For a reason: without times and empty lines, and never more than a message can bear."""
+def test_last_output_omits_timestamps_blank_lines_and_oversized_lines(tmp_path: Path) -> None:
+    """The output is quoted in failure messages, so it must be short."""
     log = tmp_path / "run.log"
     assert read_last_output(log) == []
     log.write_bytes(
@@ -178,7 +173,7 @@ def test_last_words_are_texts_of_the_end(tmp_path: Path) -> None:
     assert read_last_output(log, since_s=1769853609.0) == []
     log.write_bytes(b"    KEY = os.environ['KEY']\n          ~~~~~~~~~~^^^^^^^\nKeyError: 'KEY'\n")
     assert read_last_output(log, 2) == ["KEY = os.environ['KEY']", "KeyError: 'KEY'"], (
-        "marks below a line say nothing"
+        "traceback carets must be skipped"
     )
     log.write_bytes(b"y" * 20_000)
     assert read_last_output(log) == []
@@ -196,7 +191,7 @@ KeyError: 'SECRET'
 """
 
 
-def test_the_cause_is_that_of_the_worker(tmp_path: Path) -> None:
+def test_gunicorn_boot_failure_reports_worker_exception(tmp_path: Path) -> None:
     log = tmp_path / "run.log"
     log.write_text(GUNICORN)
     assert read_last_output(log, 1) == ["KeyError: 'SECRET'"]

@@ -1,5 +1,7 @@
-"""Who answers at a port, asked of real processes: workers, handed down sockets and shared ports are
-the service's, a neighbour's is not.
+"""Tests for determining whether a listening port belongs to a service, with real processes.
+
+All processes from one start of a service share a start ID in their environment. Sockets of forked
+workers and shared ports count as the service's own.
 """
 
 from __future__ import annotations
@@ -34,10 +36,10 @@ if os.fork():
 
 
 @contextmanager
-def running(
+def run_server(
     program: str, start_id: str, host: str = "127.0.0.1", port: int = 0
 ) -> Iterator[tuple[int, int]]:
-    """A process of a start: its pid and the port that it listens at."""
+    """Run a Python program with the given start ID, and yield its PID and listening port."""
     environ = {**os.environ, procfs.START_ID_VARIABLE: start_id}
     process = subprocess.Popen(
         [sys.executable, "-c", program, host, str(port)],
@@ -57,7 +59,7 @@ def running(
 
 
 @pytest.mark.parametrize(
-    ("program", "host", "asked"),
+    ("program", "host", "probed_host"),
     [
         (LISTENS + WAITS, "127.0.0.1", "127.0.0.1"),
         (LISTENS + FORKS + WAITS, "127.0.0.1", "127.0.0.1"),
@@ -66,19 +68,19 @@ def running(
     ],
     ids=["itself", "a worker", "IPv6 for IPv4", "IPv6"],
 )
-def test_a_socket_of_any_process_of_the_service_is_its_own(
-    program: str, host: str, asked: str
+def test_socket_of_any_service_process_belongs_to_service(
+    program: str, host: str, probed_host: str
 ) -> None:
-    with running(program, "own", host) as (pid, port):
-        found = search((asked, port), pid, "own", frozenset())
-    assert (found.owner, found.reason) == (Owner.SERVICE, "")
+    with run_server(program, "own", host) as (pid, port):
+        result = search((probed_host, port), pid, "own", frozenset())
+    assert (result.owner, result.reason) == (Owner.SERVICE, "")
 
 
-def test_a_port_that_two_services_share_is_of_both() -> None:
-    """SO_REUSEPORT: each has a socket of its own."""
+def test_shared_port_belongs_to_both_services() -> None:
+    """With SO_REUSEPORT, each service has its own socket."""
     with (
-        running(LISTENS + WAITS, "one") as (one, port),
-        running(LISTENS + WAITS, "two", port=port) as (two, _),
+        run_server(LISTENS + WAITS, "one") as (one, port),
+        run_server(LISTENS + WAITS, "two", port=port) as (two, _),
     ):
         for pid, start_id in ((one, "one"), (two, "two")):
             assert (
@@ -87,63 +89,63 @@ def test_a_port_that_two_services_share_is_of_both() -> None:
             )
 
 
-def test_a_neighbour_at_the_port_is_named() -> None:
-    """Whichever of the two was started first."""
+def test_other_process_on_port_is_identified() -> None:
+    """It does not matter which process started first."""
     idle = "import sys; print(0, flush=True); sys.stdin.read()"
     with (
-        running(idle, "early") as (early, _),
-        running(LISTENS + WAITS, "web") as (web, port),
-        running(idle, "late") as (late, _),
+        run_server(idle, "early") as (early, _),
+        run_server(LISTENS + WAITS, "web") as (web, port),
+        run_server(idle, "late") as (late, _),
     ):
         name = procfs.read_proc_file(f"/proc/{web}/comm").decode().strip()
-        taken = FoundOwner(
+        expected = FoundOwner(
             Owner.OTHER, f"port {port} is in use by another process ({name}, pid {web})"
         )
-        assert search(("127.0.0.1", port), late, "late", frozenset()) == taken
-        assert search(("127.0.0.1", port), early, "early", frozenset({web})) == taken
+        assert search(("127.0.0.1", port), late, "late", frozenset()) == expected
+        assert search(("127.0.0.1", port), early, "early", frozenset({web})) == expected
         assert search(("127.0.0.1", 1), late, "late", frozenset()).owner is Owner.UNKNOWN
 
 
 @pytest.mark.asyncio
-async def test_a_socket_that_was_found_is_not_searched_for_again(
+async def test_located_socket_is_cached_until_closed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Health checks of hundreds of services: one look at one descriptor each, until it is gone."""
+    """With hundreds of services, each health check should inspect only one descriptor."""
     searches = []
 
-    def counted(*arguments: object) -> FoundOwner:
+    def counting_search(*arguments: object) -> FoundOwner:
         searches.append(arguments)
         return search(*arguments)  # type: ignore[arg-type]
 
-    monkeypatch.setattr("supervisor.service.run.port_owner_lookup.search", counted)
-    owner = PortOwnerLookup()
-    with running(LISTENS + WAITS, "own") as (pid, port):
+    monkeypatch.setattr("supervisor.service.run.port_owner_lookup.search", counting_search)
+    lookup = PortOwnerLookup()
+    with run_server(LISTENS + WAITS, "own") as (pid, port):
         for _ in range(3):
             assert (
-                await owner.look_up(
+                await lookup.look_up(
                     ("127.0.0.1", port), pid, "own", service_pids=(), has_min_uptime=True
                 )
             ).owner is Owner.SERVICE
         assert len(searches) == 1
     assert (
-        await owner.look_up(("127.0.0.1", port), pid, "own", service_pids=(), has_min_uptime=False)
+        await lookup.look_up(("127.0.0.1", port), pid, "own", service_pids=(), has_min_uptime=False)
     ).owner is Owner.UNKNOWN
     assert len(searches) == 2
 
 
 @pytest.mark.asyncio
-async def test_what_nobody_can_tell_is_asked_once_for_a_process_that_is_up_for_a_while(
+async def test_unknown_owner_is_cached_after_minimum_uptime(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A search of all processes at each check of each service would cost more than the services."""
+    """Scanning all processes on every health check would cost more than the services themselves."""
     searches = []
     monkeypatch.setattr(
         "supervisor.service.run.port_owner_lookup.search",
         lambda *_: searches.append(1) or FoundOwner(Owner.UNKNOWN),
     )
-    owner = PortOwnerLookup()
+    lookup = PortOwnerLookup()
     for _ in range(3):
-        await owner.look_up(("127.0.0.1", 1), 1, "own", service_pids=(), has_min_uptime=True)
+        await lookup.look_up(("127.0.0.1", 1), 1, "own", service_pids=(), has_min_uptime=True)
     assert len(searches) == 1
-    await owner.look_up(("127.0.0.1", 1), 1, "another start", service_pids=(), has_min_uptime=True)
+    await lookup.look_up(("127.0.0.1", 1), 1, "another start", service_pids=(), has_min_uptime=True)
     assert len(searches) == 2

@@ -1,4 +1,4 @@
-"""A socket stops listening while another descriptor still refers to it."""
+"""Tests for shutting down a listening socket that another descriptor still refers to."""
 
 import socket
 import threading

@@ -1,5 +1,8 @@
-"""During a change the next copy of a service starts while the earlier one serves. In virtual
-time.
+"""Tests for zero-downtime updates (`overlap = true`), on a simulated supervisor.
+
+The new instance starts while the old one still serves. The holder, the parent process of all
+services, names the new instance `web._next`. When traffic switches, it is promoted to `web` and the
+old instance becomes `web._former`.
 """
 
 from __future__ import annotations
@@ -31,9 +34,10 @@ from tests.support.supervisor.simulated_programs import RUNS, Program, fails
 from tests.support.supervisor.simulated_supervisor import simulated
 
 OVERLAP = {"service.toml": f"overlap = true\n{SERVICE_TOML}"}
-CHECKED = {
+WITH_HEALTH_CHECK = {
     "service.toml": (
-        f"overlap = true\n{SERVICE_TOML}[health]\nexec = 'test -e {{{{pkg.svc_data_path}}}}/well'\n"
+        f"overlap = true\n{SERVICE_TOML}[health]\n"
+        "exec = 'test -e {{pkg.svc_data_path}}/healthy'\n"
         "interval_s = 1\n"
     )
 }
@@ -45,123 +49,121 @@ def root(tmp_path: Path) -> Root:
 
 
 @pytest.fixture
-def well(root: Root) -> Path:
-    """The service with the files CHECKED is healthy while this file is there."""
-    path = root.service("web") / "data" / "well"
+def health_file(root: Root) -> Path:
+    """Create the file that the health check in WITH_HEALTH_CHECK looks for."""
+    path = root.service("web") / "data" / "healthy"
     path.parent.mkdir(parents=True)
     path.touch()
     return path
 
 
-def test_the_next_release_starts_while_the_earlier_one_serves(root: Root) -> None:
+def test_new_release_starts_while_old_one_serves(root: Root) -> None:
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
-        first = host.load("t/web")["pid"]
-        host.until("it serves", lambda: serving(host))
+        old_pid = host.load("t/web")["pid"]
+        host.until("the service is serving", lambda: serving(host))
         lay_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True, wait_s=0)
-        host.until("two copies run", lambda: len(host.holder.running()) == 2)
+        host.until("two instances run", lambda: len(host.holder.running()) == 2)
         assert serving(host) == WEB
         row = host.row("web")
         assert (row["pid"], row["release"], row["state"], row["ready"]) == (
-            first,
+            old_pid,
             WEB,
             "ready",
             True,
         )
         assert row["next"]["release"] == WEB_2
-        host.until("the next one serves", lambda: serving(host) == WEB_2)
-        assert len(host.holder.running()) == 2, "the earlier one stays for the case that it fails"
+        host.until("the new instance serves", lambda: serving(host) == WEB_2)
+        assert len(host.holder.running()) == 2, "the old instance must stay on standby"
         assert (
-            f"process {first} is on standby in case the new instance fails"
+            f"process {old_pid} is on standby in case the new instance fails"
             in host.stead("svc", "status", "web").stdout
         )
-        host.until("it has proved itself", lambda: len(host.holder.running()) == 1)
+        host.until("the old instance exits", lambda: len(host.holder.running()) == 1)
         assert [*host.holder.running()] == ["web"]
-        assert host.row("web")["pid"] != first
+        assert host.row("web")["pid"] != old_pid
 
 
-def test_a_release_that_fails_costs_nothing(root: Root) -> None:
-    """The process before it is the service's again: it is not started anew."""
+def test_failed_release_leaves_old_instance_serving(root: Root) -> None:
+    """The rollback reuses the old process instead of restarting it."""
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
-        first = host.load("t/web")["pid"]
-        host.until("it serves", lambda: serving(host))
+        old_pid = host.load("t/web")["pid"]
+        host.until("the service is serving", lambda: serving(host))
         lay_package(root, WEB_2, metafiles=OVERLAP)
         host.does("web", "run", fails(3, "no such table"))
         with pytest.raises(ServiceError, match=f"rolled back to {WEB}.*no such table"):
             host.load("t/web", force=True)
-        host.until("only one copy runs", lambda: len(host.holder.running()) == 1)
+        host.until("only one instance runs", lambda: len(host.holder.running()) == 1)
         row = host.row("web")
-        assert (row["pid"], row["release"], row["state"]) == (first, WEB, "ready")
+        assert (row["pid"], row["release"], row["state"]) == (old_pid, WEB, "ready")
         assert serving(host) == WEB
         assert len(host.started("web")) == 2
 
 
-def test_a_release_that_fails_after_it_was_ready_gives_the_requests_back(root: Root) -> None:
+def test_traffic_returns_to_old_instance_if_new_one_crashes(root: Root) -> None:
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
-        first = host.load("t/web")["pid"]
-        host.until("it serves", lambda: serving(host))
+        old_pid = host.load("t/web")["pid"]
+        host.until("the service is serving", lambda: serving(host))
         lay_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True)
-        host.until("the next one serves", lambda: serving(host) == WEB_2)
+        host.until("the new instance serves", lambda: serving(host) == WEB_2)
         host.exit("web", code=1)
         assert serving(host) == WEB
         host.until(
-            "it is back",
-            lambda: host.row("web")["pid"] == first and host.row("web")["release"] == WEB,
+            "the old instance is restored",
+            lambda: host.row("web")["pid"] == old_pid and host.row("web")["release"] == WEB,
         )
         assert [*host.holder.running()] == ["web"]
 
 
-def test_a_restart_that_fails_leaves_the_service_as_it_was(root: Root) -> None:
+def test_failed_restart_leaves_old_instance_serving(root: Root) -> None:
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
-        first = host.load("t/web")["pid"]
-        host.until("it serves", lambda: serving(host))
+        old_pid = host.load("t/web")["pid"]
+        host.until("the service is serving", lambda: serving(host))
         host.does("web", "run", fails(3, "database is away"))
         with pytest.raises(
             ServiceError,
             match=r"not restarted: .*database is away.*; the old instance is still serving",
         ):
             host.ask("restart", name="web", wait_s=60)
-        assert host.row("web")["pid"] == first
+        assert host.row("web")["pid"] == old_pid
 
 
 @pytest.mark.parametrize("after_s", [0.1, 2.0])
-def test_a_second_restart_does_not_take_back_the_first_one(root: Root, after_s: float) -> None:
-    """Neither before the next copy is ready nor while the earlier one is kept."""
+def test_second_restart_does_not_undo_first(root: Root, after_s: float) -> None:
+    """The second restart arrives either before the new instance is ready or during standby."""
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
-        first = host.load("t/web")["pid"]
-        host.until("it serves", lambda: serving(host))
+        old_pid = host.load("t/web")["pid"]
+        host.until("the service is serving", lambda: serving(host))
         host.ask("restart", name="web", wait_s=0)
         host.wait(after_s)
-        second = host.row("web").get("next", host.row("web"))["pid"]
-        assert host.ask("restart", name="web", wait_s=60)["pid"] not in (first, second)
-        host.until("only one copy runs", lambda: [*host.holder.running()] == ["web"])
-        assert host.row("web")["pid"] not in (first, second)
+        second_pid = host.row("web").get("next", host.row("web"))["pid"]
+        assert host.ask("restart", name="web", wait_s=60)["pid"] not in (old_pid, second_pid)
+        host.until("only one instance runs", lambda: [*host.holder.running()] == ["web"])
+        assert host.row("web")["pid"] not in (old_pid, second_pid)
 
 
-def test_a_service_that_stops_during_a_change_leaves_no_copy(root: Root) -> None:
+def test_stop_during_update_stops_both_instances(root: Root) -> None:
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
+        host.until("the service is serving", lambda: serving(host))
         host.does("web", "run", Program(after_s=None))
         lay_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True, wait_s=0)
-        host.until("two copies run", lambda: len(host.holder.running()) == 2)
+        host.until("two instances run", lambda: len(host.holder.running()) == 2)
         host.ask("stop", name="web", wait_s=60)
         assert host.holder.running() == {}
         assert not serving(host)
 
 
 @pytest.mark.parametrize("stubborn", [False, True])
-def test_an_unloaded_service_is_forgotten_when_its_earlier_copy_ends_last(
-    root: Root, stubborn: bool
-) -> None:
+def test_unload_completes_when_old_instance_exits_last(root: Root, stubborn: bool) -> None:
     lay_package(
         root,
         WEB,
@@ -174,98 +176,98 @@ def test_an_unloaded_service_is_forgotten_when_its_earlier_copy_ends_last(
     )
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
+        host.until("the service is serving", lambda: serving(host))
         lay_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True, wait_s=0)
-        host.until("the next one serves", lambda: serving(host) == WEB_2)
+        host.until("the new instance serves", lambda: serving(host) == WEB_2)
         host.ask("unload", name="web", wait_s=60)
         host.wait(1)
         assert (host.holder.running(), host.ask("status")) == ({}, [])
 
 
-def test_a_change_during_a_change_ends_with_the_last_one(root: Root) -> None:
+def test_latest_of_two_concurrent_updates_wins(root: Root) -> None:
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
+        host.until("the service is serving", lambda: serving(host))
         for release in (WEB_2, WEB_3):
             lay_package(root, release, metafiles=OVERLAP)
             host.load("t/web", force=True, wait_s=0)
-            host.until("two copies run", lambda: len(host.holder.running()) == 2)
+            host.until("two instances run", lambda: len(host.holder.running()) == 2)
             assert serving(host)
-        host.until("the last one serves", lambda: serving(host) == WEB_3)
-        host.until("only one copy runs", lambda: len(host.holder.running()) == 1)
+        host.until("the latest release serves", lambda: serving(host) == WEB_3)
+        host.until("only one instance runs", lambda: len(host.holder.running()) == 1)
 
 
-def test_the_next_release_may_need_the_place_for_itself(root: Root) -> None:
-    """The earlier copy leaves first, also its load balancer."""
+def test_old_instance_stops_first_if_new_release_does_not_allow_overlap(root: Root) -> None:
+    """The old instance is also deregistered from its load balancer."""
     hooks = {f"hooks/{name}": "#!/bin/sh\ntrue\n" for name in ("lb-in", "lb-out", "pre-stop")}
     lay_package(root, WEB, metafiles=OVERLAP, files=hooks)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
+        host.until("the service is serving", lambda: serving(host))
         lay_package(root, WEB_2, files=hooks)
         host.does("web", "run", RUNS)
         host.load("t/web", force=True, wait_s=0)
-        host.until("the next one starts", lambda: len(host.started("web")) == 2)
+        host.until("the new instance starts", lambda: len(host.started("web")) == 2)
         assert len(host.holder.running()) == 1
         assert (len(host.started("web", "lb-out")), len(host.started("web", "pre-stop"))) == (1, 1)
 
 
 @pytest.mark.parametrize(
-    ("address", "copies"), [("127.0.0.1:8080", 2), ("8080", 2), ("[::1]:8080", 1)]
+    ("address", "instance_count"), [("127.0.0.1:8080", 2), ("8080", 2), ("[::1]:8080", 1)]
 )
-def test_two_copies_share_a_port_if_probes_can_tell_them_apart(
-    root: Root, monkeypatch: pytest.MonkeyPatch, address: str, copies: int
+def test_instances_overlap_only_if_probes_can_distinguish_them(
+    root: Root, monkeypatch: pytest.MonkeyPatch, address: str, instance_count: int
 ) -> None:
-    """A probe that reached the earlier copy would say that the next one is ready."""
+    """A probe that reached the old instance would wrongly report the new one as ready."""
     for function in ("provide_sockets", "route_connections", "close"):
         monkeypatch.setattr(sockets, function, lambda *_, **__: None)
-    toml = {"service.toml": f'listen = ["{address}"]\n{OVERLAP["service.toml"]}'}
-    lay_package(root, WEB, metafiles=toml)
+    metafiles = {"service.toml": f'listen = ["{address}"]\n{OVERLAP["service.toml"]}'}
+    lay_package(root, WEB, metafiles=metafiles)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
+        host.until("the service is serving", lambda: serving(host))
         host.ask("restart", name="web", wait_s=0)
-        host.until("the next one starts", lambda: len(host.started("web")) == 2)
-        assert len(host.holder.running()) == copies
+        host.until("the new instance starts", lambda: len(host.started("web")) == 2)
+        assert len(host.holder.running()) == instance_count
 
 
-def test_without_memory_for_two_copies_the_earlier_one_stops_first(
+def test_old_instance_stops_first_if_memory_is_short(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
+        host.until("the service is serving", lambda: serving(host))
         monkeypatch.setattr(
             memory, "check_memory", lambda *_: memory.describe_shortage(600 << 20, 200 << 20)
         )
         lay_package(root, WEB_2, metafiles=OVERLAP)
-        why = host.load("t/web", force=True)["why"]
+        decisions = host.load("t/web", force=True)["why"]
         assert any(
             "not enough memory for two instances: one instance uses 600 MiB, and 200 MiB are "
             "available" in line["because"]
-            for line in why
+            for line in decisions
         )
         assert [*host.holder.running()] == ["web"]
 
 
-def test_a_change_may_wait_for_the_memory_of_two_copies(
+def test_update_can_wait_until_memory_fits_two_instances(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
-        first = host.load("t/web", wait_for_memory=True)["pid"]
-        host.until("it serves", lambda: serving(host))
-        with monkeypatch.context() as full:
-            full.setattr(
+        old_pid = host.load("t/web", wait_for_memory=True)["pid"]
+        host.until("the service is serving", lambda: serving(host))
+        with monkeypatch.context() as patch:
+            patch.setattr(
                 memory, "check_memory", lambda *_: memory.describe_shortage(600 << 20, 200 << 20)
             )
             lay_package(root, WEB_2, metafiles=OVERLAP)
             host.load("t/web", force=True, wait_s=0)
             host.wait(60.0)
-            assert (host.row("web")["pid"], serving(host)) == (first, WEB)
+            assert (host.row("web")["pid"], serving(host)) == (old_pid, WEB)
             assert (
                 "the update is postponed: not enough memory for two instances"
                 in host.row("web")["because"]
@@ -276,57 +278,53 @@ def test_a_change_may_wait_for_the_memory_of_two_copies(
         assert len(host.started("web")) == 2
 
 
-@pytest.mark.parametrize("after", [0.0, 0.05, 0.3, 1.0, 5.0, 11.0])
-def test_a_supervisor_that_is_killed_during_a_change_leaves_one_copy(
-    root: Root, after: float
-) -> None:
+@pytest.mark.parametrize("delay_s", [0.0, 0.05, 0.3, 1.0, 5.0, 11.0])
+def test_supervisor_crash_during_update_leaves_one_instance(root: Root, delay_s: float) -> None:
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
+        host.until("the service is serving", lambda: serving(host))
         lay_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True, wait_s=0)
-        host.wait(after)
+        host.wait(delay_s)
         assert host.holder.running()
         host.kill_supervisor()
         assert host.holder.running()
-        host.until("the next release serves", lambda: serving(host) == WEB_2)
-        host.until("only one copy runs", lambda: [*host.holder.running()] == ["web"])
+        host.until("the new release serves", lambda: serving(host) == WEB_2)
+        host.until("only one instance runs", lambda: [*host.holder.running()] == ["web"])
 
 
-def test_a_new_supervisor_goes_on_with_the_change_while_the_earlier_copy_serves(
-    root: Root, well: Path
-) -> None:
-    """Also before its first health check."""
-    assert well.exists()
-    lay_package(root, WEB, metafiles=CHECKED)
+def test_new_supervisor_resumes_update_without_downtime(root: Root, health_file: Path) -> None:
+    """The old instance serves even before the new supervisor's first health check."""
+    assert health_file.exists()
+    lay_package(root, WEB, metafiles=WITH_HEALTH_CHECK)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
-        lay_package(root, WEB_2, metafiles=CHECKED)
+        host.until("the service is serving", lambda: serving(host))
+        lay_package(root, WEB_2, metafiles=WITH_HEALTH_CHECK)
         host.load("t/web", force=True, wait_s=0)
-        host.until("two copies run", lambda: len(host.holder.running()) == 2)
+        host.until("two instances run", lambda: len(host.holder.running()) == 2)
         host.kill_supervisor()
         while serving(host) != WEB_2:
             assert serving(host), host.row("web")["because"]
             host.wait(0.01)
 
 
-def test_an_unhealthy_copy_gets_no_requests_during_a_change(root: Root, well: Path) -> None:
-    lay_package(root, WEB, metafiles=CHECKED)
+def test_unhealthy_instance_gets_no_requests_during_restart(root: Root, health_file: Path) -> None:
+    lay_package(root, WEB, metafiles=WITH_HEALTH_CHECK)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
-        well.unlink()
-        host.until("it is unhealthy", lambda: not serving(host))
+        host.until("the service is serving", lambda: serving(host))
+        health_file.unlink()
+        host.until("the service is unhealthy", lambda: not serving(host))
         host.ask("restart", name="web", wait_s=0)
         while len(host.started("web")) < 2:
             assert not serving(host), host.row("web")["because"]
             host.wait(0.01)
 
 
-def test_a_leader_stops_before_its_next_copy_starts(root: Root) -> None:
-    """Both would lead, and the earlier one also after this host has lost the lease."""
+def test_leader_stops_before_new_instance_starts(root: Root) -> None:
+    """Otherwise both would act as leader, the old one even after the host has lost the lease."""
     lay_package(
         root,
         WEB,
@@ -341,16 +339,16 @@ def test_a_leader_stops_before_its_next_copy_starts(root: Root) -> None:
             hosts=[host.ask("sup status")["member_id"]],
             by="me",
         )
-        host.until("it serves", lambda: serving(host))
+        host.until("the service is serving", lambda: serving(host))
         host.ask("restart", name="web", wait_s=0)
-        host.until("the next one starts", lambda: len(host.started("web")) == 2)
+        host.until("the new instance starts", lambda: len(host.started("web")) == 2)
         assert len(host.holder.running()) == 1
 
 
-def test_a_copy_that_cannot_get_the_name_of_the_service_is_replaced_as_any_other(
+def test_instance_whose_promotion_fails_can_still_be_replaced(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A restart that waits for the end of the earlier copy is not lost either."""
+    """A restart that is queued until the old instance exits is not lost."""
 
     async def refuse(service: str, **_: str) -> None:
         raise ServiceError(service, "the new names cannot be recorded")
@@ -358,98 +356,98 @@ def test_a_copy_that_cannot_get_the_name_of_the_service_is_replaced_as_any_other
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
+        host.until("the service is serving", lambda: serving(host))
         lay_package(root, WEB_2, metafiles=OVERLAP)
-        with monkeypatch.context() as refusing:
-            refusing.setattr(host.holder, "promote", refuse)
+        with monkeypatch.context() as patch:
+            patch.setattr(host.holder, "promote", refuse)
             host.load("t/web", force=True, wait_s=0)
-            host.until("the next one serves", lambda: serving(host) == WEB_2)
+            host.until("the new instance serves", lambda: serving(host) == WEB_2)
             host.ask("restart", name="web", wait_s=0)
-            host.until("it restarts", lambda: len(host.started("web")) == 3)
-        host.until("it serves", lambda: serving(host) == WEB_2)
-        host.until("only one copy runs", lambda: [*host.holder.running()] == ["web"])
+            host.until("the service restarts", lambda: len(host.started("web")) == 3)
+        host.until("the service is serving", lambda: serving(host) == WEB_2)
+        host.until("only one instance runs", lambda: [*host.holder.running()] == ["web"])
 
 
-def test_a_service_that_is_to_stop_while_its_earlier_copy_comes_back_stops(
+def test_stop_request_during_fallback_to_old_instance_is_honored(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The order to stop is in the queue before the news that the earlier copy serves on."""
+    """The stop event is queued ahead of the event that resumes the old instance."""
     resume = Overlap._resume
 
-    def stop_first(overlap: Overlap, because: str) -> None:
+    def stop_first(overlap: Overlap, reason: str) -> None:
         service = overlap._service
         service.apply_spec(replace(service.spec, desired=DesiredState.DOWN))
         service.send(Event.WANTED_DOWN, "stead svc stop")
-        resume(overlap, because)
+        resume(overlap, reason)
 
     monkeypatch.setattr(Overlap, "_resume", stop_first)
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
+        host.until("the service is serving", lambda: serving(host))
         host.does("web", "run", fails(3))
         host.ask("restart", name="web", wait_s=0)
-        host.until("it has stopped", lambda: not host.holder.running())
+        host.until("the service has stopped", lambda: not host.holder.running())
         assert host.until_state("web", "down")["desired"] == "down"
 
 
-def test_a_supervisor_that_is_killed_before_it_records_the_next_copy_leaves_that_one_running(
+def test_new_instance_survives_supervisor_crash_before_promotion_is_recorded(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The copy has the service's name in the holder already."""
-    keep_run = RecordStore.set_serving_run
+    """The holder has already renamed the new instance to `web`."""
+    set_serving_run = RecordStore.set_serving_run
     monkeypatch.setattr(
         RecordStore,
         "set_serving_run",
-        lambda store, run: None if run is None else keep_run(store, run),
+        lambda store, run: None if run is None else set_serving_run(store, run),
     )
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
+        host.until("the service is serving", lambda: serving(host))
         lay_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True, wait_s=0)
-        host.until("the next one serves", lambda: serving(host) == WEB_2)
+        host.until("the new instance serves", lambda: serving(host) == WEB_2)
         monkeypatch.undo()
-        next_copy = host.row("web")["pid"]
+        new_pid = host.row("web")["pid"]
         host.kill_supervisor()
-        host.until("only one copy runs", lambda: [*host.holder.running()] == ["web"])
-        assert (host.row("web")["pid"], serving(host)) == (next_copy, WEB_2)
+        host.until("only one instance runs", lambda: [*host.holder.running()] == ["web"])
+        assert (host.row("web")["pid"], serving(host)) == (new_pid, WEB_2)
 
 
-@pytest.mark.parametrize(("requests_s", "stays_s"), [(15.0, 15.0), (1000.0, 60.0)])
-def test_the_earlier_copy_answers_its_last_requests(
-    root: Root, monkeypatch: pytest.MonkeyPatch, requests_s: float, stays_s: float
+@pytest.mark.parametrize(("requests_s", "drain_s"), [(15.0, 15.0), (1000.0, 60.0)])
+def test_old_instance_finishes_its_requests(
+    root: Root, monkeypatch: pytest.MonkeyPatch, requests_s: float, drain_s: float
 ) -> None:
-    """As long as [service.drain] gives it."""
+    """The deadline in [service.drain] limits the wait."""
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
-        asked = list[float]()
+        host.until("the service is serving", lambda: serving(host))
+        check_times = list[float]()
         monkeypatch.setattr(
             connections,
             "has_active_requests",
-            lambda *_: asked.append(clock.now()) or clock.now() < asked[0] + requests_s,
+            lambda *_: check_times.append(clock.now()) or clock.now() < check_times[0] + requests_s,
         )
         lay_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True)
-        host.until("the next one has proved itself", lambda: asked)
-        host.until("only one copy runs", lambda: len(host.holder.running()) == 1)
-        assert stays_s - 1 <= clock.now() - asked[0] <= stays_s + 1
+        host.until("the old instance starts draining", lambda: check_times)
+        host.until("only one instance runs", lambda: len(host.holder.running()) == 1)
+        assert drain_s - 1 <= clock.now() - check_times[0] <= drain_s + 1
 
 
-def test_it_does_so_also_under_the_next_supervisor(
+def test_old_instance_keeps_draining_after_supervisor_restart(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
+        host.until("the service is serving", lambda: serving(host))
         host.ask("restart", name="web", wait_s=60)
-        host.until("it is replaced", lambda: "earlier" in host.row("web"))
-        with monkeypatch.context() as busy:
-            busy.setattr(connections, "has_active_requests", lambda *_: True)
+        host.until("the new instance takes over", lambda: "earlier" in host.row("web"))
+        with monkeypatch.context() as patch:
+            patch.setattr(connections, "has_active_requests", lambda *_: True)
             host.kill_supervisor()
             host.wait(30)
             assert host.row("web")["earlier"]["state"] == "finishing"
@@ -457,72 +455,72 @@ def test_it_does_so_also_under_the_next_supervisor(
         assert [*host.holder.running()] == ["web"]
 
 
-def test_an_answer_of_the_earlier_copy_does_not_make_the_next_one_ready(
+def test_probe_response_from_old_instance_does_not_mark_new_one_ready(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It answered the probe, and the next copy had opened the port when the owner of the answer was
-    looked up.
-    """
-    server, asked = ("127.0.0.1", 8080), list[str]()
+    """The new instance opens the port between the old one's response and the port owner lookup."""
+    server, probe_sources = ("127.0.0.1", 8080), list[str]()
 
-    async def answers(_: Address, __: float, source: str = "", ___: str = "") -> ProbeResult:
-        asked.append(source)
+    async def fake_probe(_: Address, __: float, source: str = "", ___: str = "") -> ProbeResult:
+        probe_sources.append(source)
         return ProbeResult(
-            Check.OK if asked.count(PROBE_SOURCE_ADDRESS) < 2 else Check.CRITICAL, "HTTP", server
+            Check.OK if probe_sources.count(PROBE_SOURCE_ADDRESS) < 2 else Check.CRITICAL,
+            "HTTP",
+            server,
         )
 
-    async def own(*_: object, **__: object) -> FoundOwner:
+    async def fake_look_up(*_: object, **__: object) -> FoundOwner:
         return FoundOwner(Owner.SERVICE)
 
-    monkeypatch.setattr(probe, "probe_http", answers)
-    monkeypatch.setattr(PortOwnerLookup, "look_up", own)
-    toml = {
+    monkeypatch.setattr(probe, "probe_http", fake_probe)
+    monkeypatch.setattr(PortOwnerLookup, "look_up", fake_look_up)
+    metafiles = {
         "service.toml": (
             "overlap = true\n[ready]\nhttp = 'http://127.0.0.1:8080/'\ninterval_s = 1\n"
             "deadline_s = 5\n"
         )
     }
-    lay_package(root, WEB, metafiles=toml)
+    lay_package(root, WEB, metafiles=metafiles)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("it serves", lambda: serving(host))
-        lay_package(root, WEB_2, metafiles=toml)
+        host.until("the service is serving", lambda: serving(host))
+        lay_package(root, WEB_2, metafiles=metafiles)
         with pytest.raises(ServiceError, match="rolled back"):
             host.load("t/web", force=True)
         assert serving(host) == WEB
 
 
-def test_after_a_copy_has_failed_for_its_port_the_earlier_one_stops_first(root: Root) -> None:
-    """The kernel does not let them share it: the next one has another address, say."""
+def test_old_instance_stops_first_after_new_one_failed_to_bind_port(root: Root) -> None:
+    """The kernel may refuse to share the port, for example if the addresses differ."""
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
-        first = host.load("t/web")["pid"]
-        host.until("it serves", lambda: serving(host))
+        old_pid = host.load("t/web")["pid"]
+        host.until("the service is serving", lambda: serving(host))
         host.does("web", "run", fails(1, "bind: Address already in use"))
         with pytest.raises(ServiceError, match="Address already in use"):
             host.ask("restart", name="web", wait_s=60)
-        assert host.row("web")["pid"] == first
+        assert host.row("web")["pid"] == old_pid
         host.does("web", "run", RUNS)
         host.ask("restart", name="web", wait_s=0)
-        host.until("the next one starts", lambda: len(host.started("web")) == 3)
+        host.until("the new instance starts", lambda: len(host.started("web")) == 3)
         assert len(host.holder.running()) == 1
 
 
-def test_the_next_copy_shares_the_port_of_an_earlier_one_that_has_just_crashed(
+def test_new_instance_shares_port_of_old_instance_that_just_crashed(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The holder still has that socket: a port that is in use would roll a good release back."""
-    listens = {"service.toml": f'listen = ["8080"]\noverlap = true\n{SERVICE_TOML}'}
-    lay_package(root, WEB, metafiles=listens)
+    """The holder still owns the socket, and a port conflict would roll back a good release."""
+    metafiles = {"service.toml": f'listen = ["8080"]\noverlap = true\n{SERVICE_TOML}'}
+    lay_package(root, WEB, metafiles=metafiles)
     with simulated(root) as host, monkeypatch.context() as patch:
         host.load("t/web")
         provided, listen = list[tuple[str, str]](), Overlap.set_up_sockets
 
-        async def after_a_crash(overlap: Overlap, held_as: str, addresses: list[str]) -> None:
+        async def crash_then_listen(overlap: Overlap, held_as: str, addresses: list[str]) -> None:
             host.holder.exit("web", 1)
             await listen(overlap, held_as, addresses)
 
-        patch.setattr(Overlap, "set_up_sockets", after_a_crash)
+        patch.setattr(Overlap, "set_up_sockets", crash_then_listen)
         patch.setattr(
             sockets,
             "provide_sockets",
@@ -532,56 +530,57 @@ def test_the_next_copy_shares_the_port_of_an_earlier_one_that_has_just_crashed(
         assert provided == [("web._next", "web")]
 
 
-def test_a_process_that_has_ended_does_not_become_the_earlier_copy(root: Root) -> None:
-    """Its end would never be reported again, and every later change would wait for it."""
+def test_exited_process_is_not_adopted_as_old_instance(root: Root) -> None:
+    """Its exit would never be reported again, so every later update would wait for it."""
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
         lay_package(root, WEB_2, metafiles=OVERLAP, files={"hooks/init": "#!/bin/sh\n"})
         host.does("web", "init", Program(after_s=5), Program(after_s=0))
         host.load("t/web", force=True, wait_s=0)
-        host.until("the next copy is prepared", lambda: host.started("web", "init"))
+        host.until("the init hook starts", lambda: host.started("web", "init"))
         host.holder.exit("web", 1)
         host.kill_supervisor()
-        host.until("the next release serves", lambda: serving(host) == WEB_2)
-        before = host.row("web")["pid"]
+        host.until("the new release serves", lambda: serving(host) == WEB_2)
+        old_pid = host.row("web")["pid"]
         host.ask("restart", name="web", wait_s=0)
-        host.until_again("web", before)
+        host.until_again("web", old_pid)
 
 
-def test_the_earlier_copy_keeps_its_name_when_the_next_one_ends_as_it_gets_the_requests(
+def test_old_instance_keeps_its_name_if_new_one_crashes_during_switchover(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Under another name than the holder's it would get no signal, and no later change would have
-    two copies.
+    """If the supervisor and the holder disagreed on the name, signals would not reach the
+    process and later updates could not overlap.
     """
     lay_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
-        first, choose = host.load("t/web")["pid"], Overlap._route_connections
+        old_pid, route_connections = host.load("t/web")["pid"], Overlap._route_connections
 
-        async def with_a_crash(overlap: Overlap, place: int) -> None:
-            if place == 1 and len(host.started("web")) == 2:
+        async def crash_then_route(overlap: Overlap, socket_index: int) -> None:
+            if socket_index == 1 and len(host.started("web")) == 2:
                 host.holder.exit("web._next", 1)
                 await asyncio.sleep(0.01)
-            await choose(overlap, place)
+            await route_connections(overlap, socket_index)
 
-        monkeypatch.setattr(Overlap, "_route_connections", with_a_crash)
+        monkeypatch.setattr(Overlap, "_route_connections", crash_then_route)
         with suppress(ServiceError):
             host.ask("restart", name="web", wait_s=60)
         host.wait(30)
-        assert host.row("web")["pid"] == first
+        assert host.row("web")["pid"] == old_pid
         host.ask("restart", name="web", wait_s=0)
-        host.until("two copies run", lambda: len(host.holder.running()) == 2)
+        host.until("two instances run", lambda: len(host.holder.running()) == 2)
 
 
-def test_a_start_waits_for_the_port_of_a_copy_that_a_crash_has_left(
+def test_start_waits_for_leftover_instance_to_release_port(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Holder and earlier copy died together. A port that is in use would count as a failure of the
-    service.
+    """The old instance exits while the supervisor is down, which leaves only the new one.
+
+    A port conflict with it would count as a service failure.
     """
-    listens = {"service.toml": f'listen = ["8080"]\noverlap = true\n{SERVICE_TOML}'}
-    lay_package(root, WEB, metafiles=listens)
+    metafiles = {"service.toml": f'listen = ["8080"]\noverlap = true\n{SERVICE_TOML}'}
+    lay_package(root, WEB, metafiles=metafiles)
     with simulated(root) as host, monkeypatch.context() as patch:
 
         def provide(_: Path, held_as: str, __: list[str], beside: str = "") -> None:
@@ -591,55 +590,60 @@ def test_a_start_waits_for_the_port_of_a_copy_that_a_crash_has_left(
         patch.setattr(sockets, "provide_sockets", provide)
         host.load("t/web")
         host.ask("restart", name="web", wait_s=0)
-        host.until("two copies run", lambda: len(host.holder.running()) == 2)
+        host.until("two instances run", lambda: len(host.holder.running()) == 2)
         with host.without_supervisor():
             host.exit("web", code=1)
-        host.until("one copy serves", lambda: serving(host) and [*host.holder.running()] == ["web"])
-        assert not [each for each in host.row("web")["why"] if "in use" in each["because"]]
+        host.until(
+            "one instance serves", lambda: serving(host) and [*host.holder.running()] == ["web"]
+        )
+        assert not [
+            decision for decision in host.row("web")["why"] if "in use" in decision["because"]
+        ]
 
 
-def test_sockets_of_a_next_copy_that_was_never_started_are_closed(
+def test_sockets_of_instance_that_never_started_are_closed(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also if the earlier copy is gone, so that the next supervisor finds no process. They would
-    keep the port in use after a stop.
+    """They are closed even if the new supervisor finds no process at all.
+
+    Otherwise the port would stay in use after a stop.
     """
     lay_package(
         root, WEB, metafiles={"service.toml": f'listen = ["8080"]\noverlap = true\n{SERVICE_TOML}'}
     )
     with simulated(root) as host, monkeypatch.context() as patch:
-        first, closed = host.load("t/web")["pid"], list[str]()
+        old_pid, closed = host.load("t/web")["pid"], list[str]()
         with host.without_supervisor():
             host.exit("web", code=1)
             host.holder._held.clear()
             patch.setattr(sockets, "close", lambda _, held_as: closed.append(held_as))
-        host.until_again("web", first)
+        host.until_again("web", old_pid)
         assert sorted(closed) == ["web._former", "web._next"]
 
 
-def test_the_status_says_whether_a_copy_would_serve_during_a_change(
-    root: Root, well: Path, monkeypatch: pytest.MonkeyPatch
+def test_status_reports_whether_zero_downtime_update_is_possible(
+    root: Root, health_file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lay_package(root, WEB, files=CHECKED)
+    lay_package(root, WEB, files=WITH_HEALTH_CHECK)
     lay_package(root, "t/db/1.0/20260101000000")
     with simulated(root) as host:
 
-        def can(name: str = "web") -> bool:
+        def can_overlap(name: str = "web") -> bool:
             return host.ask("status", name=name, overlap=True)[0]["can_overlap"]
 
         host.load("t/web")
         host.load("t/db")
-        assert (can(), can("db")) == (True, False)
-        for module, name, answer in (
+        assert (can_overlap(), can_overlap("db")) == (True, False)
+        for module, name, result in (
             (memory, "check_memory", "it is full"),
             (sockets, "can_share", False),
         ):
             with monkeypatch.context() as patched:
-                patched.setattr(module, name, lambda *_, answer=answer: answer)
-                assert not can()
+                patched.setattr(module, name, lambda *_, result=result: result)
+                assert not can_overlap()
         host.does("web", "probe", fails(1))
-        host.until("it is unhealthy", lambda: host.row("web")["health"] == "unhealthy")
-        assert not can()
+        host.until("the service is unhealthy", lambda: host.row("web")["health"] == "unhealthy")
+        assert not can_overlap()
 
 
 @pytest.mark.parametrize("command", ["config apply", "restart", "load"])

@@ -1,5 +1,7 @@
-"""What a crashed host has left in load balancers is removed by one member, and only when its
-instance has ended.
+"""Tests for finding the load balancer targets that a crashed host has left registered.
+
+Each host publishes its targets to the cluster in a record called a fact. One surviving host removes
+the orphaned targets, and only after the crashed host's cloud instance has terminated.
 """
 
 import pytest
@@ -10,49 +12,67 @@ from supervisor.service.balancers.core.stale_targets import (
     find_orphaned_targets,
     strip_balancer_options,
 )
-from tests.support.supervisor.balancer_targets import WEB, A, B, C, D, host
+from tests.support.supervisor.balancer_targets import WEB, A, B, C, D, make_host_targets
 
 
-def test_the_first_living_member_with_the_same_load_balancer_removes_them():
-    told = {
-        A: host("10.0.0.9:1", balancer="aws-target-group:other"),
-        B: host("10.0.0.2:80"),
-        C: host("10.0.0.3:80"),
-        D: host("10.0.0.4:80"),
+def test_first_live_host_on_same_load_balancer_removes_orphaned_targets():
+    targets_by_host = {
+        A: make_host_targets("10.0.0.9:1", balancer="aws-target-group:other"),
+        B: make_host_targets("10.0.0.2:80"),
+        C: make_host_targets("10.0.0.3:80"),
+        D: make_host_targets("10.0.0.4:80"),
     }
-    living = {A, B, C}
-    assert [find_orphaned_targets(told, living, each) for each in (A, B, C)] == [
+    live_hosts = {A, B, C}
+    assert [
+        find_orphaned_targets(targets_by_host, live_hosts, host_id) for host_id in (A, B, C)
+    ] == [
         {},
         {D: [(WEB, "10.0.0.4:80")]},
         {},
     ]
-    assert find_orphaned_targets(told, {A, C}, C) == {
+    assert find_orphaned_targets(targets_by_host, {A, C}, C) == {
         B: [(WEB, "10.0.0.2:80")],
         D: [(WEB, "10.0.0.4:80")],
     }
 
 
-def test_a_target_that_a_living_host_has_registered_stays():
+def test_target_registered_by_live_host_is_kept():
     """A new instance may have the address of the dead one."""
-    told = {A: host("10.0.0.4:80"), D: host("10.0.0.4:80", "10.0.0.4:81")}
-    assert find_orphaned_targets(told, {A}, A) == {D: [(WEB, "10.0.0.4:81")]}
+    targets_by_host = {
+        A: make_host_targets("10.0.0.4:80"),
+        D: make_host_targets("10.0.0.4:80", "10.0.0.4:81"),
+    }
+    assert find_orphaned_targets(targets_by_host, {A}, A) == {D: [(WEB, "10.0.0.4:81")]}
 
 
-def test_a_host_that_is_no_instance_cannot_be_checked():
+def test_targets_of_host_without_instance_id_are_kept():
+    """Without a cloud instance ID, there is no way to verify that the host has terminated."""
     assert (
-        find_orphaned_targets({A: host("10.0.0.1:80"), D: host("10.0.0.4:80", instance="")}, {A}, A)
+        find_orphaned_targets(
+            {A: make_host_targets("10.0.0.1:80"), D: make_host_targets("10.0.0.4:80", instance="")},
+            {A},
+            A,
+        )
         == {}
     )
 
 
 @pytest.mark.slow
-def test_facts_of_any_host():
-    """A later version may know other load balancers; what is unreadable counts as nothing."""
-    said = host("10.0.0.4:80")
-    assert HostTargets.parse(said.body()) == said
-    for bad in (b"", b"\xc0", HostTargets(targets=(("later-kind:x", "y"),)).body(), host(4).body()):
-        assert HostTargets.parse(bad) is None
-    assert len(host(*(f"10.0.{number}.1:80" for number in range(900))).body()) <= RING_FACT_MAX
+def test_fact_round_trips_within_size_limit_and_invalid_facts_are_ignored():
+    """A host with a newer version may publish load balancer types that this one does not know."""
+    targets = make_host_targets("10.0.0.4:80")
+    assert HostTargets.parse(targets.body()) == targets
+    for invalid in (
+        b"",
+        b"\xc0",
+        HostTargets(targets=(("later-kind:x", "y"),)).body(),
+        make_host_targets(4).body(),
+    ):
+        assert HostTargets.parse(invalid) is None
+    assert (
+        len(make_host_targets(*(f"10.0.{number}.1:80" for number in range(900))).body())
+        <= RING_FACT_MAX
+    )
     assert (
         strip_balancer_options(f"{WEB},port=http,drain=3,region=eu-west-1"),
         strip_balancer_options("later-kind:x"),

@@ -1,4 +1,7 @@
-"""The fact that lists a host's clients of isolated services."""
+"""Tests for the record in which a host lists its clients of isolated (firewalled) services.
+
+The record is a fact: it is replicated to the other hosts, which then admit these clients.
+"""
 
 from types import SimpleNamespace
 
@@ -15,7 +18,7 @@ APP = LocalService(name="app", group="app.default", uids=(), binds=("db.default"
 BODY = encode_clients([APP], ("10.0.0.2",))
 
 
-def read(body=BODY, author=PEER, health=MemberHealth.ALIVE, may_run=None):
+def read_peers(body=BODY, author=PEER, health=MemberHealth.ALIVE, may_run=None):
     records = records_with([fact(author, CLIENTS_FACT, body)])
     if may_run is not None:
         records.set_guard(SimpleNamespace(is_locked=True, may_run=may_run))
@@ -24,7 +27,7 @@ def read(body=BODY, author=PEER, health=MemberHealth.ALIVE, may_run=None):
 
 @pytest.mark.parametrize("health", [MemberHealth.ALIVE, MemberHealth.DEAD])
 def test_a_published_client_is_a_peer(health):
-    (peer,) = read(health=health)
+    (peer,) = read_peers(health=health)
     assert (peer.group, peer.binds, peer.addresses) == (APP.group, APP.binds, ("10.0.0.2",))
 
 
@@ -42,9 +45,9 @@ def test_a_published_client_is_a_peer(health):
     ],
 )
 def test_an_unusable_fact_admits_no_host(case):
-    assert not read(**case)
+    assert not read_peers(**case)
 
 
 def test_stopped_services_are_kept_if_the_fact_is_too_large():
     running = [replace(APP, group=f"app{n}.default", is_stopped=False) for n in range(300)]
-    assert APP.group in [peer.group for peer in read(encode_clients([*running, APP], ()))]
+    assert APP.group in [peer.group for peer in read_peers(encode_clients([*running, APP], ()))]

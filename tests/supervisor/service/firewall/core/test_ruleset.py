@@ -1,4 +1,8 @@
-"""The rules that follow from services and the census. test_driver.py tests their effect."""
+"""Tests for generating nftables rules from local services and the census.
+
+The census lists the members of every service group in the cluster. An exposure describes a
+service's firewalled ports and who may reach them. test_driver.py tests the effect of the rules.
+"""
 
 import dataclasses
 
@@ -39,7 +43,7 @@ CLOSED = Exposure(ports=(Port(TCP, 5432),))
 ADDRESS = "10.0.0.2"
 
 
-def member(name: str, ip: str = ADDRESS, host: str = "other", **fields) -> GroupMember:
+def make_member(name: str, ip: str = ADDRESS, host: str = "other", **fields) -> GroupMember:
     return GroupMember(
         group=ServiceGroup(name, "default"),
         pkg=Ident("t", name, "1", "20260101000000"),
@@ -48,36 +52,36 @@ def member(name: str, ip: str = ADDRESS, host: str = "other", **fields) -> Group
     )
 
 
-def derive(service: LocalService, *members: GroupMember):
+def build_rules(service: LocalService, *members: GroupMember):
     index = PeerIndex("own")
     index.refresh(build_census(members), needs_clients=service.is_isolated)
     ports = {service.name: CLOSED.ports} if service.is_isolated else {}
     return build_ruleset(Inputs(services=(service,), ports=ports, peers=index.peers))
 
 
-def publish(*texts: str) -> tuple[Publication, ...]:
+def parse_publications(*texts: str) -> tuple[Publication, ...]:
     return tuple(map(Publication.parse, texts))
 
 
 @pytest.mark.parametrize(
     ("service", "client", "is_admitted"),
     [
-        (DB, member("app", binds=("db.default",)), True),
-        (DB, member("db"), True),
-        (replace(DB, publications=publish("app.default")), member("app"), True),
-        (replace(DB, web_ports=(5432,)), member("proxy", receives_routes=True), True),
-        (DB, member("proxy", receives_routes=True), False),
-        (replace(DB, web_ports=(5432,)), member("app"), False),
-        (DB, member("app", binds=("db.staging",)), False),
-        (DB, member("db", host_health=MemberHealth.DEPARTED), False),
+        (DB, make_member("app", binds=("db.default",)), True),
+        (DB, make_member("db"), True),
+        (replace(DB, publications=parse_publications("app.default")), make_member("app"), True),
+        (replace(DB, web_ports=(5432,)), make_member("proxy", receives_routes=True), True),
+        (DB, make_member("proxy", receives_routes=True), False),
+        (replace(DB, web_ports=(5432,)), make_member("app"), False),
+        (DB, make_member("app", binds=("db.staging",)), False),
+        (DB, make_member("db", host_health=MemberHealth.DEPARTED), False),
     ],
 )
 def test_a_host_is_admitted_only_for_an_allowed_client(service, client, is_admitted):
-    assert (ADDRESS in derive(service, client).text) == is_admitted
+    assert (ADDRESS in build_rules(service, client).text) == is_admitted
 
 
 def test_both_addresses_of_a_host_are_admitted():
-    text = derive(DB, member("db", ip="fd00::2%eth0")).text
+    text = build_rules(DB, make_member("db", ip="fd00::2%eth0")).text
     assert ADDRESS in text
     assert "fd00::2/128" in text
 
@@ -88,12 +92,16 @@ def test_both_addresses_of_a_host_are_admitted():
         (APP, CLOSED, False),
         (replace(APP, binds=("db.default",)), None, False),
         (replace(APP, binds=("db.default",)), CLOSED, True),
-        (APP, replace(CLOSED, publications=publish("app.default")), True),
-        (replace(APP, binds=("db.default",)), replace(CLOSED, publications=publish("any")), False),
+        (APP, replace(CLOSED, publications=parse_publications("app.default")), True),
+        (
+            replace(APP, binds=("db.default",)),
+            replace(CLOSED, publications=parse_publications("any")),
+            False,
+        ),
     ],
 )
 def test_a_host_without_isolated_services_has_a_table_only_as_a_client(client, exposure, has_table):
-    assert (derive(client, member("db", exposure=exposure)) is not None) == has_table
+    assert (build_rules(client, make_member("db", exposure=exposure)) is not None) == has_table
 
 
 @pytest.mark.parametrize(
@@ -105,8 +113,8 @@ def test_a_host_without_isolated_services_has_a_table_only_as_a_client(client, e
         {"host_health": MemberHealth.DEAD},
     ],
 )
-def test_the_state_of_a_member_does_not_reach_the_rules(change):
-    members = [member("db", host=f"h{number}", exposure=CLOSED) for number in range(10)]
+def test_member_state_changes_do_not_rebuild_peers(change):
+    members = [make_member("db", host=f"h{number}", exposure=CLOSED) for number in range(10)]
     census, index = build_census(members), PeerIndex("own")
     index.refresh(census, needs_clients=True)
     peers = index.peers
@@ -118,10 +126,10 @@ def test_the_state_of_a_member_does_not_reach_the_rules(change):
 def test_peers_follow_a_new_address_and_a_removed_group():
     index = PeerIndex("own")
     for members, addresses in (
-        ([member("db")], [(ADDRESS,)]),
-        ([member("db", ip="10.9.0.2")], [(ADDRESS, "10.9.0.2")]),
-        ([member("db", host="own")], []),
-        ([member("app")], [(ADDRESS,)]),
+        ([make_member("db")], [(ADDRESS,)]),
+        ([make_member("db", ip="10.9.0.2")], [(ADDRESS, "10.9.0.2")]),
+        ([make_member("db", host="own")], []),
+        ([make_member("app")], [(ADDRESS,)]),
         ([], []),
     ):
         index.refresh(build_census(members), needs_clients=True)
@@ -129,24 +137,27 @@ def test_peers_follow_a_new_address_and_a_removed_group():
 
 
 def test_the_order_of_members_does_not_change_the_rules():
-    members = [member("db", f"10.0.1.{host}", str(host), exposure=CLOSED) for host in range(5)]
+    members = [make_member("db", f"10.0.1.{host}", str(host), exposure=CLOSED) for host in range(5)]
     index = PeerIndex("own")
     index.refresh(build_census(members), needs_clients=True)
     inputs = Inputs(services=(DB,), ports={"db": CLOSED.ports}, peers=index.peers)
     assert build_ruleset(inputs) == build_ruleset(replace(inputs, peers=index.peers[::-1]))
 
 
-def test_an_exposure_survives_publication():
+def test_exposure_round_trips_through_wire_format():
     exposure = Exposure(
         ports=(Port(TCP, 80), Port(UDP, 443)),
-        publications=publish("10.0.0.0/8", "80=any", "443=app.default"),
+        publications=parse_publications("10.0.0.0/8", "80=any", "443=app.default"),
         web_ports=(80,),
     )
     assert Exposure.from_wire(exposure.to_wire(), "fact") == exposure
 
 
 def test_clients_are_peers_only_while_this_host_has_isolated_services():
-    census, index = build_census([member("app"), member("db", exposure=CLOSED)]), PeerIndex("own")
+    census, index = (
+        build_census([make_member("app"), make_member("db", exposure=CLOSED)]),
+        PeerIndex("own"),
+    )
     for needs_clients, count in ((False, 1), (True, 2), (False, 1)):
         index.refresh(census, needs_clients=needs_clients)
         assert len(index.peers) == count
@@ -161,14 +172,16 @@ def test_only_services_that_may_use_a_remote_closed_port_are_published_as_client
 
 
 def test_a_client_without_a_user_yields_no_empty_set():
-    exposure = replace(CLOSED, publications=publish("5432=app.default"))
-    assert "{  }" not in derive(replace(APP, uids=()), member("db", exposure=exposure)).text
+    exposure = replace(CLOSED, publications=parse_publications("5432=app.default"))
+    assert (
+        "{  }" not in build_rules(replace(APP, uids=()), make_member("db", exposure=exposure)).text
+    )
 
 
 @pytest.mark.parametrize(("new_address", "is_kept"), [(ADDRESS, False), ("10.0.0.3", True)])
-def test_a_lost_host_keeps_its_address_until_a_live_host_has_it(new_address, is_kept):
-    lost = member("db", exposure=CLOSED, host_health=MemberHealth.DEAD)
-    live = member("cache", new_address, host="new")
+def test_dead_host_keeps_its_address_until_live_host_reuses_it(new_address, is_kept):
+    lost = make_member("db", exposure=CLOSED, host_health=MemberHealth.DEAD)
+    live = make_member("cache", new_address, host="new")
     census = build_census(
         [lost, dataclasses.replace(live, sys=dataclasses.replace(live.sys, gossip_ip=new_address))]
     )
@@ -180,7 +193,7 @@ def test_a_lost_host_keeps_its_address_until_a_live_host_has_it(new_address, is_
 
 def test_a_peer_in_the_private_network_keeps_its_advertised_address():
     network = replace(NO_NETWORK, addresses={"other": "10.9.0.2"}, users={"db.default": {"other"}})
-    peer = describe_peer(with_service_address(member("db", "10.0.0.7"), network), network)
+    peer = describe_peer(with_service_address(make_member("db", "10.0.0.7"), network), network)
     assert peer.addresses == (ADDRESS, "10.0.0.7", "10.9.0.2")
 
 

@@ -1,3 +1,5 @@
+"""Tests for detecting read-only file system errors in a service's log and suggesting a fix."""
+
 import pytest
 
 from supervisor.service.isolation.core.refused_writes import find_refused_path, suggest_setting
@@ -23,7 +25,7 @@ def test_the_path_is_found_in_the_errors_of_common_languages(line: str) -> None:
 
 
 @pytest.mark.parametrize("line", ["open /opt/a: permission denied", "a/b: Read-only file system"])
-def test_other_lines_name_no_path(line: str) -> None:
+def test_other_errors_and_relative_paths_are_ignored(line: str) -> None:
     assert find_refused_path(line) is None
 
 
