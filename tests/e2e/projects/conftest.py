@@ -1,4 +1,4 @@
-"""Test hosts, and the releases that are deployed to them."""
+"""Fixtures for end-to-end tests that deploy projects to disposable Debian hosts."""
 
 from __future__ import annotations
 
@@ -9,23 +9,26 @@ import pytest
 
 from tests.support import debian, release_builds
 from tests.support.certificates import pebble
-from tests.support.lab.lab import PACKAGES, Lab, find_skip_reason, lab
+from tests.support.lab.lab import PACKAGES, Lab, find_skip_reason
+from tests.support.lab.lab import lab as create_lab
 from tests.support.lab.laptop import Laptop
 
 
 @pytest.fixture(scope="session")
 def release() -> Path:
+    """Build a Stead release from the working tree."""
     return release_builds.build_current()
 
 
 @pytest.fixture(scope="session")
 def old_release() -> Path:
-    """Build the first release that has projects."""
+    """Build the first Stead release that supports projects."""
     return release_builds.build_released("ef783e63")
 
 
 @pytest.fixture(scope="session")
 def system() -> Path:
+    """Return the root file system of the test hosts, a minimal Debian without Python."""
     if reason := find_skip_reason():
         pytest.skip(reason)
     root = debian.minimal_system(*PACKAGES)
@@ -35,12 +38,14 @@ def system() -> Path:
 
 
 @pytest.fixture
-def hosts(system: Path, tmp_path: Path) -> Iterator[Lab]:
+def lab(system: Path, tmp_path: Path) -> Iterator[Lab]:
+    """Yield an isolated network in which the test can boot hosts."""
     (tmp_path / "lab").mkdir()
-    with lab(tmp_path / "lab", system) as made:
-        yield made
+    with create_lab(tmp_path / "lab", system) as new_lab:
+        yield new_lab
 
 
 @pytest.fixture
-def ann(hosts: Lab, release: Path, tmp_path: Path) -> Laptop:
-    return Laptop(hosts, release, tmp_path / "ann")
+def ann(lab: Lab, release: Path, tmp_path: Path) -> Laptop:
+    """Return the laptop of Ann, the developer who runs the `stead` commands."""
+    return Laptop(lab, release, tmp_path / "ann")

@@ -1,4 +1,7 @@
-"""Backups of a project, and its restore on new hosts after all old ones are lost."""
+"""Backups of a project, and its restore on new hosts after all old ones are lost.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
+"""
 
 from __future__ import annotations
 
@@ -9,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from supervisor.monitoring.incidents.core.verdict import CAUSE_WAIT_S
-from tests.support.lab.deployments import deployed
+from tests.support.lab.deployments import deploy_greeter
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, naming
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
@@ -19,37 +22,42 @@ QUICK = 'healthy-for = "1s"\n'
 ADD_USER = "from django.contrib.auth.models import User; User.objects.create_user({!r})"
 
 
-def test_django_with_postgresql_comes_back_from_a_copy_on_the_laptop(
-    ann: Laptop, hosts: Lab, tmp_path: Path
+def test_django_project_with_postgresql_is_restored_from_local_copy(
+    ann: Laptop, lab: Lab, tmp_path: Path
 ) -> None:
-    old = hosts.boot(2)
-    hosts.point("shop.test", *old)
-    refused = ann.create("shop", QUICK).stead("up", *naming(old), "--domain=shop.test", code=6)
-    assert "stores data in db.sqlite3" in refused
-    assert "stead up --database postgresql" in refused
+    old_hosts = lab.boot(2)
+    lab.point("shop.test", *old_hosts)
+    error_output = ann.create("shop", QUICK).stead(
+        "up", *naming(old_hosts), "--domain=shop.test", code=Exit.CONFLICT
+    )
+    assert "stores data in db.sqlite3" in error_output
+    assert "stead up --database postgresql" in error_output
     ann.stead("up", "--database", "postgresql")
-    imported = "MAIL_FROM=shop@example.org\nDATABASE_URL=postgres://old.invalid/shop\n"
-    assert "skipped DATABASE_URL" in ann.stead("set", "--from=-", given=imported)
+    dotenv = "MAIL_FROM=shop@example.org\nDATABASE_URL=postgres://old.invalid/shop\n"
+    assert "skipped DATABASE_URL" in ann.stead("set", "--from=-", stdin=dotenv)
     ann.stead("run", "python", "manage.py", "shell", "-c", ADD_USER.format("first"))
-    assert {hosts.get(host, "shop.test") for host in old} == {"shop 1 shop@example.org users=1"}
+    assert {lab.get(host, "shop.test") for host in old_hosts} == {"shop 1 shop@example.org users=1"}
     key = ann.run("run", "printenv", "SECRET_KEY").stdout
     ann.stead("down", "--yes")
     assert "restore test passed" in ann.stead("backup", "--test", f"--copy-to={tmp_path / 'copy'}")
     ann.stead("up")
-    assert "stores the data of shop" in ann.stead("host", "remove", old[0], "--yes", code=6)
+    assert "stores the data of shop" in ann.stead(
+        "host", "remove", old_hosts[0], "--yes", code=Exit.CONFLICT
+    )
 
     ann.stead("run", "python", "manage.py", "shell", "-c", ADD_USER.format("second"))
-    row = ann.json("backup", "--list")[-1]  # The archiver has made the first one.
-    assert "replace its data" in ann.stead("restore", row["id"], code=6)
-    assert hosts.get(old[1], "shop.test").endswith("users=2")
-    ann.stead("restore", row["id"], "--yes")
-    assert hosts.get(old[1], "shop.test").endswith("users=1")
+    backup = ann.json("backup", "--list")[-1]  # The first backup was automatic.
+    assert "replace its data" in ann.stead("restore", backup["id"], code=Exit.CONFLICT)
+    assert lab.get(old_hosts[1], "shop.test").endswith("users=2")
+    ann.stead("restore", backup["id"], "--yes")
+    assert lab.get(old_hosts[1], "shop.test").endswith("users=1")
 
-    hosts.lose()
-    new = hosts.boot(1)
-    hosts.point("shop.test", *new)
-    ann.stead("restore", *naming(new), f"--from={tmp_path / 'copy'}")
-    assert hosts.get(new[0], "shop.test") == "shop 1 shop@example.org users=1"
+    # After the loss of all hosts, the local copy restores the data and the secrets.
+    lab.power_off()
+    new_hosts = lab.boot(1)
+    lab.point("shop.test", *new_hosts)
+    ann.stead("restore", *naming(new_hosts), f"--from={tmp_path / 'copy'}")
+    assert lab.get(new_hosts[0], "shop.test") == "shop 1 shop@example.org users=1"
     assert ann.run("run", "printenv", "SECRET_KEY").stdout == key
     assert ann.run("run", "printenv", "PGSSLMODE").stdout == "disable\n", (
         "Go's lib/pq would require TLS"
@@ -60,15 +68,15 @@ def test_django_with_postgresql_comes_back_from_a_copy_on_the_laptop(
     assert len(list((tmp_path / "copy").glob("shop*/snapshots"))) == 2
 
 
-@pytest.mark.parametrize("place", ["host", "bucket"])
-def test_files_and_sqlite_come_back_from_another_place(
-    ann: Laptop, hosts: Lab, tmp_path: Path, place: str
+@pytest.mark.parametrize("storage_kind", ["host", "bucket"])
+def test_files_and_sqlite_are_restored_from_remote_storage(
+    ann: Laptop, lab: Lab, tmp_path: Path, storage_kind: str
 ) -> None:
-    """With another laptop, which has only the code and the key."""
-    old, new = hosts.boot(2)
-    if place == "host":
-        (store,) = hosts.boot(1)
-        hosts.feed(
+    """The restore runs on a second laptop that has only the source code and the backup key."""
+    old_host, new_host = lab.boot(2)
+    if storage_kind == "host":
+        (store,) = lab.boot(1)
+        lab.feed(
             store,
             "cat >/etc/issue.net; echo Banner /etc/issue.net >>/etc/ssh/sshd_config; "
             "systemctl restart ssh",
@@ -76,13 +84,13 @@ def test_files_and_sqlite_come_back_from_another_place(
         )
         address = f"{store}:/home/deploy/backups"
     else:
-        address = f"{hosts.bucket('backups')}/all"
+        address = f"{lab.create_bucket('backups')}/all"
         ann.env |= {"STEAD_BACKUP_ACCESS_KEY_ID": "id", "STEAD_BACKUP_SECRET_ACCESS_KEY": "secret"}
     ann.create("greeter", f'{QUICK}backup-to = "{address}"\n')
     ann.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
-    ann.stead("up", f"--host={old}")
-    ann.stead("set", "API_TOKEN", given="hunter2\n")
-    # its last change is only in its log
+    ann.stead("up", f"--host={old_host}")
+    ann.stead("set", "API_TOKEN", stdin="hunter2\n")
+    # Upload a SQLite database whose last transaction exists only in its write-ahead log.
     with closing(sqlite3.connect(tmp_path / "notes.db")) as notes:
         notes.executescript(
             "PRAGMA journal_mode=WAL; CREATE TABLE notes (text); INSERT INTO notes VALUES ('kept');"
@@ -93,35 +101,37 @@ def test_files_and_sqlite_come_back_from_another_place(
                 "sh",
                 "-c",
                 f"basenc --base16 -d > uploads/{name}",
-                given=(tmp_path / name).read_bytes().hex().upper(),
+                stdin=(tmp_path / name).read_bytes().hex().upper(),
             )
     ann.stead("run", "sh", "-c", "echo picture > uploads/a.png")
-    hosts.run(old, "cd /hab/svc/greeter && mv data /srv/disk && ln -s /srv/disk data")
+    lab.run(old_host, "cd /hab/svc/greeter && mv data /srv/disk && ln -s /srv/disk data")
     ann.stead("backup")
     assert "last restore test" in ann.json("status")["backup"]
-    hosts.run(
-        old,
+
+    # A backup that is too old is reported.
+    lab.run(
+        old_host,
         """sed -i 's/"saved": [0-9.]*/"saved": 1700000000/' /hab/projects/greeter/backup.json""",
     )
-    assert "the last backup is " in ann.stead("status", code=12)
+    assert "the last backup is " in ann.stead("status", code=Exit.PROBLEM_FOUND)
 
-    hosts.lose(old)
+    lab.power_off(old_host)
     ann.commit()
     bob = ann.clone("bob")
     bob.env |= {name: value for name, value in ann.env.items() if name.startswith("STEAD_BACKUP_")}
-    assert "stead restore" in bob.stead("up", f"--host={new}", code=8), (
-        "it would replace the backups"
+    assert "stead restore" in bob.stead("up", f"--host={new_host}", code=Exit.DENIED), (
+        "a fresh deployment must not overwrite the existing backups"
     )
-    assert "--key FILE" in bob.stead("restore", f"--host={new}", code=8)
+    assert "--key FILE" in bob.stead("restore", f"--host={new_host}", code=Exit.DENIED)
     bob.stead("restore", "--yes", f"--key={ann.home}/data/stead/backup-keys/greeter")
-    shown = bob.run(
+    result = bob.run(
         "run",
         "sh",
         "-c",
         "cat uploads/a.png; echo $API_TOKEN; touch uploads/a.png && basenc --base16 -w 0 "
         "uploads/notes.db",
     )
-    picture, token, database = shown.stdout.split()
+    picture, token, database = result.stdout.split()
     (tmp_path / "restored.db").write_bytes(bytes.fromhex(database))
     with closing(sqlite3.connect(tmp_path / "restored.db")) as notes:
         assert (picture, token, notes.execute("SELECT * FROM notes").fetchall()) == (
@@ -133,18 +143,18 @@ def test_files_and_sqlite_come_back_from_another_place(
     assert len(bob.json("backup", "--list")) == 2
 
 
-def test_a_backup_that_fails_is_reported_to_the_webhook(ann: Laptop, hosts: Lab) -> None:
-    (host,), (address, messages) = deployed(ann, 1), hosts.webhook()
+def test_failed_backup_is_reported_to_webhook(ann: Laptop, lab: Lab) -> None:
+    (host,), (address, messages) = deploy_greeter(ann, 1), lab.start_webhook()
     assert "is not a valid HTTP or HTTPS URL" in ann.stead(
-        "notify", given="hooks.example.org/T0K3N", code=3
+        "notify", stdin="hooks.example.org/T0K3N", code=Exit.INVALID_INPUT
     )
-    assert "returned HTTP 404" in ann.stead("notify", given=f"{address}x\n", code=7)
+    assert "returned HTTP 404" in ann.stead("notify", stdin=f"{address}x\n", code=Exit.UNAVAILABLE)
     assert ann.json("status")["notifications"].startswith("no webhook")
-    hosts.run(host, "mv /var/backups/stead /var/backups/moved")
-    ann.stead("backup", code=11)
-    ann.stead("notify", given=f"{address}\n")
+    lab.run(host, "mv /var/backups/stead /var/backups/moved")
+    ann.stead("backup", code=Exit.SERVICE_FAILED)
+    ann.stead("notify", stdin=f"{address}\n")
     until(
-        "the failure from before is reported",
+        "the earlier failure is reported",
         lambda: messages[-1]["type"] == "job failed",
         within_s=60 + CAUSE_WAIT_S,
     )
@@ -153,34 +163,36 @@ def test_a_backup_that_fails_is_reported_to_the_webhook(ann: Laptop, hosts: Lab)
         == "Incidents for greeter.default will now be reported here, as requested by ann."
     )
     assert messages[-1]["text"].startswith("Job greeter-backup on web1 failed")
+
+    # The webhook's token must not be stored or logged in plain text.
     search = "grep -rlsa -f - /hab/sup /hab/projects /etc /proc/*/cmdline"
     assert (
-        hosts.run(host, search, "T0K3N").stdout,
-        bool(hosts.run(host, search, "stead.notifications").stdout),
+        lab.run(host, search, "T0K3N").stdout,
+        bool(lab.run(host, search, "stead.notifications").stdout),
     ) == ("", True)
-    assert "T0K3N" not in ann.said + hosts.run(host, "journalctl").stdout
-    assert "replace the webhook" in ann.stead("notify", given=f"{address}\n", code=6)
-    ann.stead("notify", "--yes", given=f"{address}\n")
+    assert "T0K3N" not in ann.all_output + lab.run(host, "journalctl").stdout
+    assert "replace the webhook" in ann.stead("notify", stdin=f"{address}\n", code=Exit.CONFLICT)
+    ann.stead("notify", "--yes", stdin=f"{address}\n")
     ann.stead("notify", "--off", "--yes")
-    assert ann.json("status", code=12)["notifications"].startswith("no webhook")
+    assert ann.json("status", code=Exit.PROBLEM_FOUND)["notifications"].startswith("no webhook")
 
 
-def test_a_damaged_upload_a_wrong_clock_and_a_full_disk_do_not_spoil_the_backups(
-    ann: Laptop, hosts: Lab, tmp_path: Path
+def test_backups_survive_damaged_upload_wrong_clock_and_full_disk(
+    ann: Laptop, lab: Lab, tmp_path: Path
 ) -> None:
-    (host,) = hosts.boot(1)
+    (host,) = lab.boot(1)
     ann.create("greeter", QUICK)
     ann.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
     ann.stead("up", f"--host={host}")
     uploads = "/hab/svc/greeter/data/uploads"
-    with closing(sqlite3.connect(tmp_path / "whole.db")) as whole:
-        whole.executescript("CREATE TABLE t AS SELECT zeroblob(100000)")
-    hosts.feed(
+    with closing(sqlite3.connect(tmp_path / "whole.db")) as database:
+        database.executescript("CREATE TABLE t AS SELECT zeroblob(100000)")
+    lab.feed(
         host,
         f"cd {uploads}; cat > attachment.bin; echo first > note; chown hab-greeter: *",
         (tmp_path / "whole.db").read_bytes()[:8192],
     )
-    hosts.feed(host, "cat > /tmp/motd; stead file upload greeter.default /tmp/motd", b"welcome")
+    lab.feed(host, "cat > /tmp/motd; stead file upload greeter.default /tmp/motd", b"welcome")
     assert "'uploads/attachment.bin' could not be copied as a SQLite database" in ann.stead(
         "backup"
     )
@@ -191,74 +203,74 @@ def test_a_damaged_upload_a_wrong_clock_and_a_full_disk_do_not_spoil_the_backups
         "RESTIC_PASSWORD_FILE=/hab/projects/greeter/backup.key stead pkg exec stead/backup restic "
         "-r /var/backups/stead/greeter"
     )
-    hosts.feed(
-        host, f"{restic} backup --tag sequence=2 --time '2090-01-01 00:00:00' {uploads}", b""
-    )
-    hosts.feed(
+    lab.feed(host, f"{restic} backup --tag sequence=2 --time '2090-01-01 00:00:00' {uploads}")
+    lab.feed(
         host,
         """sed -i -E 's/"(saved|tested)": [0-9.]*/"\\1": 3786912000/g' """
         """/hab/projects/greeter/backup.json""",
-        b"",
     )
-    assert "the last backup is dated in the future" in ann.stead("status", code=12)
-    hosts.feed(host, f"echo second > {uploads}/note", b"")
+    assert "the last backup is dated in the future" in ann.stead("status", code=Exit.PROBLEM_FOUND)
+    lab.feed(host, f"echo second > {uploads}/note")
     assert "restore test passed" in ann.stead("backup")
-    hosts.feed(host, f"rm {uploads}/*; stead file remove greeter.default motd", b"")
+    lab.feed(host, f"rm {uploads}/*; stead file remove greeter.default motd")
     assert "has a timestamp in the future" in ann.stead("restore", "--yes")
-    restored = hosts.run(
+    restored = lab.run(
         host,
         f"cat {uploads}/note /hab/svc/greeter/files/motd; echo; wc -c < {uploads}/attachment.bin",
     ).stdout
     assert restored.split() == ["second", "welcome", "8192"]
 
-    hosts.feed(host, "cd /hab/svc/greeter; mv data /srv/old; ln -s /srv/old data", b"")
-    assert "mount --bind /srv/old" in ann.stead("restore", "--yes", code=6), (
-        "the application could not start again"
+    lab.feed(host, "cd /hab/svc/greeter; mv data /srv/old; ln -s /srv/old data")
+    assert "mount --bind /srv/old" in ann.stead("restore", "--yes", code=Exit.CONFLICT), (
+        "the application could not restart with a symlinked data directory"
     )
-    disk = (
+
+    # On a nearly full disk, the backup is saved, but its restore test fails.
+    mount_small_disk = (
         "cd /hab/svc/greeter; rm data; mkdir data; mount -t tmpfs -o size=40m,mode=755 tmpfs data; "
         "cp -a /srv/old/. data"
     )
-    hosts.feed(host, f"{disk}; head -c 25M /dev/urandom > {uploads}/large", b"")
+    lab.feed(host, f"{mount_small_disk}; head -c 25M /dev/urandom > {uploads}/large")
     assert "the backup was saved, but its restore test failed" in ann.stead(
-        "backup", "--test", code=11
+        "backup", "--test", code=Exit.SERVICE_FAILED
     )
-    assert hosts.run(host, "du -sm /hab/svc/greeter/data").stdout.split()[0] == "26", (
-        "the test has left nothing on the disk"
+    assert lab.run(host, "du -sm /hab/svc/greeter/data").stdout.split()[0] == "26", (
+        "the restore test must delete its temporary files"
     )
-    hosts.feed(host, f"truncate -s 1M {uploads}/large", b"")
+    lab.feed(host, f"truncate -s 1M {uploads}/large")
     ann.stead("backup", "--test")
     assert "/hab/svc/greeter/data/.stead/before-restore-" in ann.stead("restore", "--yes")
 
 
-def test_an_incomplete_backup_is_restored_only_on_request(
-    ann: Laptop, hosts: Lab, tmp_path: Path
+def test_restoring_incomplete_backup_requires_partial_option(
+    ann: Laptop, lab: Lab, tmp_path: Path
 ) -> None:
-    (host,) = hosts.boot(1)
+    (host,) = lab.boot(1)
     ann.create("greeter", QUICK)
     ann.stead("up", f"--host={host}")
     data = "/hab/svc/greeter/data"
     with closing(sqlite3.connect(tmp_path / "app.db")) as database:
         database.executescript("CREATE TABLE t AS SELECT 1")
-    hosts.feed(
+    lab.feed(
         host,
         f"cd {data}; cat > app.db; chown hab-greeter: app.db",
         (tmp_path / "app.db").read_bytes(),
     )
     ann.stead("backup")
-    hosts.feed(host, f"echo destroyed > {data}/app.db", b"")
-    assert "'app.db' could not be copied" in ann.stead("backup", code=11)
-    assert "when this backup was made: 'app.db'" in ann.stead("restore", "--yes", code=11)
+    lab.feed(host, f"echo destroyed > {data}/app.db")
+    assert "'app.db' could not be copied" in ann.stead("backup", code=Exit.SERVICE_FAILED)
+    assert "when this backup was made: 'app.db'" in ann.stead(
+        "restore", "--yes", code=Exit.SERVICE_FAILED
+    )
 
     # Even root cannot read this file of the kernel.
-    hosts.feed(
+    lab.feed(
         host,
         f"cd {data}; rm app.db; echo kept > note; touch bad; mount --bind /proc/1/clear_refs bad",
-        b"",
     )
-    assert "bad' cannot be read" in ann.stead("backup", code=11)
-    hosts.feed(host, f"cd {data}; umount bad; rm note", b"")
+    assert "bad' cannot be read" in ann.stead("backup", code=Exit.SERVICE_FAILED)
+    lab.feed(host, f"cd {data}; umount bad; rm note")
     assert [row["complete"] for row in ann.json("backup", "--list")] == [True, False, False]
-    assert "some files could not be read" in ann.stead("restore", "--yes", code=11)
+    assert "some files could not be read" in ann.stead("restore", "--yes", code=Exit.SERVICE_FAILED)
     ann.stead("restore", "--yes", "--partial")
-    assert hosts.run(host, f"cat {data}/note").stdout == "kept\n"
+    assert lab.run(host, f"cat {data}/note").stdout == "kept\n"

@@ -1,106 +1,116 @@
-"""A project's certificates when its authority or its hosts change."""
+"""End-to-end tests of a project's TLS certificates when its CA or its hosts change.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them. The
+sample application responds with its version and the variable MOOD, such as "one fine".
+"""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.support.lab.deployments import DOMAIN, QUICK, pages
+from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, fetch_pages
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, naming
 from tests.support.network_isolation import entered
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
-CERTIFICATES = (
+PRINT_CERTIFICATES = (
     "cat /hab/svc/web-server/data/certificates/*/fullchain.pem; stead certificate root web-server"
 )
 
 
-def test_the_authority_changes_only_after_it_has_issued_the_certificates(
-    ann: Laptop, hosts: Lab
-) -> None:
-    both, acme = hosts.boot(2), hosts.authority.directory
-    ann.create("greeter", QUICK).commit("stead.toml", acme, "internal")
-    ann.stead("up", *naming(both), f"--domain={DOMAIN}")
-    before = hosts.run(both[0], CERTIFICATES).stdout
+def test_ca_is_switched_only_after_new_ca_has_issued_certificates(ann: Laptop, lab: Lab) -> None:
+    hosts, acme = lab.boot(2), lab.authority.directory
+    ann.create("greeter", FAST_ROLLOUT).commit("stead.toml", acme, "internal")
+    ann.stead("up", *naming(hosts), f"--domain={DOMAIN}")
+    before = lab.run(hosts[0], PRINT_CERTIFICATES).stdout
     ann.commit("stead.toml", '"internal"', f'"{acme}"')
-    assert "the previous CA and its certificates remain in use" in ann.stead("up", code=7), (
-        "DNS does not point to the hosts"
-    )
-    assert hosts.run(both[0], CERTIFICATES).stdout == before
+    assert "the previous CA and its certificates remain in use" in ann.stead(
+        "up", code=Exit.UNAVAILABLE
+    ), "DNS does not point to the hosts"
+    assert lab.run(hosts[0], PRINT_CERTIFICATES).stdout == before
 
-    hosts.point(DOMAIN, *both)
-    hosts.point("staging.test", both[0])
+    lab.point(DOMAIN, *hosts)
+    lab.point("staging.test", hosts[0])
     ann.stead("up")
-    assert pages(hosts, both) == {"one fine"}
+    assert fetch_pages(lab, hosts) == {"one fine"}
 
-    ann.stead("up", "--env=staging", f"--host={both[0]}", "--domain=staging.test")
+    # The CA is shared, so staging cannot change it silently for production.
+    ann.stead("up", "--env=staging", f"--host={hosts[0]}", "--domain=staging.test")
     assert f"would also apply to {DOMAIN}" in ann.stead(
-        "up", "--env=staging", "--certificates=internal", "--yes", code=6
+        "up", "--env=staging", "--certificates=internal", "--yes", code=Exit.CONFLICT
     )
     assert f"including for other services on these hosts: {DOMAIN}" in ann.stead(
-        "up", "--env=staging", "--certificates=letsencrypt", code=6
+        "up", "--env=staging", "--certificates=letsencrypt", code=Exit.CONFLICT
     )
-    assert pages(hosts, both) == {"one fine"}
+    assert fetch_pages(lab, hosts) == {"one fine"}
 
-    address, messages = hosts.webhook()
-    # The receiver rejects the added query.
-    ann.stead("notify", "--format=discord", given=address, code=7)
+    # A failed renewal is reported to the webhook.
+    address, messages = lab.start_webhook()
+    # The Discord format adds a query string to the URL, which the test receiver rejects.
+    ann.stead("notify", "--format=discord", stdin=address, code=Exit.UNAVAILABLE)
     assert "reported here" in messages[0]["content"]
-    ann.stead("notify", given=address)
-    with entered(hosts.network):
-        hosts.authority.forget(DOMAIN)
-    assert hosts.run(both[0], f"stead certificate renew web-server {DOMAIN}").returncode == 7
+    ann.stead("notify", stdin=address)
+    with entered(lab.network):
+        lab.authority.forget(DOMAIN)
+    assert (
+        lab.run(hosts[0], f"stead certificate renew web-server {DOMAIN}").returncode
+        == Exit.UNAVAILABLE
+    )
     until(
         "the failed renewal is notified",
         lambda: any(message.get("type") == "certificate problem" for message in messages),
     )
-    hosts.run(both[0], "stead svc stop greeter-backup")
+    lab.run(hosts[0], "stead svc stop greeter-backup")
     until(
-        "the stopped job is an incident",
-        lambda: "greeter-backup is down" in hosts.run(both[1], "stead incident list").stdout,
+        "an incident is opened for the stopped job",
+        lambda: "greeter-backup is down" in lab.run(hosts[1], "stead incident list").stdout,
     )
 
 
-def test_a_project_moves_away_from_the_hosts_that_can_read_its_certificates(
-    ann: Laptop, hosts: Lab
+def test_certificates_are_reissued_when_no_remaining_host_can_read_them(
+    ann: Laptop, lab: Lab
 ) -> None:
-    first, second, third = hosts.boot(3)
-    hosts.point(DOMAIN, first)
-    ann.create("greeter", QUICK).stead("up", f"--host={first}", f"--domain={DOMAIN}")
+    first, second, third = lab.boot(3)
+    lab.point(DOMAIN, first)
+    ann.create("greeter", FAST_ROLLOUT).stead("up", f"--host={first}", f"--domain={DOMAIN}")
     ann.commit("stead.toml", f'domains = ["{DOMAIN}"]', "")
     ann.stead("up", f"--host={second}", "--yes")
     ann.stead("host", "add", third)
 
-    hosts.lose(second)
-    until("the ring knows it", lambda: "dead" in hosts.run(third, "stead ring members").stdout)
+    lab.power_off(second)
+    until(
+        "the host is marked as dead", lambda: "dead" in lab.run(third, "stead ring members").stdout
+    )
     ann.stead("host", "remove", second, "--yes", "--forget")
-    hosts.point(DOMAIN, third)
+    lab.point(DOMAIN, third)
     assert "new certificates will be issued" in ann.stead("up", f"--domain={DOMAIN}")
-    assert hosts.get(third, DOMAIN) == "one fine"
+    assert lab.get(third, DOMAIN) == "one fine"
 
 
-def test_only_the_hosts_of_an_isolated_project_have_its_key(ann: Laptop, hosts: Lab) -> None:
-    first, second, third = everywhere = hosts.boot(3)
-    hosts.point(DOMAIN, first, second)
-    hosts.point("staging.test", second, third)
+def test_private_key_of_isolated_project_is_stored_only_on_its_hosts(ann: Laptop, lab: Lab) -> None:
+    first, second, third = all_hosts = lab.boot(3)
+    lab.point(DOMAIN, first, second)
+    lab.point("staging.test", second, third)
 
-    def list_holders(domain: str) -> list[str]:
+    def list_hosts_with_key(domain: str) -> list[str]:
         path = f"/hab/svc/web-server/data/certificates/{domain}/privkey.pem"
-        return [host for host in everywhere if not hosts.run(host, f"test -f {path}").returncode]
+        return [host for host in all_hosts if not lab.run(host, f"test -f {path}").returncode]
 
-    ann.create("greeter", f"isolate = true\n{QUICK}")
+    ann.create("greeter", f"isolate = true\n{FAST_ROLLOUT}")
     ann.stead("up", *naming([first, second]), f"--domain={DOMAIN}")
     ann.stead("up", "--env=staging", *naming([second, third]), "--domain=staging.test", "--yes")
-    assert list_holders(DOMAIN) == [first, second]
-    assert list_holders("staging.test") == [second, third]
+    assert list_hosts_with_key(DOMAIN) == [first, second]
+    assert list_hosts_with_key("staging.test") == [second, third]
 
-    before = hosts.run(first, f"cat /hab/svc/web-server/data/certificates/{DOMAIN}/*").stdout
+    before = lab.run(first, f"cat /hab/svc/web-server/data/certificates/{DOMAIN}/*").stdout
     ann.stead("host", "add", third)
     ann.stead("host", "remove", second, "--yes")
-    until("the removed host has deleted the key", lambda: list_holders(DOMAIN) == [first, third])
-    assert (
-        hosts.run(third, f"cat /hab/svc/web-server/data/certificates/{DOMAIN}/*").stdout == before
+    until(
+        "the removed host has deleted the key",
+        lambda: list_hosts_with_key(DOMAIN) == [first, third],
     )
-    assert pages(hosts, [first, third]) == {"one fine"}
-    assert list_holders("staging.test") == [second, third]
+    assert lab.run(third, f"cat /hab/svc/web-server/data/certificates/{DOMAIN}/*").stdout == before
+    assert fetch_pages(lab, [first, third]) == {"one fine"}
+    assert list_hosts_with_key("staging.test") == [second, third]

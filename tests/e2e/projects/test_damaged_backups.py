@@ -1,4 +1,10 @@
-"""A backup that Stead calls good restores, and damage on a host never spreads to a copy."""
+"""End-to-end tests of damaged backups.
+
+A backup that passes its restore test must be restorable, and damage on a host must never spread to
+a local copy of the backups.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +17,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.lab.backup_damage import CORRUPT_PACK, LARGEST_PACK
-from tests.support.lab.databases import DATA, create, query
+from tests.support.lab.databases import UPLOADS_DIR, create_stateful_project, query
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, naming
 from tests.support.lab.notes import read_note, write_note
 from tests.support.paths import PROJECT
 
@@ -21,7 +27,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 PGDATA = "/hab/svc/greeter-postgresql/data/pgdata"
 
 
-def extract_as_the_manual_says(ann: Laptop) -> Path:
+def extract_with_documented_commands(ann: Laptop) -> Path:
     """Run the manual's commands for the copy in ~/backups, and return the extracted directory."""
     page = (PROJECT / "docs/reference/backups.md").read_text()
     script = re.search(r"(?s)## Extract data without Stead.*?```sh\n(.*?)```", page)[1]
@@ -33,71 +39,74 @@ def extract_as_the_manual_says(ann: Laptop) -> Path:
     return ann.home / "extracted/hab"
 
 
-def test_damage_is_reported_until_a_test_passes_and_never_reaches_the_copy(
-    ann: Laptop, hosts: Lab, tmp_path: Path
+def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intact(
+    ann: Laptop, lab: Lab, tmp_path: Path
 ) -> None:
-    old, new = hosts.boot(2)
-    create(ann)
-    ann.stead("up", f"--host={old}")
+    old_host, new_host = lab.boot(2)
+    create_stateful_project(ann)
+    ann.stead("up", f"--host={old_host}")
     copy = tmp_path / "copy"
-    write_note(hosts, old, "saved")
-    hosts.feed(old, f"head -c 2000000 /dev/urandom > {DATA}/photo", b"")
+    write_note(lab, old_host, "saved")
+    lab.feed(old_host, f"head -c 2000000 /dev/urandom > {UPLOADS_DIR}/photo")
     ann.stead("backup", f"--copy-to={copy}")
 
-    hosts.feed(old, f"cp {LARGEST_PACK} /root/pack; {CORRUPT_PACK}", b"")
-    ann.stead("backup", "--test", code=11)
-    ann.stead("backup", code=11)
-    ann.stead("status", code=12)
-    hosts.feed(old, f"cp /root/pack {LARGEST_PACK}", b"")
-    upload = f"cat > {DATA}/contacts.db; chown hab-greeter: {DATA}/contacts.db"
-    hosts.feed(old, upload, b"SQLite format 3\0".ljust(4096, b"x"))
+    # A corrupt pack makes every backup fail until the pack is repaired.
+    lab.feed(old_host, f"cp {LARGEST_PACK} /root/pack; {CORRUPT_PACK}")
+    ann.stead("backup", "--test", code=Exit.SERVICE_FAILED)
+    ann.stead("backup", code=Exit.SERVICE_FAILED)
+    ann.stead("status", code=Exit.PROBLEM_FOUND)
+    lab.feed(old_host, f"cp /root/pack {LARGEST_PACK}")
+    upload = f"cat > {UPLOADS_DIR}/contacts.db; chown hab-greeter: {UPLOADS_DIR}/contacts.db"
+    lab.feed(old_host, upload, b"SQLite format 3\0".ljust(4096, b"x"))
     ann.stead("backup")
     results = [row["test_passed"] for row in ann.json("backup", "--list")]
     assert results == [True, False, False, True]
 
-    hosts.feed(old, f"rm {LARGEST_PACK}", b"")
-    ann.stead("backup", f"--copy-to={copy}", code=11)
-    ann.stead("status", code=12)
-    hosts.lose(old)
+    # A pack that is deleted on the host must remain in the local copy.
+    lab.feed(old_host, f"rm {LARGEST_PACK}")
+    ann.stead("backup", f"--copy-to={copy}", code=Exit.SERVICE_FAILED)
+    ann.stead("status", code=Exit.PROBLEM_FOUND)
+    lab.power_off(old_host)
     assert len(ann.json("backup", "--list", f"--from={copy}")) == 5
-    ann.stead("restore", f"--host={new}", f"--from={copy}", "--yes")
-    assert read_note(hosts, new) == "saved"
-    ann.stead("backup")  # The corrupt upload is still only a note.
+    ann.stead("restore", f"--host={new_host}", f"--from={copy}", "--yes")
+    assert read_note(lab, new_host) == "saved"
+    ann.stead("backup")  # The corrupt upload still causes only a warning.
 
 
-def test_postgresql_restores_with_its_certificate_and_without_what_cannot_work(
-    ann: Laptop, hosts: Lab
+def test_postgresql_restore_keeps_tls_and_partial_restore_skips_broken_parts(
+    ann: Laptop, lab: Lab
 ) -> None:
-    first, second = hosts.boot(2)
-    create(ann, "postgresql", has_files=False)
+    first, second = lab.boot(2)
+    create_stateful_project(ann, "postgresql", has_files=False)
     ann.stead("up", *naming([first, second]))
-    hosts.feed(second, "touch /hab/svc/greeter/data/jobs.sqlite3", b"")
-    ann.stead("host", "remove", second, "--purge", "--yes", code=6)
+    lab.feed(second, "touch /hab/svc/greeter/data/jobs.sqlite3")
+    ann.stead("host", "remove", second, "--purge", "--yes", code=Exit.CONFLICT)
 
     request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout key -out crt"
     subprocess.run(request.split(), cwd=ann.home, check=True, capture_output=True)
     for name in ("key", "crt"):
         path = f"{PGDATA}/server.{name}"
         script = f"umask 077; cat > {path}; chown --reference={PGDATA} {path}"
-        hosts.feed(first, script, (ann.home / name).read_bytes())
+        lab.feed(first, script, (ann.home / name).read_bytes())
     schema = """CREATE TABLE events (id int); CREATE TABLE logins (name text) INHERITS (events);
         INSERT INTO logins VALUES (1, 'a'); ALTER TABLE events ADD COLUMN tenant int DEFAULT 7;
         ALTER SYSTEM SET ssl = on;"""
-    assert query(hosts, first, schema) == ""
+    assert query(lab, first, schema) == ""
     ann.stead("backup", "--test", f"--copy-to={ann.home / 'backups'}")
-    dumps = extract_as_the_manual_says(ann) / "projects/greeter/copies/servers/postgresql"
+    dumps = extract_with_documented_commands(ann) / "projects/greeter/copies/servers/postgresql"
     index = json.loads((dumps / "databases.json").read_text()).index("app")
     assert (dumps / f"{index}.dump").read_bytes().startswith(b"PGDMP")
     ann.stead("restore", "--yes")
-    assert query(hosts, first, "SELECT name, tenant FROM logins; SHOW ssl").split() == ["a|7", "on"]
+    assert query(lab, first, "SELECT name, tenant FROM logins; SHOW ssl").split() == ["a|7", "on"]
 
+    # A missing locale and a missing certificate allow only a partial restore.
     locale = "/usr/lib/locale/xx_XX.utf8"
-    hosts.feed(first, f"cp -r /usr/lib/locale/C.utf8 {locale}", b"")
+    lab.feed(first, f"cp -r /usr/lib/locale/C.utf8 {locale}")
     statements = """CREATE DATABASE other LOCALE 'xx_XX.utf8' TEMPLATE template0;
         ALTER SYSTEM SET ssl_cert_file = '/missing.crt';"""
-    assert query(hosts, first, statements) == ""
-    ann.stead("backup", "--test", code=11)
-    hosts.feed(first, f"rm -r {locale}", b"")
-    assert "xx_XX.utf8" in ann.stead("restore", "--yes", code=11)
+    assert query(lab, first, statements) == ""
+    ann.stead("backup", "--test", code=Exit.SERVICE_FAILED)
+    lab.feed(first, f"rm -r {locale}")
+    assert "xx_XX.utf8" in ann.stead("restore", "--yes", code=Exit.SERVICE_FAILED)
     ann.stead("restore", "--yes", "--partial")
-    assert query(hosts, first, "SELECT name FROM logins; SHOW ssl").split() == ["a", "off"]
+    assert query(lab, first, "SELECT name FROM logins; SHOW ssl").split() == ["a", "off"]

@@ -1,4 +1,9 @@
-"""A project's PostgreSQL: its version and extensions, its upgrade, and access from a laptop."""
+"""End-to-end tests of `stead database` and of PostgreSQL extensions and version changes.
+
+The main test is a sequence of steps on one host. Each step is a function in this module.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,7 @@ from tests.support.lab.laptop import Laptop, naming
 from tests.support.scramble import unscramble
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
-FOREIGN_DUMP = """\
+HOSTED_PROVIDER_DUMP = """\
 SET transaction_timeout = 0;
 CREATE SCHEMA heroku_ext;
 CREATE EXTENSION IF NOT EXISTS pg_stat_statements WITH SCHEMA heroku_ext;
@@ -37,7 +42,7 @@ VERSION = "SELECT current_setting('server_version_num')::int / 10000"
 
 
 def query(ann: Laptop, sql: str, *options: str) -> list[str]:
-    return ann.run("database", "shell", *options, "--", "-Atq", given=sql).stdout.split()
+    return ann.run("database", "shell", *options, "--", "-Atq", stdin=sql).stdout.split()
 
 
 @contextmanager
@@ -68,21 +73,22 @@ def add_extension(ann: Laptop) -> None:
 
 
 def import_and_dump(ann: Laptop) -> None:
+    """Check that dumps can be imported, and that an invalid dump leaves the data unchanged."""
     command = ("database", "import", "--yes")
-    ann.stead("database", "import", "-", given=FOREIGN_DUMP, code=ConflictError.exit_code)
-    ann.stead(*command, "-", given=FOREIGN_DUMP)
+    ann.stead("database", "import", "-", stdin=HOSTED_PROVIDER_DUMP, code=ConflictError.exit_code)
+    ann.stead(*command, "-", stdin=HOSTED_PROVIDER_DUMP)
     with open_tunnel(ann) as url, psycopg.connect(url) as client:
         client.execute(f"{INSERT}; ALTER TABLE notes ADD title text")
     query(ann, "CREATE ROLE other; ALTER TABLE notes OWNER TO other", "--admin")
     for name in ("app.dump", "app.sql.gz"):
         ann.stead("database", "dump", str(ann.home / name))
-        former = ann.json(*command, str(ann.home / name))["former_database"]
-        query(ann, f"DROP DATABASE {former}; {INSERT}")
+        former_database = ann.json(*command, str(ann.home / name))["former_database"]
+        query(ann, f"DROP DATABASE {former_database}; {INSERT}")
     for data, error in (
         ((ann.home / "app.dump").read_bytes()[:-20], ServiceError),
-        (gzip.compress(FOREIGN_DUMP.encode())[:-4], FormatError),
-        (f"{FOREIGN_DUMP}DO 'BEGIN SET ROLE postgres; END';".encode(), ServiceError),
-        (f"BEGIN; {FOREIGN_DUMP}".encode(), ServiceError),
+        (gzip.compress(HOSTED_PROVIDER_DUMP.encode())[:-4], FormatError),
+        (f"{HOSTED_PROVIDER_DUMP}DO 'BEGIN SET ROLE postgres; END';".encode(), ServiceError),
+        (f"BEGIN; {HOSTED_PROVIDER_DUMP}".encode(), ServiceError),
     ):
         (ann.home / "bad").write_bytes(data)
         ann.stead(*command, str(ann.home / "bad"), code=error.exit_code)
@@ -96,11 +102,12 @@ def import_and_dump(ann: Laptop) -> None:
         "shell",
         "--admin",
         "postgres",
-        given="ALTER DATABASE away RENAME TO app",
+        stdin="ALTER DATABASE away RENAME TO app",
     )
 
 
 def interrupt_upgrade(ann: Laptop) -> None:
+    """Check that the old version still works after an upgrade is killed."""
     ann.commit("stead.toml", "version = 17", "version = 18")
     with ann.start("up", "--yes") as process:
         assert any("creating a backup" in unscramble(line) for line in process.stdout)
@@ -112,6 +119,7 @@ def interrupt_upgrade(ann: Laptop) -> None:
 
 
 def fail_to_upgrade(ann: Laptop) -> None:
+    """Check that a failed upgrade keeps the old version and its data."""
     ann.commit("stead.toml", "version = 17", "version = 99")
     ann.stead("up", "--yes", code=NotFoundError.exit_code)
     ann.commit("stead.toml", "version = 99", "version = 18")
@@ -123,6 +131,7 @@ def fail_to_upgrade(ann: Laptop) -> None:
 
 
 def upgrade_during_writes(ann: Laptop) -> None:
+    """Check that an upgrade loses no acknowledged write."""
     (count,) = map(int, query(ann, COUNT))
     with (
         open_tunnel(ann) as url,
@@ -169,8 +178,8 @@ def add_staging_with_postgis(ann: Laptop, host: str) -> None:
     assert query(ann, VERSION) == ["17"]
 
 
-def test_a_database_is_extended_imported_and_upgraded(ann: Laptop, hosts: Lab) -> None:
-    (host,) = hosts.boot(1)
+def test_postgresql_extensions_imports_and_version_changes(ann: Laptop, lab: Lab) -> None:
+    (host,) = lab.boot(1)
     deploy(ann, host)
     add_extension(ann)
     import_and_dump(ann)
@@ -189,11 +198,11 @@ def use_mariadb_and_redis(ann: Laptop, host: str) -> None:
     ann.commit("habitat/default.toml", new='[mariadb]\npassword = ""\n[redis]\npassword = ""\n')
     ann.stead("up", "--yes", *naming([host]))
     for kind, script in (("mariadb", "CREATE TABLE t SELECT 'marker'"), ("redis", "SET a marker")):
-        ann.stead("database", "shell", f"--server={kind}", given=script)
+        ann.stead("database", "shell", f"--server={kind}", stdin=script)
         ann.stead("database", "dump", f"--server={kind}", str(ann.home / kind))
         assert b"marker" in (ann.home / kind).read_bytes()
     ann.stead("database", "import", "--yes", "-", code=UsageError.exit_code)
 
 
-def test_other_servers_have_a_shell_and_a_dump(ann: Laptop, hosts: Lab) -> None:
-    use_mariadb_and_redis(ann, *hosts.boot(1))
+def test_shell_and_dump_work_for_mariadb_and_redis(ann: Laptop, lab: Lab) -> None:
+    use_mariadb_and_redis(ann, *lab.boot(1))

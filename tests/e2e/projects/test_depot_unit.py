@@ -1,5 +1,6 @@
-"""The depot works under its confined systemd unit, with the options of
-docs/reference/depot-server.md.
+"""End-to-end test of the depot (the package server) under its sandboxed systemd unit.
+
+The options are those in docs/reference/depot-server.md.
 """
 
 from __future__ import annotations
@@ -39,14 +40,14 @@ stead pkg install acme/blob --root "$(mktemp -d)" --cache-key-path /hab/cache/ke
 
 
 def run(lab: Lab, host: str, script: str) -> str:
-    done = lab.run(host, ENVIRONMENT + script)
-    assert done.returncode == 0, (
-        done.stderr + lab.run(host, "journalctl -u stead-depot -n 30").stdout
+    result = lab.run(host, ENVIRONMENT + script)
+    assert result.returncode == 0, (
+        result.stderr + lab.run(host, "journalctl -u stead-depot -n 30").stdout
     )
-    return done.stdout
+    return result.stdout
 
 
-def prepare(lab: Lab, release: Path, tmp_path: Path) -> str:
+def prepare_host(lab: Lab, release: Path, tmp_path: Path) -> str:
     """Boot a host with Stead, a TLS certificate, and a package to upload."""
     (host,) = lab.boot(1)
     lab.feed(
@@ -92,19 +93,19 @@ def start_depot(lab: Lab, host: str, options: str, *settings: str) -> None:
     )
 
 
-def test_a_confined_depot_stores_packages_in_a_directory_and_in_an_object_store(
-    hosts: Lab, release: Path, tmp_path: Path
+def test_sandboxed_depot_stores_packages_on_disk_and_in_s3(
+    lab: Lab, release: Path, tmp_path: Path
 ) -> None:
-    host = prepare(hosts, release, tmp_path)
-    start_depot(hosts, host, "--direct-downloads")
-    run(hosts, host, PUBLISH)
-    run(hosts, host, f"stead depot backup /backup/depot {DATA}; systemctl restart stead-depot")
+    host = prepare_host(lab, release, tmp_path)
+    start_depot(lab, host, "--direct-downloads")
+    run(lab, host, PUBLISH)
+    run(lab, host, f"stead depot backup /backup/depot {DATA}; systemctl restart stead-depot")
 
-    endpoint = hosts.bucket("packages").removesuffix("/packages")
-    # the host has no CAs
+    endpoint = lab.create_bucket("packages").removesuffix("/packages")
+    # SSL_CERT_FILE is needed because the host has no CA certificates.
     credentials = (
         "Environment=AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test "
         "SSL_CERT_FILE=/etc/ssl/depot.crt"
     )
-    start_depot(hosts, host, f"--blobs s3://packages/depot?endpoint={endpoint}", credentials)
-    run(hosts, host, PUBLISH)
+    start_depot(lab, host, f"--blobs s3://packages/depot?endpoint={endpoint}", credentials)
+    run(lab, host, PUBLISH)

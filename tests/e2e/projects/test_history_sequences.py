@@ -1,4 +1,10 @@
-"""Random commands from two laptops leave the hosts in the state that a simple model predicts."""
+"""Model-based test of the deployment history.
+
+Two users run random commands. After each command, the hosts must serve the code version and the
+value of the variable MOOD that a simple model predicts.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
+"""
 
 import re
 from dataclasses import dataclass, replace
@@ -6,7 +12,7 @@ from random import Random
 
 import pytest
 
-from tests.support.lab.databases import create
+from tests.support.lab.databases import create_stateful_project
 from tests.support.lab.deployments import DOMAIN
 from tests.support.lab.laptop import naming
 from tests.support.waiting import until
@@ -65,6 +71,7 @@ class Model:
         return self.append(by, "rollback", code=target.code, mood=target.mood)
 
     def list_stored_numbers(self):
+        """Return the numbers of the history entries whose releases the hosts still store."""
         stored = self.deployed[-RELEASES_KEPT:]
         return [number for number, state in enumerate(self.states, 1) if state.code in stored]
 
@@ -74,10 +81,11 @@ def commit_code(laptop, code):
     laptop.commit("server.pl", old, f"code-{code}")
 
 
-def run_step(model, laptops, chance, step):
-    name, other = chance.sample(list(laptops), 2)
+def run_step(model, laptops, rng, step):
+    """Run a random command on a random laptop, and expect the model's exit code."""
+    name, other = rng.sample(list(laptops), 2)
     laptop = laptops[name]
-    match chance.choices(list(ACTIONS), list(ACTIONS.values()))[0]:
+    match rng.choices(list(ACTIONS), list(ACTIONS.values()))[0]:
         case "pull":
             laptop.git("pull", "--no-rebase", "--no-edit", "-Xtheirs", laptops[other].folder)
             model.commits[name] |= model.commits[other]
@@ -93,7 +101,7 @@ def run_step(model, laptops, chance, step):
         case "rollback":
             laptop.stead("rollback", code=model.roll_back(name))
         case "return":
-            number = chance.choice(model.list_stored_numbers())
+            number = rng.choice(model.list_stored_numbers())
             laptop.stead("rollback", str(number), code=model.roll_back(name, number))
         case "down":
             laptop.stead("down", "--yes")
@@ -108,22 +116,22 @@ def read_host(lab, host):
 
 
 @pytest.mark.parametrize("seed", [6, 26, 43])
-def test_the_hosts_always_match_the_model(ann, hosts, seed):
-    servers = hosts.boot(2)
-    create(ann, "redis", has_files=False)
+def test_the_hosts_always_match_the_model(ann, lab, seed):
+    hosts = lab.boot(2)
+    create_stateful_project(ann, "redis", has_files=False)
     ann.commit("server.pl", "@{[ `cat uploads/note 2>/dev/null` ]}", "code-0")
     ann.commit("habitat/default.toml", '"fine"', '"mood-0"')
-    ann.stead("up", *naming(servers))
+    ann.stead("up", *naming(hosts))
     ann.stead("backup")
     ann.commit()
-    model, laptops, chance = Model(), {"ann": ann, "bob": ann.clone("bob")}, Random(seed)
+    model, laptops, rng = Model(), {"ann": ann, "bob": ann.clone("bob")}, Random(seed)
     for step in range(1, STEP_COUNT + 1):
-        run_step(model, laptops, chance, step)
+        run_step(model, laptops, rng, step)
         head = model.states[-1]
         page = f"code-{head.code} mood-{head.mood}" if model.is_running else None
         until(
             f"all hosts serve {page}",
-            lambda page=page: all(read_host(hosts, host) == page for host in servers),
+            lambda page=page: all(read_host(lab, host) == page for host in hosts),
         )
     history = [(row["by"], row["command"]) for row in ann.json("releases")]
     assert history == [(state.by, state.command) for state in reversed(model.states)]

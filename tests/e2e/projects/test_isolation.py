@@ -1,108 +1,119 @@
-"""Projects whose services are isolated from each other."""
+"""End-to-end tests of service isolation.
+
+An isolated service runs as its own user. It cannot see the files and processes of other services,
+and can connect only to the services that it depends on.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them. The
+sample application responds with its version and the variable MOOD, such as "one fine".
+"""
 
 from pathlib import Path
 
 import pytest
 
-from tests.support.lab.deployments import DOMAIN, QUICK, pages
+from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, fetch_pages
 from tests.support.lab.isolation import (
-    CONNECT,
-    DATABASE,
-    SEARCH,
-    deploy_released,
+    DATABASE_SETTING,
+    LIST_VISIBLE_SCRIPT,
+    PORT_SCAN_SCRIPT,
+    deploy_with_old_release,
     list_listeners,
     run_as,
 )
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, naming
 from tests.support.lab.old_release import read_data
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
 
-def test_only_declared_connections_succeed(ann: Laptop, hosts: Lab, release: Path) -> None:
+def test_only_declared_connections_succeed(ann: Laptop, lab: Lab, release: Path) -> None:
     """Two new projects with two environments each share three hosts, with default settings."""
-    members = hosts.boot(3)
-    bob = Laptop(hosts, release, ann.home.with_name("bob"), "bob").create(
-        "greeter", QUICK + DATABASE
+    hosts = lab.boot(3)
+    bob = Laptop(lab, release, ann.home.with_name("bob"), "bob").create(
+        "greeter", FAST_ROLLOUT + DATABASE_SETTING
     )
     for name in ("stead.toml", "habitat/plan.toml"):
         bob.commit(name, 'name = "greeter"', 'name = "other"')
     applications = {
-        "greeter": (ann.create("greeter", QUICK + DATABASE), "production", members),
-        "greeter-staging": (ann, "staging", members[1:]),
-        "other": (bob, "production", members[::-1]),
-        "other-staging": (bob, "staging", members[:2]),
+        "greeter": (ann.create("greeter", FAST_ROLLOUT + DATABASE_SETTING), "production", hosts),
+        "greeter-staging": (ann, "staging", hosts[1:]),
+        "other": (bob, "production", hosts[::-1]),
+        "other-staging": (bob, "staging", hosts[:2]),
     }
     for name, (laptop, environment, own_hosts) in applications.items():
-        hosts.point(f"{name}.test", *own_hosts)
+        lab.point(f"{name}.test", *own_hosts)
         laptop.stead("up", f"--env={environment}", *naming(own_hosts), f"--domain={name}.test")
-        laptop.stead("set", f"--env={environment}", "API_TOKEN", given=f"secret-of-{name}\n")
+        laptop.stead("set", f"--env={environment}", "API_TOKEN", stdin=f"secret-of-{name}\n")
         laptop.commit()
     for name, (laptop, environment, own_hosts) in applications.items():
-        assert pages(hosts, own_hosts, f"{name}.test") == {"one fine"}
+        assert fetch_pages(lab, own_hosts, f"{name}.test") == {"one fine"}
         status = laptop.json("status", f"--env={environment}")
         assert status["problems"] == []
         # A new archiver is unverified until it has saved its first base backup.
         warnings = [warning for warning in status["warnings"] if "-archiver" not in warning]
         assert not [warning for warning in warnings if name in warning.split(":")[1]]
 
+    # Each service can reach only itself and its database, and sees only its own secrets.
     listeners = {
-        target: user for host in members for target, user in list_listeners(hosts, host).items()
+        target: user for host in hosts for target, user in list_listeners(lab, host).items()
     }
     ports = {target: user[4:] for target, user in listeners.items() if user.startswith("hab-")}
     ports = {target: service for target, service in ports.items() if service != "web-server"}
     for name, (_, _, own_hosts) in applications.items():
         database = f"{name}-postgresql"
         for host, client in [*((host, name) for host in own_hosts), (own_hosts[0], database)]:
-            reached = {ports[target] for target in run_as(hosts, host, client, CONNECT, *ports)}
+            reached = {
+                ports[target] for target in run_as(lab, host, client, PORT_SCAN_SCRIPT, *ports)
+            }
             assert reached == {client, database}, (host, client)
             own_secrets = {f"secret-of-{name}"} if client == name else set()
-            assert set(run_as(hosts, host, client, SEARCH)) == {client, *own_secrets}
+            assert set(run_as(lab, host, client, LIST_VISIBLE_SCRIPT)) == {client, *own_secrets}
 
-    (outsider,) = hosts.boot(1)
-    first = members[0]
-    targets = [target for target in listeners if target.startswith(f"{hosts.address(first)}:")]
+    # Other machines can reach only SSH, HTTP, HTTPS and the cluster's gossip port.
+    (outsider,) = lab.boot(1)
+    first = hosts[0]
+    targets = [target for target in listeners if target.startswith(f"{lab.address(first)}:")]
 
     def scan() -> set[int]:
-        reached = hosts.run(outsider, f"bash -s {' '.join(targets)}", CONNECT).stdout.split()
+        reached = lab.run(outsider, f"bash -s {' '.join(targets)}", PORT_SCAN_SCRIPT).stdout.split()
         return {int(target.partition(":")[2]) for target in reached}
 
     assert scan() == {22, 80, 443, 9638}
-    hosts.feed(first, "systemctl restart nftables", b"")  # This flushes the whole ruleset.
+    lab.feed(first, "systemctl restart nftables")  # This flushes the whole ruleset.
     until("the ports are closed again", lambda: scan() == {22, 80, 443, 9638})
-    hosts.lose(first)
-    hosts.switch_on(first)
-    assert hosts.run(first, "stead svc status greeter --wait 120").returncode == 0
+    lab.power_off(first)
+    lab.power_on(first)
+    assert lab.run(first, "stead svc status greeter --wait 120").returncode == 0
     assert scan() == {22, 80, 443, 9638}
 
 
-def test_a_released_project_is_converted_and_moved(
-    ann: Laptop, hosts: Lab, old_release: Path
+def test_project_from_old_release_can_be_isolated_and_moved_to_new_host(
+    ann: Laptop, lab: Lab, old_release: Path
 ) -> None:
-    host, new_host = hosts.boot(2)
-    old = deploy_released(ann, old_release, [host])
+    host, new_host = lab.boot(2)
+    old = deploy_with_old_release(ann, old_release, [host])
     ann.stead("up", "--yes")
     assert ann.run("run", "id", "-un").stdout == "hab\n"
     ann.stead("backup")
 
     ann.commit("stead.toml", "healthy-for", "isolate = true\nhealthy-for")
-    with hosts.requests(host, DOMAIN) as responses:
+    with lab.send_requests(host, DOMAIN) as responses:
         ann.stead("up", "--yes")
     assert set(responses) == {"one fine"}
     for service in ("greeter", "greeter-postgresql", "web-server"):
-        assert run_as(hosts, host, service, "id -un") == [f"hab-{service}"]
+        assert run_as(lab, host, service, "id -un") == [f"hab-{service}"]
     assert read_data(ann, host) == ["hunter2", "picture", "tea"]
     ann.commit("stead.toml", "isolate = true\n", "\n")
-    old.stead("up", "--yes", code=6)
+    old.stead("up", "--yes", code=Exit.CONFLICT)
 
     # The backup from before the conversion restores, and so does a later one on another host.
     ann.stead("restore", "--yes")
     ann.stead("run", "sh", "-c", "echo later > uploads/a.png")
     ann.stead("backup")
-    hosts.run(new_host, "useradd --system shifts-the-user-ids")
-    hosts.point(DOMAIN, new_host)
+    lab.run(new_host, "useradd --system shifts-the-user-ids")
+    lab.point(DOMAIN, new_host)
     ann.stead("restore", f"--host={new_host}", "--yes")
     assert read_data(ann, new_host) == ["hunter2", "later", "tea"]
     ann.stead("run", "touch", "uploads/a.png")
@@ -111,9 +122,9 @@ def test_a_released_project_is_converted_and_moved(
     # Without the setting, the project stays isolated, even if it is restored on a new host.
     ann.stead("up", "--yes")
     ann.stead("backup", f"--copy-to={ann.home / 'copy'}")
-    hosts.lose(host, new_host)
-    (new_host,) = hosts.boot(1)
-    hosts.point(DOMAIN, new_host)
+    lab.power_off(host, new_host)
+    (new_host,) = lab.boot(1)
+    lab.point(DOMAIN, new_host)
     ann.stead("restore", f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes")
     assert ann.run("run", "id", "-un").stdout == "hab-greeter\n"
     ann.commit("stead.toml", "healthy-for", "isolate = false\nhealthy-for")

@@ -1,4 +1,10 @@
-"""Isolation on the kernel of Debian 12, whose WireGuard talks to wireguard-go on another host."""
+"""End-to-end tests of service isolation in a virtual machine (the guest) that runs Debian 12.
+
+The guest uses its kernel's WireGuard, while the other hosts use wireguard-go.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them. The
+sample application responds with its version and the variable MOOD, such as "one fine".
+"""
 
 import random
 import socket
@@ -10,13 +16,19 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.lab.deployments import DOMAIN, QUICK, pages
+from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, fetch_pages
 from tests.support.lab.image_project import create_project
-from tests.support.lab.isolation import CONNECT, DATABASE, SEARCH, deploy_released, run_as
+from tests.support.lab.isolation import (
+    DATABASE_SETTING,
+    LIST_VISIBLE_SCRIPT,
+    PORT_SCAN_SCRIPT,
+    deploy_with_old_release,
+    run_as,
+)
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, naming
 from tests.support.lab.old_release import read_data, read_processes
-from tests.support.lab.tunnels import ip, list_clients, list_tunnel_addresses
+from tests.support.lab.tunnels import list_database_clients, list_tunnel_addresses, run_ip
 from tests.support.machines.guest import DEADLINE_S, LAB_TAP, Guest, find_obstacle
 from tests.support.machines.image import Platform, build_image
 from tests.support.network_isolation import capture, entered
@@ -35,7 +47,7 @@ echo CONTROL >/dev/udp/$2/9
 
 
 @pytest.fixture
-def guest(hosts: Lab, ann: Laptop, tmp_path: Path) -> Iterator[Guest]:
+def guest(lab: Lab, ann: Laptop, tmp_path: Path) -> Iterator[Guest]:
     if reason := find_obstacle("x86_64"):
         pytest.skip(reason)
     machine = Guest(build_image(Platform(12, "x86_64")), "x86_64", tmp_path / "guest")
@@ -46,17 +58,17 @@ def guest(hosts: Lab, ann: Laptop, tmp_path: Path) -> Iterator[Guest]:
         print(machine.read_console())  # pytest shows this if the test has failed.
 
 
-def test_a_guest_isolates_its_services_and_uses_its_kernel_for_the_tunnel(
-    ann: Laptop, hosts: Lab, guest: Guest
+def test_guest_isolates_services_and_uses_kernel_wireguard(
+    ann: Laptop, lab: Lab, guest: Guest
 ) -> None:
-    first, outsider = hosts.boot(2)
-    second = guest.join(hosts)
-    with entered(hosts.network):
+    first, outsider = lab.boot(2)
+    second = guest.join(lab)
+    with entered(lab.network):
         guest.boot()
-    hosts.point(DOMAIN, first, second)
-    ann.create("greeter", QUICK + DATABASE)
+    lab.point(DOMAIN, first, second)
+    ann.create("greeter", FAST_ROLLOUT + DATABASE_SETTING)
     ann.stead("up", *naming([first, second]), f"--domain={DOMAIN}")
-    ann.stead("set", "API_TOKEN", given="secret-of-greeter\n")
+    ann.stead("set", "API_TOKEN", stdin="secret-of-greeter\n")
     ann.commit("stead.toml", "", f'[environments.staging]\nhosts = ["{second}"]\ndatabase = ""\n')
     ann.commit("stead.toml", "", 'publish = ["198.51.100.1"]\n')
     ann.stead("up", "--env=staging")
@@ -67,33 +79,36 @@ def test_a_guest_isolates_its_services_and_uses_its_kernel_for_the_tunnel(
         "127.0.0.1:8000": "greeter",
         "127.0.0.1:8001": "greeter-staging",
     }
-    public = {f"{hosts.address(second)}:{port}" for port in (22, 80, 443, 9638)}
-    closed = {f"{hosts.address(second)}:{port}" for port in (8000, 8001, 9631)}
+    public = {f"{lab.address(second)}:{port}" for port in (22, 80, 443, 9638)}
+    closed = {f"{lab.address(second)}:{port}" for port in (8000, 8001, 9631)}
 
-    def check() -> None:
-        assert pages(hosts, [first, second]) == {"one fine"}
-        assert "DEVTYPE=wireguard" in hosts.run(second, "cat /sys/class/net/stead0/uevent").stdout
+    def assert_isolated() -> None:
+        assert fetch_pages(lab, [first, second]) == {"one fine"}
+        assert "DEVTYPE=wireguard" in lab.run(second, "cat /sys/class/net/stead0/uevent").stdout
         for client, secrets in (("greeter", {"secret-of-greeter"}), ("greeter-staging", set())):
             allowed = {target for target, user in ports.items() if user == client}
-            assert set(run_as(hosts, second, client, CONNECT, *ports)) == allowed
-            assert set(run_as(hosts, second, client, SEARCH)) == {client, *secrets}
-        scan = hosts.run(outsider, f"bash -s {' '.join(public | closed)}", CONNECT)
+            assert set(run_as(lab, second, client, PORT_SCAN_SCRIPT, *ports)) == allowed
+            assert set(run_as(lab, second, client, LIST_VISIBLE_SCRIPT)) == {client, *secrets}
+        scan = lab.run(outsider, f"bash -s {' '.join(public | closed)}", PORT_SCAN_SCRIPT)
         assert set(scan.stdout.split()) == public
 
-    check()
-    with entered(hosts.network), capture(LAB_TAP) as frames:
-        response = run_as(hosts, second, "greeter", SEND_MARKERS, tunnel, hosts.address(first))
+    assert_isolated()
+    with entered(lab.network), capture(LAB_TAP) as frames:
+        response = run_as(lab, second, "greeter", SEND_MARKERS, tunnel, lab.address(first))
     assert response == ["one", "fine"]
     assert b"CONTROL" in b"".join(frames)
     assert b"MARKER" not in b"".join(frames)
 
-    hosts.run(second, "nft flush ruleset")
-    until("the table is back", lambda: "stead_" in hosts.run(second, "nft list tables").stdout)
-    with entered(hosts.network):
+    lab.run(second, "nft flush ruleset")
+    until(
+        "the firewall rules are restored",
+        lambda: "stead_" in lab.run(second, "nft list tables").stdout,
+    )
+    with entered(lab.network):
         guest.reboot()
     for service in ("greeter", "greeter-staging", "web-server"):
-        assert hosts.run(second, f"stead svc status {service} --wait {DEADLINE_S}").returncode == 0
-    check()
+        assert lab.run(second, f"stead svc status {service} --wait {DEADLINE_S}").returncode == 0
+    assert_isolated()
 
 
 def echo(lab: Lab, sender: str, address: str, guest: str, data: bytes) -> bytes:
@@ -110,55 +125,55 @@ def echo(lab: Lab, sender: str, address: str, guest: str, data: bytes) -> bytes:
             return stream.read(len(data))
 
 
-def test_a_released_project_with_its_database_on_a_guest_is_converted(
-    ann: Laptop, hosts: Lab, guest: Guest, old_release: Path
+def test_project_from_old_release_with_database_on_guest_can_be_isolated(
+    ann: Laptop, lab: Lab, guest: Guest, old_release: Path
 ) -> None:
-    (second,) = hosts.boot(1)
-    first = guest.join(hosts)
-    with entered(hosts.network):
+    (second,) = lab.boot(1)
+    first = guest.join(lab)
+    with entered(lab.network):
         guest.boot()
-    deploy_released(ann, old_release, [first, second])
+    deploy_with_old_release(ann, old_release, [first, second])
     ann.stead("up", "--yes")
-    processes = [read_processes(hosts, first), list_clients(hosts, first)]
+    processes = [read_processes(lab, first), list_database_clients(lab, first)]
 
     ann.commit("stead.toml", "healthy-for", "isolate = true\nhealthy-for")
-    with hosts.requests(second, DOMAIN) as responses:
-        ip(hosts, second, "rule add ipproto udp dport 9639 blackhole")
-        ann.stead("up", "--yes", code=7)
-        assert [read_processes(hosts, first), list_clients(hosts, first)] == processes
-        ip(hosts, second, "rule del ipproto udp dport 9639 blackhole")
+    with lab.send_requests(second, DOMAIN) as responses:
+        run_ip(lab, second, "rule add ipproto udp dport 9639 blackhole")
+        ann.stead("up", "--yes", code=Exit.UNAVAILABLE)
+        assert [read_processes(lab, first), list_database_clients(lab, first)] == processes
+        run_ip(lab, second, "rule del ipproto udp dport 9639 blackhole")
         ann.stead("up", "--yes")
-    assert set(responses) == pages(hosts, [first, second]) == {"one fine"}
+    assert set(responses) == fetch_pages(lab, [first, second]) == {"one fine"}
     for service in ("greeter", "greeter-postgresql", "web-server"):
-        assert run_as(hosts, first, service, "id -un") == [f"hab-{service}"]
+        assert run_as(lab, first, service, "id -un") == [f"hab-{service}"]
     assert read_data(ann, first) == ["hunter2", "picture", "tea"]
 
     # The bridge silently drops larger packets, and neither host knows the limit.
-    (tunnel,) = list_tunnel_addresses(hosts, second)
-    assert tunnel in list_clients(hosts, first)
-    ip(hosts, second, "link set eth0 gso_max_segs 1")
-    subprocess.run([*hosts.nsenter, "ip", "link", "set", "web1", "mtu", "1280"], check=True)
+    (tunnel,) = list_tunnel_addresses(lab, second)
+    assert tunnel in list_database_clients(lab, first)
+    run_ip(lab, second, "link set eth0 gso_max_segs 1")
+    subprocess.run([*lab.nsenter, "ip", "link", "set", "web1", "mtu", "1280"], check=True)
     data = random.Random(1).randbytes(100_000_000)
-    assert sha256(echo(hosts, second, tunnel, first, data)).digest() == sha256(data).digest()
+    assert sha256(echo(lab, second, tunnel, first, data)).digest() == sha256(data).digest()
 
 
 def test_an_image_runs_in_a_guest_that_denies_unprivileged_user_namespaces(
-    ann: Laptop, hosts: Lab, guest: Guest
+    ann: Laptop, lab: Lab, guest: Guest
 ) -> None:
-    host = guest.join(hosts)
-    with entered(hosts.network):
+    host = guest.join(lab)
+    with entered(lab.network):
         guest.boot()
     setting = "kernel.unprivileged_userns_clone = 0\n"
     script = "mkdir -p /etc/sysctl.d; tee /etc/sysctl.d/userns.conf | sysctl -p-"
-    assert hosts.run(host, script, setting).returncode == 0
-    assert hosts.run(host, "setpriv --reuid=1 unshare --user true").returncode != 0
-    hosts.point(DOMAIN, host)
+    assert lab.run(host, script, setting).returncode == 0
+    assert lab.run(host, "setpriv --reuid=1 unshare --user true").returncode != 0
+    lab.point(DOMAIN, host)
     create_project(ann, 'memory = "200MiB"\n', Volumes={"/data": {}})
     ann.stead("up", "--image=image.tar", f"--host={host}", f"--domain={DOMAIN}")
-    assert pages(hosts, [host]) == {"one"}
+    assert fetch_pages(lab, [host]) == {"one"}
     script = "echo a >/data/a; echo b >/app/b.db; cat /sys/fs/cgroup/memory.max /proc/mounts"
-    assert run_as(hosts, host, "greeter", script)[:3] == [str(200 << 20), "overlay", "/"]
-    with entered(hosts.network):
+    assert run_as(lab, host, "greeter", script)[:3] == [str(200 << 20), "overlay", "/"]
+    with entered(lab.network):
         guest.reboot()
-    assert hosts.run(host, f"stead svc status greeter --wait {DEADLINE_S}").returncode == 0
-    assert run_as(hosts, host, "greeter", "cat /data/a /app/b.db") == ["a", "b"]
+    assert lab.run(host, f"stead svc status greeter --wait {DEADLINE_S}").returncode == 0
+    assert run_as(lab, host, "greeter", "cat /data/a /app/b.db") == ["a", "b"]

@@ -1,77 +1,91 @@
-"""A project whose ring is locked by one setting."""
+"""End-to-end tests of the `operators` setting, which locks a project's ring (its cluster).
+
+A locked ring accepts only changes that are signed with the key of a listed operator.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them. The
+sample application responds with its version and the variable MOOD, such as "one fine".
+"""
 
 import json
 
 import pytest
 
-from tests.support.lab.deployments import DOMAIN, SECRET, deployed, pages
+from tests.support.lab.deployments import DOMAIN, SECRET, deploy_greeter, fetch_pages
+from tests.support.lab.laptop import Exit
 from tests.support.ring.operator_keys import write_key
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
 
-def test_a_locked_project_is_deployed_changed_and_restored(ann, hosts, tmp_path):
-    line = write_key(tmp_path / "keys", "ann")
+def test_locked_project_can_be_managed_only_with_operator_key(ann, lab, tmp_path):
+    public_key = write_key(tmp_path / "keys", "ann")
     ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
-    first, second = deployed(ann, 2, f'operators = ["{line}"]\ndatabase = "postgresql"\n')
-    assert pages(hosts, [first, second]) == {"one fine"}
-    assert hosts.run(second, "stead config apply greeter.default port=9999").returncode == 8
+    first, second = deploy_greeter(
+        ann, 2, f'operators = ["{public_key}"]\ndatabase = "postgresql"\n'
+    )
+    assert fetch_pages(lab, [first, second]) == {"one fine"}
+    assert lab.run(second, "stead config apply greeter.default port=9999").returncode == Exit.DENIED
 
-    ann.stead("set", "API_TOKEN", given=SECRET)
+    ann.stead("set", "API_TOKEN", stdin=SECRET)
     ann.stead("set", "MOOD=glad")
     ann.stead("rollback")
 
+    # A key that is not listed cannot change the project.
     write_key(tmp_path / "keys", "eve")
     ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/eve")
     for command in (["down"], ["host", "remove", second]):
-        ann.stead(*command, "--yes", code=8)
-    assert pages(hosts, [first, second]) == {"one fine"}
+        ann.stead(*command, "--yes", code=Exit.DENIED)
+    assert fetch_pages(lab, [first, second]) == {"one fine"}
     ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
 
-    (third,) = hosts.boot(1)
-    hosts.point(DOMAIN, first, second, third)
+    # The ring stays locked through host changes and a restore.
+    (third,) = lab.boot(1)
+    lab.point(DOMAIN, first, second, third)
     ann.stead("host", "add", third)
-    assert pages(hosts, [first, second, third]) == {"one fine"}
+    assert fetch_pages(lab, [first, second, third]) == {"one fine"}
     ann.stead("backup")
     ann.stead("restore", "--yes")
     ann.stead("host", "remove", second, "--yes")
-    assert pages(hosts, [first, third]) == {"one fine"}
+    assert fetch_pages(lab, [first, third]) == {"one fine"}
     assert ann.json("status")["problems"] == []
-    status = hosts.run(third, "stead ring operators --json").stdout
+    status = lab.run(third, "stead ring operators --json").stdout
     assert all(part in status for part in ('"locked": true', '"unpermitted": []'))
 
-    # Root recovers from the loss of the key.
-    new_line = write_key(tmp_path / "keys", "new")
+    # If the key is lost, root can pin a new one on each host.
+    new_public_key = write_key(tmp_path / "keys", "new")
     ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/new")
     for host in (first, third):
-        hosts.feed(host, "tee /tmp/operators", new_line.encode())
-        assert hosts.run(host, "stead ring lock --pin /tmp/operators").returncode == 0
-    ann.commit("stead.toml", line, new_line)
+        lab.feed(host, "tee /tmp/operators", new_public_key.encode())
+        assert lab.run(host, "stead ring lock --pin /tmp/operators").returncode == 0
+    ann.commit("stead.toml", public_key, new_public_key)
     ann.stead("up", "--yes")
-    assert '"pinned": false' in hosts.run(third, "stead ring operators --json").stdout
+    assert '"pinned": false' in lab.run(third, "stead ring operators --json").stdout
 
-    ann.commit("stead.toml", f'["{new_line}"]', "[]")
+    # An empty list unlocks the ring, and an older checkout cannot lock it again.
+    ann.commit("stead.toml", f'["{new_public_key}"]', "[]")
     assert any("operators" in warning for warning in ann.json("status")["warnings"])
     ann.stead("up", "--yes")
     ann.git("checkout", "--quiet", "HEAD~1")
-    ann.stead("up", "--yes", code=6)
-    ann.stead("host", "remove", third, "--yes", code=6)  # This command deploys no commit.
-    assert '"locked": false' in hosts.run(third, "stead ring operators --json").stdout
+    ann.stead("up", "--yes", code=Exit.CONFLICT)
+    ann.stead(
+        "host", "remove", third, "--yes", code=Exit.CONFLICT
+    )  # This command deploys no commit.
+    assert '"locked": false' in lab.run(third, "stead ring operators --json").stdout
 
 
-def test_a_project_stays_locked_when_its_hosts_are_lost(ann, hosts, tmp_path):
-    line = write_key(tmp_path / "keys", "ann")
+def test_a_project_stays_locked_when_its_hosts_are_lost(ann, lab, tmp_path):
+    public_key = write_key(tmp_path / "keys", "ann")
     ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
-    (first,) = deployed(ann, 1, f'operators = ["{line}"]\ndatabase = "postgresql"\n')
+    (first,) = deploy_greeter(ann, 1, f'operators = ["{public_key}"]\ndatabase = "postgresql"\n')
     ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
-    second, third, fourth = hosts.boot(3)
+    second, third, fourth = lab.boot(3)
     # The first restore forms a new ring, and the second adds a host to it.
     for lost, remaining in ((first, [second, third]), (second, [third, fourth])):
-        hosts.lose(lost)
-        hosts.point(DOMAIN, *remaining)
+        lab.power_off(lost)
+        lab.point(DOMAIN, *remaining)
         options = [f"--host={host}" for host in remaining]
         ann.stead("restore", *options, f"--from={tmp_path / 'copy'}", "--yes")
-        assert pages(hosts, remaining) == {"one fine"}
+        assert fetch_pages(lab, remaining) == {"one fine"}
         for host in remaining:
-            status = json.loads(hosts.run(host, "stead ring operators --json").stdout)
+            status = json.loads(lab.run(host, "stead ring operators --json").stdout)
             assert (status["locked"], status["unpermitted"]) == (True, [])

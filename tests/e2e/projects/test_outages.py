@@ -1,4 +1,9 @@
-"""Each outage raises one alert, and following the alert's remedy recovers the project."""
+"""End-to-end tests of alerts.
+
+Each outage must raise exactly one alert, and the remedy that the alert suggests must fix it.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
+"""
 
 import copy
 import re
@@ -9,28 +14,32 @@ import pytest
 
 from tests.support import debian
 from tests.support.lab.deployments import DOMAIN
-from tests.support.lab.lab import PACKAGES, lab
-from tests.support.lab.laptop import naming
-from tests.support.lab.status import break_server, load
+from tests.support.lab.lab import PACKAGES
+from tests.support.lab.lab import lab as create_lab
+from tests.support.lab.laptop import Exit, naming
+from tests.support.lab.status import break_server, generate_load
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 REDIS_IS_DOWN = "!IO::Socket::INET->new(PeerAddr => $ENV{REDIS}, Timeout => 0.3)"
 DATA = "/hab/svc/greeter/data"
 DISK_IS_FULL = f'system("echo order > {DATA}/order")'
-# The time in which the alert about a consequence would follow that about its cause.
-CONSEQUENCE_S = 60
+# How long to wait for unwanted follow-up alerts about symptoms of the same outage.
+FOLLOW_UP_WAIT_S = 60
 
 
 @pytest.fixture
-def hosts(system, tmp_path):
+def lab(system, tmp_path):
     (tmp_path / "lab").mkdir()
-    with lab(tmp_path / "lab", debian.minimal_system(*PACKAGES, "ufw")) as made:
-        yield made
+    with create_lab(tmp_path / "lab", debian.minimal_system(*PACKAGES, "ufw")) as new_lab:
+        yield new_lab
 
 
-class Shop:
-    """A project on two hosts, whose /cart needs the disk and Redis, and its alerts."""
+class MonitoredProject:
+    """A project on two hosts that sends alerts to a webhook.
+
+    Its page /cart fails if the disk is full or Redis is unreachable.
+    """
 
     def __init__(self, ann, settings):
         self.ann, self.lab = ann, ann.lab
@@ -50,11 +59,11 @@ class Shop:
         break_server(ann, f"$request =~ /cart/ && ({faults})")
         ann.stead("up", *naming(self.hosts), f"--domain={DOMAIN}")
         ann.commit()
-        webhook, self.messages = self.lab.webhook()
-        ann.stead("notify", given=webhook)
+        webhook, self.messages = self.lab.start_webhook()
+        ann.stead("notify", stdin=webhook)
         self.visitor = copy.copy(ann)
         self.visitor.env = dict(ann.env)
-        self.visitor.reach_the_lab()
+        self.visitor.enter_lab_network()
         self.await_recovery(self.hosts)
 
     @property
@@ -64,25 +73,29 @@ class Shop:
         ]
 
     def await_alert(self, kind):
-        """Return the details of the only alert, whose cause and command `status` must share."""
+        """Wait for exactly one alert, assert that `stead status` agrees, and return its data."""
         until(f"an alert about the {kind}", lambda: self.alerts, within_s=180)
         print(self.alerts[0]["text"])
-        time.sleep(CONSEQUENCE_S)
-        self.status = self.visitor.json("status", code=12)
+        time.sleep(FOLLOW_UP_WAIT_S)
+        self.status = self.visitor.json("status", code=Exit.PROBLEM_FOUND)
         (cause,) = (check for check in self.status["checks"] if check["result"] == "failed")
         (alert,) = self.alerts
         assert (cause["kind"], cause["command"]) == (kind, alert["data"].get("command", ""))
         return alert["data"]
 
-    def follow(self, command):
+    def run_remedy(self, command):
+        """Run the command that an alert suggests."""
         if command.startswith("stead "):
             return self.ann.stead(*command.split()[1:])
         return subprocess.check_output(["sh", "-c", command], env=self.ann.env, text=True)
 
     def await_recovery(self, hosts, remaining=()):
+        """Wait until the site works, and assert that only the `remaining` checks still fail."""
         for host in hosts:
             until(
-                "the cart", lambda h=host: "one" in self.lab.get(h, DOMAIN, "/cart"), within_s=120
+                "/cart responds",
+                lambda h=host: "one" in self.lab.get(h, DOMAIN, "/cart"),
+                within_s=120,
             )
         if self.alerts:
             until(
@@ -90,66 +103,66 @@ class Shop:
                 lambda: any(item["type"] == "resolved" for item in self.messages),
                 within_s=240,
             )
-        checks = self.visitor.json("status", code=12 if remaining else 0)["checks"]
+        checks = self.visitor.json("status", code=Exit.PROBLEM_FOUND if remaining else 0)["checks"]
         assert tuple(check["kind"] for check in checks if check["result"] == "failed") == remaining
         assert len(self.alerts) <= 1
         self.messages.clear()
 
 
-def test_a_bad_release_a_lost_database_host_and_its_return(ann, hosts):
-    (storage,) = hosts.boot(1)
-    shop = Shop(ann, f'backup-to = "{storage}:/home/deploy/backups"\n')
-    first, second = shop.hosts
+def test_alerts_for_bad_release_and_for_lost_and_returning_database_host(ann, lab):
+    (storage,) = lab.boot(1)
+    project = MonitoredProject(ann, f'backup-to = "{storage}:/home/deploy/backups"\n')
+    first, second = project.hosts
 
     ann.commit("server.pl", '"one"', '"bad"')
     ann.stead("up")  # Without visitors, the rollout cannot notice the fault.
-    with load(hosts, [second], 1):
-        shop.follow(shop.await_alert("release")["command"])
-        shop.await_recovery(shop.hosts)
+    with generate_load(lab, [second], 1):
+        project.run_remedy(project.await_alert("release")["command"])
+        project.await_recovery(project.hosts)
     ann.git("revert", "--no-edit", "HEAD")
 
     ann.stead("backup")
     ann.stead("status")
-    with load(hosts, [second], 1):
-        hosts.lose(first)
-        command = shop.await_alert("data host")["command"]
-        assert storage in shop.status["backup"]
-        shop.follow(f"{command} --yes")
-        shop.await_recovery([second], ("former host",))
+    with generate_load(lab, [second], 1):
+        lab.power_off(first)
+        command = project.await_alert("data host")["command"]
+        assert storage in project.status["backup"]
+        project.run_remedy(f"{command} --yes")
+        project.await_recovery([second], ("former host",))
 
-    hosts.switch_on(first)
-    shop.follow(f"{shop.await_alert('returned host')['command']} --yes")
-    shop.await_recovery([second])
-    assert hosts.run(first, "systemctl is-active stead").stdout == "inactive\n"
+    lab.power_on(first)
+    project.run_remedy(f"{project.await_alert('returned host')['command']} --yes")
+    project.await_recovery([second])
+    assert lab.run(first, "systemctl is-active stead").stdout == "inactive\n"
 
 
-def test_a_closed_port_and_a_broken_tunnel(ann, hosts):
-    shop = Shop(ann, 'backup-at = "never"\n')
-    _, second = shop.hosts
+def test_alerts_for_closed_port_and_broken_tunnel(ann, lab):
+    project = MonitoredProject(ann, 'backup-at = "never"\n')
+    _, second = project.hosts
 
     rules = ("22/tcp", "80/tcp", "9638", "9639/udp", "in on stead0")
-    hosts.feed(second, "".join(f"ufw allow {rule}; " for rule in rules) + "ufw --force enable", b"")
-    shop.follow(shop.await_alert("port")["command"])
-    shop.await_recovery(shop.hosts)
+    lab.feed(second, "".join(f"ufw allow {rule}; " for rule in rules) + "ufw --force enable")
+    project.run_remedy(project.await_alert("port")["command"])
+    project.await_recovery(project.hosts)
 
-    with load(hosts, [second], 1):
+    with generate_load(lab, [second], 1):
         block = "iptables -I INPUT -p udp --dport 9639 -j DROP"
-        hosts.feed(second, block, b"")
-        port = re.search(r"UDP port (\d+)", shop.await_alert("tunnel")["next"])[1]
-        hosts.feed(second, f"iptables -I INPUT -p udp --dport {port} -j ACCEPT", b"")
-        shop.await_recovery(shop.hosts)
+        lab.feed(second, block)
+        port = re.search(r"UDP port (\d+)", project.await_alert("tunnel")["next"])[1]
+        lab.feed(second, f"iptables -I INPUT -p udp --dport {port} -j ACCEPT")
+        project.await_recovery(project.hosts)
 
 
-def test_a_full_disk(ann, hosts):
-    shop = Shop(ann, 'backup-at = "never"\n')
-    _, second = shop.hosts
+def test_alert_for_full_disk(ann, lab):
+    project = MonitoredProject(ann, 'backup-at = "never"\n')
+    _, second = project.hosts
     mount = f"mount -t tmpfs -o size=128m,$(stat -c uid=%u,gid=%g {DATA}) tmpfs {DATA}"
-    hosts.feed(second, mount, b"")
+    lab.feed(second, mount)
     ann.stead("set", "MOOD=busy")
-    shop.await_recovery(shop.hosts)
-    hosts.run(second, f"cat /dev/zero > {DATA}/filler")
-    with load(hosts, [second], 1):
-        paths = shop.follow(shop.await_alert("disk")["command"]).split()
+    project.await_recovery(project.hosts)
+    lab.run(second, f"cat /dev/zero > {DATA}/filler")
+    with generate_load(lab, [second], 1):
+        paths = project.run_remedy(project.await_alert("disk")["command"]).split()
         (filler,) = (path for path in paths if path.startswith(f"{DATA}/"))
-        hosts.feed(second, f"rm {filler}", b"")
-        shop.await_recovery(shop.hosts)
+        lab.feed(second, f"rm {filler}")
+        project.await_recovery(project.hosts)

@@ -1,4 +1,8 @@
-"""Without a release, `stead up` builds each part of the bundle when a host first needs it."""
+"""End-to-end tests of building the host bundle, the copy of Stead that is installed on hosts.
+
+Without a prebuilt release, `stead up` builds each part of the bundle (the base, the reverse proxy
+and the private network) when a host first needs it.
+"""
 
 import sys
 from pathlib import Path
@@ -9,16 +13,16 @@ from stead.bundle.release_number import find_own_release
 from tests.support import release_builds
 from tests.support.lab.build_host import seed_build_cache
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, naming
 from tests.support.paths import PROJECT
 from tests.support.released.releases import STEAD, code_of, python_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
 
-MACOS = (sys.executable, "-P", str(PROJECT / "tests/support/macos.py"))
+STEAD_ON_MACOS = (sys.executable, "-P", str(PROJECT / "tests/support/macos.py"))
 
 
-def forget_release(laptop: Laptop) -> Laptop:
+def remove_prebuilt_release(laptop: Laptop) -> Laptop:
     """Give a laptop the downloads and the compiler cache of the other tests, but no bundle."""
     del laptop.env["STEAD_RELEASE"]
     laptop.env["XDG_CACHE_HOME"] = laptop.env["XDG_DATA_HOME"] = str(laptop.home / "cache")
@@ -28,49 +32,53 @@ def forget_release(laptop: Laptop) -> Laptop:
     return laptop
 
 
-def list_built(laptop: Laptop) -> set[str]:
+def list_built_parts(laptop: Laptop) -> set[str]:
     return {path.parent.name for path in laptop.home.glob("cache/stead/bundles/*/*/sha256")}
 
 
-def test_a_project_grows_from_a_mac_and_from_a_colleagues_laptop(
-    hosts: Lab, tmp_path: Path
-) -> None:
-    first, second = hosts.boot(2, with_disk=True)
-    seed_build_cache(hosts, first)
-    hosts.point("greeter.test", first)
-    ann = forget_release(Laptop(hosts, tmp_path, tmp_path / "ann").create("greeter"))
-    ann.stead("up", f"--host={first}", program=MACOS)
-    assert list_built(ann) == {"base"}
-    assert hosts.run(first, "ls /hab/pkgs/stead").stdout.split() == ["backup", "stead"]
-    ann.stead("backup", program=MACOS)
+def test_bundle_parts_are_built_on_demand_from_macos_and_linux(lab: Lab, tmp_path: Path) -> None:
+    first, second = lab.boot(2, with_disk=True)
+    seed_build_cache(lab, first)
+    lab.point("greeter.test", first)
+    ann = remove_prebuilt_release(Laptop(lab, tmp_path, tmp_path / "ann").create("greeter"))
+    ann.stead("up", f"--host={first}", program=STEAD_ON_MACOS)
+    assert list_built_parts(ann) == {"base"}
+    assert lab.run(first, "ls /hab/pkgs/stead").stdout.split() == ["backup", "stead"]
+    ann.stead("backup", program=STEAD_ON_MACOS)
 
     ann.commit()
-    bob = forget_release(ann.clone("bob"))
+
+    # Adding a domain requires the reverse proxy, which an older Stead cannot build.
+    bob = remove_prebuilt_release(ann.clone("bob"))
     older_stead = (python_for(code_of("89ebd8b4", tmp_path), tmp_path / "python"), *STEAD)
-    refusal = bob.stead("up", "--domain=greeter.test", "--yes", program=older_stead, code=11)
+    refusal = bob.stead(
+        "up", "--domain=greeter.test", "--yes", program=older_stead, code=Exit.SERVICE_FAILED
+    )
     assert "upgrade Stead on this machine" in refusal
     bob.stead("up", "--domain=greeter.test", "--yes")
-    assert list_built(bob) == {"web-server"}
-    page = hosts.get(first, "greeter.test")
+    assert list_built_parts(bob) == {"web-server"}
+    page = lab.get(first, "greeter.test")
     assert not page.startswith("curl:")
 
     bob.commit()
     ann.git("pull", "--quiet", str(bob.folder))
-    ann.stead("host", "add", second, "--yes", program=MACOS)
-    assert list_built(ann) == {"base", "web-server", "private-network"}
-    assert hosts.get(second, "greeter.test").split()[0] == page.split()[0]
-    ann.stead("status", program=MACOS)
+
+    # Adding a second host requires the private network.
+    ann.stead("host", "add", second, "--yes", program=STEAD_ON_MACOS)
+    assert list_built_parts(ann) == {"base", "web-server", "private-network"}
+    assert lab.get(second, "greeter.test").split()[0] == page.split()[0]
+    ann.stead("status", program=STEAD_ON_MACOS)
 
 
-def test_an_upgrade_replaces_the_programs_that_the_hosts_run(hosts: Lab, tmp_path: Path) -> None:
+def test_an_upgrade_replaces_the_programs_that_the_hosts_run(lab: Lab, tmp_path: Path) -> None:
     release = release_builds.build_released("89ebd8b4")
-    ann = Laptop(hosts, release, tmp_path / "ann").create("greeter")
-    logins = hosts.boot(2)
-    hosts.point("greeter.test", *logins)
+    ann = Laptop(lab, release, tmp_path / "ann").create("greeter")
+    logins = lab.boot(2)
+    lab.point("greeter.test", *logins)
     ann.stead("up", *naming(logins), "--domain=greeter.test")
-    forget_release(ann).stead("up", "--yes")
+    remove_prebuilt_release(ann).stead("up", "--yes")
     for host in logins:
-        running = hosts.run(host, "readlink /proc/[0-9]*/exe").stdout
+        running = lab.run(host, "readlink /proc/[0-9]*/exe").stdout
         for name in ("web-server", "private-network"):
             assert f"/{find_own_release()}/bin/{name}" in running
     ann.stead("backup")

@@ -1,4 +1,9 @@
-"""Numbered writes survive the loss of hosts, and can be restored to any moment."""
+"""End-to-end tests of point-in-time restores from PostgreSQL's archived write-ahead log.
+
+The tests insert numbered rows, so that they can tell exactly which writes a restore has kept.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +22,16 @@ import pytest
 
 from stead.project.restoring.moments import format_at
 from supervisor.base import clock
-from tests.support.lab.databases import DATA, POSTGRESQL, await_archive, create, query
+from tests.support.lab.databases import (
+    POSTGRESQL,
+    UPLOADS_DIR,
+    await_archive,
+    create_stateful_project,
+    query,
+)
 from tests.support.lab.deployments import DOMAIN
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, naming
 from tests.support.scramble import unscramble
 from tests.support.waiting import until
 
@@ -37,7 +48,7 @@ FROM generate_series(1, 100000) n"""
 
 def deploy(ann: Laptop, lab: Lab, hosts: list[str], settings: str = "") -> None:
     """Deploy a clean commit with the default backup schedule."""
-    create(ann, "postgresql", has_files=len(hosts) == 1)
+    create_stateful_project(ann, "postgresql", has_files=len(hosts) == 1)
     schedule = re.search("backup-at = .*\n", (ann.folder / "stead.toml").read_text())[0]
     (ann.folder / "habitat/hooks").mkdir()
     (ann.folder / "habitat/hooks/release").write_text(COUNT_MIGRATIONS)
@@ -73,6 +84,7 @@ def read_rows(lab: Lab, host: str) -> list[int]:
 
 
 def measure_loss(lab: Lab, host: str, acknowledged: dict[int, float]) -> float:
+    """Assert that the restored rows have no gaps, and return the seconds of lost writes."""
     rows = read_rows(lab, host)
     assert rows == list(range(1, len(rows) + 1))
     end = max(acknowledged.values())
@@ -81,11 +93,11 @@ def measure_loss(lab: Lab, host: str, acknowledged: dict[int, float]) -> float:
     return loss_s
 
 
-def recover_without_cache(ann: Laptop, *words: str) -> Laptop:
+def recover_without_cache(ann: Laptop, *args: str) -> Laptop:
     """Run a command on a new laptop that reaches no package index, and print its timing."""
-    bob, started = ann.clone("bob").reach_the_lab(), time.monotonic()
+    bob, started = ann.clone("bob").enter_lab_network(), time.monotonic()
     bob.env |= {name: value for name, value in ann.env.items() if name.startswith("STEAD_BACKUP")}
-    with bob.start(*words, "--yes") as process:
+    with bob.start(*args, "--yes") as process:
         for line in process.stdout:
             print(f"{time.monotonic() - started:5.1f} s {line}", end="", flush=True)
     assert process.returncode == 0
@@ -93,20 +105,23 @@ def recover_without_cache(ann: Laptop, *words: str) -> Laptop:
     return bob
 
 
-def test_the_command_in_the_alert_recovers_the_last_writes(ann: Laptop, hosts: Lab) -> None:
-    first, second = hosts.boot(2)
-    deploy(ann, hosts, [first, second])
-    address, messages = hosts.webhook()
-    ann.stead("notify", given=f"{address}\n")
-    assert query(hosts, first, ADD_100_MB) == ""
-    await_archive(hosts, second)
-    copied = "ls /var/backups/stead/greeter/snapshots"
+def test_the_command_in_the_alert_recovers_the_last_writes(ann: Laptop, lab: Lab) -> None:
+    first, second = lab.boot(2)
+    deploy(ann, lab, [first, second])
+    address, messages = lab.start_webhook()
+    ann.stead("notify", stdin=f"{address}\n")
+    assert query(lab, first, ADD_100_MB) == ""
+    await_archive(lab, second)
+    list_snapshots = "ls /var/backups/stead/greeter/snapshots"
     until(
-        "a backup is copied", lambda: hosts.run(second, copied).stdout, within_s=300, interval_s=2
+        "a backup is copied",
+        lambda: lab.run(second, list_snapshots).stdout,
+        within_s=300,
+        interval_s=2,
     )
     with write_continuously(ann, first) as acknowledged:
-        hosts.lose(first)
-    hosts.point(DOMAIN, second)
+        lab.power_off(first)
+    lab.point(DOMAIN, second)
     command = until(
         "an alert names the command",
         lambda: re.search(
@@ -117,122 +132,129 @@ def test_the_command_in_the_alert_recovers_the_last_writes(ann: Laptop, hosts: L
     )[1]
     assert ann.json("backup", "--list")
     recover_without_cache(ann, *shlex.split(command))
-    assert hosts.get(second, DOMAIN, secure=False) == "fine"
-    assert measure_loss(hosts, second, acknowledged) <= 2
-    assert query(hosts, second, "SELECT count(*) FROM ballast") == "100000"
+    assert lab.get(second, DOMAIN, secure=False) == "fine"
+    assert measure_loss(lab, second, acknowledged) <= 2
+    assert query(lab, second, "SELECT count(*) FROM ballast") == "100000"
 
 
-def test_a_data_host_from_a_disk_snapshot_is_replaced_by_the_copy(ann: Laptop, hosts: Lab) -> None:
-    first, second = hosts.boot(2)
-    deploy(ann, hosts, [first, second])
-    await_archive(hosts, second)
+def test_host_reverted_to_disk_snapshot_is_recovered_from_second_host(
+    ann: Laptop, lab: Lab
+) -> None:
+    first, second = lab.boot(2)
+    deploy(ann, lab, [first, second])
+    await_archive(lab, second)
     ann.stead("backup")
-    disk, snapshot = hosts.folder / "web1/changes", hosts.folder / "snapshot"
-    hosts.lose(first)
+    disk, snapshot = lab.folder / "web1/changes", lab.folder / "snapshot"
+    lab.power_off(first)
     subprocess.run(["cp", "-a", disk, snapshot], check=True)
-    hosts.switch_on(first)
-    until("a row is written", lambda: re.match(r"\d+\|", query(hosts, first, INSERT)), within_s=180)
-    await_archive(hosts, second)
-    rows = read_rows(hosts, first)
-    hosts.lose(first)
+    lab.power_on(first)
+    until("a row is written", lambda: re.match(r"\d+\|", query(lab, first, INSERT)), within_s=180)
+    await_archive(lab, second)
+    rows = read_rows(lab, first)
+    lab.power_off(first)
     shutil.rmtree(disk)
     snapshot.rename(disk)
-    hosts.switch_on(first)
+    lab.power_on(first)
     until(
         "the host has rejoined as a new member",
-        lambda: len(json.loads(hosts.run(second, "stead ring members --json").stdout)) == 3,
+        lambda: len(json.loads(lab.run(second, "stead ring members --json").stdout)) == 3,
         within_s=180,
         interval_s=3,
     )
-    ann.stead("up", "--yes", code=6)
-    cause = ann.json("status", code=12)["checks"][0]
+    ann.stead("up", "--yes", code=Exit.CONFLICT)
+    cause = ann.json("status", code=Exit.PROBLEM_FOUND)["checks"][0]
     ann.stead(*cause["command"].split()[1:], "--yes")
-    assert read_rows(hosts, second) == rows
+    assert read_rows(lab, second) == rows
     ann.stead("host", "add", first, "--yes")
-    await_archive(hosts, first)
+    await_archive(lab, first)
 
-    # The other host also replaces a deleted repository, which backups must then start again.
+    # A deleted repository is also recovered from the other host, and backups then resume.
     ann.stead("backup")
-    hosts.feed(second, "rm -r /var/backups/stead", b"")
+    lab.feed(second, "rm -r /var/backups/stead")
     ann.stead("restore", "--at=latest", "--yes")
-    assert read_rows(hosts, second) == rows
+    assert read_rows(lab, second) == rows
     ann.stead("backup")
 
 
-def test_a_bucket_has_all_but_the_last_minute(ann: Laptop, hosts: Lab) -> None:
-    old, new = hosts.boot(2)
+def test_restore_from_bucket_loses_at_most_one_minute(ann: Laptop, lab: Lab) -> None:
+    old_host, new_host = lab.boot(2)
     ann.env |= {"STEAD_BACKUP_ACCESS_KEY_ID": "id", "STEAD_BACKUP_SECRET_ACCESS_KEY": "secret"}
-    deploy(ann, hosts, [old], f'backup-to = "{hosts.bucket("backups")}/all"\n')
-    await_archive(hosts, old)
-    with write_continuously(ann, old) as acknowledged:
+    deploy(ann, lab, [old_host], f'backup-to = "{lab.create_bucket("backups")}/all"\n')
+    await_archive(lab, old_host)
+    with write_continuously(ann, old_host) as acknowledged:
         time.sleep(75)  # Without the log, more than the allowed minute would be lost.
-        hosts.lose(old)
-    hosts.point(DOMAIN, new)
+        lab.power_off(old_host)
+    lab.point(DOMAIN, new_host)
     key = ann.home / "data/stead/backup-keys/greeter"
-    recover_without_cache(ann, "restore", *naming([new]), f"--key={key}")
-    assert hosts.get(new, DOMAIN, secure=False) == "fine"
-    assert measure_loss(hosts, new, acknowledged) <= 60
+    recover_without_cache(ann, "restore", *naming([new_host]), f"--key={key}")
+    assert lab.get(new_host, DOMAIN, secure=False) == "fine"
+    assert measure_loss(lab, new_host, acknowledged) <= 60
 
 
-def test_each_moment_has_exactly_the_earlier_rows(ann: Laptop, hosts: Lab) -> None:
-    (host,) = hosts.boot(1)
-    deploy(ann, hosts, [host])
+def test_point_in_time_restore_has_exactly_the_rows_committed_earlier(
+    ann: Laptop, lab: Lab
+) -> None:
+    (host,) = lab.boot(1)
+    deploy(ann, lab, [host])
     rng, rows_at = random.Random(1), {}
     for index in range(RESTORE_COUNT):
-        await_archive(hosts, host)
+        await_archive(lab, host)
         for number in range(3 * index, 3 * index + 3):
-            query(hosts, host, f"INSERT INTO writes VALUES ({number})")
-            rows_at[format_at(clock.wall())] = read_rows(hosts, host)
-        # Every second moment is from before the previous restore.
+            query(lab, host, f"INSERT INTO writes VALUES ({number})")
+            rows_at[format_at(clock.wall())] = read_rows(lab, host)
+        # Every other restore targets a time before the previous restore.
         moment = rng.choice(list(rows_at)[:-3] if index % 2 else list(rows_at)[-3:])
         result = ann.json("restore", f"--at={moment}", "--yes")
         assert result["moments"]["postgresql"] == moment
-        assert read_rows(hosts, host) == rows_at[moment]
-    ann.stead("restore", "--at=2020-01-01T00:00", "--yes", code=5)
-    assert read_rows(hosts, host) == rows_at[moment]
+        assert read_rows(lab, host) == rows_at[moment]
+    ann.stead("restore", "--at=2020-01-01T00:00", "--yes", code=Exit.NOT_FOUND)
+    assert read_rows(lab, host) == rows_at[moment]
 
 
-def test_a_migration_is_rehearsed_and_undone(ann: Laptop, hosts: Lab) -> None:
-    production, staging = hosts.boot(2)
-    deploy(ann, hosts, [production])
+def test_migration_can_be_tested_on_staging_and_undone_in_production(ann: Laptop, lab: Lab) -> None:
+    production, staging = lab.boot(2)
+    deploy(ann, lab, [production])
     ann.stead("up", "--env=staging", f"--host={staging}", "--domain=staging.test")
     ann.commit()
     ann.stead("set", "--env=staging", "MOOD=rehearsing")
-    hosts.feed(production, f"echo real > {DATA}/note", b"")
+    lab.feed(production, f"echo real > {UPLOADS_DIR}/note")
     ann.stead("backup")
-    await_archive(hosts, production)
+    await_archive(lab, production)
+
+    # Staging gets production's data, but not its secrets, subscriptions or archive command.
     outside_effects = """
         ALTER SYSTEM SET archive_command = 'true';
         CREATE SUBSCRIPTION feed CONNECTION 'host=/nonexistent' PUBLICATION news
         WITH (connect = false);
         ALTER SUBSCRIPTION feed ENABLE;"""
-    assert "ERROR" not in query(hosts, production, outside_effects + INSERT)
-    identity = "cd /hab; cat projects/*/backup.key svc/*-postgresql/config/accounts.sql"
-    own_secrets = hosts.run(staging, identity).stdout
+    assert "ERROR" not in query(lab, production, outside_effects + INSERT)
+    print_secrets = "cd /hab; cat projects/*/backup.key svc/*-postgresql/config/accounts.sql"
+    staging_secrets = lab.run(staging, print_secrets).stdout
     history = ann.json("releases")
 
-    ann.stead("restore", "--from-env=staging", "--yes", code=2)
+    ann.stead("restore", "--from-env=staging", "--yes", code=Exit.USAGE)
     ann.stead("restore", "--env=staging", "--from-env=production", "--yes")
-    assert hosts.get(staging, "staging.test", secure=False).split() == ["real", "rehearsing"]
-    migrations = hosts.run(staging, "cat /hab/svc/greeter-staging/var/migrations").stdout
+    assert lab.get(staging, "staging.test", secure=False).split() == ["real", "rehearsing"]
+    migrations = lab.run(staging, "cat /hab/svc/greeter-staging/var/migrations").stdout
     assert len(migrations.split()) == 2
     psql = f"{POSTGRESQL.replace('greeter', 'greeter-staging')} psql -XAtq app"
     checks = """
         SELECT count(*) FROM writes; SELECT subenabled FROM pg_subscription;
         SELECT count(*) FROM pg_file_settings WHERE name = 'archive_command';"""
-    assert hosts.run(staging, psql, checks).stdout.split() == ["1", "f", "0"]
-    assert hosts.run(staging, identity).stdout == own_secrets != ""
+    assert lab.run(staging, psql, checks).stdout.split() == ["1", "f", "0"]
+    assert lab.run(staging, print_secrets).stdout == staging_secrets != ""
     assert ann.json("releases") == history
-    assert query(hosts, production, "SELECT subenabled FROM pg_subscription") == "t"
+    assert query(lab, production, "SELECT subenabled FROM pg_subscription") == "t"
 
+    # --before-release undoes a destructive migration, but only with the matching older code.
     ann.commit("server.pl", "]} $ENV{MOOD}", "]} $ENV{MOOD} migrated")
     started_at = clock.wall()
     ann.stead("up")
-    query(hosts, production, "DROP TABLE writes")
+    query(lab, production, "DROP TABLE writes")
     undo = ("restore", f"--before-release={ann.json('releases')[0]['number']}", "--yes")
-    ann.stead(*undo, code=6)
+    ann.stead(*undo, code=Exit.CONFLICT)
     ann.git("checkout", "HEAD~2")
     result = ann.json(*undo)
     assert datetime.fromisoformat(result["moments"]["postgresql"]).timestamp() > started_at
-    assert read_rows(hosts, production) == [1]
-    assert hosts.get(production, DOMAIN, secure=False).split() == ["real", "fine"]
+    assert read_rows(lab, production) == [1]
+    assert lab.get(production, DOMAIN, secure=False).split() == ["real", "fine"]

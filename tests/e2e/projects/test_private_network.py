@@ -1,4 +1,9 @@
-"""A running project moves into the private network, changes its hosts, and moves out again."""
+"""End-to-end tests of the private network, a WireGuard tunnel between a project's hosts.
+
+The tunnel uses UDP port 9639, which the tests block to simulate a broken link.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
+"""
 
 import json
 
@@ -9,17 +14,17 @@ from supervisor.monitoring.incidents.core.network_problems import (
     ADDRESS_FALLBACK_TOPIC,
     REJECTED_CLIENT_TOPIC,
 )
-from tests.support.lab.deployments import DOMAIN, deployed, pages
+from tests.support.lab.deployments import DOMAIN, deploy_greeter, fetch_pages
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop
-from tests.support.lab.tunnels import ip, list_clients, list_tunnel_addresses
+from tests.support.lab.laptop import Exit, Laptop
+from tests.support.lab.tunnels import list_database_clients, list_tunnel_addresses, run_ip
 from tests.support.ring.operator_keys import write_key
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2800)]
 
 # Each request opens a connection to PostgreSQL, which responds with R if it accepts the client.
-CONNECT = r"""
+CONNECT_TO_DATABASE = r"""
     my ($server_address) = $ENV{DATABASE_URL} =~ m{@([^/]+)};
     my $database = IO::Socket::INET->new(PeerAddr => $server_address, Timeout => 5);
     if ($database) {
@@ -27,7 +32,7 @@ CONNECT = r"""
         read $database, $word, 1;
     } else { $word = "unreachable" }
     print $client"""
-SERVED = {"R fine"}
+HEALTHY_PAGES = {"R fine"}
 
 
 def list_endpoints(lab: Lab, host: str) -> list[str]:
@@ -40,107 +45,115 @@ def list_live_addresses(lab: Lab, host: str) -> set[str]:
     return {row["address"].rpartition(":")[0] for row in rows if row["health"] == "alive"}
 
 
-def has_remains(lab: Lab, host: str) -> bool:
-    return "stead0" in ip(lab, host, "link") or "unreachable" in ip(lab, host, "route")
+def has_tunnel_leftovers(lab: Lab, host: str) -> bool:
+    return "stead0" in run_ip(lab, host, "link") or "unreachable" in run_ip(lab, host, "route")
 
 
-def test_a_locked_and_isolated_project_uses_the_private_network_from_start_to_end(
-    ann: Laptop, hosts: Lab, tmp_path
+def test_private_network_is_enabled_survives_host_changes_and_is_disabled(
+    ann: Laptop, lab: Lab, tmp_path
 ) -> None:
-    line = write_key(tmp_path / "keys", "ann")
+    public_key = write_key(tmp_path / "keys", "ann")
     ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
-    first, second = deployed(
-        ann, 2, f'operators = ["{line}"]\ndatabase = "postgresql"\nprivate-network = false\n'
+    first, second = deploy_greeter(
+        ann, 2, f'operators = ["{public_key}"]\ndatabase = "postgresql"\nprivate-network = false\n'
     )
-    ann.commit("server.pl", "\n    print $client", CONNECT)
+    ann.commit("server.pl", "\n    print $client", CONNECT_TO_DATABASE)
     ann.stead("up")
     for number, host in enumerate((first, second), start=1):  # The provider's private network.
-        ip(hosts, host, f"address add 10.7.0.{number}/24 dev eth0")
+        run_ip(lab, host, f"address add 10.7.0.{number}/24 dev eth0")
 
+    # Enabling the tunnel fails while its port is blocked, and causes no downtime either way.
     ann.commit("stead.toml", "private-network = false", "private-network = true")
-    ann.stead("status", code=12)
-    ip(hosts, second, "rule add ipproto udp dport 9639 blackhole")
-    with hosts.requests(second, DOMAIN) as responses:
-        ann.stead("up", code=7)
-        until("the attempt is undone", lambda: not has_remains(hosts, first))
-        assert list_clients(hosts, first) == {hosts.address(first), hosts.address(second)}
-        ip(hosts, second, "rule del ipproto udp dport 9639 blackhole")
+    ann.stead("status", code=Exit.PROBLEM_FOUND)
+    run_ip(lab, second, "rule add ipproto udp dport 9639 blackhole")
+    with lab.send_requests(second, DOMAIN) as responses:
+        ann.stead("up", code=Exit.UNAVAILABLE)
+        until("the attempt is undone", lambda: not has_tunnel_leftovers(lab, first))
+        assert list_database_clients(lab, first) == {lab.address(first), lab.address(second)}
+        run_ip(lab, second, "rule del ipproto udp dport 9639 blackhole")
         ann.stead("up")
-        assert list_clients(hosts, first) == list_tunnel_addresses(hosts, first, second)
+        assert list_database_clients(lab, first) == list_tunnel_addresses(lab, first, second)
         until(
-            "the named address is used",
-            lambda: list_endpoints(hosts, first) == [hosts.address(second)],
+            "the tunnel uses the SSH address",
+            lambda: list_endpoints(lab, first) == [lab.address(second)],
         )
         assert (
-            hosts.run(second, "stead config apply private-network.default mtu=900").returncode == 8
+            lab.run(second, "stead config apply private-network.default mtu=900").returncode
+            == Exit.DENIED
         )
 
-        (third,) = hosts.boot(1)
-        hosts.point(DOMAIN, first, second, third)
+        (third,) = lab.boot(1)
+        lab.point(DOMAIN, first, second, third)
         ann.stead("host", "add", third)
-    assert set(responses) == pages(hosts, [first, second, third]) == SERVED
+    assert set(responses) == fetch_pages(lab, [first, second, third]) == HEALTHY_PAGES
     assert ann.json("status")["problems"] == []
 
-    ip(hosts, third, "rule add ipproto udp dport 9639 blackhole")
+    # A broken link is reported, and the tunnel comes back after a reboot.
+    run_ip(lab, third, "rule add ipproto udp dport 9639 blackhole")
     until(
-        "the link is reported",
-        lambda: json.loads(hosts.run(first, "stead svc status private-network --json").stdout)[0][
+        "the broken link is reported",
+        lambda: json.loads(lab.run(first, "stead svc status private-network --json").stdout)[0][
             "degraded"
         ],
     )
-    ann.stead("status", code=12)
-    hosts.lose(third)
-    hosts.switch_on(third)
-    until("the rebooted host serves", lambda: pages(hosts, [third]) == SERVED, within_s=180)
+    ann.stead("status", code=Exit.PROBLEM_FOUND)
+    lab.power_off(third)
+    lab.power_on(third)
+    until(
+        "the rebooted host serves", lambda: fetch_pages(lab, [third]) == HEALTHY_PAGES, within_s=180
+    )
 
     ann.stead("host", "remove", second, "--yes", "--purge")
-    assert not has_remains(hosts, second)
-    assert hosts.run(second, "ls -d /hab").stdout == ""
-    assert list_clients(hosts, first) == list_tunnel_addresses(hosts, first, third)
+    assert not has_tunnel_leftovers(lab, second)
+    assert lab.run(second, "ls -d /hab").stdout == ""
+    assert list_database_clients(lab, first) == list_tunnel_addresses(lab, first, third)
 
     ann.stead("backup")
-    ann.stead("restore", "--yes", f"--host={third}", f"--host={(fourth := hosts.boot(1)[0])}")
-    assert list_clients(hosts, third) == list_tunnel_addresses(hosts, third, fourth)
-    assert not has_remains(hosts, first)
+    ann.stead("restore", "--yes", f"--host={third}", f"--host={(fourth := lab.boot(1)[0])}")
+    assert list_database_clients(lab, third) == list_tunnel_addresses(lab, third, fourth)
+    assert not has_tunnel_leftovers(lab, first)
 
+    # Disabling the tunnel causes no downtime and leaves nothing behind.
     ann.commit("stead.toml", "private-network = true", "private-network = false")
-    with hosts.requests(fourth, DOMAIN) as responses:
+    with lab.send_requests(fourth, DOMAIN) as responses:
         ann.stead("up", "--yes")
-    assert set(responses) == pages(hosts, [third, fourth]) == SERVED
-    assert list_clients(hosts, third) == {hosts.address(third), hosts.address(fourth)}
-    assert not any(has_remains(hosts, host) for host in (third, fourth))
+    assert set(responses) == fetch_pages(lab, [third, fourth]) == HEALTHY_PAGES
+    assert list_database_clients(lab, third) == {lab.address(third), lab.address(fourth)}
+    assert not any(has_tunnel_leftovers(lab, host) for host in (third, fourth))
     assert ann.json("status")["problems"] == []
 
 
-def test_stated_addresses_are_tested_used_and_given_up_when_they_break(
-    ann: Laptop, hosts: Lab
-) -> None:
-    first, second = deployed(ann, 2)
-    named, stated = {hosts.address(first), hosts.address(second)}, {"10.7.0.1", "10.7.0.2"}
-    ip(hosts, first, "address add 10.7.0.1/24 dev eth0")
+def test_configured_addresses_are_verified_and_fall_back_when_broken(ann: Laptop, lab: Lab) -> None:
+    first, second = deploy_greeter(ann, 2)
+    ssh_addresses, configured_addresses = (
+        {lab.address(first), lab.address(second)},
+        {"10.7.0.1", "10.7.0.2"},
+    )
+    run_ip(lab, first, "address add 10.7.0.1/24 dev eth0")
     ann.commit("stead.toml", new=f'[addresses]\n"{first}" = "10.7.0.1"\n"{second}" = "10.7.0.2"\n')
-    ann.stead("up", "--yes", code=7)
-    assert list_live_addresses(hosts, first) == named
+    ann.stead("up", "--yes", code=Exit.UNAVAILABLE)
+    assert list_live_addresses(lab, first) == ssh_addresses
 
-    ip(hosts, second, "address add 10.7.0.2/24 dev eth0")
+    run_ip(lab, second, "address add 10.7.0.2/24 dev eth0")
     assert "10.7.0.2" in ann.stead("up", "--yes")
-    assert list_live_addresses(hosts, first) == stated
-    until("the tunnel has moved", lambda: list_endpoints(hosts, first) == ["10.7.0.2"])
+    assert list_live_addresses(lab, first) == configured_addresses
+    until("the tunnel has moved", lambda: list_endpoints(lab, first) == ["10.7.0.2"])
 
-    ip(hosts, second, "route add blackhole 10.7.0.1")
-    until("the tunnel falls back", lambda: list_endpoints(hosts, first) == [hosts.address(second)])
-    until("the ring is split", lambda: len(list_live_addresses(hosts, first)) == 1)
+    # If the configured network fails, the hosts fall back to their SSH addresses.
+    run_ip(lab, second, "route add blackhole 10.7.0.1")
+    until("the tunnel falls back", lambda: list_endpoints(lab, first) == [lab.address(second)])
+    until("the ring is split", lambda: len(list_live_addresses(lab, first)) == 1)
     ann.stead("up", "--yes")
-    assert list_live_addresses(hosts, first) == named
+    assert list_live_addresses(lab, first) == ssh_addresses
     connect = "setpriv --reuid=54321 bash -c ': </dev/tcp/127.0.0.1/8000'"
-    assert hosts.run(first, connect).returncode != 0
+    assert lab.run(first, connect).returncode != 0
     checks = ann.json("status")["checks"]
     risks = {check["subject"] for check in checks if check["result"] == Level.AT_RISK}
     assert {ADDRESS_FALLBACK_TOPIC, f"{REJECTED_CLIENT_TOPIC} of greeter"} <= risks
 
-    ip(hosts, second, "rule add ipproto udp dport 9639 blackhole")
-    until("every path is broken", lambda: not list_endpoints(hosts, first))
-    ann.stead("up", code=7)
-    ann.stead("status", code=12)
-    ip(hosts, second, "rule del ipproto udp dport 9639 blackhole")
+    run_ip(lab, second, "rule add ipproto udp dport 9639 blackhole")
+    until("every path is broken", lambda: not list_endpoints(lab, first))
+    ann.stead("up", code=Exit.UNAVAILABLE)
+    ann.stead("status", code=Exit.PROBLEM_FOUND)
+    run_ip(lab, second, "rule del ipproto udp dport 9639 blackhole")
     ann.stead("up")

@@ -1,4 +1,9 @@
-"""Real hosts go through generated sequences with the same results as the in-memory model."""
+"""Check the in-memory recovery model against real hosts.
+
+Random sequences of backups, outages and restores must have the same results on both.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
+"""
 
 from __future__ import annotations
 
@@ -9,12 +14,12 @@ from pathlib import Path
 import pytest
 
 from tests.support.lab.backup_damage import CORRUPT_PACK, LARGEST_PACK
-from tests.support.lab.databases import DATA, await_settled, create
-from tests.support.lab.deployments import DOMAIN, cut
+from tests.support.lab.databases import UPLOADS_DIR, await_idle, create_stateful_project
+from tests.support.lab.deployments import DOMAIN, kill_command
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop
 from tests.support.lab.notes import write_note
-from tests.support.projects.recovery_model import HOSTS, Step, World, generate_steps
+from tests.support.projects.recovery_model import HOSTS, RecoveryModel, Step, generate_steps
 from tests.support.scramble import unscramble
 from tests.support.waiting import until
 
@@ -23,16 +28,17 @@ KILL_MESSAGES = {"before": "switching to the restored data", "after": "the data 
 
 
 class Replay:
-    """Runs steps on real hosts. `world` is the model in its state before each step."""
+    """A runner of model steps on real hosts. `model` is in the state before the step."""
 
-    def __init__(self, ann: Laptop, lab: Lab, world: World) -> None:
-        self.ann, self.lab, self.world = ann, lab, world
+    def __init__(self, ann: Laptop, lab: Lab, model: RecoveryModel) -> None:
+        self.ann, self.lab, self.model = ann, lab, model
         self.logins = dict(zip(HOSTS, lab.boot(len(HOSTS)), strict=True))
         self.copy = ann.home / "backups"
 
-    def run(self, *words: str, interruption: str = "") -> bool:
-        print("$ stead", *words, flush=True)
-        process = self.ann.start(*words)
+    def run(self, *args: str, interruption: str = "") -> bool:
+        """Run `stead`, optionally kill it at a given stage, and return whether it succeeded."""
+        print("$ stead", *args, flush=True)
+        process = self.ann.start(*args)
         for line in process.stdout:
             print(line, end="", flush=True)
             if interruption and KILL_MESSAGES[interruption] in unscramble(line):
@@ -40,15 +46,15 @@ class Replay:
                 break
         else:
             process.wait()
-        cut(process)
+        kill_command(process)
         if interruption:
-            running = [self.logins[name] for name in HOSTS if self.world.hosts[name].is_on]
-            await_settled(self.lab, running)
+            running = [self.logins[name] for name in HOSTS if self.model.hosts[name].is_on]
+            await_idle(self.lab, running)
         return process.returncode == 0
 
     def apply(self, step: Step) -> bool:
-        assert not step.names_backup, "the model's IDs mean nothing to real hosts"
-        listed = self.world.hosts[self.world.listed]
+        assert not step.names_backup, "the model's backup IDs do not exist on real hosts"
+        listed = self.model.hosts[self.model.listed]
         login = self.logins[listed.name]
         match step.action:
             case "backup" | "up":
@@ -63,42 +69,42 @@ class Replay:
                 options = [f"--host={self.logins[step.host]}"] if step.host else []
                 options += [f"--from={self.copy}"] if step.from_copy else []
                 return self.run("restore", "--yes", *options, interruption=step.interruption)
-            case "write" if listed.name in self.world.list_served():
-                write_note(self.lab, login, f"write-{self.world.write_count + 1}")
+            case "write" if listed.name in self.model.list_served():
+                write_note(self.lab, login, f"write-{self.model.write_count + 1}")
             case "lose" if listed.is_on:
-                self.lab.lose(login)
-            case "switch_on" if not self.world.hosts[step.host].is_on:
-                self.lab.switch_on(self.logins[step.host])
+                self.lab.power_off(login)
+            case "switch_on" if not self.model.hosts[step.host].is_on:
+                self.lab.power_on(self.logins[step.host])
                 self.lab.run(self.logins[step.host], "stead sup status --wait 90")
             case "corrupt" | "delete_pack" if listed.is_on and self.has_intact_backups():
                 script = CORRUPT_PACK if step.action == "corrupt" else f"rm {LARGEST_PACK}"
-                self.lab.feed(login, script, b"")
+                self.lab.feed(login, script)
             case "new_laptop":
                 shutil.rmtree(Path(self.ann.env["XDG_STATE_HOME"], "stead/hosts"), True)
         return True
 
     def has_intact_backups(self) -> bool:
-        repository = self.world.hosts[self.world.listed].repository
+        repository = self.model.hosts[self.model.listed].repository
         return bool(repository and repository.snapshots and not repository.damage)
 
     def read_served(self) -> dict[str, str]:
         return {
             name: self.lab.get(login, DOMAIN, secure=False).removesuffix(" fine")
             for name, login in self.logins.items()
-            if self.world.hosts[name].is_on
+            if self.model.hosts[name].is_on
             and self.lab.run(login, "test -e /hab/sup/default/specs/greeter.spec").returncode == 0
         }
 
     def matches_model(self) -> bool:
-        return self.read_served() == self.world.list_served()
+        return self.read_served() == self.model.list_served()
 
 
 @pytest.mark.parametrize("seed", [384, 2517, 3824])
-def test_real_hosts_agree_with_the_model(ann: Laptop, hosts: Lab, seed: int) -> None:
-    replay = Replay(ann, hosts, World())
-    create(ann)
+def test_real_hosts_agree_with_the_model(ann: Laptop, lab: Lab, seed: int) -> None:
+    replay = Replay(ann, lab, RecoveryModel())
+    create_stateful_project(ann)
     ann.stead("up", f"--host={replay.logins['a']}")
-    hosts.feed(replay.logins["a"], f"head -c 2000000 /dev/urandom > {DATA}/photo", b"")
+    lab.feed(replay.logins["a"], f"head -c 2000000 /dev/urandom > {UPLOADS_DIR}/photo")
     for step in generate_steps(seed, 10):
-        assert replay.apply(step) == replay.world.apply(step), step
+        assert replay.apply(step) == replay.model.apply(step), step
         until(f"the hosts serve the model's data after {step}", replay.matches_model)

@@ -1,4 +1,7 @@
-"""Updates of the runtimes and databases that a project's packages bundle."""
+"""End-to-end test of `stead up --refresh`, which updates bundled runtimes and databases.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
+"""
 
 from __future__ import annotations
 
@@ -26,35 +29,39 @@ def list_releases(laptop: Laptop) -> dict[str, str]:
     return {row["service"]: row["release"] for row in laptop.json("status")["services"]}
 
 
-def test_only_outdated_runtimes_and_databases_are_rebuilt(ann: Laptop, hosts: Lab) -> None:
-    (host,) = hosts.boot(1)
+def test_only_outdated_runtimes_and_databases_are_rebuilt(ann: Laptop, lab: Lab) -> None:
+    (host,) = lab.boot(1)
     ann.create("greeter", 'healthy-for = "1s"\ndatabase = "postgresql"\nbackup-at = "never"\n')
     ann.commit("habitat/plan.toml", "[[source]]", 'deps = ["conda:python/3.12.3"]\n\n[[source]]')
     ann.stead("up", *naming([host]))
-    first = list_releases(ann)
+    initial = list_releases(ann)
     assert list_outdated(ann) == []
     ann.commit()
     ann.stead("up", "--refresh")
-    assert list_releases(ann) == first
+    assert list_releases(ann) == initial
 
-    # The plan accepts the whole series, and the lock has an old version of it.
+    # The build plan now accepts any Python 3.12, while the lock file still pins 3.12.3.
     for name in ("plan.toml", "conda.lock"):
         ann.commit(f"habitat/{name}", "conda:python/3.12.3", "conda:python/3.12")
     assert list_outdated(ann) == ["conda-python"]
     ann.stead("up", "--refresh")
-    second = list_releases(ann)
-    assert {name for name in first if first[name] != second[name]} == {"greeter"}
+    after_python_update = list_releases(ann)
+    assert {name for name in initial if initial[name] != after_python_update[name]} == {"greeter"}
 
-    # The database was built with an older version of one of its libraries.
+    # Pretend that the database was built with an older OpenSSL.
     contents = "/hab/pkgs/greeter/conda-postgresql/*/*/CONDA_PACKAGES"
-    hosts.feed(host, f"sed -i 's,/openssl-,&0.,' {contents}", b"")
+    lab.feed(host, f"sed -i 's,/openssl-,&0.,' {contents}")
     data_id = "stat -c %i.%W /hab/svc/greeter-postgresql/data/pgdata/PG_VERSION"
-    data_before = hosts.run(host, data_id).stdout
+    data_before = lab.run(host, data_id).stdout
     assert list_outdated(ann) == ["postgresql"]
     ann.stead("up", "--refresh", "--yes")
-    third = list_releases(ann)
-    assert {name for name in second if second[name] != third[name]} == {"greeter-postgresql"}
-    assert hosts.run(host, data_id).stdout == data_before != ""
+    after_database_update = list_releases(ann)
+    assert {
+        name
+        for name in after_python_update
+        if after_python_update[name] != after_database_update[name]
+    } == {"greeter-postgresql"}
+    assert lab.run(host, data_id).stdout == data_before != ""
     # The new release shares the dependency that was edited above.
-    hosts.feed(host, f"sed -i 's,/openssl-0[.],/openssl-,' {contents}", b"")
+    lab.feed(host, f"sed -i 's,/openssl-0[.],/openssl-,' {contents}")
     assert list_outdated(ann) == []

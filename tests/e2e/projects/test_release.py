@@ -1,4 +1,4 @@
-"""Stead is installed from a release or a git URL, and the tutorial works with nothing else."""
+"""End-to-end tests of installing Stead from a release or a git URL on a minimal Debian system."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 MINIMAL_LAPTOP = ("git", "make", "gcc", "python3-venv", "pipx", "openssh-client", "apt")
 
 
-def test_the_script_installs_only_what_the_first_key_has_signed(
+def test_installer_rejects_modified_archive_and_changed_signing_key(
     release: Path, tmp_path: Path
 ) -> None:
     with serving(
@@ -33,22 +33,26 @@ def test_the_script_installs_only_what_the_first_key_has_signed(
             ("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=release)
         )
     ):
-        done = install(f"http://127.0.0.1:{server.server_port}/", release / "install.sh", tmp_path)
-    assert f"is installed as {tmp_path}/bin/stead, signed by SHA256:" in done.stdout, done.stderr
+        result = install(
+            f"http://127.0.0.1:{server.server_port}/", release / "install.sh", tmp_path
+        )
+    assert f"is installed as {tmp_path}/bin/stead, signed by SHA256:" in result.stdout, (
+        result.stderr
+    )
     program = (tmp_path / "bin/stead").resolve()
 
-    other = Path(shutil.copytree(release, tmp_path / "other"))
-    with next(other.glob("*.tar.gz")).open("ab") as archive:
+    modified_release = Path(shutil.copytree(release, tmp_path / "other"))
+    with next(modified_release.glob("*.tar.gz")).open("ab") as archive:
         archive.write(b"more")
-    done = install(other, other / "install.sh", tmp_path)
-    assert (done.returncode, "does not match the signed checksum" in done.stderr) == (4, True)
+    result = install(modified_release, modified_release / "install.sh", tmp_path)
+    assert (result.returncode, "does not match the signed checksum" in result.stderr) == (4, True)
 
     sign = """ssh-keygen -q -t ed25519 -N '' -f key; sha256sum RELEASE *.tar.gz > SHA256SUMS
         ssh-keygen -q -Y sign -n stead-release -f key < SHA256SUMS > SHA256SUMS.sig
         sed -i "s|ssh-ed25519 [^\\"]*|$(cut -d ' ' -f 1,2 key.pub)|" install.sh"""
-    subprocess.run(["sh", "-ec", sign], cwd=other, check=True)
-    done = install(other, other / "install.sh", tmp_path)
-    assert (done.returncode, "is not signed by" in done.stderr) == (4, True)
+    subprocess.run(["sh", "-ec", sign], cwd=modified_release, check=True)
+    result = install(modified_release, modified_release / "install.sh", tmp_path)
+    assert (result.returncode, "is not signed by" in result.stderr) == (4, True)
     assert (tmp_path / "bin/stead").resolve() == program
 
 
@@ -83,20 +87,21 @@ def create_debian_laptop(system: Path, directory: Path, shared: Path) -> list[st
     return [*command, "--bind", str(shared), str(shared)]
 
 
-def test_the_tutorial_works_on_debian_with_its_own_python(
-    hosts: Lab, release: Path, tmp_path_factory: pytest.TempPathFactory
+def test_tutorial_works_on_debian_with_system_python(
+    lab: Lab, release: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """Only the host names and the CA differ from the page. Then a Django application is
-    deployed.
+    """The tutorial runs as written, except for the host names and the CA.
+
+    Afterwards, the test deploys a Django application from the same machine.
     """
-    tmp_path = hosts.folder.parent
-    first, second = hosts.boot(2)
+    tmp_path = lab.folder.parent
+    first, second = lab.boot(2)
     text = (
         WITH_HOSTS.read_text()
         .replace("web1.example.org", "web1.test")
         .replace("web2.example.org", "web2.test")
     )
-    # it is lost
+    # Simulate the loss of the first host before the restore.
     text = text.replace("stead restore", f"ssh {first} sudo systemctl stop ssh\nstead restore")
     (page := tmp_path / "page.md").write_text(
         text.replace("--domain hello", "--certificates internal --domain hello")
@@ -109,7 +114,7 @@ def test_the_tutorial_works_on_debian_with_its_own_python(
     laptop += [
         "env",
         f"HOME={home}",
-        f"PATH={hosts.folder}/bin:/usr/bin:/bin",
+        f"PATH={lab.folder}/bin:/usr/bin:/bin",
         f"PREFIX={home}/.local",
     ]
     subprocess.run(
@@ -117,14 +122,14 @@ def test_the_tutorial_works_on_debian_with_its_own_python(
     )
     stead = f'stead() {{ {shlex.join(laptop)} {home}/.local/bin/stead "$@"; }}'
     address = (
-        f"$(grep -q web1 stead.toml && echo {hosts.address(first)} || echo "
-        f"{hosts.address('deploy@web2.test')})"
+        f"$(grep -q web1 stead.toml && echo {lab.address(first)} || echo "
+        f"{lab.address('deploy@web2.test')})"
     )
     curl = (
-        f'curl() {{ {" ".join(hosts.nsenter)} curl -k --noproxy "*" --resolve '
+        f'curl() {{ {" ".join(lab.nsenter)} curl -k --noproxy "*" --resolve '
         f'hello.example.org:443:{address} "$@"; }}'
     )
-    path = f"{hosts.folder}/bin:{os.environ['PATH']}"
+    path = f"{lab.folder}/bin:{os.environ['PATH']}"
     identity = (
         "unset XDG_DATA_HOME XDG_STATE_HOME; git config --global user.name Ann; "
         "git config --global user.email ann@example.org"
@@ -135,7 +140,7 @@ def test_the_tutorial_works_on_debian_with_its_own_python(
     expected = ("install bubblewrap", "no cgroup controller is delegated to Stead")
     assert [line for line in warnings if not any(text in line for text in expected)] == []
 
-    # it has a requirements.txt without hashes
+    # This application has a requirements.txt without hashes.
     shop = shutil.copytree(APPLICATIONS / "shop", home / "shop")
     up = [
         home / ".local/bin/stead",
@@ -151,26 +156,24 @@ def test_the_tutorial_works_on_debian_with_its_own_python(
         "--noproxy",
         "*",
         "--resolve",
-        f"shop.test:443:{hosts.address(second)}",
+        f"shop.test:443:{lab.address(second)}",
         "https://shop.test/",
     ]
     assert (
-        subprocess.run(
-            [*hosts.nsenter, *request], capture_output=True, text=True, check=True
-        ).stdout
+        subprocess.run([*lab.nsenter, *request], capture_output=True, text=True, check=True).stdout
         == "shop 1 - users=0\n"
     )
 
 
 def test_stead_from_a_git_url_builds_its_own_bundle_and_serves_https(
-    hosts: Lab, tmp_path_factory: pytest.TempPathFactory
+    lab: Lab, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     """The laptop has no release, no Go and no pip, and its Python is Debian's own.
 
     It shares the downloads and the compiler cache of the other tests, but not their bundles.
     """
-    tmp_path = hosts.folder.parent
-    (host,) = hosts.boot(1)
+    tmp_path = lab.folder.parent
+    (host,) = lab.boot(1)
     (repository := tmp_path / "repository").mkdir()
     subprocess.run(["cp", "-a", *release_builds.SOURCES, repository], cwd=PROJECT, check=True)
     commit = """echo __pycache__ >.gitignore; git init -q; git add .
@@ -187,7 +190,7 @@ def test_stead_from_a_git_url_builds_its_own_bundle_and_serves_https(
         *("--bind", cache, home / ".cache/stead"),
         *("--bind", bundles, home / ".cache/stead/bundles"),
         *("env", "-u", "XDG_CACHE_HOME", "-u", "XDG_DATA_HOME", "-u", "XDG_STATE_HOME"),
-        *(f"HOME={home}", f"PATH={hosts.folder}/bin:{home}/.local/bin:/usr/bin:/bin"),
+        *(f"HOME={home}", f"PATH={lab.folder}/bin:{home}/.local/bin:/usr/bin:/bin"),
     ]
 
     def run(*command: str, cwd: Path) -> str:
@@ -207,19 +210,17 @@ def test_stead_from_a_git_url_builds_its_own_bundle_and_serves_https(
     run("sh", "-ec", create_application, cwd=home)
     up = ("stead", "up", f"--host={host}", "--domain=hello.test", "--certificates=internal")
     run(*up, cwd=home / "hello")
-    address = f"hello.test:443:{hosts.address(host)}"
+    address = f"hello.test:443:{lab.address(host)}"
     request = ["curl", "-sk", "--noproxy", "*", "--resolve", address, "https://hello.test/"]
-    assert subprocess.check_output([*hosts.nsenter, *request], text=True) == "Hello, world\n"
-    assert hosts.run(host, "cat /hab/projects/.release").stdout == "20260203040506\n"
+    assert subprocess.check_output([*lab.nsenter, *request], text=True) == "Hello, world\n"
+    assert lab.run(host, "cat /hab/projects/.release").stdout == "20260203040506\n"
 
     # The bundled Python trusts the host's CA certificates, in Red Hat's and Debian's locations.
     python = "/hab/pkgs/stead/stead/*/*/stead/bin/python3"
     count_cas = "import ssl; print(len(ssl.create_default_context().get_ca_certs()))"
     for path in ("/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/certs/ca-certificates.crt"):
         script = f"install -D -m 644 /dev/stdin {path}; {python} -c '{count_cas}'; rm {path}"
-        assert (
-            hosts.run(host, script, hosts.folder.joinpath("root.pem").read_text()).stdout == "1\n"
-        )
+        assert lab.run(host, script, lab.folder.joinpath("root.pem").read_text()).stdout == "1\n"
 
     # A colleague with the same Stead and an empty cache has nothing to build or to upgrade.
     (bundle,) = bundles.iterdir()

@@ -1,4 +1,8 @@
-"""`stead up` and the other commands of a project, on fresh hosts that have only a login."""
+"""End-to-end tests of `stead up` and related commands, on fresh hosts that only run SSH.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them. The
+sample application responds with its version and the variable MOOD, such as "one fine".
+"""
 
 from __future__ import annotations
 
@@ -9,21 +13,29 @@ import time
 
 import pytest
 
-from tests.support.lab.deployments import DOMAIN, QUICK, SECRET, cut, deployed, pages, read_until
+from tests.support.lab.deployments import (
+    DOMAIN,
+    FAST_ROLLOUT,
+    SECRET,
+    deploy_greeter,
+    fetch_pages,
+    kill_command,
+    read_until,
+)
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, naming
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
 
-def test_the_next_command_completes_one_that_was_cut_at_any_step(ann: Laptop, hosts: Lab) -> None:
-    """Each run is cut a moment after the first message that no run has printed before."""
-    both, seen = hosts.boot(2), set[str]()
-    hosts.point(DOMAIN, *both)
-    ann.create("greeter", QUICK)
+def test_up_resumes_after_being_killed_at_any_step(ann: Laptop, lab: Lab) -> None:
+    """Each run is killed shortly after it prints a progress message that no earlier run printed."""
+    hosts, seen = lab.boot(2), set[str]()
+    lab.point(DOMAIN, *hosts)
+    ann.create("greeter", FAST_ROLLOUT)
     while True:
-        process, lines = ann.start("up", *naming(both), f"--domain={DOMAIN}"), []
+        process, lines = ann.start("up", *naming(hosts), f"--domain={DOMAIN}"), []
         assert process.stdout is not None
         for line in process.stdout:
             lines.append(line)
@@ -36,131 +48,143 @@ def test_the_next_command_completes_one_that_was_cut_at_any_step(ann: Laptop, ho
             process.communicate()
             assert process.returncode == 0, "".join(lines)
             break
-        print(f"cut after: {lines[-1]}", end="", flush=True)
-        cut(process)
+        print(f"killed after: {lines[-1]}", end="", flush=True)
+        kill_command(process)
     assert len(seen) >= 8
-    assert pages(hosts, both) == {"one fine"}
+    assert fetch_pages(lab, hosts) == {"one fine"}
     assert ann.json("status")["problems"] == []
-    for host in both:
-        left = hosts.run(
+    for host in hosts:
+        host_state = lab.run(
             host,
             "ls /hab/cache/keys/*.sym.key | wc -l; systemctl is-enabled stead; "
             "find /hab/projects -name '.incoming*'",
         )
-        assert left.stdout.split() == ["1", "enabled"]
+        assert host_state.stdout.split() == ["1", "enabled"]
 
 
-def test_changes_failures_and_secrets(ann: Laptop, hosts: Lab) -> None:
-    both = deployed(ann, 2)
-    assert pages(hosts, both) == {"one fine"}
-    assert "rolling out" not in ann.stead("up"), "nothing has changed"
-    assert ann.stead("logs").count("greeter one listens") == 2, "each host has started it once"
+def test_updates_roll_out_failures_roll_back_and_secrets_do_not_leak(ann: Laptop, lab: Lab) -> None:
+    hosts = deploy_greeter(ann, 2)
+    assert fetch_pages(lab, hosts) == {"one fine"}
+    assert "rolling out" not in ann.stead("up"), "an unchanged project needs no rollout"
+    assert ann.stead("logs").count("greeter one listens") == 2, "expected one start per host"
 
     ann.commit("server.pl", '"one"', '"two"')
     ann.stead("up")
     assert all(
-        ": draining: " not in hosts.run(host, "journalctl -o cat -u stead").stdout for host in both
-    ), "none has stopped serving"
-    assert "2 at a time" in hosts.run(both[0], "stead deploy status greeter.default --json").stdout
-    assert pages(hosts, both) == {"two fine"}
+        ": draining: " not in lab.run(host, "journalctl -o cat -u stead").stdout for host in hosts
+    ), "no host should be drained during the update"
+    assert "2 at a time" in lab.run(hosts[0], "stead deploy status greeter.default --json").stdout
+    assert fetch_pages(lab, hosts) == {"two fine"}
     assert "greeter two listens" in ann.stead("logs")
 
+    # A release that crashes is rolled back, and the error includes its output.
     ann.commit(
         "server.pl",
         "$| = 1;",
         '$| = 1; print "reading the settings\\n"; die "no such table: greetings\\n";',
     )
-    said = ann.stead("up", code=11)
-    error = said[said.index("error: ") :]
-    assert said.count("no such table: greetings") == said.count("exited with code") == 1
+    output = ann.stead("up", code=Exit.SERVICE_FAILED)
+    error = output[output.index("error: ") :]
+    assert output.count("no such table: greetings") == output.count("exited with code") == 1
     assert "| reading the settings" in error
     assert "is still serving on 2 of 2 hosts" in error
-    assert "has already been rolled back" in ann.stead("rollback", code=6)
-    logged = ann.stead("logs", f"--host={both[0]}")
-    assert logged.find("reading the settings") <= logged.find("no such table")
-    assert pages(hosts, both) == {"two fine"}
+    assert "has already been rolled back" in ann.stead("rollback", code=Exit.CONFLICT)
+    host_log = ann.stead("logs", f"--host={hosts[0]}")
+    assert host_log.find("reading the settings") <= host_log.find("no such table")
+    assert fetch_pages(lab, hosts) == {"two fine"}
     ann.git("revert", "--no-edit", "HEAD")
     ann.commit("server.pl", '"two"', '"three"')
     ann.stead("up")
     ann.stead("rollback")
-    assert pages(hosts, both) == {"two fine"}
+    assert fetch_pages(lab, hosts) == {"two fine"}
 
+    # Changes of variables and secrets are rolled out like releases.
     ann.stead("set", "MOOD=glad")
-    assert "2 at a time" in hosts.run(both[0], "stead deploy status greeter.default --json").stdout
-    assert pages(hosts, both) == {"two glad"}
-    assert "bad mood" not in ann.stead("set", "MOOD", given="bad mood\n", code=11)
-    assert pages(hosts, both) == {"two glad"}, "also a secret is rolled back"
-    ann.stead("set", "API_TOKEN", given=f"{SECRET}\n")
+    assert "2 at a time" in lab.run(hosts[0], "stead deploy status greeter.default --json").stdout
+    assert fetch_pages(lab, hosts) == {"two glad"}
+    assert "bad mood" not in ann.stead("set", "MOOD", stdin="bad mood\n", code=Exit.SERVICE_FAILED)
+    assert fetch_pages(lab, hosts) == {"two glad"}, "the secret must be rolled back"
+    ann.stead("set", "API_TOKEN", stdin=f"{SECRET}\n")
     assert (
         ann.run("run", "sh", "-c", 'echo "$(id -un) $(ls) $API_TOKEN" | rev; exit 3', code=3).stdout
         == f"hab-greeter server.pl {SECRET}"[::-1] + "\n"
     )
     assert {"key": "API_TOKEN", "value": "***"} in ann.json("set")
     ann.stead("backup")
-    keys = hosts.run(
-        both[0], "tail -qn 1 /hab/cache/keys/*.sym.key; echo; cat /hab/projects/greeter/backup.key"
+
+    # No secret or key may appear in the output, the checkout, the logs or a readable file.
+    keys = lab.run(
+        hosts[0], "tail -qn 1 /hab/cache/keys/*.sym.key; echo; cat /hab/projects/greeter/backup.key"
     ).stdout.split()
-    keys += hosts.run(
-        both[0], "sed -n 2p /hab/svc/web-server/data/certificates/*/privkey.pem"
+    keys += lab.run(
+        hosts[0], "sed -n 2p /hab/svc/web-server/data/certificates/*/privkey.pem"
     ).stdout.split()
     assert len(keys) == 3
     for secret in (SECRET, *keys):
-        assert secret not in ann.said
+        assert secret not in ann.all_output
         assert (
             subprocess.run(["grep", "-rqF", "-e", secret, ann.folder], check=False).returncode == 1
         )
-    for host in both:
-        search, wanted = "grep -rlsF -f -", "\n".join((SECRET, *keys))
-        logs = hosts.run(
+    for host in hosts:
+        search, patterns = "grep -rlsF -f -", "\n".join((SECRET, *keys))
+        logs = lab.run(
             host,
             "journalctl -o cat; cat /hab/svc/*/logs/*.log /hab/sup/default/journal.jsonl; "
             "cat /proc/*/cmdline",
         ).stdout
-        assert "COMMAND=" in logs, "sudo has written its commands there"
+        assert "COMMAND=" in logs, "the logs must include sudo's command lines"
         assert not [secret for secret in (SECRET, *keys) if secret in logs]
-        places = "/hab/svc /hab/sup /hab/projects /hab/cache /etc /tmp /var/backups /var/log /home"
-        assert hosts.run(host, f"{search} {places}", wanted).stdout, "root finds them"
+        directories = (
+            "/hab/svc /hab/sup /hab/projects /hab/cache /etc /tmp /var/backups /var/log /home"
+        )
+        assert lab.run(host, f"{search} {directories}", patterns).stdout, (
+            "the search must work for root"
+        )
         assert (
-            hosts.run(
+            lab.run(
                 host,
-                f"setpriv --reuid=deploy --regid=deploy --clear-groups {search} {places}",
-                wanted,
+                f"setpriv --reuid=deploy --regid=deploy --clear-groups {search} {directories}",
+                patterns,
             ).stdout
             == ""
         )
 
-    assert "--yes" in ann.stead("down", code=6)
+    # `stead down` needs confirmation, and variables can be set while the project is down.
+    assert "--yes" in ann.stead("down", code=Exit.CONFLICT)
     ann.stead("down", "--yes")
-    assert "greeter: is down" in ann.stead("status", code=5)
+    assert "greeter: is down" in ann.stead("status", code=Exit.NOT_FOUND)
     ann.stead("set", "MOOD=rested")
     ann.stead("up")
-    assert pages(hosts, both) == {"three rested"}
+    assert fetch_pages(lab, hosts) == {"three rested"}
 
 
-def test_people_queue_and_an_older_commit_is_refused(ann: Laptop, hosts: Lab) -> None:
-    (host,) = deployed(ann, 1)
+def test_concurrent_deployments_queue_and_outdated_commit_is_refused(ann: Laptop, lab: Lab) -> None:
+    (host,) = deploy_greeter(ann, 1)
     bob = ann.clone("bob")
     ann.commit("server.pl", '"one"', '"two"')
-    first = ann.start("up")
-    read_until(first, "updating")
-    os.killpg(first.pid, signal.SIGSTOP)  # the laptop is closed, and its connections stay open
+    anns_deployment = ann.start("up")
+    read_until(anns_deployment, "updating")
+    # Simulate a suspended laptop whose connections stay open.
+    os.killpg(anns_deployment.pid, signal.SIGSTOP)
     try:
-        said = bob.stead("up", code=6)
+        output = bob.stead("up", code=Exit.CONFLICT)
     finally:
-        cut(first)
-    assert "waiting for `stead up` of greeter by ann" in said
-    assert "deployed by ann, which your checkout" in said
-    assert hosts.get(host, DOMAIN) == "two fine"
+        kill_command(anns_deployment)
+    assert "waiting for `stead up` of greeter by ann" in output
+    assert "deployed by ann, which your checkout" in output
+    assert lab.get(host, DOMAIN) == "two fine"
 
     bob.git("pull", "--quiet")
     bob.commit("server.pl", '"two"', '"three"')
-    bob.commit("stead.toml", new=f'builder = "{host}"\nmemory = "200MiB"\n')  # as from a Mac
+    # Build on the host, as a macOS user would.
+    bob.commit("stead.toml", new=f'builder = "{host}"\nmemory = "200MiB"\n')
     assert "building on web1.test" in bob.stead("up")
-    assert hosts.get(host, DOMAIN) == "three fine"
+    assert lab.get(host, DOMAIN) == "three fine"
     assert [row["person"] for row in ann.json("deployer", "list")] == ["ann", "bob"]
     (key,) = ann.json("deployer", "remove", "bob")["removed"]
-    assert key not in hosts.run(host, "ls /hab/cache/keys").stdout
+    assert key not in lab.run(host, "ls /hab/cache/keys").stdout
 
+    # A staging environment on the same host must not affect production.
     ann.commit("server.pl", '"two"', '"of staging"')
     ann.stead(
         "up", "--env=staging", f"--host={host}", "--domain=staging.test", "--certificates=none"
@@ -168,22 +192,22 @@ def test_people_queue_and_an_older_commit_is_refused(ann: Laptop, hosts: Lab) ->
     assert ann.run("run", "--env=staging", "printenv", "MOOD").stdout == "fine\n"
     bob.stead("down", "--yes")
     bob.stead("up")
-    assert hosts.get(host, DOMAIN) == "three fine"
+    assert lab.get(host, DOMAIN) == "three fine"
     assert "of staging" not in bob.stead("logs"), (
-        "its release has never started with the data of production"
+        "the staging release must never start in production"
     )
 
     bob.stead("set", "MOOD=glad")
     bob.stead("down", "--yes")
     bob.commit("server.pl", '"three"', '"four"')
     bob.stead("up")
-    assert hosts.get(host, DOMAIN) == "four glad"
+    assert lab.get(host, DOMAIN) == "four glad"
 
 
-def test_a_release_gains_and_loses_a_needed_service_and_a_bad_size_is_taken_back(
-    ann: Laptop, hosts: Lab
+def test_redis_dependency_is_added_and_removed_and_invalid_scaling_is_reverted(
+    ann: Laptop, lab: Lab
 ) -> None:
-    both = deployed(ann, 2)
+    hosts = deploy_greeter(ann, 2)
     ann.commit("server.pl", '"one"', '"two"')
     ann.stead("up")
     ann.git("tag", before := "without-redis")
@@ -197,8 +221,8 @@ def test_a_release_gains_and_loses_a_needed_service_and_a_bad_size_is_taken_back
     )
     ann.commit("habitat/plan.toml", "exec perl", f"{address}exec perl")
     ann.commit("server.pl", '"two"', '"three"; die "no cache"')
-    assert "is still serving on 2 of 2 hosts" in ann.stead("up", code=11)
-    assert (pages(hosts, both), ann.json("status")["problems"]) == ({"two fine"}, [])
+    assert "is still serving on 2 of 2 hosts" in ann.stead("up", code=Exit.SERVICE_FAILED)
+    assert (fetch_pages(lab, hosts), ann.json("status")["problems"]) == ({"two fine"}, [])
     ann.commit("server.pl", '; die "no cache"', "")
     ann.stead("up")
     ping = (
@@ -206,43 +230,48 @@ def test_a_release_gains_and_loses_a_needed_service_and_a_bad_size_is_taken_back
         "print scalar <$s>"
     )
     assert (
-        ann.run("run", f"--host={both[1]}", "perl", "-MIO::Socket::INET", "-e", ping).stdout.strip()
+        ann.run(
+            "run", f"--host={hosts[1]}", "perl", "-MIO::Socket::INET", "-e", ping
+        ).stdout.strip()
         == "+OK"
     )
     assert "rolling out" not in ann.stead("up")
-    assert pages(hosts, both) == {"three fine"}
+    assert fetch_pages(lab, hosts) == {"three fine"}
 
     ann.git("checkout", before, "--", "habitat")
     ann.commit("server.pl", '"three"', '"four"')
     ann.stead("up")
-    assert "depends on different services" in ann.stead("rollback", code=6)
-    assert pages(hosts, both) == {"four fine"}
+    assert "depends on different services" in ann.stead("rollback", code=Exit.CONFLICT)
+    assert fetch_pages(lab, hosts) == {"four fine"}
 
+    # An instance count for an unknown process fails, but does not block later deployments.
     ann.commit("stead.toml", new="instances = { nonesuch = 2 }\n")
-    ann.stead("up", code=3)
+    ann.stead("up", code=Exit.INVALID_INPUT)
     ann.git("revert", "--no-edit", "HEAD")
     ann.commit("server.pl", '"four"', '"five"')
     ann.stead("up")
-    assert pages(hosts, both) == {"five fine"}
+    assert fetch_pages(lab, hosts) == {"five fine"}
 
 
-def test_hosts_come_and_go_without_the_laptop_that_has_built(ann: Laptop, hosts: Lab) -> None:
-    (first,) = deployed(ann, 1)
-    ann.stead("set", "MOOD", given="secretly glad\n")
+def test_hosts_are_added_and_removed_from_laptop_that_did_not_build_release(
+    ann: Laptop, lab: Lab
+) -> None:
+    (first,) = deploy_greeter(ann, 1)
+    ann.stead("set", "MOOD", stdin="secretly glad\n")
     ann.commit("server.pl", '"one"', '"two"')
     ann.stead("up")
-    bob, (second, third) = ann.clone("bob"), hosts.boot(2)
+    bob, (second, third) = ann.clone("bob"), lab.boot(2)
     assert "building" not in bob.stead("host", "add", second, third)
-    assert pages(hosts, [first, second, third]) == {"two secretly glad"}
-    assert len(hosts.run(third, "ls /hab/pkgs/greeter/greeter/1.0.0").stdout.split()) == 2, (
-        "it can go back"
+    assert fetch_pages(lab, [first, second, third]) == {"two secretly glad"}
+    assert len(lab.run(third, "ls /hab/pkgs/greeter/greeter/1.0.0").stdout.split()) == 2, (
+        "a new host needs the previous release for rollbacks"
     )
 
     bob.commit("stead.toml", f'"{first}", ', "")
-    assert "web1.test: drain and stop greeter" in bob.stead("up", code=6)
+    assert "web1.test: drain and stop greeter" in bob.stead("up", code=Exit.CONFLICT)
     bob.stead("up", "--yes")
     assert (
-        hosts.run(
+        lab.run(
             first,
             "systemctl is-enabled stead; ls /hab/cache/keys/*.sym.key; "
             "grep -l server.p[l] /proc/*/cmdline",
@@ -250,20 +279,23 @@ def test_hosts_come_and_go_without_the_laptop_that_has_built(ann: Laptop, hosts:
         == "disabled\n"
     )
 
-    hosts.lose(third)
-    assert f"stead host remove {third}" in bob.stead("up", code=7)
-    assert "unreachable" in bob.stead("status", code=12)
-    until("the ring knows it", lambda: "dead" in hosts.run(second, "stead ring members").stdout)
+    # An unreachable host blocks deployments until it is removed.
+    lab.power_off(third)
+    assert f"stead host remove {third}" in bob.stead("up", code=Exit.UNAVAILABLE)
+    assert "unreachable" in bob.stead("status", code=Exit.PROBLEM_FOUND)
+    until(
+        "the host is marked as dead", lambda: "dead" in lab.run(second, "stead ring members").stdout
+    )
     bob.stead("host", "remove", third, "--yes", "--forget")
     bob.commit("server.pl", '"two"', '"three"')
     assert "web3" not in bob.stead("up")
     bob.stead("host", "add", first)
-    assert pages(hosts, [first, second]) == {"three secretly glad"}
+    assert fetch_pages(lab, [first, second]) == {"three secretly glad"}
 
 
-def test_old_releases_are_removed(ann: Laptop, hosts: Lab) -> None:
-    (host,) = hosts.boot(1)
-    ann.create("greeter", QUICK + 'backup-at = "never"\n')
+def test_old_releases_are_removed(ann: Laptop, lab: Lab) -> None:
+    (host,) = lab.boot(1)
+    ann.create("greeter", FAST_ROLLOUT + 'backup-at = "never"\n')
     for _ in range(8):
         ann.commit("server.pl", new="# another one\n")
         assert "greeter 1.0.0 is running on 1 host (commit " in ann.stead("up", f"--host={host}")
@@ -271,5 +303,5 @@ def test_old_releases_are_removed(ann: Laptop, hosts: Lab) -> None:
         "ls /hab/pkgs/greeter/greeter/1.0.0 | wc -l; ls /hab/projects/.packages | wc -l; "
         "ls /hab/cache/artifacts | wc -l"
     )
-    assert hosts.run(host, counts).stdout.split() == ["5", "5", "0"]
+    assert lab.run(host, counts).stdout.split() == ["5", "5", "0"]
     assert len(list((ann.home / "data/stead").rglob("*.hart"))) <= 6

@@ -1,5 +1,9 @@
-"""A project that release ef783e63 has deployed keeps running after an upgrade, and its backups
-restore.
+"""End-to-end tests of upgrading from earlier Stead releases.
+
+A project that an old release deployed must keep running, and its backups must remain restorable.
+
+`lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them. The
+sample application responds with its version and the variable MOOD, such as "one fine".
 """
 
 from __future__ import annotations
@@ -14,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from builder.plan.runtime_series import DEFAULT_SERIES
-from tests.support.lab.databases import MARIADB, REDIS, create
+from tests.support.lab.databases import MARIADB, REDIS, create_stateful_project
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop
 from tests.support.lab.old_release import OldLaptop, read_data, read_processes, run_sql
@@ -28,8 +32,9 @@ DOMAIN = "greeter.test"
 
 
 def deploy_and_roll_back(laptop: Laptop, host: str) -> None:
-    """Deploy an uncommitted change from a clone, so that the original directory needs no new
-    build.
+    """Deploy an uncommitted change and roll it back.
+
+    The change is made in a clone, so that the original directory needs no new build.
     """
     before, clone = laptop.lab.get(host, DOMAIN), copy(laptop)
     other = laptop.clone(type(laptop).__name__)
@@ -52,31 +57,31 @@ def deploy_and_roll_back(laptop: Laptop, host: str) -> None:
 
 
 def test_an_upgrade_restarts_nothing_and_old_backups_restore(
-    ann: Laptop, hosts: Lab, old_release: Path, release: Path
+    ann: Laptop, lab: Lab, old_release: Path, release: Path
 ) -> None:
-    host, new_host = hosts.boot(2)
-    hosts.point(DOMAIN, host)
-    old = OldLaptop(hosts, old_release, ann.home).create("greeter", 'healthy-for = "1s"\n')
-    old.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
-    old.stead("up", f"--host={host}", f"--domain={DOMAIN}", "--database=postgresql")
-    old.commit()
-    old.stead("set", "API_TOKEN", given="hunter2\n")
-    old.stead("run", "sh", "-c", "echo picture > uploads/a.png")
+    host, new_host = lab.boot(2)
+    lab.point(DOMAIN, host)
+    old_laptop = OldLaptop(lab, old_release, ann.home).create("greeter", 'healthy-for = "1s"\n')
+    old_laptop.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
+    old_laptop.stead("up", f"--host={host}", f"--domain={DOMAIN}", "--database=postgresql")
+    old_laptop.commit()
+    old_laptop.stead("set", "API_TOKEN", stdin="hunter2\n")
+    old_laptop.stead("run", "sh", "-c", "echo picture > uploads/a.png")
     run_sql(
-        old,
+        old_laptop,
         host,
         "CREATE TABLE orders (id serial, item text); INSERT INTO orders (item) VALUES ('tea')",
     )
-    old.stead("backup")
-    (old_backup,) = old.json("backup", "--list")
+    old_laptop.stead("backup")
+    (old_backup,) = old_laptop.json("backup", "--list")
 
     # The laptop is upgraded first.
-    ann.folder = old.folder
+    ann.folder = old_laptop.folder
     ann.stead("status")
     ann.stead("set", "MOOD=cheerful")
-    assert hosts.get(host, DOMAIN) == "one cheerful"
+    assert lab.get(host, DOMAIN) == "one cheerful"
     with pytest.MonkeyPatch.context() as patch:
-        # It has no newer release for the host.
+        # Offer only the old release, so that the host is not upgraded yet.
         patch.setitem(ann.env, "STEAD_RELEASE", str(old_release))
         deploy_and_roll_back(ann, host)
     ann.stead("run", "sh", "-c", "echo later > uploads/a.png")
@@ -84,17 +89,16 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     ann.stead("backup")
     assert len(ann.json("backup", "--list")) == 2
     assert (
-        hosts.run(host, "cat /hab/projects/.release").stdout
-        == (old_release / "RELEASE").read_text()
+        lab.run(host, "cat /hab/projects/.release").stdout == (old_release / "RELEASE").read_text()
     )
 
-    processes = read_processes(hosts, host)
-    with hosts.requests(host, DOMAIN) as responses:
+    processes = read_processes(lab, host)
+    with lab.send_requests(host, DOMAIN) as responses:
         ann.stead("host", "add", host, "--yes")  # This upgrades the host without a build.
-        assert read_processes(hosts, host) == processes
+        assert read_processes(lab, host) == processes
         ann.stead("up", "--yes")  # This builds again, because old build keys are not trusted.
-    assert hosts.run(host, "cat /hab/projects/.release").stdout == (release / "RELEASE").read_text()
-    assert read_processes(hosts, host)["greeter-postgresql"] == processes["greeter-postgresql"]
+    assert lab.run(host, "cat /hab/projects/.release").stdout == (release / "RELEASE").read_text()
+    assert read_processes(lab, host)["greeter-postgresql"] == processes["greeter-postgresql"]
     assert set(responses) == {"one cheerful"}
     assert (
         subprocess.run(["git", "diff", "--exit-code"], cwd=ann.folder, check=False).returncode == 0
@@ -102,43 +106,43 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     ann.stead("status")
 
     # A colleague has not upgraded yet.
-    old.stead("set", "MOOD=calm")
-    assert hosts.get(host, DOMAIN) == "one calm"
-    deploy_and_roll_back(old, host)
+    old_laptop.stead("set", "MOOD=calm")
+    assert lab.get(host, DOMAIN) == "one calm"
+    deploy_and_roll_back(old_laptop, host)
 
     ann.stead("backup", f"--copy-to={ann.home / 'copy'}")
     ann.stead("restore", old_backup["id"], "--yes")
     assert read_data(ann, host) == ["hunter2", "picture", "tea"]
-    assert hosts.get(host, DOMAIN) == "one fine"
+    assert lab.get(host, DOMAIN) == "one fine"
 
-    hosts.lose(host)
-    hosts.point(DOMAIN, new_host)
+    lab.power_off(host)
+    lab.point(DOMAIN, new_host)
     ann.stead(
         "restore", old_backup["id"], f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes"
     )
     assert read_data(ann, new_host) == ["hunter2", "picture", "tea"]
-    assert hosts.get(new_host, DOMAIN) == "one fine"
+    assert lab.get(new_host, DOMAIN) == "one fine"
 
 
 @pytest.mark.parametrize("commit", RECORDINGS)
-def test_the_newest_stored_backup_restores_on_a_new_host(
-    ann: Laptop, hosts: Lab, commit: str
+def test_recorded_backup_of_old_release_restores_on_new_host(
+    ann: Laptop, lab: Lab, commit: str
 ) -> None:
-    """The project, the key and the backups are the recorded ones. Only the CA is another one."""
-    (host,) = hosts.boot(1)
-    hosts.point(DOMAIN, host)
+    """The project, its key and its backups come from a recording. Only the CA is replaced."""
+    (host,) = lab.boot(1)
+    lab.point(DOMAIN, host)
     extract(HERE / f"stored-{commit}.tar.xz", ann.home)
     ann.folder, ann.env["XDG_STATE_HOME"] = ann.home / "project", str(ann.home / "laptop")
     if (operator_key := ann.home / "operators/ann").exists():
         ann.env["STEAD_OPERATOR_KEY"] = str(operator_key)
     project_file = ann.folder / "stead.toml"
     project_file.write_text(
-        re.sub(r"https://ca\.test:\d+/dir", hosts.authority.directory, project_file.read_text())
+        re.sub(r"https://ca\.test:\d+/dir", lab.authority.directory, project_file.read_text())
     )
-    (ann.folder / "authority.pem").write_bytes(Path(hosts.authority.trust).read_bytes())
+    (ann.folder / "authority.pem").write_bytes(Path(lab.authority.trust).read_bytes())
 
     ann.stead("restore", f"--host={host}", f"--from={ann.home / 'backups'}", "--yes")
-    assert hosts.get(host, DOMAIN) == "two cheerful"
+    assert lab.get(host, DOMAIN) == "two cheerful"
     assert read_data(ann, host) == ["hunter2", "second picture", "tea", "crème brûlée"]
     database = ann.home / "notes.db"
     database.write_bytes(
@@ -149,44 +153,47 @@ def test_the_newest_stored_backup_restores_on_a_new_host(
 
 
 def test_old_backups_of_mariadb_and_redis_restore_on_a_new_host(
-    ann: Laptop, hosts: Lab, old_release: Path
+    ann: Laptop, lab: Lab, old_release: Path
 ) -> None:
-    host, new_host = hosts.boot(2)
-    old, mariadb = OldLaptop(hosts, old_release, ann.home), MARIADB.format("mariadb") + " -N app"
-    create(old, "mariadb", "redis")
-    old.stead("up", f"--host={host}")
-    hosts.feed(host, mariadb, b"CREATE TABLE notes AS SELECT 'saved' AS note")
-    hosts.feed(host, REDIS, b"SET note cached\n")
-    old.stead("backup", f"--copy-to={ann.home / 'copy'}")
-    hosts.lose(host)
+    host, new_host = lab.boot(2)
+    old_laptop, mariadb = (
+        OldLaptop(lab, old_release, ann.home),
+        MARIADB.format("mariadb") + " -N app",
+    )
+    create_stateful_project(old_laptop, "mariadb", "redis")
+    old_laptop.stead("up", f"--host={host}")
+    lab.feed(host, mariadb, b"CREATE TABLE notes AS SELECT 'saved' AS note")
+    lab.feed(host, REDIS, b"SET note cached\n")
+    old_laptop.stead("backup", f"--copy-to={ann.home / 'copy'}")
+    lab.power_off(host)
 
-    ann.folder = old.folder
+    ann.folder = old_laptop.folder
     ann.stead("restore", f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes")
-    assert hosts.run(new_host, mariadb, "SELECT note FROM notes").stdout == "saved\n"
-    assert hosts.run(new_host, REDIS, "GET note\n").stdout == "cached\n"
+    assert lab.run(new_host, mariadb, "SELECT note FROM notes").stdout == "saved\n"
+    assert lab.run(new_host, REDIS, "GET note\n").stdout == "cached\n"
     assert ann.run("run", "id", "-un").stdout == "hab\n"
 
     ann.commit("stead.toml", "healthy-for", "isolate = true\nhealthy-for")
     ann.stead("up", "--yes")
     assert ann.run("run", "id", "-un").stdout == "hab-greeter\n"
     ann.stead("backup")
-    assert hosts.run(new_host, mariadb, "SELECT note FROM notes").stdout == "saved\n"
-    assert hosts.run(new_host, REDIS, "GET note\n").stdout == "cached\n"
+    assert lab.run(new_host, mariadb, "SELECT note FROM notes").stdout == "saved\n"
+    assert lab.run(new_host, REDIS, "GET note\n").stdout == "cached\n"
 
 
 def test_a_database_from_debian_keeps_its_version_until_the_user_upgrades_it(
-    ann: Laptop, hosts: Lab
+    ann: Laptop, lab: Lab
 ) -> None:
-    (host,) = hosts.boot(1)
-    old = OldLaptop(hosts, build_released("89ebd8b4"), ann.home)
-    old.create("greeter", 'healthy-for = "1s"\n').stead(
+    (host,) = lab.boot(1)
+    old_laptop = OldLaptop(lab, build_released("89ebd8b4"), ann.home)
+    old_laptop.create("greeter", 'healthy-for = "1s"\n').stead(
         "up", f"--host={host}", "--database=postgresql"
     )
-    old.commit()
-    run_sql(old, host, "CREATE TABLE orders AS SELECT 'tea' AS item")
+    old_laptop.commit()
+    run_sql(old_laptop, host, "CREATE TABLE orders AS SELECT 'tea' AS item")
     query = "SHOW server_version; SELECT item FROM orders"
-    before = run_sql(old, host, query)
-    ann.folder = old.folder
+    before = run_sql(old_laptop, host, query)
+    ann.folder = old_laptop.folder
     for command in ("up --refresh --yes", "down --yes", "up --yes"):
         ann.stead(*command.split())
     assert run_sql(ann, host, query) == before

@@ -32,7 +32,10 @@ def write_package(path: Path, files: dict[str, bytes]) -> None:
 
 
 def test_an_unpacked_package_has_its_license_and_no_build_path(tmp_path: Path) -> None:
-    """On a host, a user named conda could otherwise supply OpenSSL's configuration."""
+    """The build path must be replaced because it is under /home/conda.
+
+    Otherwise, a user named conda on a host could supply OpenSSL's configuration.
+    """
     binary = f"{BUILD_PATH}/ssl\0{BUILD_PATH}/ssl/cert.pem\0{BUILD_PATH}/ssl/certs\0end".encode()
     records = [
         {"_path": "lib/a.so", "prefix_placeholder": BUILD_PATH, "file_mode": "binary"},

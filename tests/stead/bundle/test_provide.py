@@ -1,4 +1,8 @@
-"""A bundle is built once, and again only if the cached one is outdated or damaged."""
+"""Tests of the cache of host bundles, the archives that install Stead on a host.
+
+A bundle has several parts, such as the base and the reverse proxy. Each part is rebuilt only if the
+cached copy is outdated or damaged.
+"""
 
 import hashlib
 import os
@@ -33,7 +37,7 @@ def builds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[archive.Bund
     return requests
 
 
-def test_each_architecture_and_each_edit_of_stead_is_built_once(
+def test_bundle_is_built_once_per_architecture_and_source_version(
     builds: list, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert provide.provide_bundle("x86_64", RELEASE) == provide.provide_bundle("x86_64", RELEASE)
@@ -88,7 +92,7 @@ def test_preconditions_apply_only_to_a_bundle_that_must_be_built(
     provide.check_bundle("x86_64", RELEASE)
 
 
-def test_only_a_part_that_compiles_go_needs_space_for_it(
+def test_extra_disk_space_is_required_only_for_parts_that_compile_go(
     builds: list, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(archive, "BUILD_BYTES", 0)
@@ -100,7 +104,7 @@ def test_only_a_part_that_compiles_go_needs_space_for_it(
     assert builds == []
 
 
-def test_the_keys_of_different_parts_never_share_a_name() -> None:
+def test_signing_key_revisions_of_different_parts_never_collide() -> None:
     owners: dict[str, str] = {}
     for part in parts.PACKAGES:
         for now_s in range(1_800_000_000, 1_800_000_010):
@@ -115,7 +119,7 @@ def test_a_bundle_from_a_build_host_is_reused_only_with_that_host(tmp_path, monk
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     monkeypatch.setattr(provide.about, "build", lambda: "build")
     provide.provide_bundle("x86_64", "1", "base", fetch, "staging")
-    users = [
+    hosts_with_cache_hit = [
         host for host in ("", "staging", "prod") if provide.find_cached("x86_64", "1", "base", host)
     ]
-    assert users == ["staging"]
+    assert hosts_with_cache_hit == ["staging"]

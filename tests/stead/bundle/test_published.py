@@ -1,4 +1,4 @@
-"""`stead up` uses a published release only if the expected key has signed it."""
+"""Tests of downloading a published Stead release, which must be signed by the expected key."""
 
 import subprocess
 from collections.abc import Iterator
@@ -25,6 +25,7 @@ PUBLISH = f"""echo {RELEASE} >RELEASE; printf bundle >{ARCHIVE}; rm -f key key.p
 
 @pytest.fixture
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """Serve a signed release over HTTP, and yield its directory."""
     subprocess.run(["sh", "-ec", PUBLISH], cwd=tmp_path, check=True)
     handler = partial(SimpleHTTPRequestHandler, directory=tmp_path)
     with serving(server := ThreadingHTTPServer(("127.0.0.1", 0), handler)):
@@ -40,6 +41,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 
 def fetch(host_release: str = "") -> list[bytes]:
+    """Return the archives to install on a host that runs `host_release`, or on a new host."""
     survey = Survey(
         system="Linux", cpu_architecture="x86_64", has_systemd=True, stead_release=host_release
     )
@@ -59,14 +61,14 @@ def test_an_archive_is_downloaded_again_only_if_it_is_damaged(site: Path) -> Non
     "change",
     ["echo 1 >RELEASE", f"echo >{ARCHIVE}", "echo >>SHA256SUMS", pytest.param(PUBLISH, id="key")],
 )
-def test_a_changed_release_is_refused(site: Path, change: str) -> None:
+def test_tampered_release_is_rejected(site: Path, change: str) -> None:
     subprocess.run(["sh", "-ec", change], cwd=site, check=True)
     with pytest.raises(TrustError):
         fetch(OLDER)
-    assert fetch(RELEASE) == []  # The server is not asked for a host that is up to date.
+    assert fetch(RELEASE) == []  # An up-to-date host needs no download.
 
 
-def test_the_default_key_is_that_of_the_installed_release(
+def test_trusted_key_defaults_to_signer_of_installed_release(
     site: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("STEAD_SIGNER")
@@ -76,7 +78,7 @@ def test_the_default_key_is_that_of_the_installed_release(
     assert fetch() == [b"bundle"]
 
 
-def test_a_missing_release_stops_only_the_setup_of_a_new_host(site: Path) -> None:
+def test_missing_archive_is_an_error_only_for_new_host(site: Path) -> None:
     (site / ARCHIVE).unlink()
     assert fetch(OLDER) == []
     with pytest.raises(NotFoundError):

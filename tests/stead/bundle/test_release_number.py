@@ -1,4 +1,4 @@
-"""Every kind of installation derives the same release number from a commit."""
+"""Tests of Stead's own release number, which is the UTC timestamp of its git commit."""
 
 import os
 import shutil

@@ -1,4 +1,6 @@
-"""The pinned tools, and the interpreter that hosts get."""
+"""Tests of the pinned Python interpreter and build tools that are used to bundle Stead for
+hosts.
+"""
 
 import base64
 import hashlib
@@ -17,17 +19,17 @@ from steadlib.linux.elf import read_version_needs
 
 
 def test_all_architectures_have_the_same_python_and_the_same_libraries() -> None:
-    """One interpreter compiles the bytecode for all of them."""
+    """The versions must match because one interpreter compiles the bytecode for all targets."""
 
-    def describe(target: Target) -> list[list[str]]:
+    def list_packages(target: Target) -> list[list[str]]:
         parts = [Path(name).name.split("-") for name in tools.read_pins("python", target)]
         return [part[:2] if part[0] == "python" else part[:1] for part in parts]
 
-    assert describe(Target.X86_64_LINUX) == describe(Target.AARCH64_LINUX) != []
+    assert list_packages(Target.X86_64_LINUX) == list_packages(Target.AARCH64_LINUX) != []
 
 
 @pytest.mark.skipif(shutil.which("cc") is None, reason="needs a C compiler")
-def test_a_stripped_program_runs_and_still_names_its_glibc_version(tmp_path: Path) -> None:
+def test_stripped_binary_runs_and_keeps_its_glibc_version_requirements(tmp_path: Path) -> None:
     program = tmp_path / "program"
     source = b"int main(void) { return 7; }"
     subprocess.run(["cc", "-g3", "-x", "c", "-o", program, "-"], input=source, check=True)

@@ -1,4 +1,4 @@
-"""The command index and the command reference follow from the declarations."""
+"""Tests of the command index and the command reference, which are generated from the source."""
 
 import click
 import pytest
@@ -16,7 +16,7 @@ def test_the_generated_files_are_up_to_date():
     ] == [], "run make fix"
 
 
-def test_two_commands_cannot_have_one_name():
+def test_duplicate_command_name_is_rejected():
     with pytest.raises(ValueError, match="both declare `stead up`"):
         render_index({"a:up": stead.load("up"), "b:up": stead.load("up")})
 

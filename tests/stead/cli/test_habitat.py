@@ -1,35 +1,34 @@
-"""Answers to Habitat's commands and options."""
+"""Tests of the hints shown for Chef Habitat commands and options that Stead does not have."""
 
 import stead
 from stead.cli import habitat
 
 
-def test_no_hint_stands_for_what_stead_has() -> None:
-    """Once a verb or option exists, a hint that it does not would be a lie."""
+def test_existing_commands_and_options_have_no_hint() -> None:
+    """A hint says that something is unsupported, so it must go once Stead supports it."""
     known = {*stead.VERBS, *stead.GROUPS}
     assert not known & set(habitat.COMMANDS)
     options = {
-        verb: {option for parameter in stead.load(verb).params for option in parameter.opts}
-        for verb in stead.VERBS
+        command: {option for parameter in stead.load(command).params for option in parameter.opts}
+        for command in stead.VERBS
     }
-    for said in habitat.OPTIONS:
-        verb, _, option = said.rpartition(" ")
-        assert not verb or option not in options[verb], said
+    for hinted_option in habitat.OPTIONS:
+        command, _, option = hinted_option.rpartition(" ")
+        assert not command or option not in options[command], hinted_option
     assert not {option for known in options.values() for option in known} & set(habitat.OPTIONS)
 
 
-def test_commands_that_hints_name_exist() -> None:
-    """A hint that leads nowhere is worse than none."""
-    for said in (*habitat.COMMANDS.values(), *habitat.OPTIONS.values()):
-        for quoted in said.split("`")[1::2]:
-            words = quoted.split()
+def test_commands_and_options_mentioned_in_hints_exist() -> None:
+    for hint in (*habitat.COMMANDS.values(), *habitat.OPTIONS.values()):
+        for code_span in hint.split("`")[1::2]:
+            words = code_span.split()
             if words[0] == "stead":
-                verb = next(
-                    verb
-                    for verb in sorted(stead.VERBS, key=len, reverse=True)
-                    if f"{quoted} ".startswith(f"stead {verb} ")
+                command = next(
+                    command
+                    for command in sorted(stead.VERBS, key=len, reverse=True)
+                    if f"{code_span} ".startswith(f"stead {command} ")
                 )
                 options = {
-                    option for parameter in stead.load(verb).params for option in parameter.opts
+                    option for parameter in stead.load(command).params for option in parameter.opts
                 } | {"--help"}
-                assert {word for word in words if word.startswith("--")} <= options, quoted
+                assert {word for word in words if word.startswith("--")} <= options, code_span

@@ -1,4 +1,7 @@
-"""The `stead` command: finding a command, loading only its component, messages for errors."""
+"""Tests of the `stead` entry point: command lookup, lazy imports and error reporting.
+
+`stead.VERBS` lists the commands, such as "pkg install", and `stead.GROUPS` lists their groups.
+"""
 
 import errno
 import importlib
@@ -21,27 +24,22 @@ from tests.support.paths import PROJECT
 COMPONENTS = ("builder", "depot", "supervisor")
 
 
-def python(code: str) -> subprocess.CompletedProcess[str]:
+def run_python(code: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=False
     )
 
 
-def test_every_verb_of_the_table_is_a_click_command_with_help() -> None:
-    """A row of VERBS that does not load is a dead command; help text is what a newcomer reads
-    first.
-    """
+def test_every_command_loads_and_has_help_text() -> None:
     for name in stead.VERBS:
         command = stead.load(name)
         assert isinstance(command, click.Command), name
         assert command.help, name
 
 
-def test_every_verb_that_prints_data_takes_json() -> None:
-    """Each command prints one JSON document for scripts; those that only act, or hand over to
-    another program, are listed here.
-    """
-    without = {
+def test_every_command_that_prints_data_accepts_json_option() -> None:
+    """The exceptions are commands that only perform an action or run another program."""
+    commands_without_json = {
         "agent",
         "database dump",
         "database host-relay",
@@ -61,11 +59,11 @@ def test_every_verb_that_prints_data_takes_json() -> None:
     }
     for name in stead.VERBS:
         options = {option for parameter in stead.load(name).params for option in parameter.opts}
-        assert ("--json" in options) != (name in without), name
+        assert ("--json" in options) != (name in commands_without_json), name
 
 
-def test_every_group_of_the_table_has_verbs_and_every_verb_a_group() -> None:
-    """A group without verbs, or a verb below an unknown group, cannot be reached."""
+def test_every_group_has_commands_and_every_command_has_group() -> None:
+    """An empty group or a command in an unknown group would be unreachable."""
     for group in stead.GROUPS:
         assert any(verb.startswith(group) for verb in stead.VERBS), group
     for verb in stead.VERBS:
@@ -83,59 +81,60 @@ finally:
     heavy = [m for m in sys.modules if m.split(".")[0] in ({", ".join(map(repr, (*COMPONENTS, "aiohttp", "rich", "jsonschema", "nacl")))})]
     assert not heavy, heavy
 """  # noqa: E501
-    done = python(code)
-    assert "Error" not in done.stderr.replace("Usage", ""), done.stderr
-    assert done.returncode in (0, 2)
+    result = run_python(code)
+    assert "Error" not in result.stderr.replace("Usage", ""), result.stderr
+    assert result.returncode in (0, 2)
 
 
 @pytest.mark.parametrize(
-    "words",
+    "command_line",
     ["svc status", "svc load a/b", "ring status", "deploy status", "config show web", "sup status"],
 )
-def test_what_asks_the_supervisor_starts_without_the_supervisor(words: str, tmp_path: Path) -> None:
-    """These are typed all day: asyncio alone is a third of their start."""
+def test_supervisor_client_commands_avoid_slow_imports(command_line: str, tmp_path: Path) -> None:
+    """These commands run often, and importing asyncio would take a third of their startup time."""
     code = f"""
 import sys, stead
 try:
-    stead.main({words.split()!r} + ["--root", {str(tmp_path)!r}])
+    stead.main({command_line.split()!r} + ["--root", {str(tmp_path)!r}])
 finally:
     assert not (heavy := {{"asyncio", "aiohttp", "importlib.metadata"}} & set(sys.modules)), heavy
 """
-    done = python(code)
-    assert (done.returncode, "is not running" in done.stderr) == (7, True), done.stderr
+    result = run_python(code)
+    assert (result.returncode, "is not running" in result.stderr) == (7, True), result.stderr
 
 
 @pytest.fixture(scope="module")
-def workplace(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A root with a key and the package bench/app, and the plan that it was built from."""
+def workspace(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a directory with a Stead root, a signing key, and the built package bench/app."""
     home = tmp_path_factory.mktemp("small")
     env = {**os.environ, "STEAD_ROOT": str(home / "root"), "STEAD_ORIGIN": "bench"}
-    for words in (
+    for command_line in (
         "origin key generate bench",
         "plan init app",
         "pkg build app --release 20240101000000",
     ):
-        done = forked.stead(*words.split(), env=env, cwd=home)
-        assert done.returncode == 0, done.stderr
+        result = forked.stead(*command_line.split(), env=env, cwd=home)
+        assert result.returncode == 0, result.stderr
     return home
 
 
 @pytest.mark.slow
-def test_a_build_names_an_output_that_is_full(workplace: Path) -> None:
+def test_build_reports_enospc_on_stdout(workspace: Path) -> None:
     code = f"""
 import os, stead
-os.environ.update(STEAD_ROOT={str(workplace / "root")!r}, STEAD_ORIGIN="bench")
+os.environ.update(STEAD_ROOT={str(workspace / "root")!r}, STEAD_ORIGIN="bench")
 os.dup2(os.open("/dev/full", os.O_WRONLY), 1)
-stead.main(["pkg", "build", {str(workplace / "app")!r}, "--results", {str(workplace / "other")!r}])
+stead.main(["pkg", "build", {str(workspace / "app")!r}, "--results", {str(workspace / "other")!r}])
 """
-    done = python(code)
-    assert (done.returncode, "error: standard output: no space left" in done.stderr) == (9, True), (
-        done.stderr
-    )
+    result = run_python(code)
+    assert (result.returncode, "error: standard output: no space left" in result.stderr) == (
+        9,
+        True,
+    ), result.stderr
 
 
 @pytest.mark.parametrize(
-    "words",
+    "command_line",
     [
         "plan check app",
         "pkg build app",
@@ -143,59 +142,60 @@ stead.main(["pkg", "build", {str(workplace / "app")!r}, "--results", {str(workpl
         "pkg list",
     ],
 )
-def test_a_local_command_loads_no_server(workplace: Path, words: str) -> None:
-    """Each of these modules would double the time of the command."""
+def test_local_command_imports_no_server_modules(workspace: Path, command_line: str) -> None:
+    """Importing any of these modules would double the command's run time."""
     heavy = {"aiohttp", "botocore", "depot.server", "supervisor"}
     code = f"""
 import os, sys, stead
-os.environ.update(STEAD_ROOT={str(workplace / "root")!r}, STEAD_ORIGIN="bench")
-os.chdir({str(workplace)!r})
+os.environ.update(STEAD_ROOT={str(workspace / "root")!r}, STEAD_ORIGIN="bench")
+os.chdir({str(workspace)!r})
 try:
-    stead.main({words.split()!r})
+    stead.main({command_line.split()!r})
 finally:
     assert not (needless := {heavy} & set(sys.modules)), needless
 """
-    done = python(code)
-    assert done.returncode == 0, done.stderr
+    result = run_python(code)
+    assert result.returncode == 0, result.stderr
 
 
-def test_the_start_command_loads_neither_the_daemon_nor_the_client_of_aws(tmp_path: Path) -> None:
-    """It only checks its options, and becomes the holder. Hosts that start together wait for each
-    other's processor time.
+def test_sup_run_imports_neither_daemon_nor_aws_client(tmp_path: Path) -> None:
+    """The command only validates its options and then calls exec.
+
+    Unnecessary imports would slow down hosts that start together and share CPUs.
     """
     code = f"""
 import os, sys, stead
 os.execve = lambda *_: print({{"steadlib.clouds.aws.client", "supervisor.daemon"}} & set(sys.modules))
 stead.main(["sup", "run", "--root={tmp_path}", "--join=ec2:tag:ring=prod", "--join=dns:ring.example.org"])
 """  # noqa: E501
-    done = python(code)
-    assert (done.returncode, done.stdout) == (0, "set()\n"), done.stderr
+    result = run_python(code)
+    assert (result.returncode, result.stdout) == (0, "set()\n"), result.stderr
 
 
-def test_the_depot_loads_the_library_of_pages_with_the_first_page() -> None:
-    """It is 2 MB, and many depots serve only programs."""
-    done = python("import sys, depot.server.app; print('jinja2' in sys.modules)")
-    assert (done.returncode, done.stdout) == (0, "False\n"), done.stderr
+def test_depot_imports_jinja2_lazily() -> None:
+    """Jinja2 uses 2 MB of memory, and many depots never serve a web page."""
+    result = run_python("import sys, depot.server.app; print('jinja2' in sys.modules)")
+    assert (result.returncode, result.stdout) == (0, "False\n"), result.stderr
 
 
-def test_the_supervisor_loads_the_http_library_when_a_request_needs_it() -> None:
-    """It would be a third of each start, and of the time that services are without a supervisor
-    after a crash.
+def test_supervisor_imports_http_libraries_lazily() -> None:
+    """These imports would take a third of the startup time.
+
+    After a crash, services are unsupervised during that time.
     """
-    late = {"aiohttp", "click", "jinja2", "prometheus_client", "rich"}
-    done = python(f"import sys, supervisor.run; print({late} & set(sys.modules))")
-    assert (done.returncode, done.stdout) == (0, "set()\n"), done.stderr
+    lazy_modules = {"aiohttp", "click", "jinja2", "prometheus_client", "rich"}
+    result = run_python(f"import sys, supervisor.run; print({lazy_modules} & set(sys.modules))")
+    assert (result.returncode, result.stdout) == (0, "set()\n"), result.stderr
 
 
-def test_an_unknown_command_is_answered_with_the_nearest_one() -> None:
-    """A typing error costs one line to mend."""
-    done = forked.stead("pkg", "instal")
-    assert done.returncode == 2
-    assert "did you mean `stead pkg install`?" in done.stderr
+def test_misspelled_command_suggests_closest_match() -> None:
+    result = forked.stead("pkg", "instal")
+    assert result.returncode == 2
+    assert "did you mean `stead pkg install`?" in result.stderr
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "message"),
     [
         ("svc update core/redis", "stead svc load --force"),
         ("bldr channel list core", "stead pkg promote"),
@@ -206,15 +206,14 @@ def test_an_unknown_command_is_answered_with_the_nearest_one() -> None:
         ("setup", "no setup is needed"),
     ],
 )
-def test_habitats_commands_are_answered_with_steads(line: str, said: str) -> None:
-    """The answer has Stead's command."""
-    done = forked.stead(*line.split())
-    assert done.returncode == 2
-    assert said in done.stderr
+def test_habitat_command_suggests_stead_equivalent(line: str, message: str) -> None:
+    result = forked.stead(*line.split())
+    assert result.returncode == 2
+    assert message in result.stderr
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "message"),
     [
         ("svc load me/web --own-user", "it is an option of `stead sup run`"),
         ("svc start web --strategy at-once", "it is an option of `stead svc load`"),
@@ -223,104 +222,102 @@ def test_habitats_commands_are_answered_with_steads(line: str, said: str) -> Non
         ("depot stop", "stop its process"),
     ],
 )
-def test_what_another_command_does_is_answered_with_that_one(line: str, said: str) -> None:
-    done = forked.stead(*line.split())
-    assert (done.returncode, said in done.stderr) == (2, True), done.stderr
+def test_misplaced_option_or_command_points_to_correct_command(line: str, message: str) -> None:
+    result = forked.stead(*line.split())
+    assert (result.returncode, message in result.stderr) == (2, True), result.stderr
 
 
-def test_a_wrong_command_line_is_json_too_when_json_was_asked_for() -> None:
-    """A script reads one kind of error, whatever went wrong."""
+def test_usage_error_is_json_with_json_option() -> None:
+    """Scripts should have to parse only one error format."""
     for line in (
         "pkg list --nope --json",
         "pkg path --json",
         "svc frobnicate --json",
         "sup status --wait soon --json",
     ):
-        done = forked.stead(*line.split())
-        assert (done.returncode, json.loads(done.stderr)["exit_code"], done.stdout) == (2, 2, ""), (
-            line
-        )
+        result = forked.stead(*line.split())
+        assert (result.returncode, json.loads(result.stderr)["exit_code"], result.stdout) == (
+            2,
+            2,
+            "",
+        ), line
 
 
-def test_help_has_a_short_name() -> None:
-    """`-h`, as in Habitat, at every level."""
+def test_short_help_option_works_at_every_level() -> None:
+    """Chef Habitat also accepts `-h`."""
     for args in (["-h"], ["pkg", "-h"], ["pkg", "list", "-h"]):
-        done = forked.stead(*args)
-        assert (done.returncode, done.stdout.startswith("Usage: ")) == (0, True), args
+        result = forked.stead(*args)
+        assert (result.returncode, result.stdout.startswith("Usage: ")) == (0, True), args
 
 
 @pytest.mark.parametrize(
-    ("encoding", "shown"),
+    ("encoding", "expected"),
     [
         ("utf-8", "grün → \udcff".encode(errors="surrogateescape")),
         ("latin-1", b"gr\xfcn \\u2192 \\udcff"),
         ("ascii", b"gr\\xfcn \\u2192 \\udcff"),
     ],
 )
-def test_data_that_the_terminal_cannot_show_is_escaped(encoding: str, shown: bytes) -> None:
-    """A name from elsewhere does not crash a command where the locale is old; where it is UTF-8, a
-    file's name keeps its bytes.
-    """
+def test_unencodable_output_is_escaped(encoding: str, expected: bytes) -> None:
+    """A legacy locale must not crash a command. With UTF-8, file names keep their raw bytes."""
     code = (
         "import stead; stead.cli.main.run = lambda _: print('gr\\xfcn \\u2192 \\udcff'); "
         "stead.main(['pkg'])"
     )
     env = {**os.environ, "PYTHONIOENCODING": encoding}
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, timeout=60, check=True, env=env
     )
-    assert done.stdout.strip() == shown
+    assert result.stdout.strip() == expected
 
 
 @pytest.mark.parametrize("size", [1, 5000])
-def test_output_that_cannot_be_written_at_the_end_is_a_failure(
-    size: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Python drops text that is larger than the stream's buffer at the first failure, so a second
-    flush succeeds.
+def test_failed_final_flush_is_an_error(size: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The failure must be detected on the first flush.
+
+    Python then discards text that exceeds the stream's buffer, so a second flush succeeds.
     """
     monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
     full = "os.dup2(os.open('/dev/full', os.O_WRONLY), 1)"
-    done = python(
+    result = run_python(
         f"import os, stead; {full}; stead.cli.main.run = lambda _: print('a' * {size}) or 0; "
         "stead.main()"
     )
-    assert (done.returncode, "No space left" in done.stderr) == (120, True)
+    assert (result.returncode, "No space left" in result.stderr) == (120, True)
 
 
-def test_a_reader_that_has_exited_before_the_end_is_no_error(
+def test_broken_pipe_at_final_flush_exits_silently(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
-    done = python(
+    result = run_python(
         "import os, stead; r, w = os.pipe(); os.dup2(w, 1); os.close(r); "
         "stead.cli.main.run = lambda _: print('a') or 0; stead.main()"
     )
-    assert (done.returncode, done.stderr) == (141, "")
+    assert (result.returncode, result.stderr) == (141, "")
 
 
-def test_an_error_shows_the_thing_the_cause_and_the_next_command(
+def test_error_shows_subject_cause_and_suggested_command(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Nobody reads a traceback at three in the morning."""
-    refuse(
+    """An expected error is printed without a traceback."""
+    make_commands_raise(
         monkeypatch,
         NotFoundError("package core/x", "is not installed", next="stead pkg install core/x"),
     )
-    with pytest.raises(SystemExit) as stop:
+    with pytest.raises(SystemExit) as exit_info:
         stead.main(["pkg", "list"])
-    assert stop.value.code == 5
+    assert exit_info.value.code == 5
     assert (
         capsys.readouterr().err
         == "error: package core/x: is not installed\n  next: stead pkg install core/x\n"
     )
 
 
-def test_an_error_is_json_when_json_was_asked_for(
+def test_error_is_json_with_json_option(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A script that reads JSON can read the failure too."""
-    refuse(monkeypatch, NotFoundError("package core/x", "is not installed"))
+    make_commands_raise(monkeypatch, NotFoundError("package core/x", "is not installed"))
     monkeypatch.setattr(sys, "argv", ["stead", "pkg", "list", "--json"])
     with pytest.raises(SystemExit):
         stead.main(["pkg", "list", "--json"])
@@ -330,14 +327,14 @@ def test_an_error_is_json_when_json_was_asked_for(
 def test_a_bug_is_reported_with_its_traceback(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A bug is not a user error: exit code 70."""
-    refuse(monkeypatch, ZeroDivisionError("planted"))
-    with pytest.raises(SystemExit) as stop:
+    """An unexpected exception has its own exit code, which distinguishes it from a user error."""
+    make_commands_raise(monkeypatch, ZeroDivisionError("planted"))
+    with pytest.raises(SystemExit) as exit_info:
         stead.main(["pkg", "list"])
-    assert stop.value.code == EXIT_BUG
-    shown = capsys.readouterr().err
-    assert "planted" in shown
-    assert "unexpected error in stead" in shown
+    assert exit_info.value.code == EXIT_BUG
+    stderr = capsys.readouterr().err
+    assert "planted" in stderr
+    assert "unexpected error in stead" in stderr
 
 
 @pytest.mark.parametrize(
@@ -350,74 +347,72 @@ def test_a_bug_is_reported_with_its_traceback(
         (errno.EBADF, EXIT_BUG),
     ],
 )
-def test_errors_of_the_file_system_are_no_bugs(
+def test_os_error_is_classified_as_storage_error_or_bug(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], number: int, code: int
 ) -> None:
-    """`stead plan check /root/x` as another user is a user error; a missing file of Stead's own is
-    a bug.
-    """
-    refuse(monkeypatch, OSError(number, os.strerror(number), "/somewhere/x"))
-    with pytest.raises(SystemExit) as stop:
+    """A denied permission or a failing disk is not a bug, but a missing internal file is."""
+    make_commands_raise(monkeypatch, OSError(number, os.strerror(number), "/somewhere/x"))
+    with pytest.raises(SystemExit) as exit_info:
         stead.main(["pkg", "list"])
-    assert stop.value.code == code
-    shown = capsys.readouterr().err
-    assert "/somewhere/x" in shown
-    assert ("Traceback" in shown) == (code == EXIT_BUG)
+    assert exit_info.value.code == code
+    stderr = capsys.readouterr().err
+    assert "/somewhere/x" in stderr
+    assert ("Traceback" in stderr) == (code == EXIT_BUG)
 
 
 @pytest.mark.parametrize("error", [KeyboardInterrupt(), EOFError()])
-def test_an_interrupt_ends_the_line_and_the_command(
+def test_interrupt_prints_newline_and_exits_with_130(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], error: BaseException
 ) -> None:
-    refuse(monkeypatch, error)
+    make_commands_raise(monkeypatch, error)
     assert (stead.run(["pkg", "list"]), capsys.readouterr().err) == (130, "\n")
 
 
-@pytest.mark.parametrize("words", ["pkg list --json", "--help"])
-def test_a_reader_that_has_ended_gets_no_message(words: str, tmp_path: Path) -> None:
-    """`stead … | head`."""
+@pytest.mark.parametrize("command_line", ["pkg list --json", "--help"])
+def test_closed_stdout_pipe_exits_silently(command_line: str, tmp_path: Path) -> None:
+    """This happens in a pipeline such as `stead pkg list | head`."""
     reader, writer = os.pipe()
     os.close(reader)
     env = {**os.environ, "STEAD_ROOT": str(tmp_path)}
     with open(writer, "wb") as pipe:
-        done = subprocess.run(
-            [forked.STEAD, *words.split()],
+        result = subprocess.run(
+            [forked.STEAD, *command_line.split()],
             stdout=pipe,
             stderr=subprocess.PIPE,
             env=env,
             timeout=60,
             check=False,
         )
-    assert (done.returncode, done.stderr) == (141, b"")
+    assert (result.returncode, result.stderr) == (141, b"")
 
 
-def refuse(monkeypatch: pytest.MonkeyPatch, error: BaseException) -> None:
+def make_commands_raise(monkeypatch: pytest.MonkeyPatch, error: BaseException) -> None:
     @click.command()
     @click.option("--json", is_flag=True, expose_value=False)
-    def planted() -> None:
+    def failing_command() -> None:
         raise error
 
-    monkeypatch.setattr("stead.cli.index.load", lambda _name: planted)
+    monkeypatch.setattr("stead.cli.index.load", lambda _name: failing_command)
 
 
 def test_exit_codes_are_documented_and_distinct() -> None:
     """steadlib/errors.py, docs/reference/environment.md and the classes have the same codes."""
-    families = SteadError.__subclasses__()
-    codes = {family.exit_code for family in families}
-    assert len(codes) == len(families)
+    error_classes = SteadError.__subclasses__()
+    codes = {error_class.exit_code for error_class in error_classes}
+    assert len(codes) == len(error_classes)
     document = importlib.import_module("steadlib.errors").__doc__ or ""
     reference = (PROJECT / "docs/reference/environment.md").read_text()
-    for family in families:
-        assert f"{family.__name__}" in document
-        assert f"| {family.exit_code} |" in reference, (
-            f"exit code {family.exit_code} is not in the table"
+    for error_class in error_classes:
+        assert f"{error_class.__name__}" in document
+        assert f"| {error_class.exit_code} |" in reference, (
+            f"exit code {error_class.exit_code} is not in the table"
         )
 
 
-def test_a_wrong_value_of_a_variable_is_reported_with_its_name(
+def test_invalid_environment_variable_is_reported_by_name(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Who has not typed `--format` does not find it in the command."""
+    """An error about `--format` would confuse a user who did not pass that option."""
     monkeypatch.setenv("STEAD_FORMAT", "JSON")
     assert stead.run(["svc", "status"]) == 2
     assert "STEAD_FORMAT: 'JSON' is not 'habitat'" in capsys.readouterr().err
@@ -426,7 +421,7 @@ def test_a_wrong_value_of_a_variable_is_reported_with_its_name(
 
 
 @pytest.mark.parametrize(
-    "code", [*ErrorCode, *(family.error_code for family in SteadError.__subclasses__())]
+    "code", [*ErrorCode, *(error_class.error_code for error_class in SteadError.__subclasses__())]
 )
 def test_an_error_code_is_documented_and_survives_the_control_socket(code):
     assert f"`{code}`" in (PROJECT / "docs/reference/environment.md").read_text()

@@ -1,4 +1,7 @@
-"""Which fleet commands are passed to the hosts of the current directory's project."""
+"""Tests of forwarding commands such as `stead events` to the hosts of the current project.
+
+A forwarded command is parsed into its arguments, the target host and the environment.
+"""
 
 import pytest
 
@@ -29,7 +32,7 @@ from stead.cli.project_commands import (
         ("--on", None),
     ],
 )
-def test_only_commands_that_cannot_be_meant_for_this_machine_are_forwarded(line, expected):
+def test_command_is_forwarded_only_if_it_is_clearly_meant_for_project_hosts(line, expected):
     command = parse_project_command(line.split(), {}, has_local_supervisor=False)
     assert (command and (" ".join(command.args), *command[1:])) == expected
 
@@ -47,12 +50,12 @@ def test_another_supervisor_takes_precedence_unless_an_environment_is_named(
     args, environ, has_local_supervisor
 ):
     assert not parse_project_command(args, environ, has_local_supervisor=has_local_supervisor)
-    named = [*args, "--env=production"]
-    assert parse_project_command(named, environ, has_local_supervisor=has_local_supervisor)
+    args_with_env = [*args, "--env=production"]
+    assert parse_project_command(args_with_env, environ, has_local_supervisor=has_local_supervisor)
 
 
 @pytest.mark.parametrize("path", [*FORWARDED, *FORWARDED_TO_NAMED_HOST])
-def test_no_forwarded_command_has_its_own_option_for_the_environment(path):
+def test_forwarded_commands_do_not_define_env_option(path):
     names = [name for name in index.VERBS if f"{name} ".startswith(f"{path} ")]
     assert names
     for name in names:

@@ -1,4 +1,4 @@
-"""What the writer of an unknown command may have meant (stead/cli/suggestions.py)."""
+"""Tests of the "did you mean" suggestions for unknown commands."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 import stead
 from stead.cli.suggestions import RISKY_COMMANDS, SYNONYMS, TOP_LEVEL_SYNONYMS, suggest_command
 
-READS = (
+READ_ONLY_WORDS = (
     "list",
     "ls",
     "status",
@@ -21,7 +21,7 @@ READS = (
     "describe",
     "health",
 )
-ACTS_HERE = (
+LOCAL_ACTION_WORDS = (
     "remove",
     "rm",
     "delete",
@@ -35,8 +35,8 @@ ACTS_HERE = (
 )
 
 
-def guessed(line: str) -> list[str]:
-    """The commands that the answer to an unknown command names."""
+def list_suggestions(line: str) -> list[str]:
+    """Return the commands that are suggested for an unknown command line."""
     words = line.split()
     path = words[0] if words[0] in stead.GROUPS and len(words) > 1 else ""
     path = " ".join(words[:2]) if " ".join(words[:2]) in stead.GROUPS and len(words) > 2 else path
@@ -44,7 +44,7 @@ def guessed(line: str) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("line", "meant"),
+    ("line", "expected"),
     [
         ("pkg remove me/hello", "pkg uninstall"),
         ("pkg erase me/hello", "pkg uninstall"),
@@ -73,48 +73,59 @@ def guessed(line: str) -> list[str]:
         ("users", "depot account"),
     ],
 )
-def test_a_command_is_understood_by_its_meaning(line: str, meant: str) -> None:
-    """Whoever knows another tool types its words."""
-    assert [each.partition("`")[0] for each in guessed(line)][:1] == [meant]
+def test_synonym_or_typo_suggests_intended_command(line: str, expected: str) -> None:
+    """Users often type the command names that they know from other tools."""
+    assert [suggestion.partition("`")[0] for suggestion in list_suggestions(line)][:1] == [expected]
 
 
-@pytest.mark.parametrize("word", [*READS, *ACTS_HERE])
+@pytest.mark.parametrize("word", [*READ_ONLY_WORDS, *LOCAL_ACTION_WORDS])
 @pytest.mark.parametrize("group", ["pkg", "svc", "sup", "plan", ""])
 def test_commands_for_other_hosts_are_not_suggested_for_local_ones(group: str, word: str) -> None:
-    """A suggestion that is typed without thinking must not change other hosts."""
+    """Users follow suggestions without checking, so a suggestion must not affect other hosts."""
     if f"{group} {word}".strip() not in stead.VERBS:
         assert (
-            not {each.partition("`")[0] for each in guessed(f"{group} {word} x".strip())}
+            not {
+                suggestion.partition("`")[0]
+                for suggestion in list_suggestions(f"{group} {word} x".strip())
+            }
             & RISKY_COMMANDS
         )
 
 
-@pytest.mark.parametrize("word", READS)
+@pytest.mark.parametrize("word", READ_ONLY_WORDS)
 @pytest.mark.parametrize(
     "group", ["deploy", "lease", "ring", "ring key", "config", "file", "origin", "depot token"]
 )
-def test_a_word_that_reads_is_never_answered_with_what_changes(group: str, word: str) -> None:
-    """`deploy list` is not `deploy lift`, which ends a hold."""
+def test_read_only_word_never_suggests_risky_command(group: str, word: str) -> None:
+    """For example, `deploy list` must not suggest `deploy lift`, which releases a hold."""
     if f"{group} {word}" not in stead.VERBS:
         assert (
-            not {each.partition("`")[0] for each in guessed(f"{group} {word} x")} & RISKY_COMMANDS
+            not {
+                suggestion.partition("`")[0] for suggestion in list_suggestions(f"{group} {word} x")
+            }
+            & RISKY_COMMANDS
         )
 
 
 @pytest.mark.parametrize("group", sorted(stead.GROUPS))
-def test_a_list_of_every_command_with_that_name_is_no_answer(group: str) -> None:
-    """`list` and `status` exist nearly everywhere."""
-    lines = [f"{group} {word}".strip() for word in (*READS, *ACTS_HERE, "upload", "verify")]
-    assert not [line for line in lines if line not in stead.VERBS and len(guessed(f"{line} x")) > 3]
+def test_at_most_three_commands_are_suggested(group: str) -> None:
+    """Almost every group has `list` and `status`, and suggesting all of them would not help."""
+    lines = [
+        f"{group} {word}".strip()
+        for word in (*READ_ONLY_WORDS, *LOCAL_ACTION_WORDS, "upload", "verify")
+    ]
+    assert not [
+        line for line in lines if line not in stead.VERBS and len(list_suggestions(f"{line} x")) > 3
+    ]
 
 
-def test_every_guess_exists_and_no_synonym_is_a_command_itself() -> None:
+def test_synonyms_map_to_existing_commands_and_shadow_none() -> None:
     known = {*stead.VERBS, *stead.GROUPS}
-    for ours, words in SYNONYMS.items():
-        assert ours in known, ours
-        group = ours.rpartition(" ")[0]
-        assert not [word for word in words.split() if f"{group} {word}" in known], ours
-    assert {ours for ours in TOP_LEVEL_SYNONYMS if not ours.startswith("--")} <= known
+    for command, words in SYNONYMS.items():
+        assert command in known, command
+        group = command.rpartition(" ")[0]
+        assert not [word for word in words.split() if f"{group} {word}" in known], command
+    assert {command for command in TOP_LEVEL_SYNONYMS if not command.startswith("--")} <= known
     assert not [
         word
         for words in (

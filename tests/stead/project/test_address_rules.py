@@ -1,4 +1,8 @@
-"""The choice of ring addresses, and the table [addresses]."""
+"""Tests of choosing the addresses at which a project's hosts contact each other.
+
+Each test host has an address in several networks. `stated` is an address from the [addresses] table
+in stead.toml.
+"""
 
 import pytest
 from msgspec.structs import replace
@@ -8,23 +12,24 @@ from stead.project.configuration.project_file import PRODUCTION, parse
 from steadlib.errors import FormatError
 
 PUBLIC, PRIVATE, VPN, NAT = "198.51.100.", "10.0.0.", "100.64.0.", "203.0.113."
-ALL = (PUBLIC, PRIVATE, VPN, NAT)
+ALL_NETWORKS = (PUBLIC, PRIVATE, VPN, NAT)
 
 
-def build_host(number: int, named: str = PRIVATE, stated: str = "", **flags) -> HostAddresses:
-    """Return a host whose default route is public, and which SSH reaches in the network `named`."""
+def build_host(number: int, ssh_network: str = PRIVATE, stated: str = "", **flags) -> HostAddresses:
+    """Return a host that has a public default route and that SSH reaches in `ssh_network`."""
     return HostAddresses(
         label=str(number),
         current=f"{PUBLIC}{number}",
         assigned=[f"{network}{number}" for network in (PUBLIC, PRIVATE, VPN)],
         stated=f"{stated}{number}" if stated else "",
-        ssh_server=f"{PRIVATE if named == NAT else named}{number}",
-        ssh_target=f"{named}{number}",
+        ssh_server=f"{PRIVATE if ssh_network == NAT else ssh_network}{number}",
+        ssh_target=f"{ssh_network}{number}",
         **flags,
     )
 
 
-def choose_networks(hosts: list[HostAddresses], working=ALL) -> set[str]:
+def choose_networks(hosts: list[HostAddresses], working=ALL_NETWORKS) -> set[str]:
+    """Return the prefixes of the chosen addresses if only the `working` networks are reachable."""
     probes = {
         host.label: {net + other.label: net + host.label for net in working for other in hosts}
         for host in hosts
@@ -35,19 +40,19 @@ def choose_networks(hosts: list[HostAddresses], working=ALL) -> set[str]:
 @pytest.mark.parametrize(
     ("options", "working", "expected"),
     [
-        ({}, ALL, PRIVATE),
+        ({}, ALL_NETWORKS, PRIVATE),
         ({}, [PUBLIC], PUBLIC),
         ({}, [], PUBLIC),
-        ({"named": PUBLIC}, ALL, PUBLIC),
-        ({"named": VPN}, ALL, PUBLIC),
-        ({"named": VPN}, [VPN], VPN),
-        ({"named": NAT}, ALL, PRIVATE),
-        ({"named": NAT}, [NAT], NAT),
-        ({"stated": VPN, "is_settled": True}, ALL, VPN),
+        ({"ssh_network": PUBLIC}, ALL_NETWORKS, PUBLIC),
+        ({"ssh_network": VPN}, ALL_NETWORKS, PUBLIC),
+        ({"ssh_network": VPN}, [VPN], VPN),
+        ({"ssh_network": NAT}, ALL_NETWORKS, PRIVATE),
+        ({"ssh_network": NAT}, [NAT], NAT),
+        ({"stated": VPN, "is_settled": True}, ALL_NETWORKS, VPN),
         ({"stated": VPN}, [PRIVATE], PRIVATE),
-        ({"has_services": True}, ALL, PUBLIC),
+        ({"has_services": True}, ALL_NETWORKS, PUBLIC),
         ({"has_services": True}, [PRIVATE], PRIVATE),
-        ({"stated": VPN, "has_other_peers": True}, ALL, PUBLIC),
+        ({"stated": VPN, "has_other_peers": True}, ALL_NETWORKS, PUBLIC),
         ({"is_settled": True}, [PRIVATE], PUBLIC),
     ],
 )
@@ -59,7 +64,7 @@ def test_a_new_host_joins_the_network_of_the_existing_hosts() -> None:
     assert choose_networks([build_host(1), build_host(2, has_services=True)]) == {PUBLIC}
 
 
-def test_a_single_host_takes_no_address_that_cannot_be_verified() -> None:
+def test_single_host_ignores_unverifiable_address() -> None:
     assert choose_networks([build_host(1, stated=NAT)]) == {PRIVATE}
 
 
@@ -87,7 +92,7 @@ def test_unusable_addresses_are_refused(entries: str) -> None:
         parse(f'name = "shop"\naddresses = {{ {entries} }}', PRODUCTION)
 
 
-def test_addresses_belong_to_one_environment_and_ignore_the_user() -> None:
+def test_addresses_are_not_inherited_and_ignore_ssh_user_name() -> None:
     text = 'name = "shop"\n[addresses]\n"deploy@a.example" = "10.0.0.1"\n[environments.staging]'
     assert parse(text, PRODUCTION).addresses == {"a.example": "10.0.0.1"}
     assert parse(text, "staging").addresses == {}

@@ -1,4 +1,7 @@
-"""The steps that deploy a project's application, against a host that only records them."""
+"""Tests of failures and interruptions during a deployment, with a fake host.
+
+`has_served` means that the application has worked before, so there is a state to revert to.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,7 @@ class RecordingHost:
     def read_services(self) -> None: ...
 
 
-def connect(host: RecordingHost) -> Hosts:
+def make_hosts(host: RecordingHost) -> Hosts:
     record = SimpleNamespace(options=(), changing=False)
     hosts = SimpleNamespace(
         snapshots=Snapshots(),
@@ -79,7 +82,7 @@ def test_an_interrupted_deployment_says_that_its_rollout_continues(
 ) -> None:
     with pytest.raises(KeyboardInterrupt):
         application.roll_out(
-            connect(RecordingHost(KeyboardInterrupt(), has_served=True)), RELEASE, {}, "why"
+            make_hosts(RecordingHost(KeyboardInterrupt(), has_served=True)), RELEASE, {}, "why"
         )
     message = capsys.readouterr().err
     assert message.count("continues on the hosts") == 1
@@ -87,11 +90,11 @@ def test_an_interrupted_deployment_says_that_its_rollout_continues(
     assert "stead rollback --env staging" in message
 
 
-def test_an_interrupted_change_of_variables_says_it_too(capsys: pytest.CaptureFixture[str]) -> None:
+def test_interrupted_variable_change_suggests_rollback(capsys: pytest.CaptureFixture[str]) -> None:
     with (
         pytest.raises(KeyboardInterrupt),
         application.explain_failure_or_interrupt(
-            connect(RecordingHost(KeyboardInterrupt(), has_served=True))
+            make_hosts(RecordingHost(KeyboardInterrupt(), has_served=True))
         ),
     ):
         raise KeyboardInterrupt
@@ -111,7 +114,7 @@ def test_an_interrupted_rollback_does_not_suggest_another_one(
 @pytest.mark.parametrize("has_served", [False, True])
 def test_new_limits_are_reverted_only_if_the_application_has_served(*, has_served: bool) -> None:
     hosts, options = (
-        connect(RecordingHost(ServiceError("shop", "crashes"), has_served=has_served)),
+        make_hosts(RecordingHost(ServiceError("shop", "crashes"), has_served=has_served)),
         desired_state.build_load_options(PROJECT),
     )
     with suppress(ServiceError):
@@ -119,22 +122,22 @@ def test_new_limits_are_reverted_only_if_the_application_has_served(*, has_serve
     assert hosts.project_record.options == (() if has_served else options)
 
 
-def test_a_restart_with_other_binds_stays_if_the_application_has_never_served() -> None:
+def test_dependency_change_is_not_reverted_if_application_never_served() -> None:
     host = RecordingHost(ServiceError("shop", "the old fault"), has_served=False)
     with (
         pytest.raises(ServiceError, match="the new fault"),
         application.unload_and_revert_on_failure(
-            connect(host), "its backing services have changed"
+            make_hosts(host), "its backing services have changed"
         ),
     ):
         raise ServiceError("shop", "the new fault")
     assert host.commands == ["unload"]
 
 
-def test_a_configuration_that_no_request_can_carry_is_refused_as_too_large() -> None:
+def test_oversized_configuration_is_rejected_before_sending() -> None:
     """The supervisor would close the connection, which looks like an outage."""
     host = RecordingHost(KeyboardInterrupt(), has_served=True)
-    hosts = connect(host)
+    hosts = make_hosts(host)
     with pytest.raises(LimitError):
         settings.apply_config(
             hosts, hosts.data_host, PROJECT.group, {"text": "x" * CONTROL_FRAME_MAX}, wait=False
@@ -145,7 +148,7 @@ def test_a_configuration_that_no_request_can_carry_is_refused_as_too_large() -> 
 @pytest.mark.parametrize(
     ("is_old", "expected"), [(True, "failed\n  | crash"), (False, "failed; last lines: crash")]
 )
-def test_only_the_error_of_an_old_host_is_shortened_by_its_wording(
+def test_log_excerpt_is_parsed_out_of_error_message_only_for_old_hosts(
     monkeypatch: pytest.MonkeyPatch, is_old: bool, expected: str
 ) -> None:
     def fail(*_: object, **__: object) -> None:
@@ -158,6 +161,6 @@ def test_only_the_error_of_an_old_host_is_shortened_by_its_wording(
     monkeypatch.setattr(host, "call", lambda request: request.texts)
     monkeypatch.setattr(application, "find_failed_host", lambda *_: host)
     monkeypatch.setattr(application, "read_failure_log", lambda *_: ["crash"])
-    with pytest.raises(ServiceError) as raised, application.explain_failure(connect(host)):
+    with pytest.raises(ServiceError) as raised, application.explain_failure(make_hosts(host)):
         call(Forward("start", {}))
     assert raised.value.data["cause"] == expected

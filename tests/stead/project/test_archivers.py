@@ -1,4 +1,7 @@
-"""`stead up` chooses a copy host and an hourly schedule, and keeps both."""
+"""Tests of how `stead up` chooses the backup schedule and the copy host.
+
+The copy host keeps a second copy of the backups. It runs a service named PROJECT-archiver.
+"""
 
 from types import SimpleNamespace
 
@@ -19,7 +22,7 @@ def make_host(name, reply):
 
 
 @pytest.mark.parametrize(
-    ("space", "current", "expected"),
+    ("free_space", "current_copy_host", "expected"),
     [
         ((9, 9), "", "b"),
         ((1, 9), "", "c"),
@@ -31,16 +34,17 @@ def make_host(name, reply):
         ((9, 9), "a", "b"),
     ],
 )
-def test_a_new_copy_host_needs_disk_space(space, current, expected):
+def test_copy_host_is_chosen_by_free_disk_space(free_space, current_copy_host, expected):
+    """Host a stores the data, and `free_space` is the space on hosts b and c."""
     members = [
         make_host(name, CopySurvey(needed_bytes=5, data_bytes=2, available_bytes=size, free_port=1))
-        for name, size in zip("abc", (9, *space), strict=True)
+        for name, size in zip("abc", (9, *free_space), strict=True)
     ]
     hosts = SimpleNamespace(
         configured=members,
         data_host=members[0],
         project=SimpleNamespace(service="shop", format_command=str),
-        project_record=Record(copy_host=current),
+        project_record=Record(copy_host=current_copy_host),
     )
     assert getattr(choose_copy_host(hosts), "id", None) == expected
 

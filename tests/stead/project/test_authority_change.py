@@ -1,4 +1,4 @@
-"""When a project changes the certificate authority that it shares with other projects."""
+"""Tests of changing the certificate authority (CA), which all projects on the same hosts share."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from stead.project.authority_change import (
 )
 from supervisor.model.messages.certificate import CertificateRow
 
-ALONE, SHARED = (
+OWN_DOMAIN, OTHER_PROJECTS_DOMAIN = (
     AffectedNames(existing=("shop.test",)),
     AffectedNames(of_other_services=("blog.test",)),
 )
 
 
-def test_only_issued_certificates_that_stay_in_use_are_at_stake() -> None:
+def test_only_issued_certificates_that_stay_in_use_are_affected() -> None:
     issued = {"expires": "2027-01-01", "is_uploaded": False, "in_use": True}
     rows = [
         {**issued, "name": "shop.test"},
@@ -32,27 +32,32 @@ def test_only_issued_certificates_that_stay_in_use_are_at_stake() -> None:
         CertificateRow(group="g", issuer="", state="", next_step="", warning="", **row)
         for row in rows
     ]
-    stake = find_affected_names(
+    affected = find_affected_names(
         certificates,
         ["shop.test", "new.test", "supplied.test", "*.shop.test", "*"],
         ["shop.test", "given-up.test"],
     )
-    assert stake == AffectedNames(
+    assert affected == AffectedNames(
         new=("new.test",), existing=("shop.test",), of_other_services=("blog.test",)
     )
 
 
 @pytest.mark.parametrize(
-    ("stake", "recorded", "has_account", "is_configured", "action"),
+    ("affected", "recorded", "has_account", "is_configured", "action"),
     [
         pytest.param(AffectedNames(), "", False, False, AuthorityAction.SET, id="first deployment"),
         pytest.param(
             AffectedNames(), "new", False, False, AuthorityAction.SET, id="account was lost"
         ),
-        pytest.param(ALONE, "new", True, True, AuthorityAction.KEEP, id="unchanged"),
-        pytest.param(ALONE, "old", True, False, AuthorityAction.REPLACE, id="changed"),
+        pytest.param(OWN_DOMAIN, "new", True, True, AuthorityAction.KEEP, id="unchanged"),
+        pytest.param(OWN_DOMAIN, "old", True, False, AuthorityAction.REPLACE, id="changed"),
         pytest.param(
-            SHARED, "old", True, False, AuthorityAction.REPLACE, id="changed beside another project"
+            OTHER_PROJECTS_DOMAIN,
+            "old",
+            True,
+            False,
+            AuthorityAction.REPLACE,
+            id="changed beside another project",
         ),
         pytest.param(
             AffectedNames(new=("shop.test",)),
@@ -63,16 +68,18 @@ def test_only_issued_certificates_that_stay_in_use_are_at_stake() -> None:
             id="changed before any certificate",
         ),
         pytest.param(
-            ALONE, "old", True, True, AuthorityAction.RENEW, id="hosts were changed first"
+            OWN_DOMAIN, "old", True, True, AuthorityAction.RENEW, id="hosts were changed first"
         ),
         pytest.param(
-            ALONE, "new", True, False, AuthorityAction.WARN, id="changed by another project"
+            OWN_DOMAIN, "new", True, False, AuthorityAction.WARN, id="changed by another project"
         ),
-        pytest.param(SHARED, "", True, False, AuthorityAction.WARN, id="joins another project"),
+        pytest.param(
+            OTHER_PROJECTS_DOMAIN, "", True, False, AuthorityAction.WARN, id="joins another project"
+        ),
     ],
 )
-def test_the_action_follows_the_setting_and_what_is_at_stake(
-    stake: AffectedNames,
+def test_action_depends_on_recorded_ca_and_affected_domains(
+    affected: AffectedNames,
     recorded: str,
     has_account: bool,
     is_configured: bool,
@@ -80,7 +87,7 @@ def test_the_action_follows_the_setting_and_what_is_at_stake(
 ) -> None:
     assert (
         choose_action(
-            stake,
+            affected,
             desired_setting="new",
             recorded=recorded,
             has_account=has_account,

@@ -1,5 +1,6 @@
-"""The commands of a project run on machines without Linux, and an agent ends with its
-connection.
+"""Tests of the project client's portability and of its communication with the agent.
+
+The agent is the process that performs operations on a host. `Agent(None)` starts one locally.
 """
 
 import pkgutil
@@ -23,8 +24,8 @@ from stead.project.agent_protocol.protocol import Operation
 from stead.project.ssh_transport.connection import Agent
 from steadlib.errors import FormatError, NotFoundError
 
-# As on macOS: what only Linux has is missing, and so is all that supervises, builds or calls the C
-# library.
+# This script imports modules in a simulated macOS. It removes the Linux-only APIs, and blocks the
+# modules that supervise, build or call the C library.
 WITHOUT_LINUX = """
 import importlib, os, select, signal, socket, sys, time
 for module, names in {
@@ -46,22 +47,25 @@ for name in sys.argv[1:]:
 """  # noqa: E501
 
 
-def imports(*modules: str) -> str:
+def import_without_linux(*modules: str) -> str:
+    """Import modules in a simulated macOS, and return the error output."""
     return subprocess.run(
         [sys.executable, "-c", WITHOUT_LINUX, *modules], capture_output=True, text=True, check=False
     ).stderr
 
 
 @pytest.mark.slow
-def test_the_client_imports_nothing_that_only_linux_has() -> None:
+def test_client_imports_no_linux_only_modules() -> None:
     modules = {module.name for module in pkgutil.iter_modules(cli.__path__, "stead.project.cli.")}
     assert "stead.project.cli.up" in modules
-    assert imports(*modules - {"stead.project.cli.agent"}) == ""
-    assert "ModuleNotFoundError" in imports("supervisor.daemon"), "the check itself"
+    assert import_without_linux(*modules - {"stead.project.cli.agent"}) == ""
+    assert "ModuleNotFoundError" in import_without_linux("supervisor.daemon"), (
+        "a Linux-only module must fail to import"
+    )
 
 
 @pytest.mark.slow
-def test_files_and_errors_pass_and_the_agent_goes_on(tmp_path) -> None:
+def test_agent_transfers_files_and_keeps_running_after_errors(tmp_path) -> None:
     agent, content, received = Agent(None), bytes(range(256)) * 5000, list[bytes]()
     try:
         agent.call(WriteFile(str(tmp_path / "a/file")), source=[content])
@@ -77,7 +81,7 @@ def test_files_and_errors_pass_and_the_agent_goes_on(tmp_path) -> None:
 
 
 @pytest.mark.slow
-def test_an_agent_that_hears_nothing_ends() -> None:
+def test_agent_exits_after_idle_timeout() -> None:
     script = "from stead.project.agent import channel, main\nmain.serve(channel.Channel(0.1), '')"
     with subprocess.Popen(
         [sys.executable, "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE
@@ -85,7 +89,7 @@ def test_an_agent_that_hears_nothing_ends() -> None:
         assert agent.wait(60) == 0
 
 
-def test_each_operation_has_a_handler_that_returns_its_reply() -> None:
+def test_each_operation_has_handler_with_matching_return_type() -> None:
     tables = [load_handlers(module) for module in MODULES]  # This defines all operations.
     replies = {
         operation.wire_name(): operation.reply_type() for operation in Operation.__subclasses__()

@@ -1,4 +1,4 @@
-"""A checkout that lacks a colleague's deployed commit is recognized in real repositories."""
+"""Tests that a deployment is refused if the git checkout lacks a colleague's deployed changes."""
 
 import pytest
 
@@ -18,7 +18,9 @@ def git(tmp_path):
 
 
 @pytest.mark.parametrize("command", [["cherry-pick"], ["merge", "--squash"]])
-def test_a_fetched_commit_must_be_merged_or_rebased(git, tmp_path, command):
+def test_deployment_is_allowed_after_cherry_pick_or_squash_merge(git, tmp_path, command):
+    """Ann may replace her own deployment, but Bob must first include her changes."""
+
     def commit(name):
         (tmp_path / name).write_text(name)
         git("add", name)

@@ -1,4 +1,4 @@
-"""Which files tie an application to one host."""
+"""Tests of detecting local data files, which restrict an application to a single host."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from steadlib.errors import ConflictError
 TWO_HOSTS = (Login("", "a", ""), Login("", "b", ""))
 
 
-def test_a_path_in_the_data_directory_announces_data_but_the_directory_itself_does_not() -> None:
+def test_only_literal_paths_inside_data_directory_count_as_data() -> None:
     hook = """cd {{sh pkg.svc_data_path}}
     export HOME={{sh pkg.svc_data_path}}
     export DATA_DIR={{sh pkg.svc_data_path}}/guests XDG_CACHE_HOME={{sh pkg.svc_data_path}}/.cache/
@@ -23,11 +23,11 @@ def test_a_path_in_the_data_directory_announces_data_but_the_directory_itself_do
     ]
 
 
-@pytest.mark.parametrize(("announced", "files"), [(["guests"], []), ([], ["guests"])])
-def test_announced_and_existing_files_both_refuse_a_second_host(
-    announced: list[str], files: list[str]
+@pytest.mark.parametrize(("declared", "files"), [(["guests"], []), ([], ["guests"])])
+def test_declared_or_existing_data_files_prevent_second_host(
+    declared: list[str], files: list[str]
 ) -> None:
-    package = Package(data_paths=announced)
+    package = Package(data_paths=declared)
     with pytest.raises(ConflictError, match="stores data in guests"):
         reject_split_data(Project(name="s", hosts=TWO_HOSTS), package, files)
     reject_split_data(Project(name="s", hosts=TWO_HOSTS, allows_separate_data=True), package, files)

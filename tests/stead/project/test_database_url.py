@@ -1,4 +1,4 @@
-"""A new DATABASE_URL stops a deployment only if it may be at fault."""
+"""Tests of updating an application's DATABASE_URL during a deployment or a restore."""
 
 from types import SimpleNamespace
 
@@ -21,9 +21,15 @@ from steadlib.errors import ErrorCode, SteadError
         (ErrorCode.CHANGE_SUPERSEDED, 0, False, None),
     ],
 )
-def test_old_and_failing_members_do_not_stop_a_deployment(
+def test_failed_url_change_stops_deployment_only_if_url_may_be_the_cause(
     monkeypatch, code, pending, was_ready, is_complete
 ):
+    """Old hosts that cannot confirm the change and instances that were already failing are
+    tolerated.
+
+    An `is_complete` of None means that the error is raised.
+    """
+
     def store_secret(*_, **__):
         raise SteadError("secret", "is not in effect", error_code=code, pending=pending)
 
@@ -40,7 +46,7 @@ def test_old_and_failing_members_do_not_stop_a_deployment(
         assert backing_services.store_database_url(hosts, host, "url") is is_complete
 
 
-def test_a_restore_updates_the_copies_of_the_password():
+def test_restore_updates_variables_that_contain_database_password():
     old, new = "a" * 64, "b" * 64
     env = {"PASS": old, "DSN": f"postgres://app:{old}@10.0.0.1:5432/app?a", "PEER": "10.0.0.1:5432"}
     env["FIELDS"] = f"Host=10.0.0.1;Port=5432;Password={old}"

@@ -1,4 +1,8 @@
-"""What follows from the file of a project, its package, and its hosts."""
+"""Tests of deriving service options and configuration from stead.toml, and of host checks.
+
+Overlap means that the old instance keeps serving while the new one warms up. A survey is the output
+of the script that inspects a host before a deployment.
+"""
 
 import pytest
 from msgspec.structs import replace
@@ -9,19 +13,19 @@ from stead.project.configuration.project_file import Login, Project
 from steadlib.errors import ConflictError, SteadError
 from supervisor.model.messages.service import LoadOptions
 
-ONE, TWO = (Login("", "a", ""),), (Login("", "a", ""), Login("", "b", ""))
+ONE_HOST, TWO_HOSTS = (Login("", "a", ""),), (Login("", "a", ""), Login("", "b", ""))
 PACKAGE = Package(
     exports={"port": "port"},
     defaults={"port": 8000, "host": "0.0.0.0"},
     variables=["ALLOWED_HOSTS"],
 )
-FRESH = "Welcome!\n" + "".join(
-    f"stead-survey {each}\n"
-    for each in ("system Linux", "systemd /run", "ports 0016", "free 999999 4096")
+FRESH_HOST_SURVEY = "Welcome!\n" + "".join(
+    f"stead-survey {line}\n"
+    for line in ("system Linux", "systemd /run", "ports 0016", "free 999999 4096")
 )
 
 
-def test_a_size_that_is_gone_is_the_plans_again() -> None:
+def test_removed_limits_and_instance_counts_are_reset() -> None:
     before = desired_state.build_load_options(
         Project(name="s", limits={"memory": "1GiB", "cpu": "1"}, instances={"worker": 2})
     )
@@ -33,7 +37,7 @@ def test_a_size_that_is_gone_is_the_plans_again() -> None:
     ]
 
 
-def test_hosts_are_updated_together_only_if_each_one_serves_meanwhile() -> None:
+def test_hosts_are_updated_together_only_if_all_support_overlap() -> None:
     project = Project(name="s", domains=("s.org",))
     assert "--warm-up=7" in desired_state.build_load_options(project)
     assert desired_state.choose_rollout_options(project, [True] * 3) == {
@@ -55,7 +59,7 @@ def test_hosts_are_updated_together_only_if_each_one_serves_meanwhile() -> None:
 
 
 @pytest.mark.parametrize(("period", "sent"), [("10s", 10), ("100s", 100), ("150s", 75), ("4m", 72)])
-def test_hosts_that_cannot_count_the_warm_up_get_as_much_of_the_period_as_their_deadline_allows(
+def test_health_check_period_is_capped_for_hosts_that_cannot_count_warm_up(
     period: str, sent: int
 ) -> None:
     project = Project(name="s", domains=("s.org",), health_check_period=period)
@@ -65,18 +69,18 @@ def test_hosts_that_cannot_count_the_warm_up_get_as_much_of_the_period_as_their_
     }
 
 
-def test_only_a_newer_release_of_the_same_user_or_a_restart_has_a_warm_up() -> None:
-    present = Package(ident="s/s/2.0/20260101000000", overlap=True, user="hab")
-    newer = replace(present, ident="s/s/2.0/20260102000000")
-    assert desired_state.can_overlap(present, newer)
-    assert desired_state.can_overlap(present, None)
+def test_overlap_requires_restart_or_newer_release_with_same_user() -> None:
+    current = Package(ident="s/s/2.0/20260101000000", overlap=True, user="hab")
+    newer = replace(current, ident="s/s/2.0/20260102000000")
+    assert desired_state.can_overlap(current, newer)
+    assert desired_state.can_overlap(current, None)
     for other in ({"ident": "s/s/1.0/20260102000000"}, {"user": "root"}, {"overlap": False}):
-        assert not desired_state.can_overlap(present, replace(newer, **other))
-    assert not desired_state.can_overlap(replace(present, reconfigures=True), None)
+        assert not desired_state.can_overlap(current, replace(newer, **other))
+    assert not desired_state.can_overlap(replace(current, reconfigures=True), None)
 
 
-def test_configuration_follows_domains_and_hosts_and_then_stays() -> None:
-    project = Project(name="s", hosts=ONE, domains=("s.org", "*.s.org"))
+def test_configuration_is_derived_from_domains_and_hosts_idempotently() -> None:
+    project = Project(name="s", hosts=ONE_HOST, domains=("s.org", "*.s.org"))
     first = desired_state.build_config_changes(project, PACKAGE, {}, {8000, 8001})
     allowed = {"ALLOWED_HOSTS": "s.org,.s.org,localhost,127.0.0.1"}
     assert first == {
@@ -86,16 +90,16 @@ def test_configuration_follows_domains_and_hosts_and_then_stays() -> None:
         "env": allowed,
     }
     assert desired_state.build_config_changes(project, PACKAGE, first, ()) == {}
-    grown = desired_state.build_config_changes(
-        Project(name="s", hosts=TWO, domains=("t.org",)), PACKAGE, first, ()
+    two_host_config = desired_state.build_config_changes(
+        Project(name="s", hosts=TWO_HOSTS, domains=("t.org",)), PACKAGE, first, ()
     )
-    assert (grown["host"], grown["env"]) == (
+    assert (two_host_config["host"], two_host_config["env"]) == (
         "0.0.0.0",
         {"ALLOWED_HOSTS": "t.org,localhost,127.0.0.1"},
     )
 
 
-def test_only_other_binds_and_another_address_need_a_restart_of_all_hosts() -> None:
+def test_only_changed_dependencies_or_listen_address_require_full_restart() -> None:
     redis = ["redis:s-redis.default"]
     assert (
         desired_state.find_restart_reason([redis, redis], redis, {"web": {}})
@@ -112,11 +116,11 @@ def test_only_other_binds_and_another_address_need_a_restart_of_all_hosts() -> N
     )
 
 
-def test_what_a_person_has_set_stays() -> None:
+def test_values_set_by_user_are_preserved() -> None:
     applied = {"host": "10.0.0.1", "env": {"ALLOWED_HOSTS": "*"}}
     assert set(
         desired_state.build_config_changes(
-            Project(name="s", hosts=ONE, domains=("s.org",)), PACKAGE, applied, {80}
+            Project(name="s", hosts=ONE_HOST, domains=("s.org",)), PACKAGE, applied, {80}
         )
     ) == {"web"}
 
@@ -130,20 +134,22 @@ def test_what_a_person_has_set_stays() -> None:
         (["app/cache/"], {"allows_separate_data": True}, ""),
     ],
 )
-def test_files_are_on_one_host(data: list[str], settings: dict, advice: str) -> None:
+def test_application_with_local_data_is_limited_to_one_host(
+    data: list[str], settings: dict, advice: str
+) -> None:
     package = replace(PACKAGE, data=data)
-    data_rules.reject_split_data(Project(name="s", hosts=ONE, **settings), package)
+    data_rules.reject_split_data(Project(name="s", hosts=ONE_HOST, **settings), package)
     try:
-        data_rules.reject_split_data(Project(name="s", hosts=TWO, **settings), package)
-        said = ""
+        data_rules.reject_split_data(Project(name="s", hosts=TWO_HOSTS, **settings), package)
+        message = ""
     except ConflictError as error:
-        said = error.next
-    assert advice in said
-    assert bool(said) is bool(advice)
+        message = error.next
+    assert advice in message
+    assert bool(message) is bool(advice)
 
 
 @pytest.mark.parametrize(
-    ("more", "said"),
+    ("survey_line", "message"),
     [
         ("systemd ", "is not a Linux host with systemd"),
         ("ports 0016 01BB", "port 443"),
@@ -152,31 +158,37 @@ def test_files_are_on_one_host(data: list[str], settings: dict, advice: str) -> 
         ("free 1000 4096", "3 MiB of free disk space"),
     ],
 )
-def test_a_host_that_does_not_fit_is_refused(more: str, said: str) -> None:
+def test_unsuitable_host_is_rejected(survey_line: str, message: str) -> None:
     preflight.check_host_requirements(
-        ONE[0], preflight.Survey.parse(FRESH), runs_services=True, web=True
+        ONE_HOST[0], preflight.Survey.parse(FRESH_HOST_SURVEY), runs_services=True, web=True
     )
-    with pytest.raises(SteadError, match=said):
+    with pytest.raises(SteadError, match=message):
         preflight.check_host_requirements(
-            ONE[0],
-            preflight.Survey.parse(f"{FRESH}stead-survey {more}\n"),
+            ONE_HOST[0],
+            preflight.Survey.parse(f"{FRESH_HOST_SURVEY}stead-survey {survey_line}\n"),
             runs_services=True,
             web=True,
         )
 
 
-def test_only_what_exists_needs_consent() -> None:
-    def changes(more: str) -> str:
+def test_only_changes_to_existing_installation_need_confirmation() -> None:
+    def describe_changes(survey_line: str) -> str:
         return "".join(
-            preflight.describe_changes(preflight.Survey.parse(f"{FRESH}stead-survey {more}\n"), "2")
+            preflight.describe_changes(
+                preflight.Survey.parse(f"{FRESH_HOST_SURVEY}stead-survey {survey_line}\n"), "2"
+            )
         )
 
-    assert changes("") == changes("release 2") == changes("release 3") == ""
-    assert changes("release 1").startswith("upgrade Stead")
-    assert changes("program /opt/stead/bin/stead").startswith("replace the installed Stead")
+    assert (
+        describe_changes("") == describe_changes("release 2") == describe_changes("release 3") == ""
+    )
+    assert describe_changes("release 1").startswith("upgrade Stead")
+    assert describe_changes("program /opt/stead/bin/stead").startswith(
+        "replace the installed Stead"
+    )
 
 
-def test_stored_options_become_those_of_a_request() -> None:
+def test_stored_options_are_parsed_into_load_options() -> None:
     project = Project(name="s", domains=("s.org",), limits={"cpu": "2"}, instances={"worker": 3})
     stored = [
         "--max-unavailable=9",

@@ -1,4 +1,7 @@
-"""The comparison of a release's glibc with that of the hosts."""
+"""Tests that each host's glibc is new enough for Stead and for the application.
+
+A survey is the result of the script that inspects a host before a deployment.
+"""
 
 import subprocess
 from unittest.mock import MagicMock
@@ -36,7 +39,9 @@ def test_an_unsupported_host_is_refused() -> None:
 
 
 @pytest.mark.parametrize("glibc", ["2.34", "2.36", ""])
-def test_a_release_is_compared_before_anything_is_installed(tmp_path, monkeypatch, glibc) -> None:
+def test_required_glibc_is_checked_before_anything_is_installed(
+    tmp_path, monkeypatch, glibc
+) -> None:
     make_package(tmp_path, "acme/web", manifest=MANIFEST_LINE.format("2.36"))
     requests = []
 

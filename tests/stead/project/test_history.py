@@ -1,4 +1,7 @@
-"""A project's history decides where a rollback leads, and detects forks and outdated clones."""
+"""Tests of a project's deployment history: rollback targets, forks and outdated git clones.
+
+The history is a chain of numbered states, each with the release, variables, settings and hosts.
+"""
 
 from random import Random
 
@@ -13,7 +16,7 @@ from steadlib.messages import to_plain
 from supervisor.model.projects.record import Deployment, FailedDeployment, Record, State
 
 PROJECT = Project(name="shop", database="postgresql")
-FIRST = State(
+FIRST_STATE = State(
     command="up", deployment=Deployment(release="v1"), settings={"memory": "1"}, hosts=("web1",)
 )
 CHANGES = {
@@ -26,8 +29,9 @@ CHANGES = {
 }
 
 
-def build(*changes, by="ann"):
-    states = history.append_state((), FIRST)
+def build_history(*changes, by="ann"):
+    """Return a history that starts with FIRST_STATE and has one more state for each change."""
+    states = history.append_state((), FIRST_STATE)
     for number, change in enumerate(changes, start=2):
         states = history.append_state(states, replace(CHANGES[change](states[-1], number), by=by))
     return states
@@ -38,7 +42,7 @@ def build(*changes, by="ann"):
     [(["code"], 1), (["code", "variable"], 2), (["code", "host"], 1), (["restore", "code"], 2)],
 )
 def test_a_rollback_returns_to_the_state_before_the_last_change(changes, target):
-    assert history.choose_rollback_target(PROJECT, build(*changes), None).number == target
+    assert history.choose_rollback_target(PROJECT, build_history(*changes), None).number == target
 
 
 @pytest.mark.parametrize(
@@ -46,20 +50,20 @@ def test_a_rollback_returns_to_the_state_before_the_last_change(changes, target)
 )
 def test_a_rollback_refuses_rather_than_reverting_an_earlier_change(changes):
     with pytest.raises(ConflictError):
-        history.choose_rollback_target(PROJECT, build(*changes), None)
+        history.choose_rollback_target(PROJECT, build_history(*changes), None)
 
 
 def test_an_interrupted_rollback_is_not_reverted_by_the_next_one():
-    states = history.append_state(build("code"), replace(FIRST, command=""))
+    states = history.append_state(build_history("code"), replace(FIRST_STATE, command=""))
     with pytest.raises(ConflictError):
         history.choose_rollback_target(PROJECT, states, None)
-    changed = replace(FIRST, command="", deployment=Deployment(release="new"))
+    changed = replace(FIRST_STATE, command="", deployment=Deployment(release="new"))
     states = history.append_state(states, changed)
     assert history.choose_rollback_target(PROJECT, states, None).number == 3
 
 
-def test_a_number_selects_a_state_of_the_current_data():
-    states = build("restore", "code", "variable")
+def test_rollback_to_number_cannot_cross_a_restore():
+    states = build_history("restore", "code", "variable")
     assert history.choose_rollback_target(PROJECT, states, 2).number == 2
     with pytest.raises(ConflictError):
         history.choose_rollback_target(PROJECT, states, 1)
@@ -69,7 +73,7 @@ def test_a_number_selects_a_state_of_the_current_data():
 
 def test_a_long_history_keeps_its_newest_states_linked():
     rng = Random(1)
-    states = build(*rng.choices(["code", "variable", "host"], k=50))
+    states = build_history(*rng.choices(["code", "variable", "host"], k=50))
     assert [state.number for state in states] == list(range(32, 52))
     assert [state.parent for state in states[1:]] == [*map(history.hash_state, states[:-1])]
     assert history.append_state(states, replace(states[-1], by="bob", command="")) == states
@@ -77,9 +81,9 @@ def test_a_long_history_keeps_its_newest_states_linked():
 
 
 def test_a_host_that_is_behind_is_not_a_fork():
-    states = build("code", "variable")
-    assert not history.is_fork(states, build("code"))
-    assert history.is_fork(states, build("variable", by="bob"))
+    states = build_history("code", "variable")
+    assert not history.is_fork(states, build_history("code"))
+    assert history.is_fork(states, build_history("variable", by="bob"))
 
 
 @pytest.mark.parametrize(("command", "url"), [("up", "new"), ("set", "old")])
@@ -88,18 +92,18 @@ def test_a_rollback_keeps_the_managed_keys_unless_the_user_has_set_them(command,
     moved = {**old, "host": "::", "web": {"domains": ["shop.test"]}}
     changed = {**moved, "env": {"NEW": "1", "DATABASE_URL": "new"}}
     states = [
-        replace(FIRST, number=1, config=old),
-        replace(FIRST, number=2, config=moved, command="host add"),
-        replace(FIRST, number=3, config=changed, command=command),
+        replace(FIRST_STATE, number=1, config=old),
+        replace(FIRST_STATE, number=2, config=moved, command="host add"),
+        replace(FIRST_STATE, number=3, config=changed, command=command),
     ]
     expected = {**moved, "env": {"MODE": "old", "DATABASE_URL": url}}
     assert history.build_rollback_config(states, states[0]) == expected
     assert history.choose_rollback_target(PROJECT, states, None).number == 2
 
 
-def test_the_source_of_the_settings_changes_only_with_them():
+def test_settings_source_is_updated_only_when_settings_change():
     source = Deployment(release="", by="bob")
-    states = build()
+    states = build_history()
     for change, expected in (("variable", ""), ("setting", "bob")):
         new = replace(CHANGES[change](states[-1], 7), settings_source=source)
         assert history.append_state(states, new)[-1].settings_source.by == expected

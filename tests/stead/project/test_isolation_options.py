@@ -1,3 +1,9 @@
+"""Tests of the `isolate`, `publish` and `aws-role` settings in stead.toml.
+
+An isolated service runs as its own user, and its port is closed except to the networks in
+`publish`. A `Record` holds the options of the previous deployment.
+"""
+
 from contextlib import nullcontext
 
 import pytest
@@ -33,7 +39,9 @@ def read_project(settings: str):
         ("isolate = false", True, [ISOLATED_ROW], False),
     ],
 )
-def test_only_the_setting_converts_a_project(settings, was_recorded, rows, expected) -> None:
+def test_existing_project_changes_isolation_only_with_explicit_setting(
+    settings, was_recorded, rows, expected
+) -> None:
     project = read_project(settings)
     record = Record(options=desired_state.build_load_options(project, isolate=was_recorded))
     assert desired_state.choose_isolation(project, record, rows) is expected

@@ -1,4 +1,8 @@
-"""The choice of tunnel addresses and endpoints, and the sharing of hosts between projects."""
+"""Tests of choosing addresses and endpoints for the WireGuard tunnel between hosts.
+
+Several projects can share the tunnel. A host's ring address is the address that it uses for cluster
+traffic outside the tunnel. An empty endpoint stands for that address.
+"""
 
 from ipaddress import IPv4Address, IPv4Network
 
@@ -7,7 +11,7 @@ from msgspec.structs import replace
 from stead.project import network_rules
 from supervisor.model.private_network import Link, NetworkConfig, TunnelStatus
 
-EMPTY = NetworkConfig()
+EMPTY_CONFIG = NetworkConfig()
 
 
 def build_statuses(*names: str) -> dict[str, TunnelStatus]:
@@ -16,9 +20,12 @@ def build_statuses(*names: str) -> dict[str, TunnelStatus]:
 
 def test_the_range_avoids_the_routes_of_all_hosts_but_not_their_default_routes() -> None:
     vpn = TunnelStatus("a", routes=("0.0.0.0/0", "0.0.0.0/1", "128.0.0.0/1"))
-    assert network_rules.choose_range(EMPTY, {"a": vpn}) == network_rules.RANGES[0]
+    assert network_rules.choose_range(EMPTY_CONFIG, {"a": vpn}) == network_rules.RANGES[0]
     crowded = TunnelStatus("b", routes=("10.0.0.0/8",), addresses=("192.168.208.7",))
-    assert network_rules.choose_range(EMPTY, {"a": vpn, "b": crowded}) == network_rules.RANGES[-1]
+    assert (
+        network_rules.choose_range(EMPTY_CONFIG, {"a": vpn, "b": crowded})
+        == network_rules.RANGES[-1]
+    )
     unused = NetworkConfig(range=network_rules.RANGES[0])
     assert network_rules.choose_range(unused, {"b": crowded}) == network_rules.RANGES[-1]
 
@@ -47,7 +54,7 @@ def test_the_ring_address_is_preferred_and_a_vpn_is_the_last_fallback() -> None:
         )
         for n in (1, 2)
     } | {"elsewhere": TunnelStatus("key", addresses=("192.168.0.4",), has_fallbacks=True)}
-    hosts = network_rules.with_peers(EMPTY, "shop", statuses).hosts
+    hosts = network_rules.with_peers(EMPTY_CONFIG, "shop", statuses).hosts
     assert not any(host.endpoint for host in hosts.values())
     assert hosts["1"].fallbacks == ("10.10.0.1", "8.1.0.1", "100.64.0.1")
     assert hosts["elsewhere"].fallbacks == ()
@@ -55,16 +62,16 @@ def test_the_ring_address_is_preferred_and_a_vpn_is_the_last_fallback() -> None:
 
 def test_an_endpoint_from_an_interrupted_test_is_chosen_again() -> None:
     statuses = build_statuses("a", "b")
-    interrupted = network_rules.with_peers(EMPTY, "shop", statuses)
+    interrupted = network_rules.with_peers(EMPTY_CONFIG, "shop", statuses)
     interrupted.hosts["a"] = replace(interrupted.hosts["a"], endpoint="10.0.0.1")
     assert network_rules.with_peers(interrupted, "shop", statuses).hosts["a"].endpoint == ""
     in_use = network_rules.with_users(interrupted, "shop", statuses, ())
     assert network_rules.with_peers(in_use, "shop", statuses) == in_use
 
 
-def test_a_failed_endpoint_is_private_or_none() -> None:
+def test_failed_endpoint_is_replaced_by_private_address_or_cleared() -> None:
     statuses = build_statuses("a", "b")
-    config = network_rules.with_peers(EMPTY, "shop", statuses)
+    config = network_rules.with_peers(EMPTY_CONFIG, "shop", statuses)
     config = network_rules.with_users(config, "shop", statuses, ())
     for current, link, expected in (
         ("100.64.0.1", Link("192.0.2.1", "up", preferred="100.64.0.1"), ""),
@@ -81,24 +88,24 @@ def test_a_failed_endpoint_is_private_or_none() -> None:
 
 
 def test_a_database_at_a_ring_address_bypasses_the_tunnel() -> None:
-    config = network_rules.with_peers(EMPTY, "shop", build_statuses("a", "b"))
+    config = network_rules.with_peers(EMPTY_CONFIG, "shop", build_statuses("a", "b"))
     assert network_rules.bypasses_tunnel(config, "id 192.0.2.1:5432")
     assert not network_rules.bypasses_tunnel(config, f"id {config.hosts['a'].address}:5432")
     assert not network_rules.bypasses_tunnel(config, "")
 
 
 def test_a_project_that_leaves_keeps_the_hosts_of_other_projects_connected() -> None:
-    blog = network_rules.with_peers(EMPTY, "blog", build_statuses("b", "c"))
+    blog = network_rules.with_peers(EMPTY_CONFIG, "blog", build_statuses("b", "c"))
     both = network_rules.with_peers(blog, "shop", build_statuses("a", "b"))
     assert network_rules.without_peers(both, "shop", ["a", "b"]) == blog
     assert network_rules.diff_configs(both, blog) == ({}, ["hosts.a", "networks.shop"])
     assert network_rules.without_peers(blog, "blog", ["b", "c"]) == NetworkConfig(range=blog.range)
 
 
-def test_the_tunnel_of_an_older_release_gets_only_the_keys_that_it_knows():
+def test_configuration_omits_fields_unknown_to_older_release():
     older = TunnelStatus("key", routes=("10.1.0.0/16",), addresses=("10.1.0.1",))
     newer = replace(older, addresses=("10.1.0.2",), has_fallbacks=True)
-    config = network_rules.with_peers(EMPTY, "shop", {"older": older, "newer": newer})
-    changes, _ = network_rules.diff_configs(EMPTY, config)
+    config = network_rules.with_peers(EMPTY_CONFIG, "shop", {"older": older, "newer": newer})
+    changes, _ = network_rules.diff_configs(EMPTY_CONFIG, config)
     keys = {key for host in changes["hosts"].values() for key in host}
     assert keys == {"address", "public-key", "endpoint"}

@@ -1,4 +1,8 @@
-"""A checkout can drop a host only if it has known that host. The repositories are real."""
+"""Tests that an outdated git clone cannot accidentally remove or re-add a host.
+
+A deployment may remove a host only if stead.toml listed it earlier in the clone's history, or if
+the user names the host explicitly.
+"""
 
 from types import SimpleNamespace
 
@@ -36,13 +40,14 @@ class Clone:
         self.git("commit", "--allow-empty", "-m", "change")
         return replace(describe_working_tree(self.path), by="ann", dirty=True)
 
-    def is_refused(self, record, *named):
+    def is_refused(self, record, *explicit_hosts):
+        """Return whether a deployment from this clone is refused as outdated."""
         directory = find_project("production")
         hosts = SimpleNamespace(
             project=directory.project, project_dir=self.path, project_record=record, configured=[]
         )
         try:
-            states.reject_outdated_hosts(hosts, directory, named)
+            states.reject_outdated_hosts(hosts, directory, explicit_hosts)
         except ConflictError:
             return True
         return False

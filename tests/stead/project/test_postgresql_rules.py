@@ -1,4 +1,4 @@
-"""The PostgreSQL settings of a project, and their effect on its server."""
+"""Tests of the `postgresql-version` and `postgresql-extensions` settings in stead.toml."""
 
 import pytest
 
@@ -8,7 +8,8 @@ from stead.project.postgresql_rules import choose_target
 from steadlib.errors import ConflictError, FormatError
 
 
-def choose(setting, current):
+def choose_variant(setting, current):
+    """Return the server variant to deploy, given a setting and the current VERSION+EXTENSIONS."""
     project = parse(f'name = "shop"\n{setting}\n[environments.staging]', "staging")
     return choose_target(project, parse_plan_name(f"postgresql@{current}")).plan_name
 
@@ -22,8 +23,8 @@ def choose(setting, current):
         ('postgresql-version = "17"', "18", "17"),
     ],
 )
-def test_a_server_keeps_what_the_settings_do_not_change(setting, current, expected):
-    assert choose(setting, current) == f"postgresql@{expected}"
+def test_version_and_extensions_are_kept_unless_configured(setting, current, expected):
+    assert choose_variant(setting, current) == f"postgresql@{expected}"
 
 
 @pytest.mark.parametrize(
@@ -35,6 +36,6 @@ def test_a_server_keeps_what_the_settings_do_not_change(setting, current, expect
         ('postgresql-extensions = ["timescaledb"]', FormatError),
     ],
 )
-def test_an_impossible_change_is_refused(setting, error):
+def test_unsupported_version_or_extension_is_rejected(setting, error):
     with pytest.raises(error):
-        choose(setting, "18")
+        choose_variant(setting, "18")

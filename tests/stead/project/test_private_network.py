@@ -1,4 +1,8 @@
-"""The steps that move a project into and out of the private network, against fake hosts."""
+"""Tests of enabling and disabling the private network (a WireGuard tunnel), with fake hosts.
+
+`ring` is a fake cluster of three hosts, and `ring_ip` is a host's address outside the tunnel. An
+application finds its database through DATABASE_URL or through a bind (service discovery).
+"""
 
 from __future__ import annotations
 
@@ -22,8 +26,8 @@ from supervisor.ring.lock.client import KEY_VARIABLE
 from tests.support.projects.fake_ring import FakeHost, FakeRing
 from tests.support.ring.operator_keys import write_key
 
-OFF = Project(name="shop", database="postgresql", isolate=False, private_network=False)
-ON = replace(OFF, private_network=True)
+TUNNEL_OFF = Project(name="shop", database="postgresql", isolate=False, private_network=False)
+TUNNEL_ON = replace(TUNNEL_OFF, private_network=True)
 POSTGRESQL = "shop-postgresql.default"
 URL_KEY = backing_services.DATABASE_URL_KEY
 
@@ -33,15 +37,15 @@ def ring(tmp_path: Path) -> FakeRing:
     return FakeRing(tmp_path)
 
 
-def begin(ring: FakeRing, project: Project, configured: list[FakeHost]) -> Hosts:
+def begin_command(ring: FakeRing, project: Project, configured: list[FakeHost]) -> Hosts:
     hosts = ring.connect(project, configured)
     ring.join(hosts)
     return hosts
 
 
-def up(ring: FakeRing, project: Project, configured: list[FakeHost], *binds: str) -> Hosts:
+def deploy(ring: FakeRing, project: Project, configured: list[FakeHost], *binds: str) -> Hosts:
     """Run the steps of `stead up` that concern the network and the databases."""
-    hosts = begin(ring, project, configured)
+    hosts = begin_command(ring, project, configured)
     private_network.set_up(hosts, backing_services.list_application_hosts(hosts))
     hosts.data_host.loaded |= {f"shop-{kind}": f"shop/{kind}" for kind in binds}
     backing_services.start_backing_services(hosts, "shop/shop", Package(binds=list(binds)), set())
@@ -89,7 +93,7 @@ def can_use_bind(ring: FakeRing, client: FakeHost) -> bool:
     return can_connect(ring, client, client.resolve(POSTGRESQL, ring.hosts[0]))
 
 
-def lock(ring: FakeRing, monkeypatch: pytest.MonkeyPatch, *groups: str) -> None:
+def lock_ring(ring: FakeRing, monkeypatch: pytest.MonkeyPatch, *groups: str) -> None:
     """Lock the ring, and use the key of an operator who may change only these groups."""
     rows = [
         OperatorRow(
@@ -113,19 +117,31 @@ def lock(ring: FakeRing, monkeypatch: pytest.MonkeyPatch, *groups: str) -> None:
     )
 
 
-@pytest.mark.parametrize("after", [(ON, 1), (ON, 2), (ON, 3), (OFF, 1), (OFF, 2), (OFF, 3)])
-@pytest.mark.parametrize("before", [(ON, 1), (ON, 2), (ON, 3), (OFF, 2)])
-def test_a_key_must_cover_the_network_exactly_if_the_command_changes_it(
+@pytest.mark.parametrize(
+    "after",
+    [
+        (TUNNEL_ON, 1),
+        (TUNNEL_ON, 2),
+        (TUNNEL_ON, 3),
+        (TUNNEL_OFF, 1),
+        (TUNNEL_OFF, 2),
+        (TUNNEL_OFF, 3),
+    ],
+)
+@pytest.mark.parametrize(
+    "before", [(TUNNEL_ON, 1), (TUNNEL_ON, 2), (TUNNEL_ON, 3), (TUNNEL_OFF, 2)]
+)
+def test_operator_needs_network_permission_only_if_deployment_changes_network(
     ring: FakeRing,
     monkeypatch: pytest.MonkeyPatch,
     before: tuple[Project, int],
     after: tuple[Project, int],
 ) -> None:
-    up(ring, before[0], ring.hosts[: before[1]])
+    deploy(ring, before[0], ring.hosts[: before[1]])
     hosts = ring.connect(after[0], ring.hosts[: after[1]])
-    lock(ring, monkeypatch, "shop*", NETWORK_GROUP)
+    lock_ring(ring, monkeypatch, "shop*", NETWORK_GROUP)
     operators.require_key(hosts, is_deployment=True)
-    lock(ring, monkeypatch, "shop*")
+    lock_ring(ring, monkeypatch, "shop*")
     operators.require_key(hosts)
     try:
         operators.require_key(hosts, is_deployment=True)
@@ -133,45 +149,45 @@ def test_a_key_must_cover_the_network_exactly_if_the_command_changes_it(
     except DeniedError:
         is_denied = True
     config = ring.read_config(NETWORK_GROUP)
-    up(ring, after[0], ring.hosts[: after[1]])
+    deploy(ring, after[0], ring.hosts[: after[1]])
     assert is_denied == (ring.read_config(NETWORK_GROUP) != config)
 
 
 @pytest.mark.parametrize("remaining", [1, 2])
-@pytest.mark.parametrize("before", [ON, OFF])
+@pytest.mark.parametrize("before", [TUNNEL_ON, TUNNEL_OFF])
 def test_a_host_with_a_broken_tunnel_can_be_removed(
     ring: FakeRing, before: Project, remaining: int
 ) -> None:
-    up(ring, before, ring.hosts)
+    deploy(ring, before, ring.hosts)
     ring.hosts[2].broken.add(NETWORK_SERVICE)
-    hosts = up(ring, ON, ring.hosts[:remaining])
+    hosts = deploy(ring, TUNNEL_ON, ring.hosts[:remaining])
     assert ring.hosts[2].network.range is None
     assert private_network.list_problems(hosts) == []
 
 
 @pytest.mark.parametrize("is_move", [False, True])
 @pytest.mark.parametrize("is_ready", [False, True])
-@pytest.mark.parametrize(("before", "after"), [(ON, OFF), (OFF, ON)])
-def test_a_restore_that_is_rolled_back_returns_the_traffic_to_its_path(
+@pytest.mark.parametrize(("before", "after"), [(TUNNEL_ON, TUNNEL_OFF), (TUNNEL_OFF, TUNNEL_ON)])
+def test_rolled_back_restore_reverts_database_address(
     ring: FakeRing, before: Project, after: Project, is_ready: bool, is_move: bool
 ) -> None:
     first, second, third = ring.hosts
-    up(ring, before, [first, second], "postgresql")
+    deploy(ring, before, [first, second], "postgresql")
     address = second.resolve(POSTGRESQL, first)
     if not is_ready:
         first.broken.add("shop-postgresql")
-    hosts = begin(ring, after, [third, second] if is_move else [first, second])
+    hosts = begin_command(ring, after, [third, second] if is_move else [first, second])
     with pytest.raises(ServiceError), recovery.set_up_network(hosts, Cutover(hosts, "restore")):
         raise ServiceError("shop", "does not start")
     assert second.resolve(POSTGRESQL, first) == address
     assert can_use_bind(ring, second)
 
 
-def test_the_former_database_stays_open_while_a_restore_leaves_the_tunnel(ring: FakeRing) -> None:
-    """If the command is interrupted, the hosts roll back without it, and not into the tunnel."""
+def test_old_database_stays_reachable_while_restore_disables_tunnel(ring: FakeRing) -> None:
+    """If the command is interrupted, the hosts roll back by themselves, without the tunnel."""
     first, second, third = ring.hosts
-    up(ring, ON, [first, second], "postgresql")
-    hosts = begin(ring, OFF, [third, second])
+    deploy(ring, TUNNEL_ON, [first, second], "postgresql")
+    hosts = begin_command(ring, TUNNEL_OFF, [third, second])
     private_network.set_up(hosts, hosts.configured)
     assert second.resolve(POSTGRESQL, first) == first.ring_ip
     assert can_use_bind(ring, second)
@@ -184,9 +200,9 @@ def test_an_invalid_range_is_refused_and_affects_no_other_project(
     ring: FakeRing, text: str
 ) -> None:
     ring.configs[NETWORK_GROUP]["range"] = text
-    up(ring, OFF, ring.hosts)
+    deploy(ring, TUNNEL_OFF, ring.hosts)
     with pytest.raises(InputError):
-        up(ring, ON, ring.hosts)
+        deploy(ring, TUNNEL_ON, ring.hosts)
     assert ring.read_config(NETWORK_GROUP) == {"range": text}
     assert not any(NETWORK_SERVICE in host.loaded for host in ring.hosts)
 
@@ -194,70 +210,70 @@ def test_an_invalid_range_is_refused_and_affects_no_other_project(
 @pytest.mark.parametrize("text", ["10.99.0.0/20", "10.157.0.0/20"])
 def test_a_chosen_range_survives_turning_the_network_off(ring: FakeRing, text: str) -> None:
     ring.configs[NETWORK_GROUP]["range"] = text
-    for project in (ON, OFF, ON):
-        up(ring, project, ring.hosts)
+    for project in (TUNNEL_ON, TUNNEL_OFF, TUNNEL_ON):
+        deploy(ring, project, ring.hosts)
     assert str(ring.hosts[0].network.range) == text
 
 
 def test_a_project_gets_a_tunnel_with_its_second_host(ring: FakeRing) -> None:
     first, second, _ = ring.hosts
-    up(ring, ON, [first])
+    deploy(ring, TUNNEL_ON, [first])
     assert NETWORK_SERVICE not in first.loaded
-    hosts = up(ring, ON, [first, second])
+    hosts = deploy(ring, TUNNEL_ON, [first, second])
     assert {urlsplit(ring.secrets[URL_KEY]).hostname} == list_tunnel_addresses(first)
     assert list_clients(ring) == list_tunnel_addresses(first, second)
     assert private_network.list_problems(hosts) == []
 
 
-def test_a_database_url_that_was_set_by_hand_keeps_working_as_hosts_change(ring: FakeRing) -> None:
+def test_custom_database_url_keeps_working_as_hosts_change(ring: FakeRing) -> None:
     first, second, third = ring.hosts
-    up(ring, OFF, [first, second])
+    deploy(ring, TUNNEL_OFF, [first, second])
     ring.secrets[URL_KEY] = url = f"{ring.secrets[URL_KEY]}?pool=5"
     for configured in ([first, second], [first, second, third], [first, third]):
-        hosts = up(ring, ON, configured)
+        hosts = deploy(ring, TUNNEL_ON, configured)
         assert ring.secrets[URL_KEY] == url
         assert all(can_use_url(ring, host) for host in configured)
         assert private_network.list_problems(hosts)
     ring_ips = {first.ring_ip, third.ring_ip}
     assert list_clients(ring) == ring_ips | list_tunnel_addresses(first, third)
 
-    del ring.configs[ON.group][URL_KEY]
-    assert private_network.list_problems(up(ring, ON, [first, third])) == []
+    del ring.configs[TUNNEL_ON.group][URL_KEY]
+    assert private_network.list_problems(deploy(ring, TUNNEL_ON, [first, third])) == []
     assert list_clients(ring) == list_tunnel_addresses(first, third)
 
 
-def test_a_database_url_that_was_set_by_hand_keeps_the_tunnel_that_it_needs(
+def test_tunnel_is_kept_while_custom_database_url_needs_it(
     ring: FakeRing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second, third = ring.hosts
-    up(ring, ON, ring.hosts)
+    deploy(ring, TUNNEL_ON, ring.hosts)
     ring.secrets[URL_KEY] = url = f"{ring.secrets[URL_KEY]}?pool=5"
-    up(ring, OFF, ring.hosts)
-    lock(ring, monkeypatch, "shop*")
-    operators.require_key(ring.connect(OFF, ring.hosts), is_deployment=True)
+    deploy(ring, TUNNEL_OFF, ring.hosts)
+    lock_ring(ring, monkeypatch, "shop*")
+    operators.require_key(ring.connect(TUNNEL_OFF, ring.hosts), is_deployment=True)
 
     del ring.record.hosts[third.id]  # The host is lost.
-    up(ring, OFF, [first, second])
+    deploy(ring, TUNNEL_OFF, [first, second])
     assert ring.secrets[URL_KEY] == url
     assert can_use_url(ring, second)
     assert third.member_id not in first.network.addresses
 
 
-def test_a_database_url_that_was_set_by_hand_survives_the_second_host(ring: FakeRing) -> None:
+def test_custom_database_url_is_kept_when_second_host_is_added(ring: FakeRing) -> None:
     first, second, _ = ring.hosts
-    up(ring, ON, [first])
+    deploy(ring, TUNNEL_ON, [first])
     ring.secrets[URL_KEY] = url = f"{ring.secrets[URL_KEY]}?pool=5"
-    up(ring, ON, [first, second])
+    deploy(ring, TUNNEL_ON, [first, second])
     assert ring.secrets[URL_KEY] == url
 
 
 def test_an_interrupted_change_of_the_database_url_is_completed(ring: FakeRing) -> None:
-    recorded = up(ring, OFF, ring.hosts).project_record.database
-    hosts = begin(ring, ON, ring.hosts)
+    recorded = deploy(ring, TUNNEL_OFF, ring.hosts).project_record.database
+    hosts = begin_command(ring, TUNNEL_ON, ring.hosts)
     private_network.set_up(hosts, hosts.configured)
     backing_services.provide_database_url(hosts, hosts.data_host, set())
     hosts.update_record(database=recorded)  # The command exits while it waits for the rollout.
-    assert private_network.list_problems(up(ring, ON, ring.hosts)) == []
+    assert private_network.list_problems(deploy(ring, TUNNEL_ON, ring.hosts)) == []
     assert list_clients(ring) == list_tunnel_addresses(*ring.hosts)
 
 
@@ -267,11 +283,11 @@ def test_bound_databases_move_into_the_tunnel_and_out_of_it(
 ) -> None:
     first, second, _ = ring.hosts
     kinds = ("postgresql", "mariadb", "redis")
-    up(ring, replace(OFF, database=""), ring.hosts[:count_before], *kinds)
-    for project in (ON, OFF):
-        up(ring, replace(project, database=""), [first, second], *kinds)
+    deploy(ring, replace(TUNNEL_OFF, database=""), ring.hosts[:count_before], *kinds)
+    for project in (TUNNEL_ON, TUNNEL_OFF):
+        deploy(ring, replace(project, database=""), [first, second], *kinds)
         addresses = {host.resolve(project.group, host) for host in (first, second)}
-        assert addresses.isdisjoint({first.ring_ip, second.ring_ip}) == (project is ON)
+        assert addresses.isdisjoint({first.ring_ip, second.ring_ip}) == (project is TUNNEL_ON)
         assert list_clients(ring) == addresses
         # Generated plans connect over loopback if the server has the application's own address.
         servers = {h.resolve(f"shop-{k}.default", first) for h in (first, second) for k in kinds}
@@ -280,8 +296,8 @@ def test_bound_databases_move_into_the_tunnel_and_out_of_it(
 
 def test_a_rebooted_host_has_recovered_when_it_reaches_all_other_hosts(ring: FakeRing) -> None:
     first, second, third = ring.hosts
-    assert private_network.are_links_up(up(ring, ON, [first]), first)
-    hosts = up(ring, ON, ring.hosts)
+    assert private_network.are_links_up(deploy(ring, TUNNEL_ON, [first]), first)
+    hosts = deploy(ring, TUNNEL_ON, ring.hosts)
     assert private_network.are_links_up(hosts, first)
     # The tunnel lists a peer only after the host has learned its address from the ring.
     for links in ({}, {third.member_id: Link(state="unreachable")}):
@@ -295,43 +311,43 @@ def test_a_deployment_fails_while_a_tunnel_in_use_is_broken(
     monkeypatch.setattr(private_network, "HANDSHAKE_TIMEOUT_S", 0)
     monkeypatch.setattr(private_network, "TEST_TIMEOUT_S", 0)
     first, second, _ = ring.hosts
-    up(ring, ON, [first, second])
+    deploy(ring, TUNNEL_ON, [first, second])
     config = ring.read_config(NETWORK_GROUP)
     first.links = {second.member_id: Link(state="unreachable")}
     with pytest.raises(UnavailableError):
-        up(ring, ON, [first, second])
+        deploy(ring, TUNNEL_ON, [first, second])
     assert ring.read_config(NETWORK_GROUP) == config
     first.links = {second.member_id: Link("10.0.0.2", "up", preferred=second.ring_ip)}
-    up(ring, ON, [first, second])
+    deploy(ring, TUNNEL_ON, [first, second])
 
 
-def test_an_earlier_endpoint_stays_until_the_user_states_an_address(ring: FakeRing) -> None:
+def test_existing_endpoint_is_kept_until_user_configures_address(ring: FakeRing) -> None:
     first = ring.hosts[0]
-    up(ring, ON, ring.hosts)
+    deploy(ring, TUNNEL_ON, ring.hosts)
     config, key = ring.configs[NETWORK_GROUP], f"hosts.{first.member_id}.endpoint"
     config[key] = "100.64.0.1"
-    up(ring, ON, ring.hosts)
+    deploy(ring, TUNNEL_ON, ring.hosts)
     assert config[key] == "100.64.0.1"
-    up(ring, replace(ON, addresses={first.label: first.ring_ip}), ring.hosts)
+    deploy(ring, replace(TUNNEL_ON, addresses={first.label: first.ring_ip}), ring.hosts)
     assert config[key] == ""
 
 
 def test_postgresql_admits_new_ring_addresses_before_the_url_is_rolled_out(ring: FakeRing) -> None:
-    up(ring, OFF, ring.hosts)
+    deploy(ring, TUNNEL_OFF, ring.hosts)
     for number, host in enumerate(ring.hosts, start=1):
         host.ring_ip, host.ring_address = f"10.0.0.{number}", f"10.0.0.{number}:9638"
-    hosts = begin(ring, OFF, ring.hosts)
+    hosts = begin_command(ring, TUNNEL_OFF, ring.hosts)
     backing_services.provide_database_url(hosts, hosts.data_host, set())
     assert all(can_use_url(ring, host) for host in ring.hosts)
 
 
 @pytest.mark.parametrize(("peer", "force"), [(0, True), (1, False)])
-def test_a_deployment_that_passes_a_broken_link_fails_at_its_end(
+def test_tolerated_broken_link_fails_final_check(
     ring: FakeRing, monkeypatch: pytest.MonkeyPatch, peer: int, force: bool
 ) -> None:
     monkeypatch.setattr(private_network, "HANDSHAKE_TIMEOUT_S", 0)
     monkeypatch.setattr(private_network, "TEST_TIMEOUT_S", 0)
-    hosts, third = up(ring, ON, ring.hosts), ring.hosts[2]
+    hosts, third = deploy(ring, TUNNEL_ON, ring.hosts), ring.hosts[2]
     third.links = third.probe() | {ring.hosts[peer].member_id: Link(state="unreachable")}
     private_network.set_up(hosts, hosts.configured, force=force)
     with pytest.raises(UnavailableError):

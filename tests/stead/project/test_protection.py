@@ -1,4 +1,7 @@
-"""An access restriction is refused unless the application's own port can be closed."""
+"""Tests that a password or an IP allowlist is accepted only if it can be enforced.
+
+The reverse proxy applies these restrictions, so the application's own port must be closed.
+"""
 
 import subprocess
 from contextlib import nullcontext

@@ -1,4 +1,4 @@
-"""The order of reboots, what they interrupt, and when a host has recovered."""
+"""Tests of `stead host reboot`: the host order, the interrupted services and the recovery check."""
 
 from contextlib import nullcontext
 from types import SimpleNamespace

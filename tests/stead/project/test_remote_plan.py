@@ -1,4 +1,4 @@
-"""The files that a remote builder receives and sends back."""
+"""Tests of exchanging files with a remote build host, which may update the build plan."""
 
 import os
 from pathlib import Path
@@ -12,6 +12,7 @@ from tests.support.packages.extraction import extract
 
 
 def receive(project: Path, files: dict[str, bytes]) -> None:
+    """Apply `files` to the project as if the build host had sent them back."""
     path = tar(project.parent / "a.tar", [(member(name), files[name]) for name in files], "w")
     with path.open("rb") as archive:
         update_plan_files(archive, project, {"pylock.toml": b"original"}, sender="builder")

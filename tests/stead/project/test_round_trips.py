@@ -1,4 +1,8 @@
-"""A one-line change needs few sequential requests, and snapshots never hide a change."""
+"""Tests of the number of network round trips in `stead up`.
+
+To save round trips, the client fetches a snapshot (a batch of query results) from each host and
+caches it. The cache must never return stale results.
+"""
 
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -64,7 +68,7 @@ def deploy(agents, release):
 
 
 @pytest.mark.parametrize("has_snapshots", [True, False])
-def test_a_one_line_change_on_three_hosts(ring, has_snapshots):
+def test_snapshots_keep_redeployment_within_round_trip_limit(ring, has_snapshots):
     abilities = [name for name in ABILITIES if has_snapshots or name != SNAPSHOTS]
     agents = [FakeAgent(host, abilities) for host in ring.hosts]
     deploy(agents, FIRST)
@@ -76,7 +80,7 @@ def test_a_one_line_change_on_three_hosts(ring, has_snapshots):
         assert [state.deployment.release for state in states] == [FIRST, SECOND]
 
 
-def test_a_host_that_has_missed_the_record_receives_it(ring):
+def test_host_with_missing_project_record_receives_it(ring):
     agents = [FakeAgent(host, ABILITIES) for host in ring.hosts]
     deploy(agents, FIRST)
     agents[2].record = {}
@@ -96,7 +100,7 @@ def test_a_host_that_has_missed_the_record_receives_it(ring):
         (operations.Uninstall(), 0, []),
     ],
 )
-def test_a_reply_is_kept_until_it_may_be_outdated(operation, age_s, kept):
+def test_cached_response_is_discarded_when_it_may_be_stale(operation, age_s, kept):
     snapshots, query = Snapshots(), operations.GetInventory()
     for host in ("web1", "web2"):
         snapshots.store(host, [(query, Response())], 0)
@@ -105,7 +109,7 @@ def test_a_reply_is_kept_until_it_may_be_outdated(operation, age_s, kept):
 
 
 @pytest.mark.parametrize(("error", "expected"), [(UnavailableError, 1), (NotFoundError, 3)])
-def test_a_snapshot_waits_only_once_for_a_supervisor(monkeypatch, error, expected):
+def test_snapshot_stops_querying_unavailable_supervisor(monkeypatch, error, expected):
     dispatch = Mock(return_value=Response(error=error_to_wire(error("supervisor", "fails"))))
     monkeypatch.setattr(main, "dispatch", dispatch)
     request = operations.ReadSnapshot([operations.ListClaims().to_call()] * 3)

@@ -1,4 +1,6 @@
-"""A planned stop waits for the jobs that it affects, and names those that it interrupts."""
+"""Tests that a planned stop waits for running scheduled jobs, and reports any that it
+interrupts.
+"""
 
 from types import SimpleNamespace
 
@@ -34,7 +36,7 @@ def test_a_stop_waits_until_the_job_has_finished(monkeypatch):
     assert host.polls == 0
 
 
-def test_a_job_that_outlasts_the_wait_is_named(capsys):
+def test_job_still_running_after_timeout_is_reported(capsys):
     scope = {JobHost("web1", "shop", "forum"): ["shop"]}
     assert running_jobs.wait(scope, 0) == [RunningJob("web1", "shop", "invoices", "1")]
     assert len(running_jobs.plan(scope)) == 1

@@ -1,4 +1,4 @@
-"""A project's settings become rules of the reverse proxy and load options."""
+"""Tests of converting stead.toml settings into reverse proxy rules and service options."""
 
 import pytest
 
@@ -6,23 +6,23 @@ from stead.project import desired_state, site_rules
 from stead.project.agent_protocol.replies import SiteResponse
 from steadlib.errors import FormatError
 from supervisor.model.projects.record import Member, Record
-from tests.support.projects.project_files import read
+from tests.support.projects.project_files import parse_project
 
 TWO_HOSTS = {name: Member(login=f"me@{name}", member_id=f"id-{name}") for name in ("web1", "web2")}
 
 
 def test_a_site_that_needs_a_password_is_closed_until_it_has_one():
-    project = read("password = true")
+    project = parse_project("password = true")
     closed = {site_rules.PASSWORD_KEY: site_rules.NO_PASSWORD_YET}
     assert site_rules.build_rule_changes(project, {}) == closed
     assert site_rules.build_rule_changes(project, {site_rules.PASSWORD_KEY: "ab"}) == {}
-    assert site_rules.build_rule_changes(read(), closed) == {site_rules.PASSWORD_KEY: ""}
-    assert site_rules.build_rule_changes(read(), {"maintenance": "soon"}) == {}
+    assert site_rules.build_rule_changes(parse_project(), closed) == {site_rules.PASSWORD_KEY: ""}
+    assert site_rules.build_rule_changes(parse_project(), {"maintenance": "soon"}) == {}
 
 
 def test_an_environment_does_not_inherit_hosts_or_domains_in_any_setting():
-    more = 'canonical-domain = "shop.test"\nrun-on.worker = ["web2"]\n[environments.staging]\n'
-    staging = read(more + 'hosts = ["web9"]\nallow-from = ["10.1.2.3/8"]', "staging")
+    settings = 'canonical-domain = "shop.test"\nrun-on.worker = ["web2"]\n[environments.staging]\n'
+    staging = parse_project(settings + 'hosts = ["web9"]\nallow-from = ["10.1.2.3/8"]', "staging")
     assert (staging.canonical_domain, staging.placement) == ("", {})
     assert site_rules.build_rule_changes(staging, {}) == {"allow-from": ["10.0.0.0/8"]}
 
@@ -40,11 +40,11 @@ def test_an_environment_does_not_inherit_hosts_or_domains_in_any_setting():
 )
 def test_an_invalid_setting_is_rejected(line):
     with pytest.raises(FormatError):
-        read(line)
+        parse_project(line)
 
 
 @pytest.mark.parametrize(
-    ("response", "more", "is_failure"),
+    ("response", "settings", "is_failure"),
     [
         *(({"status": status}, "", False) for status in (200, 302, 401, 403, 404)),
         *(({"status": status}, "", True) for status in (400, 500, 503)),
@@ -57,14 +57,17 @@ def test_an_invalid_setting_is_rejected(line):
         ({"error": "timed out"}, "", True),
     ],
 )
-def test_only_the_projects_own_response_counts(response, more, is_failure):
-    project, response = read(more), SiteResponse(**{"group": "shop.default", **response})
+def test_site_check_fails_on_error_or_response_from_other_service(response, settings, is_failure):
+    project, response = (
+        parse_project(settings),
+        SiteResponse(**{"group": "shop.default", **response}),
+    )
     error = site_rules.describe_routing_error(project, response)
     assert bool(error or site_rules.describe_page_error(project, response)) is is_failure
 
 
 @pytest.mark.parametrize(
-    ("more", "record", "jobs"),
+    ("settings", "record", "jobs"),
     [
         ("", Record(), "once"),
         ("", Record(options=("--old",), hosts={"web1": TWO_HOSTS["web1"]}), "once"),
@@ -73,14 +76,16 @@ def test_only_the_projects_own_response_counts(response, more, is_failure):
         ('jobs = "once"', Record(options=("--old",), hosts=TWO_HOSTS), "once"),
     ],
 )
-def test_jobs_run_once_unless_the_project_has_run_them_on_each_host(more, record, jobs):
-    options = desired_state.build_load_options(read(more), record)
+def test_jobs_run_once_unless_the_project_has_run_them_on_each_host(settings, record, jobs):
+    options = desired_state.build_load_options(parse_project(settings), record)
     assert desired_state.read_load_options(options).jobs == jobs
 
 
-def test_a_process_is_placed_by_member_id_and_can_be_released():
+def test_run_on_pins_process_to_member_id_and_can_be_unset():
     record = Record(hosts=TWO_HOSTS)
-    placed = desired_state.build_load_options(read('run-on.worker = ["web2"]'), record)
+    placed = desired_state.build_load_options(parse_project('run-on.worker = ["web2"]'), record)
     assert desired_state.read_load_options(placed).run_on == ["worker=id-web2"]
-    reload = desired_state.build_reload_options(placed, desired_state.build_load_options(read()))
+    reload = desired_state.build_reload_options(
+        placed, desired_state.build_load_options(parse_project())
+    )
     assert desired_state.read_load_options(reload).run_on == ["worker="]

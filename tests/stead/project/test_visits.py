@@ -1,4 +1,4 @@
-"""The site is requested from the deployer's machine, as a visitor would request it."""
+"""Tests of the external site check, which requests the site from the developer's machine."""
 
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
@@ -9,10 +9,10 @@ import pytest
 
 from stead.project import outside_check, visitor
 from stead.project.ssh_transport.ssh import Ssh
-from tests.support.projects.project_files import read
+from tests.support.projects.project_files import parse_project
 
 DOMAINS = {"shop.test": False, "*.shop.test": False}
-CLOSED = "127.0.0.2"
+CLOSED_ADDRESS = "127.0.0.2"
 
 
 @pytest.fixture
@@ -39,11 +39,12 @@ def pages(monkeypatch):
         server.shutdown()
 
 
-def check(address="127.0.0.1", settings="", domains=DOMAINS):
+def check_site(address="127.0.0.1", settings="", domains=DOMAINS):
+    """Run the check against a host at `address`, and return "KIND RESULT" for each finding."""
     host = Mock(label="web1", supports_project_health=False)
     host.ssh.find_direct_address.return_value = address
     hosts = SimpleNamespace(
-        project=read(settings), configured=[host], get_recorded_login=lambda _: "web1"
+        project=parse_project(settings), configured=[host], get_recorded_login=lambda _: "web1"
     )
     checks = outside_check.OutsideCheck(hosts, domains, judges_page=True, timeout_s=30).run()
     return [f"{item.kind} {item.result}" for item in checks]
@@ -63,24 +64,27 @@ def check(address="127.0.0.1", settings="", domains=DOMAINS):
         ({"/": "https://shop.test/broken"}, "passed"),  # A load balancer terminates TLS.
     ],
 )
-def test_the_last_page_within_the_domains_is_judged(pages, site, result):
+def test_redirects_are_followed_only_within_project_domains(pages, site, result):
     pages.update(site)
-    assert check() == [f"site {result}"]
+    assert check_site() == [f"site {result}"]
 
 
 def test_a_closed_port_fails_only_if_visitors_take_the_same_route(pages):
-    assert check(CLOSED) == ["port failed"]
-    assert check("") == ["port unverified"]
-    assert check(CLOSED, 'allow-from = ["192.0.2.0/24"]') == ["port unverified"]
-    assert check(CLOSED, "check-from-outside = false") == []
-    # The name leads to another server, as it does with a load balancer.
-    assert check(CLOSED, domains={"127.0.0.1": False}) == ["site passed", "port unverified"]
+    assert check_site(CLOSED_ADDRESS) == ["port failed"]
+    assert check_site("") == ["port unverified"]
+    assert check_site(CLOSED_ADDRESS, 'allow-from = ["192.0.2.0/24"]') == ["port unverified"]
+    assert check_site(CLOSED_ADDRESS, "check-from-outside = false") == []
+    # The domain resolves to another server, as it does with a load balancer.
+    assert check_site(CLOSED_ADDRESS, domains={"127.0.0.1": False}) == [
+        "site passed",
+        "port unverified",
+    ]
 
 
 def test_a_protected_site_must_ask_for_its_password(pages):
-    assert check(settings="password = true") == ["access failed"]
+    assert check_site(settings="password = true") == ["access failed"]
     pages["/"] = 401
-    assert check(settings="password = true") == ["site passed"]
+    assert check_site(settings="password = true") == ["site passed"]
 
 
 @pytest.mark.parametrize(
@@ -93,7 +97,7 @@ def test_a_protected_site_must_ask_for_its_password(pages):
         ({"proxycommand": "aws ssm start-session"}, ""),
     ],
 )
-def test_a_jump_host_or_forwarded_port_is_no_direct_route(config, address):
+def test_jump_host_or_forwarded_port_is_not_a_direct_route(config, address):
     ssh = Mock(_config={"hostname": "web1", **config})
     ssh.run.return_value = "192.0.2.1 50000 192.0.2.2 2200\n"
     assert Ssh.find_direct_address(ssh) == address

@@ -1,4 +1,7 @@
-"""DESCRIBE ME."""
+"""Shell snippets that damage the restic backup repository on a test host.
+
+A pack is one of the files in which restic stores the backed-up data.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""DESCRIBE ME."""
+"""Helpers for a test project that stores data in files and in database servers.
+
+The project is the sample application `greeter`. Its test data is a "note", a short text that is
+stored in an uploaded file and in a table. POSTGRESQL, MARIADB and REDIS are shell commands that run
+a database client on a host.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +11,12 @@ import json
 import re
 
 from supervisor.base import clock
-from tests.support.lab.deployments import DOMAIN, QUICK
+from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop
 from tests.support.waiting import until
 
-DATA = "/hab/svc/greeter/data/uploads"
+UPLOADS_DIR = "/hab/svc/greeter/data/uploads"
 POSTGRESQL = (
     "stead svc exec --plain greeter-postgresql env -C data/pgdata PGHOST=/proc/self/cwd "
     "PGUSER=postgres"
@@ -26,32 +31,36 @@ REDIS = (
 )
 
 
-def create(ann: Laptop, *servers: str, has_files: bool = True) -> None:
-    """Create an application that binds to servers. It shows a note, and does not start beside
-    poison.
+def create_stateful_project(laptop: Laptop, *servers: str, has_files: bool = True) -> None:
+    """Create a project whose application depends on the given database servers.
+
+    The home page shows the file uploads/note and the variable MOOD. The application fails to start
+    if the file uploads/poison exists.
     """
-    ann.create("greeter", f'{QUICK}domains = ["{DOMAIN}"]\n')
-    ann.commit(
+    laptop.create("greeter", f'{FAST_ROLLOUT}domains = ["{DOMAIN}"]\n')
+    laptop.commit(
         "stead.toml",
-        re.search("certificates = .*\n.*\n", (ann.folder / "stead.toml").read_text())[0],
+        re.search("certificates = .*\n.*\n", (laptop.folder / "stead.toml").read_text())[0],
         'certificates = "none"\n',
     )
-    ann.commit(
+    laptop.commit(
         "habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]' if has_files else ""
     )
-    ann.commit("server.pl", "$word $ENV{MOOD}", "@{[ `cat uploads/note 2>/dev/null` ]} $ENV{MOOD}")
-    ann.commit("server.pl", "$| = 1;", '$| = 1; die "poisoned\\n" if -e "uploads/poison";')
+    laptop.commit(
+        "server.pl", "$word $ENV{MOOD}", "@{[ `cat uploads/note 2>/dev/null` ]} $ENV{MOOD}"
+    )
+    laptop.commit("server.pl", "$| = 1;", '$| = 1; die "poisoned\\n" if -e "uploads/poison";')
     for server in servers:
-        ann.commit("habitat/default.toml", "[env]", f'[{server}]\npassword = ""\n[env]')
-        ann.commit(
+        laptop.commit("habitat/default.toml", "[env]", f'[{server}]\npassword = ""\n[env]')
+        laptop.commit(
             "habitat/config.schema.json", '"host":', f'"{server}": {{"type": "object"}}, "host":'
         )
-        ann.commit(
+        laptop.commit(
             "habitat/plan.toml",
             "exec perl",
             f"export {server.upper()}={{{{sh cfg.{server}.password}}}}\nexec perl",
         )
-    ann.commit(
+    laptop.commit(
         "habitat/plan.toml",
         "[exports]",
         "[binds]\n" + "".join(f'{server} = ["port"]\n' for server in servers) + "[exports]",
@@ -59,13 +68,14 @@ def create(ann: Laptop, *servers: str, has_files: bool = True) -> None:
 
 
 def query(lab: Lab, host: str, sql: str) -> str:
-    done = lab.run(host, f"{POSTGRESQL} psql -XAtq -v ON_ERROR_STOP=1 app", sql)
-    return (done.stdout + done.stderr).strip()
+    """Run SQL in the application's PostgreSQL database, and return the output and errors."""
+    result = lab.run(host, f"{POSTGRESQL} psql -XAtq -v ON_ERROR_STOP=1 app", sql)
+    return (result.stdout + result.stderr).strip()
 
 
-def write(lab: Lab, host: str, note: str) -> None:
+def write_test_data(lab: Lab, host: str, note: str) -> None:
     """Store the same note in a file and in PostgreSQL."""
-    lab.feed(host, f"cat > {DATA}/note", note.encode())
+    lab.feed(host, f"cat > {UPLOADS_DIR}/note", note.encode())
     assert "ERROR" not in query(
         lab,
         host,
@@ -74,7 +84,7 @@ def write(lab: Lab, host: str, note: str) -> None:
     )
 
 
-def read(lab: Lab, host: str) -> str:
+def read_test_data(lab: Lab, host: str) -> str:
     """Return what the site shows, followed by the last note in the database."""
     return (
         f"{lab.get(host, DOMAIN, secure=False)} "
@@ -83,7 +93,7 @@ def read(lab: Lab, host: str) -> str:
 
 
 def await_archive(lab: Lab, host: str) -> None:
-    """Wait until a host's archive reaches the present."""
+    """Wait until a host has archived PostgreSQL's write-ahead log up to the current time."""
     now_s = clock.wall()
 
     def read_state() -> str:
@@ -98,13 +108,14 @@ def await_archive(lab: Lab, host: str) -> None:
     )
 
 
-def await_settled(lab: Lab, hosts: list[str]) -> None:
+def await_idle(lab: Lab, hosts: list[str]) -> None:
+    """Wait until no host has a restore in progress or holds the project lock."""
     for host in hosts:
-        busy = "ls /hab/projects/*/cutover.json || ! flock -n /hab/projects/.lock true"
+        busy_check = "ls /hab/projects/*/cutover.json || ! flock -n /hab/projects/.lock true"
         until(
-            f"{host} has settled",
-            lambda host=host, busy=busy: (
-                lab.run(host, f"test -d /hab/projects && ({busy})").returncode == 1
+            f"{host} is idle",
+            lambda host=host, busy_check=busy_check: (
+                lab.run(host, f"test -d /hab/projects && ({busy_check})").returncode == 1
             ),
             within_s=400,
         )

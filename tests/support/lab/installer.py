@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A helper that runs install.sh, the installation script of a Stead release."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 
 def install(source: str | Path, script: Path, prefix: Path) -> subprocess.CompletedProcess[str]:
-    """As from a pipe."""
+    """Install the release at `source` into `prefix`, piping the script to `sh` as `curl` would."""
     env = {**os.environ, "PREFIX": str(prefix), "no_proxy": "127.0.0.1"}
     return subprocess.run(
         ["sh", "-s", source],

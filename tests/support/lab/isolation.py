@@ -1,22 +1,22 @@
-"""DESCRIBE ME."""
+"""Helpers that check which ports, processes and secrets a service on a test host can access."""
 
 from __future__ import annotations
 
 import json
 from pathlib import Path
 
-from tests.support.lab.deployments import DOMAIN, QUICK
+from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop, naming
 from tests.support.lab.old_release import OldLaptop, run_sql
 
-DATABASE = 'database = "postgresql"\n'
-# This prints the arguments of the form ADDRESS:PORT that accept a connection.
-CONNECT = (
+DATABASE_SETTING = 'database = "postgresql"\n'
+# This script tries each ADDRESS:PORT argument, and prints those that accept a connection.
+PORT_SCAN_SCRIPT = (
     'for target; do (timeout 3 bash -c ": </dev/tcp/${target/://}" && echo $target) & done; wait'
 )
-# This prints the services whose directories, the users whose processes, and the secrets it finds.
-SEARCH = r"""
+# This script prints the service directories, process owners and secrets that it can see.
+LIST_VISIBLE_SCRIPT = r"""
 ls /hab/svc
 stat -c %U /proc/[0-9]* 2>/dev/null | sed s/^hab-//
 grep -rhoas 'secret-o[f]-[a-z-]*\|PRIVATE KE[Y]' /hab/svc /hab/sup /hab/projects /tmp \
@@ -25,6 +25,7 @@ grep -rhoas 'secret-o[f]-[a-z-]*\|PRIVATE KE[Y]' /hab/svc /hab/sup /hab/projects
 
 
 def run_as(lab: Lab, host: str, service: str, script: str, *arguments: str) -> list[str]:
+    """Run a Bash script with a service's user and sandbox, and return the words of its output."""
     command = f"stead svc exec --plain {service} bash -s {' '.join(arguments)}"
     return lab.run(host, command, script).stdout.split()
 
@@ -44,20 +45,25 @@ def list_listeners(lab: Lab, host: str) -> dict[str, str]:
     }
 
 
-def deploy_released(ann: Laptop, old_release: Path, members: list[str]) -> OldLaptop:
-    """Deploy a project with a secret, a file and a row, and share its directory with `ann`."""
-    ann.lab.point(DOMAIN, *members)
-    settings = QUICK + ("separate-data = true\n" if members[1:] else "")
-    old = OldLaptop(ann.lab, old_release, ann.home).create("greeter", settings)
-    old.commit("habitat/plan.toml", "overlap = true", 'overlap = true\ndata = ["app/uploads/"]')
-    old.stead("up", *naming(members), f"--domain={DOMAIN}", "--database=postgresql")
-    old.commit()
-    old.stead("set", "API_TOKEN", given="hunter2\n")
-    old.stead("run", "sh", "-c", "echo picture > uploads/a.png")
+def deploy_with_old_release(laptop: Laptop, old_release: Path, hosts: list[str]) -> OldLaptop:
+    """Deploy a project with an old Stead release, and add a secret, a file and a database row.
+
+    Afterwards, `laptop` uses the same project directory as the returned laptop.
+    """
+    laptop.lab.point(DOMAIN, *hosts)
+    settings = FAST_ROLLOUT + ("separate-data = true\n" if hosts[1:] else "")
+    old_laptop = OldLaptop(laptop.lab, old_release, laptop.home).create("greeter", settings)
+    old_laptop.commit(
+        "habitat/plan.toml", "overlap = true", 'overlap = true\ndata = ["app/uploads/"]'
+    )
+    old_laptop.stead("up", *naming(hosts), f"--domain={DOMAIN}", "--database=postgresql")
+    old_laptop.commit()
+    old_laptop.stead("set", "API_TOKEN", stdin="hunter2\n")
+    old_laptop.stead("run", "sh", "-c", "echo picture > uploads/a.png")
     run_sql(
-        old,
-        members[0],
+        old_laptop,
+        hosts[0],
         "CREATE TABLE orders (id serial, item text); INSERT INTO orders VALUES (1, 'tea')",
     )
-    ann.folder = old.folder
-    return old
+    laptop.folder = old_laptop.folder
+    return old_laptop

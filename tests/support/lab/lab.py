@@ -1,5 +1,7 @@
-"""Fresh hosts: minimal Debian systems with systemd and sshd, in a network that has a name server,
-an authority, and no way out.
+"""The lab: disposable Debian hosts for end-to-end tests.
+
+Each host is a container that runs systemd and sshd. The hosts share an isolated network that has a
+DNS server and an ACME certificate authority (Pebble), but no internet access.
 """
 
 from __future__ import annotations
@@ -25,10 +27,10 @@ from tests.support.network_isolation import entered, loopback_only
 from tests.support.scramble import unscramble
 from tests.support.waiting import until
 
-# Add only packages that all common cloud images have. Hosts can install those of mirror.py.
+# Add only packages that all common cloud images have. Hosts can install more from apt_mirror.py.
 PACKAGES = ("systemd", "openssh-server", "sudo", "apt", "tzdata")
 ROUTER = "192.0.2.1"
-# A system on the kernel of this machine: what belongs to all of its systems is read-only.
+# This script boots a host. The kernel is shared, so its global settings are mounted read-only.
 BOOT = r"""
 root=$1/root
 mount --make-rprivate /
@@ -77,16 +79,17 @@ mount --bind /dev/boot_id /proc/sys/kernel/random/boot_id
 
 
 def find_skip_reason() -> str:
-    """Why there can be no such hosts here; empty if there can."""
+    """Return the reason why this machine cannot run test hosts, or an empty string if it can."""
     return debian.impossible() or ("" if control_groups() else "needs control groups of version 2")
 
 
 def control_groups() -> Path | None:
+    """Return the mount point of a writable cgroup v2 hierarchy, if there is one."""
     mounts = (line.split() for line in Path("/proc/mounts").read_text().splitlines())
     return next(
         (
-            Path(place)
-            for _, place, kind, options, *_ in mounts
+            Path(mount_point)
+            for _, mount_point, kind, options, *_ in mounts
             if kind == "cgroup2" and options.startswith("rw")
         ),
         None,
@@ -94,7 +97,11 @@ def control_groups() -> Path | None:
 
 
 class Lab:
-    """`folder/bin/ssh` reaches the hosts as `web1.test`, `web2.test` and so on."""
+    """A set of test hosts and their network.
+
+    A host is identified by its SSH login, such as `deploy@web1.test`. The wrapper script bin/ssh in
+    the lab's directory connects to the hosts.
+    """
 
     def __init__(self, folder: Path, system: Path, network: int, authority: Pebble) -> None:
         self.folder, self.system, self.authority = folder, system, authority
@@ -113,8 +120,8 @@ class Lab:
         (folder / "ssh_config").write_text(
             f"IdentityFile {folder}/key\nUserKnownHostsFile {folder}/known_hosts\nBatchMode yes\n"
         )
-        # For a command outside the lab's network, this script is a jump host. It says so, and the
-        # command then sends nothing to the hosts' addresses by itself.
+        # Outside the lab's network, this wrapper reports a jump host in `ssh -G`, so that Stead
+        # does not try to connect to the hosts' addresses directly.
         (folder / "bin/ssh").write_text(
             f'#!/bin/sh\n[ "$1" != -G ] || [ /proc/self/ns/net -ef {self.network} ] || '
             "echo proxyjump lab\n"
@@ -149,8 +156,8 @@ class Lab:
         subprocess.run([*self.nsenter, "sh", "-ec", script], check=True)
         return f"root@{name}"
 
-    def switch_on(self, host: str, script: str = "true") -> None:
-        """Boot a host again after `lose`, with the disk that it had. `script` runs first."""
+    def power_on(self, host: str, script: str = "true") -> None:
+        """Boot a powered-off host with its previous disk. `script` runs before systemd starts."""
         name = host.removeprefix("deploy@").removesuffix(".test")
         # A volatile overlay refuses to be mounted twice.
         shutil.rmtree(self.folder / name / "work/work")
@@ -159,7 +166,7 @@ class Lab:
             [*self.nsenter, "ip", "link", "delete", name], capture_output=True, check=False
         )
         until(
-            f"{name} has no cable",
+            f"the network interface of {name} is deleted",
             lambda: (
                 subprocess.run(
                     [*self.nsenter, "ip", "link", "show", name], capture_output=True, check=False
@@ -173,8 +180,8 @@ class Lab:
         """Boot the hosts that have shut down, each with a new boot ID, and return them."""
         stopped = [host for host, process in self._hosts.items() if process.poll() is not None]
         for host in stopped:
-            self.lose(host)
-            self.switch_on(host, NEW_BOOT_ID)
+            self.power_off(host)
+            self.power_on(host, NEW_BOOT_ID)
         return stopped
 
     def _await_login(self, host: str) -> None:
@@ -183,8 +190,8 @@ class Lab:
     def _create(self, *, with_disk: bool = False) -> str:
         self._count += 1
         name = f"web{self._count}"
-        for each in ("root", "changes", "work", *(["disk"] if with_disk else [])):
-            (self.folder / name / each).mkdir(parents=True)
+        for subdirectory in ("root", "changes", "work", *(["disk"] if with_disk else [])):
+            (self.folder / name / subdirectory).mkdir(parents=True)
         shutil.copytree(self._mirror, self.folder / name / "changes/srv/mirror")
         with (self.folder / "ssh_config").open("a") as config:
             config.write(f"Host {name}.test\n  HostName {self.address(f'deploy@{name}.test')}\n")
@@ -197,12 +204,12 @@ class Lab:
         return f"deploy@{name}.test"
 
     def _start(self, name: str, first_boot: str) -> None:
-        place, address = self.folder / name, self.address(f"deploy@{name}.test")
-        self._group(name).mkdir(exist_ok=True)
+        host_dir, address = self.folder / name, self.address(f"deploy@{name}.test")
+        self._get_cgroup(name).mkdir(exist_ok=True)
         namespaces = "unshare --net --pid --mount --ipc --uts --cgroup --fork --kill-child"
-        start = f'echo $$ > {self._group(name)}/cgroup.procs; exec {namespaces} sh -ec "$@"'
-        with (place / "log").open("wb") as log:
-            argv = ["sh", "-ec", start, "sh", BOOT, "sh", place, self.system, first_boot]
+        start = f'echo $$ > {self._get_cgroup(name)}/cgroup.procs; exec {namespaces} sh -ec "$@"'
+        with (host_dir / "log").open("wb") as log:
+            argv = ["sh", "-ec", start, "sh", BOOT, "sh", host_dir, self.system, first_boot]
             process = subprocess.Popen(
                 [*self.nsenter, *argv], stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
@@ -211,20 +218,25 @@ class Lab:
             f"{name} has a network",
             lambda: Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text(),
         )
-        cable = (
+        create_link = (
             f"ip link add {name} up master lab type veth peer name eth0 address "
             f"02:00:00:00:00:{address[-2:]} netns {process.pid}"
         )
-        own = (
+        configure_network = (
             f"ip link set eth0 up; ip address add {address}/24 dev eth0; "
             f"ip route add default via {ROUTER}"
         )
         subprocess.run(
-            [*self.nsenter, "sh", "-ec", f"{cable}; nsenter -t {process.pid} -n sh -ec '{own}'"],
+            [
+                *self.nsenter,
+                "sh",
+                "-ec",
+                f"{create_link}; nsenter -t {process.pid} -n sh -ec '{configure_network}'",
+            ],
             check=True,
         )
 
-    def _group(self, name: str) -> Path:
+    def _get_cgroup(self, name: str) -> Path:
         return Path(f"{control_groups()}/stead-lab-{self._id}-{name}")
 
     def address(self, host: str) -> str:
@@ -240,12 +252,12 @@ class Lab:
         return subprocess.check_output(argv, input=script, text=True)
 
     def point(self, domain: str, *hosts: str) -> None:
-        """DNS leads to these hosts."""
+        """Make a domain resolve to the given hosts."""
         with entered(self.network):
             self.authority.point(domain, *map(self.address, hosts))
 
-    def bucket(self, name: str) -> str:
-        """The address of one in an object store."""
+    def create_bucket(self, name: str) -> str:
+        """Start an S3-compatible server, create a bucket, and return the bucket's URL."""
         address = f"http://{ROUTER}:9000/{name}"
         self.serve(
             [Path(sys.executable).with_name("moto_server"), f"--host={ROUTER}", "--port=9000"],
@@ -257,20 +269,20 @@ class Lab:
         return address
 
     def serve(self, argv: Sequence[str | Path], address: str, *request: str) -> None:
-        """Run a server in the network of the hosts; returns when it has answered a request."""
+        """Start a server in the lab's network, and wait until it responds to a request."""
         server = subprocess.Popen(
             [*self.nsenter, *argv], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
         )
         self.servers.callback(server.wait)
         self.servers.callback(server.kill)
-        ask = [*self.nsenter, "curl", "-s", "--noproxy", "*", *request, address]
+        probe_command = [*self.nsenter, "curl", "-s", "--noproxy", "*", *request, address]
         until(
-            f"{address} answers",
-            lambda: subprocess.run(ask, capture_output=True, check=False).returncode == 0,
+            f"{address} responds",
+            lambda: subprocess.run(probe_command, capture_output=True, check=False).returncode == 0,
         )
 
-    def webhook(self) -> tuple[str, list[dict[str, Any]]]:
-        """The address of one, and the messages that it gets."""
+    def start_webhook(self) -> tuple[str, list[dict[str, Any]]]:
+        """Start a webhook receiver, and return its URL and the list that collects its messages."""
         messages = list[dict[str, Any]]()
 
         class Receiver(BaseHTTPRequestHandler):
@@ -286,37 +298,40 @@ class Lab:
         self.servers.enter_context(serving(server))
         return f"http://{ROUTER}:{server.server_port}/hooks/T0K3N", messages
 
-    def feed(self, host: str, script: str, stdin: bytes) -> None:
-        """As root, a script that has to succeed. If it calls `nft`, that is installed first."""
+    def feed(self, host: str, script: str, stdin: bytes = b"") -> None:
+        """Run a script as root with the given input, and assert that it succeeds.
+
+        If the script calls `nft`, nftables is installed first.
+        """
         script = INSTALL_ON_DEMAND + script if "nft " in script else script
         argv = [self.folder / "bin/ssh", host, f"sudo sh -ec {shlex.quote(script)}"]
-        done = subprocess.run(argv, input=stdin, capture_output=True, check=False, timeout=300)
-        assert done.returncode == 0, done.stderr
+        result = subprocess.run(argv, input=stdin, capture_output=True, check=False, timeout=300)
+        assert result.returncode == 0, result.stderr
 
     @contextmanager
-    def requests(self, host: str, domain: str) -> Iterator[list[str]]:
-        """The answers to requests that are sent one after the other meanwhile."""
-        answers, over = list[str](), threading.Event()
+    def send_requests(self, host: str, domain: str) -> Iterator[list[str]]:
+        """Request the home page repeatedly in the background, and yield the list of responses."""
+        responses, stop = list[str](), threading.Event()
 
-        def ask() -> None:
-            while not over.wait(0.05):
-                answers.append(self.get(host, domain))
+        def request_loop() -> None:
+            while not stop.wait(0.05):
+                responses.append(self.get(host, domain))
 
-        (thread := threading.Thread(target=ask)).start()
+        (thread := threading.Thread(target=request_loop)).start()
         try:
-            yield answers
+            yield responses
         finally:
-            over.set()
+            stop.set()
             thread.join()
 
-    def run(self, host: str, script: str, given: str = "") -> subprocess.CompletedProcess[str]:
-        """As root."""
+    def run(self, host: str, script: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+        """Run a script as root on a host, and return the result without checking it."""
         command = f"{'' if host.startswith('root@') else 'sudo '}sh -c {shlex.quote(script)}"
         timeout_s = 120 if host.startswith("root@") else 5  # An emulated guest is slow.
         argv = [self.folder / "bin/ssh", f"-oConnectTimeout={timeout_s}", host, command]
         result = subprocess.run(
             argv,
-            input=given,
+            input=stdin,
             capture_output=True,
             text=True,
             errors="replace",
@@ -327,7 +342,10 @@ class Lab:
         return result
 
     def get(self, host: str, domain: str, path: str = "/", *, secure: bool = True) -> str:
-        """The page by https, with a certificate of the authority; else the error."""
+        """Request a page from a host, and return its body or curl's error message.
+
+        With `secure`, the request uses HTTPS and trusts only the lab's CA.
+        """
         argv = [
             "curl",
             "-sS",
@@ -338,24 +356,25 @@ class Lab:
             "--cacert",
             self.folder / "root.pem",
         ]
-        where = [
+        target_args = [
             "--resolve",
             f"{domain}:{443 if secure else 80}:{self.address(host)}",
             f"{'https' if secure else 'http'}://{domain}{path}",
         ]
-        done = subprocess.run(
-            [*self.nsenter, *argv, *where], capture_output=True, text=True, check=False
+        result = subprocess.run(
+            [*self.nsenter, *argv, *target_args], capture_output=True, text=True, check=False
         )
-        return (done.stdout + done.stderr).strip()
+        return (result.stdout + result.stderr).strip()
 
-    def lose(self, *hosts: str) -> None:
+    def power_off(self, *hosts: str) -> None:
+        """Power off the given hosts abruptly, or all hosts by default. Their disks are kept."""
         for host in hosts or list(self._hosts):
             process = self._hosts.pop(host)
             process.kill()
             process.wait()
-            group = self._group(host.removeprefix("deploy@").removesuffix(".test"))
+            group = self._get_cgroup(host.removeprefix("deploy@").removesuffix(".test"))
             until(
-                f"{host} has ended",
+                f"all processes of {host} have exited",
                 lambda group=group: "populated 0" in (group / "cgroup.events").read_text(),
             )
             for folder, _, _ in os.walk(group, topdown=False):
@@ -365,7 +384,7 @@ class Lab:
 
 @contextmanager
 def lab(folder: Path, system: Path) -> Iterator[Lab]:
-    """`system`: a root directory with PACKAGES."""
+    """Yield a lab without hosts. `system` is a Debian root directory with PACKAGES installed."""
     programs()
     with ExitStack() as stack:
         with loopback_only():
@@ -383,7 +402,7 @@ def lab(folder: Path, system: Path) -> Iterator[Lab]:
             authority = stack.enter_context(pebble(folder / "authority", at=("ca.test", ROUTER)))
             authority.point("ca.test", ROUTER)
             (folder / "root.pem").write_text(authority.root())
-        made = Lab(folder, system, network.pid, authority)
-        stack.enter_context(made.servers)
-        stack.callback(made.lose)
-        yield made
+        new_lab = Lab(folder, system, network.pid, authority)
+        stack.enter_context(new_lab.servers)
+        stack.callback(new_lab.power_off)
+        yield new_lab

@@ -1,6 +1,4 @@
-"""A person's machine with the folder of an application, from which the hosts of a lab are
-reached.
-"""
+"""A simulated developer machine that runs `stead` commands against the hosts of a lab."""
 
 from __future__ import annotations
 
@@ -12,6 +10,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Sequence
+from enum import IntEnum
 from pathlib import Path
 from typing import Any
 
@@ -24,65 +23,90 @@ from tests.support.scramble import unscramble
 APPLICATIONS = PROJECT / "tests/stead/project/applications"
 
 
+class Exit(IntEnum):
+    """The exit codes of `stead`, as listed in docs/reference/environment.md."""
+
+    USAGE = 2
+    INVALID_INPUT = 3
+    NOT_FOUND = 5
+    CONFLICT = 6
+    UNAVAILABLE = 7
+    DENIED = 8
+    SERVICE_FAILED = 11
+    PROBLEM_FOUND = 12
+
+
 class Laptop:
+    """A developer's home directory, environment variables and git checkout of a project."""
+
     def __init__(self, lab: Lab, release: Path, home: Path, person: str = "ann") -> None:
         self.lab, self.home, self.folder, self._release = lab, home, home, release
-        kept = {
+        inherited_env = {
             name: value
             for name, value in os.environ.items()
             if not name.startswith(("STEAD_", "HAB_", "GIT_"))
         }
-        git = {
+        git_env = {
             f"GIT_{role}_{part}": person
             for role in ("AUTHOR", "COMMITTER")
             for part in ("NAME", "EMAIL")
         }
-        own = {
+        stead_env = {
             "XDG_STATE_HOME": str(home / "data"),
             "STEAD_RELEASE": str(release),
             "STEAD_DEPLOYER": person,
         }
-        self.env = {**kept, **git, **own, "PATH": f"{lab.folder / 'bin'}:{os.environ['PATH']}"}
-        self.said = ""  # by all commands
+        self.env = {
+            **inherited_env,
+            **git_env,
+            **stead_env,
+            "PATH": f"{lab.folder / 'bin'}:{os.environ['PATH']}",
+        }
+        self.all_output = ""  # The output of all commands so far.
         self._program = [forked.STEAD]
 
-    def reach_the_lab(self) -> Laptop:
-        """Commands run in the network of the hosts, and no longer reach a package index."""
+    def enter_lab_network(self) -> Laptop:
+        """Run later commands inside the lab's network, where no package index is reachable."""
         self._program = [*self.lab.nsenter, forked.STEAD]
         self.env["no_proxy"] = self.env["NO_PROXY"] = "*"
         return self
 
-    def create(self, application: str, more: str = "") -> Laptop:
-        """A repository with an application, and a file that names the authority of the lab."""
+    def create(self, application: str, extra_settings: str = "") -> Laptop:
+        """Create a git repository with a sample application and a stead.toml for the lab's CA."""
         self.folder = self.home / application
         shutil.copytree(APPLICATIONS / application, self.folder)
-        authority = (
+        ca_settings = (
             f'certificates = "{self.lab.authority.directory}"\n'
             f'certificates-trust = "{self.lab.authority.trust}"\n'
         )
-        if "backup-at" not in more:
+        if "backup-at" not in extra_settings:
             # A scheduled backup during a test would become the newest one, which a restore uses.
             distant_hour = (time.gmtime(clock.wall()).tm_hour + 12) % 24
-            more = f'backup-at = "0 {distant_hour} * * *"\n{more}'
-        (self.folder / "stead.toml").write_text(f'name = "{application}"\n{authority}{more}')
+            extra_settings = f'backup-at = "0 {distant_hour} * * *"\n{extra_settings}'
+        (self.folder / "stead.toml").write_text(
+            f'name = "{application}"\n{ca_settings}{extra_settings}'
+        )
         self.git("init", "--quiet")
         self.commit()
         return self
 
     def clone(self, person: str) -> Laptop:
-        """Another person's."""
+        """Return another user's laptop with a clone of the repository."""
         other = Laptop(self.lab, self._release, self.home.with_name(person), person)
         other.folder = other.home / self.folder.name
         self.git("clone", "--quiet", ".", str(other.folder))
         return other
 
-    def git(self, *words: str) -> None:
+    def git(self, *args: str) -> None:
         subprocess.run(
-            ["git", *words], cwd=self.folder, env=self.env, check=True, capture_output=True
+            ["git", *args], cwd=self.folder, env=self.env, check=True, capture_output=True
         )
 
     def commit(self, name: str = "", old: str = "", new: str = "") -> None:
-        """All files, after a change in one."""
+        """Commit all files, optionally after replacing `old` with `new` in the file `name`.
+
+        If `old` is empty, `new` is appended to the file.
+        """
         if name:
             text = (self.folder / name).read_text()
             assert old in text
@@ -90,15 +114,15 @@ class Laptop:
         self.git("add", "--all")
         self.git("commit", "--quiet", "--allow-empty", "--message=change")
 
-    def start(self, *words: str) -> subprocess.Popen[str]:
-        """With a process group of its own, and all output in one pipe."""
+    def start(self, *args: str) -> subprocess.Popen[str]:
+        """Start `stead` in its own process group, with stderr merged into stdout."""
         streams = {
             "stdin": subprocess.DEVNULL,
             "stdout": subprocess.PIPE,
             "stderr": subprocess.STDOUT,
         }
         return subprocess.Popen(
-            [*self._program, *words],
+            [*self._program, *args],
             cwd=self.folder,
             env=self.env,
             text=True,
@@ -107,59 +131,60 @@ class Laptop:
         )
 
     def run(
-        self, *words: str, given: str = "", code: int = 0, program: Sequence[str] = ()
+        self, *args: str, stdin: str = "", code: int = 0, program: Sequence[str] = ()
     ) -> subprocess.CompletedProcess[str]:
-        done = subprocess.run(
-            [*(program or self._program), *words],
+        """Run `stead`, assert that it exits with `code`, and return the result."""
+        result = subprocess.run(
+            [*(program or self._program), *args],
             cwd=self.folder,
             env=self.env,
-            input=given,
+            input=stdin,
             capture_output=True,
             text=True,
             check=False,
         )
-        done.stdout, done.stderr = unscramble(done.stdout), unscramble(done.stderr)
-        self.said += done.stderr + done.stdout
-        print(f"$ stead {' '.join(words)}\n{done.stderr}{done.stdout}", flush=True)
-        assert done.returncode == code, done.stderr + done.stdout
-        return done
+        result.stdout, result.stderr = unscramble(result.stdout), unscramble(result.stderr)
+        self.all_output += result.stderr + result.stdout
+        print(f"$ stead {' '.join(args)}\n{result.stderr}{result.stdout}", flush=True)
+        assert result.returncode == code, result.stderr + result.stdout
+        return result
 
-    def on_terminal(self, *words: str, password: str = "", code: int = 0) -> str:
-        """All that a terminal shows, on which a person types the password whenever it is asked
-        for.
-        """
-        ours, theirs = os.openpty()
-        streams, shown = dict.fromkeys(("stdin", "stdout", "stderr"), theirs), ""
+    def run_on_terminal(self, *args: str, password: str = "", code: int = 0) -> str:
+        """Run `stead` on a terminal, enter `password` at each prompt, and return the output."""
+        master_fd, slave_fd = os.openpty()
+        streams, output = dict.fromkeys(("stdin", "stdout", "stderr"), slave_fd), ""
         with subprocess.Popen(
-            ["setsid", "--ctty", "--wait", *self._program, *words],
+            ["setsid", "--ctty", "--wait", *self._program, *args],
             cwd=self.folder,
             env=self.env,
             **streams,
         ) as process:
-            os.close(theirs)
-            with open(ours, "r+b", buffering=0) as terminal:
+            os.close(slave_fd)
+            with open(master_fd, "r+b", buffering=0) as terminal:
                 while process.poll() is None or select.select([terminal], [], [], 0)[0]:
                     if not select.select([terminal], [], [], 0.1)[0]:
                         continue
                     try:
-                        shown += unscramble(terminal.read(4096).decode(errors="replace"))
-                    except OSError:  # its last writer has ended
+                        output += unscramble(terminal.read(4096).decode(errors="replace"))
+                    except OSError:  # The last process that wrote to the terminal has exited.
                         break
-                    if re.search(r"password .*: $", shown):
+                    if re.search(r"password .*: $", output):
                         terminal.write(f"{password}\n".encode())
                 process.wait()
-        print(f"$ stead {' '.join(words)}\n{shown}", flush=True)
-        assert process.returncode == code, shown
-        return shown
+        print(f"$ stead {' '.join(args)}\n{output}", flush=True)
+        assert process.returncode == code, output
+        return output
 
-    def stead(self, *words: str, **how: Any) -> str:
-        """All that it prints."""
-        done = self.run(*words, **how)
-        return done.stderr + done.stdout
+    def stead(self, *args: str, **options: Any) -> str:
+        """Run `stead` like `run`, and return its stderr followed by its stdout."""
+        result = self.run(*args, **options)
+        return result.stderr + result.stdout
 
-    def json(self, *words: str, **how: Any) -> Any:
-        return json.loads(self.run(*words, "--json", **how).stdout)
+    def json(self, *args: str, **options: Any) -> Any:
+        """Run `stead` with --json, and return the parsed output."""
+        return json.loads(self.run(*args, "--json", **options).stdout)
 
 
 def naming(hosts: list[str]) -> list[str]:
+    """Return a --host option for each host."""
     return [f"--host={host}" for host in hosts]

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Helpers for upgrade tests, which deploy a project with an earlier release of Stead."""
 
 from __future__ import annotations
 

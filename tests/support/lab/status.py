@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Helpers that make the sample application fail, send it traffic, and read its status."""
 
 from __future__ import annotations
 
@@ -10,14 +10,15 @@ from tests.support.lab.deployments import DOMAIN
 from tests.support.lab.lab import Lab
 
 
-def services(lab: Lab, host: str) -> dict[str, dict]:
+def read_services(lab: Lab, host: str) -> dict[str, dict]:
+    """Return the status of each service on a host, by service name."""
     return {
         row["service"]: row for row in json.loads(lab.run(host, "stead svc status --json").stdout)
     }
 
 
 READ_REQUEST = "while (my $line = <$client>)"
-FAILS = r"""my $request = <$client> // "";
+ERROR_RESPONSE_TEMPLATE = r"""my $request = <$client> // "";
     if (CONDITION) {
         while (<$client>) { last if $_ eq "\r\n" }
         print $client "HTTP/1.1 STATUS No\r\nConnection: close\r\n\r\nbroken";
@@ -27,13 +28,14 @@ FAILS = r"""my $request = <$client> // "";
     """
 
 
-def break_server(ann, condition, status=500):
-    code = FAILS.replace("STATUS", str(status)).replace("CONDITION", condition)
-    ann.commit("server.pl", READ_REQUEST, code + READ_REQUEST)
+def break_server(laptop, condition, status=500):
+    """Commit a change that makes the server return `status` when a Perl condition is true."""
+    code = ERROR_RESPONSE_TEMPLATE.replace("STATUS", str(status)).replace("CONDITION", condition)
+    laptop.commit("server.pl", READ_REQUEST, code + READ_REQUEST)
 
 
 @contextmanager
-def load(lab, hosts, rate):
+def generate_load(lab, hosts, rate):
     """Request /cart from each host `rate` times per second, and collect the status codes."""
     codes, clients = [], []
     for host in hosts:
@@ -56,7 +58,8 @@ def load(lab, hosts, rate):
                 codes += log.read().split()
 
 
-def read_status(ann):
-    process = ann.start("status")
+def read_status(laptop):
+    """Return the exit code and the output of `stead status`."""
+    process = laptop.start("status")
     output, _ = process.communicate()
     return process.returncode, output

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Helpers that inspect the private network, a WireGuard tunnel between a project's hosts."""
 
 from __future__ import annotations
 
@@ -7,16 +7,21 @@ import subprocess
 from tests.support.lab.lab import Lab
 
 
-def ip(lab: Lab, host: str, command: str) -> str:
+def run_ip(lab: Lab, host: str, command: str) -> str:
+    """Run an `ip` command in a host's network namespace, and return its output."""
     argv = ["nsenter", f"--net={lab.get_namespace(host)}", "ip", *command.split()]
     return subprocess.check_output(argv, text=True)
 
 
-def list_clients(lab: Lab, host: str) -> set[str]:
+def list_database_clients(lab: Lab, host: str) -> set[str]:
+    """Return the remote addresses from which PostgreSQL on a host accepts connections."""
     rules = lab.run(host, "cat /hab/svc/greeter-postgresql/config/pg_hba.conf").stdout
     addresses = {line.split()[3] for line in rules.splitlines() if line.startswith("host")}
     return {address.removesuffix("/32") for address in addresses} - {"127.0.0.1"}
 
 
 def list_tunnel_addresses(lab: Lab, *hosts: str) -> set[str]:
-    return {ip(lab, host, "-br -4 address show stead0").split()[2].split("/")[0] for host in hosts}
+    """Return the IPv4 addresses of the hosts' WireGuard interfaces."""
+    return {
+        run_ip(lab, host, "-br -4 address show stead0").split()[2].split("/")[0] for host in hosts
+    }

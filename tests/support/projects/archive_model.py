@@ -1,7 +1,9 @@
-"""The project of recovery_model.py with PostgreSQL, its log archives and a copy host.
+"""An extension of recovery_model.py with PostgreSQL and point-in-time restores.
 
-The database is written to all the time, so an epoch and a moment identify its contents. The model
-knows when each epoch began, and which period of which epoch each chain really has.
+PostgreSQL's write-ahead log (WAL) is archived by the database's host and by the copy host, a second
+host that keeps a copy of the backups. Each restore starts a new epoch. The database receives writes
+continuously, so an epoch and a timestamp identify its contents. The model records when each epoch
+began and which period each archive covers, and checks every restore against that.
 """
 
 from __future__ import annotations
@@ -19,15 +21,17 @@ from supervisor.model.projects.record import Record
 from tests.support.projects.recovery_model import (
     HOSTS,
     Host,
+    RecoveryModel,
     Repository,
     Step,
-    World,
     run_steps,
 )
 
 
 @dataclass
 class Chain:
+    """A base backup and the gapless WAL that follows it, stored in the location `place`."""
+
     number: int
     place: str
     epoch: int
@@ -42,7 +46,9 @@ class Chain:
         return [replace(piece, at=self.since, data_id="base"), piece]
 
 
-class ArchiveWorld(World):
+class ArchiveModel(RecoveryModel):
+    """A simulated project whose hosts also archive the WAL."""
+
     def __init__(self, *, is_remote: bool) -> None:
         self.chains: list[Chain] = []
         self.receiving: dict[str, Chain] = {}  # By host.
@@ -83,12 +89,14 @@ class ArchiveWorld(World):
                 copy.snapshots = [merged[backup_id] for backup_id in sorted(merged)]
 
     def gap(self, step: Step) -> None:
+        """Stop a host's WAL receiver, or restart it if it is stopped."""
         self.dead_receivers ^= {step.host}
 
     def switch_off(self, step: Step) -> None:
         self.hosts[step.host].is_on = False
 
     def hourly(self, step: Step) -> bool:
+        """Run a scheduled backup, which may rely on the WAL instead of a database dump."""
         self.is_scheduled = True
         try:
             return self.backup(step)
@@ -151,10 +159,11 @@ class ArchiveWorld(World):
     def choose_moment(
         self, sources: list[Source], goal: Goal, target: Host, chains: list[Chain], epochs: set[int]
     ) -> Choice:
-        """Require the data of the moment, and allow a refusal only if no archive has it."""
-        begun = {epoch for epoch, start in self.starts.items() if start <= goal.at}
+        """Check that a point-in-time restore is exact, and fails only if no archive covers it."""
+        started_epochs = {epoch for epoch, start in self.starts.items() if start <= goal.at}
         is_archived = any(
-            chain.epoch == max(begun) and chain.since <= goal.at <= chain.until for chain in chains
+            chain.epoch == max(started_epochs) and chain.since <= goal.at <= chain.until
+            for chain in chains
         )
         try:
             chosen = super().choose(sources, goal, target)
@@ -164,7 +173,9 @@ class ArchiveWorld(World):
             raise
         if chosen.log is None:  # The command learns from the backup that there is a database.
             raise NotFoundError("the moment", "is not archived")
-        assert self.identify(chosen) == (max(begun & epochs), goal.at), "another moment's data"
+        assert self.identify(chosen) == (max(started_epochs & epochs), goal.at), (
+            "wrong point in time"
+        )
         return chosen
 
     def identify(self, chosen: Choice) -> tuple[int, float]:
@@ -184,7 +195,8 @@ class ArchiveWorld(World):
         return record
 
 
-def run_archive_sequence(seed: int, count: int = 14) -> ArchiveWorld:
+def run_archive_sequence(seed: int, count: int = 14) -> ArchiveModel:
+    """Run a random sequence of backups, outages and restores, and return the final state."""
     rng = random.Random(seed)
     weights = {
         "hourly": 4,
@@ -220,4 +232,4 @@ def run_archive_sequence(seed: int, count: int = 14) -> ArchiveWorld:
         else:
             step = Step(action, rng.choice(HOSTS))
         steps.append(step)
-    return run_steps(ArchiveWorld(is_remote=seed % 4 == 0), steps, seed)
+    return run_steps(ArchiveModel(is_remote=seed % 4 == 0), steps, seed)

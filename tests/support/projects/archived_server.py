@@ -1,6 +1,6 @@
-"""A real PostgreSQL server on loopback, and archivers that need no supervisor.
+"""A real PostgreSQL server on loopback, with a WAL archiver that runs in a thread.
 
-The programs are those on PATH, or else those of Debian's package.
+The PostgreSQL programs are taken from PATH, or else from Debian's package.
 """
 
 import os
@@ -117,6 +117,8 @@ class Server(ExitStack):
 
 @dataclass
 class Host(ArchiveHost):
+    """A host that archives a server's write-ahead log (WAL) in a restic repository."""
+
     database: Server
     root: Path
     place: str = DEFAULT_LOCATION
@@ -149,11 +151,13 @@ class Host(ArchiveHost):
         server.prepare(self.database.owner, address.port, KEY)
 
     def read_log(self):
+        """Save the spooled WAL to the repository, and return the repository's entries."""
         self.save_spool()
         return self.repository.list_entries()
 
     @contextmanager
     def archive(self, *, is_data_host=True):
+        """Run the archiver for the duration of the block."""
         address = ServerAddress("" if is_data_host else "127.0.0.1", self.database.port, "a/b/1/1")
         stop = threading.Event()
         thread = threading.Thread(target=Archiver(self, lambda: address).run, args=[stop])

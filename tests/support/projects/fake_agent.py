@@ -1,4 +1,7 @@
-"""Agents of healthy hosts that speak the real protocol, and keep their state in a FakeRing."""
+"""A fake of the agent, the process that project commands start on each host over SSH.
+
+The fake speaks the real protocol, behaves like a healthy host, and keeps its state in a FakeRing.
+"""
 
 import queue
 import typing
@@ -22,13 +25,13 @@ from supervisor.model.messages.service_status import GetStatus
 DOMAIN, FIRST_RELEASE = "shop.test", "1/20260101000000"
 
 
-def fill(kind, **values):
+def build_default(kind, **values):
     """Return an empty value of a type. A struct gets the given fields."""
     if isinstance(kind, UnionType):
-        return fill(typing.get_args(kind)[-1])
+        return build_default(typing.get_args(kind)[-1])
     if hasattr(kind, "__struct_fields__"):
         required = (field for field in msgspec.structs.fields(kind) if field.required)
-        values = {f.name: fill(f.type) for f in required if f.name not in values} | values
+        values = {f.name: build_default(f.type) for f in required if f.name not in values} | values
     return kind and kind(**values)
 
 
@@ -89,7 +92,7 @@ class FakeAgent:
         try:
             result = self.run(operation, chunks.append)
         except NotImplementedError:
-            result = fill(operation.reply_type())
+            result = build_default(operation.reply_type())
         return Response(result=result, chunk=b"".join(chunks) or None)
 
     def run(self, operation, sink):  # noqa: C901
@@ -144,12 +147,14 @@ class FakeAgent:
                 values = {"member": self.host.member_id, "advertised": self.host.ring_address}
             case ring.ListMembers():
                 values["rows"] = [
-                    fill(ring.MemberRow, member=id_, health="alive") for id_ in members
+                    build_default(ring.MemberRow, member=id_, health="alive") for id_ in members
                 ]
             case config.ChangeSecretReaders(group="web-server.default"):
-                values["rows"] = [fill(config.StoredSecret, key=ACCOUNT_SECRET, members=members)]
+                values["rows"] = [
+                    build_default(config.StoredSecret, key=ACCOUNT_SECRET, members=members)
+                ]
             case certificate.ListCertificates():
-                row = fill(
+                row = build_default(
                     certificate.CertificateRow,
                     name=DOMAIN,
                     expires="2030",
@@ -157,12 +162,12 @@ class FakeAgent:
                 )
                 values = {
                     "rows": [row],
-                    "authority": fill(certificate.AuthorityRow, directory=INTERNAL_CA),
+                    "authority": build_default(certificate.AuthorityRow, directory=INTERNAL_CA),
                 }
             case _:
                 with suppress(NotImplementedError):
                     self.host.send(request)
-        return to_plain(fill(typing.get_args(request.__orig_bases__[0])[0], **values))
+        return to_plain(build_default(typing.get_args(request.__orig_bases__[0])[0], **values))
 
     def describe(self, row):
         release = self.ring.release if row.service == "shop" else row.release

@@ -1,4 +1,4 @@
-"""Hosts that keep their services and their ring's configuration in memory."""
+"""An in-memory fake of a ring (a cluster of three hosts) for unit tests of deployment steps."""
 
 from __future__ import annotations
 
@@ -51,7 +51,10 @@ class FakeRing:
         return variables.unflatten(self.configs[group])
 
     def connect(self, project: Project, configured: list[FakeHost]) -> Hosts:
-        """Begin a command. The recorded hosts that are not `configured` are leaving."""
+        """Return the `Hosts` for a new command.
+
+        Known hosts that are not in `configured` are marked as leaving the project.
+        """
         logins = tuple(Login.parse(host.label) for host in configured)
         hosts = Hosts(replace(project, hosts=logins), self.directory, assume_yes=True)
         hosts.configured, hosts.project_record = list(configured), self.record
@@ -64,6 +67,7 @@ class FakeRing:
         return hosts
 
     def join(self, hosts: Hosts) -> None:
+        """Add the connected hosts to the project's record."""
         members = {h.id: Member(login=h.label, member_id=h.member_id) for h in hosts.connected}
         hosts.update_record(hosts=members, data_host=self.record.data_host or hosts.data_host.id)
 

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A minimal project file (stead.toml) for unit tests."""
 
 from __future__ import annotations
 
@@ -7,5 +7,6 @@ from stead.project.configuration.project_file import parse
 BASE = 'name = "shop"\nhosts = ["me@web1", "me@web2"]\ndomains = ["shop.test", "www.shop.test"]\n'
 
 
-def read(more="", environment="production"):
-    return parse(BASE + more, environment)
+def parse_project(extra_lines="", environment="production"):
+    """Parse the minimal project file with extra lines appended, and return the project."""
+    return parse(BASE + extra_lines, environment)

@@ -1,10 +1,10 @@
-"""A project on in-memory hosts, whose commands use the production decisions.
+"""An in-memory model of backups and restores that calls the production decision logic.
 
-The model stands in for SSH, restic and the disks. It also knows the truth, which the decisions do
-not: the real order of the generations, and which backups can be restored. Every command checks the
-outcome against that truth.
+The model replaces SSH, restic and the disks. Each restore starts a new generation of the data.
+Unlike the production code, the model knows the true order of the generations (their epochs) and
+which backups are restorable. Every simulated command asserts its outcome against this knowledge.
 
-All backups of a repository share one data file, so damage to that file spoils all of them.
+All backups in a repository share one data file, so damage to that file affects all of them.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ RELEASE = "shop/shop/1/1"
 
 @dataclass(frozen=True)
 class Step:
-    """One operation. `action` names a method of `World`."""
+    """One operation. `action` names a method of `RecoveryModel`."""
 
     action: str
     host: str = ""
@@ -97,7 +97,7 @@ class Host:
     has_job: bool = False
 
 
-class World:
+class RecoveryModel:
     """Three hosts and a laptop. With `is_remote`, all hosts use one repository."""
 
     def __init__(self, *, is_remote: bool = False, step_s: float = 60) -> None:
@@ -134,6 +134,7 @@ class World:
             self.hosts[self.listed].data = f"write-{self.write_count}"
 
     def lose(self, _: Step) -> None:
+        """Power off the host that stead.toml lists."""
         self.hosts[self.listed].is_on = False
 
     def switch_on(self, step: Step) -> None:
@@ -143,12 +144,12 @@ class World:
             self.run_job(host, test=False)
 
     def corrupt(self, _: Step) -> None:
-        self.spoil("corrupt")
+        self.damage_repository("corrupt")
 
     def delete_pack(self, _: Step) -> None:
-        self.spoil("missing")
+        self.damage_repository("missing")
 
-    def spoil(self, damage: str) -> None:
+    def damage_repository(self, damage: str) -> None:
         host = self.hosts[self.listed]
         if host.is_on and host.repository and host.repository.snapshots:
             host.repository.damage = host.repository.damage or damage
@@ -168,6 +169,7 @@ class World:
         return self.backup(step, test=True)
 
     def run_job(self, host: Host, *, test: bool) -> bool:
+        """Run a host's backup job, and return whether it succeeded."""
         repository, generation = host.repository, host.record.generation
         snapshot = Snapshot(
             id=f"{len(self.saved):08}",
@@ -203,6 +205,7 @@ class World:
         return False
 
     def copy(self, step: Step) -> bool:
+        """Simulate `stead backup --copy-to`, and assert that the local copy loses no backup."""
         if self.remote:
             return self.backup(step)
         has_succeeded = self.backup(step)
@@ -242,10 +245,10 @@ class World:
         return self.hosts[name]
 
     def consult(self, target: Host, *, is_restore: bool) -> tuple[Record, list[str]]:
-        """Return the newest record and the unreachable hosts."""
-        asked = [target.name]
+        """Query the hosts, and return the newest project record and the unreachable hosts."""
+        queried = [target.name]
         while True:
-            reachable = [name for name in asked if self.hosts[name].is_on]
+            reachable = [name for name in queried if self.hosts[name].is_on]
             record = pick_newest_record([self.hosts[name].record for name in reachable])
             logins = lineage.list_hosts_to_consult(
                 record,
@@ -254,9 +257,9 @@ class World:
                 last=self.last,
                 is_restore=is_restore,
             )
-            if set(logins) <= set(asked):
-                return record, [name for name in asked if name not in reachable]
-            asked += [name for name in logins if name not in asked]
+            if set(logins) <= set(queried):
+                return record, [name for name in queried if name not in reachable]
+            queried += [name for name in logins if name not in queried]
 
     def save(self, record: Record) -> Record:
         record = replace(record, revision=max(record.revision + 1, int(self.now)))
@@ -298,10 +301,14 @@ class World:
             target.state = BackupState(place="backups", since=self.now)
 
     def remember(self, record: Record, target: Host) -> None:
+        """Store the deployment in the laptop's local state."""
         self.listed, self.laptop_epoch = target.name, target.epoch
         self.last = LastDeployment.from_record(record)
 
     def move(self, step: Step) -> bool:
+        """Move the project to another host by backup and restore, and assert that no write is
+        lost.
+        """
         source, target = self.hosts[self.listed], self.hosts[step.host]
         if not self.backup(step):
             return False
@@ -317,6 +324,7 @@ class World:
         return True
 
     def restore(self, step: Step) -> bool:
+        """Simulate `stead restore`, and return whether it ran to completion."""
         target = self.connect(step.host or self.listed)
         record, unreachable = self.consult(target, is_restore=True)
         repositories = self.find_repositories(step, record, target)
@@ -439,7 +447,7 @@ class World:
     def check_default(
         self, chosen: choice.Choice, target: Host, sources: list[choice.Source]
     ) -> None:
-        """Assert that nothing within the command's reach has a newer generation or backup."""
+        """Assert that no reachable source has a newer generation or backup than the chosen one."""
         snapshot = chosen.backup
         entries = (entry for source in sources for entry in source.snapshots)
         available = [(self.saved[entry.id][1], entry.id) for entry in entries]
@@ -478,6 +486,7 @@ class World:
         sources: list[choice.Source],
         unreachable: list[str],
     ) -> Record:
+        """Switch the target host to the restored data, and start a new generation."""
         snapshot = chosen.backup
         for host in (self.hosts[name] for name in record.hosts if self.hosts[name].is_on):
             host.is_serving = host is target
@@ -507,16 +516,16 @@ class World:
         return self.save(restored)
 
 
-def run_sequence(seed: int, count: int = 30) -> World:
-    world = World(is_remote=seed % 4 == 0, step_s=DAY_S if seed % 3 == 0 else 60)
-    return run_steps(world, generate_steps(seed, count), seed)
+def run_sequence(seed: int, count: int = 30) -> RecoveryModel:
+    model = RecoveryModel(is_remote=seed % 4 == 0, step_s=DAY_S if seed % 3 == 0 else 60)
+    return run_steps(model, generate_steps(seed, count), seed)
 
 
-def run_steps(world: World, steps: list[Step], seed: int) -> World:
+def run_steps(model: RecoveryModel, steps: list[Step], seed: int) -> RecoveryModel:
     for index, step in enumerate(steps):
         try:
-            world.apply(step)
+            model.apply(step)
         except AssertionError as error:
             error.add_note("\n".join([f"seed {seed}:", *map(str, steps[: index + 1])]))
             raise
-    return world
+    return model

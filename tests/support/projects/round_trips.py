@@ -1,6 +1,7 @@
-"""Find the longest chain of a command's requests to its hosts, each of which waits for the last.
+"""Trace the critical path of a command: its longest chain of sequential requests to hosts.
 
-As a script, this runs the Stead of the interpreter, and writes the chain to the file in $TRACE.
+When run as a script, this module runs the interpreter's installed Stead and writes the chain to the
+file named by $TRACE.
 """
 
 import json

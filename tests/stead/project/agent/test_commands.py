@@ -1,4 +1,4 @@
-"""Operations of an agent that builds."""
+"""Tests of build cleanup and file transfer in the agent, the process that runs on a build host."""
 
 from contextlib import closing
 from pathlib import Path
@@ -13,7 +13,7 @@ from stead.project.steps.build import stream_archive
 from steadlib.errors import FormatError
 
 
-def test_the_last_build_is_kept_although_earlier_ones_are_dated_later(tmp_path: Path) -> None:
+def test_cleanup_keeps_latest_build_even_if_others_have_later_timestamps(tmp_path: Path) -> None:
     (artifacts := tmp_path / "root/cache/artifacts").mkdir(parents=True)
     for year in (2020, 2026, *range(2030, 2035)):
         (artifacts / f"shop-shop-1-{year}0101000000-x86_64-linux.hart").touch()
@@ -25,7 +25,7 @@ def test_the_last_build_is_kept_although_earlier_ones_are_dated_later(tmp_path: 
 
 
 @pytest.mark.slow
-def test_files_travel_to_an_agent_and_back_even_after_a_refused_upload(tmp_path: Path) -> None:
+def test_upload_and_download_work_after_rejected_upload(tmp_path: Path) -> None:
     name, content = "ü" * 100, bytes(range(256)) * 20_000
     (tmp_path / name).write_bytes(content)
     (copy := tmp_path / "copy").mkdir()

@@ -1,4 +1,4 @@
-"""The comparison of a restored server with its backup finds what is lost."""
+"""Tests of verifying a restored database by comparing its SQL dump with the backup's dump."""
 
 from pathlib import Path
 
@@ -11,7 +11,7 @@ from stead.project.agent.database_backups.contents import (
 )
 from stead.project.agent.database_backups.postgresql import choose_trial_overrides, find_roles
 
-POSTGRESQL = b"""-- Name: app; Type: DATABASE PROPERTIES; Schema: -; Owner: app
+POSTGRESQL_DUMP = b"""-- Name: app; Type: DATABASE PROPERTIES; Schema: -; Owner: app
 ALTER DATABASE app SET search_path TO 'shop';
 -- Name: orders; Type: TABLE; Schema: shop; Owner: app
 CREATE TABLE shop.orders (id integer CHECK (id > 0));
@@ -24,7 +24,7 @@ COPY shop.orders (id) FROM stdin;
 SELECT pg_catalog.setval('shop.orders_id_seq', 7, true);
 -- Name: by_id; Type: INDEX; Schema: shop; Owner: app
 """
-MARIADB = (
+MARIADB_DUMP = (
     b"USE `app`;\nCREATE TABLE `notes` (\n);\nINSERT INTO `notes` VALUES\n(1,'a'),\n(2,'b');\n"
     b"CREATE TABLE `empty` (\n);\n"
 )
@@ -33,45 +33,70 @@ MARIADB = (
 @pytest.mark.parametrize(
     ("summarize", "dump", "old", "new", "differences"),
     [
-        (summarize_postgresql, POSTGRESQL, b"41\n42", b"42\n41", []),
-        (summarize_postgresql, POSTGRESQL, b"(id > 0)", b"((id > 0))", []),
+        (summarize_postgresql, POSTGRESQL_DUMP, b"41\n42", b"42\n41", []),
+        (summarize_postgresql, POSTGRESQL_DUMP, b"(id > 0)", b"((id > 0))", []),
         (
             summarize_postgresql,
-            POSTGRESQL,
+            POSTGRESQL_DUMP,
             b"42\n",
             b"43\n",
             ["table data shop.orders differs from the backup"],
         ),
         (
             summarize_postgresql,
-            POSTGRESQL,
+            POSTGRESQL_DUMP,
             b"7, true",
             b"1, true",
             ["sequence set shop.orders_id_seq differs from the backup"],
         ),
         (
             summarize_postgresql,
-            POSTGRESQL,
+            POSTGRESQL_DUMP,
             b"'shop';",
             b"'public';",
             ["database properties app differs from the backup"],
         ),
-        (summarize_postgresql, POSTGRESQL, b"-- Name: by_id", b"", ["index shop.by_id is missing"]),
-        (summarize_mariadb, MARIADB, b"(1,'a'),\n", b"(1,'a');\nINSERT INTO `notes` VALUES\n", []),
+        (
+            summarize_postgresql,
+            POSTGRESQL_DUMP,
+            b"-- Name: by_id",
+            b"",
+            ["index shop.by_id is missing"],
+        ),
         (
             summarize_mariadb,
-            MARIADB.replace(b"(\n);", b"(\n `n` int GENERATED ALWAYS AS (1)\n);", 1),
+            MARIADB_DUMP,
+            b"(1,'a'),\n",
+            b"(1,'a');\nINSERT INTO `notes` VALUES\n",
+            [],
+        ),
+        (
+            summarize_mariadb,
+            MARIADB_DUMP.replace(b"(\n);", b"(\n `n` int GENERATED ALWAYS AS (1)\n);", 1),
             b"'b'",
             b"'c'",
             [],
         ),
-        (summarize_mariadb, MARIADB, b"'b'", b"'c'", ["table app.notes differs from the backup"]),
-        (summarize_mariadb, MARIADB, b"CREATE TABLE `empty`", b"", ["table app.empty is missing"]),
+        (
+            summarize_mariadb,
+            MARIADB_DUMP,
+            b"'b'",
+            b"'c'",
+            ["table app.notes differs from the backup"],
+        ),
+        (
+            summarize_mariadb,
+            MARIADB_DUMP,
+            b"CREATE TABLE `empty`",
+            b"",
+            ["table app.empty is missing"],
+        ),
     ],
 )
-def test_differences(
+def test_only_meaningful_dump_differences_are_reported(
     summarize, dump: bytes, old: bytes, new: bytes, differences: list[str]
 ) -> None:
+    """The restored dump is simulated by replacing `old` with `new` in the saved dump."""
     assert old in dump
     arguments = [{}] if summarize is summarize_postgresql else []
     saved, restored = (
@@ -88,8 +113,8 @@ def test_rows_are_compared_by_column_name(row: bytes, is_equal: bool) -> None:
         b'COPY public."log (in)" (%s) FROM stdin;\n%s\n\\.\n'
     )
     dumps = template % (b'id, "a, ""b""", n', b"1\ta\t7"), template % (b'id, n, "a, ""b"""', row)
-    orders = {}
-    saved, restored = (summarize_postgresql(text.splitlines(True), orders) for text in dumps)
+    column_orders = {}
+    saved, restored = (summarize_postgresql(text.splitlines(True), column_orders) for text in dumps)
     assert (saved == restored) is is_equal
 
 
@@ -102,12 +127,12 @@ def test_rows_are_compared_by_column_name(row: bytes, is_equal: bool) -> None:
         ("tls.crt", []),
     ],
 )
-def test_a_trial_does_not_depend_on_the_files_of_the_live_server(path, overrides) -> None:
+def test_trial_restore_does_not_use_tls_files_of_live_server(path, overrides) -> None:
     settings = f"ssl = 'on'\nssl_cert_file = '{path}'\n"
     assert choose_trial_overrides(settings, Path("/svc/db"), has_live_server=False) == overrides
 
 
-def test_the_roles_that_an_archive_needs_are_found() -> None:
+def test_roles_referenced_by_dump_are_found() -> None:
     statements = [
         "ALTER TABLE shop.orders OWNER TO app;",
         'GRANT SELECT ON TABLE shop.orders TO "Ann ""B""" WITH GRANT OPTION;',

@@ -1,4 +1,7 @@
-"""The exchange of a data directory can be reverted from any point."""
+"""Tests of `Exchange`, which swaps a service's data directory with restored data.
+
+The exchange moves the contents of `data` to `former`, and those of `staged` to `data`.
+"""
 
 from contextlib import suppress
 from itertools import count
@@ -17,15 +20,15 @@ def read_tree(directory: Path) -> dict[str, str]:
     }
 
 
-def prepare(top: Path) -> Exchange:
+def create_exchange(root: Path) -> Exchange:
     for name in ("data/a", "data/uploads/b", "data/lost+found/c", "staged/a", "staged/uploads/d"):
-        (top / name).parent.mkdir(parents=True, exist_ok=True)
-        (top / name).write_text(name)
-    return Exchange(data=top / "data", staged=top / "staged", former=top / "attic/former")
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(name)
+    return Exchange(data=root / "data", staged=root / "staged", former=root / "attic/former")
 
 
 def test_the_replaced_data_is_kept(tmp_path: Path) -> None:
-    (exchange := prepare(tmp_path)).apply()
+    (exchange := create_exchange(tmp_path)).apply()
     assert read_tree(exchange.data) == {
         "a": "staged/a",
         "uploads/d": "staged/uploads/d",
@@ -34,16 +37,16 @@ def test_the_replaced_data_is_kept(tmp_path: Path) -> None:
     assert read_tree(exchange.former) == {"a": "data/a", "uploads/b": "data/uploads/b"}
 
 
-@pytest.mark.parametrize("applied", range(5))
-@pytest.mark.parametrize("reverted", range(5))
-def test_an_interrupted_exchange_is_reverted_also_if_that_is_interrupted_too(
-    tmp_path, monkeypatch, applied: int, reverted: int
+@pytest.mark.parametrize("apply_renames", range(5))
+@pytest.mark.parametrize("revert_renames", range(5))
+def test_interrupted_exchange_is_reverted_even_if_first_revert_is_interrupted(
+    tmp_path, monkeypatch, apply_renames: int, revert_renames: int
 ) -> None:
-    exchange, rename = prepare(tmp_path), Path.rename
+    exchange, rename = create_exchange(tmp_path), Path.rename
     before = read_tree(exchange.data)
     for action, limit in (
-        (exchange.apply, applied),
-        (exchange.revert, reverted),
+        (exchange.apply, apply_renames),
+        (exchange.revert, revert_renames),
         (exchange.revert, 99),
     ):
         calls = count()
@@ -60,7 +63,7 @@ def test_an_interrupted_exchange_is_reverted_also_if_that_is_interrupted_too(
 
 
 def test_writes_to_restored_data_can_be_kept_after_a_rollback(tmp_path: Path) -> None:
-    (exchange := prepare(tmp_path)).apply()
+    (exchange := create_exchange(tmp_path)).apply()
     (exchange.data / "a").write_text("acknowledged")
     for _ in range(2):
         exchange.revert()

@@ -1,4 +1,4 @@
-"""The data in an image's layers counts when a host is removed."""
+"""Tests that removing a host preserves the data in a container's writable layer."""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""A client of version 0.2.0 gets an error that it can act on if a host lacks the reverse proxy."""
+"""Tests of compatibility with 0.2.0 clients on a host without the reverse proxy package.
+
+Such a client cannot install the proxy separately, so the host's agent must return a useful error.
+"""
 
 from unittest.mock import Mock
 
@@ -15,15 +18,15 @@ PROXY = "stead/web-server/1/20260101000000"
 
 
 @pytest.mark.parametrize("installed", [[], [PROXY]])
-@pytest.mark.parametrize("is_older", [False, True])
-def test_only_an_older_client_is_refused_a_missing_proxy(
-    is_older, installed, tmp_path, monkeypatch
+@pytest.mark.parametrize("is_old_client", [False, True])
+def test_loading_missing_proxy_fails_only_for_old_client(
+    is_old_client, installed, tmp_path, monkeypatch
 ):
     tree = Mock(list=lambda: [Mock(ident=ident) for ident in installed])
     monkeypatch.setattr(projects, "InstalledTree", lambda _: tree)
     monkeypatch.setattr(projects, "PROJECTS_DIR", str(tmp_path))
     monkeypatch.setattr(control, "exchange", lambda *_: "loaded")
-    record = {"revision": 1} if is_older else to_plain(Record())
+    record = {"revision": 1} if is_old_client else to_plain(Record())
     channel = Mock()
     channel.receive.side_effect = [
         Call(operation="save_record", fields={"service": "shop", "value": record}),
@@ -38,7 +41,7 @@ def test_only_an_older_client_is_refused_a_missing_proxy(
         main.serve(channel, "host-id")
     *_, inventory, application, proxy = (call.args[0] for call in channel.send.call_args_list)
     assert application.result == "loaded"
-    if is_older and not installed:
+    if is_old_client and not installed:
         assert inventory.result.installed[0].startswith("stead/web-server/")
         assert isinstance(error_from_wire(proxy.error), ServiceError)
     else:

@@ -1,4 +1,4 @@
-"""The programs of a backup do not fill the disk of the running services."""
+"""Tests of `DiskGuard`, which stops a backup's subprocess before it fills the disk."""
 
 import shutil
 from pathlib import Path

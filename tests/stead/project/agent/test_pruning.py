@@ -1,4 +1,4 @@
-"""Projects remove their old packages from hosts and from build machines."""
+"""Tests of deleting a project's old packages from hosts and build machines."""
 
 from pathlib import Path
 from typing import Any
@@ -42,9 +42,9 @@ def test_a_builder_keeps_only_the_conda_packages_of_its_remaining_builds(tmp_pat
     assert [release for release, path in archives.items() if not path.exists()] == [old]
 
 
-@pytest.mark.parametrize("holds", [True, False])
-def test_a_host_prunes_only_the_unused_packages_that_were_sent(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, holds: bool
+@pytest.mark.parametrize("keeps_archives", [True, False])
+def test_host_prunes_only_unused_packages_uploaded_by_deployments(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, keeps_archives: bool
 ) -> None:
     root, packages_dir = Root(tmp_path), tmp_path / "projects/.packages"
     monkeypatch.setattr(projects, "ROOT", root)
@@ -56,6 +56,6 @@ def test_a_host_prunes_only_the_unused_packages_that_were_sent(
     install(root, tmp_path / "own", "shop/tool", needs=(ident("shop/lib"),))
     projects.mark_sent(MarkSent([used.name, dependency.name, unused.name]))
 
-    projects.prune(Prune(origin="shop", holds=holds))
+    projects.prune(Prune(origin="shop", holds=keeps_archives))
     assert InstalledTree(root).list_directories() == {ident("shop/lib"), ident("shop/tool")}
-    assert list(packages_dir.glob("*.hart")) == ([used] if holds else [])
+    assert list(packages_dir.glob("*.hart")) == ([used] if keeps_archives else [])

@@ -1,4 +1,8 @@
-"""SQLite databases are copied consistently, and a damaged file spoils only itself."""
+"""Tests of how a backup copies SQLite databases.
+
+A damaged file is an error if it is the application's database or a known database (one that was
+intact in an earlier backup). Any other damaged file, such as a user's upload, is only a warning.
+"""
 
 import sqlite3
 from contextlib import closing
@@ -17,28 +21,31 @@ from steadlib.linux.account import get_current_account
 
 
 @pytest.fixture
-def data(tmp_path: Path) -> Path:
+def data_dir(tmp_path: Path) -> Path:
     (tmp_path / "data").mkdir()
     with closing(sqlite3.connect(tmp_path / "data/whole.db")) as database:
         database.executescript("CREATE TABLE t AS SELECT zeroblob(100000)")
     return tmp_path / "data"
 
 
-def copy(data: Path, *known: str) -> CopyResults:
-    tools = ProgramRunner(
-        service="shop", account=get_current_account(), directory=data.parent, guard=DiskGuard(data)
+def back_up(data_dir: Path, *known: str) -> CopyResults:
+    runner = ProgramRunner(
+        service="shop",
+        account=get_current_account(),
+        directory=data_dir.parent,
+        guard=DiskGuard(data_dir),
     )
-    return copy_databases(tools, data, data.with_name("copies"), known_databases=known)
+    return copy_databases(runner, data_dir, data_dir.with_name("copies"), known_databases=known)
 
 
-def test_a_truncated_upload_is_a_warning_and_a_database_that_was_intact_is_a_problem(
-    data: Path,
+def test_truncated_file_is_an_error_only_if_it_is_a_known_database(
+    data_dir: Path,
 ) -> None:
-    (data / "cut.bin").write_bytes(truncated := (data / "whole.db").read_bytes()[:8192])
-    first = copy(data)
+    (data_dir / "cut.bin").write_bytes(truncated := (data_dir / "whole.db").read_bytes()[:8192])
+    first = back_up(data_dir)
     assert ([*first.digests], len(first.warnings), first.errors) == (["whole.db"], 1, {})
-    assert [*copy(data, "cut.bin").errors] == ["cut.bin"]
-    assert (data / "cut.bin").read_bytes() == truncated
+    assert [*back_up(data_dir, "cut.bin").errors] == ["cut.bin"]
+    assert (data_dir / "cut.bin").read_bytes() == truncated
 
 
 @pytest.mark.parametrize(
@@ -50,7 +57,7 @@ def test_a_truncated_upload_is_a_warning_and_a_database_that_was_intact_is_a_pro
         ("a.bin", None, False),
     ],
 )
-def test_a_damaged_database_is_no_mere_warning_in_the_first_backup_of_a_host(
+def test_application_database_is_recognized_by_path_in_first_backup(
     name: str, known: list[str] | None, expected: bool
 ) -> None:
     assert is_application_database(name, known) is expected
@@ -61,22 +68,24 @@ def test_a_file_that_was_never_intact_does_not_become_a_known_database() -> None
     assert results.list_known(["b.db", "deleted.db"]) == ["a.db", "b.db"]
 
 
-def test_a_database_that_is_not_in_use_keeps_its_bytes(data: Path) -> None:
-    copy(data)
-    assert (data.with_name("copies") / "whole.db").read_bytes() == (data / "whole.db").read_bytes()
+def test_idle_database_is_copied_byte_for_byte(data_dir: Path) -> None:
+    back_up(data_dir)
+    assert (data_dir.with_name("copies") / "whole.db").read_bytes() == (
+        data_dir / "whole.db"
+    ).read_bytes()
 
 
-def test_the_copy_has_the_committed_changes_in_the_log_and_no_others(data: Path) -> None:
-    with closing(sqlite3.connect(data / "live.db")) as live:
+def test_copy_includes_only_committed_wal_transactions(data_dir: Path) -> None:
+    with closing(sqlite3.connect(data_dir / "live.db")) as live:
         live.executescript(
             "PRAGMA journal_mode=WAL; CREATE TABLE t (n); INSERT INTO t VALUES (1); BEGIN; "
             "INSERT INTO t VALUES (2);"
         )
-        digests = copy(data).digests
-    assert restore_copies(data.with_name("copies"), data, digests) == []
-    with closing(sqlite3.connect(data / "live.db")) as restored:
+        digests = back_up(data_dir).digests
+    assert restore_copies(data_dir.with_name("copies"), data_dir, digests) == []
+    with closing(sqlite3.connect(data_dir / "live.db")) as restored:
         assert restored.execute("SELECT n FROM t").fetchall() == [(1,)]
-    assert restore_copies(data.with_name("copies"), data, {"live.db": "0" * 64}) == [
+    assert restore_copies(data_dir.with_name("copies"), data_dir, {"live.db": "0" * 64}) == [
         "'live.db' differs from the backup"
     ]
 
@@ -84,9 +93,9 @@ def test_the_copy_has_the_committed_changes_in_the_log_and_no_others(data: Path)
 @pytest.mark.parametrize(
     "destroy", [lambda content: bytes(4096) + content[4096:], lambda content: content[:9000]]
 )
-def test_a_database_that_no_longer_looks_like_one_is_a_problem(data: Path, destroy) -> None:
-    (data / "whole.db").write_bytes(destroy((data / "whole.db").read_bytes()))
-    assert [*copy(data, "whole.db", "deleted.db").errors] == ["whole.db"]
+def test_corrupted_known_database_is_an_error(data_dir: Path, destroy) -> None:
+    (data_dir / "whole.db").write_bytes(destroy((data_dir / "whole.db").read_bytes()))
+    assert [*back_up(data_dir, "whole.db", "deleted.db").errors] == ["whole.db"]
 
 
 @pytest.mark.parametrize(
@@ -100,12 +109,12 @@ def test_a_database_that_no_longer_looks_like_one_is_a_problem(data: Path, destr
     ],
     ids=range(5),
 )
-def test_a_replaced_upload_is_forgotten_but_a_destroyed_database_is_not(
-    data: Path, name: str, content: bytes, is_error: bool
+def test_overwritten_upload_is_a_warning_but_overwritten_database_is_an_error(
+    data_dir: Path, name: str, content: bytes, is_error: bool
 ) -> None:
-    (data / "whole.db").unlink()
-    (data / name).parent.mkdir()
-    (data / name).write_bytes(content)
-    results = copy(data, name)
+    (data_dir / "whole.db").unlink()
+    (data_dir / name).parent.mkdir()
+    (data_dir / name).write_bytes(content)
+    results = back_up(data_dir, name)
     assert [*results.errors] == results.list_known([name]) == ([name] if is_error else [])
     assert len(results.warnings) == (0 if is_error else 1)

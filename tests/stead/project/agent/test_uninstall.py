@@ -1,4 +1,7 @@
-"""Removing Stead, in a temporary directory and with stand-ins for the system's programs."""
+"""Tests of uninstalling Stead, in a temporary root with fake system commands.
+
+An uninstall removes Stead's own files. A purge also removes the data. Unrelated files always stay.
+"""
 
 import os
 import pwd
@@ -16,7 +19,7 @@ from supervisor.cli.systemd.host_setup import NO_LOGIN, USER_COMMENT, SystemPath
 from tests.support.supervisor.fake_system import make_system, read_commands
 from tests.support.supervisor.real_supervisor import lay_package
 
-INSTALLED = {
+STEAD_FILES = {
     "etc/needrestart/conf.d/stead.conf",
     "etc/systemd/system/stead.service",
     "etc/systemd/system/stead-restore.service",
@@ -28,7 +31,7 @@ INSTALLED = {
     "hab/svc/web/config/env",
     "hab/svc/web/hooks/run",
 }
-DATA = {
+DATA_FILES = {
     "hab/cache/keys/acme-1.sig.key",
     "hab/projects/.host",
     "hab/projects/web/backup.key",
@@ -39,7 +42,7 @@ DATA = {
     "hab/svc/web/var/cache",
     "var/backups/stead/web/config",
 }
-FOREIGN = {
+UNRELATED_FILES = {
     "etc/needrestart/conf.d/other.conf",
     "etc/systemd/system/stead.service.d/override.conf",
     "hab/bin/script",
@@ -76,7 +79,7 @@ def remove(system: SystemPaths, *, purge: bool, root: str = "hab") -> list[str]:
 @pytest.fixture
 def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SystemPaths:
     system = make_system(tmp_path, monkeypatch)
-    write_files(system, INSTALLED | DATA)
+    write_files(system, STEAD_FILES | DATA_FILES)
     system.unit.write_text(f"Environment=STEAD_ROOT={tmp_path}/hab\n")
     for directory in ("hab/bin", "usr/bin"):
         (tmp_path / directory).mkdir(parents=True)
@@ -86,9 +89,9 @@ def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SystemPaths:
     return system
 
 
-def test_the_data_and_its_user_stay_until_a_purge(system: SystemPaths) -> None:
+def test_data_and_service_user_are_removed_only_by_purge(system: SystemPaths) -> None:
     assert remove(system, purge=False) == []
-    assert list_files(system) == DATA
+    assert list_files(system) == DATA_FILES
     assert read_commands(system) == [
         "systemctl disable --now stead-restore.service",
         "systemctl disable --now stead.service",
@@ -100,7 +103,7 @@ def test_the_data_and_its_user_stay_until_a_purge(system: SystemPaths) -> None:
     assert read_commands(system)[-1] == "userdel hab"
 
 
-def test_a_release_into_which_an_application_wrote_is_data(system: SystemPaths) -> None:
+def test_package_directory_with_application_data_is_kept_until_purge(system: SystemPaths) -> None:
     root = Root(system.locate("/hab"))
     for name in ("web", "lib"):
         ident = lay_package(root, f"t/{name}/1/20260101000000")
@@ -115,14 +118,14 @@ def test_a_release_into_which_an_application_wrote_is_data(system: SystemPaths) 
     assert not root.path.exists()
 
 
-def test_a_purge_keeps_what_stead_did_not_make(system: SystemPaths) -> None:
-    write_files(system, FOREIGN)
+def test_purge_keeps_unrelated_files(system: SystemPaths) -> None:
+    write_files(system, UNRELATED_FILES)
     system.locate("/hab/svc/web/disk").symlink_to(system.locate("/mnt/disk"))
     system.locate("/usr/bin/link").symlink_to("other")
     installation = find_installation(Root(system.locate("/hab")), system)
     assert [path.name for path in installation.foreign] == ["script", "notes", "user"]
     assert remove_stead(installation, purge=True) == []
-    assert list_files(system) == FOREIGN | {"usr/bin/link"}
+    assert list_files(system) == UNRELATED_FILES | {"usr/bin/link"}
 
 
 @pytest.mark.parametrize(
@@ -146,7 +149,9 @@ def test_only_a_user_that_stead_created_is_deleted(
         "etc/systemd/system/stead-depot.service",
     ],
 )
-def test_files_that_something_else_needs_are_not_removed(system: SystemPaths, name: str) -> None:
+def test_uninstall_is_refused_if_another_installation_uses_the_files(
+    system: SystemPaths, name: str
+) -> None:
     write_files(system, {name}, f"ExecStart={system.prefix}/usr/bin/stead depot serve\n")
     with pytest.raises(ConflictError):
         remove(system, purge=True)
@@ -196,7 +201,7 @@ def test_a_service_that_outlived_its_supervisor_prevents_the_removal(system: Sys
 
 
 @pytest.mark.parametrize("name", ["cache", "scratch"])
-def test_a_directory_that_links_to_a_disk_does_not_empty_it(system: SystemPaths, name: str) -> None:
+def test_purge_does_not_follow_symlinked_directory(system: SystemPaths, name: str) -> None:
     system.locate(f"/hab/{name}").rename(system.locate("/mnt"))
     system.locate(f"/hab/{name}").symlink_to(system.locate("/mnt"))
     write_files(system, {"mnt/thesis"})

@@ -1,4 +1,7 @@
-"""Backups are ordered by their sequence numbers, whatever the clock has said."""
+"""Tests of backup ordering and retention.
+
+Backups are ordered by sequence number, because a host's clock may have been wrong.
+"""
 
 from itertools import pairwise
 
@@ -19,7 +22,7 @@ from supervisor.model.projects.backup_state import DAY_S, BackupState
 NOW = 20_000 * DAY_S
 
 
-def make(*days_ago: float) -> list[Snapshot]:
+def make_snapshots(*days_ago: float) -> list[Snapshot]:
     return [
         Snapshot(id=str(number), at=NOW - days * DAY_S, sequence=number)
         for number, days in enumerate(days_ago, start=1)
@@ -27,26 +30,25 @@ def make(*days_ago: float) -> list[Snapshot]:
 
 
 @given(st.lists(st.floats(-4000, 4000), min_size=1, max_size=40), st.randoms())
-def test_the_last_five_backups_are_the_newest_and_are_kept_whatever_their_dates(
-    days_ago, random
-) -> None:
-    made = make(*days_ago)
-    listed = random.sample(made, len(made))
-    assert sort_snapshots(listed, NOW) == made
-    assert not set(choose_expired(listed, NOW)) & set(made[-5:])
+def test_last_five_backups_are_kept_regardless_of_timestamps(days_ago, random) -> None:
+    snapshots = make_snapshots(*days_ago)
+    shuffled = random.sample(snapshots, len(snapshots))
+    assert sort_snapshots(shuffled, NOW) == snapshots
+    assert not set(choose_expired(shuffled, NOW)) & set(snapshots[-5:])
 
 
-def test_a_backup_without_a_number_that_is_dated_in_the_future_is_not_the_newest() -> None:
-    ahead, yesterday, today = (
+def test_unnumbered_backup_with_future_timestamp_is_not_newest() -> None:
+    future, yesterday, today = (
         Snapshot(id=str(days), at=NOW - days * DAY_S) for days in (-200, 1, 0)
     )
-    assert sort_snapshots([today, ahead, yesterday], NOW) == [ahead, yesterday, today]
-    assert sort_snapshots([*make(300), ahead, today], NOW)[-1].sequence == 1
+    assert sort_snapshots([today, future, yesterday], NOW) == [future, yesterday, today]
+    assert sort_snapshots([*make_snapshots(300), future, today], NOW)[-1].sequence == 1
 
 
-def test_a_year_of_nightly_backups_keeps_days_weeks_and_months() -> None:
-    made = make(*range(365, -1, -1))  # The last one is of Friday, 4 October 2024.
-    kept = set(made) - set(choose_expired(made, NOW))
+def test_retention_keeps_daily_weekly_and_monthly_backups() -> None:
+    # The last backup is from Friday, 4 October 2024.
+    snapshots = make_snapshots(*range(365, -1, -1))
+    kept = set(snapshots) - set(choose_expired(snapshots, NOW))
     assert sorted((NOW - snapshot.at) / DAY_S for snapshot in kept) == [
         0,
         1,
@@ -65,7 +67,7 @@ def test_a_year_of_nightly_backups_keeps_days_weeks_and_months() -> None:
 
 
 @pytest.mark.parametrize(
-    ("writers", "is_doubtful"),
+    ("writers", "expected"),
     [
         ("", False),
         ("aaa", False),
@@ -75,36 +77,35 @@ def test_a_year_of_nightly_backups_keeps_days_weeks_and_months() -> None:
         ("ab" + "a" * 10, False),
     ],
 )
-def test_a_host_that_makes_backups_again_after_it_was_replaced_is_noticed(
-    writers: str, is_doubtful: bool
-) -> None:
+def test_backups_from_replaced_host_are_detected(writers: str, expected: bool) -> None:
+    """Each letter in `writers` is the host that made one backup, in chronological order."""
     assert (
         has_competing_writers([Snapshot(id="", at=0, writer=writer) for writer in writers])
-        is is_doubtful
+        is expected
     )
 
 
-def test_a_wrong_clock_does_not_push_out_the_history() -> None:
-    history = make(*range(6, -1, -1), *range(-200, -230, -1))
+def test_wrong_clock_does_not_expire_backups() -> None:
+    history = make_snapshots(*range(6, -1, -1), *range(-200, -230, -1))
     assert choose_expired(history, NOW) == []
-    assert choose_expired(make(*range(30, 0, -1)), now_s=0) == []
+    assert choose_expired(make_snapshots(*range(30, 0, -1)), now_s=0) == []
 
 
 def test_the_last_complete_backup_outlives_any_number_of_incomplete_ones() -> None:
-    made = [
+    snapshots = [
         Snapshot(id=str(day), at=NOW - (400 - day) * DAY_S, sequence=day, is_complete=day < 3)
         for day in range(1, 400)
     ]
-    expired = choose_expired(made, NOW)
-    assert (made[0] in expired, made[1] in expired) == (True, False)
+    expired = choose_expired(snapshots, NOW)
+    assert (snapshots[0] in expired, snapshots[1] in expired) == (True, False)
 
 
 def test_the_last_backup_that_passed_its_test_never_expires() -> None:
-    assert [snapshot.id for snapshot in choose_expired(make(*[0] * 7), NOW, "1")] == ["2"]
+    assert [snapshot.id for snapshot in choose_expired(make_snapshots(*[0] * 7), NOW, "1")] == ["2"]
 
 
-def test_the_time_of_an_old_test_identifies_the_tested_backup() -> None:
-    assert find_last_passed(make(3, 2, 1), BackupState(tested=NOW - 1.5 * DAY_S)) == "2"
+def test_tested_backup_is_identified_by_time_of_restore_test() -> None:
+    assert find_last_passed(make_snapshots(3, 2, 1), BackupState(tested=NOW - 1.5 * DAY_S)) == "2"
 
 
 @pytest.mark.parametrize(("interval_s", "days"), [(60, 1.1), (3600, 10)])
@@ -130,7 +131,7 @@ def test_frequent_backups_are_bounded_and_cover_the_last_day(interval_s, days) -
 
 
 def test_a_copy_that_has_expired_is_not_fetched_again() -> None:
-    source = make(*range(60, -1, -1))
+    source = make_snapshots(*range(60, -1, -1))
     copies = choose_missing(source, [], NOW)
     assert copies[0] == source[-1]
     assert choose_missing(source, copies, NOW) == choose_expired(copies, NOW) == []

@@ -1,4 +1,7 @@
-"""A new copy of the backups never replaces intact data with damaged data."""
+"""Tests of updating a local copy of a restic repository (`stead backup --copy-to`).
+
+A new download must never replace intact data with damaged data. Packs are restic's data files.
+"""
 
 from hashlib import sha256
 from pathlib import Path
@@ -11,7 +14,7 @@ from stead.project.backups.backup_copy import read_catalog, update_catalog, upda
 from steadlib.errors import FormatError, ServiceError
 from supervisor.model.projects.backup_state import BackupState
 
-CHECKED = BackupState(saved=1, checked=1)
+CHECKED_STATE = BackupState(saved=1, checked=1)
 
 
 def create_repository(path, *packs):
@@ -28,10 +31,12 @@ def read_packs(path):
 
 
 @pytest.mark.parametrize(("has_failed", "expected"), [(False, {b"new"}), (True, {b"old", b"new"})])
-def test_only_a_checked_repository_removes_files_from_the_copy(tmp_path, has_failed, expected):
+def test_files_are_deleted_from_copy_only_if_source_passed_its_check(
+    tmp_path, has_failed, expected
+):
     copy = create_repository(tmp_path / "shop", b"old")
     download = create_repository(tmp_path / "work/shop", b"new")
-    update_copy(download, copy, replace(CHECKED, problem="failed" if has_failed else ""))
+    update_copy(download, copy, replace(CHECKED_STATE, problem="failed" if has_failed else ""))
     assert read_packs(copy) == expected
 
 
@@ -45,7 +50,7 @@ def test_the_copy_loses_a_backup_only_if_it_has_expired(tmp_path, is_expired):
     copy = create_repository(tmp_path / "shop", b"old")
     backup_id = add_backup(copy, b"monday")
     download = create_repository(tmp_path / "work/shop", b"new")
-    update_copy(download, copy, replace(CHECKED, expired=[backup_id] if is_expired else []))
+    update_copy(download, copy, replace(CHECKED_STATE, expired=[backup_id] if is_expired else []))
     assert read_packs(copy) == {b"new"}
     kept = [read_packs(path) for path in tmp_path.glob("shop.until-*")]
     assert kept == ([] if is_expired else [{b"old"}])
@@ -83,7 +88,7 @@ def test_a_damaged_file_is_reported_and_does_not_replace_its_intact_copy(tmp_pat
     download = create_repository(tmp_path / "work/shop", b"shared", b"new")
     (download / "data" / sha256(b"shared").hexdigest()).write_bytes(bytes(6))
     with pytest.raises(ServiceError, match=sha256(b"shared").hexdigest()):
-        update_copy(download, copy, CHECKED)
+        update_copy(download, copy, CHECKED_STATE)
     assert read_packs(copy) == {b"expired", b"shared", b"new"}
 
 
@@ -93,5 +98,5 @@ def test_a_download_with_a_symlink_is_refused(tmp_path: Path, name: str) -> None
     (tmp_path / name).parent.mkdir(exist_ok=True)
     (tmp_path / name).symlink_to(tmp_path / "outside")
     with pytest.raises(FormatError):
-        update_copy(tmp_path / "download", tmp_path / "copy", CHECKED)
+        update_copy(tmp_path / "download", tmp_path / "copy", CHECKED_STATE)
     assert not (tmp_path / "copy").exists()

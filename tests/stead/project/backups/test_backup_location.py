@@ -1,4 +1,4 @@
-"""A backup location is read as the user means it, or refused."""
+"""Tests of parsing a backup location: a directory, an SSH host or an S3 bucket."""
 
 import pytest
 
@@ -21,7 +21,7 @@ from steadlib.errors import FormatError
         ("https://store:9000/bucket/all", "bucket", "", "https://store:9000/bucket/all"),
     ],
 )
-def test_supported_forms(text: str, kind: str, login: str, path: str) -> None:
+def test_supported_location_is_parsed(text: str, kind: str, login: str, path: str) -> None:
     assert BackupPlace.parse(text) == BackupPlace(kind, login, path)
 
 
@@ -39,6 +39,6 @@ def test_supported_forms(text: str, kind: str, login: str, path: str) -> None:
         "backups",
     ],
 )
-def test_other_forms_are_not_taken_for_ssh_hosts(text: str) -> None:
+def test_unsupported_location_is_not_mistaken_for_ssh_host(text: str) -> None:
     with pytest.raises(FormatError, match="has an unsupported format"):
         BackupPlace.parse(text)

@@ -1,4 +1,8 @@
-"""The outcome of a restore's cutover."""
+"""Tests of the decision to commit or roll back a cutover, the switch to restored data.
+
+One host, the coordinator, decides from its journal and from any outcome that was already published.
+`is_exchanged` means that the restored data is in place.
+"""
 
 import pytest
 
@@ -22,9 +26,10 @@ from supervisor.model.projects.record import Restore
         ({"is_exchanged": True, "outcome": "committed"}, None, False, Outcome.COMMITTED),
     ],
 )
-def test_only_an_application_that_is_ready_with_the_new_data_commits_and_a_decision_is_final(
+def test_cutover_commits_only_if_application_is_ready_with_restored_data(
     state, published, is_ready, outcome
 ) -> None:
+    """An outcome that was already recorded or published is final."""
     journal = Journal(
         id="1",
         by="ann",
@@ -45,7 +50,7 @@ def test_only_an_application_that_is_ready_with_the_new_data_commits_and_a_decis
 @pytest.mark.parametrize(
     ("ready_release", "outcome"), [("a/a/1/1", Outcome.COMMITTED), ("a/a/2/2", Outcome.ROLLED_BACK)]
 )
-def test_only_the_release_of_the_restore_commits(ready_release, outcome) -> None:
+def test_cutover_commits_only_if_expected_release_is_ready(ready_release, outcome) -> None:
     journal = Journal(
         id="1",
         by="ann",

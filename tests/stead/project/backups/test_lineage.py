@@ -1,4 +1,9 @@
-"""Data of an older generation never decides, and only an unfinished restore is resumed."""
+"""Tests of choosing the current data after a project has been restored or moved.
+
+Each restore starts a new generation of the data. A host that was offline may still have backups and
+a record (the stored project state) of an older generation, which must never be preferred. `Lineage`
+holds what a command knows about the current generation.
+"""
 
 import pytest
 from msgspec.structs import replace
@@ -22,10 +27,10 @@ from supervisor.model.projects.record import Deployment, Member, Record, Restore
 NOW = 20_000 * DAY_S
 RESTORE = Restore(id="shop-1", backup="1", release="shop/shop/1/1")
 DEPLOYED = (Deployment(release=RESTORE.release),)
-ON_A = Record(
+OLD_RECORD = Record(
     revision=900, hosts={"a": Member(login="root@a")}, data_host="a", deployments=DEPLOYED
 )
-ON_B = Record(
+NEW_RECORD = Record(
     revision=5,
     hosts={"b": Member(login="root@b")},
     data_host="b",
@@ -34,7 +39,7 @@ ON_B = Record(
 )
 
 
-def make(history: str) -> list[Snapshot]:
+def make_snapshots(history: str) -> list[Snapshot]:
     """Build backups from words such as `b7`, which is a backup by host b in generation 7."""
     return [
         Snapshot(id=str(number), at=NOW, sequence=number, writer=word[0], generation=int(word[1:]))
@@ -59,7 +64,7 @@ def make(history: str) -> list[Snapshot]:
     ],
 )
 def test_the_default_is_the_newest_backup_of_the_current_generation(history, lineage, expected):
-    snapshots = make(history)
+    snapshots = make_snapshots(history)
     assert choose_backup("shop", snapshots, "1", lineage).id == "1"
     if expected is None:
         with pytest.raises(ConflictError):
@@ -71,38 +76,42 @@ def test_the_default_is_the_newest_backup_of_the_current_generation(history, lin
 @pytest.mark.parametrize(("history", "backup_id"), [("", ""), ("a0", "f")])
 def test_a_missing_backup_is_not_found(history, backup_id):
     with pytest.raises(NotFoundError):
-        choose_backup("shop", make(history), backup_id, Lineage())
+        choose_backup("shop", make_snapshots(history), backup_id, Lineage())
 
 
 def test_backups_of_an_outdated_host_do_not_expire_the_current_ones():
-    expired = choose_expired(make("a0 b7 b7 a0 a0 a0 a0 a0 a0"), NOW)
+    expired = choose_expired(make_snapshots("a0 b7 b7 a0 a0 a0 a0 a0 a0"), NOW)
     assert {snapshot.id for snapshot in expired} == {"1", "4", "5", "6"}
 
 
-def test_a_new_generation_is_higher_than_all_known_ones_whatever_the_clock_says():
+def test_new_generation_exceeds_known_ones_even_with_wrong_clock():
     assert choose_next_generation([0], NOW) == 20241004000000
     assert choose_next_generation([0, 20991231000000], NOW) == 20991231000001
 
 
-def test_a_record_of_an_older_generation_never_wins():
-    assert pick_newest_record([ON_A, ON_B]) == ON_B
+def test_newer_generation_takes_precedence_over_higher_revision():
+    assert pick_newest_record([OLD_RECORD, NEW_RECORD]) == NEW_RECORD
 
 
-def test_the_laptop_or_the_backups_reveal_a_missed_restore():
+def test_missed_restore_is_detected_from_local_state_or_backups():
     last, state = LastDeployment(["root@b"], 7), BackupState(newer_generation=7, newer_host="b")
-    assert find_newer_data(ON_A, last, BackupState()) == (7, "root@b")
-    assert find_newer_data(ON_A, LastDeployment(), state) == (7, "b")
-    assert find_newer_data(ON_B, last, state) == find_newer_data(Record(), last, state) == (0, "")
+    assert find_newer_data(OLD_RECORD, last, BackupState()) == (7, "root@b")
+    assert find_newer_data(OLD_RECORD, LastDeployment(), state) == (7, "b")
+    assert (
+        find_newer_data(NEW_RECORD, last, state)
+        == find_newer_data(Record(), last, state)
+        == (0, "")
+    )
 
 
-def test_a_host_that_an_older_version_abandoned_never_wins():
-    current = replace(ON_B, generation=0, abandoned=("root@a",))
-    assert pick_newest_record([ON_A, current]) == current
+def test_record_of_abandoned_host_is_ignored_without_generation_numbers():
+    current = replace(NEW_RECORD, generation=0, abandoned=("root@a",))
+    assert pick_newest_record([OLD_RECORD, current]) == current
 
 
-def test_a_host_with_a_record_does_not_hide_the_hosts_that_it_replaces():
+def test_previous_hosts_are_queried_even_if_target_has_record():
     logins = list_hosts_to_consult(
-        ON_A,
+        OLD_RECORD,
         connected_ids={"a"},
         previous_logins=["root@b"],
         last=LastDeployment(["root@c"], 7),
@@ -121,7 +130,7 @@ def test_a_host_with_a_record_does_not_hide_the_hosts_that_it_replaces():
 )
 def test_the_restored_backup_stays_the_default_only_until_a_newer_one_may_exist(state, base_backup):
     lineage = describe_lineage(
-        replace(ON_B, restore=RESTORE),
+        replace(NEW_RECORD, restore=RESTORE),
         state,
         LastDeployment(),
         ["root@b", "root@c"],
@@ -140,12 +149,14 @@ def test_the_restored_backup_stays_the_default_only_until_a_newer_one_may_exist(
         ({"target_id": "a"}, RestoreAction.START),
         ({"is_older_checkout": True}, RestoreAction.START),
         ({"last": LastDeployment(generation=8)}, RestoreAction.START),
-        ({"record": ON_B}, RestoreAction.START),
+        ({"record": NEW_RECORD}, RestoreAction.START),
     ],
 )
 def test_only_an_unfinished_restore_without_newer_backups_is_resumed(changes, expected):
     arguments = {
-        "record": replace(ON_B, unfinished_restore="stead restore", restored_backup="3f9c0a12"),
+        "record": replace(
+            NEW_RECORD, unfinished_restore="stead restore", restored_backup="3f9c0a12"
+        ),
         "last": LastDeployment(),
         "backup_id": "",
         "target_id": "b",

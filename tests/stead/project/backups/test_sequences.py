@@ -1,4 +1,8 @@
-"""Generated sequences of backups, outages and restores keep the promises in recovery_model.py."""
+"""Model-based tests with random sequences of backups, outages and restores.
+
+The invariants are asserted in recovery_model.py and archive_model.py. The helper functions here
+each inject a bug into the production code, to prove that the models detect it.
+"""
 
 import pytest
 from msgspec.structs import replace
@@ -17,7 +21,7 @@ def test_no_sequence_loses_data_or_hides_a_failure():
     assert restores > 2 * len(SEEDS)
 
 
-def trust_the_record_of_the_target(patch):
+def trust_the_record_of_the_target(monkeypatch):
     original = lineage.list_hosts_to_consult
 
     def list_hosts(record, **arguments):
@@ -25,33 +29,35 @@ def trust_the_record_of_the_target(patch):
             arguments |= {"previous_logins": [], "last": lineage.LastDeployment()}
         return original(record, **arguments)
 
-    patch.setattr(lineage, "list_hosts_to_consult", list_hosts)
+    monkeypatch.setattr(lineage, "list_hosts_to_consult", list_hosts)
 
 
-def skip_tests_after_failure(patch):
+def skip_tests_after_failure(monkeypatch):
     original = BackupState.needs_test
-    patch.setattr(
+    monkeypatch.setattr(
         BackupState,
         "needs_test",
         lambda state, now_s: original(replace(state, problem="", tests={}), now_s),
     )
 
 
-def resume_despite_newer_backups(patch):
+def resume_despite_newer_backups(monkeypatch):
     original = lineage.choose_restore_action
-    patch.setattr(
+    monkeypatch.setattr(
         lineage,
         "choose_restore_action",
         lambda *arguments, **options: original(*arguments, **options | {"has_backup": False}),
     )
 
 
-def always_mirror(patch):
-    patch.setattr(backup_copy, "choose_copy_action", lambda *_, **__: backup_copy.CopyAction.MIRROR)
+def always_mirror(monkeypatch):
+    monkeypatch.setattr(
+        backup_copy, "choose_copy_action", lambda *_, **__: backup_copy.CopyAction.MIRROR
+    )
 
 
 @pytest.mark.parametrize(
-    "plant",
+    "inject_bug",
     [
         trust_the_record_of_the_target,
         skip_tests_after_failure,
@@ -59,41 +65,43 @@ def always_mirror(patch):
         always_mirror,
     ],
 )
-def test_a_planted_fault_is_found(monkeypatch, plant):
-    plant(monkeypatch)
+def test_model_detects_injected_bug(monkeypatch, inject_bug):
+    inject_bug(monkeypatch)
     with pytest.raises(AssertionError) as raised:
         [run_sequence(seed) for seed in SEEDS]
     print(raised.value, raised.value.__notes__[0].splitlines()[0])
 
 
-def test_no_sequence_with_a_log_archive_restores_other_data_than_requested():
+def test_point_in_time_restores_always_return_requested_data():
     replays = sum(run_archive_sequence(seed).replay_count for seed in SEEDS)
     assert replays > len(SEEDS)
 
 
-def take_the_nearest_log(patch):
+def take_the_nearest_log(monkeypatch):
     def find_log_end(sources, generation, **_):
         return next(iter(choice.list_logs(sources, None, generation)), None)
 
-    patch.setattr(choice, "find_log_end", find_log_end)
+    monkeypatch.setattr(choice, "find_log_end", find_log_end)
 
 
-def trust_a_returned_host(patch):
-    patch.setattr(choice, "is_replaced", lambda *_: False)
+def trust_a_returned_host(monkeypatch):
+    monkeypatch.setattr(choice, "is_replaced", lambda *_: False)
 
 
-def ignore_gaps(patch):
-    patch.setattr(choice, "find_log_at", lambda sources, _: choice.find_log_end(sources, 0))
+def ignore_gaps(monkeypatch):
+    monkeypatch.setattr(choice, "find_log_at", lambda sources, _: choice.find_log_end(sources, 0))
 
 
-def search_only_one_log(patch):
+def search_only_one_log(monkeypatch):
     original = choice.find_log_at
-    patch.setattr(choice, "find_log_at", lambda sources, moment: original(sources[:1], moment))
+    monkeypatch.setattr(
+        choice, "find_log_at", lambda sources, moment: original(sources[:1], moment)
+    )
 
 
-def resume_despite_another_moment(patch):
+def resume_despite_another_moment(monkeypatch):
     original = lineage.choose_restore_action
-    patch.setattr(
+    monkeypatch.setattr(
         lineage,
         "choose_restore_action",
         lambda *arguments, **options: original(*arguments, **options | {"at": ""}),
@@ -101,7 +109,7 @@ def resume_despite_another_moment(patch):
 
 
 @pytest.mark.parametrize(
-    "plant",
+    "inject_bug",
     [
         take_the_nearest_log,
         trust_a_returned_host,
@@ -110,8 +118,8 @@ def resume_despite_another_moment(patch):
         resume_despite_another_moment,
     ],
 )
-def test_a_planted_fault_in_the_use_of_the_log_is_found(monkeypatch, plant):
-    plant(monkeypatch)
+def test_archive_model_detects_injected_bug(monkeypatch, inject_bug):
+    inject_bug(monkeypatch)
     with pytest.raises(AssertionError) as raised:
         [run_archive_sequence(seed) for seed in SEEDS]
     print(raised.value, raised.value.__notes__[0].splitlines()[0])

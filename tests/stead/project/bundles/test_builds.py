@@ -1,4 +1,4 @@
-"""A worker's archive is verified, and a worker does not outlive its command."""
+"""Tests of the worker processes that build parts of the host bundle (Stead's files for hosts)."""
 
 import hashlib
 import subprocess
@@ -16,7 +16,7 @@ from steadlib.errors import BuildError
 from tests.support.waiting import until
 
 RELEASE = "20260102030405"
-RESULT = f"printf greeting; echo stead-bundle {hashlib.sha256(b'archive').hexdigest()}"
+PRINT_CHECKSUM = f"printf greeting; echo stead-bundle {hashlib.sha256(b'archive').hexdigest()}"
 
 
 @pytest.fixture(autouse=True)
@@ -29,6 +29,7 @@ def test_only_a_complete_archive_from_a_build_host_is_cached(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def provide(script: str) -> bytes:
+        """Run a shell script in place of the remote worker, and return the resulting archive."""
         monkeypatch.setattr(build_host, "prepare_worker", lambda *_: ["sh", "-c", script])
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         ssh = Mock(
@@ -40,12 +41,12 @@ def test_only_a_complete_archive_from_a_build_host_is_cached(
     with pytest.raises(BuildError, match="no-space"):
         provide("echo no-space; exit 1")
     with pytest.raises(BuildError):
-        provide(f"{RESULT}; printf arch")
-    assert provide(f"{RESULT}; printf archive") == provide("exit 1") == b"archive"
+        provide(f"{PRINT_CHECKSUM}; printf arch")
+    assert provide(f"{PRINT_CHECKSUM}; printf archive") == provide("exit 1") == b"archive"
 
 
 @pytest.mark.slow
-def test_closing_stops_the_build_and_starts_no_other(
+def test_close_stops_running_build_and_cancels_queued_builds(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     script = f"""if True:
@@ -61,11 +62,11 @@ def test_closing_stops_the_build_and_starts_no_other(
         provide.check_bundle = build
         worker.main(*sys.argv[1:])"""
     monkeypatch.setattr(builds, "LOCAL_WORKER", (sys.executable, "-c", script))
-    running = builds.Builds("x86_64", RELEASE, None)
-    running.start(PROXY)
-    running.start(TUNNEL)
+    build_queue = builds.Builds("x86_64", RELEASE, None)
+    build_queue.start(PROXY)
+    build_queue.start(TUNNEL)
     until("the build has started", (tmp_path / f"{PROXY}.started").exists)
-    running.close()
+    build_queue.close()
     assert {path.name for path in tmp_path.glob("*.st*")} == {
         f"{PROXY}.started",
         f"{PROXY}.stopped",

@@ -1,4 +1,8 @@
-"""The reverse proxy and the tunnel reach exactly the hosts that need them."""
+"""Tests of which parts of Stead `stead up` builds and uploads to each host.
+
+Every host needs BASE. The two optional programs are the reverse proxy (PROXY), for a project with a
+domain, and the WireGuard tunnel (TUNNEL), for a project with several hosts.
+"""
 
 from pathlib import Path
 from unittest.mock import Mock
@@ -14,11 +18,11 @@ from stead.project.preflight import Survey
 from stead.project.steps.install import plan_installs
 from steadlib.errors import BuildError, NotFoundError, StorageError
 
-OLDER, OWN, NEWER = "20260101000000", "20260202000000", "20260303000000"
+OLDER, CURRENT, NEWER = "20260101000000", "20260202000000", "20260303000000"
 
 
-class World:
-    """A record of one command's builds and uploads."""
+class BuildRecorder:
+    """A fake builder that records started parts, and uploads as (host, part, release)."""
 
     def __init__(self) -> None:
         self.started: list[str] = []
@@ -35,7 +39,7 @@ class World:
         self.start(part)
         if part in self.broken:
             raise BuildError(part, "failed")
-        return Archive(path=Path(part), release=OWN, sha256="")
+        return Archive(path=Path(part), release=CURRENT, sha256="")
 
     def send(self, ssh: Mock, archive: Archive, name: str) -> None:
         assert (ssh.number, name, archive.release) not in self.sent
@@ -43,18 +47,21 @@ class World:
 
 
 @pytest.fixture
-def world(monkeypatch: pytest.MonkeyPatch) -> World:
-    world = World()
+def recorder(monkeypatch: pytest.MonkeyPatch) -> BuildRecorder:
+    recorder = BuildRecorder()
     monkeypatch.delenv("STEAD_RELEASE", raising=False)
-    monkeypatch.setattr(local_state, "find_own_release", lambda: OWN)
-    monkeypatch.setattr(local_state, "find_archive", lambda _: world.archive)
-    monkeypatch.setattr(builds, "Builds", lambda *_: world)
-    monkeypatch.setattr(upload, "send", world.send)
+    monkeypatch.setattr(local_state, "find_own_release", lambda: CURRENT)
+    monkeypatch.setattr(local_state, "find_archive", lambda _: recorder.archive)
+    monkeypatch.setattr(builds, "Builds", lambda *_: recorder)
+    monkeypatch.setattr(upload, "send", recorder.send)
     monkeypatch.setattr(Archive, "verify", lambda _: None)
-    return world
+    return recorder
 
 
-def host(release: str = "", *, proxy: str = "", tunnel: str = "", version: str = "") -> Survey:
+def make_survey(
+    release: str = "", *, proxy: str = "", tunnel: str = "", version: str = ""
+) -> Survey:
+    """Describe a host by its installed releases. Without arguments, the host is new."""
     services = {"shop": release, PROXY: proxy, TUNNEL: tunnel}
     facts = {
         "release": release,
@@ -65,7 +72,8 @@ def host(release: str = "", *, proxy: str = "", tunnel: str = "", version: str =
     return Survey.parse("".join(f"stead-survey {name} {value}\n" for name, value in facts.items()))
 
 
-def up(*surveys: Survey, domain: bool = True, is_private: bool = True) -> Mock:
+def run_install(*surveys: Survey, domain: bool = True, is_private: bool = True) -> Mock:
+    """Run the installation steps of `stead up` for the described hosts."""
     logins = tuple(Login.parse(f"web{number}") for number in range(len(surveys)))
     project = Project(name="shop", hosts=logins, domains=("shop.test",) if domain else ())
     hosts = Mock(project=project, uses_private_network=is_private)
@@ -77,75 +85,85 @@ def up(*surveys: Survey, domain: bool = True, is_private: bool = True) -> Mock:
     return hosts
 
 
-def test_one_host_without_a_domain_gets_no_program_until_a_step_asks(world: World) -> None:
-    hosts = up(host(), domain=False)
-    assert (world.started, world.sent) == ([BASE], set())
+def test_single_host_without_domain_gets_programs_only_on_demand(recorder: BuildRecorder) -> None:
+    hosts = run_install(make_survey(), domain=False)
+    assert (recorder.started, recorder.sent) == ([BASE], set())
     hosts.install_programs([TUNNEL])
     assert hosts.snapshots.clear.called
-    assert world.sent == {(0, TUNNEL, OWN)}
+    assert recorder.sent == {(0, TUNNEL, CURRENT)}
 
 
-def test_the_compiler_starts_before_the_base_is_built(world: World) -> None:
-    up(host(OWN, proxy=OWN), host())
-    assert world.started == [PROXY, TUNNEL, BASE]
-    assert world.sent == {(1, PROXY, OWN), (0, TUNNEL, OWN), (1, TUNNEL, OWN)}
+def test_program_builds_start_before_base_build(recorder: BuildRecorder) -> None:
+    run_install(make_survey(CURRENT, proxy=CURRENT), make_survey())
+    assert recorder.started == [PROXY, TUNNEL, BASE]
+    assert recorder.sent == {(1, PROXY, CURRENT), (0, TUNNEL, CURRENT), (1, TUNNEL, CURRENT)}
 
 
-def test_hosts_that_lack_nothing_cause_no_work(world: World) -> None:
-    up(*[host(OWN, proxy=OWN, tunnel=OWN)] * 2)
-    up(*[host(OWN, proxy=OWN)] * 2, is_private=False)
-    up(host(NEWER, proxy=OWN))
-    assert (world.started, world.sent) == ([], set())
+def test_up_to_date_hosts_need_no_build_or_upload(recorder: BuildRecorder) -> None:
+    run_install(*[make_survey(CURRENT, proxy=CURRENT, tunnel=CURRENT)] * 2)
+    run_install(*[make_survey(CURRENT, proxy=CURRENT)] * 2, is_private=False)
+    run_install(make_survey(NEWER, proxy=CURRENT))
+    assert (recorder.started, recorder.sent) == ([], set())
 
 
-@pytest.mark.parametrize("survey", [host(OWN), host(NEWER), host(OWN, proxy=OLDER)])
-def test_a_missing_or_outdated_program_is_built_alone(world: World, survey: Survey) -> None:
-    up(survey)
-    assert (world.started, world.sent) == ([PROXY], {(0, PROXY, OWN)})
+@pytest.mark.parametrize(
+    "survey", [make_survey(CURRENT), make_survey(NEWER), make_survey(CURRENT, proxy=OLDER)]
+)
+def test_a_missing_or_outdated_program_is_built_alone(
+    recorder: BuildRecorder, survey: Survey
+) -> None:
+    run_install(survey)
+    assert (recorder.started, recorder.sent) == ([PROXY], {(0, PROXY, CURRENT)})
 
 
-def test_an_upgrade_includes_the_programs_of_other_projects(world: World) -> None:
-    up(host(OLDER, proxy=OLDER), domain=False)
-    assert world.sent == {(0, PROXY, OWN)}
+def test_an_upgrade_includes_the_programs_of_other_projects(recorder: BuildRecorder) -> None:
+    run_install(make_survey(OLDER, proxy=OLDER), domain=False)
+    assert recorder.sent == {(0, PROXY, CURRENT)}
 
 
-def test_a_release_supplies_the_programs_and_is_sent_to_a_new_host_only_once(world: World) -> None:
-    world.archive = Archive(path=Path("release"), release=OWN, sha256="")
-    up(host(OWN), host(), is_private=False)
-    assert (world.started, world.sent) == ([], {(0, PROXY, OWN)})
+def test_prebuilt_release_needs_no_build_and_no_second_upload_to_new_host(
+    recorder: BuildRecorder,
+) -> None:
+    recorder.archive = Archive(path=Path("release"), release=CURRENT, sha256="")
+    run_install(make_survey(CURRENT), make_survey(), is_private=False)
+    assert (recorder.started, recorder.sent) == ([], {(0, PROXY, CURRENT)})
 
 
 @pytest.mark.parametrize(("part", "error"), [(PROXY, BuildError), (BASE, NotFoundError)])
-def test_a_failed_build_is_fatal_only_without_the_program(
-    world: World, part: str, error: type
+def test_failed_build_is_fatal_only_if_host_lacks_program(
+    recorder: BuildRecorder, part: str, error: type
 ) -> None:
-    world.broken = {part}
-    up(host(OLDER, proxy=OLDER))
+    recorder.broken = {part}
+    run_install(make_survey(OLDER, proxy=OLDER))
     with pytest.raises(error):
-        up(host(OLDER))
-    assert not world.sent
+        run_install(make_survey(OLDER))
+    assert not recorder.sent
 
 
-def test_a_program_from_an_old_branch_is_not_installed(world: World) -> None:
+def test_a_program_from_an_old_branch_is_not_installed(recorder: BuildRecorder) -> None:
     with pytest.raises(NotFoundError):
-        up(host(OLDER, version="99.0.0"))
-    assert not world.started
+        run_install(make_survey(OLDER, version="99.0.0"))
+    assert not recorder.started
 
 
-def test_the_tunnel_of_a_single_host_is_upgraded_before_the_locks_are_taken(world: World) -> None:
-    up(host(OWN, tunnel=OLDER), domain=False)
-    assert world.sent == {(0, TUNNEL, OWN)}
+def test_the_tunnel_of_a_single_host_is_upgraded_before_the_locks_are_taken(
+    recorder: BuildRecorder,
+) -> None:
+    run_install(make_survey(CURRENT, tunnel=OLDER), domain=False)
+    assert recorder.sent == {(0, TUNNEL, CURRENT)}
 
 
-@pytest.mark.parametrize("without_proxy", [host(), host(OWN)])
-def test_too_little_space_for_a_missing_program_is_reported_before_any_build(world, without_proxy):
+@pytest.mark.parametrize("without_proxy", [make_survey(), make_survey(CURRENT)])
+def test_too_little_space_for_a_missing_program_is_reported_before_any_build(
+    recorder, without_proxy
+):
     def check(part=BASE):
         if part != BASE:
             raise StorageError("the cache", "is too small")
 
-    world.check, world.broken = check, {PROXY}
+    recorder.check, recorder.broken = check, {PROXY}
     with pytest.raises(StorageError):
-        up(without_proxy)
-    assert not world.started
-    up(host(OLDER, proxy=OLDER))
-    assert BASE in world.started
+        run_install(without_proxy)
+    assert not recorder.started
+    run_install(make_survey(OLDER, proxy=OLDER))
+    assert BASE in recorder.started

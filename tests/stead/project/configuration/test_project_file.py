@@ -1,4 +1,4 @@
-"""`stead.toml`."""
+"""Tests of finding, parsing and editing the project file, stead.toml."""
 
 import tomllib
 
@@ -9,7 +9,7 @@ from stead.project.configuration import project_directory
 from stead.project.configuration.project_file import Login, derive_project_name, parse, with_values
 from steadlib.errors import InputError, NotFoundError
 
-TEXT = """# our shop
+PROJECT_FILE = """# our shop
 name = "shop"
 hosts = [
   "deploy@web1",  # the first one
@@ -26,8 +26,8 @@ hosts = ["test"]
 """
 
 
-def test_an_environment_takes_all_but_hosts_and_domains_from_the_top() -> None:
-    staging = parse(TEXT, "staging")
+def test_environment_inherits_all_settings_except_hosts_and_domains() -> None:
+    staging = parse(PROJECT_FILE, "staging")
     assert (staging.service, staging.hosts, staging.domains) == (
         "shop-staging",
         (Login("", "test", ""),),
@@ -36,7 +36,7 @@ def test_an_environment_takes_all_but_hosts_and_domains_from_the_top() -> None:
     assert (staging.limits, staging.instances) == ({"memory": "512MiB"}, {"worker": 2})
     assert staging.format_command("up") == "stead up --env staging"
     with pytest.raises(NotFoundError, match="staging"):
-        parse(TEXT, "stagin")
+        parse(PROJECT_FILE, "stagin")
 
 
 @pytest.mark.parametrize(
@@ -47,12 +47,12 @@ def test_an_environment_takes_all_but_hosts_and_domains_from_the_top() -> None:
         ("root@[2001:db8::1]", ["root@2001:db8::1"]),
     ],
 )
-def test_ssh_gets_a_host_as_it_wants_it(text: str, arguments: list[str]) -> None:
+def test_login_is_converted_to_ssh_arguments(text: str, arguments: list[str]) -> None:
     assert (Login.parse(text).ssh_arguments, str(Login.parse(text))) == (arguments, text)
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "message"),
     [
         ('hosts = ["-oProxyCommand=x"]', "is not in the format .USER@.HOST"),
         ('hosts = ["web1 web2"]', "is not in the format .USER@.HOST"),
@@ -70,32 +70,37 @@ def test_ssh_gets_a_host_as_it_wants_it(text: str, arguments: list[str]) -> None
         ("[environments.production]", "must not contain an .environments.production. table"),
     ],
 )
-def test_a_wrong_value_is_refused_before_any_host_is_touched(line: str, said: str) -> None:
-    with pytest.raises(InputError, match=said) as refused:
+def test_invalid_value_is_rejected_without_leaking_passwords(line: str, message: str) -> None:
+    with pytest.raises(InputError, match=message) as raised:
         parse(f'name = "shop"\n{line}\n', "production")
-    assert "hunter2" not in str(refused.value)
+    assert "hunter2" not in str(raised.value)
 
 
 @pytest.mark.parametrize(
     ("name", "environment"), [("shop-redis", "production"), ("shop", "backup"), ("web", "server")]
 )
-def test_no_project_has_the_name_of_a_service_that_another_one_would_stop(
-    name: str, environment: str
-) -> None:
+def test_reserved_service_name_is_rejected(name: str, environment: str) -> None:
+    """Another project could otherwise stop this project's service as one of its own."""
     with pytest.raises(InputError, match="is reserved for a service"):
         parse(f'name = "{name}"\n[environments.backup]\n[environments.server]\n', environment)
 
 
-def test_other_lines_stay_when_a_value_changes() -> None:
-    changed = with_values(TEXT, "production", {"hosts": ["web3"], "database": "postgresql"})
-    before, after = TEXT[: TEXT.index("hosts")], TEXT[TEXT.index("memory") :]
+def test_editing_a_value_preserves_other_lines() -> None:
+    changed = with_values(PROJECT_FILE, "production", {"hosts": ["web3"], "database": "postgresql"})
+    before, after = (
+        PROJECT_FILE[: PROJECT_FILE.index("hosts")],
+        PROJECT_FILE[PROJECT_FILE.index("memory") :],
+    )
     assert changed == f'{before}hosts = ["web3"]\n' + after.replace(
         '.org"]\n', '.org"]\ndatabase = "postgresql"\n'
     )
-    assert with_values(TEXT, "staging", {"domains": ["s.org"]}) == f'{TEXT}domains = ["s.org"]\n'
     assert (
-        with_values(TEXT.rstrip(), "qa", {"hosts": ["q"]})
-        == f'{TEXT}\n[environments.qa]\nhosts = ["q"]\n'
+        with_values(PROJECT_FILE, "staging", {"domains": ["s.org"]})
+        == f'{PROJECT_FILE}domains = ["s.org"]\n'
+    )
+    assert (
+        with_values(PROJECT_FILE.rstrip(), "qa", {"hosts": ["q"]})
+        == f'{PROJECT_FILE}\n[environments.qa]\nhosts = ["q"]\n'
     )
 
 
@@ -108,12 +113,14 @@ def test_other_lines_stay_when_a_value_changes() -> None:
         ("db-backup", "db-backup-app"),
     ],
 )
-def test_any_folder_gives_a_name(name: str, project: str) -> None:
+def test_valid_project_name_is_derived_from_any_directory_name(name: str, project: str) -> None:
     assert derive_project_name(name) == project
 
 
-def test_the_file_is_found_from_below_but_not_beyond_a_repository(tmp_path, monkeypatch) -> None:
-    (tmp_path / "stead.toml").write_bytes(b"\xef\xbb\xbf" + TEXT.replace("\n", "\r\n").encode())
+def test_search_in_parent_directories_stops_at_repository_root(tmp_path, monkeypatch) -> None:
+    (tmp_path / "stead.toml").write_bytes(
+        b"\xef\xbb\xbf" + PROJECT_FILE.replace("\n", "\r\n").encode()
+    )
     (inner := tmp_path / "a/b").mkdir(parents=True)
     monkeypatch.chdir(inner)
     assert (
@@ -121,9 +128,9 @@ def test_the_file_is_found_from_below_but_not_beyond_a_repository(tmp_path, monk
         project_directory.find_project("production").is_changed,
     ) == (tmp_path, False)
     (inner / ".git").mkdir()
-    with pytest.raises(NotFoundError) as missing:
+    with pytest.raises(NotFoundError) as raised:
         project_directory.find_project("production", local_command="stead svc status")
-    assert "stead svc status" in missing.value.next
+    assert "stead svc status" in raised.value.next
 
 
 @pytest.mark.parametrize(
@@ -135,7 +142,7 @@ def test_the_file_is_found_from_below_but_not_beyond_a_repository(tmp_path, monk
         ("https://store:9000/bucket", "s3:https://store:9000/bucket/shop"),
     ],
 )
-def test_each_service_has_its_repository(text: str, repository: str) -> None:
+def test_backup_repository_address_includes_service_name(text: str, repository: str) -> None:
     assert BackupPlace.parse(text).get_repository_address("shop") == repository
 
 
@@ -176,13 +183,13 @@ def test_values_are_written_to_their_environment_in_every_toml_notation(
 
 def test_a_file_without_a_name_gets_the_name_of_its_directory(tmp_path, monkeypatch) -> None:
     """The name is saved, so that a clone in another directory deploys the same project."""
-    (below := tmp_path / "My Shop/src").mkdir(parents=True)
-    (below.parent / "stead.toml").write_text('# comment\nhosts = ["web1"]\n')
-    monkeypatch.chdir(below)
+    (subdirectory := tmp_path / "My Shop/src").mkdir(parents=True)
+    (subdirectory.parent / "stead.toml").write_text('# comment\nhosts = ["web1"]\n')
+    monkeypatch.chdir(subdirectory)
     project_folder = project_directory.find_project("production")
     assert project_folder.project.name == "my-shop"
     project_folder.save()
-    assert parse((below.parent / "stead.toml").read_text(), "production").name == "my-shop"
+    assert parse((subdirectory.parent / "stead.toml").read_text(), "production").name == "my-shop"
 
 
 @pytest.mark.parametrize(
@@ -196,15 +203,17 @@ def test_a_file_without_a_name_gets_the_name_of_its_directory(tmp_path, monkeypa
     ],
 )
 def test_an_error_suggests_the_corrected_value(line: str, suggestion: str) -> None:
-    with pytest.raises(InputError) as refused:
+    with pytest.raises(InputError) as raised:
         parse(f'name = "shop"\n{line}\n', "production")
-    assert suggestion in refused.value.next
+    assert suggestion in raised.value.next
 
 
 @pytest.mark.parametrize(
     ("written", "sent"),
     [("512M", "512MiB"), ("1.5 gb", "1.5 GiB"), ("512 MiB", "512 MiB"), ("1GiB", "1GiB")],
 )
-def test_hosts_get_sizes_in_the_units_that_every_version_reads(written: str, sent: str) -> None:
+def test_memory_sizes_are_normalized_to_units_that_old_hosts_accept(
+    written: str, sent: str
+) -> None:
     """Sizes that were valid before keep their spelling: a change would reload the service."""
     assert parse(f'name = "shop"\nmemory = "{written}"\n', "production").limits == {"memory": sent}

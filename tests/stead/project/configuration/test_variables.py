@@ -1,4 +1,4 @@
-"""The arguments and files of `stead set`."""
+"""Tests of how `stead set` parses its arguments and .env files, and how it versions secrets."""
 
 import pytest
 
@@ -9,28 +9,28 @@ from steadlib.errors import FormatError, LimitError, UsageError
 from supervisor.gossip.records.records import RING_DOCUMENTS
 
 
-def test_what_looks_like_a_secret_is_one_but_an_address_of_mail_is_not() -> None:
-    given = [
+def test_arguments_are_classified_as_plain_secret_or_prompted() -> None:
+    arguments = [
         "MAIL_FROM=shop@example.org",
         "API_TOKEN=x",
         "QUEUE=amqp://a:b@c/d",
         "db.pool=5",
         "STRIPE",
     ]
-    assert variables.classify_assignments(given) == (
+    assert variables.classify_assignments(arguments) == (
         {"env.MAIL_FROM": "shop@example.org", "db.pool": "5"},
         {"env.API_TOKEN": "x", "env.QUEUE": "amqp://a:b@c/d"},
         ["env.STRIPE"],
     )
 
 
-@pytest.mark.parametrize("given", [["GREETING", "Hi"], ["PORT=5000"]])
-def test_a_usual_mistake_is_refused(given: list[str]) -> None:
-    with pytest.raises(UsageError, match=given[0].partition("=")[0]):
-        variables.classify_assignments(given)
+@pytest.mark.parametrize("arguments", [["GREETING", "Hi"], ["PORT=5000"]])
+def test_common_mistake_is_rejected(arguments: list[str]) -> None:
+    with pytest.raises(UsageError, match=arguments[0].partition("=")[0]):
+        variables.classify_assignments(arguments)
 
 
-def test_a_rollback_names_what_it_has_changed() -> None:
+def test_changed_and_removed_keys_are_listed() -> None:
     before, after = (
         {"env": {"A": "1", "B": {"secret": "b.v2"}, "C": "3"}},
         {"env": {"A": "1", "B": {"secret": "b.v1"}}},
@@ -38,12 +38,12 @@ def test_a_rollback_names_what_it_has_changed() -> None:
     assert variables.list_changed_keys(before, after) == ["B", "C"]
 
 
-def test_a_file_is_read_as_people_write_it() -> None:
+def test_common_dotenv_syntax_is_parsed() -> None:
     text = (
         '# mail\r\nexport A=1 # one\r\n\r\nB = \'x # y\'\nC="line\\nbreak \\"q\\""\nD=\nE= # none\n'
         'F=a#b\nG="two\nlines"\nH=last'
     )
-    wanted = {
+    expected = {
         "A": "1",
         "B": "x # y",
         "C": 'line\nbreak "q"',
@@ -54,17 +54,17 @@ def test_a_file_is_read_as_people_write_it() -> None:
         "H": "last",
     }
     assert variables.from_file(text, ".env") == {
-        f"env.{name}": value for name, value in wanted.items()
+        f"env.{name}": value for name, value in expected.items()
     }
 
 
-def test_an_error_has_the_number_of_a_line_and_not_its_text() -> None:
-    with pytest.raises(FormatError, match="line 2") as refused:
+def test_syntax_error_shows_line_number_but_not_content() -> None:
+    with pytest.raises(FormatError, match="line 2") as raised:
         variables.from_file('A=1\nB="hunter2\n', ".env")
-    assert "hunter2" not in str(refused.value)
+    assert "hunter2" not in str(raised.value)
 
 
-def test_three_former_values_of_a_secret_stay() -> None:
+def test_three_previous_versions_of_secret_are_kept() -> None:
     stored = ["env.OTHER", *(f"env.K.v{number}" for number in range(1, 7))]
     assert variables.find_unused_secrets(
         stored, {"env": {"K": {"secret": "ring:s.default/env.K.v1"}}}
@@ -87,20 +87,20 @@ def test_references_in_a_file_are_expanded() -> None:
         ("# hunter2\n", "defines no variables"),
     ],
 )
-def test_a_file_that_would_store_other_values_than_it_means_is_refused(
+def test_command_substitution_undefined_reference_and_empty_file_are_rejected(
     text: str, cause: str
 ) -> None:
-    with pytest.raises(FormatError, match=cause) as refused:
+    with pytest.raises(FormatError, match=cause) as raised:
         variables.from_file(text, ".env")
-    assert "hunter2" not in f"{refused.value} {refused.value.next}"
+    assert "hunter2" not in f"{raised.value} {raised.value.next}"
 
 
-def test_every_problem_of_a_file_has_a_remedy() -> None:
+def test_every_dotenv_error_has_suggested_fix() -> None:
     assert set(variables.REMEDIES) == set(Problem)
 
 
 @pytest.mark.parametrize("value", ["a\0b", b"\xff".decode(errors="surrogateescape")])
-def test_a_value_that_no_process_can_get_is_refused(value: str) -> None:
+def test_value_with_nul_or_invalid_utf8_is_rejected(value: str) -> None:
     with pytest.raises(FormatError, match="the value of A"):
         variables.validate_values({"env.A": value})
 
@@ -113,6 +113,6 @@ def test_the_number_of_variables_is_limited_to_what_the_ring_can_store() -> None
     assert SET_VARIABLES_MAX * (variables.KEPT_VALUES + 2) < RING_DOCUMENTS
 
 
-def test_a_new_version_of_a_secret_is_the_highest_also_after_the_clock_was_ahead() -> None:
+def test_secret_version_increases_even_if_clock_goes_backward() -> None:
     assert variables.choose_secret_version(["env.KEY", "env.KEY.v5000"], 7.0) == 7000
     assert variables.choose_secret_version(["env.KEY", "env.KEY.v9000"], 7.0) == 9001

@@ -1,4 +1,7 @@
-"""A dump loses its owners and privileges, but never its data."""
+"""Tests of the filter that adapts a PostgreSQL dump for import.
+
+The filter removes ownership and privilege statements, and must never change the data.
+"""
 
 import io
 import itertools
@@ -30,7 +33,7 @@ def convert(text):
         "\\unrestrict abc",
     ],
 )
-def test_what_belongs_to_the_former_server_is_omitted(statement):
+def test_server_specific_statement_is_removed(statement):
     assert convert(f"{TABLE}-- Name: it's; Type: ACL\n{statement}\n{TABLE}") == TABLE * 2
 
 
@@ -49,11 +52,11 @@ def test_data_that_looks_like_a_statement_is_kept(statement):
     assert convert(f"{text}GRANT ALL ON t TO u1;") == text
 
 
-def test_a_dump_with_create_and_clean_stays_in_the_new_database():
+def test_create_database_connect_and_drop_statements_are_removed():
     assert convert(f"CREATE DATABASE app;\n\\connect app\nDROP TABLE t;\n{TABLE}") == TABLE
 
 
-def test_a_dump_chooses_the_schema_of_its_extension():
+def test_extension_schema_is_taken_from_dump():
     extensions = {"vector": "public"}
     lines = io.BytesIO(f"CREATE EXTENSION vector WITH SCHEMA e;\n{TABLE}".encode())
     assert list(adapt(lines, extensions, set())) == [TABLE.encode()]
@@ -63,12 +66,12 @@ def test_a_dump_chooses_the_schema_of_its_extension():
 @pytest.mark.parametrize(
     "text", ["<html>", f"{TABLE}\\connect other\n{TABLE}", f"{TABLE}\\i more.sql\n"]
 )
-def test_other_input_is_refused(text):
+def test_unsupported_input_is_rejected(text):
     with pytest.raises(FormatError):
         convert(text)
 
 
-def test_a_dump_that_is_cut_anywhere_is_refused():
+def test_truncated_dump_is_rejected():
     header = "-- PostgreSQL database dump"
     text = f"{header}\n{TABLE}COPY t FROM stdin;\n1\n\\.\n{header} complete"
     assert convert(text)

@@ -1,4 +1,9 @@
-"""A restore takes the freshest data that meets its goal, and never substitutes another moment."""
+"""Tests of how a restore chooses its backup and its point in time.
+
+A `Source` is a location with backups and, optionally, an archive of PostgreSQL's write-ahead log
+(WAL). DUMP is a backup that includes a database dump, while HOURLY needs the WAL. A restore must
+use the newest data that matches the request, and never substitute a different time.
+"""
 
 import pytest
 from msgspec.structs import replace
@@ -14,10 +19,10 @@ from steadlib.errors import ConflictError, NotFoundError
 
 DUMP = Snapshot(id="dump", at=1000, sequence=1)
 HOURLY = Snapshot(id="hourly", at=2000, sequence=2, needs_log=True)
-LOST = {"is_move": True, "is_lost": True}
+HOST_LOST = {"is_move": True, "is_lost": True}
 
 
-def archive(since, until, generation=0):
+def make_wal_archive(since, until, generation=0):
     piece = LogEntry(chain=f"{since}-{until}", generation=generation, at=until, first=1, last=1)
     return [replace(piece, at=since, data_id="base"), piece]
 
@@ -30,23 +35,25 @@ def choose(*sources, **goal):
     ("goal", "backup", "moment"),
     [
         ({}, HOURLY, 2000),
-        (LOST, HOURLY, 3000),
+        (HOST_LOST, HOURLY, 3000),
         ({"at": LATEST}, HOURLY, 3000),
         ({"at": 1500.25}, DUMP, 1500.25),
         ({"at": 950}, DUMP, 950),
-        ({"backup_id": "dump", **LOST}, DUMP, 1000),
+        ({"backup_id": "dump", **HOST_LOST}, DUMP, 1000),
         ({"backup_id": "hourly", "at": 1500}, HOURLY, 1500),
     ],
 )
-def test_the_arguments_select_a_backup_and_a_moment(goal, backup, moment):
-    chosen = choose(Source(name="a", snapshots=[DUMP, HOURLY], log=archive(900, 3000)), **goal)
+def test_options_select_backup_and_point_in_time(goal, backup, moment):
+    chosen = choose(
+        Source(name="a", snapshots=[DUMP, HOURLY], log=make_wal_archive(900, 3000)), **goal
+    )
     assert (chosen.backup, chosen.database_moment, chosen.is_short) == (backup, moment, False)
 
 
-def test_a_log_that_ends_during_a_long_dump_is_fresher_than_the_dump():
+def test_wal_that_ends_during_long_dump_is_newer_than_dump():
     dump = Snapshot(id="dump", started_at=1000, at=2200)
-    source = Source(name="a", snapshots=[dump], log=archive(900, 1900))
-    assert [choose(source, **goal).database_moment for goal in (LOST, {})] == [1900, 1000]
+    source = Source(name="a", snapshots=[dump], log=make_wal_archive(900, 1900))
+    assert [choose(source, **goal).database_moment for goal in (HOST_LOST, {})] == [1900, 1000]
 
 
 def test_a_wrong_clock_at_the_former_location_does_not_make_its_backup_the_newest():
@@ -57,25 +64,28 @@ def test_a_wrong_clock_at_the_former_location_does_not_make_its_backup_the_newes
     )
 
 
-def test_only_fresher_data_is_transferred():
-    far = Source(name="far", snapshots=[DUMP], log=archive(900, 3000), needs_transfer=True)
-    near = Source(name="near", snapshots=[DUMP], log=archive(900, 2000))
+def test_remote_data_is_transferred_only_if_it_is_newer():
+    far = Source(name="far", snapshots=[DUMP], log=make_wal_archive(900, 3000), needs_transfer=True)
+    near = Source(name="near", snapshots=[DUMP], log=make_wal_archive(900, 2000))
     chosen = choose(far, near, at=LATEST)
     assert (chosen.source, chosen.log.source) == (near, far)
     assert choose(far, near, at=1500).log.source is near
 
 
-def test_the_copy_host_has_commits_after_the_time_that_it_has_noted():
-    bucket = Source(name="bucket", snapshots=[DUMP], log=archive(900, 1003), is_remote=True)
-    copy_host = Source(name="b", log=archive(900, 995))
-    assert choose(bucket, copy_host, **LOST).log.source is copy_host
+def test_streamed_wal_is_preferred_to_slightly_newer_bucket():
+    """A host that streams the WAL also has commits from after its last recorded time."""
+    bucket = Source(
+        name="bucket", snapshots=[DUMP], log=make_wal_archive(900, 1003), is_remote=True
+    )
+    copy_host = Source(name="b", log=make_wal_archive(900, 995))
+    assert choose(bucket, copy_host, **HOST_LOST).log.source is copy_host
 
 
-def test_a_named_copy_yields_to_fresher_data_only_on_request():
+def test_explicit_source_is_used_unless_latest_is_requested():
     named = Source(name="laptop", snapshots=[DUMP], is_named=True)
-    host = Source(name="b", snapshots=[DUMP, HOURLY], log=archive(900, 3000))
-    assert choose(named, host, **LOST).database_moment == 1000
-    assert choose(named, host, at=LATEST, **LOST).database_moment == 3000
+    host = Source(name="b", snapshots=[DUMP, HOURLY], log=make_wal_archive(900, 3000))
+    assert choose(named, host, **HOST_LOST).database_moment == 1000
+    assert choose(named, host, at=LATEST, **HOST_LOST).database_moment == 3000
 
 
 def test_a_missing_log_is_replaced_by_the_dump_in_another_source():
@@ -85,7 +95,7 @@ def test_a_missing_log_is_replaced_by_the_dump_in_another_source():
 
 
 def test_an_earlier_base_backup_replaces_a_damaged_one():
-    base, piece = archive(900, 3000)
+    base, piece = make_wal_archive(900, 3000)
     source = Source(name="a", snapshots=[DUMP], log=[base, replace(base, at=2000), piece])
     first = choose(source, at=2500)
     second = choose(*choice.exclude([source], first, is_log=True), at=2500)
@@ -96,7 +106,9 @@ def test_an_earlier_base_backup_replaces_a_damaged_one():
     ("is_copy_host", "backup_id", "expected"),
     [(False, "", True), (True, "", False), (False, "dump", False)],
 )
-def test_leftovers_do_not_stand_in_for_an_unreadable_source(is_copy_host, backup_id, expected):
+def test_unmaintained_source_may_be_outdated_if_main_source_is_unreadable(
+    is_copy_host, backup_id, expected
+):
     sources = [
         Source(name="a", is_maintained=True),
         Source(name="b", snapshots=[DUMP], is_maintained=is_copy_host),
@@ -105,21 +117,23 @@ def test_leftovers_do_not_stand_in_for_an_unreadable_source(is_copy_host, backup
     assert choice.may_be_outdated(sources, goal, choice.choose(sources, goal), ["a"]) is expected
 
 
-def test_a_dump_does_not_stand_in_for_an_unreadable_log():
+def test_dump_may_be_outdated_if_wal_is_unreadable():
     sources = [Source(name="bucket", snapshots=[DUMP], is_maintained=True, is_remote=True)]
-    goal = Goal(service="shop", **LOST)
+    goal = Goal(service="shop", **HOST_LOST)
     assert choice.may_be_outdated(sources, goal, choice.choose(sources, goal), ["bucket"])
 
 
-@pytest.mark.parametrize(("log", "moment"), [([], 1000), (archive(900, 1500), 1500)])
-def test_a_backup_without_its_log_keeps_its_files_and_is_marked(log, moment):
-    chosen = choose(Source(name="a", snapshots=[DUMP, HOURLY], log=log), **LOST)
+@pytest.mark.parametrize(("log", "moment"), [([], 1000), (make_wal_archive(900, 1500), 1500)])
+def test_backup_with_missing_wal_is_chosen_but_flagged_as_short(log, moment):
+    chosen = choose(Source(name="a", snapshots=[DUMP, HOURLY], log=log), **HOST_LOST)
     assert (chosen.backup, chosen.database_moment, chosen.is_short) == (HOURLY, moment, True)
 
 
 @pytest.mark.parametrize("moment", [100, 1600, 3001])
-def test_a_moment_outside_the_log_is_refused_with_the_ranges(moment):
-    source = Source(name="a", snapshots=[DUMP], log=archive(900, 1500) + archive(1700, 3000))
+def test_time_outside_archive_is_rejected_with_available_ranges(moment):
+    source = Source(
+        name="a", snapshots=[DUMP], log=make_wal_archive(900, 1500) + make_wal_archive(1700, 3000)
+    )
     with pytest.raises(NotFoundError) as raised:
         choose(source, at=moment)
     assert raised.value.data["ranges"] == [[900, 1500], [1700, 3000]]
@@ -138,13 +152,16 @@ def test_without_postgresql_a_moment_selects_the_backup_before_it():
         choose(source, at=999)
 
 
-def test_a_generation_with_only_a_log_needs_to_know_its_first_backup():
-    source = Source(name="a", snapshots=[DUMP, HOURLY], log=archive(4000, 5000, generation=7))
-    chosen = choose(source, known=Lineage(generation=7), first_backup="dump", **LOST)
+def test_wal_without_own_backup_requires_known_initial_backup():
+    """After a restore, the new generation of the data may have WAL but no backup yet."""
+    source = Source(
+        name="a", snapshots=[DUMP, HOURLY], log=make_wal_archive(4000, 5000, generation=7)
+    )
+    chosen = choose(source, known=Lineage(generation=7), first_backup="dump", **HOST_LOST)
     assert (chosen.backup, chosen.database_moment) == (DUMP, 5000)
     with pytest.raises(ConflictError):
-        choose(source, **LOST)
-    assert choose(source, backup_id="dump", at=LATEST, **LOST).database_moment == 5000
+        choose(source, **HOST_LOST)
+    assert choose(source, backup_id="dump", at=LATEST, **HOST_LOST).database_moment == 5000
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Moments survive a retry, and a release's moment precedes every run of its hook."""
+"""Tests of the target time of `stead restore --at` and `stead restore --before-release`."""
 
 import pytest
 
@@ -11,33 +11,39 @@ from supervisor.model.projects.record import Deployment, FailedDeployment, Recor
 NOW = 1_800_000_000.5
 
 
-def deploy(commit, started_at):
-    """The deployer's clock is ahead."""
+def make_deployment(commit, started_at):
+    """Return a deployment from a machine whose clock is 50 seconds ahead."""
     return Deployment(release=commit, commit=commit, at=started_at + 50, started_at=started_at)
 
 
-def fail(after, deployment):
+def make_failure(after, deployment):
     return FailedDeployment(after=after, command="up", by="ann", at=0, deployment=deployment)
 
 
 RECORD = Record(
     states=(
-        State(number=1, command="up", at=160, deployment=deploy("a", 100)),
-        State(number=2, command="up", at=460, deployment=deploy("c", 400)),
-        State(number=3, command="set", at=500, deployment=deploy("c", 400)),
-        State(number=4, command="rollback", at=600, deployment=deploy("a", 100)),
+        State(number=1, command="up", at=160, deployment=make_deployment("a", 100)),
+        State(number=2, command="up", at=460, deployment=make_deployment("c", 400)),
+        State(number=3, command="set", at=500, deployment=make_deployment("c", 400)),
+        State(number=4, command="rollback", at=600, deployment=make_deployment("a", 100)),
     ),
-    failures=(fail(1, deploy("b", 200)), fail(1, deploy("c", 300)), fail(4, deploy("d", 700))),
+    failures=(
+        make_failure(1, make_deployment("b", 200)),
+        make_failure(1, make_deployment("c", 300)),
+        make_failure(4, make_deployment("d", 700)),
+    ),
 )
 
 
 def find_start(name):
+    """Return the time that `--before-release=NAME` selects."""
     attempts = moments.find_attempts(Project(name="shop"), RECORD, name)
     return moments.get_start(moments.find_first_attempt(attempts))
 
 
 @pytest.mark.parametrize("text", ["10m", "latest", "2026-07-01T14:05:30.000251 Europe/Berlin"])
-def test_a_retry_means_the_same_moment(text):
+def test_formatted_time_parses_to_same_time_a_day_later(text):
+    """A retried restore must have the same target, even if the user gave a relative time."""
     moment = moments.parse_at(text, NOW)
     assert moments.parse_at(moments.format_at(moment), NOW + 86400) == moment
 
@@ -50,23 +56,24 @@ def test_fractions_of_a_second_are_kept():
     ("at", "release"),
     [("", None), ("2999-01-01T00:00", None), ("5m", "3"), (None, ""), (None, "v2")],
 )
-def test_an_unclear_target_never_becomes_the_default(at, release):
+def test_invalid_or_ambiguous_target_is_rejected(at, release):
     with pytest.raises(UsageError):
         parse_target(at, release)
 
 
-def test_the_first_attempt_of_a_release_counts():
+def test_before_release_selects_first_deployment_attempt():
+    """A failed attempt may already have run the release's migrations."""
     assert [find_start(name) for name in ("1", "2", "failed")] == [100, 300, 700]
 
 
 @pytest.mark.parametrize(
     ("name", "error"), [("3", ConflictError), ("4", ConflictError), ("9", NotFoundError)]
 )
-def test_a_number_that_is_no_deployment_is_refused(name, error):
+def test_history_entry_that_is_not_a_deployment_is_rejected(name, error):
     with pytest.raises(error):
         find_start(name)
 
 
-def test_the_history_tells_the_commit_at_a_moment():
+def test_commit_deployed_at_given_time_is_found():
     commits = [moments.find_commit_at(RECORD, moment, 0) for moment in (50, 400, 401, 601)]
     assert commits == ["", "a", "c", "a"]

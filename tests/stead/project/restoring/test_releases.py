@@ -1,10 +1,10 @@
-"""A restore reuses a release only for the code that it was built from."""
+"""Tests of `has_same_code`, which decides whether a restore can reuse an already built release."""
 
 from stead.project.commit import describe_working_tree, run_git
 from stead.project.restoring.releases import has_same_code
 
 
-def test_only_the_project_file_may_differ(tmp_path):
+def test_any_change_except_to_project_file_counts_as_different_code(tmp_path):
     project = tmp_path / "shop"
     project.mkdir()
     run_git(tmp_path, "init")

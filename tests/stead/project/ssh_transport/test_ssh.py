@@ -1,4 +1,4 @@
-"""Commands reach a host through every login shell, with the user's SSH configuration."""
+"""Tests of running commands over SSH with different login shells and user configurations."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def connect(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Connect
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     monkeypatch.setenv("HOME", str(tmp_path))
 
-    def make(*, config: str = "", login: str = 'exec sh -c "$command"') -> Ssh:
+    def create_ssh(*, config: str = "", login: str = 'exec sh -c "$command"') -> Ssh:
         (tmp_path / "config").write_text(config)
         (tmp_path / "ssh").write_text(
             f'#!/bin/sh\ncase " $* " in *" -G "*) exec {real_ssh} -F {tmp_path}/config "$@";; '
@@ -48,14 +48,14 @@ def connect(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Connect
         return ssh
 
     with ExitStack() as stack:
-        yield make
+        yield create_ssh
 
 
 def read_effective_options(ssh: Ssh) -> dict[str, str]:
-    printed = subprocess.run(
+    output = subprocess.run(
         ssh.build_argv(["true"], "-T", "-G"), capture_output=True, text=True, check=True
     ).stdout
-    return dict(line.partition(" ")[::2] for line in printed.splitlines())
+    return dict(line.partition(" ")[::2] for line in output.splitlines())
 
 
 @pytest.mark.parametrize("shell", ["sh", "bash", "zsh", "tcsh", "fish"])
@@ -70,35 +70,35 @@ def test_arguments_and_input_pass_through_every_login_shell(connect: Connect, sh
     @example([b"a\\\\b", b"ends\\", b"it's", b"!!", b"two\nlines\n", b"", bytes(range(1, 256))])
     def check(arguments: list[bytes]) -> None:
         command = ["sh", "-c", script, "sh", "first", *map(os.fsdecode, arguments)]
-        done = subprocess.run(
+        result = subprocess.run(
             ssh.build_argv(command), input=b"\0input", capture_output=True, check=False
         )
-        assert (done.returncode, done.stdout) == (
+        assert (result.returncode, result.stdout) == (
             3,
             b"\0".join([b"first", *arguments, b"\0input"]),
-        ), done.stderr
+        ), result.stderr
 
     check()
 
 
-def test_the_timeouts_and_shared_connections_of_the_user_take_precedence(connect: Connect) -> None:
-    chosen = {
+def test_user_timeouts_and_control_path_take_precedence(connect: Connect) -> None:
+    user_options = {
         "connecttimeout": "120",
         "serveraliveinterval": "60",
         "serveralivecountmax": "9",
         "controlpath": "/run/mine",
     }
     options = read_effective_options(
-        connect(config="".join(f"{name} {value}\n" for name, value in chosen.items()))
+        connect(config="".join(f"{name} {value}\n" for name, value in user_options.items()))
     )
-    assert chosen.items() <= options.items()
+    assert user_options.items() <= options.items()
 
 
 @pytest.mark.parametrize(("setting", "seconds"), [("", "30"), ("ControlPersist 10m", "600")])
-def test_a_shared_connection_of_the_user_outlives_the_command_that_opens_it(
+def test_user_control_master_outlives_command_that_opens_it(
     connect: Connect, setting: str, seconds: str
 ) -> None:
-    """Otherwise, the end of that command would cut off every other session to the host."""
+    """Without ControlPersist, the command's exit would close every other session to the host."""
     options = read_effective_options(
         connect(config=f"ControlMaster auto\nControlPath /run/mine\n{setting}\n")
     )
@@ -106,9 +106,7 @@ def test_a_shared_connection_of_the_user_outlives_the_command_that_opens_it(
 
 
 @pytest.mark.parametrize("config", ["", "BatchMode yes\n"])
-def test_without_a_configuration_a_lost_host_is_noticed_and_connections_are_shared(
-    connect: Connect, config: str
-) -> None:
+def test_defaults_enable_timeouts_and_connection_sharing(connect: Connect, config: str) -> None:
     """On Debian, BatchMode changes the default of ServerAliveInterval to five minutes."""
     options = read_effective_options(connect(config=config))
     assert (

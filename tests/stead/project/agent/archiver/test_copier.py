@@ -1,4 +1,8 @@
-"""The copy host pulls backups from the copy server, with the real restic."""
+"""Tests of copying backups between hosts.
+
+`CopyServer` serves a restic repository over HTTP. `Copier` runs on a second host, the copy host,
+and pulls new backups from that server.
+"""
 
 import dataclasses
 import shutil
@@ -37,7 +41,7 @@ def source(server):
     return Source(*server.server_address, KEY)
 
 
-def test_only_the_copy_host_with_the_key_is_served(server, source):
+def test_server_requires_backup_key_and_expected_client_address(server, source):
     assert source.fetch_summary().snapshots == ()
     with pytest.raises(DeniedError):
         replace(source, backup_key="other").fetch_summary()
@@ -58,7 +62,9 @@ def test_only_the_copy_host_with_the_key_is_served(server, source):
         ("POST", "/config", "", 501),
     ],
 )
-def test_the_server_only_reads_the_repository(server, method, path, byte_range, status):
+def test_server_gives_read_only_access_to_repository_files(
+    server, method, path, byte_range, status
+):
     server.repository.mkdir()
     (server.repository / "config").write_text("four")
     with closing(HTTPConnection(*server.server_address)) as client:
@@ -96,10 +102,10 @@ def test_copies_keep_their_ids_and_outlive_their_source(server, source, tmp_path
     copier.poll(source, 7)
     assert (copier.state.problem, copier.state.saved) == ("", backup.at)
     with monkeypatch.context() as patch:
-        patch.setattr(Repository, "run", lambda *_, **__: pytest.fail("nothing has changed"))
+        patch.setattr(Repository, "run", lambda *_, **__: pytest.fail("restic ran needlessly"))
         copier.poll(source, 7)
 
-    # Damage inside a file is found, and a new copy replaces the one that the user has renamed.
+    # A corrupt file is detected. After the user moves the damaged copy away, a new one is made.
     pack = next(Path(target.address).glob("data/*/*"))
     pack.chmod(0o600)
     pack.write_bytes(bytes(pack.stat().st_size))

@@ -1,4 +1,4 @@
-"""What a backup says about its contents."""
+"""Tests of the warning for a backup that contains neither application files nor a database."""
 
 import pytest
 
@@ -6,13 +6,13 @@ from stead.project.agent.backup_and_restore import backup_job
 
 
 @pytest.mark.parametrize(
-    ("file", "servers", "count"),
+    ("file", "databases", "warning_count"),
     [("lost+found/1", [], 1), ("lost+found/1", ["postgresql"], 0), ("uploads/a", [], 0)],
 )
-def test_a_backup_without_data_has_a_warning(tmp_path, file, servers, count):
+def test_a_backup_without_data_has_a_warning(tmp_path, file, databases, warning_count):
     for name in ("uploads", "lost+found"):
         (tmp_path / name).mkdir()
     (tmp_path / file).touch()
     report = backup_job.Report()
-    backup_job.report_missing_data(tmp_path, servers, report)
-    assert (len(report.warnings), report.errors) == (count, [])
+    backup_job.report_missing_data(tmp_path, databases, report)
+    assert (len(report.warnings), report.errors) == (warning_count, [])

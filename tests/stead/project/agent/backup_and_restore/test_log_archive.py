@@ -1,4 +1,8 @@
-"""The log archive, with real PostgreSQL and restic."""
+"""Tests of write-ahead log (WAL) archiving and point-in-time restores, with real programs.
+
+The archiver receives PostgreSQL's WAL into a spool directory and saves it with restic. A chain is a
+gapless stretch of WAL with its base backups. Each restore starts a new generation of the data.
+"""
 
 import random
 import shutil
@@ -28,7 +32,7 @@ pytestmark = [
     pytest.mark.skipif(not find_programs(), reason="PostgreSQL or restic is not installed"),
 ]
 SETTINGS = ("fsync=off", "min_wal_size=32MB", "max_wal_size=32MB")
-SWITCH = "SELECT pg_switch_wal()"
+SWITCH_WAL = "SELECT pg_switch_wal()"
 
 
 @pytest.fixture(autouse=True)
@@ -62,33 +66,34 @@ def host(directory):
         yield Host("shop", database, directory / "host")
 
 
-def insert(database, number, *more):
-    database.query(f"INSERT INTO orders VALUES ({number})", *more)
+def insert(database, number, *extra_statements):
+    database.query(f"INSERT INTO orders VALUES ({number})", *extra_statements)
 
 
 def read_orders(database):
     return [int(row) for row in database.query("SELECT number FROM orders ORDER BY number")]
 
 
-def await_protection(host):
+def await_archived(host):
+    """Wait until the archive covers everything that has been committed so far."""
     now = clock.wall()
 
-    def is_protected():
+    def is_archived():
         state = host.read_state()
         is_current = state.generation == host.database.generation and state.until > now
         return is_current and not state.problem
 
-    until("the archive is current", is_protected, within_s=180, details=host.read_state)
+    until("the archive is current", is_archived, within_s=180, details=host.read_state)
 
 
-def test_ten_restores_have_exactly_the_rows_committed_before_their_moments(host):
+def test_each_restore_has_exactly_the_rows_committed_before_its_target_time(host):
     rng, database = random.Random(1), host.database
     rows, moments, earlier_generations = [], [], 0
     with host.archive():
         for generation in range(10):
-            await_protection(host)
+            await_archived(host)
             for number in range(10 * generation, 10 * generation + 10):
-                insert(database, number, *[SWITCH] * (rng.random() < 0.1))
+                insert(database, number, *[SWITCH_WAL] * (rng.random() < 0.1))
                 rows = [*rows, number]
                 moments.append((clock.wall(), rows))
             # The first restore goes to a moment after which nothing was committed.
@@ -104,15 +109,15 @@ def test_restarts_of_the_server_and_the_archiver_leave_no_gap(host):
     database = host.database
     database.query("CREATE UNLOGGED TABLE cache (x int)", "ALTER SYSTEM SET work_mem = '7MB'")
     with host.archive():
-        await_protection(host)
+        await_archived(host)
         database.close()
         database.start()
         insert(database, 1)
-        await_protection(host)
-    insert(database, 2, SWITCH, "CHECKPOINT")
+        await_archived(host)
+    insert(database, 2, SWITCH_WAL, "CHECKPOINT")
     host.open_spool().list_segments()[-1].write_bytes(b"\0" * 8192)  # An interrupted allocation.
     with host.archive():
-        await_protection(host)
+        await_archived(host)
         insert(database, 3)
         database.close()
         entries = host.read_log()
@@ -122,10 +127,10 @@ def test_restarts_of_the_server_and_the_archiver_leave_no_gap(host):
     assert (len(result.notes), result.differences) == (1, [])
 
 
-def test_a_restore_to_a_quiet_moment_undoes_drop_database(host):
+def test_restore_to_idle_period_undoes_drop_database(host):
     database = host.database
     with host.archive():
-        await_protection(host)
+        await_archived(host)
         database.query("CREATE DATABASE app", r"\connect app", "CREATE TABLE t AS SELECT 7")
         at = clock.wall()
         database.query("DROP DATABASE app")
@@ -137,7 +142,7 @@ def test_a_repository_with_missing_files_heals_after_the_next_base_backup(host):
     if subprocess.run(["restic", "repair", "--help"], capture_output=True, check=False).returncode:
         pytest.skip("restic is older than 0.16")
     with host.archive():
-        await_protection(host)
+        await_archived(host)
     (repository,), spool = host.repository.directories, host.open_spool()
     max(repository.glob("data/*/*"), key=lambda path: path.stat().st_size).unlink()
     chain = spool.read_chain()
@@ -151,20 +156,20 @@ def test_a_repository_with_missing_files_heals_after_the_next_base_backup(host):
 
     with host.archive():
         until("the damaged base backups are replaced", has_healed, within_s=300, interval_s=5)
-        await_protection(host)
+        await_archived(host)
     host.repository.restic.check()
     host.database.restore(host.repository, choose_recovery(host.read_log(), None))
     assert read_orders(host.database) == [1]
 
 
-def test_a_damaged_log_is_not_taken_for_its_end(host):
+def test_corrupt_wal_is_not_mistaken_for_end_of_log(host):
     with host.archive():
-        await_protection(host)
+        await_archived(host)
         insert(host.database, 1)
         (position,) = host.database.query("SELECT pg_current_wal_lsn() - '0/0'")
         insert(host.database, 2)
         at = clock.wall()
-        await_protection(host)
+        await_archived(host)
     assert not replay_own_archive(host, host.database.create_data_dir())
     with host.open_spool().list_segments()[-1].open("r+b") as segment:
         segment.seek(int(position) % SEGMENT_SIZE + 30)
@@ -179,11 +184,11 @@ def test_a_damaged_log_is_not_taken_for_its_end(host):
 def test_a_deleted_repository_gets_a_new_base_backup(host, directory):
     host.place = str(directory / "remote")
     with host.archive():
-        await_protection(host)
+        await_archived(host)
         with host.open_spool().lock():
             shutil.rmtree(host.place)
         insert(host.database, 1)
-        await_protection(host)
+        await_archived(host)
         entries = host.repository.list_entries()  # The spool is lost with its host.
     host.database.restore(host.repository, choose_recovery(entries, None))
     assert read_orders(host.database) == [1]
@@ -191,30 +196,30 @@ def test_a_deleted_repository_gets_a_new_base_backup(host, directory):
 
 def write_more_than_the_disk_holds(database):
     for number in range(40):
-        insert(database, number, SWITCH, "CHECKPOINT")
+        insert(database, number, SWITCH_WAL, "CHECKPOINT")
         time.sleep(0.2)
         assert shutil.disk_usage(database.directory).free > 100 * MIB
 
 
 @pytest.mark.parametrize("fault", ["dead receiver", "broken location"])
-def test_a_failing_archive_spares_the_disk_and_resumes_unaided(small_disk, directory, fault):
+def test_failing_archive_does_not_fill_disk_and_resumes_automatically(small_disk, directory, fault):
     with Server(small_disk, *SETTINGS) as database:
         database.query("CREATE TABLE orders (number int)")
         host = Host("shop", database, small_disk / "host", str(directory / "remote"))
         keys = directory / "remote/keys"
         with host.archive():
-            await_protection(host)
+            await_archived(host)
             if fault == "broken location":
                 keys.rename(directory / "keys")
                 write_more_than_the_disk_holds(database)
                 until("the failure is recorded", lambda: host.read_state().problem)
                 (directory / "keys").rename(keys)
-                await_protection(host)
+                await_archived(host)
         if fault == "dead receiver":
             write_more_than_the_disk_holds(database)
             assert not host.read_state().is_current(clock.wall() + 120)
         with host.archive():
-            await_protection(host)
+            await_archived(host)
         entries = host.read_log()
         before, after = list_ranges(entries)
         assert choose_recovery(entries, (before.until + after.since) / 2) is None
@@ -232,10 +237,10 @@ def test_the_archive_of_a_busy_database_stays_within_its_disk(host, small_disk):
     )
     with host.archive():
         for number in range(20):  # This writes 600 MB of log that cannot be compressed.
-            await_protection(host)
+            await_archived(host)
             insert(database, number, noise)
             assert shutil.disk_usage(small_disk).free > 50 * MIB
-        await_protection(host)
+        await_archived(host)
     entries = host.read_log()
     result = database.restore(host.repository, choose_recovery(entries, None))
     assert (read_orders(database), result.differences) == (list(range(20)), [])

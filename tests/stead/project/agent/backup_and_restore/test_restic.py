@@ -1,4 +1,4 @@
-"""What a failure of restic means."""
+"""Tests of how Stead calls restic and classifies its errors."""
 
 import errno
 import os
@@ -18,7 +18,7 @@ BANNER = b"subprocess ssh: Authorized uses only. A wrong password is logged.\n"
 
 @pytest.mark.parametrize("banner", [b"", BANNER])
 @pytest.mark.parametrize(
-    ("code", "errors", "kind"),
+    ("code", "stderr", "error_class"),
     [
         (
             1,
@@ -45,12 +45,12 @@ BANNER = b"subprocess ssh: Authorized uses only. A wrong password is logged.\n"
         ),
     ],
 )
-def test_a_login_banner_does_not_change_the_meaning(
-    banner: bytes, code: int, errors: bytes, kind: type
+def test_ssh_banner_does_not_affect_error_classification(
+    banner: bytes, code: int, stderr: bytes, error_class: type
 ) -> None:
     assert (
-        type(classify_failure("backups", ProgramResult(code=code, error_output=banner + errors)))
-        is kind
+        type(classify_failure("backups", ProgramResult(code=code, error_output=banner + stderr)))
+        is error_class
     )
 
 
@@ -63,7 +63,7 @@ def test_a_login_banner_does_not_change_the_meaning(
         (errno.EIO, "upload", False),
     ],
 )
-def test_only_a_deleted_file_is_not_reported_as_missing(monkeypatch, code, name, expected):
+def test_only_a_deleted_file_counts_as_vanished(monkeypatch, code, name, expected):
     def fail(_):
         raise OSError(code, os.strerror(code))
 
@@ -73,7 +73,7 @@ def test_only_a_deleted_file_is_not_reported_as_missing(monkeypatch, code, name,
     assert result is expected
 
 
-def test_the_reason_from_ssh_is_quoted() -> None:
+def test_error_includes_message_from_ssh() -> None:
     errors = BANNER + (
         b"subprocess ssh: Permission denied (publickey).\nFatal: unable to start the sftp session\n"
     )
@@ -81,7 +81,7 @@ def test_the_reason_from_ssh_is_quoted() -> None:
     assert error.cause == "unable to start the sftp session (ssh: Permission denied (publickey).)"
 
 
-def test_a_restore_leaves_the_labels_of_an_selinux_host_alone(tmp_path, monkeypatch):
+def test_restore_excludes_selinux_labels(tmp_path, monkeypatch):
     labels = {(tmp_path, "security.selinux"): b"default_t"}
     monkeypatch.setattr(os, "getxattr", lambda *key: labels[key])
     assert list_label_options(tmp_path / "new") == ["--exclude-xattr=security.selinux"]
