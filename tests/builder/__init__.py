@@ -1,1 +1,1 @@
-"""Tests; packages at every level so that no test folder shadows a real one."""
+"""Tests for the builder. Each directory is a package so that it cannot shadow a real module."""

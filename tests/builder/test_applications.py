@@ -1,6 +1,4 @@
-"""Ordinary applications (`applications/`), from their folder to a running service, without a change
-to the plan.
-"""
+"""Tests that each sample in `applications/` becomes a healthy service with a generated plan."""
 
 from __future__ import annotations
 
@@ -21,7 +19,7 @@ from tests.support.builder.application_commands import APPLICATIONS, run
 from tests.support.network_isolation import Isolation
 from tests.support.supervisor.real_supervisor import supervised
 
-NEEDS = {  # application → the programs that build and run it
+REQUIRED_PROGRAMS = {  # application → the programs that build and run it
     "static": (),
     "script": (),
     "make": ("make", "cc"),
@@ -35,29 +33,27 @@ COMPILED = {"go": ("go",), "rust": ("cargo",)}
 WITH_PACKAGES = {"flask": (), "fastapi": (), "express": ("npm",)}
 
 
-def status(name: str, path: str) -> int:
-    """The answer of an application on its usual port."""
+def fetch_status(name: str, path: str) -> int:
+    """Return the HTTP status of a request to the application's default port."""
     try:
         with urlopen(
             f"http://127.0.0.1:{8000 if name == 'php' else 8080}/{path}", timeout=10
-        ) as answer:
-            return int(answer.status)
+        ) as response:
+            return int(response.status)
     except HTTPError as error:
         with error:
             return error.code
 
 
-def becomes_a_healthy_service(
+def assert_becomes_healthy(
     name: str,
     needs: tuple[str, ...],
     base: Path,
     monkeypatch: pytest.MonkeyPatch,
     *,
-    apart: AbstractContextManager[None] | None = None,
+    network_context: AbstractContextManager[None] | None = None,
 ) -> None:
-    """plan init, plan check without a warning, pkg build, and a service that is healthy. `apart`:
-    where it runs.
-    """
+    """Generate, check and build a plan, and then run the service inside `network_context`."""
     if missing := [program for program in needs if shutil.which(program) is None]:
         pytest.skip(f"{', '.join(missing)} not found on PATH")
     root = Root(base / "root")
@@ -71,29 +67,29 @@ def becomes_a_healthy_service(
     keys.store_pair(generate_signing_pair("acme", "20260101000000"))
     shutil.copytree(APPLICATIONS / name, base / name)
     monkeypatch.chdir(base / name)
-    published = {"static": ".", "php": "public"}.get(name)
-    if published is not None:  # its web server answers for all files
+    document_root = {"static": ".", "php": "public"}.get(name)
+    if document_root is not None:  # The web server must not serve hidden files.
         for file in (".hidden", "css/.hidden", ".well-known/there"):
-            (base / name / published / file).parent.mkdir(exist_ok=True)
-            (base / name / published / file).write_text("x")
+            (base / name / document_root / file).parent.mkdir(exist_ok=True)
+            (base / name / document_root / file).write_text("x")
     run("plan_init", "--host-runtime")
     assert json.loads(run("plan_check", "--json"))["findings"] == []
     built = json.loads(run("build", "--json"))
     package = InstalledTree(root).install(Path(built["artifact"]), keys.public)
     service = package.ident.name  # An application that is named after its runtime gets a suffix.
-    with apart or nullcontext(), supervised(root, "--own-user") as host:
+    with network_context or nullcontext(), supervised(root, "--own-user") as host:
         host.load(f"acme/{service}", wait_s=60)
         host.until(f"{name} is healthy", lambda: host.row(service)["health"] == "healthy")
-        if published is not None:
+        if document_root is not None:
             assert [
-                status(name, file)
+                fetch_status(name, file)
                 for file in ("", ".hidden", "css/.hidden", "css/%2ehidden", ".well-known/there")
             ] == [
                 200,
                 *[404] * 3,
                 200,
             ]
-        # its data begins with what the application has, and the package stays as it is
+        # The counter starts from the packaged value, and is updated in the data directory.
         if name == "php":
             assert (
                 json.loads((root.service(service) / "data/data/visits.json").read_text())["count"]
@@ -102,12 +98,12 @@ def becomes_a_healthy_service(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", NEEDS)
+@pytest.mark.parametrize("name", REQUIRED_PROGRAMS)
 def test_an_application_becomes_a_healthy_service(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Without packages of others."""
-    becomes_a_healthy_service(name, NEEDS[name], tmp_path, monkeypatch)
+    """These applications have no third-party dependencies."""
+    assert_becomes_healthy(name, REQUIRED_PROGRAMS[name], tmp_path, monkeypatch)
 
 
 @pytest.mark.slow
@@ -117,7 +113,7 @@ def test_a_compiled_application_becomes_a_healthy_service(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The first build compiles the standard library too."""
-    becomes_a_healthy_service(name, COMPILED[name], tmp_path, monkeypatch)
+    assert_becomes_healthy(name, COMPILED[name], tmp_path, monkeypatch)
 
 
 @pytest.mark.slow
@@ -126,9 +122,9 @@ def test_a_compiled_application_becomes_a_healthy_service(
 def test_an_application_with_packages_becomes_a_healthy_service(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, isolation: Isolation
 ) -> None:
-    """The package index is asked while it is built; the service runs without a network."""
-    becomes_a_healthy_service(
-        name, WITH_PACKAGES[name], tmp_path, monkeypatch, apart=isolation.entered()
+    """The build uses the package index, but the service runs without network access."""
+    assert_becomes_healthy(
+        name, WITH_PACKAGES[name], tmp_path, monkeypatch, network_context=isolation.entered()
     )
 
 
@@ -139,6 +135,6 @@ def test_a_maven_project_becomes_a_healthy_service(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, isolation: Isolation
 ) -> None:
     """Maven builds it once to find out what it needs, then without a network."""
-    becomes_a_healthy_service(
-        "java", ("mvn", "java"), tmp_path, monkeypatch, apart=isolation.entered()
+    assert_becomes_healthy(
+        "java", ("mvn", "java"), tmp_path, monkeypatch, network_context=isolation.entered()
     )

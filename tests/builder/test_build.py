@@ -1,4 +1,7 @@
-"""Builds from plan.toml, with real tools, under a root of one's own."""
+"""Tests for complete builds from plan.toml with real tools.
+
+A `Workshop` builds and installs packages in a temporary Stead root directory.
+"""
 
 from __future__ import annotations
 
@@ -34,9 +37,9 @@ def workshop(tmp_path: Path) -> Workshop:
     return Workshop(tmp_path)
 
 
-def c_plan(workshop: Workshop, name: str = "plan") -> Path:
+def write_c_plan(workshop: Workshop, name: str = "plan") -> Path:
     archive, sha256 = c_project(workshop.base / f"{name}-source")
-    folder = workshop.plan(
+    plan_dir = workshop.plan(
         f"""
         [package]
         name = "hello"
@@ -52,16 +55,13 @@ def c_plan(workshop: Workshop, name: str = "plan") -> Path:
         """,
         name=name,
     )
-    shutil.copy(archive, folder)
-    return folder
+    shutil.copy(archive, plan_dir)
+    return plan_dir
 
 
 @pytest.mark.slow
 def test_a_c_program_becomes_a_signed_package_that_runs(workshop: Workshop) -> None:
-    """Without privileges; the artifact verifies, installs and its program runs in its own
-    environment.
-    """
-    built = workshop.build(c_plan(workshop))
+    built = workshop.build(write_c_plan(workshop))
     assert str(built.ident) == f"acme/hello/1.0/{RELEASE}"
     files = workshop.metafiles(built)
     assert files["PATH"].decode().strip() == f"/hab/pkgs/acme/hello/1.0/{RELEASE}/bin"
@@ -72,21 +72,18 @@ def test_a_c_program_becomes_a_signed_package_that_runs(workshop: Workshop) -> N
     package = workshop.install(built)
     assert InstalledTree(workshop.root).verify(package, workshop.keys.public) == []
     environ = InstalledTree(workshop.root).environment(package, {})
-    done = subprocess.run(["hello"], env=environ, capture_output=True, text=True, check=True)
-    assert done.stdout == "hello from C\n"
+    result = subprocess.run(["hello"], env=environ, capture_output=True, text=True, check=True)
+    assert result.stdout == "hello from C\n"
 
 
 @pytest.mark.slow
-def test_the_same_plan_gives_the_same_bytes_from_another_folder(tmp_path: Path) -> None:
-    """Same release and root: byte for byte, whichever folder the plan is in and whatever the
-    time.
-    """
+def test_build_is_reproducible_across_directories_and_times(tmp_path: Path) -> None:
     first = Workshop(tmp_path)
-    folder = c_plan(first)
+    plan_dir = write_c_plan(first)
     digests = []
     for number, name in enumerate(("plan", "elsewhere/deep/plan")):
         if number:
-            shutil.copytree(folder, tmp_path / name)
+            shutil.copytree(plan_dir, tmp_path / name)
             shutil.rmtree(first.root.artifacts)
         built = first.build(
             tmp_path / name, now_s=1e9 * (number + 1), results=tmp_path / f"results{number}"
@@ -97,8 +94,7 @@ def test_the_same_plan_gives_the_same_bytes_from_another_folder(tmp_path: Path) 
 
 @pytest.mark.slow
 def test_a_failing_step_keeps_its_log_and_leaves_no_artifact(workshop: Workshop) -> None:
-    """The error names the step and the log, and carries the last lines."""
-    folder = workshop.plan("""
+    plan_dir = workshop.plan("""
         [package]
         name = "tiny"
         version = "1.0"
@@ -111,7 +107,7 @@ def test_a_failing_step_keeps_its_log_and_leaves_no_artifact(workshop: Workshop)
         install = "true"
     """)
     with pytest.raises(BuildError) as caught:
-        workshop.build(folder)
+        workshop.build(plan_dir)
     assert caught.value.thing == "step build of acme/tiny"
     log = Path(str(caught.value.data["log"]))
     assert log.name == "01-build.log"
@@ -121,9 +117,8 @@ def test_a_failing_step_keeps_its_log_and_leaves_no_artifact(workshop: Workshop)
 
 
 @pytest.mark.slow
-def test_steps_see_no_secret_of_the_caller(workshop: Workshop) -> None:
-    """No token, no key path, no home: the environment holds nothing of the caller's."""
-    folder = workshop.plan("""
+def test_steps_do_not_see_the_callers_secrets(workshop: Workshop) -> None:
+    plan_dir = workshop.plan("""
         [package]
         name = "tiny"
         version = "1.0"
@@ -137,7 +132,7 @@ def test_steps_see_no_secret_of_the_caller(workshop: Workshop) -> None:
         "HOME": "/canary",
     }
     package = workshop.install(
-        workshop.build(folder, environ=dict(workshop.options.environ) | secret)
+        workshop.build(plan_dir, environ=dict(workshop.options.environ) | secret)
     )
     assert "canary" not in (package.path / "env").read_text()
     assert str(workshop.keys.path) not in (package.path / "env").read_text()
@@ -145,46 +140,44 @@ def test_steps_see_no_secret_of_the_caller(workshop: Workshop) -> None:
 
 
 @pytest.mark.slow
-def test_a_package_that_names_its_prefix_is_bound_to_its_root(workshop: Workshop) -> None:
-    """Also in a link. Without the mark no other root installs it."""
-    folder = workshop.plan("""
+def test_symlink_to_the_prefix_makes_a_package_non_relocatable(workshop: Workshop) -> None:
+    plan_dir = workshop.plan("""
         [package]
         name = "tiny"
         version = "1.0"
         [steps]
         install = 'mkdir -p "$out/share"; ln -s "$prefix/share" "$out/here"'
     """)
-    built = workshop.build(folder)
+    built = workshop.build(plan_dir)
     assert not built.artifact.relocatable
     assert "RELOCATABLE" not in workshop.metafiles(built)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("install", "words"),
+    ("install", "message"),
     [
         ('mkdir -p "$prefix"; touch "$prefix/x"', "directly"),
         ('mkdir -p "$destdir/etc"; touch "$destdir/etc/x"', "outside the prefix: /etc"),
         ('mkdir -p "$out"; touch "$out/IDENT"', "reserved for a metafile"),
     ],
 )
-def test_files_in_the_wrong_place_are_refused(workshop: Workshop, install: str, words: str) -> None:
-    """And nothing that a step wrote to the real prefix stays there, where it would look
-    installed.
-    """
-    folder = workshop.plan(
+def test_files_in_the_wrong_place_are_refused(
+    workshop: Workshop, install: str, message: str
+) -> None:
+    """Files written to the real prefix are removed, because they would look installed."""
+    plan_dir = workshop.plan(
         f"[package]\nname = 'tiny'\nversion = '1.0'\n[steps]\ninstall = '''{install}'''\n"
     )
-    with pytest.raises(BuildError, match=words):
-        workshop.build(folder)
+    with pytest.raises(BuildError, match=message):
+        workshop.build(plan_dir)
     assert workshop.leftovers() == []
     assert not (workshop.root.pkgs / "acme").exists()
 
 
 @pytest.mark.slow
 def test_a_service_is_packaged_with_all_its_parts(workshop: Workshop) -> None:
-    """Run hook, hooks, configuration, schema, service.toml, exports, binds, environment."""
-    folder = workshop.plan(
+    plan_dir = workshop.plan(
         """
         exposes = ["http"]
         [package]
@@ -218,7 +211,7 @@ def test_a_service_is_packaged_with_all_its_parts(workshop: Workshop) -> None:
             '{"properties": {"http": {"properties": {"port": {"type": "integer"}}}}}'
         ),
     )
-    built = workshop.build(folder)
+    built = workshop.build(plan_dir)
     files = {name: data.decode() for name, data in workshop.metafiles(built).items()}
     prefix = f"/hab/pkgs/acme/web/2/{RELEASE}"
     assert files["SVC_USER"] == files["SVC_GROUP"] == "www\n"
@@ -240,7 +233,7 @@ def test_a_service_is_packaged_with_all_its_parts(workshop: Workshop) -> None:
         (package.path / "hooks/init")
         .read_text()
         .startswith("#!/bin/sh\necho {{!-- stead: {{sh pkg.name}} --}}")
-    ), "for both supervisors"
+    ), "the hook must work with both Stead and Habitat"
     assert (package.path / "config/web.conf").exists()
     assert (package.path / "checks.toml").read_text() == '[http]\n"/ready" = 200\n'
     assert package.metadata.is_service
@@ -248,9 +241,7 @@ def test_a_service_is_packaged_with_all_its_parts(workshop: Workshop) -> None:
 
 @pytest.mark.slow
 def test_dependencies_are_found_and_their_flags_reach_the_steps(workshop: Workshop) -> None:
-    """PATH, CFLAGS and pkg_path_for; the package's own metafiles name the exact releases, closure
-    included.
-    """
+    """The metadata records the exact releases of direct and transitive dependencies."""
     base = workshop.plan(
         """
         [package]
@@ -298,8 +289,8 @@ def test_dependencies_are_found_and_their_flags_reach_the_steps(workshop: Worksh
     assert files["BUILD_DEPS"] == f"acme/base/1/{RELEASE}\n"
     assert files["RUNTIME_ENVIRONMENT"] == "BASE_SAYS=hi\n"
     assert f"{installed.path}/bin" in files["RUNTIME_PATH"]
-    said = (workshop.install(built).path / "said").read_text().splitlines()
-    assert said == [
+    lines = (workshop.install(built).path / "said").read_text().splitlines()
+    assert lines == [
         "base tool",
         f"-I{installed.path}/include -L{installed.path}/lib",
         str(installed.path),
@@ -308,9 +299,11 @@ def test_dependencies_are_found_and_their_flags_reach_the_steps(workshop: Worksh
 
 
 @pytest.mark.slow
-def test_bytecode_with_times_is_left_out_and_bytecode_with_hashes_stays(workshop: Workshop) -> None:
-    """Only what is the same in every build goes into a package."""
-    folder = workshop.plan("""
+def test_timestamp_based_bytecode_is_dropped_and_hash_based_bytecode_is_kept(
+    workshop: Workshop,
+) -> None:
+    """Timestamps would make the package irreproducible."""
+    plan_dir = workshop.plan("""
         [package]
         name = "tiny"
         version = "1.0"
@@ -322,27 +315,25 @@ def test_bytecode_with_times_is_left_out_and_bytecode_with_hashes_stays(workshop
         python3 -m compileall -q --invalidation-mode unchecked-hash "$out/hashed"
         '''
     """)
-    package = workshop.install(workshop.build(folder, environ={"PATH": os.environ["PATH"]}))
+    package = workshop.install(workshop.build(plan_dir, environ={"PATH": os.environ["PATH"]}))
     assert [entry.name for entry in (package.path / "lib").iterdir()] == ["a.py"]
     assert (package.path / "hashed/__pycache__").is_dir()
 
 
-def test_a_wrong_source_is_refused_before_any_step_of_the_plan(workshop: Workshop) -> None:
-    """TrustError; no artifact, and the log of the fetch step says why."""
-    folder = workshop.plan(
+def test_source_checksum_mismatch_fails_before_any_step_runs(workshop: Workshop) -> None:
+    plan_dir = workshop.plan(
         "[package]\nname='tiny'\nversion='1'\n[[source]]\nfile='a.txt'\nsha256='"
         + "0" * 64
         + "'\n[steps]\ninstall='touch /nowhere'\n",
         a_dot_txt="text\n",
     )
     with pytest.raises(TrustError) as caught:
-        workshop.build(folder)
+        workshop.build(plan_dir)
     assert "expected sha256 000" in Path(str(caught.value.data["log"])).read_text()
     assert workshop.leftovers() == []
 
 
-def test_a_missing_key_is_an_error_before_anything_is_done(workshop: Workshop) -> None:
-    """With the command that makes one."""
+def test_missing_signing_key_fails_before_the_build_starts(workshop: Workshop) -> None:
     with pytest.raises(NotFoundError) as caught:
         workshop.build(workshop.plan(TINY), origin="nobody")
     assert caught.value.next == "stead origin key generate nobody"
@@ -351,8 +342,7 @@ def test_a_missing_key_is_an_error_before_anything_is_done(workshop: Workshop) -
     assert not (workshop.root.path / "cache/build").exists()
 
 
-def test_a_plan_without_an_origin_needs_one_from_outside(workshop: Workshop) -> None:
-    """Option, then environment, then plan."""
+def test_origin_is_required_and_can_come_from_the_environment(workshop: Workshop) -> None:
     with pytest.raises(UsageError, match="has no origin"):
         workshop.build(workshop.plan(TINY), origin=None)
     built = workshop.build(
@@ -361,16 +351,15 @@ def test_a_plan_without_an_origin_needs_one_from_outside(workshop: Workshop) -> 
     assert built.ident.origin == "acme"
 
 
-def test_errors_of_the_folder_are_found_before_the_first_step(workshop: Workshop) -> None:
-    """A default that the schema refuses, a template that does not parse: no build."""
-    folder = workshop.plan(
+def test_invalid_defaults_and_templates_fail_before_the_build_starts(workshop: Workshop) -> None:
+    plan_dir = workshop.plan(
         TINY,
         default_dot_toml="port = 'x'\n",
         config_dot_schema_dot_json='{"properties": {"port": {"type": "integer"}}}',
         config__a_dot_conf="{{#if cfg.port}}",
     )
     with pytest.raises(PlanError, match="2 problems"):
-        workshop.build(folder)
+        workshop.build(plan_dir)
     assert not (workshop.root.path / "cache/build").exists()
 
 
@@ -382,10 +371,9 @@ def test_errors_of_the_folder_are_found_before_the_first_step(workshop: Workshop
         ("20260101000000", "0", "20260101000000"),
     ],
 )
-def test_the_release_is_given_or_the_time(
+def test_release_comes_from_option_then_source_date_epoch_then_clock(
     workshop: Workshop, release: str | None, epoch: str | None, expected: str
 ) -> None:
-    """Option, then SOURCE_DATE_EPOCH, then now."""
     from dataclasses import replace
 
     environ = {"SOURCE_DATE_EPOCH": epoch} if epoch is not None else {}
@@ -393,14 +381,12 @@ def test_the_release_is_given_or_the_time(
 
 
 @pytest.mark.parametrize("release", ["2026", "20261301000000", "x" * 14])
-def test_a_release_that_is_no_time_is_refused(workshop: Workshop, release: str) -> None:
-    """14 digits of a time in UTC."""
+def test_release_must_be_a_valid_timestamp(workshop: Workshop, release: str) -> None:
     with pytest.raises(UsageError):
         workshop.build(workshop.plan(TINY), release=release)
 
 
 def test_another_root_installs_a_relocatable_package(workshop: Workshop, tmp_path: Path) -> None:
-    """Its metafiles speak of the new root then."""
     built = workshop.build(workshop.plan(TINY))
     other = InstalledTree(Root(tmp_path / "other"))
     package = other.install(built.path, workshop.keys.public)
@@ -408,10 +394,8 @@ def test_another_root_installs_a_relocatable_package(workshop: Workshop, tmp_pat
 
 
 @pytest.mark.slow
-def test_a_relocatable_package_names_the_standard_root(workshop: Workshop) -> None:
-    """Its metafiles are read by Habitat too, which knows /hab only; the root of whoever built it
-    means nothing elsewhere.
-    """
+def test_relocatable_metadata_uses_the_standard_root(workshop: Workshop) -> None:
+    """Habitat only supports /hab, and the builder's own root is meaningless on other hosts."""
     plan = """
     [package]
     name = "{name}"
@@ -447,7 +431,7 @@ def test_a_relocatable_package_names_the_standard_root(workshop: Workshop) -> No
 def test_a_dependency_that_was_built_here_is_installed_from_the_artifact_cache(
     workshop: Workshop,
 ) -> None:
-    """Two plans in a row need no depot; the signature is checked as always."""
+    """Building two plans in sequence does not require a depot (a package registry)."""
     workshop.build(workshop.plan(TINY))
     top = workshop.plan(
         "[package]\nname = 'top'\nversion = '1'\ndeps = ['acme/tiny']\n[steps]\n"
@@ -461,25 +445,22 @@ def test_a_dependency_that_was_built_here_is_installed_from_the_artifact_cache(
     ]
 
 
-def test_a_package_in_steads_format_is_the_same_package(workshop: Workshop, tmp_path: Path) -> None:
-    """Only its archive is another one; a build for Habitat is not taken for it."""
-    folder = workshop.plan(TINY)
-    tar = workshop.install(workshop.build(folder, if_changed=True))
+def test_both_archive_formats_install_the_same_metadata(workshop: Workshop, tmp_path: Path) -> None:
+    plan_dir = workshop.plan(TINY)
+    tar = workshop.install(workshop.build(plan_dir, if_changed=True))
     other = Workshop(tmp_path / "other")
-    built = other.build(folder, if_changed=True, formats=(PackageFormat.STEAD,))
+    built = other.build(plan_dir, if_changed=True, formats=(PackageFormat.STEAD,))
     assert built.path.read_bytes().startswith(b"HART-2\n")
     installed = other.install(built)
     assert installed.metadata == tar.metadata
     assert InstalledTree(other.root).verify(installed, other.keys.public) == []
-    assert other.build(folder, if_changed=True, formats=(PackageFormat.STEAD,)).reused
+    assert other.build(plan_dir, if_changed=True, formats=(PackageFormat.STEAD,)).reused
 
 
-def test_a_package_in_both_formats_has_one_name_in_the_results(workshop: Workshop) -> None:
-    """Scripts that take `results/*.hart` or the name in last_build.env get Habitat's, as before;
-    the other lies beside it.
-    """
-    folder = workshop.plan(TINY)
-    built = workshop.build(folder, if_changed=True, release=None)
+def test_stead_format_artifact_is_written_to_a_results_subdirectory(workshop: Workshop) -> None:
+    """Existing scripts that use `results/*.hart` or last_build.env still get Habitat's format."""
+    plan_dir = workshop.plan(TINY)
+    built = workshop.build(plan_dir, if_changed=True, release=None)
     results = workshop.options.results
     assert [path.name for path in results.glob("*.hart")] == [built.result.name]
     assert built.result.read_bytes().startswith(b"HART-1\n")
@@ -488,8 +469,8 @@ def test_a_package_in_both_formats_has_one_name_in_the_results(workshop: Worksho
     assert other.result.read_bytes().startswith(b"HART-2\n")
     assert f"pkg_blake2bsum={checksum(built.result)}\n" in (results / "last_build.env").read_text()
     other.result.unlink()
-    again = workshop.build(folder, if_changed=True, release=None)
-    assert (again.reused, again.artifact) == (True, built.artifact)
+    rebuilt = workshop.build(plan_dir, if_changed=True, release=None)
+    assert (rebuilt.reused, rebuilt.artifact) == (True, built.artifact)
     assert other.result.is_file()
     (workshop.root.artifacts / "stead" / built.result.name).write_bytes(b"damaged")
-    assert not workshop.build(folder, if_changed=True, release=None).reused
+    assert not workshop.build(plan_dir, if_changed=True, release=None).reused

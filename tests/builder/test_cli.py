@@ -1,4 +1,4 @@
-"""The verbs of the builder, as a person types them."""
+"""Tests for the commands `stead plan init`, `plan check`, `plan render` and `pkg build`."""
 
 from __future__ import annotations
 
@@ -47,10 +47,10 @@ def run(command: str, *args: str) -> Result:
 @pytest.mark.parametrize(
     "options", [(), ("--minimal",), ("--sh",), ("--sh", "-m"), ("--origin", "acme")]
 )
-def test_a_new_plan_passes_the_check_and_builds_as_it_is(
+def test_generated_plan_passes_the_check_and_builds_unmodified(
     home: Path, options: tuple[str, ...]
 ) -> None:
-    """Without a change, without a warning for a plan.toml; the demo of the README."""
+    """This is the README's example."""
     run("plan_init", "hello", *options)
     checked = run("plan_check", "hello", "--json")
     findings = json.loads(checked.stdout)["findings"]
@@ -74,11 +74,11 @@ def test_a_new_plan_passes_the_check_and_builds_as_it_is(
 
 
 def test_init_never_overwrites(home: Path) -> None:
-    """An existing plan is an error, another existing file is kept and named."""
+    """An existing plan is an error. Any other existing file is kept and reported."""
     (home / "hello").mkdir()
     (home / "hello/default.toml").write_text("mine = 1\n")
-    made = json.loads(run("plan_init", "hello", "--json").stdout)
-    assert made["kept"] == ["hello/default.toml"]
+    report = json.loads(run("plan_init", "hello", "--json").stdout)
+    assert report["kept"] == ["hello/default.toml"]
     assert (home / "hello/default.toml").read_text() == "mine = 1\n"
     with pytest.raises(ConflictError):
         run("plan_init", "hello")
@@ -87,7 +87,7 @@ def test_init_never_overwrites(home: Path) -> None:
 def test_init_without_a_name_makes_a_habitat_folder(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Named after the folder it is in."""
+    """The package is named after the current directory."""
     (home / "shop").mkdir()
     monkeypatch.chdir(home / "shop")
     run("plan_init")
@@ -97,10 +97,12 @@ def test_init_without_a_name_makes_a_habitat_folder(
 
 @pytest.mark.slow
 @pytest.mark.network
-def test_a_site_gets_a_plan_or_builds_without_one(
+def test_static_site_builds_with_or_without_a_plan(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """`plan init` says what it found; without a plan, `pkg build` uses the same and writes none."""
+    """Without a plan, `pkg build` detects the application as `plan init` does, but writes no
+    plan.
+    """
     (home / "shop").mkdir()
     (home / "shop/index.html").write_text("<h1>Shop</h1>\n")
     monkeypatch.chdir(home / "shop")
@@ -111,13 +113,13 @@ def test_a_site_gets_a_plan_or_builds_without_one(
         "index.html",
         "results",
     ]
-    made = json.loads(run("plan_init", "--json").stdout)
-    assert made["written"] == [
+    report = json.loads(run("plan_init", "--json").stdout)
+    assert report["written"] == [
         "habitat/plan.toml",
         "habitat/default.toml",
         "habitat/config.schema.json",
     ]
-    assert made["findings"][0] == {
+    assert report["findings"][0] == {
         "what": "static site",
         "file": "index.html",
         "key": "",
@@ -138,7 +140,6 @@ def test_a_site_gets_a_plan_or_builds_without_one(
 def test_each_process_of_a_procfile_can_have_a_plan(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Below ./habitat; all of them build the same application."""
     (home / "shop").mkdir()
     (home / "shop/jobs.py").write_text("while True:\n    input()\n")
     (home / "shop/Procfile").write_text("web: python jobs.py --web\nworker: python jobs.py\n")
@@ -150,8 +151,7 @@ def test_each_process_of_a_procfile_can_have_a_plan(
 
 
 @pytest.mark.parametrize("args", [("a b",), ("x", "--origin", "Not Valid"), ("x/y z",)])
-def test_init_refuses_names_that_no_package_may_have(home: Path, args: tuple[str, ...]) -> None:
-    """Before it writes anything."""
+def test_init_rejects_invalid_names_before_writing_files(home: Path, args: tuple[str, ...]) -> None:
     before = sorted(home.rglob("*"))
     with pytest.raises(UsageError):
         run("plan_init", *args)
@@ -159,20 +159,22 @@ def test_init_refuses_names_that_no_package_may_have(home: Path, args: tuple[str
 
 
 def test_check_shows_all_problems_and_exits_3(home: Path) -> None:
-    """Of the plan, its folder and its templates in one run."""
     (home / "p/config").mkdir(parents=True)
     (home / "p/plan.toml").write_text('[package]\nnmae = "x"\nversion = "1"\n')
     (home / "p/default.toml").write_text("a = \n")
     (home / "p/config/x").write_text("{{#if}}\n")
     result = run("plan_check", "p")
     assert result.return_value == 3
-    places = [line.split(": ")[1] for line in result.stdout.splitlines()]
-    assert places == ["plan.toml:1", "plan.toml:2", "default.toml:1", "config/x:1"]
+    locations = [line.split(": ")[1] for line in result.stdout.splitlines()]
+    assert locations == ["plan.toml:1", "plan.toml:2", "default.toml:1", "config/x:1"]
     assert json.loads(run("plan_check", "p", "--json").stdout)["ok"] is False
 
 
 def test_render_uses_the_plans_own_defaults(home: Path) -> None:
-    """User values over defaults, the mock over both; strict unless told otherwise."""
+    """User values override defaults, and mock data overrides both.
+
+    Rendering is strict by default.
+    """
     (home / "p/config").mkdir(parents=True)
     (home / "p/plan.toml").touch()
     (home / "p/default.toml").write_text("port = 1\nhost = 'a'\n")
@@ -189,10 +191,8 @@ def test_render_uses_the_plans_own_defaults(home: Path) -> None:
     assert run("plan_render", "p/config/web.conf", "-n", "-p", "--lenient").stdout == "a:1 \n"
 
 
-def test_render_takes_what_the_build_takes(home: Path) -> None:
-    """What the supervisor adds to the configuration is there as an example: nobody writes a mock
-    for a path.
-    """
+def test_render_supplies_example_values_for_supervisor_variables(home: Path) -> None:
+    """Users should not have to write mock data just to render a path."""
     run("plan_init", "web", "--origin", "acme")
     (home / "web/hooks").mkdir()
     (home / "web/hooks/init").write_bytes(
@@ -206,7 +206,6 @@ def test_render_takes_what_the_build_takes(home: Path) -> None:
 
 
 def test_render_knows_the_variables_of_a_plan_sh(home: Path) -> None:
-    """As it does those of a plan.toml."""
     (home / "p").mkdir()
     (home / "p/plan.sh").write_text("pkg_name=web\npkg_version=1.2\npkg_origin=acme\n")
     (home / "p/x").write_text("{{pkg.name}} {{pkg.version}} {{sys.hostname}} {{cfg.none}}\n")
@@ -214,7 +213,7 @@ def test_render_knows_the_variables_of_a_plan_sh(home: Path) -> None:
 
 
 def test_check_reads_the_build_settings_of_a_plan_sh(home: Path) -> None:
-    """Else the build is the first to complain."""
+    """Otherwise the error would not surface until the build."""
     (home / "p").mkdir()
     (home / "p/plan.sh").write_text("pkg_name=web\npkg_version=1.2\npkg_origin=acme\n")
     (home / "p/build.toml").write_text("[build]\nnetwork = true\n")
@@ -223,24 +222,21 @@ def test_check_reads_the_build_settings_of_a_plan_sh(home: Path) -> None:
     assert "build.toml:1: unknown key 'build'" in result.stdout
 
 
-def test_render_writes_nothing_when_told_so(home: Path) -> None:
-    """-n."""
+def test_render_with_n_option_writes_no_file(home: Path) -> None:
     (home / "t").write_text("x\n")
     assert run("plan_render", "t", "-n", "-p").stdout == "x\n"
     assert not (home / "results").exists()
 
 
 @pytest.mark.parametrize("mock", ["[1]", "{", "nothing"])
-def test_render_refuses_a_mock_that_is_no_object(home: Path, mock: str) -> None:
-    """With its name."""
+def test_render_rejects_mock_data_that_is_not_a_json_object(home: Path, mock: str) -> None:
     (home / "t").write_text("x\n")
     (home / "m.json").write_text(mock)
     with pytest.raises(SteadError, match=r"m\.json"):
         run("plan_render", "t", "-m", "m.json")
 
 
-def test_if_changed_says_that_nothing_was_built(home: Path) -> None:
-    """`built` is false and the artifact is that of the first time."""
+def test_if_changed_reports_the_reused_artifact(home: Path) -> None:
     run("plan_init", "hello", "-m")
     first = json.loads(run("build", "hello", "--origin", "acme", "--if-changed", "--json").stdout)
     second = json.loads(run("build", "hello", "--origin", "acme", "--if-changed", "--json").stdout)
@@ -249,16 +245,15 @@ def test_if_changed_says_that_nothing_was_built(home: Path) -> None:
 
 
 @pytest.mark.slow
-def test_compression_is_a_choice_and_part_of_what_is_compared(
+def test_higher_compression_level_rebuilds_a_smaller_artifact(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Habitat's HAB_HART_COMPRESSION_LEVEL; another level is another artifact."""
     run("plan_init", "hello", "-m")
     (home / "hello" / "config").mkdir(exist_ok=True)
     (home / "hello" / "config" / "large.txt").write_text(
         "".join(f"{number * 7919 % 10007}\n" for number in range(20_000))
     )
-    usual = json.loads(
+    default_build = json.loads(
         run(
             "build",
             "hello",
@@ -284,4 +279,4 @@ def test_compression_is_a_choice_and_part_of_what_is_compared(
         ).stdout
     )
     assert smaller["built"]
-    assert smaller["artifact_size"] < 0.95 * usual["artifact_size"]
+    assert smaller["artifact_size"] < 0.95 * default_build["artifact_size"]

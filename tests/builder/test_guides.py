@@ -1,4 +1,4 @@
-"""The manual's procedures for building and testing plans have the outcomes that it describes."""
+"""Run the commands in the manual's guides to building and testing plans, and check the results."""
 
 import socket
 from pathlib import Path
@@ -131,7 +131,7 @@ def test_the_checks_pass_for_a_good_service_and_fail_for_a_bad_one(
     run_script(script + add_checks(sections, checks), tmp_path)
 
 
-def test_the_commands_for_multiple_plans_build_what_they_say(tmp_path: Path) -> None:
+def test_multi_plan_commands_build_the_documented_packages(tmp_path: Path) -> None:
     """Each command starts without a cache, on a branch that changes a library."""
     script = "git init -q -b main project\ncd project\n"
     for name, deps in (("lib", []), ("app", ["acme/lib"]), ("other", [])):

@@ -1,4 +1,7 @@
-"""`stead pkg build --load`: from a change to the running service in one command."""
+"""Tests for `stead pkg build --load`, which builds a package and runs it as a service.
+
+A `Workshop` builds and installs packages in a temporary Stead root directory.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ PLAN = '[package]\nname = "tiny"\nversion = "{version}"\n[service]\nrun = "exec 
 def test_each_build_replaces_the_running_release(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """With `--json` stdout has the document about the build only."""
+    """With `--json`, stdout contains only the build report."""
     workshop = Workshop(tmp_path)
     root = Root(workshop.options.root.path)
     monkeypatch.chdir(tmp_path)
@@ -30,12 +33,12 @@ def test_each_build_replaces_the_running_release(
     monkeypatch.setenv("STEAD_KEYS", str(workshop.keys.path))
     with supervised(root, "--own-user") as host:
         for seconds in (1000, 1001):
-            folder = workshop.plan(PLAN.format(version=2, seconds=seconds))
-            assert stead.run(["pkg", "build", str(folder), "--load", "--json"]) == 0
+            plan_dir = workshop.plan(PLAN.format(version=2, seconds=seconds))
+            assert stead.run(["pkg", "build", str(plan_dir), "--load", "--json"]) == 0
             built = json.loads(capsys.readouterr().out)
             assert host.row("tiny")["release"] == built["ident"]
         overlaps = f'{PLAN}listen = ["127.0.0.1:{free_port()}"]\noverlap = true\n'
-        for seconds in (1002, 1003):  # while the last one still serves
+        for seconds in (1002, 1003):  # The old instance keeps serving while the new one starts.
             assert (
                 stead.run(
                     [
@@ -49,7 +52,9 @@ def test_each_build_replaces_the_running_release(
                 == 0
             )
             built = json.loads(capsys.readouterr().out)
-        host.until("the next one serves", lambda: host.row("tiny")["release"] == built["ident"])
+        host.until(
+            "the new release is running", lambda: host.row("tiny")["release"] == built["ident"]
+        )
         older = workshop.plan(PLAN.format(version=1, seconds=1))
         with pytest.raises(ConflictError, match="newer"):
             stead.run(["pkg", "build", str(older), "--load"])
@@ -61,9 +66,7 @@ def test_each_build_replaces_the_running_release(
             )
 
 
-def test_it_is_for_one_package_of_this_host(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_load_cannot_be_combined_with_all(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STEAD_ROOT", str(tmp_path))
     with pytest.raises(UsageError, match="a single package"):
         stead.run(["pkg", "build", "--all", "--load"])

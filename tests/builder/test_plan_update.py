@@ -1,4 +1,4 @@
-"""`plan init --update`: a service of an earlier version gets a new plan, and finds its data."""
+"""Tests for `stead plan init --update`, which regenerates a plan written by an earlier version."""
 
 from __future__ import annotations
 
@@ -34,15 +34,15 @@ cd {{sh pkg.path}}/app
 mkdir -p {{sh pkg.svc_data_path}}/reports
 exec python3 app.py
 '''
-"""  # as 6e80becf wrote it, but for the name, the version and the reports
+"""  # Adapted from the output of `plan init` at commit 6e80becf.
 RELEASES = ("20260101000000", "20260102000000")
 
 
 @pytest.mark.slow
-def test_a_new_plan_finds_the_data_of_the_former_one(
+def test_updated_plan_keeps_the_service_name_and_data_paths(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also what its code does not name, after a rollback too, and as the service that it was."""
+    """Paths that the code does not mention are kept too, and both releases see the same data."""
     workshop, application = Workshop(tmp_path), tmp_path / "notes"
     (application / "habitat/hooks").mkdir(parents=True)
     (application / "app.py").write_text("import sqlite3\nsqlite3.connect('notes.db')\n")
@@ -80,8 +80,8 @@ def test_a_new_plan_finds_the_data_of_the_former_one(
         ]
 
 
-def test_the_values_of_a_configuration_stay() -> None:
-    """Also those of variables that the new plan only mentions, or does not know."""
+def test_existing_configuration_values_are_merged_into_new_defaults() -> None:
+    """Environment variables are kept even if the new defaults omit them or comment them out."""
     new = (
         'port = 8080  # app.py:1\ntitle = "new"\n\n[env]  # others, too\n# TOKEN = ""  # app.py:2\n'
     )
@@ -92,8 +92,8 @@ def test_the_values_of_a_configuration_stay() -> None:
         "env": {"TOKEN": "t", "MORE": "m"},
         "db": {"host": "h"},
     }
-    text, gone = merge_former_values(new, former)
+    text, dropped_keys = merge_former_values(new, former)
     assert text == (
         'port = 8080  # app.py:1\ntitle = "ours"\n\n[env]  # others, too\nTOKEN = "t"\nMORE = "m"\n'
     )
-    assert gone == ["db.host", "gone"]
+    assert dropped_keys == ["db.host", "gone"]

@@ -1,4 +1,4 @@
-"""Applications that use other folders of their repository, built from their own folder."""
+"""Tests for building one application of a monorepo that depends on sibling packages."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ RUST = """fn main() {
     std::net::TcpListener::bind("0.0.0.0:8080").unwrap().accept().unwrap();
 }
 """
-REPOSITORIES = {  # a file of the repository → its text; the program has the name of what it uses
+REPOSITORIES = {  # The files of a sample repository for each build tool.
     "node": {
         "package.json": '{"private": true, "workspaces": ["packages/*"]}',
         "packages/api/package.json": (
@@ -136,13 +136,13 @@ PROGRAMS = {
 @pytest.mark.parametrize(
     "tool", [pytest.param(tool, marks=MARKS.get(tool, ())) for tool in REPOSITORIES]
 )
-def test_a_member_is_built_with_the_others_that_it_uses(
+def test_member_is_built_with_its_sibling_dependencies(
     tool: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Never with a public package of the same name."""
+    """A public package with the same name must never be used instead."""
     if shutil.which(tool) is None or (tool == "node" and shutil.which("npm") is None):
         pytest.skip(f"{tool} not found on PATH")
-    root, top = Root(tmp_path / "root"), tmp_path / "shop"
+    root, repository = Root(tmp_path / "root"), tmp_path / "shop"
     for variable in [name for name in os.environ if name.startswith(("STEAD_", "HAB_"))]:
         monkeypatch.delenv(variable)
     monkeypatch.setenv("STEAD_ROOT", str(root.path))
@@ -151,17 +151,17 @@ def test_a_member_is_built_with_the_others_that_it_uses(
     keys.path.mkdir(parents=True, mode=0o700)
     keys.store_pair(generate_signing_pair("acme", "20260101000000"))
     for path, text in REPOSITORIES[tool].items():
-        (top / path).parent.mkdir(parents=True, exist_ok=True)
-        (top / path).write_text(text)
+        (repository / path).parent.mkdir(parents=True, exist_ok=True)
+        (repository / path).write_text(text)
     if tool in LOCKS:
-        subprocess.run(LOCKS[tool], cwd=top, check=True, capture_output=True)
-    monkeypatch.chdir(top / "packages/api")
+        subprocess.run(LOCKS[tool], cwd=repository, check=True, capture_output=True)
+    monkeypatch.chdir(repository / "packages/api")
     run("plan_init", "--host-runtime")
     assert json.loads(run("plan_check", "--json"))["findings"] == []
     installed = InstalledTree(root).install(
         Path(json.loads(run("build", "--json"))["artifact"]), keys.public
     )
-    told = subprocess.run(
+    result = subprocess.run(
         [*PROGRAMS[tool], "name"], cwd=installed.path, check=True, capture_output=True, text=True
     )
-    assert told.stdout == "our own\n"
+    assert result.stdout == "our own\n"

@@ -1,4 +1,4 @@
-"""Guests, and the releases that are installed on them."""
+"""Fixtures that provide QEMU guests and the Stead releases to install on them."""
 
 import os
 import subprocess
@@ -52,7 +52,7 @@ def archive(platform: Platform) -> Path:
 
 @pytest.fixture
 def guest(platform: Platform, archive: Path, tmp_path: Path) -> Iterator[Guest]:
-    """Return a guest that is switched off, and run the test in a network without a way out.
+    """Return a guest that is switched off, and run the test in an isolated network.
 
     Everything that needs a download, including `archive`, is built before that.
     """

@@ -1,4 +1,4 @@
-"""A service's own AWS role on a guest, with moto as AWS."""
+"""Tests that a service in a QEMU guest can use only its own IAM role. moto simulates AWS."""
 
 import json
 import subprocess

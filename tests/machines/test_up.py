@@ -1,4 +1,4 @@
-"""Projects that `stead up` deploys to a guest, behind the reverse proxy."""
+"""Tests for deploying projects with `stead up` to a QEMU guest, behind Stead's reverse proxy."""
 
 import json
 import os

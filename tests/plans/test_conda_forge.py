@@ -1,4 +1,4 @@
-"""Real software from conda-forge works from short plans, in a root that has only glibc 2.34."""
+"""Tests that packages with conda-forge dependencies run on a minimal system with glibc 2.34."""
 
 import os
 import shutil

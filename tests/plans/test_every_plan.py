@@ -1,8 +1,6 @@
-"""Every plan in `plans/`: two builds give the same bytes, its checks pass, and its service gets a
-new release.
+"""Tests that every plan in `plans/` builds reproducibly, passes its checks and can be upgraded.
 
-`make plans` runs this file for all plans, or for those in the variable PLANS, and prints a table
-(conftest.py).
+`make plans` runs this file and prints a table of results. Set PLANS to select particular plans.
 """
 
 from __future__ import annotations
@@ -25,14 +23,14 @@ from tests.support.paths import PROJECT
 from tests.support.plans.another_user import another_user
 from tests.support.waiting import until
 
-SMALLEST = "node-users"  # has no sources, and nothing to compile
+SMALLEST = "node-users"  # This plan downloads and compiles nothing.
 FIRST, SECOND = "20260102030405", "20990102030405"
-PROCESSORS = len(os.sched_getaffinity(0))
+CPU_COUNT = len(os.sched_getaffinity(0))
 
 pytestmark = pytest.mark.slow
 
 
-def parameters() -> list[Any]:
+def list_plan_parameters() -> list[Any]:
     known = sorted(path.parent.name for path in PROJECT.glob("plans/*/plan.toml"))
     names = os.environ.get("PLANS", "").split() or known
     if unknown := set(names) - set(known):
@@ -47,12 +45,12 @@ def parameters() -> list[Any]:
     return [pytest.param(name, marks=special.get(name, marks)) for name in names]
 
 
-every_plan = pytest.mark.parametrize("name", parameters())
+every_plan = pytest.mark.parametrize("name", list_plan_parameters())
 
 
 @dataclass
 class Builder:
-    """A user with a checkout and a root."""
+    """A user who builds plans from a checkout into their own Stead root directory."""
 
     home: Path
     checkout: Path
@@ -70,65 +68,67 @@ class Builder:
             "STEAD_ORIGIN": "tale",
         }
 
-    def stead(self, *words: str, root: str = "") -> Any:
-        """The JSON document that a command prints."""
-        kept = {
+    def stead(self, *arguments: str, root: str = "") -> Any:
+        """Run a command that must succeed, and return its parsed JSON output."""
+        environ = {
             name: value
             for name, value in os.environ.items()
             if not name.startswith(("STEAD_", "HAB_"))
         }
-        # for the programs in the plans' tests
-        kept["PATH"] = f"{Path(STEAD).parent}:{kept['PATH']}"
-        command = [*self.user, STEAD, *words, *([f"--root={root}"] if root else []), "--json"]
-        done = subprocess.run(
+        # The plans' test scripts call `stead`.
+        environ["PATH"] = f"{Path(STEAD).parent}:{environ['PATH']}"
+        command = [*self.user, STEAD, *arguments, *([f"--root={root}"] if root else []), "--json"]
+        result = subprocess.run(
             command,
-            env=kept | self.env,
+            env=environ | self.env,
             cwd=self.home,
             umask=self.umask,
             capture_output=True,
             text=True,
             check=False,
         )
-        assert done.returncode == 0, (
-            f"{' '.join(words)} ended with {done.returncode}\n{done.stdout}\n{done.stderr}"
+        assert result.returncode == 0, (
+            f"{' '.join(arguments)} exited with {result.returncode}\n"
+            f"{result.stdout}\n{result.stderr}"
         )
-        return json.loads(done.stdout)
+        return json.loads(result.stdout)
 
     def build(self, name: str) -> dict[str, Any]:
         if name not in self.built:
-            words = (
+            arguments = (
                 "pkg",
                 "build",
                 str(self.checkout / "plans" / name),
                 f"--results={self.home / 'results' / name}",
             )
-            self.built[name] = self.stead(*words, f"--release={FIRST}", f"-j{self.jobs}")
+            self.built[name] = self.stead(*arguments, f"--release={FIRST}", f"-j{self.jobs}")
         return self.built[name]
 
-    def results(self, name: str) -> dict[str, str]:
-        """The checksums of its packages, in both formats. The evidence beside them names the
-        repository.
+    def hash_artifacts(self, name: str) -> dict[str, str]:
+        """Return the checksums of the plan's artifacts in both archive formats.
+
+        Attestations are skipped because they record the repository.
         """
-        folder = self.home / "results" / name
+        results_dir = self.home / "results" / name
         return {
-            str(path.relative_to(folder)): hashlib.sha256(path.read_bytes()).hexdigest()
-            for path in folder.rglob("*.hart")
+            str(path.relative_to(results_dir)): hashlib.sha256(path.read_bytes()).hexdigest()
+            for path in results_dir.rglob("*.hart")
         }
 
 
 @pytest.fixture(scope="session")
 def builder(tmp_path_factory: pytest.TempPathFactory) -> Builder:
     home = tmp_path_factory.mktemp("plans")
-    made = Builder(home, PROJECT, home / "keys", jobs=PROCESSORS, umask=0o022, user=another_user())
-    assert stead("origin", "key", "generate", "tale", env=made.env).code == 0
-    return made
+    instance = Builder(
+        home, PROJECT, home / "keys", jobs=CPU_COUNT, umask=0o022, user=another_user()
+    )
+    assert stead("origin", "key", "generate", "tale", env=instance.env).code == 0
+    return instance
 
 
 @every_plan
 def test_same_bytes(name: str, builder: Builder, tmp_path: Path) -> None:
-    """Of two builds, in other directories, by another user, with another umask, number of
-    processors and time.
-    """
+    """Builds are identical even if the directory, user, umask, job count and time differ."""
     first = builder.build(name)
     checkout = tmp_path / "elsewhere" / "project"
     shutil.copytree(
@@ -139,18 +139,19 @@ def test_same_bytes(name: str, builder: Builder, tmp_path: Path) -> None:
     )
     subprocess.run(["git", "init", "-q", checkout], check=True)  # steps see the whole working copy
     home = tmp_path if first["relocatable"] else builder.home
-    other = Builder(home, checkout, builder.keys, jobs=PROCESSORS + 1, umask=0o077)
+    other = Builder(home, checkout, builder.keys, jobs=CPU_COUNT + 1, umask=0o077)
     (tmp_path / "root/cache").mkdir(parents=True)
-    (tmp_path / "root/cache/src").symlink_to(builder.home / "root/cache/src")  # what was fetched
-    expected = builder.results(name)
+    # Reuse the downloaded sources.
+    (tmp_path / "root/cache/src").symlink_to(builder.home / "root/cache/src")
+    expected = builder.hash_artifacts(name)
     other.build(name)
-    assert other.results(name) == expected, differences(
+    assert other.hash_artifacts(name) == expected, describe_differences(
         Path(first["result"]), Path(other.build(name)["result"])
     )
 
 
-def differences(first: Path, second: Path) -> str:
-    one, other = members(first), members(second)
+def describe_differences(first: Path, second: Path) -> str:
+    one, other = read_members(first), read_members(second)
     return "\n".join(
         f"differs: {name} {one.get(name)} {other.get(name)}"
         for name in sorted(one | other)
@@ -158,22 +159,22 @@ def differences(first: Path, second: Path) -> str:
     )
 
 
-def members(package: Path) -> dict[str, tuple[object, ...]]:
-    """The files of a package in Habitat's format."""
+def read_members(package: Path) -> dict[str, tuple[object, ...]]:
+    """Return the mode, mtime, link target and checksum of each file in a Habitat artifact."""
     with package.open("rb") as stream:
         while stream.readline() != b"\n":
             pass
         with tarfile.open(fileobj=stream, mode="r|xz") as archive:
             return {
-                each.name: (
-                    oct(each.mode),
-                    each.mtime,
-                    each.linkname,
+                member.name: (
+                    oct(member.mode),
+                    member.mtime,
+                    member.linkname,
                     hashlib.sha256(file.read()).hexdigest()
-                    if (file := archive.extractfile(each))
+                    if (file := archive.extractfile(member))
                     else "",
                 )
-                for each in archive
+                for member in archive
             }
 
 
@@ -186,7 +187,7 @@ def test_checks(name: str, builder: Builder) -> None:
 
 @every_plan
 def test_upgrade(name: str, builder: Builder) -> None:
-    """It is healthy with the first release, and with a second one that has the same files."""
+    """The service is healthy before and after an upgrade to a copy of its release."""
     plan = PROJECT / "plans" / name
     suite = next(suite.name for suite in read_suites(plan, strict=True) if suite.needs_service)
     builder.build(name)
@@ -206,8 +207,8 @@ def test_upgrade(name: str, builder: Builder) -> None:
 
 
 def until_healthy(builder: Builder, root: str, ident: str) -> None:
-    def healthy() -> bool:
+    def is_healthy() -> bool:
         (row,) = builder.stead("svc", "status", ident.split("/")[1], root=root)
         return (row["state"], row["health"], row["release"]) == ("ready", "healthy", ident)
 
-    until(f"{ident} is healthy", healthy)
+    until(f"{ident} is healthy", is_healthy)

@@ -1,4 +1,7 @@
-"""Real servers from Debian and from conda-forge share a host, and restore each other's backups."""
+"""Tests for moving PostgreSQL and Redis data from Debian's server builds to conda-forge's.
+
+Stead includes these databases for projects. Both builds run under one real supervisor.
+"""
 
 import os
 import shutil
@@ -46,7 +49,7 @@ class UnprivilegedRunner(ProgramRunner):
 
 
 def build_servers(workshop, kind):
-    """Install a server as a refresh builds it from Debian, and as a new project gets it."""
+    """Install and yield the Debian build of a server, and then the conda-forge build."""
     options = replace(
         workshop.options, environ=dict(os.environ), formats=(PackageFormat.STEAD,), compression=1
     )
@@ -120,7 +123,7 @@ def test_data_reaches_another_major_version_only_through_a_restore(tmp_path, mon
             before = read_data(root, name)
             run_svc(root, "load", str(conda.ident), f"--name={name}")
             until(
-                "the refusal",
+                "the init hook rejects the data",
                 lambda: "next:" in run_svc(root, "logs", name, "--hook=init", check=False),
             )
             run_svc(root, "unload", name)

@@ -1,4 +1,4 @@
-"""The accounts of a host become what the configuration says, and nobody else's are touched."""
+"""Tests for the node-users plan, which reconciles a host's Unix accounts with its configuration."""
 
 import importlib.util
 import json
@@ -17,8 +17,8 @@ spec.loader.exec_module(users)
 KEY, OTHER = "ssh-ed25519 AAAAC3Nz alice@laptop", "ssh-ed25519 AAAAC3Oo mallory@elsewhere"
 
 
-def account(**more):
-    given = {
+def make_account(**overrides):
+    defaults = {
         "uid": 2001,
         "gid": 2001,
         "comment": "",
@@ -27,57 +27,68 @@ def account(**more):
         "groups": frozenset(),
         "locked": False,
     }
-    return users.Account(**{**given, **more})
+    return users.Account(**{**defaults, **overrides})
 
 
-def found(wanted, accounts=None, groups=None):
+def find_differences(config, accounts=None, groups=None):
     system = users.System(accounts or {}, groups or {})
     return [
         (change.subject, change.difference)
-        for change in users.differences({"groups": {}, "users": {}, **wanted}, system)
+        for change in users.differences({"groups": {}, "users": {}, **config}, system)
     ]
 
 
 @pytest.mark.parametrize(
-    ("user", "is_now", "difference"),
+    ("user", "current", "difference"),
     [
-        ({}, account(), None),
-        ({"shell": "/bin/zsh"}, account(), "has shell '/bin/bash', not '/bin/zsh'"),
-        ({"groups": ["deploy"]}, account(groups=frozenset({"sudo"})), "groups: +deploy -sudo"),
-        ({"ssh_keys": [KEY]}, account(keys=(KEY, OTHER)), "SSH keys: 0 missing, 1 not listed"),
-        ({"ssh_keys": [f"{KEY}\r", " ", " # her laptop"]}, account(keys=(KEY,)), None),
+        ({}, make_account(), None),
+        ({"shell": "/bin/zsh"}, make_account(), "has shell '/bin/bash', not '/bin/zsh'"),
+        ({"groups": ["deploy"]}, make_account(groups=frozenset({"sudo"})), "groups: +deploy -sudo"),
+        ({"ssh_keys": [KEY]}, make_account(keys=(KEY, OTHER)), "SSH keys: 0 missing, 1 not listed"),
+        ({"ssh_keys": [f"{KEY}\r", " ", " # her laptop"]}, make_account(keys=(KEY,)), None),
         (
             {"ssh_keys": [KEY]},
-            account(keys=None),
+            make_account(keys=None),
             "/home/alice/.ssh/authorized_keys is not a file of this user: links are not followed",
         ),
-        ({"state": "locked"}, account(), "is not locked"),
-        ({"state": "locked"}, account(locked=True), None),
-        ({}, account(locked=True), "is locked"),
-        ({"state": "absent"}, account(), "should not exist"),
+        ({"state": "locked"}, make_account(), "is not locked"),
+        ({"state": "locked"}, make_account(locked=True), None),
+        ({}, make_account(locked=True), "is locked"),
+        ({"state": "absent"}, make_account(), "should not exist"),
         ({"state": "absent"}, None, None),
         ({}, None, "does not exist"),
-        ({"state": "absent"}, account(uid=33), "belongs to the system (uid 33) and is left alone"),
+        (
+            {"state": "absent"},
+            make_account(uid=33),
+            "belongs to the system (uid 33) and is left alone",
+        ),
     ],
 )
-def test_each_difference(user, is_now, difference):
-    now = found({"users": {"alice": user}}, {"alice": is_now} if is_now else {})
-    assert now == ([("alice", difference)] if difference else [])
+def test_difference_from_configured_account_is_detected(user, current, difference):
+    differences = find_differences(
+        {"users": {"alice": user}}, {"alice": current} if current else {}
+    )
+    assert differences == ([("alice", difference)] if difference else [])
 
 
-def test_who_is_not_listed_is_left_alone():
-    assert found({"users": {"alice": {}}}, {"alice": account(), "carol": account(uid=2002)}) == []
+def test_unlisted_account_is_ignored():
+    assert (
+        find_differences(
+            {"users": {"alice": {}}}, {"alice": make_account(), "carol": make_account(uid=2002)}
+        )
+        == []
+    )
 
 
 def test_a_group_of_the_system_is_not_changed():
-    assert found({"groups": {"sudo": {"gid": 2000}}}, groups={"sudo": 27})[0][1].startswith(
-        "belongs to the system"
-    )
+    assert find_differences({"groups": {"sudo": {"gid": 2000}}}, groups={"sudo": 27})[0][
+        1
+    ].startswith("belongs to the system")
 
 
 @pytest.fixture
 def host(tmp_path):
-    """A directory with an /etc of its own: the tools of the system change that one."""
+    """Return a host with a private /etc, which useradd and related tools modify instead."""
     if os.geteuid() != 0:
         pytest.skip("useradd needs root, also with a prefix")
     etc = tmp_path / "etc"
@@ -94,13 +105,15 @@ def host(tmp_path):
     return users.Host(str(tmp_path))
 
 
-def apply(host, wanted):
-    said = []
-    left = users.check({"groups": {}, "users": {}, **wanted}, host, repair=True, say=said.append)
-    return left, said
+def apply(host, config):
+    messages = []
+    remaining = users.check(
+        {"groups": {}, "users": {}, **config}, host, repair=True, say=messages.append
+    )
+    return remaining, messages
 
 
-def test_an_account_from_nothing_to_gone(host, tmp_path):
+def test_account_is_created_repaired_locked_and_removed(host, tmp_path):
     alice = {
         "uid": 2001,
         "shell": "/bin/sh",
@@ -108,10 +121,10 @@ def test_an_account_from_nothing_to_gone(host, tmp_path):
         "groups": ["deploy", "sudo"],
         "ssh_keys": [KEY],
     }
-    wanted = {"groups": {"deploy": {"gid": 2500}}, "users": {"alice": alice}}
-    assert apply(host, wanted)[0] == 0
-    made = host.read().users["alice"]
-    assert (made.uid, made.comment, made.groups, made.keys) == (
+    config = {"groups": {"deploy": {"gid": 2500}}, "users": {"alice": alice}}
+    assert apply(host, config)[0] == 0
+    created = host.read().users["alice"]
+    assert (created.uid, created.comment, created.groups, created.keys) == (
         2001,
         "Alice",
         {"deploy", "sudo"},
@@ -119,34 +132,34 @@ def test_an_account_from_nothing_to_gone(host, tmp_path):
     )
     keys = tmp_path / "home/alice/.ssh/authorized_keys"
     assert (keys.stat().st_mode & 0o777, keys.stat().st_uid) == (0o600, 2001)
-    assert apply(host, wanted) == (0, [])
+    assert apply(host, config) == (0, [])
 
     keys.write_text(f"{KEY}\n{OTHER}\n")  # somebody adds a key by hand
-    assert apply(host, wanted) == (0, ["alice: SSH keys: 0 missing, 1 not listed; repaired"])
+    assert apply(host, config) == (0, ["alice: SSH keys: 0 missing, 1 not listed; repaired"])
     assert keys.read_text() == f"{KEY}\n"
 
     alice["state"] = "locked"
-    assert apply(host, wanted)[0] == 0
+    assert apply(host, config)[0] == 0
     assert host.read().users["alice"].locked
     alice["state"] = "present"
-    assert apply(host, wanted)[0] == 0
+    assert apply(host, config)[0] == 0
     assert not host.read().users["alice"].locked
 
     alice |= {"state": "absent", "remove_home": True}
-    assert apply(host, wanted)[0] == 0
+    assert apply(host, config)[0] == 0
     assert set(host.read().users) == {"root", "carol"}
     assert not (tmp_path / "home/alice").exists()
 
 
 def test_a_link_in_a_home_directory_is_not_followed(host, tmp_path):
-    wanted = {"users": {"carol": {"ssh_keys": [KEY]}}}
+    config = {"users": {"carol": {"ssh_keys": [KEY]}}}
     home, victim = tmp_path / "home/carol", tmp_path / "victim"
     (home / ".ssh").mkdir(parents=True)
     victim.write_text("root's\n")
     (home / ".ssh/authorized_keys").symlink_to(victim)
-    left, said = apply(host, wanted)
-    assert left == 1
-    assert "links are not followed" in said[0]
+    remaining, messages = apply(host, config)
+    assert remaining == 1
+    assert "links are not followed" in messages[0]
     assert victim.read_text() == "root's\n"
 
 
@@ -155,11 +168,11 @@ def test_check_reports_and_changes_nothing(host, tmp_path):
     file.write_text(
         json.dumps({"interval_s": 60, "repair": True, "groups": {}, "users": {"alice": {}}})
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, FILE, "--check", "--prefix", tmp_path, file],
         capture_output=True,
         text=True,
         check=False,
     )
-    assert (done.returncode, done.stdout) == (1, "alice: does not exist\n")
+    assert (result.returncode, result.stdout) == (1, "alice: does not exist\n")
     assert "alice" not in host.read().users

@@ -1,6 +1,4 @@
-"""What the configurations of the plans refuse, since it would take a service away from its
-users.
-"""
+"""Tests that the configuration schemas in `plans/` reject values that would lock users out."""
 
 from __future__ import annotations
 
@@ -18,18 +16,18 @@ PRIVATE = (
 )
 
 
-def problems(plan: str, config: dict[str, Any]) -> list[str]:
+def validate(plan: str, config: dict[str, Any]) -> list[str]:
     schema = Schema.load((PROJECT / "plans" / plan / "config.schema.json").read_text(), thing=plan)
-    return [str(each) for each in schema.check(config, complete=False)]
+    return [str(problem) for problem in schema.check(config, complete=False)]
 
 
 @pytest.mark.parametrize(
     "name",
     ["port", "Port", "listen_addresses", "data_directory", "HBA_FILE", "unix_socket_directories"],
 )
-def test_parameters_that_the_postgresql_plan_sets_are_refused_below_settings(name: str) -> None:
-    """With another port the server runs, and neither its probes nor its clients find it."""
-    (problem,) = problems("postgresql", {"settings": {name: "5433"}})
+def test_postgresql_settings_cannot_override_managed_parameters(name: str) -> None:
+    """On a different port, for example, neither probes nor clients could reach the server."""
+    (problem,) = validate("postgresql", {"settings": {name: "5433"}})
     assert (
         f'"{name}" is not allowed (set port and listen at the top level, not in [settings]'
         in problem
@@ -38,7 +36,7 @@ def test_parameters_that_the_postgresql_plan_sets_are_refused_below_settings(nam
 
 def test_other_parameters_are_accepted_in_any_letter_case() -> None:
     assert (
-        problems(
+        validate(
             "postgresql",
             {"port": 5433, "settings": {"Work_Mem": "16MB", "DateStyle": "ISO", "report_port": 1}},
         )
@@ -60,8 +58,8 @@ def test_other_parameters_are_accepted_in_any_letter_case() -> None:
         "",
     ],
 )
-def test_ssh_keys_are_accepted_as_their_files_have_them(entry: str) -> None:
-    assert problems("node-users", {"users": {"alice": {"ssh_keys": [entry]}}}) == []
+def test_valid_authorized_keys_line_is_accepted(entry: str) -> None:
+    assert validate("node-users", {"users": {"alice": {"ssh_keys": [entry]}}}) == []
 
 
 @pytest.mark.parametrize(
@@ -75,11 +73,12 @@ def test_ssh_keys_are_accepted_as_their_files_have_them(entry: str) -> None:
         "alice@laptop",
     ],
 )
-def test_what_is_no_ssh_key_is_refused_before_it_replaces_one(entry: str) -> None:
-    found = problems("node-users", {"users": {"alice": {"ssh_keys": [KEY, entry]}}})
+def test_invalid_ssh_key_is_rejected(entry: str) -> None:
+    """Otherwise it would replace the user's working key."""
+    problems = validate("node-users", {"users": {"alice": {"ssh_keys": [KEY, entry]}}})
     assert any(
         problem.startswith("cfg.users.alice.ssh_keys[1]: ")
         and "one" in problem
         and "per entry" in problem
-        for problem in found
+        for problem in problems
     )

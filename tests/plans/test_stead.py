@@ -1,6 +1,4 @@
-"""Stead from its own package: it upgrades itself while services run, and is process 1 of an
-exported image.
-"""
+"""Tests for running Stead from its own package: self-upgrade, and as PID 1 of a container."""
 
 from __future__ import annotations
 
@@ -15,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.builder.containers import Container, impossible
-from tests.support.builder.exports import WEB
+from tests.support.builder.containers import Container, find_container_obstacle
+from tests.support.builder.exports import WEB_PLAN
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
@@ -27,9 +25,7 @@ pytestmark = [pytest.mark.network, pytest.mark.timeout(1200)]
 
 
 class Host:
-    """A root with Stead's own packages in two releases, and a service that is not installed by
-    anything else.
-    """
+    """A Stead root directory for two releases of Stead's own package and a web service."""
 
     def __init__(self, base: Path) -> None:
         self.base = base
@@ -40,43 +36,47 @@ class Host:
         }
         self.port = free_port()
 
-    def checkout(self, *words: str) -> str:
-        """A command of this checkout."""
-        return self._run([sys.executable, "-P", "-m", "stead", *words], self.environment)
+    def run_from_source(self, *arguments: str) -> str:
+        """Run `stead` from this source checkout, and return its stdout."""
+        return self._run([sys.executable, "-P", "-m", "stead", *arguments], self.environment)
 
-    def own(self, *words: str) -> str:
-        """A command of the installed package, without any other Python."""
+    def run_installed(self, *arguments: str) -> str:
+        """Run `stead` from the installed package with a minimal PATH, and return its stdout."""
         return self._run(
-            [str(self.base / "bin/stead"), *words], self.environment | {"PATH": "/usr/bin:/bin"}
+            [str(self.base / "bin/stead"), *arguments], self.environment | {"PATH": "/usr/bin:/bin"}
         )
 
-    def _run(self, words: list[str], environment: dict[str, str]) -> str:
-        done = subprocess.run(
-            words, env=environment, cwd=self.base, capture_output=True, text=True, check=False
+    def _run(self, arguments: list[str], environment: dict[str, str]) -> str:
+        result = subprocess.run(
+            arguments, env=environment, cwd=self.base, capture_output=True, text=True, check=False
         )
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
     def install(self, release: str) -> None:
-        self.checkout(
+        self.run_from_source(
             "pkg", "install", str(next(self.base.glob(f"results/stead-stead-*{release}*.hart")))
         )
-        self.checkout("pkg", "binlink", "stead/stead", "--dest", str(self.base / "bin"), "--force")
+        self.run_from_source(
+            "pkg", "binlink", "stead/stead", "--dest", str(self.base / "bin"), "--force"
+        )
 
 
 @pytest.fixture(scope="module")
 def host(tmp_path_factory: pytest.TempPathFactory) -> Host:
-    made = Host(tmp_path_factory.mktemp("stead"))
-    plan = made.base / "web"
+    instance = Host(tmp_path_factory.mktemp("stead"))
+    plan = instance.base / "web"
     plan.mkdir()
-    (plan / "plan.toml").write_text(WEB)
-    (plan / "default.toml").write_text(f"port = {made.port}\n")
+    (plan / "plan.toml").write_text(WEB_PLAN)
+    (plan / "default.toml").write_text(f"port = {instance.port}\n")
     for origin in ("stead", "acme"):
-        made.checkout("origin", "key", "generate", origin)
-    made.checkout("pkg", "build", str(plan), "--origin", "acme")
-    made.checkout("pkg", "install", *map(str, made.base.glob("results/acme-web-*.hart")))
+        instance.run_from_source("origin", "key", "generate", origin)
+    instance.run_from_source("pkg", "build", str(plan), "--origin", "acme")
+    instance.run_from_source(
+        "pkg", "install", *map(str, instance.base.glob("results/acme-web-*.hart"))
+    )
     for release in (FIRST, SECOND):
-        made.checkout(
+        instance.run_from_source(
             "pkg",
             "build",
             str(PROJECT / "plans/stead"),
@@ -87,8 +87,8 @@ def host(tmp_path_factory: pytest.TempPathFactory) -> Host:
             "--compression",
             "0",
         )
-    made.install(FIRST)
-    return made
+    instance.install(FIRST)
+    return instance
 
 
 @pytest.fixture
@@ -109,23 +109,23 @@ def supervisor(host: Host) -> Iterator[subprocess.Popen[bytes]]:
 def test_stead_upgrades_itself_from_its_own_package_while_services_run(
     host: Host, supervisor: subprocess.Popen[bytes]
 ) -> None:
-    def service() -> dict[str, Any]:
-        (row,) = json.loads(host.own("svc", "status", "web", "--json"))
+    def get_service_status() -> dict[str, Any]:
+        (row,) = json.loads(host.run_installed("svc", "status", "web", "--json"))
         return row  # type: ignore[no-any-return]
 
-    host.own("sup", "status", "--wait", "60")
-    host.own("svc", "load", "acme/web", "--wait", "60")
-    before = service()
+    host.run_installed("sup", "status", "--wait", "60")
+    host.run_installed("svc", "load", "acme/web", "--wait", "60")
+    before = get_service_status()
     host.install(SECOND)
-    host.own("sup", "upgrade")
-    after = service()
+    host.run_installed("sup", "upgrade")
+    after = get_service_status()
     assert (after["pid"], after["state"]) == (before["pid"], "ready")
     assert SECOND in Path(f"/proc/{supervisor.pid}/cmdline").read_text()
 
 
-@pytest.mark.skipif(bool(impossible()), reason=impossible())
+@pytest.mark.skipif(bool(find_container_obstacle()), reason=find_container_obstacle())
 def test_an_exported_image_runs_its_service_and_stops_it(host: Host, tmp_path: Path) -> None:
-    host.own("pkg", "export", "container", "acme/web", "-o", str(tmp_path / "web.tar"))
+    host.run_installed("pkg", "export", "container", "acme/web", "-o", str(tmp_path / "web.tar"))
     container = Container(tmp_path / "web.tar", tmp_path / "run")
     unshare = container.start({"HAB_WEB": '{"port": 8085}'}, tmp_path / "output")
     try:
@@ -138,10 +138,10 @@ def test_an_exported_image_runs_its_service_and_stops_it(host: Host, tmp_path: P
             retry_on=(),
             details=(tmp_path / "output").read_text,
         )
-        first = container.first_process(unshare)
-        healthy = container.run(first, *container.config["Healthcheck"]["Test"][1:])
-        assert healthy.returncode == 0, healthy.stderr
-        os.kill(first, signal.SIGTERM)
+        init_pid = container.get_init_pid(unshare)
+        health_check = container.run(init_pid, *container.config["Healthcheck"]["Test"][1:])
+        assert health_check.returncode == 0, health_check.stderr
+        os.kill(init_pid, signal.SIGTERM)
         assert unshare.wait(60) == 0
         assert b"web: down: SIGTERM" in (tmp_path / "output").read_bytes()
     finally:

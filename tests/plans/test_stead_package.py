@@ -1,4 +1,4 @@
-"""What Stead's own package contains, from its plan alone: test_stead.py builds it."""
+"""Static checks of the plan for Stead's own package. test_stead.py tests the built package."""
 
 from __future__ import annotations
 
@@ -11,24 +11,27 @@ from tests.support.paths import PROJECT
 PLAN = PROJECT / "plans" / "stead"
 
 
-def pins(lock: Path) -> dict[str, str]:
+def read_pins(lock: Path) -> dict[str, str]:
     return dict(re.findall(r"^([\w.-]+)==(\S+)", lock.read_text(), re.MULTILINE))
 
 
-def test_it_has_the_locked_versions_and_those_of_the_optional_features() -> None:
-    own, run = pins(PLAN / "requirements.txt"), pins(PROJECT / "requirements" / "run.lock")
-    assert run.items() <= own.items()
-    assert {"aiobotocore", "cryptography", "joserfc", "obstore", "psycopg"} <= own.keys()
+def test_requirements_include_locked_and_optional_dependencies() -> None:
+    packaged, locked = (
+        read_pins(PLAN / "requirements.txt"),
+        read_pins(PROJECT / "requirements" / "run.lock"),
+    )
+    assert locked.items() <= packaged.items()
+    assert {"aiobotocore", "cryptography", "joserfc", "obstore", "psycopg"} <= packaged.keys()
 
 
-def test_it_has_the_descriptions_of_all_services_that_are_called() -> None:
-    """The plan leaves out the others, which are most of the library."""
+def test_plan_keeps_botocore_models_for_every_aws_service_in_use() -> None:
+    """The plan removes the other service models, which make up most of botocore."""
     files = (
         path
         for part in ("hart", "depot", "supervisor", "stead", "steadlib")
         for path in (PROJECT / part).rglob("*.py")
     )
-    # it calls its agents
+    # stead/project is skipped because its calls go to Stead's agents, not to AWS.
     code = "".join(
         path.read_text() for path in files if not path.is_relative_to(PROJECT / "stead/project")
     )
@@ -39,13 +42,13 @@ def test_it_has_the_descriptions_of_all_services_that_are_called() -> None:
     assert called <= set(kept[1].split())
 
 
-def test_a_host_that_is_too_old_is_told_so(tmp_path: Path) -> None:
-    """Rather than by the dynamic loader, whose words name a symbol."""
+def test_launcher_reports_an_outdated_glibc(tmp_path: Path) -> None:
+    """The dynamic loader's own error would only name a missing symbol."""
     program = tmp_path / "stead"
     program.write_text((PLAN / "stead").read_text().replace("@c_library@", "2.999"))
-    done = subprocess.run(["sh", program], capture_output=True, text=True, check=False)
-    assert done.returncode == 1
+    result = subprocess.run(["sh", program], capture_output=True, text=True, check=False)
+    assert result.returncode == 1
     assert (
         "too old for Stead: it needs the GNU C library 2.999 or newer, but found: glibc 2."
-        in done.stderr
+        in result.stderr
     )

@@ -1,4 +1,4 @@
-"""Fields of tables that others wrote: what is accepted, and the message for everything else."""
+"""Tests for `Fields`, which reads typed values from an untrusted mapping."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ TABLE = Fields(
 )
 
 
-def test_fields_have_their_values_and_missing_ones_the_default() -> None:
+def test_accessors_return_the_value_or_the_default() -> None:
     """A field that is null counts as missing."""
     assert (
         TABLE.text("word"),
@@ -58,8 +58,8 @@ def test_fields_have_their_values_and_missing_ones_the_default() -> None:
     )
 
 
-def test_a_whole_number_may_be_written_with_a_fraction_of_nothing() -> None:
-    """As programs write it that know only one kind of number."""
+def test_integral_float_is_accepted_as_an_integer() -> None:
+    """Some languages have only one number type."""
     assert repr(Fields({"x": 3.0}, "a file").integer("x")) == "3"
 
 
@@ -101,7 +101,7 @@ def test_a_whole_number_may_be_written_with_a_fraction_of_nothing() -> None:
         (lambda: Fields([], "a file"), "a file: is not a table"),
     ],
 )
-def test_a_wrong_field_is_an_error_with_the_table_the_key_and_what_it_must_be(
+def test_error_names_the_table_the_key_and_the_expected_type(
     read: Callable[[], object], message: str
 ) -> None:
     with pytest.raises(InputError) as caught:

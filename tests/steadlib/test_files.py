@@ -1,4 +1,4 @@
-"""Atomic files and the border to the file system (steadlib/files.py)."""
+"""Tests for atomic file writes, directory creation and the translation of OS errors."""
 
 from __future__ import annotations
 
@@ -24,12 +24,11 @@ from steadlib.limits import COPY_CHUNK_SIZE
 from tests.support.disks import small_disk
 
 
-def mode(path: Path) -> int:
+def get_mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
-def test_a_file_is_written_whole_with_its_mode(tmp_path: Path) -> None:
-    """Content and mode, whatever the umask; nothing else is left in the directory."""
+def test_atomic_write_ignores_umask_and_leaves_no_temporary_file(tmp_path: Path) -> None:
     path = tmp_path / "file"
     before = os.umask(0o077)
     try:
@@ -41,7 +40,7 @@ def test_a_file_is_written_whole_with_its_mode(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_a_file_is_replaced_at_once(tmp_path: Path) -> None:
+def test_replacement_is_atomic(tmp_path: Path) -> None:
     """A reader that has the old file open keeps the old content."""
     path = tmp_path / "file"
     write_atomic(path, b"old")
@@ -51,8 +50,7 @@ def test_a_file_is_replaced_at_once(tmp_path: Path) -> None:
     assert path.read_bytes() == b"new"
 
 
-def test_a_file_that_must_not_be_replaced_is_not(tmp_path: Path) -> None:
-    """ConflictError, the old content, no temporary left."""
+def test_existing_file_is_a_conflict_if_replace_is_false(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write_atomic(path, b"old")
     with pytest.raises(ConflictError) as caught:
@@ -62,8 +60,7 @@ def test_a_file_that_must_not_be_replaced_is_not(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_a_stream_that_fails_leaves_everything_as_it_was(tmp_path: Path) -> None:
-    """Half a file is never seen under its name."""
+def test_failed_write_keeps_the_old_content(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write_atomic(path, b"old")
 
@@ -79,12 +76,10 @@ def test_a_stream_that_fails_leaves_everything_as_it_was(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("durable", [True, False])
-def test_data_is_on_disk_before_the_name_changes(
+def test_data_is_synced_before_the_rename(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, durable: bool
 ) -> None:
-    """Else a power loss between both leaves an empty file under the name. Only the directory's own
-    fsync may be left out.
-    """
+    """Otherwise a power loss could leave an empty file. Only the directory's fsync is optional."""
     synced: list[str] = []
 
     def fsync(fd: int) -> None:
@@ -98,13 +93,13 @@ def test_data_is_on_disk_before_the_name_changes(
 
 
 def test_the_longest_name_can_be_written(tmp_path: Path) -> None:
-    """The temporary beside it is not longer than a name can be."""
+    """The temporary file's name must also fit within the length limit."""
     path = tmp_path / ("n" * 255)
     write_atomic(path, b"content")
     assert path.read_bytes() == b"content"
 
 
-def test_only_a_name_that_nothing_has_is_no_file(tmp_path: Path) -> None:
+def test_read_optional_returns_none_only_for_a_missing_file(tmp_path: Path) -> None:
     """Missing and unreadable files differ: defaults must not replace a file that cannot be read."""
     (tmp_path / "there").write_bytes(b"x = 1")
     (tmp_path / "link").symlink_to("there")
@@ -135,30 +130,29 @@ def test_only_a_name_that_nothing_has_is_no_file(tmp_path: Path) -> None:
         assert caught.value.thing == str(tmp_path / name)
 
 
-def test_a_file_that_cannot_be_made_is_named_itself(tmp_path: Path) -> None:
+def test_write_error_names_the_target_file(tmp_path: Path) -> None:
     """The name of the temporary file means nothing to the user."""
     with pytest.raises(NotFoundError) as caught:
         write_atomic(tmp_path / "missing" / "file", b"content")
     assert caught.value.thing == str(tmp_path / "missing" / "file")
 
 
-def test_directories_are_made_with_their_parents(tmp_path: Path) -> None:
-    """Made once, and again is fine."""
+def test_make_dirs_creates_parents_and_is_idempotent(tmp_path: Path) -> None:
     make_dirs(tmp_path / "a" / "b", mode=0o700)
     make_dirs(tmp_path / "a" / "b", mode=0o700)
     assert stat.S_IMODE((tmp_path / "a" / "b").stat().st_mode) == 0o700
     fsync_dir(tmp_path / "a")
 
 
-def test_an_umask_counts_only_where_no_mode_is_named(tmp_path: Path) -> None:
-    """The directories that other users must enter name theirs."""
+def test_umask_applies_only_without_an_explicit_mode(tmp_path: Path) -> None:
+    """Directories that other users must enter are created with an explicit mode."""
     before = os.umask(0o077)
     try:
         make_dirs(tmp_path / "own" / "results")
         make_dirs(tmp_path / "pkgs" / "acme", mode=0o755)
     finally:
         os.umask(before)
-    assert [mode(tmp_path / name) for name in ("own", "own/results", "pkgs", "pkgs/acme")] == [
+    assert [get_mode(tmp_path / name) for name in ("own", "own/results", "pkgs", "pkgs/acme")] == [
         0o700,
         0o700,
         0o755,
@@ -166,8 +160,8 @@ def test_an_umask_counts_only_where_no_mode_is_named(tmp_path: Path) -> None:
     ]
 
 
-def test_directories_that_an_umask_closed_are_opened(tmp_path: Path) -> None:
-    """Up to the top and no further; what the operator gave another group keeps its mode."""
+def test_make_world_readable_stops_at_the_top_directory(tmp_path: Path) -> None:
+    """A directory that the operator has assigned to another group keeps its mode."""
     path = tmp_path / "root" / "pkgs" / "acme" / "web"
     make_dirs(path, mode=0o700)
     path.parent.chmod(0o750)
@@ -175,11 +169,15 @@ def test_directories_that_an_umask_closed_are_opened(tmp_path: Path) -> None:
         os.chown(path.parent.parent, -1, 12345)
     make_world_readable(path, tmp_path / "root" / "pkgs")
     pkgs = 0o700 if os.geteuid() == 0 else 0o755
-    assert [mode(above) for above in (path, *path.parents[:3])] == [0o755, 0o755, pkgs, 0o700]
+    assert [get_mode(directory) for directory in (path, *path.parents[:3])] == [
+        0o755,
+        0o755,
+        pkgs,
+        0o700,
+    ]
 
 
 def test_a_file_in_the_way_of_a_directory_is_a_conflict(tmp_path: Path) -> None:
-    """What is there stays there."""
     (tmp_path / "a").write_text("file")
     with pytest.raises(ConflictError):
         make_dirs(tmp_path / "a")
@@ -188,7 +186,7 @@ def test_a_file_in_the_way_of_a_directory_is_a_conflict(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("number", "family", "says"),
+    ("number", "error_class", "message"),
     [
         (errno.EEXIST, ConflictError, "already exists"),
         (errno.ENOENT, NotFoundError, "no such file"),
@@ -207,9 +205,14 @@ def test_a_file_in_the_way_of_a_directory_is_a_conflict(tmp_path: Path) -> None:
         (errno.EMFILE, StorageError, "too many open files"),
     ],
 )
-def test_what_a_disk_can_do_is_translated(number: int, family: type[SteadError], says: str) -> None:
-    """A person sees thing and cause, never a trace."""
-    with pytest.raises(family, match=says) as caught, translate_os_errors(Path("/srv/thing")):
+def test_file_system_error_is_translated(
+    number: int, error_class: type[SteadError], message: str
+) -> None:
+    """The user gets the path and the cause instead of a traceback."""
+    with (
+        pytest.raises(error_class, match=message) as caught,
+        translate_os_errors(Path("/srv/thing")),
+    ):
         raise OSError(number, os.strerror(number))
     assert caught.value.thing == "/srv/thing"
 
@@ -224,21 +227,20 @@ def test_what_a_disk_can_do_is_translated(number: int, family: type[SteadError],
         KeyError("x"),
     ],
 )
-def test_what_no_disk_does_passes(error: Exception) -> None:
-    """Pipes and sockets have their own borders; other exceptions are bugs."""
+def test_other_errors_propagate_unchanged(error: Exception) -> None:
+    """Pipe and socket errors are handled elsewhere, and other exceptions are bugs."""
     with pytest.raises(type(error)) as caught, translate_os_errors(Path("/srv/thing")):
         raise error
     assert caught.value is error
 
 
-def test_the_file_that_the_system_names_is_the_thing(tmp_path: Path) -> None:
-    """More exact than what the caller was doing."""
+def test_path_from_the_os_error_takes_precedence(tmp_path: Path) -> None:
     with pytest.raises(NotFoundError) as caught, translate_os_errors(Path("/srv/thing")):
         (tmp_path / "missing").read_bytes()
     assert caught.value.thing == str(tmp_path / "missing")
 
 
-def test_a_full_disk_is_named_by_a_directory_that_outlives_the_attempt(tmp_path: Path) -> None:
+def test_full_disk_advice_names_the_mount_point(tmp_path: Path) -> None:
     """The incomplete file and its parents are removed: `df` on them would find nothing."""
     with (
         pytest.raises(StorageError) as caught,
@@ -252,7 +254,7 @@ def test_a_full_disk_is_named_by_a_directory_that_outlives_the_attempt(tmp_path:
 
 
 def test_a_disk_without_inodes_is_reported_as_such(tmp_path: Path) -> None:
-    """`df -h` shows free space there; `df -i` is what helps."""
+    """`df -h` would show free space, so the advice is to run `df -i`."""
     with small_disk(tmp_path / "disk", "1m,nr_inodes=8") as disk:
         for number in range(7):
             write_atomic(disk / f"file{number}", b"")

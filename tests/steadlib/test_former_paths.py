@@ -1,5 +1,6 @@
-"""Programs that import a module where an earlier release had it. Which names they find there is in
-tests/released.
+"""Tests that moved modules can still be imported from their paths in earlier releases.
+
+tests/released checks the names that those modules export.
 """
 
 import importlib
@@ -12,19 +13,17 @@ from steadlib.moved_modules import MOVED, MOVED_PACKAGES
 from tests.support.paths import PROJECT
 
 
-def test_a_former_path_gives_the_module_itself():
-    """Not a copy: an error that is raised by one is caught by the other; and the module still knows
-    where it is.
-    """
+def test_former_path_imports_the_same_module_object():
+    """A second copy would have distinct exception classes. The module keeps its current name."""
     for former in MOVED:
-        present = resolve_moved_module(former)
-        module = importlib.import_module(present)
+        current = resolve_moved_module(former)
+        module = importlib.import_module(current)
         assert importlib.import_module(former) is module
-        assert module.__name__ == module.__spec__.name == present
+        assert module.__name__ == module.__spec__.name == current
 
 
 def test_no_module_is_at_a_former_path():
-    """Else two would have one name."""
+    """Otherwise two modules would share one name."""
     for former in [*MOVED, *MOVED_PACKAGES]:
         module = PROJECT.joinpath(*former.split("."))
         assert [
@@ -32,34 +31,34 @@ def test_no_module_is_at_a_former_path():
         ] == []
 
 
-def test_all_modules_of_a_folder_have_moved_with_it():
+def test_submodules_of_a_moved_package_are_aliased():
     for former in MOVED_PACKAGES:
-        present = resolve_moved_module(former)
-        # It was dissolved, and its modules have rows of their own.
+        current = resolve_moved_module(former)
+        # This package was split up, and its modules have their own entries.
         if MOVED_PACKAGES[former] in MOVED:
             continue
-        folder = PROJECT.joinpath(*present.split("."))
-        for file in folder.rglob("*.py"):
-            inside = "".join(
+        package_dir = PROJECT.joinpath(*current.split("."))
+        for file in package_dir.rglob("*.py"):
+            suffix = "".join(
                 f".{part}"
-                for part in file.relative_to(folder).with_suffix("").parts
+                for part in file.relative_to(package_dir).with_suffix("").parts
                 if part != "__init__"
             )
-            assert resolve_moved_module(former + inside) == present + inside
-            assert importlib.import_module(former + inside) is importlib.import_module(
-                present + inside
+            assert resolve_moved_module(former + suffix) == current + suffix
+            assert importlib.import_module(former + suffix) is importlib.import_module(
+                current + suffix
             )
     assert resolve_moved_module("supervisor.awsome") == ""
 
 
 def test_a_program_can_be_started_by_its_former_path():
-    """User data of hosts that were set up by an earlier release calls one."""
-    found = subprocess.run(
+    """The EC2 user data written by earlier releases runs this module."""
+    result = subprocess.run(
         [sys.executable, "-m", "supervisor.aws.depot_key"],
         cwd=PROJECT,
         capture_output=True,
         text=True,
         check=False,
     )
-    # it reads its arguments
-    assert found.stderr.strip().endswith("IndexError: list index out of range")
+    # The missing argument error proves that the module ran.
+    assert result.stderr.strip().endswith("IndexError: list index out of range")

@@ -1,6 +1,4 @@
-"""Local sockets: an address for every path, access for one user and root, errors that arrive as the
-same class.
-"""
+"""Tests for Unix sockets: long paths, peer credentials, and errors sent between processes."""
 
 from __future__ import annotations
 
@@ -22,14 +20,12 @@ from steadlib.local_socket import (
 )
 
 
-class StrangeError(ConflictError):
-    """An error of a module that the other end does not load."""
+class CustomError(ConflictError):
+    """An error class that the receiving process does not know."""
 
 
 @pytest.mark.parametrize("depth", [0, 4], ids=["short", "longer than a socket's address"])
-def test_a_socket_replaces_an_old_one_and_is_private_at_any_depth(
-    tmp_path: Path, depth: int
-) -> None:
+def test_bind_replaces_a_stale_file_with_a_private_socket(tmp_path: Path, depth: int) -> None:
     path = tmp_path.joinpath(*["deep" * 10] * depth, "one.sock")
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text("left by a server that was killed")
@@ -41,26 +37,26 @@ def test_a_socket_replaces_an_old_one_and_is_private_at_any_depth(
         assert is_listening(path, 5)
         with open_connection(path, 5) as client:
             client.sendall(b"x")
-            server.accept()[0].close()  # of is_served
+            server.accept()[0].close()  # Discard the connection from is_listening().
             with server.accept()[0] as other:
                 assert other.recv(9) == b"x"
     assert len([*Path("/proc/self/fd").iterdir()]) == before
     assert not is_listening(path, 5)
 
 
-def test_a_socket_that_cannot_be_made_is_an_error_with_its_path(tmp_path: Path) -> None:
+def test_bind_under_a_regular_file_raises_storage_error(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(StorageError, match="not a directory"):
         bind(tmp_path / "file" / "one.sock")
 
 
-def test_without_its_directory_a_long_path_has_no_address(tmp_path: Path) -> None:
+def test_short_address_requires_an_existing_directory(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError), short_address(tmp_path / ("d" * 100) / "one.sock"):
         pass
 
 
-def test_only_the_own_user_and_root_are_peers(monkeypatch: pytest.MonkeyPatch) -> None:
-    """By the kernel's credentials: modes of files are not enough."""
+def test_only_the_same_user_and_root_are_trusted_peers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The check uses the kernel's peer credentials, because file modes are not enough."""
     ours, theirs = socket.socketpair(socket.AF_UNIX)
     with ours, theirs:
         assert is_trusted_peer(ours)
@@ -71,8 +67,8 @@ def test_only_the_own_user_and_root_are_peers(monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_an_error_arrives_as_its_nearest_known_class() -> None:
-    assert get_base_error_name(StrangeError("thing", "cause")) == "ConflictError"
-    made = decode_error("NotFoundError", {"thing": "a", "cause": "b", "next": None})
-    assert (type(made), str(made), made.next) == (NotFoundError, "a: b", "")
+    assert get_base_error_name(CustomError("thing", "cause")) == "ConflictError"
+    error = decode_error("NotFoundError", {"thing": "a", "cause": "b", "next": None})
+    assert (type(error), str(error), error.next) == (NotFoundError, "a: b", "")
     for unknown in ("annotations", "EXIT_BUG", "FutureError", None, 7):
         assert type(decode_error(unknown, {"thing": "a", "cause": "b"})) is SteadError

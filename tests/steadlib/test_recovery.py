@@ -1,4 +1,4 @@
-"""Which faults pass."""
+"""Tests for classifying failures as transient, permanent or in need of an operator."""
 
 import errno
 import socket
@@ -31,14 +31,14 @@ from steadlib.recovery import Recovery, classify_error, classify_error_response,
         (Recovery.PERMANENT, (400, 401, 403, 404, 407, 409, 410, 413, 416, 422, 451, 501, 505)),
     ],
 )
-def test_a_status_says_whether_to_repeat_the_request(expected, statuses):
+def test_http_status_is_classified(expected, statuses):
     assert {status: classify_status(status) for status in statuses} == dict.fromkeys(
         statuses, expected
     )
 
 
-def test_a_code_says_more_than_the_status():
-    """AWS answers with 400 to too many calls, and with 200 if only a part of a call has failed."""
+def test_error_code_takes_precedence_over_status():
+    """AWS returns 400 for throttling, and 200 for partial failures."""
     assert [
         classify_error_response(400, code) for code in ("Throttling", "InternalFailure", "")
     ] == [
@@ -49,14 +49,14 @@ def test_a_code_says_more_than_the_status():
     assert classify_error_response(503, "Unknown") is Recovery.TRANSIENT
 
 
-def test_the_numbers_of_name_resolution_are_the_systems():
-    ours = (recovery.NO_NAME, recovery.TRY_AGAIN, recovery.NAME_SERVER_FAILED)
-    assert ours == (socket.EAI_NONAME, socket.EAI_AGAIN, socket.EAI_FAIL)
-    ours = (recovery.NO_ADDRESS, recovery.NO_MEMORY, recovery.SYSTEM_ERROR)
-    assert ours == (socket.EAI_NODATA, socket.EAI_MEMORY, socket.EAI_SYSTEM)
+def test_dns_error_constants_match_the_socket_module():
+    constants = (recovery.NO_NAME, recovery.TRY_AGAIN, recovery.NAME_SERVER_FAILED)
+    assert constants == (socket.EAI_NONAME, socket.EAI_AGAIN, socket.EAI_FAIL)
+    constants = (recovery.NO_ADDRESS, recovery.NO_MEMORY, recovery.SYSTEM_ERROR)
+    assert constants == (socket.EAI_NODATA, socket.EAI_MEMORY, socket.EAI_SYSTEM)
 
 
-def caused(error, cause):
+def with_cause(error, cause):
     error.__cause__ = cause
     return error
 
@@ -83,7 +83,7 @@ def caused(error, cause):
             Recovery.NEEDS_OPERATOR,
             [
                 StorageError("disk", "is full"),
-                caused(StorageError("disk", "is full"), OSError(errno.ENOSPC, "x")),
+                with_cause(StorageError("disk", "is full"), OSError(errno.ENOSPC, "x")),
                 OSError(errno.EDQUOT, "x"),
                 socket.gaierror(socket.EAI_NONAME, "x"),
                 ssl.SSLCertVerificationError(1, "x"),
@@ -97,11 +97,20 @@ def caused(error, cause):
             Recovery.PERMANENT,
             [
                 *(
-                    each("x", "y")
-                    for each in (UsageError, FormatError, ConfigError, TrustError, NotFoundError)
+                    error_class("x", "y")
+                    for error_class in (
+                        UsageError,
+                        FormatError,
+                        ConfigError,
+                        TrustError,
+                        NotFoundError,
+                    )
                 ),
-                *(each("x", "y") for each in (ConflictError, DeniedError, ServiceError)),
-                caused(
+                *(
+                    error_class("x", "y")
+                    for error_class in (ConflictError, DeniedError, ServiceError)
+                ),
+                with_cause(
                     StorageError("file", "permission denied"), PermissionError(errno.EACCES, "x")
                 ),
                 FileNotFoundError(errno.ENOENT, "x"),
@@ -113,7 +122,7 @@ def caused(error, cause):
         ),
     ],
 )
-def test_an_error_says_whether_it_passes(expected, errors):
+def test_exception_is_classified(expected, errors):
     assert {repr(error): classify_error(error) for error in errors} == {
         repr(error): expected for error in errors
     }

@@ -1,4 +1,4 @@
-"""Byte counts are shown with binary units."""
+"""Tests for formatting byte counts with binary units."""
 
 import pytest
 
@@ -17,7 +17,7 @@ from steadlib.sizes import format_size
         (20_000 * GIB, "19.5 TiB"),
     ],
 )
-def test_sizes_are_one_number_and_its_unit(size: int, text: str) -> None:
+def test_size_is_formatted_with_the_largest_fitting_unit(size: int, text: str) -> None:
     assert format_size(size) == text
 
 

@@ -1,4 +1,4 @@
-"""The closest known name (steadlib/spelling.py)."""
+"""Tests for "did you mean" suggestions."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ KNOWN = ["gosite", "fastshop", "postgresql", "web-a", "web-b", "DATABASE_URL"]
 
 
 @pytest.mark.parametrize(
-    ("typed", "meant"),
+    ("typed", "suggestion"),
     [
         ("gosit", "gosite"),
         ("Gosite", "gosite"),
@@ -24,23 +24,20 @@ KNOWN = ["gosite", "fastshop", "postgresql", "web-a", "web-b", "DATABASE_URL"]
         ("", None),
     ],
 )
-def test_the_closest_name_is_found_or_none(typed: str, meant: str | None) -> None:
-    assert find_nearest(typed, KNOWN) == meant
+def test_the_closest_name_is_found_or_none(typed: str, suggestion: str | None) -> None:
+    assert find_nearest(typed, KNOWN) == suggestion
 
 
-def test_a_beginning_of_several_names_is_a_guess_only_when_it_is_similar() -> None:
-    """`web` may be either: the similar one that sorts first is as good as any, and `w` is none."""
+def test_ambiguous_prefix_matches_only_if_it_is_similar_enough() -> None:
     assert find_nearest("web", KNOWN) in ("web-a", "web-b")
     assert find_nearest("w", KNOWN) is None
 
 
 @pytest.mark.parametrize("separator", ["", "/", "."])
-def test_a_long_text_is_compared_with_no_name_completely(
+def test_long_input_skips_the_expensive_comparison(
     separator: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Anybody can send one to a depot, and a complete comparison costs its length times that of
-    each name.
-    """
+    """Anyone can send a name to the server, and a full comparison takes quadratic time."""
     monkeypatch.setattr(
         difflib.SequenceMatcher, "ratio", lambda _: pytest.fail("compared completely")
     )
@@ -48,16 +45,16 @@ def test_a_long_text_is_compared_with_no_name_completely(
     assert did_you_mean(f"ab{separator}" + "abcde-" * 80, known) == ""
 
 
-def test_the_hint_is_put_behind_a_message() -> None:
+def test_hint_is_a_message_suffix_and_empty_for_an_exact_match() -> None:
     assert did_you_mean("gosit", KNOWN) == "; did you mean gosite?"
     assert did_you_mean("gosite", ["gosite"]) == ""
 
 
 @pytest.mark.parametrize(
-    ("typed", "known", "meant"),
+    ("typed", "known", "suggestion"),
     [
         ("helo.default", {"hello.default", "web.default"}, "hello.default"),
-        # that both are in group default makes them no more similar
+        # A shared group name does not make two services similar.
         ("helo.default", {"web.default"}, None),
         ("site.prod", {"site.default"}, "site.default"),
         ("site.defalt", {"site.default", "site.prod"}, "site.default"),
@@ -68,6 +65,6 @@ def test_the_hint_is_put_behind_a_message() -> None:
     ],
 )
 def test_packages_and_groups_are_compared_by_their_parts(
-    typed: str, known: set[str], meant: str | None
+    typed: str, known: set[str], suggestion: str | None
 ) -> None:
-    assert did_you_mean(typed, known) == (f"; did you mean {meant}?" if meant else "")
+    assert did_you_mean(typed, known) == (f"; did you mean {suggestion}?" if suggestion else "")

@@ -1,4 +1,4 @@
-"""The decoder of text that people write (steadlib/text.py)."""
+"""Tests for decoding user-written text files and normalizing their line endings."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ def test_a_byte_order_mark_is_dropped(data: bytes | str) -> None:
     assert decode_text(data, subject="user.toml") == TEXT
 
 
-def test_line_ends_stay() -> None:
-    """Whether CRLF is a line end is the format's business."""
+def test_decoding_preserves_line_endings() -> None:
+    """Each file format decides how to treat CRLF."""
     assert decode_text(b"a\r\nb\rc\n", subject="file") == "a\r\nb\rc\n"
 
 
 @pytest.mark.parametrize(
-    ("data", "cause", "next_"),
+    ("data", "cause", "advice"),
     [
         (TEXT.encode("utf-16"), "is UTF-16, not UTF-8", "iconv -f UTF-16 -t UTF-8"),
         (
@@ -55,23 +55,25 @@ def test_line_ends_stay() -> None:
         (b"\x7fELF\x02\x01\xff", "this is a binary file", ""),
     ],
 )
-def test_another_encoding_is_named_with_the_way_out(data: bytes, cause: str, next_: str) -> None:
-    """Never guessed: a wrong guess would change a value without a word."""
+def test_other_encoding_is_rejected_with_conversion_advice(
+    data: bytes, cause: str, advice: str
+) -> None:
+    """Decoding by guesswork could silently change a value."""
     with pytest.raises(FormatError) as caught:
         decode_text(data, subject="user.toml")
     assert cause in caught.value.cause
-    assert next_ in caught.value.next
+    assert advice in caught.value.next
 
 
 @pytest.mark.parametrize("encoding", ["ISO-8859-1", "iso-8859-15", "windows-1252"])
-def test_xml_is_read_in_the_encoding_that_it_names(encoding: str) -> None:
-    """As many a pom.xml does. Its own tools would read it wrongly after a conversion."""
+def test_xml_is_decoded_with_its_declared_encoding(encoding: str) -> None:
+    """Many pom.xml files declare one, and their tools would misread a converted file."""
     text = f"<?xml version='1.0' encoding='{encoding}'?>\n<name>Jörg</name>\n"
     assert decode_text(text.encode(encoding), subject="pom.xml") == text
     assert decode_text(text.encode(), subject="pom.xml") == text
 
 
-def test_xml_in_another_encoding_than_it_names_is_refused() -> None:
+def test_xml_that_contradicts_its_declaration_is_rejected() -> None:
     with pytest.raises(FormatError, match="is not UTF-8"):
         decode_text(
             "<?xml version='1.0' encoding='UTF-8'?>\n<name>Jörg</name>\n".encode("latin-1"),
@@ -80,25 +82,23 @@ def test_xml_in_another_encoding_than_it_names_is_refused() -> None:
 
 
 @given(st.text(st.characters(exclude_characters="\0\ufeff", exclude_categories=["Cs"])))
-def test_text_in_utf_8_is_itself(text: str) -> None:
-    """Any text."""
+def test_utf8_round_trips(text: str) -> None:
     assert decode_text(text.encode(), subject="file") == text
 
 
 @given(st.binary(max_size=100))
-def test_any_bytes_are_text_or_refused(data: bytes) -> None:
-    """Never another exception."""
+def test_arbitrary_bytes_decode_or_raise_format_error(data: bytes) -> None:
     with suppress(FormatError):
         decode_text(data, subject="file")
 
 
 @pytest.mark.parametrize("text", ["a = 1\r\nb = 2\r\n", "a = 1\rb = 2\r", "a = 1\nb = 2\n"])
-def test_line_ends_of_every_system_are_the_same_lines(text: str) -> None:
+def test_crlf_and_cr_are_normalized_to_lf(text: str) -> None:
     assert normalize_newlines(text) == "a = 1\nb = 2\n"
     assert normalize_newlines(text.encode()) == b"a = 1\nb = 2\n"
     assert loads(text, thing="it") == {"a": 1, "b": 2}
 
 
-def test_a_carriage_return_within_lines_stays() -> None:
-    """It is a character there, as in the output of a progress bar."""
+def test_carriage_return_inside_a_line_is_preserved() -> None:
+    """In text with LF line endings, a lone CR is content, as in the output of a progress bar."""
     assert normalize_newlines("10 %\r20 %\n") == "10 %\r20 %\n"

@@ -1,4 +1,4 @@
-"""Bytes on the wire (steadlib/wire.py)."""
+"""Tests for the MessagePack wire format and its limits on untrusted input."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ VALUES = st.recursive(
 
 
 @given(VALUES)
-def test_decoding_what_was_encoded_is_the_identity(value: object) -> None:
-    """Values and types; a tuple comes back as a list."""
+def test_values_round_trip(value: object) -> None:
+    """Types are preserved, except that a tuple is decoded as a list."""
     assert repr(wire.decode(wire.encode(value), thing="message")) == repr(value)
     assert wire.decode(wire.encode((value, (value,))), thing="message") == [value, [value]]
 
@@ -51,8 +51,7 @@ def test_decoding_what_was_encoded_is_the_identity(value: object) -> None:
         ),
     )
 )
-def test_any_bytes_are_a_value_or_refused(data: bytes) -> None:
-    """And what was accepted can be sent on."""
+def test_arbitrary_bytes_are_rejected_or_can_be_encoded_again(data: bytes) -> None:
     try:
         value = wire.decode(data, thing="message")
     except InputError:
@@ -61,15 +60,14 @@ def test_any_bytes_are_a_value_or_refused(data: bytes) -> None:
 
 
 @given(VALUES, st.data())
-def test_a_cut_message_is_refused(value: object, data: st.DataObject) -> None:
-    """No prefix of a message is a message."""
+def test_truncated_message_is_rejected(value: object, data: st.DataObject) -> None:
     encoded = wire.encode(value)
     with pytest.raises(FormatError):
         wire.decode(encoded[: data.draw(st.integers(0, len(encoded) - 1))], thing="message")
 
 
 @pytest.mark.parametrize(
-    ("data", "says"),
+    ("data", "message"),
     [
         (b"", "incomplete"),
         (b"\x01\x02", "extra data"),
@@ -92,19 +90,15 @@ def test_a_cut_message_is_refused(value: object, data: st.DataObject) -> None:
         (b"\xc6\xff\xff\xff\xff", "incomplete"),
     ],
 )
-def test_a_hostile_message_is_refused(data: bytes, says: str) -> None:
-    """Nothing behind the value, no extension, no duplicate key, no NaN, no length beyond the
-    message.
-    """
-    with pytest.raises(FormatError, match=says):
+def test_a_hostile_message_is_refused(data: bytes, message: str) -> None:
+    with pytest.raises(FormatError, match=message):
         wire.decode(data, thing="packet")
 
 
 @pytest.mark.parametrize(
     "value", [math.inf, -math.inf, 0.0, b"\xcb\x7f\xf8", "\xcb\x7f\xff", [b"\xca\xff", 1.5]]
 )
-def test_what_only_looks_like_nan_is_accepted(value: object) -> None:
-    """Infinity is equal to itself, and bytes are bytes."""
+def test_infinity_and_nan_like_bytes_are_accepted(value: object) -> None:
     assert wire.decode(wire.encode(value), thing="message") == value
 
 
@@ -112,14 +106,13 @@ def test_what_only_looks_like_nan_is_accepted(value: object) -> None:
     "value",
     [math.nan, {"a": [math.nan]}, (math.nan,), 2**64, -(2**63) - 1, object(), {1, 2}, "\ud800"],
 )
-def test_what_cannot_be_decoded_is_not_encoded(value: object) -> None:
-    """The fault shows where the value is made, not at every receiver."""
+def test_unsupported_value_is_rejected_by_the_encoder(value: object) -> None:
+    """The error should occur at the sender, not at every receiver."""
     with pytest.raises(FormatError, match="message"):
         wire.encode(value)
 
 
 def test_a_deep_message_is_refused() -> None:
-    """100,000 nested arrays and maps, and one level more than the limit."""
     for levels in (100_000, 600, WIRE_DEPTH_MAX + 1):
         for data in (
             b"\x91" * levels + b"\x01",
@@ -131,7 +124,6 @@ def test_a_deep_message_is_refused() -> None:
 
 
 def test_a_message_at_the_depth_limit_is_read_and_written() -> None:
-    """Both sides count alike."""
     value: object = 1
     for _ in range(WIRE_DEPTH_MAX):
         value = {"a": value}
@@ -141,7 +133,7 @@ def test_a_message_at_the_depth_limit_is_read_and_written() -> None:
 
 
 def test_a_large_message_is_refused() -> None:
-    """By its receiver before it is read, and by its sender; a protocol may set a lower limit."""
+    """Both sender and receiver enforce the limit, and a protocol may set a lower one."""
     with pytest.raises(LimitError):
         wire.decode(bytes(WIRE_MAX + 1), thing="message")
     with pytest.raises(LimitError):
@@ -165,7 +157,6 @@ def test_a_large_message_is_refused() -> None:
     ids=["array", "map", "text", "binary"],
 )
 def test_each_maximum_is_exact(largest: object, larger: object) -> None:
-    """The last that fits, and the first that does not."""
     assert wire.decode(wire.encode(largest), thing="message") == largest
     with pytest.raises(FormatError, match="exceeds"):
         wire.decode(msgpack.packb(larger), thing="message")

@@ -1,4 +1,7 @@
-"""The working directory of a build: whose it is, and what stays of it."""
+"""Tests for locking and cleaning up a build's working directory.
+
+A `Workshop` builds and installs packages in a temporary Stead root directory.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +34,9 @@ def workshop(tmp_path: Path) -> Workshop:
     return Workshop(tmp_path)
 
 
-def test_one_build_at_a_time_for_one_release(workshop: Workshop) -> None:
-    """The second process is told so; a killed build's lock is free."""
+def test_concurrent_build_of_a_release_is_rejected_until_the_lock_holder_dies(
+    workshop: Workshop,
+) -> None:
 
     ident = Ident("acme", "tiny", "1.0", RELEASE)
     lines = (
@@ -60,32 +64,31 @@ def test_one_build_at_a_time_for_one_release(workshop: Workshop) -> None:
     assert workshop.build(workshop.plan(TINY)).ident == ident
 
 
-def test_a_build_in_a_hurry_does_not_wait_until_its_files_are_gone(workshop: Workshop) -> None:
-    """A thread removes them; the next build finds its directory free."""
+def test_hurry_option_cleans_up_in_a_background_thread(workshop: Workshop) -> None:
     before = set(threading.enumerate())
     built = workshop.build(workshop.plan(TINY), hurry=True)
-    for thread in [each for each in set(threading.enumerate()) - before if not each.daemon]:
+    for thread in [
+        candidate for candidate in set(threading.enumerate()) - before if not candidate.daemon
+    ]:
         thread.join(60)
     assert built.logs is not None
     assert [path.name for path in built.logs.parent.iterdir()] == ["logs"]
 
 
-def test_the_next_build_removes_what_a_killed_one_was_still_removing(workshop: Workshop) -> None:
+def test_next_build_finishes_an_interrupted_cleanup(workshop: Workshop) -> None:
     workshop.build(workshop.plan(TINY))
-    left = workshop.root.path / "cache/build" / f"tiny-{RELEASE}" / TRASH_DIR / "work/file"
-    left.parent.mkdir(parents=True)
-    left.touch()
+    leftover = workshop.root.path / "cache/build" / f"tiny-{RELEASE}" / TRASH_DIR / "work/file"
+    leftover.parent.mkdir(parents=True)
+    leftover.touch()
     workshop.build(workshop.plan(TINY), release=str(int(RELEASE) + 1))
-    assert [path.name for path in left.parents[2].iterdir()] == ["logs"]
+    assert [path.name for path in leftover.parents[2].iterdir()] == ["logs"]
 
 
 @pytest.mark.slow
 def test_steps_of_a_killed_build_never_write_into_the_next_one(workshop: Workshop) -> None:
-    """Without a sandbox, the next build of the same release is refused while they run; it works
-    when they have ended.
-    """
+    """Unsandboxed steps can outlive their build, so the directory stays locked until they exit."""
 
-    folder = workshop.plan(
+    plan_dir = workshop.plan(
         """
         [package]
         name = "tiny"
@@ -101,32 +104,31 @@ def test_steps_of_a_killed_build_never_write_into_the_next_one(workshop: Worksho
         "Workshop(Path(sys.argv[1])).build(Path(sys.argv[2]), sandbox=False)",
     )
     first = subprocess.Popen(
-        [sys.executable, "-c", "\n".join(lines), str(workshop.base), str(folder)]
+        [sys.executable, "-c", "\n".join(lines), str(workshop.base), str(plan_dir)]
     )
 
     def has_step_started() -> bool:
         assert first.poll() is None
-        return bool((folder / "pid").read_text().strip())
+        return bool((plan_dir / "pid").read_text().strip())
 
     until("the step has started", has_step_started, retry_on=(FileNotFoundError,))
     first.kill()
     first.wait()
-    step = int((folder / "pid").read_text())
+    step = int((plan_dir / "pid").read_text())
     with pytest.raises(ConflictError, match="steps of a killed build"):
-        workshop.build(folder, sandbox=False)
+        workshop.build(plan_dir, sandbox=False)
     os.kill(step, signal.SIGKILL)
-    (folder / "go").touch()
+    (plan_dir / "go").touch()
     built = until(
         "the build directory is unlocked",
-        lambda: workshop.build(folder, sandbox=False),
+        lambda: workshop.build(plan_dir, sandbox=False),
         retry_on=(ConflictError,),
     )
     package = workshop.install(built)
     assert not (package.path / "old").exists()
 
 
-def test_after_a_build_only_its_logs_stay(workshop: Workshop) -> None:
-    """The working directory of a finished build is empty but for the logs."""
+def test_only_logs_remain_after_a_build(workshop: Workshop) -> None:
     built = workshop.build(workshop.plan(TINY))
     assert built.logs is not None
     assert [entry.name for entry in built.logs.parent.iterdir()] == ["logs"]

@@ -1,4 +1,7 @@
-"""A machine that has built before chooses the same dependencies as a fresh one."""
+"""Tests that dependency resolution follows the depot's channel, whatever is already installed.
+
+A depot is a package registry, and a channel is a named set of its releases, such as `stable`.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +24,8 @@ OLD, NEW = ident("acme/lib/1"), ident("acme/lib/2")
 
 
 class Machine:
+    """A build host that resolves acme/lib against a simulated depot."""
+
     def __init__(self, directory: Path, depot: Simulator) -> None:
         self.depot = depot
         keys = trusting(directory / "trusted", "acme")
@@ -36,7 +41,7 @@ class Machine:
         (release,) = resolve([OLD.family], [OLD.family], options, TARGET, self.notes.append).idents
         return release
 
-    def has_named(self, release: Ident) -> bool:
+    def has_reported(self, release: Ident) -> bool:
         return any(str(release) in note for note in self.notes)
 
 
@@ -64,19 +69,19 @@ def test_a_withdrawn_release_is_not_used(
     assert machine.resolve() == OLD
 
 
-def test_an_unpublished_release_is_used_and_named(machine: Machine) -> None:
+def test_unpublished_release_is_used_and_reported(machine: Machine) -> None:
     machine.install(NEW)
     machine.depot.add(machine.files[OLD])
     assert machine.resolve() == NEW
-    assert machine.has_named(NEW)
+    assert machine.has_reported(NEW)
 
 
-def test_a_local_build_fills_an_empty_channel_until_it_is_yanked(machine: Machine) -> None:
+def test_local_build_is_used_for_an_empty_channel_until_it_is_yanked(machine: Machine) -> None:
     with claimed(machine.options.root, NEW):
         machine.install(NEW)
     stored = machine.depot.add(machine.files[NEW], "unstable")
     assert machine.resolve() == NEW
-    assert machine.has_named(NEW)
+    assert machine.has_reported(NEW)
     stored.yanked = "unsafe"
     with pytest.raises(NotFoundError):
         machine.resolve()
@@ -90,9 +95,11 @@ def test_a_release_from_the_same_run_causes_no_request(machine: Machine) -> None
 
 
 @pytest.mark.parametrize("has_depot", [False, pytest.param(True, marks=pytest.mark.slow)])
-def test_an_offline_build_names_the_installed_release(machine: Machine, has_depot: bool) -> None:
+def test_offline_build_uses_and_reports_the_installed_release(
+    machine: Machine, has_depot: bool
+) -> None:
     machine.install(OLD)
     with Simulator() as stopped:
         url = stopped.url
     assert machine.resolve(depot_url=url if has_depot else None) == OLD
-    assert machine.has_named(OLD)
+    assert machine.has_reported(OLD)

@@ -1,4 +1,7 @@
-"""Dependencies of a build, as installed packages."""
+"""Tests for resolving a build's dependencies.
+
+A `Workshop` builds and installs packages in a temporary Stead root directory.
+"""
 
 from __future__ import annotations
 
@@ -15,30 +18,30 @@ from steadlib.errors import ConflictError, PlanError, SteadError
 from tests.support.builder.workshop import Workshop
 
 
-def test_two_releases_of_one_package_in_a_run_closure_are_refused(tmp_path: Path) -> None:
-    """A process that loads both would be neither; for the steps alone two are harmless."""
+def test_conflicting_releases_are_rejected_in_runtime_dependencies_only(tmp_path: Path) -> None:
+    """A process cannot safely load two releases of a library, but build tools may differ."""
     workshop = Workshop(tmp_path)
 
-    def make(name: str, release: str, deps: str = "", build_deps: str = "") -> None:
+    def build_and_install(name: str, release: str, deps: str = "", build_deps: str = "") -> None:
         plan = (
             f"[package]\nname = '{name}'\nversion = '1'\ndeps = [{deps}]\n"
             f"build_deps = [{build_deps}]\n"
         )
         workshop.install(workshop.build(workshop.plan(plan, name=name), release=release))
 
-    make("lib", "20260101000001")
-    make("a", "20260101000002", "'acme/lib'")
-    make("lib", "20260101000003")
-    make("b", "20260101000004", "'acme/lib'")
+    build_and_install("lib", "20260101000001")
+    build_and_install("a", "20260101000002", "'acme/lib'")
+    build_and_install("lib", "20260101000003")
+    build_and_install("b", "20260101000004", "'acme/lib'")
     with pytest.raises(ConflictError, match="acme/lib: conflicting releases are required"):
-        make("top", "20260101000005", "'acme/a', 'acme/b'")
-    make("top", "20260101000006", "'acme/a'", "'acme/b'")
+        build_and_install("top", "20260101000005", "'acme/a', 'acme/b'")
+    build_and_install("top", "20260101000006", "'acme/a'", "'acme/b'")
 
 
-def test_a_package_that_depends_on_itself_by_its_origin_from_outside_is_refused(
+def test_self_dependency_is_rejected_when_the_origin_comes_from_an_option(
     tmp_path: Path,
 ) -> None:
-    """The plan names no origin, so only the build can see it."""
+    """The plan names no origin, so the cycle cannot be detected until the build."""
     workshop = Workshop(tmp_path)
     with pytest.raises(PlanError, match="is this package itself"):
         workshop.build(
@@ -46,13 +49,12 @@ def test_a_package_that_depends_on_itself_by_its_origin_from_outside_is_refused(
         )
 
 
-def test_dependencies_come_through_the_proxy_of_the_environment(tmp_path: Path) -> None:
-    """As `pkg install` asks the depot. The token does not travel unencrypted without a word."""
-    asked, notes = list[str](), list[str]()
+def test_depot_requests_use_the_proxy_and_warn_about_an_unencrypted_token(tmp_path: Path) -> None:
+    requested_urls, notes = list[str](), list[str]()
 
     class Proxy(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            asked.append(self.path)
+            requested_urls.append(self.path)
             self.send_response(404)
             self.send_header("Content-Length", "0")
             self.end_headers()
@@ -72,5 +74,5 @@ def test_dependencies_come_through_the_proxy_of_the_environment(tmp_path: Path) 
         with pytest.raises(SteadError, match="there is no depot"):
             resolve([], [Ident.parse("acme/lib")], options, "x86_64-linux", notes.append)
         proxy.shutdown()
-    assert {path.partition("/v1")[0] for path in asked} == {"http://depot.invalid"}
+    assert {path.partition("/v1")[0] for path in requested_urls} == {"http://depot.invalid"}
     assert "the token is sent unencrypted to depot.invalid; use https" in notes

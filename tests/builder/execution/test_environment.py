@@ -1,4 +1,4 @@
-"""The environment of the steps."""
+"""Tests for the environment variables and shell helpers of build steps."""
 
 from __future__ import annotations
 
@@ -24,31 +24,33 @@ from hart.target import Target
 from tests.support.builder.workshop import Workshop
 
 
-def package(text: str, place: str, **metadata: Any) -> InstalledPackage:
+def make_package(text: str, path: str, **metadata: Any) -> InstalledPackage:
     ident = Ident.parse(text)
     return InstalledPackage(
         ident=ident,
-        path=Path(place),
+        path=Path(path),
         metadata=Metadata(ident=ident, target=Target.X86_64_LINUX, **metadata),
     )
 
 
-def deps_of(**groups: tuple[InstalledPackage, ...]) -> ResolvedDependencies:
+def make_dependencies(**groups: tuple[InstalledPackage, ...]) -> ResolvedDependencies:
     return ResolvedDependencies(
         **{**dict.fromkeys(("build", "run", "build_closure", "run_closure"), ()), **groups}
     )
 
 
-ZLIB = package(
+ZLIB = make_package(
     "core/zlib/1.3/20260101000000",
     "/hab/pkgs/core/zlib/1.3/20260101000000",
     ld_run_path=("/z/lib",),
     cflags="-I/z/include",
     ldflags="-L/z/lib",
 )
-GCC = package("core/gcc/9/20260101000001", "/hab/pkgs/core/gcc/9/20260101000001", path=("/g/bin",))
-SH = package("core/bash/5/20260101000002", "/b", path=("/b/bin", "/g/bin"))
-PLACES = BuildPaths(
+GCC = make_package(
+    "core/gcc/9/20260101000001", "/hab/pkgs/core/gcc/9/20260101000001", path=("/g/bin",)
+)
+SH = make_package("core/bash/5/20260101000002", "/b", path=("/b/bin", "/g/bin"))
+PATHS = BuildPaths(
     prefix=Path("/hab/pkgs/me/web/1/20260101000000"),
     destdir=Path("/w/out"),
     src=Path("/w/src"),
@@ -61,19 +63,19 @@ PLACES = BuildPaths(
 WEB = Ident("me", "web", "1", "20260101000000")
 
 
-def test_path_is_own_then_build_then_run_then_closures_then_host() -> None:
-    """Each directory once, at its first place; host entries that are not absolute are dropped."""
-    deps = deps_of(build=(GCC,), run=(SH,), build_closure=(GCC, ZLIB), run_closure=(SH,))
+def test_search_path_order() -> None:
+    """Duplicates keep their first position, and relative host entries are dropped."""
+    deps = make_dependencies(build=(GCC,), run=(SH,), build_closure=(GCC, ZLIB), run_closure=(SH,))
     assert (
         build_search_path([Path("/own/bin")], deps, "/usr/bin::.:/b/bin")
         == "/own/bin:/g/bin:/b/bin:/usr/bin"
     )
 
 
-def test_the_environment_holds_nothing_of_the_callers() -> None:
-    """Only the host's PATH comes from outside: no token, no key, no proxy."""
+def test_environment_has_build_variables_but_no_caller_variables() -> None:
+    """Only PATH is inherited from the host. Tokens, keys and proxies are not."""
     environ = build_environment(
-        WEB, "x86_64-linux", PLACES, deps_of(run=(ZLIB,)), host_path="/bin", jobs=3
+        WEB, "x86_64-linux", PATHS, make_dependencies(run=(ZLIB,)), host_path="/bin", jobs=3
     )
     assert environ["out"] == "/w/out/hab/pkgs/me/web/1/20260101000000"
     assert environ["destdir"] + environ["prefix"] == environ["out"]
@@ -84,31 +86,29 @@ def test_the_environment_holds_nothing_of_the_callers() -> None:
     assert not [name for name in environ if name.startswith(("STEAD", "HAB", "http"))]
 
 
-def test_a_release_is_a_time() -> None:
-    """14 digits and seconds convert into each other."""
+def test_release_timestamp_converts_to_and_from_epoch_seconds() -> None:
     assert epoch_to_release(0) == "19700101000000"
     assert release_to_epoch("20260101000000") == 1767225600
     assert epoch_to_release(release_to_epoch("20991231235959")) == "20991231235959"
 
 
 def test_pkg_path_for_finds_direct_dependencies_by_any_part_of_the_ident() -> None:
-    """As in plan.sh; what is not a direct dependency is an error."""
-    text = render_prelude(deps_of(build=(GCC,), run=(ZLIB,)), Path("/build/steps"))
+    text = render_prelude(make_dependencies(build=(GCC,), run=(ZLIB,)), Path("/build/steps"))
 
-    def ask(name: str) -> tuple[int, str]:
-        done = subprocess.run(
+    def run_pkg_path_for(name: str) -> tuple[int, str]:
+        result = subprocess.run(
             ["sh", "-c", f"{text}\npkg_path_for {name}"],
             capture_output=True,
             text=True,
             check=False,
         )
-        return done.returncode, done.stdout.strip()
+        return result.returncode, result.stdout.strip()
 
     for name in ("zlib", "core/zlib", "zlib/1.3", "core/zlib/1.3/20260101000000"):
-        assert ask(name) == (0, str(ZLIB.path))
-    assert ask("gcc") == (0, str(GCC.path))
-    assert ask("lib")[0] == 1
-    assert ask("bash")[0] == 1
+        assert run_pkg_path_for(name) == (0, str(ZLIB.path))
+    assert run_pkg_path_for("gcc") == (0, str(GCC.path))
+    assert run_pkg_path_for("lib")[0] == 1
+    assert run_pkg_path_for("bash")[0] == 1
 
 
 APPLY_PATCH = 'echo faulty >code; git apply "$plan_dir/fix.patch"; mkdir -p "$out"; cp code "$out/"'

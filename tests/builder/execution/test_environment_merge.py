@@ -1,12 +1,15 @@
-"""Environment variables that packages hand on."""
+"""Tests for merging the environment variables of a package and its dependencies.
+
+A primitive variable holds one value. An aggregate variable is a list, like PATH.
+"""
 
 from __future__ import annotations
 
 from builder.execution.environment_merge import get_separator, merge_environments, prepend
 
 
-def test_the_last_primitive_wins_and_aggregates_add_up() -> None:
-    """Dependencies in plan order, the package's own values last and first in lists."""
+def test_last_primitive_wins_and_aggregates_are_concatenated() -> None:
+    """Dependencies are applied in plan order, followed by the package, and each one prepends."""
     merged = merge_environments(
         [{"A": "1", "GOPATH": "/x"}, {"A": "2", "GOPATH": "/y"}],
         {"B": "own"},
@@ -16,8 +19,7 @@ def test_the_last_primitive_wins_and_aggregates_add_up() -> None:
     assert merged == {"A": "2", "GOPATH": "/own:/x:/y", "B": "own", "C": "c"}
 
 
-def test_a_plan_can_say_what_a_variable_is() -> None:
-    """HAB_ENV_<NAME>_TYPE and _SEPARATOR."""
+def test_settings_override_variable_type_and_separator() -> None:
     settings = {
         "HAB_ENV_A_TYPE": "aggregate",
         "HAB_ENV_A_SEPARATOR": ";",
@@ -29,6 +31,5 @@ def test_a_plan_can_say_what_a_variable_is() -> None:
     assert merge_environments([{"A": "1"}, {"A": "2"}], {}, {}, settings) == {"A": "2;1"}
 
 
-def test_prepending_keeps_each_entry_once() -> None:
-    """At its first place, without empty entries."""
+def test_prepend_drops_duplicates_and_empty_entries() -> None:
     assert prepend("/b:/a", "/a::/c", ":") == "/b:/a:/c"

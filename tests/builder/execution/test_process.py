@@ -1,4 +1,4 @@
-"""One command of a build: its end, its log, what it may leave behind."""
+"""Tests for running a build command: exit status, logging and cleanup of child processes."""
 
 from __future__ import annotations
 
@@ -23,60 +23,56 @@ def run(
     log = Log(tmp_path / "log", limit=limit)
     try:
         environ = {"PATH": os.environ["PATH"]}
-        ended = process.run(
+        status = process.run(
             ["sh", "-c", script], cwd=tmp_path, environ=environ, log=log, deadline_s=deadline_s
         )
     finally:
         log.close()
-    return ended, log.path.read_text()
+    return status, log.path.read_text()
 
 
-def gone(pid: int) -> bool:
+def has_exited(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
     except OSError:
         return True
 
 
-def wait_gone(pid: int) -> None:
-    until(f"process {pid} has exited", lambda: gone(pid), retry_on=())
+def wait_for_exit(pid: int) -> None:
+    until(f"process {pid} has exited", lambda: has_exited(pid), retry_on=())
 
 
-def test_a_command_sees_only_what_it_is_given(tmp_path: Path) -> None:
-    """Its own environment, no standard input, a fixed file mode mask."""
-    ended, output = run(
+def test_command_gets_a_clean_environment_empty_stdin_and_fixed_umask(tmp_path: Path) -> None:
+    status, output = run(
         tmp_path, "env | grep -v -e ^PWD= -e ^_= -e ^SHLVL= -e ^OLDPWD=; cat; umask"
     )
-    assert ended == ExitStatus(0)
+    assert status == ExitStatus(0)
     assert output == f"PATH={os.environ['PATH']}\n0022\n"
 
 
-def test_how_it_ended_is_said_in_words(tmp_path: Path) -> None:
-    """Exit code, or the signal's name."""
+def test_exit_status_describes_the_code_or_signal(tmp_path: Path) -> None:
     assert run(tmp_path, "exit 7")[0].description == "exited with code 7"
     assert run(tmp_path, "kill -9 $$")[0].description == "was killed by SIGKILL"
 
 
-def test_a_command_that_is_not_there_is_a_build_error(tmp_path: Path) -> None:
-    """With its name."""
+def test_missing_program_raises_build_error(tmp_path: Path) -> None:
     log = Log(tmp_path / "log")
     with pytest.raises(BuildError, match="cannot be run"):
         process.run(["/nowhere/tool"], cwd=tmp_path, environ={}, log=log)
     log.close()
 
 
-def test_a_log_is_bounded_and_says_what_it_dropped(tmp_path: Path) -> None:
+def test_log_is_truncated_and_reports_dropped_bytes(tmp_path: Path) -> None:
     """A step that prints for ever cannot fill the disk."""
-    ended, output = run(
+    status, output = run(
         tmp_path, "head -c 500000 /dev/zero | tr '\\0' x; echo; echo end >&2", limit=1000
     )
-    assert ended == ExitStatus(0)
+    assert status == ExitStatus(0)
     assert output.startswith("x" * 1000)
     assert "499005 more bytes were dropped" in output
 
 
-def test_the_tail_is_printable(tmp_path: Path) -> None:
-    """The last lines, without escape codes, cut to a width."""
+def test_tail_replaces_control_characters_and_truncates_long_lines(tmp_path: Path) -> None:
     path = tmp_path / "log"
     path.write_bytes(b"first\n" * 50 + b"\x1b[31mred\n" + b"y" * 1000 + b"\n\xff\n")
     lines = tail(path)[-4:]
@@ -84,31 +80,27 @@ def test_the_tail_is_printable(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_what_a_command_leaves_running_is_ended_with_it(tmp_path: Path) -> None:
-    """A background process of its group, that holds the log open, neither stays nor delays the
-    end.
-    """
-    ended, _ = run(tmp_path, "sleep 300 & echo $! >pid")
-    assert ended == ExitStatus(0)
-    wait_gone(int((tmp_path / "pid").read_text()))
+def test_background_process_is_killed_when_the_command_exits(tmp_path: Path) -> None:
+    """The process holds the log open, which must not delay the build."""
+    status, _ = run(tmp_path, "sleep 300 & echo $! >pid")
+    assert status == ExitStatus(0)
+    wait_for_exit(int((tmp_path / "pid").read_text()))
 
 
 @pytest.mark.slow
-def test_a_deadline_ends_a_command_that_ignores_term(
+def test_timeout_kills_a_process_group_that_ignores_sigterm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TERM, then KILL, for the whole group."""
     monkeypatch.setattr(process, "STEP_KILL_S", 0.5)
     deadlines.pass_when(monkeypatch, deadlines.written(tmp_path / "pid"))
-    ended, _ = run(tmp_path, "trap '' TERM; sleep 300 & echo $! >pid; wait; wait")
+    status, _ = run(tmp_path, "trap '' TERM; sleep 300 & echo $! >pid; wait; wait")
     monkeypatch.undo()
-    assert ended.timed_out
-    wait_gone(int((tmp_path / "pid").read_text()))
+    assert status.timed_out
+    wait_for_exit(int((tmp_path / "pid").read_text()))
 
 
 @pytest.mark.slow
-def test_an_interrupt_ends_the_group(tmp_path: Path) -> None:
-    """Whatever stops us while a command runs, its processes are gone."""
+def test_keyboard_interrupt_kills_the_process_group(tmp_path: Path) -> None:
 
     def stop() -> None:
         if (tmp_path / "pid").exists() and (tmp_path / "pid").read_text().strip():
@@ -124,11 +116,11 @@ def test_an_interrupt_ends_the_group(tmp_path: Path) -> None:
             tick=stop,
         )
     log.close()
-    wait_gone(int((tmp_path / "pid").read_text()))
+    wait_for_exit(int((tmp_path / "pid").read_text()))
 
 
 @pytest.mark.slow
-def test_term_is_an_interrupt_while_building(tmp_path: Path) -> None:
+def test_sigterm_raises_keyboard_interrupt_during_a_build(tmp_path: Path) -> None:
     """`kill` cleans up as Ctrl-C does."""
     import subprocess
 
@@ -142,43 +134,43 @@ def test_term_is_an_interrupt_while_building(tmp_path: Path) -> None:
         "except KeyboardInterrupt:\n"
         "    print('cleaned', signal.getsignal(signal.SIGTERM) == signal.SIG_DFL)\n"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False
     )
-    assert done.returncode == 0
-    assert done.stdout == "cleaned True\n"
+    assert result.returncode == 0
+    assert result.stdout == "cleaned True\n"
 
 
-def test_a_daemon_ends_with_the_command_that_started_it(tmp_path: Path) -> None:
-    """Also in a session of its own, and its own children; children that we had before are left
-    alone.
-    """
+def test_daemon_is_killed_when_the_command_exits(tmp_path: Path) -> None:
+    """This includes descendants in new sessions, but not children that existed beforehand."""
     import subprocess
 
-    with subprocess.Popen(["sleep", "300"]) as ours:
+    with subprocess.Popen(["sleep", "300"]) as unrelated_child:
         try:
             script = (
                 "setsid sh -c 'setsid sleep 300 & echo $! >inner; echo $$ >outer; "
                 "wait' >/dev/null 2>&1 & until test -s outer; do :; done"
             )
             assert run(tmp_path, script)[0] == ExitStatus(0)
-            assert [gone(int((tmp_path / name).read_text())) for name in ("outer", "inner")] == [
+            assert [
+                has_exited(int((tmp_path / name).read_text())) for name in ("outer", "inner")
+            ] == [
                 True,
                 True,
             ]
-            assert ours.poll() is None
+            assert unrelated_child.poll() is None
         finally:
-            ours.kill()
+            unrelated_child.kill()
 
 
-def test_a_directory_that_a_step_removed_is_named(tmp_path: Path) -> None:
-    """And not the program, which is there."""
+def test_missing_working_directory_is_reported(tmp_path: Path) -> None:
+    """The error must not blame the program, which does exist."""
     log = Log(tmp_path / "log")
     with pytest.raises(BuildError, match="no longer exists"):
         process.run(["sh", "-c", "true"], cwd=tmp_path / "gone", environ={}, log=log)
     log.close()
 
 
-def test_a_process_that_has_ended_has_no_children() -> None:
-    """A step's processes end while they are counted."""
+def test_exited_process_has_no_children() -> None:
+    """A step's processes can exit while they are being counted."""
     assert list_children(2**22 + 1) == set()

@@ -1,4 +1,7 @@
-"""A package is the same in both formats."""
+"""Tests for converting artifacts between Habitat's archive format and Stead's.
+
+A `Workshop` builds and installs packages in a temporary Stead root directory.
+"""
 
 from __future__ import annotations
 
@@ -30,16 +33,16 @@ head -c 9000000 /dev/zero >"$out/share/large"
 
 
 @pytest.mark.slow
-def test_there_and_back_gives_the_same_bytes(tmp_path):
+def test_round_trip_conversion_is_byte_identical(tmp_path):
     workshop = Workshop(tmp_path)
     built = workshop.build(workshop.plan(LINKED), compression=0)
-    ours, back = tmp_path / "ours.hart", tmp_path / "back.hart"
-    assert convert(built.path, ours, PackageFormat.STEAD, workshop.keys) == built.ident
-    convert(ours, back, PackageFormat.HABITAT, workshop.keys, level=0)
-    assert back.read_bytes() == built.path.read_bytes()
-    assert ours.read_bytes().startswith(b"HART-2\n")
+    converted, round_tripped = tmp_path / "ours.hart", tmp_path / "back.hart"
+    assert convert(built.path, converted, PackageFormat.STEAD, workshop.keys) == built.ident
+    convert(converted, round_tripped, PackageFormat.HABITAT, workshop.keys, level=0)
+    assert round_tripped.read_bytes() == built.path.read_bytes()
+    assert converted.read_bytes().startswith(b"HART-2\n")
     tree = InstalledTree(Root(tmp_path / "other"))
-    assert tree.verify(tree.install(ours, workshop.keys.public), workshop.keys.public) == []
+    assert tree.verify(tree.install(converted, workshop.keys.public), workshop.keys.public) == []
     assert {path.name for path in tmp_path.iterdir()} == {
         "root",
         "keys",
@@ -51,21 +54,25 @@ def test_there_and_back_gives_the_same_bytes(tmp_path):
     }
 
 
-@pytest.mark.parametrize("bound", ["", "bin/run", "share/large"])
-def test_a_build_gives_the_same_package_in_both_formats(tmp_path, bound):
-    """Stead's format is packed before it is known whether a file binds the package to its root."""
+@pytest.mark.parametrize("file_with_root_path", ["", "bin/run", "share/large"])
+def test_direct_build_matches_converted_artifact(tmp_path, file_with_root_path):
+    """Stead's format is packed before the builder knows whether the package is relocatable."""
     workshop = Workshop(tmp_path)
-    add = f"""printf '%s/pkgs/' '{workshop.root.path}' >>"$out/{bound}"\n""" if bound else ""
-    plan = workshop.plan(LINKED.removesuffix("'''\n") + add + "'''\n")
+    extra_command = (
+        f"""printf '%s/pkgs/' '{workshop.root.path}' >>"$out/{file_with_root_path}"\n"""
+        if file_with_root_path
+        else ""
+    )
+    plan = workshop.plan(LINKED.removesuffix("'''\n") + extra_command + "'''\n")
     built = workshop.build(plan, compression=1, formats=(PackageFormat.HABITAT,))
     convert(built.path, tmp_path / "converted", PackageFormat.STEAD, workshop.keys, level=1)
     built.path.unlink()
-    again = workshop.build(plan, compression=1, formats=(PackageFormat.STEAD,))
-    assert again.path.read_bytes() == (tmp_path / "converted").read_bytes()
-    assert again.artifact.relocatable is built.artifact.relocatable is (not bound)
+    rebuilt = workshop.build(plan, compression=1, formats=(PackageFormat.STEAD,))
+    assert rebuilt.path.read_bytes() == (tmp_path / "converted").read_bytes()
+    assert rebuilt.artifact.relocatable is built.artifact.relocatable is (not file_with_root_path)
 
 
-def test_it_needs_the_secret_key_and_another_format(tmp_path):
+def test_conversion_requires_new_format_secret_key_and_existing_directory(tmp_path):
     workshop = Workshop(tmp_path)
     built = workshop.build(workshop.plan(LINKED), compression=0)
     with pytest.raises(UsageError, match="is already in the habitat format"):
@@ -90,7 +97,7 @@ def keys(tmp_path):
 
 
 def test_a_package_that_another_origin_signed_is_not_signed_again(tmp_path, keys):
-    """Its origin's signature would make it one of ours."""
+    """Re-signing would make an untrusted package appear to come from its claimed origin."""
     with pytest.raises(
         TrustError,
         match="is signed with a key of origin evil, which cannot sign packages of origin acme",
@@ -103,18 +110,19 @@ def test_a_package_that_another_origin_signed_is_not_signed_again(tmp_path, keys
         )
 
 
-@pytest.mark.parametrize(("time", "kept"), [(1_700_000_000, True), (1_600_000_000, False)])
-def test_bytecode_that_would_become_invalid_is_refused(tmp_path, keys, time, kept):
-    """Habitat keeps the time of each file. Python would compile such files again, and a service
-    with root rights replace them.
+@pytest.mark.parametrize(("time", "is_accepted"), [(1_700_000_000, True), (1_600_000_000, False)])
+def test_bytecode_that_would_become_invalid_is_refused(tmp_path, keys, time, is_accepted):
+    """Habitat's format keeps each file's mtime, but Stead's does not.
+
+    Python would recompile stale bytecode, and a service that runs as root would overwrite it.
     """
     bytecode = b"\xa7\r\r\n" + bytes(4) + time.to_bytes(4, "little")
     artifact = make_artifact(
         tmp_path, metadata(ident()), {"lib/a.py": b"", "lib/__pycache__/a.pyc": bytecode}
     )
-    if kept:
+    if is_accepted:
         convert(artifact, tmp_path / "x", PackageFormat.STEAD, keys)
     else:
         with pytest.raises(UsageError, match=r"does not preserve: lib/__pycache__/a\.pyc"):
             convert(artifact, tmp_path / "x", PackageFormat.STEAD, keys)
-    assert (tmp_path / "x").exists() == kept
+    assert (tmp_path / "x").exists() == is_accepted

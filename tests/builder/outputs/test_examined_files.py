@@ -1,4 +1,7 @@
-"""What is found in a package's files: the same wherever the blocks end, and also without them."""
+"""Tests for scanning packaged files for checksums, build paths and required glibc versions.
+
+Files are scanned while they are packed into blocks. The results must not depend on the block size.
+"""
 
 from __future__ import annotations
 
@@ -20,8 +23,8 @@ PATH = b"/r/pkgs/"
 MACHINE = 62
 
 
-def program(version: bytes, machine: int = MACHINE) -> bytes:
-    """With one needed version, and the table of sections at the end."""
+def make_elf(version: bytes, machine: int = MACHINE) -> bytes:
+    """Return an ELF file that requires one symbol version and ends with its section table."""
     head = ELF64_PREFIX.ljust(18, b"\0") + struct.pack("<H20xQ10xHH2x", machine, 128, 64, 2)
     needs = struct.pack("<HHIII", 1, 1, 0, 16, 0) + struct.pack("<IHHII", 0, 0, 2, 0, 0)
     sections = (
@@ -36,14 +39,14 @@ def tree(tmp_path: Path) -> Path:
     files = {
         "PATH": PATH,
         "bin/PATH": PATH,
-        "bin/tool": program(b"GLIBC_2.30") + PATH,
+        "bin/tool": make_elf(b"GLIBC_2.30") + PATH,
         "bin-clean": PATH[:-1],
         "empty": b"",
-        "lib/a.so": program(b"GLIBC_2.31"),
-        "lib/damaged.so": program(b"GLIBC_2.90")[:150],
-        "lib/data": program(b"GLIBC_2.91"),
-        "lib/first": program(b"GLIBC_2.32"),
-        "lib/foreign.so": program(b"GLIBC_2.92", machine=183),
+        "lib/a.so": make_elf(b"GLIBC_2.31"),
+        "lib/damaged.so": make_elf(b"GLIBC_2.90")[:150],
+        "lib/data": make_elf(b"GLIBC_2.91"),
+        "lib/first": make_elf(b"GLIBC_2.32"),
+        "lib/foreign.so": make_elf(b"GLIBC_2.92", machine=183),
     }
     for name, data in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
@@ -56,14 +59,15 @@ def tree(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def examined(
-    tree: Path, *, packed: bool, before_the_rest=lambda: None
+def scan_tree(
+    tree: Path, *, packed: bool, before_finish=lambda: None
 ) -> tuple[Findings, dict[str, str]]:
-    files, found = FileScanner(tree, ident(), [PATH, b"/r/svc/"], MACHINE), []
+    """Return the findings and file digests. With `packed`, scan while packing the tree."""
+    files, findings = FileScanner(tree, ident(), [PATH, b"/r/svc/"], MACHINE), []
 
     def complete() -> None:
-        before_the_rest()
-        found.append(files.finish(skip={"PATH"}, service=f"/r/svc/{ident().name}"))
+        before_finish()
+        findings.append(files.finish(skip={"PATH"}, service=f"/r/svc/{ident().name}"))
 
     if packed:
         pack_blocks(
@@ -78,37 +82,36 @@ def examined(
         )
     else:
         complete()
-    return found[0], files.digests
+    return findings[0], files.digests
 
 
-@pytest.mark.parametrize("block", [0, 5, 100, 300, 4096])
+@pytest.mark.parametrize("block_size", [0, 5, 100, 300, 4096])
 def test_checksums_paths_and_c_libraries_are_found(
-    tree: Path, monkeypatch: pytest.MonkeyPatch, block: int
+    tree: Path, monkeypatch: pytest.MonkeyPatch, block_size: int
 ) -> None:
-    """Only names at the top are skipped: metafiles. A program has a library's name or may be
-    executed, and is for this machine.
+    """Only top-level metadata files are skipped.
+
+    A binary counts if it is executable or named like a library, and has the right architecture.
     """
-    monkeypatch.setattr(block_writer, "BLOCK", block)
-    found, digests = examined(tree, packed=block > 0)
-    assert found.files_by_build_path == [["bin/PATH", "bin/tool", "bin/twin", "link"], []]
-    assert found.libc_versions == {"GLIBC_2.30", "GLIBC_2.31", "GLIBC_2.32"}
+    monkeypatch.setattr(block_writer, "BLOCK", block_size)
+    findings, digests = scan_tree(tree, packed=block_size > 0)
+    assert findings.files_by_build_path == [["bin/PATH", "bin/tool", "bin/twin", "link"], []]
+    assert findings.libc_versions == {"GLIBC_2.30", "GLIBC_2.31", "GLIBC_2.32"}
     assert digests == {
         name: hash_file(tree / name) for name in regular_files(tree) if name != "PATH"
     }
 
 
-@pytest.mark.parametrize("block", [5, 300, 4096])
-def test_what_is_packed_is_not_read_again(
-    tree: Path, monkeypatch: pytest.MonkeyPatch, block: int
+@pytest.mark.parametrize("block_size", [5, 300, 4096])
+def test_packed_files_are_not_read_twice(
+    tree: Path, monkeypatch: pytest.MonkeyPatch, block_size: int
 ) -> None:
-    """Nor are files in several blocks, in the last ones, or with several names: a later change goes
-    unnoticed.
-    """
-    monkeypatch.setattr(block_writer, "BLOCK", block)
-    wanted = {name: hash_file(tree / name) for name in regular_files(tree) if name != "PATH"}
+    """The files are overwritten after packing, so a second read would change their digests."""
+    monkeypatch.setattr(block_writer, "BLOCK", block_size)
+    expected = {name: hash_file(tree / name) for name in regular_files(tree) if name != "PATH"}
 
     def overwrite() -> None:
-        for name in wanted:
+        for name in expected:
             (tree / name).write_bytes(b"other")
 
-    assert examined(tree, packed=True, before_the_rest=overwrite)[1] == wanted
+    assert scan_tree(tree, packed=True, before_finish=overwrite)[1] == expected

@@ -1,4 +1,4 @@
-"""What a package says about itself, and the documents around it."""
+"""Tests for generating a package's run hook (its start script), service.toml and manifest."""
 
 from __future__ import annotations
 
@@ -49,21 +49,19 @@ ENVIRON = {"CFLAGS": "-I/x", "CPPFLAGS": "", "CXXFLAGS": "", "LDFLAGS": "", "LD_
         ("a=1 exec web", "a=1 exec web"),
     ],
 )
-def test_a_single_command_replaces_the_shell(run: str, body: str) -> None:
-    """So that signals reach the service; what is a script stays one."""
+def test_single_command_is_run_with_exec(run: str, body: str) -> None:
+    """With `exec`, signals reach the service. Longer scripts are left unchanged."""
     assert render_run_hook(run) == f"#!/bin/sh\nexec 2>&1\n{body}\n"
 
 
-def test_a_run_with_its_own_interpreter_is_taken_as_it_is() -> None:
-    """Whoever writes `#!` knows what they want."""
+def test_run_script_with_a_shebang_is_unchanged() -> None:
     assert (
         render_run_hook("#!/usr/bin/env python3\nprint(1)\n")
         == "#!/usr/bin/env python3\nprint(1)\n"
     )
 
 
-def test_service_toml_holds_the_probes() -> None:
-    """One of the three kinds, and the numbers that the plan gives; a count is whole."""
+def test_service_toml_contains_probes_and_settings() -> None:
     service = Service(
         ready=Probe(
             kind=ProbeKind.TCP, target="127.0.0.1:{{cfg.port}}", numbers={"deadline_s": 5.0}
@@ -91,8 +89,8 @@ def test_service_toml_holds_the_probes() -> None:
     }
 
 
-def test_the_manifest_shows_the_plan_whole() -> None:
-    """Habitat's sections; a plan that holds a fence does not break out of it."""
+def test_manifest_embeds_the_complete_plan() -> None:
+    """A Markdown code fence in the plan must not close the manifest's own fence."""
     plan = Plan(
         origin="acme",
         name="web",
@@ -114,13 +112,12 @@ def test_the_manifest_shows_the_plan_whole() -> None:
     assert text.endswith("## Plan Source\n\n````toml\n[package]\n# ```\nname = 'web'\n````\n")
 
 
-def test_the_plan_of_the_documentation_is_one() -> None:
-    """docs/reference/plan.md shows every key; the reader takes them all."""
+def test_example_plan_in_the_reference_is_valid() -> None:
     page = (PROJECT / "docs/reference/plan.md").read_text()
-    shown = re.search(r"```toml\n(.*?)```", page, re.DOTALL)
-    assert shown is not None
+    example = re.search(r"```toml\n(.*?)```", page, re.DOTALL)
+    assert example is not None
     plan = read_plan(
-        shown[1].replace('sha256 = "…"', f'sha256 = "{"a" * 64}"'), thing="docs/reference/plan.md"
+        example[1].replace('sha256 = "…"', f'sha256 = "{"a" * 64}"'), thing="docs/reference/plan.md"
     )
     assert plan.service is not None
     assert plan.service.ready is not None

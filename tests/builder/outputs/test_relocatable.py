@@ -1,4 +1,4 @@
-"""Searching content for the place it was built at."""
+"""Tests for searching file content for build paths, which make a package non-relocatable."""
 
 from __future__ import annotations
 
@@ -14,18 +14,20 @@ PATHS = [b"/r/pkgs/", b"/r/svc/", b"/r/build/out"]
     st.lists(st.sampled_from([*PATHS, b"/r/", b"pkgs", b"/", b"x"])).map(b"".join),
     st.integers(1, 30),
 )
-def test_a_search_in_parts_finds_what_one_in_the_whole_finds(data: bytes, size: int) -> None:
-    """Wherever a path lies around their borders, and nothing of what lies beside a part."""
+def test_chunked_search_matches_whole_buffer_search(data: bytes, size: int) -> None:
+    """Paths that span chunks are found, and bytes outside a chunk's bounds are ignored."""
     search = PathSearch(BuildPaths(PATHS))
-    for at in range(0, len(data), size):
-        part = data[at : at + size]
-        search.add(bytearray(PATHS[1] + part + PATHS[0]), len(PATHS[1]), len(PATHS[1]) + len(part))
+    for offset in range(0, len(data), size):
+        chunk = data[offset : offset + size]
+        search.add(
+            bytearray(PATHS[1] + chunk + PATHS[0]), len(PATHS[1]), len(PATHS[1]) + len(chunk)
+        )
     assert search.matches == {number for number, path in enumerate(PATHS) if path in data}
 
 
 @given(st.binary(max_size=40).map(lambda data: bytes(byte % 3 for byte in data)), st.data())
-def test_the_c_library_finds_what_python_finds(data: bytes, more: st.DataObject) -> None:
-    """Also with zero bytes, in empty parts, and at the borders of a part."""
-    text = bytes(more.draw(st.lists(st.integers(0, 2), min_size=1, max_size=4)))
-    start, end = (more.draw(st.integers(0, len(data) + 1)) for _ in range(2))
+def test_libc_search_matches_bytes_find(data: bytes, drawer: st.DataObject) -> None:
+    """The inputs include NUL bytes, empty ranges and matches at the range boundaries."""
+    text = bytes(drawer.draw(st.lists(st.integers(0, 2), min_size=1, max_size=4)))
+    start, end = (drawer.draw(st.integers(0, len(data) + 1)) for _ in range(2))
     assert contains(bytearray(data), text, start, end) == (data.find(text, start, end) >= 0)

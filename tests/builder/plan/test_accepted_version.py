@@ -1,4 +1,4 @@
-"""Which versions of a runtime a plan accepts."""
+"""Tests for a plan's runtime version requirements, such as `20`, `18+` and `3.10-3.12`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from builder.plan.accepted_version import describe_requirement, satisfies
 
 
 @pytest.mark.parametrize(
-    ("wanted", "right", "wrong"),
+    ("requirement", "accepted", "rejected"),
     [
         ("20", ("20.0.0", "20.11.1"), ("2.0", "21.0.0", "200.1")),
         ("20.11.1", ("20.11.1",), ("20.11.10", "20.11")),
@@ -18,15 +18,17 @@ from builder.plan.accepted_version import describe_requirement, satisfies
         (None, ("1.0",), ()),
     ],
 )
-def test_a_version_fits_if_one_alternative_accepts_it(
-    wanted: str | None, right: tuple[str, ...], wrong: tuple[str, ...]
+def test_version_satisfies_requirement_if_any_alternative_matches(
+    requirement: str | None, accepted: tuple[str, ...], rejected: tuple[str, ...]
 ) -> None:
-    """Numbers are compared, not texts."""
-    assert [version for version in (*right, *wrong) if satisfies(version, wanted)] == list(right)
+    """Version components are compared as numbers, not as strings."""
+    assert [
+        version for version in (*accepted, *rejected) if satisfies(version, requirement)
+    ] == list(accepted)
 
 
 @pytest.mark.parametrize(
-    ("wanted", "words"),
+    ("requirement", "description"),
     [
         ("20.11.1", "20.11.1"),
         ("17,17+", "17 or newer"),
@@ -37,6 +39,5 @@ def test_a_version_fits_if_one_alternative_accepts_it(
         (None, ""),
     ],
 )
-def test_people_read_versions_in_words(wanted: str | None, words: str) -> None:
-    """Messages have them, as of plan init."""
-    assert describe_requirement(wanted) == words
+def test_requirement_is_described_in_words(requirement: str | None, description: str) -> None:
+    assert describe_requirement(requirement) == description

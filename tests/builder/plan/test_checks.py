@@ -1,4 +1,8 @@
-"""What is said about a plan's folder before anything is built."""
+"""Tests for the linter that checks a plan's defaults, hooks and templates before a build.
+
+`strict=True` applies the rules for plan.toml, and `strict=False` those for Habitat's plan.sh. A
+bind is a named dependency on another service.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ from hart.runtime.probes import ProbeKind
 PLAN = Plan(origin="acme", name="web", version="1")
 
 
-def folder(
+def make_plan_files(
     default: str | None = None,
     schema: str | None = None,
     hooks: dict[str, str] | None = None,
@@ -40,99 +44,115 @@ def folder(
     )
 
 
-def told(findings: list[PlanFinding], severity: Severity = Severity.ERROR) -> list[str]:
+def filter_messages(findings: list[PlanFinding], severity: Severity = Severity.ERROR) -> list[str]:
     return [str(finding) for finding in findings if finding.severity is severity]
 
 
-def test_an_empty_folder_is_fine() -> None:
-    """Nothing to say about nothing."""
-    assert check_plan_directory(PLAN, folder(), strict=True) == []
+def test_empty_directory_has_no_findings() -> None:
+    assert check_plan_directory(PLAN, make_plan_files(), strict=True) == []
 
 
 def test_default_toml_must_parse_and_fit_the_schema() -> None:
-    """With the key that is wrong, and a hint for a misspelt one."""
     assert any(
         entry.startswith("default.toml:2")
-        for entry in told(check_plan_directory(PLAN, folder(default="a = 1\nb = \n"), strict=True))
+        for entry in filter_messages(
+            check_plan_directory(PLAN, make_plan_files(default="a = 1\nb = \n"), strict=True)
+        )
     )
     schema = '{"properties": {"port": {"type": "integer"}}}'
-    (wrong,) = told(
-        check_plan_directory(PLAN, folder(default='port = "x"\n', schema=schema), strict=True)
+    (error,) = filter_messages(
+        check_plan_directory(
+            PLAN, make_plan_files(default='port = "x"\n', schema=schema), strict=True
+        )
     )
-    assert wrong.startswith("default.toml: port")
-    (unknown,) = told(
-        check_plan_directory(PLAN, folder(default="prot = 1\n", schema=schema), strict=True)
+    assert error.startswith("default.toml: port")
+    (unknown,) = filter_messages(
+        check_plan_directory(
+            PLAN, make_plan_files(default="prot = 1\n", schema=schema), strict=True
+        )
     )
     assert "port" in unknown
-    assert told(check_plan_directory(PLAN, folder(schema="{"), strict=True))
+    assert filter_messages(check_plan_directory(PLAN, make_plan_files(schema="{"), strict=True))
     needed = '{"properties": {"env": {"required": ["KEY"], "additionalProperties": true}}}'
     assert (
-        told(check_plan_directory(PLAN, folder(default="[env]\n", schema=needed), strict=True))
+        filter_messages(
+            check_plan_directory(
+                PLAN, make_plan_files(default="[env]\n", schema=needed), strict=True
+            )
+        )
         == []
-    ), "an operator sets it"
+    ), "a required key may be left to the operator"
 
 
 def test_exposed_exports_must_be_ports() -> None:
-    """Since EXPOSES is made of them."""
+    """The EXPOSES metadata file is generated from these values."""
     plan = replace(PLAN, exports={"http": "http.port", "host": "host"}, exposes=("http",))
     assert (
-        told(
+        filter_messages(
             check_plan_directory(
-                plan, folder(default="host = 'x'\n[http]\nport = 80\n"), strict=True
+                plan, make_plan_files(default="host = 'x'\n[http]\nport = 80\n"), strict=True
             )
         )
         == []
     )
     for value in ("0", "70000", "true", "'x'", "1.5"):
-        (wrong,) = told(
+        (error,) = filter_messages(
             check_plan_directory(
-                plan, folder(default=f"host = 'x'\n[http]\nport = {value}\n"), strict=True
+                plan, make_plan_files(default=f"host = 'x'\n[http]\nport = {value}\n"), strict=True
             )
         )
-        assert "must be a port" in wrong
-    missing = check_plan_directory(plan, folder(default="[http]\nport = 80\n"), strict=True)
-    assert told(missing, Severity.WARNING) == [
+        assert "must be a port" in error
+    missing = check_plan_directory(
+        plan, make_plan_files(default="[http]\nport = 80\n"), strict=True
+    )
+    assert filter_messages(missing, Severity.WARNING) == [
         "default.toml: does not define host, which is exported as host"
     ]
 
 
-def test_a_service_says_once_how_it_runs() -> None:
-    """In the plan or in hooks/run, not in both, not in neither."""
-    in_plan, silent = replace(PLAN, service=Service(run="web")), replace(PLAN, service=Service())
-    hook = folder(hooks={"run": "#!/bin/sh\nexec web\n"})
-    assert told(check_plan_directory(in_plan, folder(), strict=True)) == []
-    assert told(check_plan_directory(silent, hook, strict=True)) == []
-    assert "remove one" in told(check_plan_directory(in_plan, hook, strict=True))[0]
-    assert "requires either" in told(check_plan_directory(silent, folder(), strict=True))[0]
+def test_service_needs_exactly_one_of_run_key_and_run_hook() -> None:
+    in_plan, without_run = (
+        replace(PLAN, service=Service(run="web")),
+        replace(PLAN, service=Service()),
+    )
+    hook = make_plan_files(hooks={"run": "#!/bin/sh\nexec web\n"})
+    assert filter_messages(check_plan_directory(in_plan, make_plan_files(), strict=True)) == []
+    assert filter_messages(check_plan_directory(without_run, hook, strict=True)) == []
+    assert "remove one" in filter_messages(check_plan_directory(in_plan, hook, strict=True))[0]
+    assert (
+        "requires either"
+        in filter_messages(check_plan_directory(without_run, make_plan_files(), strict=True))[0]
+    )
 
 
 def test_unknown_hooks_get_a_hint() -> None:
-    """An error in a plan.toml, a warning in a plan.sh, where old names are still about."""
-    odd = folder(hooks={"helth-check.sh": "#!/bin/sh\n"})
-    (wrong,) = told(check_plan_directory(PLAN, odd, strict=True))
-    assert wrong.startswith("hooks/helth-check.sh: ")
-    assert "did you mean 'health-check'?" in wrong
-    old = check_plan_directory(PLAN, folder(hooks={"health_check": "#!/bin/sh\n"}), strict=False)
-    assert told(old) == []
-    assert "health-check" in told(old, Severity.WARNING)[0]
+    """An unknown hook is only a warning for plan.sh, where outdated names are still common."""
+    misspelled = make_plan_files(hooks={"helth-check.sh": "#!/bin/sh\n"})
+    (error,) = filter_messages(check_plan_directory(PLAN, misspelled, strict=True))
+    assert error.startswith("hooks/helth-check.sh: ")
+    assert "did you mean 'health-check'?" in error
+    old = check_plan_directory(
+        PLAN, make_plan_files(hooks={"health_check": "#!/bin/sh\n"}), strict=False
+    )
+    assert filter_messages(old) == []
+    assert "health-check" in filter_messages(old, Severity.WARNING)[0]
 
 
 def test_templates_must_compile_and_values_in_hooks_be_quoted() -> None:
-    """With file and line."""
-    broken = folder(
+    broken = make_plan_files(
         default="name = 'a'",
         config={"a.conf": "x\n{{#if cfg.a}}\n"},
         hooks={"init": "#!/bin/sh\necho {{cfg.name}}\n"},
     )
     findings = check_plan_directory(PLAN, broken, strict=True)
-    assert told(findings)[0].startswith("config/a.conf:")
-    (unquoted,) = told(findings, Severity.WARNING)
+    assert filter_messages(findings)[0].startswith("config/a.conf:")
+    (unquoted,) = filter_messages(findings, Severity.WARNING)
     assert unquoted.startswith("hooks/init:2: ")
     assert (
-        told(
+        filter_messages(
             check_plan_directory(
                 PLAN,
-                folder("name = 'a'", hooks={"init": "#!/bin/sh\necho {{sh cfg.name}}\n"}),
+                make_plan_files("name = 'a'", hooks={"init": "#!/bin/sh\necho {{sh cfg.name}}\n"}),
                 strict=True,
             ),
             Severity.WARNING,
@@ -141,64 +161,63 @@ def test_templates_must_compile_and_values_in_hooks_be_quoted() -> None:
     )
 
 
-def test_a_missing_pin_is_a_warning_until_the_build() -> None:
-    """But not for a file of the folder itself."""
+def test_missing_checksum_is_a_warning_except_for_local_files() -> None:
     pins = (
         Pin(scheme=Scheme.NPM, locator="a@1.0.0", sha256=None),
         Pin(scheme=Scheme.FILE, locator="a", sha256=None),
     )
-    (warned,) = check_sources(replace(PLAN, sources=(Source(pins=pins),)))
-    assert "npm a@1.0.0 has no sha256" in warned.message
+    (warning,) = check_sources(replace(PLAN, sources=(Source(pins=pins),)))
+    assert "npm a@1.0.0 has no sha256" in warning.message
 
 
-def test_a_variable_that_nothing_replaces_is_a_warning() -> None:
-    """No shell reads the run-time environment; the package's own directory is put in under each of
-    its names.
-    """
+def test_unexpanded_environment_variable_is_a_warning() -> None:
+    """No shell evaluates these values. Only `$prefix` and its aliases are substituted."""
     plan = replace(
         PLAN,
         environment={"A": "$prefix/a:${pkg_prefix}/b", "B": "$HOME/b"},
         environment_push={"C": "${X}"},
     )
-    found = told(check_plan_directory(plan, folder(), strict=True), Severity.WARNING)
-    assert [entry.partition(" contains")[0] for entry in found] == ["plan.toml: B", "plan.toml: C"]
+    findings = filter_messages(
+        check_plan_directory(plan, make_plan_files(), strict=True), Severity.WARNING
+    )
+    assert [entry.partition(" contains")[0] for entry in findings] == [
+        "plan.toml: B",
+        "plan.toml: C",
+    ]
 
 
 def test_a_template_in_a_default_value_is_a_warning() -> None:
-    """Values go into templates and are none: the program would get the braces. Those of other
-    programs are left alone.
-    """
+    """Default values are not rendered. The template syntax of other programs is ignored."""
     default = 'log = "{{.Level}}"\n[db]\nfiles = ["a", "{{pkg.svc_data_path}}/db"]\n'
-    (warned,) = told(
-        check_plan_directory(PLAN, folder(default=default), strict=True), Severity.WARNING
+    (warning,) = filter_messages(
+        check_plan_directory(PLAN, make_plan_files(default=default), strict=True), Severity.WARNING
     )
-    assert warned.startswith("default.toml: db.files is not rendered as a template, ")
-    assert "{{pkg.svc_data_path}}" in warned
+    assert warning.startswith("default.toml: db.files is not rendered as a template, ")
+    assert "{{pkg.svc_data_path}}" in warning
 
 
-def test_values_in_a_probes_command_are_quoted_too() -> None:
-    """A shell reads it, as it reads a hook."""
+def test_unquoted_value_in_probe_command_is_a_warning() -> None:
+    """Like hooks, probe commands are run by a shell."""
     service = Service(
         run="web",
         ready=Probe(kind=ProbeKind.EXEC, target="ping {{cfg.host}}"),
         health=Probe(kind=ProbeKind.TCP, target="{{cfg.host}}"),
     )
-    (unquoted,) = told(
+    (unquoted,) = filter_messages(
         check_plan_directory(
-            replace(PLAN, service=service), folder(default="host = 'a'"), strict=True
+            replace(PLAN, service=service), make_plan_files(default="host = 'a'"), strict=True
         ),
         Severity.WARNING,
     )
     assert unquoted.startswith("plan.toml [service.ready]:1: {{cfg.host}} is not quoted")
 
 
-def test_a_leader_that_may_be_missing_is_a_warning() -> None:
-    """With its line."""
-    found = check_plan_directory(
-        PLAN, folder(config={"a": "x\nmaster = {{svc.leader.sys.ip}}\n"}), strict=True
+def test_unguarded_leader_reference_is_a_warning() -> None:
+    findings = check_plan_directory(
+        PLAN, make_plan_files(config={"a": "x\nmaster = {{svc.leader.sys.ip}}\n"}), strict=True
     )
-    (warned,) = told(found, Severity.WARNING)
-    assert warned.startswith("config/a:2: svc.leader.sys.ip is empty while there is no leader")
+    (warning,) = filter_messages(findings, Severity.WARNING)
+    assert warning.startswith("config/a:2: svc.leader.sys.ip is empty while there is no leader")
 
 
 @pytest.mark.parametrize(
@@ -217,18 +236,22 @@ def test_a_leader_that_may_be_missing_is_a_warning() -> None:
         ("echo 'a &\n'", None),
     ],
 )
-def test_a_program_that_goes_to_the_background_is_a_warning(script: str, line: int | None) -> None:
-    """Where it is plain to see; what runs in the foreground after it is the service."""
+def test_daemonizing_run_hook_is_a_warning(script: str, line: int | None) -> None:
+    """Only obvious cases are reported. A background helper before a foreground command is fine."""
     service = replace(PLAN, service=Service())
-    found = told(
-        check_plan_directory(service, folder(hooks={"run": f"#!/bin/sh\n{script}"}), strict=True),
+    findings = filter_messages(
+        check_plan_directory(
+            service, make_plan_files(hooks={"run": f"#!/bin/sh\n{script}"}), strict=True
+        ),
         Severity.WARNING,
     )
-    assert [entry.partition(": ")[0] for entry in found] == ([f"hooks/run:{line}"] if line else [])
+    assert [entry.partition(": ")[0] for entry in findings] == (
+        [f"hooks/run:{line}"] if line else []
+    )
 
 
 @pytest.mark.parametrize(
-    ("target", "words"),
+    ("target", "message"),
     [
         (
             "127.0.0.1:8080",
@@ -239,58 +262,58 @@ def test_a_program_that_goes_to_the_background_is_a_warning(script: str, line: i
         ("127.0.0.1:{{cfg.http.port}}", None),
     ],
 )
-def test_a_probe_of_another_port_than_the_exported_one_is_a_warning(
-    target: str, words: str | None
-) -> None:
-    """Only where it is certain: 8081 is in the configuration, so it may be a port for the probe."""
+def test_hard_coded_probe_port_is_a_warning(target: str, message: str | None) -> None:
+    """Port 8081 is not reported because it is configured and may be meant for the probe."""
     service = Service(run="web", ready=Probe(kind=ProbeKind.TCP, target=target))
     plan = replace(PLAN, service=service, exports={"http": "http.port"})
-    found = told(
+    findings = filter_messages(
         check_plan_directory(
-            plan, folder(default="admin = 8081\n[http]\nport = 8080\n"), strict=True
+            plan, make_plan_files(default="admin = 8081\n[http]\nport = 8080\n"), strict=True
         ),
         Severity.WARNING,
     )
-    assert [words in entry for entry in found] == ([True] if words else [])
+    assert [message in entry for entry in findings] == ([True] if message else [])
 
 
-def test_a_name_without_a_value_is_a_warning() -> None:
-    """A misspelt key is found before a service does not start for it; an operator may still have to
-    give some value.
-    """
+def test_undefined_template_variable_is_a_warning() -> None:
+    """It is probably a typo, but it is not an error because an operator may supply the value."""
     files = {
         "a": "x\n{{cfg.prot}}\n",
         "b": "{{pkg.svc_path}} {{svc.me.sys.ip}} {{#if (lookup cfg 'tls')}}x{{/if}}",
     }
-    found = told(
-        check_plan_directory(PLAN, folder(default="port = 1\n", config=files), strict=True),
+    findings = filter_messages(
+        check_plan_directory(
+            PLAN, make_plan_files(default="port = 1\n", config=files), strict=True
+        ),
         Severity.WARNING,
     )
-    assert len(found) == 1
-    assert found[0].startswith("config/a:2: cfg.prot is not defined")
-    assert "did you mean cfg.port?" in found[0]
+    assert len(findings) == 1
+    assert findings[0].startswith("config/a:2: cfg.prot is not defined")
+    assert "did you mean cfg.port?" in findings[0]
     assert (
-        told(
-            check_plan_directory(PLAN, folder(default="port = 1\n", config=files), strict=False),
+        filter_messages(
+            check_plan_directory(
+                PLAN, make_plan_files(default="port = 1\n", config=files), strict=False
+            ),
             Severity.WARNING,
         )
         == []
     )
 
 
-def test_mistakes_in_the_checks_of_the_service_are_errors_with_their_lines() -> None:
-    """They would become part of the package, and fail on every host."""
-    found = check_tests('[http]\n"/" = 200\n[port]\n80 = true\n', strict=True)
-    assert [str(each) for each in found] == [
+def test_invalid_checks_file_is_reported_with_line_number() -> None:
+    """The file is packaged, so it would otherwise fail on every host."""
+    findings = check_tests('[http]\n"/" = 200\n[port]\n80 = true\n', strict=True)
+    assert [str(finding) for finding in findings] == [
         "tests/checks.toml:3: unknown key 'port', did you mean 'tcp'?"
     ]
 
 
-def test_a_check_that_writes_is_for_the_test_of_a_plan_only() -> None:
-    """Every host runs the checks of a package, also those with data that counts."""
+def test_packaged_check_that_sends_data_is_a_warning() -> None:
+    """Packaged checks also run on production hosts."""
     text = '[http]\n"/" = 200\n"signs" = { http = "/", send = "name=Ada" }\n'
-    (found,) = check_tests(text, strict=True)
-    assert (found.severity, found.line, "default.checks.toml" in found.message) == (
+    (findings,) = check_tests(text, strict=True)
+    assert (findings.severity, findings.line, "default.checks.toml" in findings.message) == (
         Severity.WARNING,
         3,
         True,
@@ -299,25 +322,25 @@ def test_a_check_that_writes_is_for_the_test_of_a_plan_only() -> None:
 
 
 def test_templates_must_work_without_an_optional_bind() -> None:
-    """The build renders them with all binds, and a host perhaps without."""
+    """The build renders templates with all binds, but a host may omit the optional ones."""
     plan = replace(PLAN, binds_optional={"cache": ("port",)}, service=Service(run="web"))
-    tested = {
+    guarded = {
         "web.conf": (
             "{{#if bind.cache}}{{bind.cache.first.cfg.port}}{{/if}}{{#each "
             "bind.cache.members}}{{cfg.port}}{{/each}}"
         )
     }
     assert (
-        told(
-            check_plan_directory(plan, folder(default="", config=tested), strict=True),
+        filter_messages(
+            check_plan_directory(plan, make_plan_files(default="", config=guarded), strict=True),
             Severity.WARNING,
         )
         == []
     )
-    (missing,) = told(
+    (missing,) = filter_messages(
         check_plan_directory(
             plan,
-            folder(default="", config={"web.conf": "\n{{bind.cache.first.cfg.port}}"}),
+            make_plan_files(default="", config={"web.conf": "\n{{bind.cache.first.cfg.port}}"}),
             strict=True,
         ),
         Severity.WARNING,
@@ -329,7 +352,7 @@ def test_templates_must_work_without_an_optional_bind() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         (
             "{{#if bind.a}}{{bind.a.first.sys.ip}}{{else}}{{bind.b.first.sys.ip}}{{/if}}",
@@ -349,46 +372,58 @@ def test_templates_must_work_without_an_optional_bind() -> None:
         ),
     ],
 )
-def test_templates_must_work_without_several_optional_binds(text: str, words: str | None) -> None:
-    """One bind may stand in for another, so each alone can be absent, and both together cannot."""
+def test_templates_must_work_without_several_optional_binds(text: str, message: str | None) -> None:
+    """A template that falls back from one bind to another fails only if both are absent."""
     plan = replace(PLAN, binds_optional={"a": (), "b": (), "c": ()}, service=Service(run="web"))
-    found = told(
-        check_plan_directory(plan, folder(default="", config={"web.conf": text}), strict=True),
+    findings = filter_messages(
+        check_plan_directory(
+            plan, make_plan_files(default="", config={"web.conf": text}), strict=True
+        ),
         Severity.WARNING,
     )
-    assert [words is not None and words in entry for entry in found] == ([True] if words else [])
+    assert [message is not None and message in entry for entry in findings] == (
+        [True] if message else []
+    )
 
 
-def test_the_advice_for_a_leader_names_the_one_that_is_used() -> None:
+def test_leader_warning_names_the_referenced_bind() -> None:
     plan = replace(PLAN, binds={"a": ()}, service=Service(run="web"))
     files = {"web.conf": "{{bind.a.leader.sys.ip}}"}
-    found = told(
-        check_plan_directory(plan, folder(default="", config=files), strict=True), Severity.WARNING
+    findings = filter_messages(
+        check_plan_directory(plan, make_plan_files(default="", config=files), strict=True),
+        Severity.WARNING,
     )
-    assert any("wrap it in {{#if bind.a.leader}}" in entry for entry in found)
+    assert any("wrap it in {{#if bind.a.leader}}" in entry for entry in findings)
 
 
-def test_a_binary_file_among_the_templates_is_named_with_the_place_for_it() -> None:
-    logo = replace(folder(), config={"logo.png": b"\x89PNG\r\n\x1a\n\x00\xff"})
-    (said,) = told(check_plan_directory(PLAN, logo, strict=True))
-    assert said.startswith(
+def test_binary_or_latin1_template_is_rejected_with_advice() -> None:
+    logo = replace(make_plan_files(), config={"logo.png": b"\x89PNG\r\n\x1a\n\x00\xff"})
+    (error,) = filter_messages(check_plan_directory(PLAN, logo, strict=True))
+    assert error.startswith(
         "config/logo.png: is a binary file, but every file in config/ and hooks/ must be a template"
     )
-    assert "{{pkg.path}}/NAME" in said
-    latin = replace(folder(), config={"a.conf": "name = Zoë\n".encode("latin-1")})
-    assert "iconv -f LATIN1 -t UTF-8" in told(check_plan_directory(PLAN, latin, strict=True))[0]
+    assert "{{pkg.path}}/NAME" in error
+    latin = replace(make_plan_files(), config={"a.conf": "name = Zoë\n".encode("latin-1")})
+    assert (
+        "iconv -f LATIN1 -t UTF-8"
+        in filter_messages(check_plan_directory(PLAN, latin, strict=True))[0]
+    )
 
 
-def test_a_source_that_the_folder_lacks_is_a_warning(tmp_path: Path) -> None:
+def test_missing_source_file_is_a_warning(tmp_path: Path) -> None:
     (tmp_path / "plan.toml").write_text(
         '[package]\nname = "a"\nversion = "1"\n[[source]]\nfile = "a.c"\n'
     )
 
-    def found() -> list[tuple[Severity, str]]:
+    def find_source_warnings() -> list[tuple[Severity, str]]:
         outcome = check_plan(tmp_path, root=Root(tmp_path / "root"), environ={})
-        return [(each.severity, each.message) for each in outcome.findings if "a.c" in each.message]
+        return [
+            (finding.severity, finding.message)
+            for finding in outcome.findings
+            if "a.c" in finding.message
+        ]
 
-    assert found() == [
+    assert find_source_warnings() == [
         (
             Severity.WARNING,
             (
@@ -398,7 +433,7 @@ def test_a_source_that_the_folder_lacks_is_a_warning(tmp_path: Path) -> None:
         )
     ]
     (tmp_path / "a.c").touch()
-    assert not found()
+    assert not find_source_warnings()
 
 
 @pytest.mark.parametrize(("zone", "count"), [("Europe/Berln", 1), ("UTC", 0)])
@@ -411,7 +446,8 @@ def test_a_time_zone_that_this_host_does_not_know_is_a_warning(
     assert (
         outcome.errors,
         sum(
-            "is not in this host's time zone database" in each.message for each in outcome.findings
+            "is not in this host's time zone database" in finding.message
+            for finding in outcome.findings
         ),
     ) == ([], count)
 
@@ -429,7 +465,7 @@ def test_a_time_zone_that_this_host_does_not_know_is_a_warning(
     ],
 )
 def test_a_habitat_plan_gets_a_warning_where_a_tilde_joins_lines(text, lines) -> None:
-    findings = check_plan_directory(PLAN, folder(config={"a.conf": text}), strict=False)
+    findings = check_plan_directory(PLAN, make_plan_files(config={"a.conf": text}), strict=False)
     assert [(finding.file, finding.line) for finding in findings] == [
         ("config/a.conf", line) for line in lines
     ]

@@ -1,4 +1,4 @@
-"""What a service writes in its package."""
+"""Tests for replacing a package's writable paths with symlinks to the service's data directory."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from builder.plan.data_links import link_data
 from builder.plan.initial_data import INITIAL_DATA_DIR
 
 
-def test_a_folder_can_become_data_after_a_file_in_it(tmp_path: Path) -> None:
-    """The first build links what the code names, and then what the program has written."""
+def test_directory_can_be_linked_after_files_inside_it_were_linked(tmp_path: Path) -> None:
+    """A first build links the paths named in the code, and then those that the program wrote."""
     tree, service = tmp_path / "tree", tmp_path / "svc/wiki"
     (tree / "app/conf").mkdir(parents=True)
     (tree / "app/conf/local.php").write_text("own")

@@ -1,4 +1,4 @@
-"""The folder of a plan."""
+"""Tests for locating, reading and hashing a plan's directory."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ TARGET = "x86_64-linux"
 
 
 @pytest.mark.parametrize(
-    "place",
+    "relative_path",
     [
         "plan.toml",
         "plan.sh",
@@ -23,28 +23,23 @@ TARGET = "x86_64-linux"
         f"habitat/{TARGET}/plan.sh",
     ],
 )
-def test_a_plan_is_found_where_habitat_looks(tmp_path: Path, place: str) -> None:
-    """In the folder, in habitat/, or in the target's folder; the plan's own folder is its context
-    for files.
-    """
-    path = tmp_path / place
+def test_a_plan_is_found_where_habitat_looks(tmp_path: Path, relative_path: str) -> None:
+    path = tmp_path / relative_path
     path.parent.mkdir(parents=True, exist_ok=True)
     path.touch()
-    found = locate(tmp_path, TARGET)
-    assert (found.file, found.directory, found.context) == (path, path.parent, tmp_path)
+    location = locate(tmp_path, TARGET)
+    assert (location.file, location.directory, location.context) == (path, path.parent, tmp_path)
     assert locate(path, TARGET).file == path
 
 
-def test_the_targets_folder_wins(tmp_path: Path) -> None:
-    """A plan for one target stands beside the one for all others."""
-    for place in ("plan.toml", f"{TARGET}/plan.toml"):
-        (tmp_path / place).parent.mkdir(exist_ok=True)
-        (tmp_path / place).touch()
+def test_target_specific_plan_takes_precedence(tmp_path: Path) -> None:
+    for relative_path in ("plan.toml", f"{TARGET}/plan.toml"):
+        (tmp_path / relative_path).parent.mkdir(exist_ok=True)
+        (tmp_path / relative_path).touch()
     assert locate(tmp_path, TARGET).file == tmp_path / TARGET / "plan.toml"
 
 
-def test_two_plans_or_none_are_errors(tmp_path: Path) -> None:
-    """Nobody guesses which one was meant."""
+def test_missing_or_ambiguous_plan_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(NotFoundError):
         locate(tmp_path, TARGET)
     with pytest.raises(NotFoundError):
@@ -55,8 +50,7 @@ def test_two_plans_or_none_are_errors(tmp_path: Path) -> None:
         locate(tmp_path, TARGET)
 
 
-def test_hooks_lose_one_extension_and_leftovers_stay_out(tmp_path: Path) -> None:
-    """hooks/run.sh is the hook run; editors' files are no configuration."""
+def test_hook_extension_is_stripped_and_editor_backups_are_ignored(tmp_path: Path) -> None:
     (tmp_path / "hooks").mkdir()
     (tmp_path / "hooks/run.sh").write_text("#!/bin/sh\n")
     (tmp_path / "config/sub").mkdir(parents=True)
@@ -68,8 +62,7 @@ def test_hooks_lose_one_extension_and_leftovers_stay_out(tmp_path: Path) -> None
     assert folder.default_toml is None
 
 
-def test_hooks_that_cannot_be_are_errors(tmp_path: Path) -> None:
-    """Two files for one hook."""
+def test_duplicate_hook_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "hooks").mkdir()
     (tmp_path / "hooks/run").write_bytes(b"a\n")
     (tmp_path / "hooks/run.sh").write_bytes(b"b\n")
@@ -77,10 +70,8 @@ def test_hooks_that_cannot_be_are_errors(tmp_path: Path) -> None:
         read_folder(tmp_path, schema_file="s")
 
 
-def test_text_may_be_saved_as_windows_does(tmp_path: Path) -> None:
-    """With a byte order mark and CRLF: no shell reads such a hook, so both go. A configuration file
-    keeps its line ends.
-    """
+def test_bom_and_crlf_are_normalized(tmp_path: Path) -> None:
+    """A shell cannot run a hook with either. Configuration templates keep their line endings."""
     for name in ("default.toml", "s", "hooks/run", "config/a", "config_install/b"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_bytes(b"\xef\xbb\xbfone\r\ntwo\r\n")
@@ -96,8 +87,7 @@ def test_text_may_be_saved_as_windows_does(tmp_path: Path) -> None:
     )
 
 
-def test_another_encoding_is_named(tmp_path: Path) -> None:
-    """With the way out, instead of a byte's number."""
+def test_utf16_file_is_rejected_with_conversion_advice(tmp_path: Path) -> None:
     (tmp_path / "default.toml").write_text("a = 1\n", encoding="utf-16")
     with pytest.raises(PlanError, match="UTF-16") as caught:
         read_folder(tmp_path, schema_file="s")
@@ -107,13 +97,11 @@ def test_another_encoding_is_named(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "name", [".DS_Store", ".gitkeep", ".gitignore", "._run", "run~", ".run.swp", "#run#", ".#run"]
 )
-def test_what_desktops_git_and_editors_leave_is_no_part_of_a_plan(
-    tmp_path: Path, name: str
-) -> None:
-    """Whatever is in it. Other dot files are configuration, such as .env."""
-    for place in ("hooks", "config", "config/sub", "config_install"):
-        (tmp_path / place).mkdir()
-        (tmp_path / place / name).write_bytes(b"\0\0\0\1Bud1\377")
+def test_desktop_git_and_editor_files_are_ignored(tmp_path: Path, name: str) -> None:
+    """Other dotfiles, such as .env, are treated as configuration."""
+    for relative_path in ("hooks", "config", "config/sub", "config_install"):
+        (tmp_path / relative_path).mkdir()
+        (tmp_path / relative_path / name).write_bytes(b"\0\0\0\1Bud1\377")
     (tmp_path / "hooks/.anything.sh").write_text("x")
     (tmp_path / "config/.env").write_text("x")
     folder = read_folder(tmp_path, schema_file="s")
@@ -121,15 +109,15 @@ def test_what_desktops_git_and_editors_leave_is_no_part_of_a_plan(
 
 
 @pytest.mark.parametrize("name", ["default.toml", "s", "config", "hooks"])
-def test_a_link_that_leads_nowhere_is_not_left_out(tmp_path: Path, name: str) -> None:
-    """The package would be built without what it says."""
+def test_dangling_symlink_is_an_error(tmp_path: Path, name: str) -> None:
+    """Ignoring it would silently produce an incomplete package."""
     (tmp_path / name).symlink_to("away")
     with pytest.raises(PlanError, match="link"):
         read_folder(tmp_path, schema_file="s")
 
 
-def test_a_link_out_of_the_folder_is_refused(tmp_path: Path) -> None:
-    """A plan from elsewhere must not put /etc/shadow into a package."""
+def test_symlink_to_outside_the_plan_directory_is_rejected(tmp_path: Path) -> None:
+    """An untrusted plan must not be able to package /etc/shadow."""
     plan = tmp_path / "plan"
     (plan / "config").mkdir(parents=True)
     (tmp_path / "secret").write_text("x")
@@ -138,41 +126,43 @@ def test_a_link_out_of_the_folder_is_refused(tmp_path: Path) -> None:
         read_folder(plan, schema_file="s")
 
 
-def test_the_digest_changes_with_what_is_built_from_and_with_nothing_else(tmp_path: Path) -> None:
-    """Names, bytes and the executable bit count; results, times and the root do not."""
+def test_digest_depends_only_on_build_inputs(tmp_path: Path) -> None:
+    """Names, content and executable bits count. Results, mtimes and the Stead root do not."""
     plan = tmp_path / "plan"
     (plan / "config").mkdir(parents=True)
     file = plan / "config/a"
     file.write_text("1")
-    seen = [digest(plan, without=[plan / "root"])]
+    digests = [digest(plan, without=[plan / "root"])]
 
-    def changed() -> bool:
-        seen.append(digest(plan, without=[plan / "root"]))
-        return seen[-1] != seen[-2]
+    def has_digest_changed() -> bool:
+        digests.append(digest(plan, without=[plan / "root"]))
+        return digests[-1] != digests[-2]
 
-    assert not changed()
+    assert not has_digest_changed()
     file.write_text("2")
-    assert changed()
+    assert has_digest_changed()
     file.chmod(0o755)
-    assert changed()
+    assert has_digest_changed()
     file.rename(plan / "config/b")
-    assert changed()
+    assert has_digest_changed()
     for name in ("results", ".git", "root"):
         (plan / name).mkdir()
         (plan / name / "x").write_text("x")
-    assert not changed()
+    assert not has_digest_changed()
     (plan / "tests/results").mkdir(parents=True)
     (plan / "tests/results/expected").write_text("x")
-    assert changed()
+    assert has_digest_changed()
     (plan / "link").symlink_to("config")
-    assert changed()
+    assert has_digest_changed()
     (plan / "link").unlink()
     (plan / "link").symlink_to("tests")
-    assert changed()
+    assert has_digest_changed()
 
 
-def test_what_a_link_leads_to_outside_counts_or_nothing_is_compared(tmp_path: Path) -> None:
-    """A file's bytes are part of the digest; a directory outside could change unseen."""
+def test_digest_covers_linked_external_file_but_is_none_for_external_directory(
+    tmp_path: Path,
+) -> None:
+    """An external directory could change undetected."""
     plan = tmp_path / "plan"
     plan.mkdir()
     (tmp_path / "common").write_text("1")
@@ -184,17 +174,16 @@ def test_what_a_link_leads_to_outside_counts_or_nothing_is_compared(tmp_path: Pa
     assert digest(plan, without=[]) is None
 
 
-def test_all_of_the_configuration_templates_are_taken(tmp_path: Path) -> None:
-    """A folder may be called results there."""
+def test_config_subdirectory_named_results_is_included(tmp_path: Path) -> None:
     (tmp_path / "config/results").mkdir(parents=True)
     (tmp_path / "config/results/a").write_text("x")
     assert read_folder(tmp_path, schema_file="s").config == {"results/a": b"x"}
 
 
-@pytest.mark.parametrize("place", ["hooks/init", "config/a"])
-def test_a_pipe_is_no_file_of_a_plan(tmp_path: Path, place: str) -> None:
-    """Reading one would wait for ever."""
-    (tmp_path / place).parent.mkdir()
-    os.mkfifo(tmp_path / place)
+@pytest.mark.parametrize("relative_path", ["hooks/init", "config/a"])
+def test_fifo_is_rejected(tmp_path: Path, relative_path: str) -> None:
+    """Reading a FIFO would block forever."""
+    (tmp_path / relative_path).parent.mkdir()
+    os.mkfifo(tmp_path / relative_path)
     with pytest.raises(PlanError, match="not a regular file"):
         read_folder(tmp_path, schema_file="s")

@@ -1,4 +1,4 @@
-"""builder/plan/hooks.py: hooks and templates as the package gets them."""
+"""Tests that packaged hooks and templates are compatible with Habitat, or are marked Stead-only."""
 
 from __future__ import annotations
 
@@ -17,38 +17,36 @@ from hart.template.habitat import restore
 from tests.support.builder.workshop import Workshop
 
 PLAN = Plan(origin="acme", name="web", version="1", service=Service(run="web {{sh cfg.port}}"))
-NOTHING = Folder(
+NO_FILES = Folder(
     default_toml=None, schema=None, hooks={}, hook_files={}, config={}, config_install={}
 )
-TERM = 'echo {{svc.leader_term}} >"$1"\n'
+STEAD_ONLY_LINE = 'echo {{svc.leader_term}} >"$1"\n'
 
 
-def test_the_plans_run_becomes_a_hook_that_habitat_renders_too() -> None:
-    """Without `sh`, which its engine does not have; ours gets the author's text back."""
-    folder = prepare_for_packaging(PLAN, NOTHING)
-    text = folder.hooks["run"].decode()
+def test_run_command_becomes_a_habitat_compatible_hook() -> None:
+    """Habitat lacks the `sh` helper, so it is rewritten. Stead restores the original text."""
+    plan_files = prepare_for_packaging(PLAN, NO_FILES)
+    text = plan_files.hooks["run"].decode()
     assert "}}{{#if" in text
     assert restore(text) == "#!/bin/sh\nexec 2>&1\nexec web {{sh cfg.port}}\n"
-    assert folder.stead_only == ()
+    assert plan_files.stead_only == ()
 
 
-def test_what_habitat_cannot_render_is_listed() -> None:
-    """Of hooks and configuration files, with file and line."""
-    folder = replace(
-        NOTHING,
-        hooks={"init": f"#!/bin/sh\n{TERM}".encode()},
+def test_incompatible_templates_are_listed_with_file_and_line() -> None:
+    plan_files = replace(
+        NO_FILES,
+        hooks={"init": f"#!/bin/sh\n{STEAD_ONLY_LINE}".encode()},
         config={"a/b.conf": b"{{#cfg.x}}1{{/cfg.x}}"},
     )
-    folder = prepare_for_packaging(PLAN, folder)
-    assert [reason.rpartition(": ")[0] for reason in folder.stead_only] == [
+    plan_files = prepare_for_packaging(PLAN, plan_files)
+    assert [reason.rpartition(": ")[0] for reason in plan_files.stead_only] == [
         "hooks/init:2",
         "config/a/b.conf:1",
     ]
 
 
 @pytest.mark.parametrize("minimal", [True, False])
-def test_a_new_plan_makes_a_package_for_both_supervisors(tmp_path: Path, minimal: bool) -> None:
-    """No label, and no `sh` that Habitat's would stumble over."""
+def test_starter_plan_is_compatible_with_habitat(tmp_path: Path, minimal: bool) -> None:
     workshop = Workshop(tmp_path)
     files = starter("hello", None, minimal=minimal, shell=False, folder="hello")
     built = workshop.build(
@@ -62,16 +60,15 @@ def test_a_new_plan_makes_a_package_for_both_supervisors(tmp_path: Path, minimal
     assert "{{sh" not in run.replace("{{!-- stead: {{sh", "")
 
 
-def test_a_package_for_stead_alone_is_labelled(
+def test_stead_only_package_is_marked_in_output_and_metadata(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """While it is built, and in the package itself."""
     workshop = Workshop(tmp_path)
     plan = '[package]\nname = "web"\nversion = "1"\n[service]\nuser = "hab"\n'
-    folder = workshop.plan(
-        plan, hooks__run="#!/bin/sh\nexec web\n", hooks__init="#!/bin/sh\n" + TERM
+    plan_dir = workshop.plan(
+        plan, hooks__run="#!/bin/sh\nexec web\n", hooks__init="#!/bin/sh\n" + STEAD_ONLY_LINE
     )
-    built = build(folder, workshop.options, Reporter())
+    built = build(plan_dir, workshop.options, Reporter())
     assert "hooks/init:2: only Stead can run this package" in capfd.readouterr().err
     assert workshop.metafiles(built)["STEAD_ONLY"].startswith(b"hooks/init:2: leader_term")
     assert workshop.install(built).metadata.stead_only[0].startswith("hooks/init:2: ")

@@ -1,4 +1,4 @@
-"""Checksums and lock files in the text of a plan."""
+"""Tests for inserting checksums and lock files into plan.toml while preserving its formatting."""
 
 from __future__ import annotations
 
@@ -26,22 +26,28 @@ install = "true"
 """
 
 
-@pytest.mark.parametrize("end", ["\n", "\r\n"])
-def test_only_lines_with_checksums_are_added(end: str) -> None:
-    """Each below its source, with its indentation."""
-    text = PLAN.replace("\n", end)
-    places = dict(unpinned(tomllib.loads(text)))
-    assert places == {("source", 1): Scheme.URL, ("source", 1, "alternate", 0): Scheme.PYPI}
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+def test_checksum_is_inserted_below_each_source_with_matching_indentation(newline: str) -> None:
+    text = PLAN.replace("\n", newline)
+    unpinned_sources = dict(unpinned(tomllib.loads(text)))
+    assert unpinned_sources == {
+        ("source", 1): Scheme.URL,
+        ("source", 1, "alternate", 0): Scheme.PYPI,
+    }
     changed = add_hashes(
-        text, {path: (scheme, f"{number}") for number, (path, scheme) in enumerate(places.items())}
+        text,
+        {
+            path: (scheme, f"{number}")
+            for number, (path, scheme) in enumerate(unpinned_sources.items())
+        },
     )
     assert changed == text.replace(
-        "# the release" + end, f'# the release{end}  sha256 = "0"{end}'
-    ).replace('web==1"' + end, f'web==1"{end}    sha256 = "1"{end}')
+        "# the release" + newline, f'# the release{newline}  sha256 = "0"{newline}'
+    ).replace('web==1"' + newline, f'web==1"{newline}    sha256 = "1"{newline}')
 
 
-def test_a_plan_in_unusual_writing_is_left_alone() -> None:
-    """Rather than damaged."""
+def test_inline_table_is_not_edited() -> None:
+    """Editing unusual syntax could corrupt the plan."""
     assert (
         add_hashes(
             'source = [{url = "https://example.org/a"}]\n', {("source", 0): (Scheme.URL, "a")}
@@ -50,8 +56,7 @@ def test_a_plan_in_unusual_writing_is_left_alone() -> None:
     )
 
 
-def test_a_lock_file_becomes_a_source() -> None:
-    """In place of another one, or as a table before the steps."""
+def test_lock_source_is_added_or_replaced() -> None:
     changed = use_lock(PLAN, None, "pylock.toml")
     assert changed == PLAN.replace("[steps]", '[[source]]\nlock = "pylock.toml"\n\n[steps]')
     assert use_lock(changed, "pylock.toml", "uv.lock") == changed.replace("pylock.toml", "uv.lock")

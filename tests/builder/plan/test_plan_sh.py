@@ -1,4 +1,4 @@
-"""plan.sh's variables as a plan."""
+"""Tests for converting the Bash variables of a Habitat plan.sh into a `Plan`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from builder.plan.plan_sh import UNSET_VERSION, Variables, parse_variables, plan
 from hart.ident import Ident
 from steadlib.errors import FormatError, PlanError
 
-NEEDED = {
+REQUIRED_VARIABLES = {
     "pkg_name": "web",
     "pkg_origin": "acme",
     "pkg_version": "1.0",
@@ -18,12 +18,12 @@ NEEDED = {
 }
 
 
-def plan(variables: Variables, *, run: bool = False) -> Plan:
+def make_plan(variables: Variables, *, run: bool = False) -> Plan:
     return plan_of(variables, has_run_hook=run, thing="plan.sh")
 
 
-def test_variables_are_read_as_bash_sends_them() -> None:
-    """Kind, name, count, values; values may hold anything."""
+def test_variable_dump_is_parsed() -> None:
+    """Each record consists of a kind, a name, a count and that many arbitrary values."""
     fields = [
         "scalar",
         "pkg_name",
@@ -50,17 +50,15 @@ def test_variables_are_read_as_bash_sends_them() -> None:
 
 
 @pytest.mark.parametrize("fields", [["scalar"], ["scalar", "x", "many"], ["thing", "x", "0"]])
-def test_what_bash_never_sends_is_an_error(fields: list[str]) -> None:
-    """Not a crash."""
+def test_malformed_variable_dump_raises_format_error(fields: list[str]) -> None:
     with pytest.raises(FormatError):
         parse_variables(fields)
 
 
 def test_habitats_variables_become_a_plan() -> None:
-    """Names and defaults are Habitat's."""
-    made = plan(
+    plan = make_plan(
         Variables(
-            NEEDED
+            REQUIRED_VARIABLES
             | {
                 "pkg_shutdown_signal": "term",
                 "pkg_shutdown_timeout_sec": "12",
@@ -78,60 +76,64 @@ def test_habitats_variables_become_a_plan() -> None:
             },
         )
     )
-    assert made.deps == (Ident("core", "glibc"), Ident("core", "zlib", "1.2"))
-    assert made.binds == {"db": ("port", "host")}
-    assert made.lib_dirs == ()
-    assert made.service is not None
-    assert (made.service.stop_signal, made.service.stop_timeout_s, made.service.user) == (
+    assert plan.deps == (Ident("core", "glibc"), Ident("core", "zlib", "1.2"))
+    assert plan.binds == {"db": ("port", "host")}
+    assert plan.lib_dirs == ()
+    assert plan.service is not None
+    assert (plan.service.stop_signal, plan.service.stop_timeout_s, plan.service.user) == (
         "TERM",
         12,
         "hab",
     )
-    assert made.environment == {"A": "1"}
+    assert plan.environment == {"A": "1"}
 
 
-def test_a_word_in_place_of_a_checksum_is_no_pin() -> None:
-    """Plans with a do_download of their own write such words; the manifest then names none."""
-    source = NEEDED | {"pkg_source": "https://e.org/x.tgz"}
-    assert plan(Variables(source | {"pkg_shasum": "noshasum"})).sources[0].pins[0].sha256 is None
+def test_placeholder_checksum_is_ignored() -> None:
+    """Plans that override do_download often set such a placeholder."""
+    source = REQUIRED_VARIABLES | {"pkg_source": "https://e.org/x.tgz"}
     assert (
-        plan(Variables(source | {"pkg_shasum": "AB" * 32})).sources[0].pins[0].sha256 == "ab" * 32
+        make_plan(Variables(source | {"pkg_shasum": "noshasum"})).sources[0].pins[0].sha256 is None
+    )
+    assert (
+        make_plan(Variables(source | {"pkg_shasum": "AB" * 32})).sources[0].pins[0].sha256
+        == "ab" * 32
     )
 
 
 def test_a_run_hook_alone_makes_a_service() -> None:
-    """SVC_USER says that a package is one."""
-    assert plan(Variables(NEEDED)).service is None
-    assert plan(Variables(NEEDED), run=True).service is not None
+    assert make_plan(Variables(REQUIRED_VARIABLES)).service is None
+    assert make_plan(Variables(REQUIRED_VARIABLES), run=True).service is not None
 
 
-def test_a_scaffolding_is_a_build_dependency_and_may_export_later() -> None:
-    """Its exports are known when it has been loaded; then a name without one is an error."""
-    scalars = NEEDED | {"pkg_scaffolding": "core/scaffolding-node"}
+def test_scaffolding_is_a_build_dependency_and_may_add_exports() -> None:
+    """A scaffolding is a reusable build library. Exports are validated once it has been loaded."""
+    scalars = REQUIRED_VARIABLES | {"pkg_scaffolding": "core/scaffolding-node"}
     arrays = {"pkg_build_deps": ("core/git", "core/scaffolding-node"), "pkg_exposes": ("port",)}
-    made = plan(Variables(scalars, arrays))
-    assert (made.build_deps, made.exposes) == (
+    plan = make_plan(Variables(scalars, arrays))
+    assert (plan.build_deps, plan.exposes) == (
         (Ident("core", "scaffolding-node"), Ident("core", "git")),
         (),
     )
     loaded = scalars | {"_stead_scaffolded": "yes"}
-    assert plan(Variables(loaded, arrays, {"pkg_exports": {"port": "app.port"}})).exposes == (
+    assert make_plan(Variables(loaded, arrays, {"pkg_exports": {"port": "app.port"}})).exposes == (
         "port",
     )
     with pytest.raises(PlanError, match="'port' is not one of the exports"):
-        plan(Variables(loaded, arrays))
+        make_plan(Variables(loaded, arrays))
 
 
 def test_a_version_that_begins_with_an_underscore_is_a_placeholder() -> None:
-    """Plans of Habitat set it until they have read the real one from the source."""
+    """Habitat plans use a placeholder until they have read the version from the source."""
     assert (
-        plan(Variables(NEEDED | {"pkg_version": "_set_from_downloaded_tar_file_"})).version
+        make_plan(
+            Variables(REQUIRED_VARIABLES | {"pkg_version": "_set_from_downloaded_tar_file_"})
+        ).version
         == UNSET_VERSION
     )
 
 
 @pytest.mark.parametrize(
-    ("change", "words"),
+    ("change", "message"),
     [
         ({"pkg_name": ""}, "pkg_name is not set"),
         ({"pkg_name": "a b"}, "pkg_name 'a b' is not valid"),
@@ -144,15 +146,14 @@ def test_a_version_that_begins_with_an_underscore_is_a_placeholder() -> None:
         ({"pkg_shutdown_timeout_sec": "²", "pkg_svc_run": "web"}, "not a number of seconds"),
     ],
 )
-def test_a_wrong_variable_is_named(change: dict[str, str], words: str) -> None:
-    """Which variable, and why."""
+def test_invalid_variable_is_reported(change: dict[str, str], message: str) -> None:
     with pytest.raises(PlanError) as caught:
-        plan(Variables(NEEDED | change))
-    assert words in caught.value.cause
+        make_plan(Variables(REQUIRED_VARIABLES | change))
+    assert message in caught.value.cause
 
 
 @pytest.mark.parametrize(
-    ("arrays", "maps", "words"),
+    ("arrays", "maps", "message"),
     [
         (
             {"pkg_bin_dirs": ("../../other/bin",)},
@@ -170,16 +171,17 @@ def test_a_wrong_variable_is_named(change: dict[str, str], words: str) -> None:
         ({}, {"_stead_runtime": {"A": "x\nPATH=/evil"}}, "set_runtime_env"),
     ],
 )
-def test_what_no_metafile_could_hold_is_refused_before_the_steps(
-    arrays: dict[str, tuple[str, ...]], maps: dict[str, dict[str, str]], words: str
+def test_values_that_would_corrupt_metadata_files_are_rejected(
+    arrays: dict[str, tuple[str, ...]], maps: dict[str, dict[str, str]], message: str
 ) -> None:
-    """Lines that would be two, and directories of other packages."""
     with pytest.raises(PlanError) as caught:
-        plan(Variables(NEEDED, arrays, maps))
-    assert words in caught.value.cause
-    assert plan(
+        make_plan(Variables(REQUIRED_VARIABLES, arrays, maps))
+    assert message in caught.value.cause
+    assert make_plan(
         Variables(
-            NEEDED, {"pkg_bin_dirs": ("/bin", "lib/..a")}, {"pkg_binds": {"db": "port\thost"}}
+            REQUIRED_VARIABLES,
+            {"pkg_bin_dirs": ("/bin", "lib/..a")},
+            {"pkg_binds": {"db": "port\thost"}},
         )
     ).bin_dirs == (
         "/bin",
@@ -188,19 +190,17 @@ def test_what_no_metafile_could_hold_is_refused_before_the_steps(
 
 
 @pytest.mark.parametrize("name", ["pkg_svc_user", "pkg_svc_group"])
-def test_an_account_is_one_word(name: str) -> None:
-    """It becomes a line of a metafile and an argument of chown."""
+def test_user_and_group_names_must_not_contain_whitespace(name: str) -> None:
+    """The name is written to a metadata file and passed to chown."""
     with pytest.raises(PlanError, match=rf"{name} .* is not a valid user or group name"):
-        plan(Variables(NEEDED | {name: "a\tb"}))
+        make_plan(Variables(REQUIRED_VARIABLES | {name: "a\tb"}))
 
 
-def test_a_service_toml_beside_the_plan_says_what_variables_cannot() -> None:
-    """Readiness, health, time-outs: with the keys and checks of plan.toml. What plan.sh says stays
-    there.
-    """
+def test_service_toml_adds_probes_and_timeouts() -> None:
+    """The file is validated like plan.toml, and may not override the settings of plan.sh."""
     variables = Variables(scalars={"pkg_name": "web", "pkg_version": "1", "pkg_svc_user": "www"})
-    beside = '[ready]\ntcp = "127.0.0.1:80"\n[timeouts]\ninit = 0\n'
-    service = plan_of(variables, has_run_hook=True, thing="plan.sh", beside=beside).service
+    service_toml = '[ready]\ntcp = "127.0.0.1:80"\n[timeouts]\ninit = 0\n'
+    service = plan_of(variables, has_run_hook=True, thing="plan.sh", beside=service_toml).service
     assert service is not None
     assert service.ready is not None
     assert (service.user, service.ready.target, service.timeouts) == (
@@ -208,10 +208,10 @@ def test_a_service_toml_beside_the_plan_says_what_variables_cannot() -> None:
         "127.0.0.1:80",
         {"init": 0.0},
     )
-    for wrong, message in (
+    for invalid_toml, message in (
         ("[redy]\n", "did you mean 'ready'"),
         ("user = 'a'\n", "pkg_svc_user"),
         ("a = \n", "service.toml:1"),
     ):
         with pytest.raises(PlanError, match=message):
-            plan_of(variables, has_run_hook=True, thing="plan.sh", beside=wrong)
+            plan_of(variables, has_run_hook=True, thing="plan.sh", beside=invalid_toml)

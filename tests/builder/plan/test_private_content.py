@@ -1,4 +1,4 @@
-"""Credentials in texts and files."""
+"""Tests for detecting credentials and removing them from URLs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from builder.plan.private_content import has_credentials, without_credentials
 
 
 @pytest.mark.parametrize(
-    ("text", "shown"),
+    ("text", "expected"),
     [
         ("git clone https://me:s3cret@example.org/a.git", "git clone https://example.org/a.git"),
         (
@@ -26,14 +26,14 @@ from builder.plan.private_content import has_credentials, without_credentials
         ("https://example.org:8080/@scope/name", None),
     ],
 )
-def test_addresses_lose_passwords_and_tokens_but_no_placeholders(
-    text: str, shown: str | None
+def test_credentials_are_removed_from_urls_but_placeholders_are_kept(
+    text: str, expected: str | None
 ) -> None:
-    """The manifest has the plan's text, with templates for the values."""
-    assert without_credentials(text) == (text if shown is None else shown)
+    """The manifest embeds the plan, including its templates. `None` means unchanged."""
+    assert without_credentials(text) == (text if expected is None else expected)
 
 
-def test_the_example_key_of_aws_is_no_credential() -> None:
-    """Many applications have it in their settings, and need that file."""
+def test_aws_example_key_is_not_a_credential() -> None:
+    """Many applications have this key in a settings file that they need."""
     assert has_credentials(b"key = AKIA" + b"QWERTYUIOP123456")
     assert not has_credentials(b"key = AKIA" + b"IOSFODNN7EXAMPLE")

@@ -1,10 +1,10 @@
-"""Names that get into a package only on purpose."""
+"""Tests for the file names that are excluded from packages by default."""
 
 from __future__ import annotations
 
 from builder.plan.private_names import ExclusionReason, find_exclusion_reason
 
-NAMES = {
+NAMES_BY_REASON = {
     ExclusionReason.CREDENTIALS: """
         .env .ENV .env.local .env.production.local .env-prod .env_old .env~ .envrc prod.env .npmrc .netrc _netrc .pypirc .htpasswd
         .git-credentials .pgpass server.pem server.key Server.KEY cert.p12 cert.pfx store.jks id_rsa id_ed25519 id_rsa_work id_ecdsa_sk
@@ -24,9 +24,9 @@ NAMES = {
 }
 
 
-def test_the_reason_for_a_name() -> None:
-    """In each folder, in each case; not for names that only look alike."""
-    for why, names in NAMES.items():
+def test_file_names_map_to_exclusion_reasons() -> None:
+    """Matching ignores case and depth. The names under `None` only look similar, and are kept."""
+    for reason, names in NAMES_BY_REASON.items():
         assert {
             name: find_exclusion_reason(name.split("/")) for name in names.split()
-        } == dict.fromkeys(names.split(), why)
+        } == dict.fromkeys(names.split(), reason)

@@ -1,4 +1,4 @@
-"""[process.NAME] in plan.toml, and what the package has of it."""
+"""Tests for the `[process.NAME]` tables of plan.toml, which define workers and scheduled jobs."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ run = "report"
 cron = "0 3 * * *"
 timeout_s = 60
 """
-NOTHING = Folder(
+NO_FILES = Folder(
     default_toml=None, schema=None, hooks={}, hook_files={}, config={}, config_install={}
 )
 
@@ -41,18 +41,21 @@ NOTHING = Folder(
 def test_the_supervisor_reads_what_the_builder_writes() -> None:
     service = read_plan(PLAN, thing="plan.toml").service
     assert service is not None
-    found = parse_processes(
+    processes = parse_processes(
         loads(render_service_toml(service) or "", thing="it"), new_privileges=None, subject="it"
     )
-    assert {name: each.instances for name, each in found.items()} == {"worker": 2, "nightly": 1}
-    assert found["worker"].containment.limits["memory"] == 64 * 1024**2
-    assert found["worker"].probes.health is not None
-    assert str(found["nightly"].schedule) == "cron 0 3 * * * (UTC)"
+    assert {name: process.instances for name, process in processes.items()} == {
+        "worker": 2,
+        "nightly": 1,
+    }
+    assert processes["worker"].containment.limits["memory"] == 64 * 1024**2
+    assert processes["worker"].probes.health is not None
+    assert str(processes["nightly"].schedule) == "cron 0 3 * * * (UTC)"
 
 
-def test_each_process_has_a_hook_that_habitat_does_not_render() -> None:
-    """The data is there before the first of them starts."""
-    folder = prepare_for_packaging(read_plan(PLAN, thing="plan.toml"), NOTHING)
+def test_each_process_gets_a_hook_without_making_the_package_stead_only() -> None:
+    """Habitat ignores these hooks. The init hook sets up the data before any process starts."""
+    folder = prepare_for_packaging(read_plan(PLAN, thing="plan.toml"), NO_FILES)
     assert set(folder.hooks) == {"run", "init", "process-worker", "process-nightly"}
     assert (
         folder.hooks["process-worker"]
@@ -63,11 +66,10 @@ def test_each_process_has_a_hook_that_habitat_does_not_render() -> None:
     assert folder.stead_only == ()
 
 
-def test_habitat_does_not_run_a_release_hook() -> None:
-    """The package says so."""
+def test_release_hook_makes_the_package_stead_only() -> None:
     folder = prepare_for_packaging(
         read_plan(PLAN, thing="plan.toml"),
-        replace(NOTHING, hooks={"release": b"#!/bin/sh\nmigrate\n"}),
+        replace(NO_FILES, hooks={"release": b"#!/bin/sh\nmigrate\n"}),
     )
     assert folder.stead_only == ("hooks/release: Habitat's supervisor does not run this hook",)
     assert b"shop.db" in folder.hooks["release"]
@@ -104,12 +106,13 @@ def test_habitat_does_not_run_a_release_hook() -> None:
         ('[process.a]\nrun = "x"\nuser = "y"', "unknown key 'user'"),
     ],
 )
-def test_what_is_wrong_is_named(table: str, message: str) -> None:
+def test_invalid_process_table_is_rejected(table: str, message: str) -> None:
     with pytest.raises(PlanError, match=message):
         read_plan(f"{PLAN}\n{table}\n", thing="plan.toml")
 
 
-def test_a_time_zone_is_left_to_the_host_that_runs_the_job() -> None:
+def test_time_zone_is_not_validated_when_the_plan_is_parsed() -> None:
+    """Only the host that runs the job needs to know the time zone."""
     plan = read_plan(
         f'{PLAN}\n[process.a]\nrun = "x"\ncron = "@daily"\ntime_zone = "Mars/Olympus"\n',
         thing="plan.toml",

@@ -1,4 +1,4 @@
-"""The examples that `plan render` gives a template."""
+"""Tests for the example context with which `stead plan render` renders templates."""
 
 from __future__ import annotations
 
@@ -23,35 +23,35 @@ PLAN = Plan(
 )
 
 
-def shape(value: Any) -> Any:
-    """The keys of a context, whatever their values."""
+def extract_keys(value: Any) -> Any:
+    """Return the nested keys of a context without their values."""
     if isinstance(value, dict):
         return {
-            key: shape(inner)
+            key: extract_keys(inner)
             for key, inner in value.items()
             if key not in ("cfg", "env", "exports")
         }
     return (
-        [shape(value[0])]
+        [extract_keys(value[0])]
         if isinstance(value, list) and value and isinstance(value[0], dict)
         else None
     )
 
 
-def test_the_example_has_all_that_the_supervisor_gives() -> None:
-    """And nothing else: a template that renders with it renders on a host."""
+def test_example_context_has_the_same_keys_as_a_real_context() -> None:
+    """A template that renders with the example must also render on a host."""
     me, redis = member("h1", "web"), member("h1", "redis", port=6379)
     real = build_template_context(place(), {}, build_census([me, redis]), me, {"redis": [redis]})
-    made = build_example_context(PLAN)
-    for context in (real, made):
+    example = build_example_context(PLAN)
+    for context in (real, example):
         context["pkg"].pop("deps")
         for group in (context["svc"], context["bind"]["redis"]):
-            group.pop("leader")  # there is none in the real one
-    assert shape(made) == shape(real)
+            group.pop("leader")  # The real context has no leader.
+    assert extract_keys(example) == extract_keys(real)
 
 
 def test_dependencies_and_exports_have_values() -> None:
-    """Which release a dependency will be is not known before the build."""
+    """Dependencies get a placeholder release, because the real one is unknown before the build."""
     text = (
         '{{pkgPathFor "core/openssl"}} {{bind.redis.first.cfg.port}} {{pkg.env.WEB_HOME}} {{#if '
         "svc.leader}}{{svc.leader.sys.ip}}{{/if}}"

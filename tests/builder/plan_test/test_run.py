@@ -1,5 +1,6 @@
-"""`stead plan test` with real processes: a service with a bind, failures, programs, and a package
-without a service.
+"""Tests for `stead plan test`, which builds a plan, starts its service and runs its checks.
+
+A bind is a named dependency on another service.
 """
 
 from __future__ import annotations
@@ -41,44 +42,42 @@ install = 'mkdir "$out/bin"; printf "#!/bin/sh\\necho tool 1.2\\n" > "$out/bin/t
 """  # noqa: E501
 
 
-class Bench:
-    """Plans in a folder, and one root."""
+class PlanDirectory:
+    """A directory of plans that share one Stead root directory."""
 
     def __init__(self, home: Path) -> None:
         self.home, self.env = home, {"STEAD_ROOT": str(home / "root"), "STEAD_ORIGIN": "tale"}
         assert stead("origin", "key", "generate", "tale", env=self.env).code == 0
 
-    def write(self, folder: str, **files: str) -> None:
+    def write(self, plan_name: str, **files: str) -> None:
         for name, text in files.items():
-            path = self.home / folder / name.replace("__", "/").replace("_", ".")
+            path = self.home / plan_name / name.replace("__", "/").replace("_", ".")
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(text)
             path.chmod(0o755 if path.suffix == ".sh" else 0o644)
 
-    def test(self, folder: str, *options: str) -> Done:
-        return stead("plan", "test", folder, "--json", *options, env=self.env, cwd=self.home)
+    def test(self, plan_name: str, *options: str) -> Done:
+        return stead("plan", "test", plan_name, "--json", *options, env=self.env, cwd=self.home)
 
 
-def outcomes(done: Done) -> dict[str, dict[str, str]]:
+def get_outcomes(result: Done) -> dict[str, dict[str, str]]:
     return {
         suite["suite"]: {check["check"]: check["outcome"] for check in suite["checks"]}
-        for suite in done.data["suites"]
+        for suite in result.data["suites"]
     }
 
 
 @pytest.fixture(scope="module")
-def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bench]:
-    bench = Bench(tmp_path_factory.mktemp("bench"))
-    bench.write("site", plan_toml=WEB.format(name="site"), default_toml="port = 80\n")
-    yield bench
-    assert not running_under(bench.home)
+def plans(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PlanDirectory]:
+    plans = PlanDirectory(tmp_path_factory.mktemp("bench"))
+    plans.write("site", plan_toml=WEB.format(name="site"), default_toml="port = 80\n")
+    yield plans
+    assert not running_under(plans.home)
 
 
-def test_a_service_with_a_bind_is_built_started_checked_and_stopped(bench: Bench) -> None:
-    """The package contains its root's path, so it is built for the temporary root; what it is bound
-    to is another plan.
-    """
-    bench.write(
+def test_a_service_with_a_bind_is_built_started_checked_and_stopped(plans: PlanDirectory) -> None:
+    """The package embeds its own path, so it must be built for the temporary root."""
+    plans.write(
         "front",
         plan_toml=WEB.format(name="front") + '[binds]\nsite = ["http"]\n',
         default_toml="port = 80\n",
@@ -99,9 +98,9 @@ site = "../site"
             'test "$CFG_PORT" = 80\n'
         ),
     )
-    done = bench.test("front", "--junit", "report.xml")
-    assert done.code == 12, done.out + done.err
-    assert outcomes(done) == {
+    result = plans.test("front", "--junit", "report.xml")
+    assert result.code == 12, result.out + result.err
+    assert get_outcomes(result) == {
         "default": {
             "service ready": "passed",
             "http /index.html": "passed",
@@ -111,54 +110,56 @@ site = "../site"
             "program smoke.sh": "failed",
         }
     }
-    rows = {check["check"]: check for check in done.data["suites"][0]["checks"]}
+    rows = {check["check"]: check for check in result.data["suites"][0]["checks"]}
     assert rows["http /nothing"]["expected"] == "status 200"
     assert rows["http /nothing"]["found"].startswith("status 404")
     assert rows["program smoke.sh"]["found"].startswith("exit_code 1\ntale/front/1.0/")
-    assert ET.parse(bench.home / "report.xml").getroot()[0].get("failures") == "2"
-    assert not running_under(bench.home)
+    assert ET.parse(plans.home / "report.xml").getroot()[0].get("failures") == "2"
+    assert not running_under(plans.home)
 
 
-def test_a_service_that_does_not_start_is_a_failed_check_with_its_reason(bench: Bench) -> None:
-    """And a suite with another configuration runs all the same; a changed test builds nothing."""
+def test_startup_failure_fails_only_its_own_suite(plans: PlanDirectory) -> None:
+    """A change to the tests alone does not trigger a rebuild."""
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
-        bench.write(
+        plans.write(
             "site",
             tests__taken_checks_toml=f"[config]\nport = {port}\n",
             tests__checks_toml='[http]\n"/" = 200\n',
         )
-        done = bench.test("site", "--wait=5")
-    assert done.code == 12, done.out + done.err
-    assert outcomes(done) == {
+        result = plans.test("site", "--wait=5")
+    assert result.code == 12, result.out + result.err
+    assert get_outcomes(result) == {
         "default": {"service ready": "passed", "http /": "passed"},
         "taken": {"service ready": "failed", "http /": "skipped"},
     }
-    assert "building" in done.err
-    (bench.home / "site/tests/taken.checks.toml").unlink()
-    again = bench.test("site")
-    assert (again.code, "building" in again.err) == (0, False), again.err
+    assert "building" in result.err
+    (plans.home / "site/tests/taken.checks.toml").unlink()
+    rerun = plans.test("site")
+    assert (rerun.code, "building" in rerun.err) == (0, False), rerun.err
 
 
-def test_a_fixed_address_can_be_given_and_the_services_kept(bench: Bench) -> None:
+def test_bind_to_fixed_address_is_relayed_and_keep_leaves_services_running(
+    plans: PlanDirectory,
+) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
-        bench.write(
+        plans.write(
             "client",
             plan_toml=WEB.format(name="client") + '[binds]\ndb = ["port"]\n',
             default_toml="port = 80\n",
             tests__checks_toml=f'[binds]\ndb = "127.0.0.1:{server.getsockname()[1]}"\n',
             config__db_txt="{{bind.db.first.cfg.port}}",
         )
-        done = bench.test("client", "--keep")
-        assert done.code == 0, done.out + done.err
-        root = Path(done.data["kept"])
+        result = plans.test("client", "--keep")
+        assert result.code == 0, result.out + result.err
+        root = Path(result.data["kept"])
         with socket.create_connection(
             ("127.0.0.1", int((root / "svc/client/config/db.txt").read_text())), 10
-        ) as through:
+        ) as client:
             server.settimeout(20)
             for _ in range(20):  # the relay's readiness probes come first
                 peer, _ = server.accept()
-                through.sendall(b"hello")
+                client.sendall(b"hello")
                 peer.settimeout(0.5)
                 with peer:
                     try:
@@ -167,31 +168,31 @@ def test_a_fixed_address_can_be_given_and_the_services_kept(bench: Bench) -> Non
                     except TimeoutError:
                         continue
             else:
-                pytest.fail("the relay passes nothing on")
-        assert stead("sup", "term", "--root", str(root), env=bench.env).code == 0
+                pytest.fail("the relay did not forward any data")
+        assert stead("sup", "term", "--root", str(root), env=plans.env).code == 0
 
 
-def test_a_package_without_a_service_is_checked_too(bench: Bench) -> None:
-    bench.write(
+def test_a_package_without_a_service_is_checked_too(plans: PlanDirectory) -> None:
+    plans.write(
         "tool",
         plan_toml=TOOL,
         tests__checks_toml=(
             '[exec]\ntool = "{{pkg.version}}"\n[file]\n"bin/tool" = { mode = "0755" }\n'
         ),
     )
-    done = bench.test("tool")
-    assert (done.code, outcomes(done)) == (
+    result = plans.test("tool")
+    assert (result.code, get_outcomes(result)) == (
         0,
         {"default": {"exec tool": "passed", "file bin/tool": "passed"}},
-    ), done.err
+    ), result.err
 
 
-def test_a_missing_bind_is_named(bench: Bench) -> None:
-    bench.write(
+def test_missing_bind_is_reported(plans: PlanDirectory) -> None:
+    plans.write(
         "lonely",
         plan_toml=WEB.format(name="lonely") + '[binds]\ndb = ["port"]\n',
         default_toml="port = 80\n",
     )
-    done = bench.test("lonely")
-    assert done.code == 12
-    assert "add db = " in json.dumps(done.data)
+    result = plans.test("lonely")
+    assert result.code == 12
+    assert "add db = " in json.dumps(result.data)

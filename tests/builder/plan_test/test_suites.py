@@ -1,4 +1,7 @@
-"""The suites in a plan's folder, and what each of them needs."""
+"""Tests for reading the test suites of `stead plan test`.
+
+tests/checks.toml holds the common checks, and each tests/NAME.checks.toml defines a suite.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ def write(plan: Path, **files: str) -> None:
         (plan / "tests" / f"{name.replace('_', '.')}.toml").write_text(text)
 
 
-def test_a_plan_without_checks_has_one_suite_that_starts_it(plan: Path) -> None:
+def test_plan_without_checks_gets_a_default_suite(plan: Path) -> None:
     (suite,) = read_suites(plan, strict=True)
     assert (suite.name, suite.needs_service, suite.checks) == ("default", True, ())
 
@@ -52,9 +55,9 @@ def test_a_suite_adds_to_the_common_checks(plan: Path) -> None:
     assert [file.name for file in tls.files] == ["checks.toml", "tls.checks.toml"]
 
 
-def test_a_suite_of_rendered_files_starts_nothing(plan: Path) -> None:
-    """Also if the common checks would need the service: its configuration may be one that must not
-    run here.
+def test_suite_that_checks_only_rendered_files_does_not_start_the_service(plan: Path) -> None:
+    """Common checks that need the service are dropped, as the configuration may be unsafe to
+    run.
     """
     write(
         plan,
@@ -85,14 +88,14 @@ def test_suites_are_chosen_by_name(plan: Path) -> None:
         select_suites(suites, ("tsl",))
 
 
-def test_a_mistake_has_the_name_of_its_file(plan: Path) -> None:
+def test_error_names_the_suite_file(plan: Path) -> None:
     write(plan, tls_checks="[port]\n1 = true\n")
     with pytest.raises(PlanError, match=r"tests/tls.checks.toml:1: unknown key 'port'"):
         read_suites(plan, strict=True)
 
 
-def test_programs_are_executable_files(plan: Path) -> None:
-    """Not the sources and data of an application's own tests, which may be in the same folder."""
+def test_only_executable_files_are_test_programs(plan: Path) -> None:
+    """The directory may also contain the application's own test sources and data."""
     for name, mode in (
         ("smoke.sh", 0o755),
         ("test_unit.py", 0o644),
@@ -106,7 +109,7 @@ def test_programs_are_executable_files(plan: Path) -> None:
     assert [path.name for path in list_test_programs(plan)] == ["smoke.sh"]
 
 
-def test_ports_of_a_configuration_are_free_ones_unless_the_suite_sets_them() -> None:
+def test_free_ports_are_assigned_unless_the_suite_sets_them() -> None:
     default = {
         "port": 80,
         "http": {"listen": 81, "tls-port": 443, "report": 1, "backlog": 100},
@@ -118,13 +121,17 @@ def test_ports_of_a_configuration_are_free_ones_unless_the_suite_sets_them() -> 
         ("http", "listen"),
         ("http", "tls-port"),
     }
-    made = assign_free_ports(default, {"port": 8080, "word": "a"}, ["http.listen"])
-    assert (made["port"], made["word"], made["http"].keys()) == (8080, "a", {"listen", "tls-port"})
-    assert made["http"]["listen"] != made["http"]["tls-port"]
+    config = assign_free_ports(default, {"port": 8080, "word": "a"}, ["http.listen"])
+    assert (config["port"], config["word"], config["http"].keys()) == (
+        8080,
+        "a",
+        {"listen", "tls-port"},
+    )
+    assert config["http"]["listen"] != config["http"]["tls-port"]
 
 
-def test_a_package_without_its_plan_is_told_where_the_tests_are(tmp_path: Path) -> None:
-    """A new plan would not have them."""
+def test_package_option_without_a_plan_suggests_the_plan_directory(tmp_path: Path) -> None:
+    """The usual advice to create a plan would not help, because a new plan has no tests."""
     package = tmp_path / "me-web.hart"
     package.touch()
     with pytest.raises(NotFoundError, match=r"has no plan\.toml") as caught:

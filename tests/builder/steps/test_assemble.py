@@ -1,4 +1,9 @@
-"""What the last step may touch: the tree of this build, and nothing that a link in it leads to."""
+"""Tests for the final build step, which turns the installed files into an artifact.
+
+It must never write through a symlink to a location outside the build.
+
+A `Workshop` builds and installs packages in a temporary Stead root directory.
+"""
 
 from __future__ import annotations
 
@@ -50,50 +55,48 @@ def workshop(tmp_path: Path) -> Workshop:
 
 @pytest.fixture
 def canary(tmp_path: Path) -> Path:
-    """A directory of somebody else's."""
-    place = tmp_path / "canary"
-    place.mkdir()
-    (place / "run").write_text("precious")
-    return place
+    """Return a directory outside the build that must not be modified."""
+    path = tmp_path / "canary"
+    path.mkdir()
+    (path / "run").write_text("precious")
+    return path
 
 
-def untouched(canary: Path) -> bool:
+def is_untouched(canary: Path) -> bool:
     return [path.name for path in canary.iterdir()] == ["run"] and (
         canary / "run"
     ).read_text() == "precious"
 
 
-@pytest.mark.parametrize("at", ['"$out"', '"$(dirname "$out")"', '"$out/hooks"', '"$out/config"'])
-def test_nothing_is_written_through_a_link_that_a_step_left(
-    workshop: Workshop, canary: Path, at: str
+@pytest.mark.parametrize(
+    "link_path", ['"$out"', '"$(dirname "$out")"', '"$out/hooks"', '"$out/config"']
+)
+def test_symlinked_output_directory_is_rejected(
+    workshop: Workshop, canary: Path, link_path: str
 ) -> None:
-    """Not where the package should be, not above it, not where the plan's files go: such a tree is
-    refused, what it leads to stays.
-    """
-    install = f'mkdir -p "$out"; rm -rf {at}; ln -s {canary} {at}'
+    install = f'mkdir -p "$out"; rm -rf {link_path}; ln -s {canary} {link_path}'
     with pytest.raises(BuildError, match="link"):
         workshop.build(workshop.plan(PLAN.format(install=install), config__a="x"))
-    assert untouched(canary)
+    assert is_untouched(canary)
     assert workshop.leftovers() == []
 
 
-def test_a_link_in_place_of_a_file_of_the_plan_is_replaced(
+def test_symlink_at_a_hook_path_is_replaced_without_following_it(
     workshop: Workshop, canary: Path
 ) -> None:
-    """The hook is the plan's, and what the link led to stays."""
     install = f'mkdir -p "$out/hooks"; ln -s {canary}/run "$out/hooks/run"'
     package = workshop.install(workshop.build(workshop.plan(PLAN.format(install=install))))
     assert "sleep 1" in (package.path / "hooks/run").read_text()
-    assert untouched(canary)
+    assert is_untouched(canary)
 
 
-@pytest.mark.parametrize("at", ['"$pkg_prefix"', '"$out"', '"$(dirname "$out")"'])
-def test_a_plan_sh_cannot_make_its_prefix_a_link(workshop: Workshop, canary: Path, at: str) -> None:
-    """Neither the prefix nor the staging directory may lead to files of others, which would be
-    moved into the package.
-    """
-    install = f'mkdir -p "$(dirname {at})"; rm -rf {at}; ln -s {canary} {at}'
-    if "dirname" in at:
+@pytest.mark.parametrize("link_path", ['"$pkg_prefix"', '"$out"', '"$(dirname "$out")"'])
+def test_a_plan_sh_cannot_make_its_prefix_a_link(
+    workshop: Workshop, canary: Path, link_path: str
+) -> None:
+    """Otherwise unrelated files would be moved into the package."""
+    install = f'mkdir -p "$(dirname {link_path})"; rm -rf {link_path}; ln -s {canary} {link_path}'
+    if "dirname" in link_path:
         install += "; mkdir -p $out"
     with pytest.raises(BuildError, match=r"link|no directory|exit code 1"):
         workshop.build(workshop.plan(PLAN_SH.format(install=install), file="plan.sh"))
@@ -102,10 +105,8 @@ def test_a_plan_sh_cannot_make_its_prefix_a_link(workshop: Workshop, canary: Pat
     assert workshop.leftovers() == []
 
 
-def test_a_link_that_a_plan_sh_left_at_its_prefix_never_looks_installed(
-    workshop: Workshop, canary: Path
-) -> None:
-    """Also when it leads to a package: the link goes, what it led to stays."""
+def test_symlink_left_at_the_prefix_is_removed(workshop: Workshop, canary: Path) -> None:
+    """A symlink to another package would make the failed build look installed."""
     (canary / "IDENT").write_text("acme/other/1/20260101000000")
     with pytest.raises(BuildError):
         workshop.build(
@@ -119,16 +120,13 @@ def test_a_link_that_a_plan_sh_left_at_its_prefix_never_looks_installed(
     assert not [path for path in workshop.root.pkgs.rglob("*") if path.is_symlink()]
 
 
-def test_a_directory_in_place_of_a_file_of_the_plan_is_refused(workshop: Workshop) -> None:
-    """With the name that is meant."""
+def test_directory_at_a_hook_path_is_rejected(workshop: Workshop) -> None:
     with pytest.raises(BuildError, match="hooks/run in the package: is a directory"):
         workshop.build(workshop.plan(PLAN.format(install='mkdir -p "$out/hooks/run"')))
 
 
-def test_modes_that_the_steps_left_do_not_stand_in_the_way(workshop: Workshop) -> None:
-    """Read-only directories, and what even we may not read: the package has modes of its own. (Root
-    would not notice.)
-    """
+def test_restrictive_file_modes_are_normalized(workshop: Workshop) -> None:
+    """Unreadable files could only break the build of a user other than root."""
     install = (
         'mkdir -p "$out/lib/deep"; echo x >"$out/lib/deep/x"; chmod 0 "$out/lib/deep/x" '
         '"$out/lib/deep"; chmod 0500 "$out"'
@@ -139,8 +137,7 @@ def test_modes_that_the_steps_left_do_not_stand_in_the_way(workshop: Workshop) -
     assert (package.path / "lib/deep").stat().st_mode & 0o777 == 0o755
 
 
-def test_open_up_lets_the_owner_in_and_follows_no_link(tmp_path: Path) -> None:
-    """Below the tree only."""
+def test_make_accessible_grants_owner_access_without_following_symlinks(tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     outside.touch(mode=0o000)
     tree = tmp_path / "tree"
@@ -156,8 +153,8 @@ def test_open_up_lets_the_owner_in_and_follows_no_link(tmp_path: Path) -> None:
     ]
 
 
-def test_only_bytecode_directories_go_with_their_bytecode(tmp_path: Path) -> None:
-    """A service may look for its other directories."""
+def test_bytecode_cleanup_removes_only_emptied_pycache_directories(tmp_path: Path) -> None:
+    """A service may rely on its other directories, even if they are empty."""
     for name in ("plugins/a.pyc", "lib/__pycache__/a.pyc", "kept/__pycache__/a.pyc"):
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).write_bytes(bytes(16))
@@ -169,7 +166,7 @@ def test_only_bytecode_directories_go_with_their_bytecode(tmp_path: Path) -> Non
 
 
 def test_only_the_result_of_node_gyp_is_packaged(tmp_path: Path) -> None:
-    """Its other files are large, and name the directories of the build."""
+    """The intermediate files are large and contain build paths."""
     module, other = tmp_path / "node_modules/bcrypt", tmp_path / "src"
     kept = {
         "build/Release/bcrypt.node",
@@ -178,19 +175,19 @@ def test_only_the_result_of_node_gyp_is_packaged(tmp_path: Path) -> None:
         "lib/bcrypt.node",
         "Makefile",
     }
-    left = {
+    removed = {
         "build/Release/obj.target/bcrypt/a.o",
         "build/Release/sqlite.a",
         "build/Release/.deps/a.d",
         "build/deps/a.target.mk",
     }
-    left |= {
+    removed |= {
         "build/binding.Makefile",
         "build/config.gypi",
         "build-tmp-napi-v3/binding.Makefile",
         "build-tmp-napi-v3/Release/bcrypt.node",
     }
-    for path in [*(module / name for name in kept | left), other / "Makefile", other / "a.o"]:
+    for path in [*(module / name for name in kept | removed), other / "Makefile", other / "a.o"]:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.touch()
     (module / "node-addon-api").mkdir()
@@ -205,7 +202,7 @@ def test_only_the_result_of_node_gyp_is_packaged(tmp_path: Path) -> None:
 
 
 def test_gems_are_packaged_without_their_object_files(tmp_path: Path) -> None:
-    """RubyGems leaves them beside the sources."""
+    """RubyGems leaves object files next to the sources."""
     kept = {
         "gems/a-1.0/lib/a.so",
         "gems/a-1.0/ext/a/a.c",
@@ -225,8 +222,7 @@ def test_gems_are_packaged_without_their_object_files(tmp_path: Path) -> None:
     } == kept
 
 
-def test_a_default_toml_that_the_steps_wrote_is_judged_too(workshop: Workshop) -> None:
-    """Not UTF-8, not TOML, or a port that is none: a refusal, and no fault of ours."""
+def test_generated_default_toml_is_validated(workshop: Workshop) -> None:
     for number, content in enumerate(("\\\\377", "a =")):
         with pytest.raises((BuildError, FormatError), match=r"default\.toml"):
             workshop.build(
@@ -251,15 +247,15 @@ def test_a_default_toml_that_the_steps_wrote_is_judged_too(workshop: Workshop) -
     assert workshop.leftovers() == []
 
 
-def test_what_no_reader_would_unpack_is_refused_before_it_is_packed(
+def test_package_over_the_install_limits_is_rejected_before_packing(
     workshop: Workshop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Packing takes minutes. Names of one file count once; the caps are those of the installer."""
+    """Packing can take minutes. Hard links count only once toward the size."""
 
-    def packed(*_: object, **__: object) -> str:
+    def fail_if_called(*_: object, **__: object) -> str:
         raise AssertionError("it was packed")
 
-    monkeypatch.setattr("builder.steps.assemble.write_package", packed)
+    monkeypatch.setattr("builder.steps.assemble.write_package", fail_if_called)
     with pytest.raises(LimitError, match="9663676416 bytes"):
         workshop.build(
             workshop.plan(PLAN.format(install='mkdir -p "$out"; truncate -s 9G "$out/zeros"'))
@@ -280,8 +276,8 @@ def test_what_no_reader_would_unpack_is_refused_before_it_is_packed(
         )
 
 
-def test_a_link_to_the_own_service_does_not_bind_a_package_to_its_root(workshop: Workshop) -> None:
-    """It is moved with the package; one to any other place would lead nowhere elsewhere."""
+def test_symlink_to_own_service_directory_keeps_the_package_relocatable(workshop: Workshop) -> None:
+    """The installer retargets such a symlink."""
     install = 'mkdir -p "$out"; ln -s "$pkg_svc_var_path/log" "$out/log"'
     built = workshop.build(workshop.plan(PLAN.format(install=install)))
     assert built.artifact.relocatable
@@ -290,7 +286,7 @@ def test_a_link_to_the_own_service_does_not_bind_a_package_to_its_root(workshop:
     ) / "var" / "log"
 
 
-def test_a_mode_that_a_package_does_not_keep_is_told_by_the_build(
+def test_changed_file_mode_is_reported(
     workshop: Workshop, capfd: pytest.CaptureFixture[str]
 ) -> None:
     install = 'mkdir -p "$out"; echo x >"$out/secret"; chmod 0600 "$out/secret"'
@@ -300,16 +296,16 @@ def test_a_mode_that_a_package_does_not_keep_is_told_by_the_build(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("formats", [(PackageFormat.STEAD,), tuple(PackageFormat)])
-def test_the_checksums_are_those_of_the_finished_files(
+def test_checksums_match_the_finished_artifacts(
     workshop: Workshop, formats: tuple[PackageFormat, ...]
 ) -> None:
-    """Those of a large artifact are computed while it is written."""
+    """The checksums of a large artifact are computed while it is written."""
     plan = workshop.plan(PLAN.format(install='head -c 4300000 /dev/urandom >"$out/data"'))
     built = workshop.build(plan, formats=formats)
     assert len(built.artifact.extra_artifacts) == len(formats) - 1
-    for each in (built.artifact, *built.artifact.extra_artifacts):
-        data = each.result.read_bytes()
-        assert (each.sha256, each.blake2b) == (
+    for artifact in (built.artifact, *built.artifact.extra_artifacts):
+        data = artifact.result.read_bytes()
+        assert (artifact.sha256, artifact.blake2b) == (
             hashlib.sha256(data).hexdigest(),
             hashlib.blake2b(data, digest_size=32).hexdigest(),
         )
@@ -317,11 +313,12 @@ def test_the_checksums_are_those_of_the_finished_files(
 
 
 @pytest.mark.slow
-def test_the_tree_stays_only_if_it_differs_from_the_same_release_in_the_cache(
+def test_build_tree_is_kept_only_if_it_conflicts_with_a_cached_release(
     workshop: Workshop,
 ) -> None:
-    """It is removed while the package is signed. If the cache has the release, that waits for the
-    end of the build.
+    """The tree is normally removed during signing.
+
+    If the release is already cached, removal waits until the build has finished.
     """
     plan = PLAN_SH.format(install='echo hello > "$pkg_prefix/text"')
     for _ in range(2):
@@ -336,7 +333,7 @@ def test_the_tree_stays_only_if_it_differs_from_the_same_release_in_the_cache(
 
 
 @pytest.mark.slow
-def test_a_copy_to_a_full_disk_leaves_no_part(tmp_path: Path) -> None:
+def test_copy_to_a_full_disk_leaves_no_partial_file(tmp_path: Path) -> None:
     (large := tmp_path / "large.hart").write_bytes(bytes(300_000))
     with small_disk(tmp_path / "disk", "128k") as disk:
         for copy in (
@@ -348,9 +345,9 @@ def test_a_copy_to_a_full_disk_leaves_no_part(tmp_path: Path) -> None:
             assert [path for path in disk.rglob("*") if path.is_file()] == []
 
 
-@pytest.mark.parametrize("linked", [True, False], ids=["one file system", "two"])
-def test_two_builds_deliver_the_same_artifact_at_once(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, linked: bool
+@pytest.mark.parametrize("can_hard_link", [True, False], ids=["one file system", "two"])
+def test_concurrent_builds_can_publish_the_same_result(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, can_hard_link: bool
 ) -> None:
     (artifact := tmp_path / "same.hart").write_bytes(b"whole")
     results, link, copy, others = (
@@ -360,14 +357,14 @@ def test_two_builds_deliver_the_same_artifact_at_once(
         [link_into_results],
     )
 
-    def then_the_other(put, source: Path, target: Path) -> None:
-        if put is link and not linked:
+    def put_then_run_other_build(put, source: Path, target: Path) -> None:
+        if put is link and not can_hard_link:
             raise OSError(errno.EXDEV, "another file system")
         put(source, target)
         if others:
             others.pop()(artifact, results)
 
-    monkeypatch.setattr(os, "link", partial(then_the_other, link))
-    monkeypatch.setattr(assemble, "copy_file", partial(then_the_other, copy))
+    monkeypatch.setattr(os, "link", partial(put_then_run_other_build, link))
+    monkeypatch.setattr(assemble, "copy_file", partial(put_then_run_other_build, copy))
     link_into_results(artifact, results)
     assert {path.name: path.read_bytes() for path in results.iterdir()} == {"same.hart": b"whole"}

@@ -1,4 +1,7 @@
-"""`stead plan pin`, with a folder of the test as package index."""
+"""Tests for `stead plan pin`, which adds checksums and lock files to a plan.
+
+A temporary directory serves as the Python package index.
+"""
 
 from __future__ import annotations
 
@@ -28,47 +31,49 @@ PLAN = """
 
 @pytest.mark.slow
 def test_missing_checksums_are_reported_at_once_and_written_into_the_plan(tmp_path: Path) -> None:
-    """By the command that the refusal names."""
     workshop, index = Workshop(tmp_path), tmp_path / "index"
     hashes = {
         f"pypi {name}==1.0": wheel(index, name).rpartition(":")[2] for name in ("alpha", "beta")
     }
-    folder = workshop.plan(PLAN)
+    plan_dir = workshop.plan(PLAN)
     with pytest.raises(PlanError, match="2 sources: have no sha256") as caught:
-        workshop.build(folder, environ=pip(index))
+        workshop.build(plan_dir, environ=pip(index))
     assert caught.value.data["sources"] == hashes
-    assert caught.value.next.endswith(f"stead plan pin {folder}")
+    assert caught.value.next.endswith(f"stead plan pin {plan_dir}")
     pinned = pin(
-        folder, cache=workshop.root.sources, environ=pip(index), allow_private=False, say=[].append
+        plan_dir,
+        cache=workshop.root.sources,
+        environ=pip(index),
+        allow_private=False,
+        say=[].append,
     )
     assert pinned.hashes == hashes
-    assert '"beta==1.0"   # the second\nsha256 = "' in (folder / "plan.toml").read_text()
-    installed = workshop.install(workshop.build(folder, environ=pip(index))).path
+    assert '"beta==1.0"   # the second\nsha256 = "' in (plan_dir / "plan.toml").read_text()
+    installed = workshop.install(workshop.build(plan_dir, environ=pip(index))).path
     assert (installed / "alpha.py").is_file()
 
 
 @pytest.mark.network
 def test_an_application_without_a_lock_file_gets_one(tmp_path: Path) -> None:
-    """And its plan uses it, in place of the one that it named."""
+    """The plan is updated to use the new lock file."""
     workshop = Workshop(tmp_path)
     text = PLAN.replace('pypi = "alpha==1.0"', 'lock = "uv.lock"').replace(
         'pypi = "beta==1.0"   # the second', 'folder = "."'
     )
-    folder = workshop.plan(text, requirements_dot_txt="six\n", main_dot_py="while True: pass\n")
+    plan_dir = workshop.plan(text, requirements_dot_txt="six\n", main_dot_py="while True: pass\n")
     pinned = pin(
-        folder,
+        plan_dir,
         cache=workshop.root.sources,
         environ=dict(os.environ),
         allow_private=False,
         say=[].append,
     )
-    assert pinned.lock == folder / "pylock.toml"
-    assert 'lock = "pylock.toml"' in (folder / "plan.toml").read_text()
+    assert pinned.lock == plan_dir / "pylock.toml"
+    assert 'lock = "pylock.toml"' in (plan_dir / "plan.toml").read_text()
     assert "sha256" in pinned.lock.read_text()
 
 
-def test_a_folder_without_a_plan_and_an_application_is_an_error(tmp_path: Path) -> None:
-    """With a lock file there is nothing to do."""
+def test_pin_fails_in_an_empty_directory_and_keeps_an_existing_lock_file(tmp_path: Path) -> None:
     arguments = {
         "cache": tmp_path / "cache",
         "environ": {},
@@ -83,14 +88,14 @@ def test_a_folder_without_a_plan_and_an_application_is_an_error(tmp_path: Path) 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("named", "version"), [("3.12\n", "3.12.1"), ("", "3.13.1")])
-def test_packages_are_locked_for_the_python_of_the_package(
-    tmp_path: Path, named: str, version: str
+@pytest.mark.parametrize(("requested", "version"), [("3.12\n", "3.12.1"), ("", "3.13.1")])
+def test_lock_file_is_created_with_the_packaged_python_version(
+    tmp_path: Path, requested: str, version: str
 ) -> None:
-    """The machine has no Python."""
+    """The host has no Python on its PATH."""
     script = """#!/bin/sh\ncase $* in *' lock '*) echo %s >pylock.toml;; *) echo '{"a": 1}'; esac"""
     (tmp_path / "shop").mkdir()
-    files = {".python-version": named, "requirements.txt": "flask\n", "app.py": "app.run()\n"}
+    files = {".python-version": requested, "requirements.txt": "flask\n", "app.py": "app.run()\n"}
     for name, text in files.items():
         (tmp_path / "shop" / name).write_text(text)
     with Mirror() as mirror:

@@ -1,4 +1,7 @@
-"""Builds from plan.sh, as plans of Habitat are written."""
+"""Tests for building from a plan.sh, Habitat's Bash plan format with `do_*` callbacks.
+
+A `Workshop` builds and installs packages in a temporary Stead root directory.
+"""
 
 from __future__ import annotations
 
@@ -38,12 +41,12 @@ def workshop(tmp_path: Path) -> Workshop:
     return Workshop(tmp_path)
 
 
-def sh(workshop: Workshop, text: str, *, name: str = "plan", **files: str) -> Path:
+def write_plan_sh(workshop: Workshop, text: str, *, name: str = "plan", **files: str) -> Path:
     return workshop.plan(text, name=name, file="plan.sh", **files)
 
 
-def cached_source(workshop: Workshop) -> str:
-    """A C project in the source cache, as if it had been downloaded before; its sha256."""
+def cache_c_source(workshop: Workshop) -> str:
+    """Put a C project into the source cache, and return its SHA-256."""
 
     base = workshop.base / "tarball"
     archive, sha256 = c_project(base)
@@ -63,11 +66,9 @@ def cached_source(workshop: Workshop) -> str:
 
 
 def test_a_plan_with_default_callbacks_builds(workshop: Workshop) -> None:
-    """Download, verify, clean, unpack, ./configure, make, make install, strip: none of them written
-    by the plan.
-    """
-    sha256 = cached_source(workshop)
-    folder = sh(
+    """The defaults download, verify, unpack, configure, make, install and strip."""
+    sha256 = cache_c_source(workshop)
+    plan_dir = write_plan_sh(
         workshop,
         f"""
         pkg_name=hello
@@ -79,11 +80,13 @@ def test_a_plan_with_default_callbacks_builds(workshop: Workshop) -> None:
         pkg_bin_dirs=(bin)
         """,
     )
-    built = workshop.build(folder)
+    built = workshop.build(plan_dir)
     assert str(built.ident) == f"acme/hello/1.0/{RELEASE}"
     package = workshop.install(built)
-    done = subprocess.run([package.path / "bin/hello"], capture_output=True, text=True, check=True)
-    assert done.stdout == "hello from C\n"
+    result = subprocess.run(
+        [package.path / "bin/hello"], capture_output=True, text=True, check=True
+    )
+    assert result.stdout == "hello from C\n"
     assert (
         b"not stripped"
         not in subprocess.run(
@@ -100,17 +103,15 @@ def test_a_plan_with_default_callbacks_builds(workshop: Workshop) -> None:
 
 
 def test_callbacks_run_in_habitats_order_in_one_process(workshop: Workshop) -> None:
-    """Variables live from one callback to the next; each callback starts where Habitat starts it;
-    logs are per callback.
-    """
+    """Variables persist between callbacks, and each callback has its own log."""
     last = 'do_after() { printf "%s\\n" "${trace[@]}" >"$pkg_prefix/trace"; }\n'
     text = "".join(
         f'do_{name}() {{ trace+=("{name}"); echo "in {name}"; }}\n' for name in CALLBACKS
     )
-    folder = sh(
+    plan_dir = write_plan_sh(
         workshop, "pkg_name=small\npkg_origin=acme\npkg_version=1.0\ntrace=()\n" + text + last
     )
-    built = workshop.build(folder, environ=HOST | {"DO_CHECK": "1"})
+    built = workshop.build(plan_dir, environ=HOST | {"DO_CHECK": "1"})
     package = workshop.install(built)
     assert (package.path / "trace").read_text().split() == list(CALLBACKS)
     assert built.logs is not None
@@ -119,19 +120,15 @@ def test_callbacks_run_in_habitats_order_in_one_process(workshop: Workshop) -> N
     assert logs["check.log"] == "in check\n"
 
 
-def test_do_check_runs_only_when_asked(workshop: Workshop) -> None:
-    """DO_CHECK, as in Habitat."""
-    folder = sh(workshop, SMALL + "    do_check() { return 1; }\n")
-    workshop.build(folder)
+def test_do_check_runs_only_if_enabled_in_the_environment(workshop: Workshop) -> None:
+    plan_dir = write_plan_sh(workshop, SMALL + "    do_check() { return 1; }\n")
+    workshop.build(plan_dir)
     with pytest.raises(BuildError, match="do_check"):
-        workshop.build(folder, environ=HOST | {"DO_CHECK": "1"}, release="20260102030406")
+        workshop.build(plan_dir, environ=HOST | {"DO_CHECK": "1"}, release="20260102030406")
 
 
-def test_a_service_in_habitats_words(workshop: Workshop) -> None:
-    """exports, exposes, binds, hooks, config, default.toml, runtime environment, a run file from
-    pkg_svc_run.
-    """
-    folder = sh(
+def test_service_variables_and_files_are_packaged(workshop: Workshop) -> None:
+    plan_dir = write_plan_sh(
         workshop,
         """
         pkg_name=web
@@ -157,7 +154,7 @@ def test_a_service_in_habitats_words(workshop: Workshop) -> None:
         config__a_dot_conf="{{cfg.http.port}}\n",
         hooks__init="#!/bin/sh\n",
     )
-    built = workshop.build(folder)
+    built = workshop.build(plan_dir)
     files = {name: data.decode() for name, data in workshop.metafiles(built).items()}
     prefix = f"{workshop.root.path}/pkgs/acme/web/1.0/{RELEASE}"
     assert (files["SVC_USER"], files["SVC_GROUP"]) == ("www\n", "hab\n")
@@ -174,8 +171,7 @@ def test_a_service_in_habitats_words(workshop: Workshop) -> None:
 
 
 def test_the_version_may_come_from_a_function(workshop: Workshop) -> None:
-    """pkg_version() and update_pkg_version: prefix, names and the artifact follow."""
-    folder = sh(
+    plan_dir = write_plan_sh(
         workshop,
         """
         pkg_name=small
@@ -186,15 +182,14 @@ def test_the_version_may_come_from_a_function(workshop: Workshop) -> None:
         do_install() { echo "$pkg_prefix $pkg_dirname" >"$pkg_prefix/said"; }
         """,
     )
-    built = workshop.build(folder)
+    built = workshop.build(plan_dir)
     assert str(built.ident) == f"acme/small/9.1/{RELEASE}"
     package = workshop.install(built)
     assert (package.path / "said").read_text() == f"{package.path} small-9.1\n"
 
 
-def test_dependencies_are_found_by_their_helpers(workshop: Workshop) -> None:
-    """pkg_path_for, PATH, fix_interpreter through INTERPRETERS of the dependency."""
-    base = sh(
+def test_dependencies_are_available_through_path_and_helper_functions(workshop: Workshop) -> None:
+    base = write_plan_sh(
         workshop,
         """
         pkg_name=base
@@ -207,7 +202,7 @@ def test_dependencies_are_found_by_their_helpers(workshop: Workshop) -> None:
         """,  # noqa: E501
         name="base",
     )
-    top = sh(
+    top = write_plan_sh(
         workshop,
         """
         pkg_name=top
@@ -237,11 +232,9 @@ def test_dependencies_are_found_by_their_helpers(workshop: Workshop) -> None:
     assert not built.artifact.relocatable
 
 
-def test_a_scaffolding_builds_what_the_plan_does_not_say(workshop: Workshop) -> None:
-    """It is a package. Its library gets its own dependencies, replaces default callbacks, and adds
-    dependencies, exports and a service.
-    """
-    tool = sh(workshop, SMALL.replace("name=small", "name=tool"), name="tool")
+def test_scaffolding_supplies_callbacks_dependencies_and_exports(workshop: Workshop) -> None:
+    """A scaffolding is a package with a shared Bash build library."""
+    tool = write_plan_sh(workshop, SMALL.replace("name=small", "name=tool"), name="tool")
     library = """
         scaffolding_load() {
           pkg_deps+=("$(cat "$(pkg_path_for "$pkg_scaffolding")/lib/needed")")
@@ -254,7 +247,7 @@ def test_a_scaffolding_builds_what_the_plan_does_not_say(workshop: Workshop) -> 
         do_default_build() { cp "$SRC_PATH/main" "$CACHE_PATH/made"; }
         do_default_install() { echo "$(cat "$CACHE_PATH/made") $loaded_by $chosen" >"$pkg_prefix/file"; }
     """  # noqa: E501
-    scaffolding = sh(
+    scaffolding = write_plan_sh(
         workshop,
         """
         pkg_name=scaffolding-small
@@ -269,16 +262,16 @@ def test_a_scaffolding_builds_what_the_plan_does_not_say(workshop: Workshop) -> 
         name="scaffolding",
         scaffolding_dot_sh=library,
     )
-    other = sh(workshop, SMALL.replace("name=small", "name=other"), name="other")
-    for folder in (tool, scaffolding, other):
-        workshop.install(workshop.build(folder))
+    other = write_plan_sh(workshop, SMALL.replace("name=small", "name=other"), name="other")
+    for plan_dir in (tool, scaffolding, other):
+        workshop.install(workshop.build(plan_dir))
     text = (
         "pkg_name=app\npkg_version=1\npkg_scaffolding=acme/scaffolding-small\npkg_exposes=(port)\n"
         "chosen=here\n"
     )
-    folder = sh(workshop, text, name="app/habitat")
-    (folder.parent / "main").write_text("main")
-    built = workshop.build(folder.parent)
+    plan_dir = write_plan_sh(workshop, text, name="app/habitat")
+    (plan_dir.parent / "main").write_text("main")
+    built = workshop.build(plan_dir.parent)
     package = workshop.install(built)
     assert (package.path / "file").read_text() == "main small here\n"
     files = {name: data.decode() for name, data in workshop.metafiles(built).items()}
@@ -301,24 +294,26 @@ def test_programs_of_the_host_are_not_replaced_by_links(workshop: Workshop) -> N
     }
     """
     )
-    folder = sh(workshop, text, other="")
-    built = workshop.build(folder)
+    plan_dir = write_plan_sh(workshop, text, other="")
+    built = workshop.build(plan_dir)
     assert built.logs is not None
     assert "/usr/bin/env already exists" in next(built.logs.glob("*-build.log")).read_text()
-    assert (folder / "link").is_symlink()
+    assert (plan_dir / "link").is_symlink()
 
 
-def test_a_package_that_is_no_scaffolding_is_refused(workshop: Workshop) -> None:
-    workshop.install(workshop.build(sh(workshop, SMALL, name="small")))
+def test_package_without_scaffolding_library_is_rejected_as_scaffolding(workshop: Workshop) -> None:
+    workshop.install(workshop.build(write_plan_sh(workshop, SMALL, name="small")))
     with pytest.raises(BuildError, match="do_scaffold") as caught:
         workshop.build(
-            sh(workshop, "pkg_name=app\npkg_version=1\npkg_scaffolding=acme/small\n", name="app")
+            write_plan_sh(
+                workshop, "pkg_name=app\npkg_version=1\npkg_scaffolding=acme/small\n", name="app"
+            )
         )
     assert "it has no lib/scaffolding.sh" in "".join(caught.value.data["tail"])
 
 
 def test_a_placeholder_version_is_replaced_by_the_plan_itself(workshop: Workshop) -> None:
-    """With an update_pkg_version of its own, as plans of nightly builds have it."""
+    """Plans for nightly builds do this by overriding update_pkg_version."""
     text = """
         pkg_name=small
         pkg_origin=acme
@@ -332,36 +327,38 @@ def test_a_placeholder_version_is_replaced_by_the_plan_itself(workshop: Workshop
           pkg_artifact="$HAB_CACHE_ARTIFACT_PATH/${pkg_origin}-${pkg_name}-${pkg_version}-${pkg_release}-${pkg_target}.${_artifact_ext}"
         }
     """
-    built = workshop.build(sh(workshop, text))
+    built = workshop.build(write_plan_sh(workshop, text))
     assert str(built.ident) == f"acme/small/4.2/{RELEASE}"
     assert (workshop.install(built).path / "file").read_text() == f"{built.path}\n"
     with pytest.raises(BuildError) as caught:
-        workshop.build(sh(workshop, text.replace("do_unpack() { update_pkg_version; }", "")))
+        workshop.build(
+            write_plan_sh(workshop, text.replace("do_unpack() { update_pkg_version; }", ""))
+        )
     assert "the version is not known yet" in "".join(caught.value.data["tail"])
 
 
-def test_the_same_plan_gives_the_same_bytes(workshop: Workshop) -> None:
-    """Associative arrays have no order in bash; packages have."""
+def test_build_is_reproducible(workshop: Workshop) -> None:
+    """Bash's associative arrays are unordered, so the builder must sort them."""
     exports = " ".join(f"[name{number}]=key{number}" for number in range(12))
-    folder = sh(workshop, f"{SMALL}    pkg_exports=({exports})\n")
+    plan_dir = write_plan_sh(workshop, f"{SMALL}    pkg_exports=({exports})\n")
     digests = set()
     for number in range(2):
-        built = workshop.build(folder, now_s=1e9 + number)
+        built = workshop.build(plan_dir, now_s=1e9 + number)
         digests.add(built.artifact.blake2b)
         shutil.rmtree(workshop.root.artifacts)
     assert len(digests) == 1
 
 
-def test_destdir_works_too(workshop: Workshop) -> None:
-    """For those who write one install command for both kinds of plan."""
-    folder = sh(
+def test_destdir_and_out_variables_are_supported(workshop: Workshop) -> None:
+    """One install command can then serve both plan.sh and plan.toml."""
+    plan_dir = write_plan_sh(
         workshop,
         SMALL.replace(
             '"$pkg_prefix/file"',
             '"$pkg_prefix/file"; mkdir -p "$out/sub"; touch "$destdir$prefix/sub/x"',
         ),
     )
-    package = workshop.install(workshop.build(folder))
+    package = workshop.install(workshop.build(plan_dir))
     assert sorted(path.name for path in package.path.rglob("*") if path.name in ("file", "x")) == [
         "file",
         "x",
@@ -369,7 +366,7 @@ def test_destdir_works_too(workshop: Workshop) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("do_build() { echo before; false; echo after; }", "do_build"),
         ("do_install() { exit_with 'no way' 3; }", "do_install"),
@@ -388,20 +385,18 @@ def test_destdir_works_too(workshop: Workshop) -> None:
     ],
 )
 def test_a_failing_plan_is_an_error_and_leaves_nothing(
-    workshop: Workshop, text: str, words: str
+    workshop: Workshop, text: str, message: str
 ) -> None:
-    """The callback is named; the real prefix, which existed for a while, is gone."""
     with pytest.raises(SteadError) as caught:
-        workshop.build(sh(workshop, SMALL + text.replace("\n", "\n    ")))
-    assert words in f"{caught.value.thing} {caught.value.cause}"
+        workshop.build(write_plan_sh(workshop, SMALL + text.replace("\n", "\n    ")))
+    assert message in f"{caught.value.thing} {caught.value.cause}"
     assert workshop.leftovers() == []
 
 
 def test_a_failed_callback_shows_its_own_log(workshop: Workshop) -> None:
-    """Only what was printed since it began."""
     with pytest.raises(BuildError) as caught:
         workshop.build(
-            sh(
+            write_plan_sh(
                 workshop,
                 SMALL
                 + "do_prepare() { echo early; }\n    do_build() { echo broken >&2; false; }\n",
@@ -414,14 +409,13 @@ def test_a_failed_callback_shows_its_own_log(workshop: Workshop) -> None:
     "busy",
     [
         "sleep 300",
-        # loses the first TERM, as a program does that just begins
+        # This command ignores the first SIGTERM, as a starting program might.
         "bash -c 'trap \"trap - TERM\" TERM; while :; do sleep 0.05; done'",
     ],
 )
 def test_an_interrupted_build_cleans_up_and_leaves_no_prefix(
     workshop: Workshop, tmp_path: Path, busy: str
 ) -> None:
-    """TERM in the middle of do_install: as if nothing had been built."""
     import os
     import signal
     import sys
@@ -430,14 +424,16 @@ def test_an_interrupted_build_cleans_up_and_leaves_no_prefix(
         "echo small",
         "mkdir -p $pkg_prefix/x; touch $PLAN_CONTEXT/started; " + busy + "; echo small",
     )
-    folder = sh(workshop, text + 'do_after_failure() { touch "$PLAN_CONTEXT/told"; }\n')
+    plan_dir = write_plan_sh(
+        workshop, text + 'do_after_failure() { touch "$PLAN_CONTEXT/told"; }\n'
+    )
     command = [
         sys.executable,
         "-m",
         "stead",
         "pkg",
         "build",
-        str(folder),
+        str(plan_dir),
         "--root",
         str(workshop.root.path),
         "--cache-key-path",
@@ -449,15 +445,15 @@ def test_an_interrupted_build_cleans_up_and_leaves_no_prefix(
     try:
         until(
             "the step has started",
-            lambda: (folder / "started").exists() or child.poll() is not None,
+            lambda: (plan_dir / "started").exists() or child.poll() is not None,
             retry_on=(),
         )
     finally:
         child.send_signal(signal.SIGTERM)
-    _, said = child.communicate(timeout=60)
-    assert (child.returncode, b"  interrupted\n" in said) == (130, True)
-    assert (folder / "started").exists()
-    assert (folder / "told").exists()
+    _, stderr = child.communicate(timeout=60)
+    assert (child.returncode, b"  interrupted\n" in stderr) == (130, True)
+    assert (plan_dir / "started").exists()
+    assert (plan_dir / "told").exists()
     assert workshop.leftovers() == []
     assert not (workshop.root.pkgs / "acme").exists()
 
@@ -465,18 +461,18 @@ def test_an_interrupted_build_cleans_up_and_leaves_no_prefix(
 def test_a_killed_build_does_not_look_installed_and_the_next_one_clears_it(
     workshop: Workshop,
 ) -> None:
-    """A prefix without metafiles is no package."""
+    """A prefix without metadata files does not count as an installed package."""
     from hart.installed.tree import InstalledTree
 
     prefix = workshop.root.pkgs / "acme/small/1.0" / RELEASE
     (prefix / "bin").mkdir(parents=True)
     assert InstalledTree(workshop.root).list() == []
-    package = workshop.install(workshop.build(sh(workshop, SMALL)))
+    package = workshop.install(workshop.build(write_plan_sh(workshop, SMALL)))
     assert not (package.path / "bin").exists()
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("pkg_name=(", "could not be read"),
         ("exit 3", "exited with code 3"),
@@ -484,13 +480,12 @@ def test_a_killed_build_does_not_look_installed_and_the_next_one_clears_it(
     ],
 )
 def test_a_plan_that_cannot_be_sourced_is_a_plan_error(
-    workshop: Workshop, text: str, words: str
+    workshop: Workshop, text: str, message: str
 ) -> None:
-    """With what bash said."""
-    folder = sh(workshop, text)
-    with pytest.raises(PlanError, match=words):
+    plan_dir = write_plan_sh(workshop, text)
+    with pytest.raises(PlanError, match=message):
         evaluate(
-            locate(folder, "x86_64-linux"),
+            locate(plan_dir, "x86_64-linux"),
             origin=None,
             release=RELEASE,
             target="x86_64-linux",
@@ -499,31 +494,30 @@ def test_a_plan_that_cannot_be_sourced_is_a_plan_error(
         )
 
 
-def test_odd_values_reach_the_manifest_unharmed(workshop: Workshop) -> None:
-    """Quotes, dollars and line breaks in variables are data."""
-    folder = sh(workshop, SMALL + "pkg_description='a \"quoted\" $HOME\nsecond line'\n")
+def test_special_characters_are_preserved_in_the_manifest(workshop: Workshop) -> None:
+    plan_dir = write_plan_sh(
+        workshop, SMALL + "pkg_description='a \"quoted\" $HOME\nsecond line'\n"
+    )
     assert (
-        b'a "quoted" $HOME\nsecond line' in workshop.metafiles(workshop.build(folder))["MANIFEST"]
+        b'a "quoted" $HOME\nsecond line' in workshop.metafiles(workshop.build(plan_dir))["MANIFEST"]
     )
 
 
-def test_a_plan_may_be_saved_as_windows_does(workshop: Workshop) -> None:
-    """Byte order mark and CRLF, which bash alone would take for commands and parts of values."""
-    folder = workshop.plan(
+def test_bom_and_crlf_are_accepted(workshop: Workshop) -> None:
+    """Bash alone would treat them as parts of commands and values."""
+    plan_dir = workshop.plan(
         "pkg_name=odd\npkg_version=1\ndo_build() { return 0; }\n"
         'do_install() { touch "$pkg_prefix/a"; }\n',
         file="plan.sh",
     )
-    text = (folder / "plan.sh").read_text()
-    (folder / "plan.sh").write_bytes(b"\xef\xbb\xbf" + text.replace("\n", "\r\n").encode())
-    built = workshop.build(folder)
+    text = (plan_dir / "plan.sh").read_text()
+    (plan_dir / "plan.sh").write_bytes(b"\xef\xbb\xbf" + text.replace("\n", "\r\n").encode())
+    built = workshop.build(plan_dir)
     assert (workshop.install(built).path / "a").is_file()
 
 
-def test_the_plan_sees_its_places_while_it_is_sourced(workshop: Workshop) -> None:
-    """Plans compute versions from files of their project; `pkg_ident` follows from what they
-    say.
-    """
+def test_path_variables_are_set_while_the_plan_is_sourced(workshop: Workshop) -> None:
+    """Plans often read their version from a file in the project."""
     text = """
     pkg_name=small
     pkg_version=$(cat "$SRC_PATH/VERSION")
@@ -531,17 +525,14 @@ def test_the_plan_sees_its_places_while_it_is_sourced(workshop: Workshop) -> Non
     do_build() { return 0; }
     do_install() { echo "$pkg_ident" >"$pkg_prefix/file"; }
     """
-    folder = sh(workshop, text, name="project/habitat", about="small things\n")
-    (folder.parent / "VERSION").write_text("3.2.1\n")
-    built = workshop.build(folder.parent)
+    plan_dir = write_plan_sh(workshop, text, name="project/habitat", about="small things\n")
+    (plan_dir.parent / "VERSION").write_text("3.2.1\n")
+    built = workshop.build(plan_dir.parent)
     assert (workshop.install(built).path / "file").read_text() == f"acme/small/3.2.1/{RELEASE}\n"
     assert b"small things" in workshop.metafiles(built)["MANIFEST"]
 
 
-def test_lists_are_joined_as_in_habitat(workshop: Workshop) -> None:
-    """Each entry once, with the separator that is asked for; nothing is taken for a file name
-    pattern.
-    """
+def test_path_helpers_deduplicate_without_globbing(workshop: Workshop) -> None:
     text = (
         SMALL
         + """
@@ -557,7 +548,7 @@ def test_lists_are_joined_as_in_habitat(workshop: Workshop) -> None:
     }
     """
     )
-    package = workshop.install(workshop.build(sh(workshop, text)))
+    package = workshop.install(workshop.build(write_plan_sh(workshop, text)))
     assert (package.path / "file").read_text().splitlines() == [
         "/a:/b",
         "a;b;a:b",
@@ -578,23 +569,23 @@ def test_lists_are_joined_as_in_habitat(workshop: Workshop) -> None:
         "pkg_prefix=/usr",
     ],
 )
-def test_a_failure_runs_its_callback_once(workshop: Workshop, failure: str) -> None:
-    """Whatever it was: a command, a signal, or something that we refuse. What the callback does
-    changes nothing.
-    """
+def test_do_after_failure_runs_once_for_every_kind_of_failure(
+    workshop: Workshop, failure: str
+) -> None:
     text = SMALL + (
         f"do_build() {{ {failure}; }}\n"
         '    do_after_failure() { echo "$pkg_name" >>"$PLAN_CONTEXT/told"; false; }\n'
     )
-    folder = sh(workshop, text)
+    plan_dir = write_plan_sh(workshop, text)
     with pytest.raises(SteadError):
-        workshop.build(folder)
-    assert (folder / "told").read_text() == "small\n"
+        workshop.build(plan_dir)
+    assert (plan_dir / "told").read_text() == "small\n"
     assert workshop.leftovers() == []
 
 
-def test_a_build_that_works_runs_no_callback_for_failures(workshop: Workshop) -> None:
-    """And `plan check` neither."""
-    folder = sh(workshop, SMALL + 'do_after_failure() { touch "$PLAN_CONTEXT/told"; }\n')
-    workshop.build(folder)
-    assert not (folder / "told").exists()
+def test_do_after_failure_does_not_run_on_success(workshop: Workshop) -> None:
+    plan_dir = write_plan_sh(
+        workshop, SMALL + 'do_after_failure() { touch "$PLAN_CONTEXT/told"; }\n'
+    )
+    workshop.build(plan_dir)
+    assert not (plan_dir / "told").exists()

@@ -1,4 +1,4 @@
-"""`stead pkg build --all --on` with a Dask cluster and a depot on this host."""
+"""Tests for distributed builds (`stead pkg build --all --on`) on a local Dask cluster."""
 
 from __future__ import annotations
 
@@ -36,18 +36,18 @@ LAYERS = {"a": "", "g": "", "i": "ag", "j": "i"}
 
 @pytest.fixture
 def workspace(tmp_path: Path) -> Iterator[Workspace]:
-    """Plans, with a depot for their origin."""
-    found, log = Workspace(tmp_path, layers=LAYERS), tmp_path / "depot.log"
+    """Yield a workspace of plans with a running depot (a package registry)."""
+    plans, log = Workspace(tmp_path, layers=LAYERS), tmp_path / "depot.log"
 
     def stead(*arguments: str) -> str:
         return subprocess.run(
-            [STEAD, *arguments], env=found.env, check=True, stdout=subprocess.PIPE, text=True
+            [STEAD, *arguments], env=plans.env, check=True, stdout=subprocess.PIPE, text=True
         ).stdout.strip()
 
     with (
         log.open("w") as out,
         subprocess.Popen(
-            [STEAD, "depot", "serve", "--port=0"], env=found.env, stdout=out, stderr=out
+            [STEAD, "depot", "serve", "--port=0"], env=plans.env, stdout=out, stderr=out
         ) as depot,
     ):
 
@@ -56,22 +56,31 @@ def workspace(tmp_path: Path) -> Iterator[Workspace]:
             return re.search(r"http://[\w.:]+", log.read_text())
 
         address = until("the depot listens", find_address, retry_on=(), details=log.read_text)
-        found.env |= {
+        plans.env |= {
             "STEAD_DEPOT_URL": address[0],
             "STEAD_TOKEN": stead("depot", "token", "create", "--account=me", "--scope=admin"),
         }
         stead("origin", "create", "acme")
-        yield found
+        yield plans
         depot.terminate()
 
 
 @contextmanager
-def cluster(workspace: Workspace, own: Path) -> Iterator[list[str]]:
-    """The options for a cluster with certificates, whose worker has `own` in place of the root."""
-    base = workspace.top.parent
+def start_cluster(workspace: Workspace, worker_root: Path) -> Iterator[list[str]]:
+    """Start a TLS cluster whose worker has its own root, and yield the options to use it."""
+    base = workspace.plans_dir.parent
     (base / "cluster.py").write_text(CLUSTER)
     mounted = 'mount --bind "$1" "$2" && exec "$3" cluster.py'
-    command = [*UNSHARE, "sh", "-c", mounted, "sh", str(own), str(workspace.root), sys.executable]
+    command = [
+        *UNSHARE,
+        "sh",
+        "-c",
+        mounted,
+        "sh",
+        str(worker_root),
+        str(workspace.root),
+        sys.executable,
+    ]
     env = {name: value for name, value in workspace.env.items() if not name.startswith("STEAD_")}
     with subprocess.Popen(
         command, cwd=base, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -95,32 +104,32 @@ def cluster(workspace: Workspace, own: Path) -> Iterator[list[str]]:
     subprocess.run([*UNSHARE, "true"], check=False, capture_output=True).returncode != 0,
     reason="needs mount namespaces",
 )
-def test_a_cluster_builds_the_same_packages_without_the_key(
+def test_cluster_build_matches_local_build_without_sharing_the_signing_key(
     tmp_path: Path, workspace: Workspace
 ) -> None:
-    """Bytes and evidence are those of a local build; a failure has its log here; after a kill,
-    finished plans are not built again.
-    """
+    """Failure logs are copied back, and finished plans are not rebuilt after a kill."""
     pytest.importorskip("cryptography", reason="Dask needs it for temporary certificates")
-    release, own = ["--release", "20260102030405"], tmp_path / "worker"
-    own.mkdir()
-    with cluster(workspace, own) as options:
+    release, worker_root = ["--release", "20260102030405"], tmp_path / "worker"
+    worker_root.mkdir()
+    with start_cluster(workspace, worker_root) as options:
         workspace.plan("g", install="echo reason; exit 3")
-        found = workspace.build(*options, *release, code=10)
-        assert Path(found["g"]["error"]["log"]).read_text().strip() == "reason"
+        results = workspace.build(*options, *release, code=10)
+        assert Path(results["g"]["error"]["log"]).read_text().strip() == "reason"
         workspace.plan("g")
         workspace.kill_during("j", "i", *options, *release)
-        there = workspace.build(*options, *release)
-    assert {name for name, entry in there.items() if entry["state"] == "built"} == {"j"}
+        remote_results = workspace.build(*options, *release)
+    assert {name for name, entry in remote_results.items() if entry["state"] == "built"} == {"j"}
     assert [
-        path for path in own.rglob("*") if path.suffix == ".key" or "cluster/" in str(path)
+        path for path in worker_root.rglob("*") if path.suffix == ".key" or "cluster/" in str(path)
     ] == []
     subprocess.run(
-        [STEAD, "pkg", "evidence", "verify", there["j"]["result"]], env=workspace.env, check=True
+        [STEAD, "pkg", "evidence", "verify", remote_results["j"]["result"]],
+        env=workspace.env,
+        check=True,
     )
-    here = Workspace(tmp_path, "other", LAYERS).build(*release)
-    assert {name: entry["sha256"] for name, entry in there.items()} == {
-        name: entry["sha256"] for name, entry in here.items()
+    local_results = Workspace(tmp_path, "other", LAYERS).build(*release)
+    assert {name: entry["sha256"] for name, entry in remote_results.items()} == {
+        name: entry["sha256"] for name, entry in local_results.items()
     }
 
 

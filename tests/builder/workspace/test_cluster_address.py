@@ -1,4 +1,4 @@
-"""Which Dask clusters may be used."""
+"""Tests for validating the addresses of Dask schedulers and workers."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from steadlib.errors import UsageError
 
 
 @pytest.mark.parametrize(
-    ("typed", "certificate", "address"),
+    ("argument", "has_certificate", "address"),
     [
         ("127.0.0.1:8786", False, "tcp://127.0.0.1:8786"),
         ("localhost:8786", False, "tcp://localhost:8786"),
@@ -19,14 +19,14 @@ from steadlib.errors import UsageError
     ],
 )
 def test_tls_is_used_when_there_is_a_certificate(
-    typed: str, certificate: bool, address: str
+    argument: str, has_certificate: bool, address: str
 ) -> None:
-    """On this host it may be missing."""
-    assert scheduler_address(typed, has_certificate=certificate) == address
+    """A loopback address needs no certificate."""
+    assert scheduler_address(argument, has_certificate=has_certificate) == address
 
 
 @pytest.mark.parametrize(
-    ("typed", "certificate"),
+    ("argument", "has_certificate"),
     [
         ("10.0.0.1:8786", False),
         ("tcp://10.0.0.1:8786", True),
@@ -39,14 +39,14 @@ def test_tls_is_used_when_there_is_a_certificate(
         ("", False),
     ],
 )
-def test_other_hosts_need_tls_with_a_certificate(typed: str, certificate: bool) -> None:
-    """Else everybody on the way could run programs on the workers."""
+def test_insecure_or_malformed_address_is_rejected(argument: str, has_certificate: bool) -> None:
+    """Without TLS, anyone on the network path could run code on the workers."""
     with pytest.raises(UsageError):
-        scheduler_address(typed, has_certificate=certificate)
+        scheduler_address(argument, has_certificate=has_certificate)
 
 
 def test_workers_on_other_hosts_need_tls_too() -> None:
-    """A scheduler on this host can have some."""
+    """A local scheduler can have remote workers."""
     require_worker_tls(["tcp://127.0.0.1:4000", "tls://10.0.0.1:4000"])
     with pytest.raises(UsageError, match=r"worker tcp://10\.0\.0\.1:4000"):
         require_worker_tls(["tcp://127.0.0.1:4000", "tcp://10.0.0.1:4000"])

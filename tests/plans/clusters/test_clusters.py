@@ -1,4 +1,7 @@
-"""The clustered plans keep one cluster and every acknowledged write through changes and faults."""
+"""Tests that etcd, RabbitMQ and PostgreSQL clusters survive updates and faults without data loss.
+
+Each cluster runs on three real supervisors while clients write to it continuously.
+"""
 
 import shutil
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -12,7 +15,7 @@ from tests.support.plans.cluster_clients import Etcd, PostgreSQL, RabbitMQ
 pytestmark = [
     pytest.mark.network,
     pytest.mark.timeout(1800),
-    pytest.mark.skipif(bool(why := possible()), reason=why),
+    pytest.mark.skipif(bool(skip_reason := possible()), reason=skip_reason),
 ]
 
 
@@ -34,7 +37,7 @@ def update(lab):
     assert {lab.row(number)["release"] for number in lab.hosts} == {release}
 
 
-def release_a_crash(lab):
+def roll_out_crashing_release(lab):
     before = {number: lab.row(number) for number in lab.hosts}
     roll_out(lab, lab.install_release(2031, "#!/bin/sh\nexit 1\n"), code=11)
     assert all(lab.row(number)["release"] == row["release"] for number, row in before.items())
@@ -119,7 +122,10 @@ def test_a_cluster_keeps_its_writes(program, tmp_path):
             return sorted(total - before.get(n, 0) for n, total in lab.count_starts().items())
 
         assert count_starts(update) == [1, 1, 1]
-        assert count_starts(release_a_crash) in ([0, 0, 2], [0, 0, 3])  # It may be retried once.
+        assert count_starts(roll_out_crashing_release) in (
+            [0, 0, 2],
+            [0, 0, 3],
+        )  # It may be retried once.
         assert count_starts(change_secrets) == [0, 0, 0]
         assert count_starts(lose_leader)[:2] == [0, 0]
         assert count_starts(cut_off_leader)[:2] == [0, 0]

@@ -1,4 +1,4 @@
-"""What people see (steadlib/cli/console.py)."""
+"""Tests for console output: colors, tables, JSON, error messages and broken streams."""
 
 from __future__ import annotations
 
@@ -22,8 +22,9 @@ class Terminal(io.StringIO):
 
 
 def use_terminal(monkeypatch: pytest.MonkeyPatch) -> Terminal:
-    """From here on both streams are one terminal that likes colour (in the test itself: pytest
-    exchanges them after fixtures ran).
+    """Replace stdout and stderr with one color terminal.
+
+    This cannot be a fixture, because pytest replaces the streams after fixture setup.
     """
     stream = Terminal()
     monkeypatch.setenv("TERM", "xterm")
@@ -35,8 +36,9 @@ def use_terminal(monkeypatch: pytest.MonkeyPatch) -> Terminal:
     return stream
 
 
-def test_colour_is_for_terminals_that_want_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """NO_COLOR and dumb terminals are respected; a pipe gets none."""
+def test_color_is_disabled_for_pipes_no_color_and_dumb_terminals(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.delenv("NO_COLOR", raising=False)
     assert console.supports_color(Terminal())
@@ -56,18 +58,16 @@ ROWS = [
 ]
 
 
-def test_rows_as_json_are_one_document_with_the_values_as_they_are(
+def test_json_rows_include_all_keys_unmodified(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """All keys, whatever the columns; an empty list is a document too."""
     console.show_rows(ROWS, ["name"], as_json=True, empty_message="nothing")
     assert json.loads(capsys.readouterr().out) == ROWS
     console.show_rows([], ["name"], as_json=True, empty_message="nothing")
     assert json.loads(capsys.readouterr().out) == []
 
 
-def test_rows_in_a_pipe_are_lines_with_tabs(capsys: pytest.CaptureFixture[str]) -> None:
-    """One row a line, one tab between columns, whatever is in the values."""
+def test_piped_rows_are_tab_separated_and_escaped(capsys: pytest.CaptureFixture[str]) -> None:
     console.show_rows(ROWS, ["name", "running", "ports"], as_json=False, empty_message="nothing")
     assert capsys.readouterr().out == "redis\tyes\t6379, 6380\na\\x1b[2Jb\\tc\tno\t-\n"
 
@@ -79,10 +79,7 @@ def test_an_empty_table_is_a_message_on_stderr(capsys: pytest.CaptureFixture[str
     assert (captured.out, captured.err) == ("", "nothing here\n")
 
 
-def test_rows_on_a_terminal_are_a_table(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With a header, underscores as spaces, and values that cannot move the cursor or mean
-    markup.
-    """
+def test_terminal_rows_have_a_header_and_escaped_values(monkeypatch: pytest.MonkeyPatch) -> None:
     terminal = use_terminal(monkeypatch)
     console.show_rows(
         [{"exit_code": 1, "name": "[red]x\x1b[2J"}],
@@ -90,15 +87,14 @@ def test_rows_on_a_terminal_are_a_table(monkeypatch: pytest.MonkeyPatch) -> None
         as_json=False,
         empty_message="nothing",
     )
-    shown = terminal.getvalue()
-    assert "exit code" in shown
-    assert "[red]x\\x1b[2J" in shown
+    output = terminal.getvalue()
+    assert "exit code" in output
+    assert "[red]x\\x1b[2J" in output
 
 
-def test_a_table_for_a_person_behind_a_pipe(
+def test_columns_variable_enables_table_layout_in_a_pipe(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Who sets COLUMNS wants header and columns."""
     monkeypatch.delenv("LINES", raising=False)
     monkeypatch.setenv("COLUMNS", "80")
     console.show_rows(
@@ -119,10 +115,10 @@ def test_a_table_for_a_person_behind_a_pipe(
         assert capsys.readouterr().out == "web\t1\n"
 
 
-def test_a_program_that_uses_readline_makes_no_person_of_its_scripts(
+def test_columns_with_lines_enables_table_layout_only_under_watch(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """GNU readline puts COLUMNS and LINES into the environment of all children, as `watch` does."""
+    """GNU readline exports both variables too, which must not change the output for scripts."""
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setenv("LINES", "24")
     console.show_rows(
@@ -142,24 +138,21 @@ def test_a_program_that_uses_readline_makes_no_person_of_its_scripts(
     assert capsys.readouterr().out == "name  exit code\nweb   1\n"
 
 
-def test_a_command_knows_the_programs_that_it_runs_below() -> None:
-    """By the name of an ancestor, over a shell or two."""
-    own = Path("/proc/self/stat").read_text().partition("(")[2].rpartition(")")[0]
-    for name, below in ((own, True), ("watch", False)):
+def test_runs_below_finds_an_ancestor_process_by_name() -> None:
+    own_name = Path("/proc/self/stat").read_text().partition("(")[2].rpartition(")")[0]
+    for name, expected in ((own_name, True), ("watch", False)):
         code = (
-            f"from steadlib.cli.console import runs_below; assert runs_below({name!r}) is {below}"
+            "from steadlib.cli.console import runs_below; "
+            f"assert runs_below({name!r}) is {expected}"
         )
         subprocess.run(
             ["sh", "-c", '"$0" -c "$1"; exit $?', sys.executable, code], check=True, timeout=60
         )
 
 
-def test_facts_for_a_person_are_broken_at_words(
+def test_long_field_values_wrap_with_a_hanging_indent(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Below the first word, so that names stay a column of their own; an element of a list stands
-    apart from the next.
-    """
     monkeypatch.delenv("LINES", raising=False)
     monkeypatch.setenv("COLUMNS", "24")
     console.show_fields(
@@ -175,8 +168,7 @@ def test_facts_for_a_person_are_broken_at_words(
     ]
 
 
-def test_facts_are_aligned_and_lists_have_a_line_each(capsys: pytest.CaptureFixture[str]) -> None:
-    """A missing value is a dash."""
+def test_fields_are_aligned_with_one_list_item_per_line(capsys: pytest.CaptureFixture[str]) -> None:
     console.show_fields(
         {"ident": "core/redis", "deps": ["core/glibc", "core/gcc"], "none": None, "empty": []},
         as_json=False,
@@ -193,7 +185,7 @@ def test_facts_are_aligned_and_lists_have_a_line_each(capsys: pytest.CaptureFixt
 
 
 @pytest.mark.parametrize(
-    ("encoding", "locale", "shown"),
+    ("encoding", "locale", "output"),
     [
         ("utf-8", "C.UTF-8", '{"ü😀": "\\u009b\\udcff\\u202e"}'),
         ("latin-1", "de_DE", '{"ü\\ud83d\\ude00": "\\u009b\\udcff\\u202e"}'),
@@ -201,25 +193,22 @@ def test_facts_are_aligned_and_lists_have_a_line_each(capsys: pytest.CaptureFixt
         ("utf-8", "C", '{"\\u00fc\\ud83d\\ude00": "\\u009b\\udcff\\u202e"}'),
     ],
 )
-def test_json_has_every_character_that_can_be_shown(
-    encoding: str, locale: str, shown: str, monkeypatch: pytest.MonkeyPatch
+def test_json_escapes_only_unencodable_and_control_characters(
+    encoding: str, locale: str, output: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Names in any script are readable; what the encoding lacks, or what steers a terminal, is an
-    escape, and the document stays JSON.
-    """
     stream = io.TextIOWrapper(io.BytesIO(), encoding=encoding)
     monkeypatch.setenv("LC_ALL", locale)
     monkeypatch.delenv("LANG", raising=False)
     monkeypatch.delenv("LC_CTYPE", raising=False)
     data = {"ü😀": "\x9b\udcff\u202e"}
-    assert console.format_json(data, stream=stream) == shown
-    assert json.loads(shown) == data
+    assert console.format_json(data, stream=stream) == output
+    assert json.loads(output) == data
 
 
-def test_toml_has_every_character_that_can_be_shown(
+def test_toml_escapes_only_unencodable_and_control_characters(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A line separator within a value is no end of a line."""
+    """U+2028 inside a value must not be treated as a line ending."""
     monkeypatch.setenv("LC_ALL", "C.UTF-8")
     console.show_toml('name = "grün 😀 \u2028"\n')
     assert capsys.readouterr().out == 'name = "grün 😀 \\u2028"\n'
@@ -230,10 +219,9 @@ def test_toml_has_every_character_that_can_be_shown(
     assert capsys.readouterr().out == ""
 
 
-def test_an_error_is_thing_cause_and_next_command(
+def test_error_shows_subject_cause_and_next_step_as_text_or_json(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """On standard error; as JSON when the command line asked for JSON."""
     error = TrustError("x.hart", "is not signed", next="get it again", found="abc")
     monkeypatch.setattr(sys, "argv", ["stead", "pkg", "verify", "x.hart"])
     console.show_error(error)
@@ -255,10 +243,10 @@ def test_an_error_is_thing_cause_and_next_command(
     }
 
 
-def test_a_long_error_on_a_terminal_is_broken_at_words_and_its_next_command_is_not(
+def test_long_error_is_wrapped_but_its_suggested_command_is_not(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """What is to be copied stays in one piece."""
+    """The user must be able to copy the command in one piece."""
     terminal = use_terminal(monkeypatch)
     monkeypatch.setenv("NO_COLOR", "1")
     monkeypatch.setattr(sys, "argv", ["stead"])
@@ -271,10 +259,9 @@ def test_a_long_error_on_a_terminal_is_broken_at_words_and_its_next_command_is_n
     assert cause[0].startswith("error: web: is not ready yet is")
 
 
-def test_foreign_names_cannot_control_the_terminal(
+def test_control_characters_in_messages_are_escaped(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Escape codes and undecodable bytes of a file name are shown; newlines of our own stay."""
     monkeypatch.setattr(sys, "argv", ["stead"])
     console.show_error(TrustError("a\x1b]0;owned\x07\udcff", "is\r bad", next="rm 'a\x1b[A'"))
     console.warn("b\x9bc")
@@ -286,7 +273,6 @@ def test_foreign_names_cannot_control_the_terminal(
 
 
 def test_a_bug_is_shown_with_its_traceback(capsys: pytest.CaptureFixture[str]) -> None:
-    """For the report."""
     with pytest.raises(KeyError) as caught:
         {}["missing"]
     console.show_bug(caught.value)
@@ -297,14 +283,12 @@ def test_a_bug_is_shown_with_its_traceback(capsys: pytest.CaptureFixture[str]) -
 
 
 def test_progress_is_silent_off_a_terminal(capsys: pytest.CaptureFixture[str]) -> None:
-    """Logs get no bars."""
     with console.progress_bar("downloading") as progress:
         progress(1, 2)
     assert capsys.readouterr() == ("", "")
 
 
 def test_progress_on_a_terminal_shows_the_label(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And leaves no line behind when it is done."""
     terminal = use_terminal(monkeypatch)
     with console.progress_bar("downloading") as progress:
         progress(1, None)
@@ -312,7 +296,7 @@ def test_progress_on_a_terminal_shows_the_label(monkeypatch: pytest.MonkeyPatch)
     assert "downloading" in terminal.getvalue()
 
 
-SHOW = """
+RUNNER_SCRIPT = """
 import os, sys
 from steadlib.cli import console
 from steadlib.errors import SteadError
@@ -323,9 +307,10 @@ except (SteadError, BrokenPipeError) as error:
 """
 
 
-def show(statement: str, redirection: str) -> tuple[str, str, str]:
-    """One statement in its own process, its streams redirected as in a shell: stdout, stderr, what
-    was raised. It exits in peace.
+def run_redirected(statement: str, redirection: str) -> tuple[str, str, str]:
+    """Run a statement in a subprocess with a shell redirection.
+
+    Return its stdout, its stderr and the error that it raised.
     """
     read, write = os.pipe()
     with os.fdopen(read) as raised:
@@ -334,26 +319,26 @@ def show(statement: str, redirection: str) -> tuple[str, str, str]:
             "-c",
             f'exec "$0" -c "$1" {write} "$2" {redirection}',
             sys.executable,
-            SHOW,
+            RUNNER_SCRIPT,
             statement,
         ]
-        done = subprocess.run(
+        result = subprocess.run(
             command,
             capture_output=True,
             text=True,
             check=True,
             timeout=60,
             pass_fds=[write],
-            env=BUFFERED,
+            env=BUFFERED_ENV,
         )
         os.close(write)
-        return done.stdout, done.stderr, raised.read()
+        return result.stdout, result.stderr, raised.read()
 
 
-# as Python is by default; unbuffered it writes at once and hides what is kept until its end
-BUFFERED = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
+# Unbuffered output would hide errors that only occur in the final flush.
+BUFFERED_ENV = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
 
-SHOWN = [
+OUTPUT_STATEMENTS = [
     "console.show_json([1])",
     "console.show_rows([{'a': 1}], ['a'], as_json=False, empty_message='')",
     "console.show_fields({'a': 1}, as_json=False)",
@@ -361,38 +346,51 @@ SHOWN = [
 ]
 
 
-@pytest.mark.parametrize("statement", SHOWN)
+@pytest.mark.parametrize("statement", OUTPUT_STATEMENTS)
 @pytest.mark.parametrize(
     ("redirection", "cause"), [(">/dev/full", "no space left on device"), (">&-", "is closed")]
 )
-def test_data_that_cannot_be_written_is_an_error(
+def test_unwritable_stdout_raises_storage_error(
     statement: str, redirection: str, cause: str
 ) -> None:
-    """`stead … > FILE` on a full disk, at once and not when Python ends; nothing else is printed at
-    its end.
-    """
-    assert show(statement, redirection) == ("", "", f"StorageError: standard output: {cause}")
+    """The error is raised immediately, not when Python flushes its buffers at exit."""
+    assert run_redirected(statement, redirection) == (
+        "",
+        "",
+        f"StorageError: standard output: {cause}",
+    )
 
 
-@pytest.mark.parametrize("statement", SHOWN)
-def test_a_closed_pipe_ends_the_command_quietly(statement: str) -> None:
-    """`stead … | true` ends without Python's own error at exit."""
-    nobody = "read, write = os.pipe(); os.close(read); os.dup2(write, 1);"
-    assert show(f"{nobody} {statement}", "") == ("", "", "BrokenPipeError: [Errno 32] Broken pipe")
+@pytest.mark.parametrize("statement", OUTPUT_STATEMENTS)
+def test_broken_pipe_prints_nothing_at_exit(statement: str) -> None:
+    """For example, `stead … | true` must not trigger Python's own error message."""
+    break_stdout = "read, write = os.pipe(); os.close(read); os.dup2(write, 1);"
+    assert run_redirected(f"{break_stdout} {statement}", "") == (
+        "",
+        "",
+        "BrokenPipeError: [Errno 32] Broken pipe",
+    )
 
 
-def test_messages_never_end_up_among_the_data() -> None:
-    """With standard error closed or full they are lost, that is all."""
-    said = (
+def test_messages_are_dropped_if_stderr_is_unwritable() -> None:
+    """They must never be mixed into the data on stdout."""
+    statements = (
         "console.say('a'); console.warn('b'); console.show_error(SteadError('c', 'd')); "
         "console.show_bug(ValueError());console.show_rows([], [], as_json=False, "
         "empty_message='e');console.progress_bar('f').__enter__()"
     )
-    assert show(said, "2>&-") == ("", "", "")
-    assert show(said, "2>/dev/full") == ("", "", "")
+    assert run_redirected(statements, "2>&-") == ("", "", "")
+    assert run_redirected(statements, "2>/dev/full") == ("", "", "")
 
 
 def test_a_closed_standard_input_is_an_error() -> None:
-    """Python has no object for it."""
-    assert show("console.standard_input()", "<&-")[2] == "UsageError: standard input: is closed"
-    assert show("print(console.standard_input().read())", "<<< a") == ("b'a\\n'\n", "", "")
+    """Python sets sys.stdin to None in this case."""
+    assert (
+        run_redirected("console.standard_input()", "<&-")[2]
+        == "UsageError: standard input: is closed"
+    )
+    assert run_redirected("print(console.standard_input().read())", "<<< a") == (
+        "b'a\\n'\n",
+        "",
+        "",
+    )

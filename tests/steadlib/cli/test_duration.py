@@ -1,4 +1,4 @@
-"""Durations, as people type them and as messages say them."""
+"""Tests for parsing and formatting durations."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from steadlib.cli.duration import describe_duration, format_duration, parse_dura
 
 
 @given(st.integers(0, 10**9) | st.floats(0, 1000).map(lambda seconds: round(seconds, 3)))
-def test_a_typed_duration_is_read_back(seconds: float) -> None:
+def test_formatted_duration_round_trips(seconds: float) -> None:
     assert parse_duration(format_duration(seconds)) == pytest.approx(seconds)
 
 
@@ -30,5 +30,5 @@ def test_a_typed_duration_is_read_back(seconds: float) -> None:
         (180_000, "2 d 2 h"),
     ],
 )
-def test_a_duration_in_a_sentence_has_at_most_two_units(seconds: float, text: str) -> None:
+def test_described_duration_has_at_most_two_units(seconds: float, text: str) -> None:
     assert describe_duration(seconds) == text

@@ -1,4 +1,4 @@
-"""The line that says what runs: on a terminal only, and never in the way of a message."""
+"""Tests for the self-updating status line that is shown during long operations."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ class Terminal(io.StringIO):
         return True
 
 
-def on_terminal(monkeypatch: pytest.MonkeyPatch) -> Terminal:
-    """Standard error is one from now on."""
+def use_terminal(monkeypatch: pytest.MonkeyPatch) -> Terminal:
+    """Replace stderr with a fake terminal, and return that terminal."""
     stream = Terminal()
     monkeypatch.setattr(sys, "stderr", stream)
     monkeypatch.delenv("NO_COLOR", raising=False)
@@ -37,9 +37,8 @@ def until_shown(stream: io.StringIO, text: str) -> None:
     )
 
 
-def test_a_message_removes_the_line_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise it would begin in the middle of it."""
-    terminal = on_terminal(monkeypatch)
+def test_status_line_is_erased_before_a_message_is_printed(monkeypatch: pytest.MonkeyPatch) -> None:
+    terminal = use_terminal(monkeypatch)
     line = LiveLine(lambda elapsed_s: f"build {elapsed_s} s")
     line.start()
     until_shown(terminal, "build 0 s")
@@ -49,9 +48,8 @@ def test_a_message_removes_the_line_first(monkeypatch: pytest.MonkeyPatch) -> No
     assert terminal.getvalue().endswith(f"{ERASE}fetched\n{ERASE}built\n")
 
 
-def test_a_program_that_takes_long_is_shown_with_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Not a quick one, nor what runs inside of something that is shown already."""
-    terminal = on_terminal(monkeypatch)
+def test_only_the_outermost_slow_program_is_shown(monkeypatch: pytest.MonkeyPatch) -> None:
+    terminal = use_terminal(monkeypatch)
     monkeypatch.setattr(console, "last_message_s", time.monotonic())
     with show_still_running("npm"):
         pass
@@ -63,16 +61,17 @@ def test_a_program_that_takes_long_is_shown_with_its_time(monkeypatch: pytest.Mo
     assert terminal.getvalue().endswith(ERASE)
 
 
-def test_programs_that_take_long_together_are_shown(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The time since the last message counts, also before a program began."""
-    terminal = on_terminal(monkeypatch)
+def test_quiet_period_is_measured_from_the_last_message(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A long series of quick programs therefore shows the status line too."""
+    terminal = use_terminal(monkeypatch)
     monkeypatch.setattr(console, "last_message_s", time.monotonic() - live_line.QUIET_PERIOD_S)
     with show_still_running("apt-get"):
         until_shown(terminal, "apt-get is still running (0 s)")
 
 
-def test_a_log_has_the_line_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a terminal it is drawn again each second."""
+def test_status_line_is_printed_only_once_without_a_terminal(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(sys, "stderr", stream := io.StringIO())
     monkeypatch.setattr(live_line, "QUIET_PERIOD_S", 0)
     with show_still_running("mvn"):

@@ -1,4 +1,4 @@
-"""How text is laid out for a person (steadlib/cli/text_layout.py)."""
+"""Tests for text wrapping, table layout and the sanitizing of program output."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from steadlib.cli.text_layout import (
     st.integers(10, 60),
 )
 def test_lines_are_broken_between_words_only(words: list[str], width: int) -> None:
-    """Nothing is lost, and only a word that is longer than the line passes the width."""
+    """No word is lost, and only an overlong word may exceed the width."""
     lines = wrap(" ".join(words), width, indent="  ", hang="    ")
     assert " ".join(line.strip() for line in lines).split() == words
     assert all(
@@ -31,10 +31,8 @@ def test_lines_are_broken_between_words_only(words: list[str], width: int) -> No
 
 
 @pytest.mark.parametrize("width", [20, 40, 60, 80, 200])
-def test_a_table_breaks_no_word_and_no_header(width: int) -> None:
-    """An ident that is folded over two lines cannot be copied; what has no room beside the first
-    columns stands below, with its name.
-    """
+def test_table_never_splits_words(width: int) -> None:
+    """A split package name cannot be copied. Columns that do not fit move below the row instead."""
     rows = [
         {
             "service": "guestbook",
@@ -54,13 +52,13 @@ def test_a_table_breaks_no_word_and_no_header(width: int) -> None:
         for word in " ".join(row.values()).split():
             assert any(word in line.split() for line in lines), word
     assert lines[0].split()[0] == "service"
-    assert ("release" in lines[0]) == (width >= 60), "who cannot stand beside stands below"
+    assert ("release" in lines[0]) == (width >= 60), "a wide column moves below the row"
     assert lines[1].index("77") == lines[0].index("exit code"), "aligned"
     assert all(display_width(line) <= width or len(line.split()) == 1 for line in lines)
 
 
-def test_the_names_of_columns_are_painted_and_values_are_not() -> None:
-    """Paint takes no room."""
+def test_headers_and_labels_are_styled_but_values_are_not() -> None:
+    """Styling does not count toward the width."""
     rows = [{"name": "web", "because": "one two three four"}]
     lines = format_table(
         rows, ["name", "because"], 20, style_header=str.upper, style_label=lambda word: f"<{word}>"
@@ -69,25 +67,25 @@ def test_the_names_of_columns_are_painted_and_values_are_not() -> None:
 
 
 @given(st.lists(st.integers(1, 12), max_size=20))
-def test_a_text_that_comes_in_pieces_is_as_readable_as_a_whole_one(sizes: list[int]) -> None:
-    """Wherever a character, a colour or an end of a line is cut."""
-    whole = "grün \x1b[1;31mrot\x1b[0m 日本 \x1b[2J\r\nnext\x1b\x1b[0m\n".encode() + b"\xff\n"
-    readable, shown, at = SafeOutputDecoder(), "", 0
-    for size in [*sizes, len(whole)]:
-        shown += readable.feed(whole[at : at + size])
-        at += size
-    assert shown == "grün rot 日本 \\x1b[2J\nnext\\x1b\n\\xff\n"
+def test_decoder_output_is_independent_of_chunk_boundaries(sizes: list[int]) -> None:
+    """A chunk may end inside a character, a color code or a CRLF."""
+    data = "grün \x1b[1;31mrot\x1b[0m 日本 \x1b[2J\r\nnext\x1b\x1b[0m\n".encode() + b"\xff\n"
+    decoder, output, offset = SafeOutputDecoder(), "", 0
+    for size in [*sizes, len(data)]:
+        output += decoder.feed(data[offset : offset + size])
+        offset += size
+    assert output == "grün rot 日本 \\x1b[2J\nnext\\x1b\n\\xff\n"
 
 
-def test_times_of_a_depot_are_shown_to_the_second_and_in_utc() -> None:
-    at = "2026-12-21T02:26:40.123456"
-    assert format_cell("created_at", at) == "2026-12-21T02:26:40Z"
+def test_timestamp_cell_is_formatted_to_the_second_in_utc() -> None:
+    timestamp = "2026-12-21T02:26:40.123456"
+    assert format_cell("created_at", timestamp) == "2026-12-21T02:26:40Z"
     assert format_cell("created_at", None) == "-"
-    assert format_cell("because", at) == at
+    assert format_cell("because", timestamp) == timestamp
 
 
-def test_text_goes_on_behind_a_path_that_the_terminal_breaks() -> None:
-    """No line has only the end of the path, and the path can be copied."""
+def test_text_continues_on_the_same_line_after_an_overlong_path() -> None:
+    """The terminal wraps the path itself, so the path can still be copied."""
     path = f'"/{"x" * 50}.py",'
     assert wrap(f"File {path} line 3, in main", 40, hang="  ") == [
         "File",

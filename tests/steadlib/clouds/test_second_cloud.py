@@ -1,5 +1,6 @@
-"""A depot uses a cloud that it does not know: everything goes through the interface in
-steadlib/clouds/cloud.py.
+"""Tests that the depot (the package registry) works with a cloud provider other than AWS.
+
+All access must go through the interface in steadlib/clouds/cloud.py.
 """
 
 import asyncio
@@ -15,20 +16,25 @@ from steadlib.clouds.cloud import open_cloud
 from steadlib.clouds.registry import CLOUDS, Feature
 from steadlib.errors import DeniedError
 
-MADE_UP = Path(__file__).with_name("made_up")
+FAKE_PROVIDERS_DIR = Path(__file__).with_name("made_up")
 
 
 @pytest.fixture(autouse=True)
 def shelf(tmp_path, monkeypatch):
-    """Its directory. It has the words of AWS, since a depot's options name only these."""
-    monkeypatch.setattr(steadlib.clouds, "__path__", [*steadlib.clouds.__path__, str(MADE_UP)])
+    """Replace AWS with the fake "shelf" provider, and return that provider's directory.
+
+    The fake reuses AWS's option values, such as `aws-sm`, because the depot accepts no others.
+    """
+    monkeypatch.setattr(
+        steadlib.clouds, "__path__", [*steadlib.clouds.__path__, str(FAKE_PROVIDERS_DIR)]
+    )
     monkeypatch.setitem(CLOUDS, "shelf", CLOUDS["aws"])
     monkeypatch.delitem(CLOUDS, "aws")
     monkeypatch.setenv("SHELF", str(tmp_path))
     return tmp_path
 
 
-def test_the_password_of_the_catalog_is_read(shelf):
+def test_database_password_is_read_from_the_provider(shelf):
     (shelf / "secrets").mkdir()
     (shelf / "secrets" / "catalog").write_text('{"password": "Geheim1"}')
     assert DatabasePassword("aws-sm:catalog").connect(dict, {"user": "depot"}) == {
@@ -37,7 +43,7 @@ def test_the_password_of_the_catalog_is_read(shelf):
     }
 
 
-def test_a_host_proves_its_role(shelf):
+def test_host_identity_is_verified_by_the_provider(shelf):
     host = open_cloud(Feature.IDENTITY, "aws-sts", {"SHELF": str(shelf)})
     proof = asyncio.run(host.sign(b"this depot"))
     assert asyncio.run(RoleVerifier().identify_caller(proof, b"this depot")).arn == "one"

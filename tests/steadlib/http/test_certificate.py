@@ -1,4 +1,4 @@
-"""What a command says about a rejected TLS certificate."""
+"""Tests for the error message about a rejected TLS certificate."""
 
 from __future__ import annotations
 
@@ -39,12 +39,12 @@ SELF_SIGNED = 19
         (IP_ADDRESS_MISMATCH, "", False, "this IP address", "--url"),
     ],
 )
-def test_the_next_step_fits_the_reason(
+def test_cause_and_advice_match_the_verification_error(
     code: int, ca_file: str, usable: bool, cause: str, advice: str
 ) -> None:
-    said, following = explain_rejection(
+    message, next_step = explain_rejection(
         code, ca_file, is_ca_file_usable=usable, server="the depot", url="--url or STEAD_DEPOT_URL"
     )
-    assert said.startswith("its TLS certificate is not trusted")
-    assert cause in said
-    assert advice in following
+    assert message.startswith("its TLS certificate is not trusted")
+    assert cause in message
+    assert advice in next_step

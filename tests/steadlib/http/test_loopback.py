@@ -1,4 +1,4 @@
-"""What counts as this host."""
+"""Tests for recognizing loopback and wildcard addresses."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from steadlib.http.loopback import is_loopback, is_wildcard
     "host",
     ["127.0.0.1", "127.8.0.1", "::1", "::ffff:127.0.0.1", "localhost", "LOCALHOST", "localhost."],
 )
-def test_loopback_is_known_in_all_its_forms(host: str) -> None:
-    """A token that stays on this host needs no warning."""
+def test_loopback_addresses_are_recognized(host: str) -> None:
+    """Stead uses this to decide whether to warn about sending a token unencrypted."""
     assert is_loopback(host)
 
 
@@ -28,12 +28,10 @@ def test_loopback_is_known_in_all_its_forms(host: str) -> None:
         "127.0.0.1.example",
     ],
 )
-def test_what_others_can_reach_is_not_loopback(host: str) -> None:
-    """A name can be anything."""
+def test_other_addresses_and_host_names_are_not_loopback(host: str) -> None:
     assert not is_loopback(host)
 
 
-def test_a_wildcard_is_known_in_all_its_forms() -> None:
-    """All addresses of the host, in both families."""
+def test_ipv4_and_ipv6_wildcards_are_recognized() -> None:
     assert all(map(is_wildcard, ("0.0.0.0", "::", "0:0:0:0:0:0:0:0", "::ffff:0.0.0.0")))
     assert not any(map(is_wildcard, ("::1", "127.0.0.1", "localhost")))

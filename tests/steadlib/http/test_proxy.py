@@ -1,27 +1,27 @@
-"""Which proxy a request goes through."""
+"""Tests for choosing a proxy from HTTP_PROXY, HTTPS_PROXY and NO_PROXY."""
 
 import pytest
 
 from steadlib.http.network_error import ProxyError
 from steadlib.http.proxy import choose_proxy, is_direct
 
-BOTH = {"HTTPS_PROXY": "http://secure.example:3128", "HTTP_PROXY": "http://plain.example:8080"}
+PROXY_ENV = {"HTTPS_PROXY": "http://secure.example:3128", "HTTP_PROXY": "http://plain.example:8080"}
 
 
 @pytest.mark.parametrize(
     ("url", "environ", "proxy"),
     [
-        ("https://e.org/x", BOTH, "proxy secure.example:3128 in HTTPS_PROXY"),
-        ("http://e.org/x", BOTH, "proxy plain.example:8080 in HTTP_PROXY"),
+        ("https://e.org/x", PROXY_ENV, "proxy secure.example:3128 in HTTPS_PROXY"),
+        ("http://e.org/x", PROXY_ENV, "proxy plain.example:8080 in HTTP_PROXY"),
         ("https://e.org/x", {"HTTP_PROXY": "http://plain.example"}, "None"),
         (
             "https://e.org/x",
-            {**BOTH, "https_proxy": "lower.example:1"},
+            {**PROXY_ENV, "https_proxy": "lower.example:1"},
             "proxy lower.example:1 in https_proxy",
         ),
         (
             "https://e.org/x",
-            {**BOTH, "https_proxy": ""},
+            {**PROXY_ENV, "https_proxy": ""},
             "proxy secure.example:3128 in HTTPS_PROXY",
         ),
         (
@@ -29,18 +29,18 @@ BOTH = {"HTTPS_PROXY": "http://secure.example:3128", "HTTP_PROXY": "http://plain
             {"HTTPS_PROXY": "http://[2001:db8::1]:3128/"},
             "proxy 2001:db8::1:3128 in HTTPS_PROXY",
         ),
-        ("https://e.org/x", {**BOTH, "NO_PROXY": "e.org"}, "None"),
+        ("https://e.org/x", {**PROXY_ENV, "NO_PROXY": "e.org"}, "None"),
         (
             "https://e.org/x",
-            {**BOTH, "NO_PROXY": "e.org", "no_proxy": "other.org"},
+            {**PROXY_ENV, "NO_PROXY": "e.org", "no_proxy": "other.org"},
             "proxy secure.example:3128 in HTTPS_PROXY",
         ),
-        ("ftp://e.org/x", BOTH, "None"),
-        ("https:///x", BOTH, "None"),
+        ("ftp://e.org/x", PROXY_ENV, "None"),
+        ("https:///x", PROXY_ENV, "None"),
     ],
 )
-def test_the_scheme_of_the_url_chooses_the_variable(url, environ, proxy):
-    """In lower case it comes first, and an empty one is none."""
+def test_url_scheme_selects_the_proxy_variable(url, environ, proxy):
+    """Lowercase variables take precedence, and empty ones are ignored."""
     assert str(choose_proxy(url, environ)) == proxy
 
 
@@ -58,14 +58,14 @@ def test_the_scheme_of_the_url_chooses_the_variable(url, environ, proxy):
         "fd00:ec2::254",
     ],
 )
-def test_this_host_and_the_metadata_of_its_instance_are_reached_directly(host):
-    """A proxy would ask its own host, and would read credentials."""
-    shown = f"[{host}]" if ":" in host else host
-    assert choose_proxy(f"http://{shown}:8080/latest", BOTH) is None
+def test_loopback_and_instance_metadata_bypass_the_proxy(host):
+    """A proxy would connect to its own host instead, and would see the credentials."""
+    url_host = f"[{host}]" if ":" in host else host
+    assert choose_proxy(f"http://{url_host}:8080/latest", PROXY_ENV) is None
 
 
 @pytest.mark.parametrize(
-    ("host", "excepted", "direct"),
+    ("host", "no_proxy", "direct"),
     [
         ("e.org", "e.org", True),
         ("E.org.", " other.org , E.ORG ", True),
@@ -89,13 +89,13 @@ def test_this_host_and_the_metadata_of_its_instance_are_reached_directly(host):
         ("10.1.2.3", "2.3", False),
     ],
 )
-def test_no_proxy_lists_names_addresses_and_networks(host, excepted, direct):
-    """As curl reads it."""
-    assert is_direct(host, 443, excepted) is direct
+def test_no_proxy_lists_names_addresses_and_networks(host, no_proxy, direct):
+    """The matching rules follow curl."""
+    assert is_direct(host, 443, no_proxy) is direct
 
 
-def test_the_password_goes_to_the_proxy_and_into_no_message():
-    """A journal is read by many."""
+def test_password_is_sent_to_the_proxy_but_hidden_in_str_and_repr():
+    """These strings end up in logs."""
     proxy = choose_proxy("https://e.org", {"HTTPS_PROXY": "http://ann:s%40cret@proxy.example:3128"})
     assert proxy.headers == {"Proxy-Authorization": "Basic YW5uOnNAY3JldA=="}
     assert proxy.url == "http://ann:s%40cret@proxy.example:3128"
@@ -112,8 +112,8 @@ def test_the_password_goes_to_the_proxy_and_into_no_message():
         "http://",
     ],
 )
-def test_what_is_no_http_proxy_is_refused_by_name(text):
-    """To go past it would look like a server that does not answer."""
+def test_invalid_proxy_url_is_rejected(text):
+    """Silently bypassing the proxy would make the server appear unreachable."""
     with pytest.raises(ProxyError, match=r"^HTTPS_PROXY is not a valid HTTP proxy URL") as caught:
         choose_proxy("https://e.org", {"HTTPS_PROXY": text})
     assert "secret" not in str(caught.value)

@@ -1,4 +1,4 @@
-"""Names are looked up in threads of their own, and name servers that hang hold nothing else up."""
+"""Tests for the DNS resolver, which uses dedicated threads so that a hang blocks nothing else."""
 
 from __future__ import annotations
 
@@ -17,71 +17,73 @@ pytestmark = pytest.mark.asyncio
 
 
 @pytest.fixture
-def system(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[str], list[Any]]], None]:
-    """Set what the system answers for a name."""
+def fake_dns(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[str], list[Any]]], None]:
+    """Return a function that replaces getaddrinfo with a callback."""
     monkeypatch.setattr(resolver, "_pending_lookups", {})
-    return lambda answer: monkeypatch.setattr(
-        socket, "getaddrinfo", lambda host, *_, **__: answer(host)
+    return lambda resolve: monkeypatch.setattr(
+        socket, "getaddrinfo", lambda host, *_, **__: resolve(host)
     )
 
 
-def found(*places: tuple[Any, ...]) -> list[Any]:
-    return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", place) for place in places]
+def make_addrinfo(*addresses: tuple[Any, ...]) -> list[Any]:
+    return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", address) for address in addresses]
 
 
 @pytest.fixture
-def hanging(system: Any) -> Iterator[threading.Event]:
-    """Name servers that answer nothing until the event is set."""
-    go = threading.Event()
+def dns_unblocked(fake_dns: Any) -> Iterator[threading.Event]:
+    """Yield an event, and make all lookups block until it is set."""
+    event = threading.Event()
 
     def wait(host: str) -> list[Any]:
-        assert go.wait(60)
-        return found((host, 0))
+        assert event.wait(60)
+        return make_addrinfo((host, 0))
 
-    system(wait)
-    yield go
-    go.set()
+    fake_dns(wait)
+    yield event
+    event.set()
 
 
-async def test_this_host_has_its_addresses() -> None:
-    """By the real resolver."""
+async def test_localhost_resolves_with_the_real_resolver() -> None:
     assert "127.0.0.1" in await lookup("localhost")
 
 
-async def test_an_address_of_one_link_keeps_its_zone(system: Any) -> None:
-    """Without it no connection is possible."""
-    system(lambda _: found(("192.0.2.1", 0), ("2001:db8::1", 0, 0, 0), ("fe80::1", 0, 0, 2)))
+async def test_link_local_address_keeps_its_zone(fake_dns: Any) -> None:
+    """A connection to a link-local address requires the zone index."""
+    fake_dns(
+        lambda _: make_addrinfo(("192.0.2.1", 0), ("2001:db8::1", 0, 0, 0), ("fe80::1", 0, 0, 2))
+    )
     assert await lookup("db") == ["192.0.2.1", "2001:db8::1", "fe80::1%2"]
 
 
 @pytest.mark.parametrize("host", ["a..b", "x" * 64 + ".example"])
-async def test_a_name_that_cannot_be_is_not_found(host: str) -> None:
-    """Python cannot even encode it; no name server is asked."""
+async def test_unencodable_name_is_not_found(host: str) -> None:
     with pytest.raises(socket.gaierror) as caught:
         await lookup(host)
     assert caught.value.errno == socket.EAI_NONAME
 
 
-async def test_name_servers_that_hang_take_no_default_thread(hanging: threading.Event) -> None:
-    """Installations, health checks and files use those, and there are few."""
+async def test_hanging_lookups_do_not_exhaust_the_default_executor(
+    dns_unblocked: threading.Event,
+) -> None:
+    """Installations, health checks and file I/O share that small thread pool."""
     waiting = [asyncio.ensure_future(lookup(f"host-{number}")) for number in range(MAX_THREADS)]
     await asyncio.sleep(0)
     async with asyncio.timeout(20):
         assert await asyncio.to_thread(lambda: "free") == "free"
     with pytest.raises(OSError, match="32 other DNS lookups are still pending"):
         await lookup("one-more")
-    hanging.set()
-    assert [await each for each in waiting] == [[f"host-{number}"] for number in range(MAX_THREADS)]
+    dns_unblocked.set()
+    assert [await task for task in waiting] == [[f"host-{number}"] for number in range(MAX_THREADS)]
     assert await lookup("one-more") == ["one-more"]
 
 
-async def test_a_name_is_looked_up_once_for_all_waiting_callers(hanging: threading.Event) -> None:
-    """One caller may give up."""
+async def test_concurrent_callers_share_one_lookup(dns_unblocked: threading.Event) -> None:
+    """Cancelling one caller does not affect the other."""
     first, second = asyncio.ensure_future(lookup("db")), asyncio.ensure_future(lookup("db"))
     await asyncio.sleep(0)
     assert list(resolver._pending_lookups) == ["db"]
     first.cancel()
     with pytest.raises(asyncio.CancelledError):
         await first
-    hanging.set()
+    dns_unblocked.set()
     assert await second == ["db"]

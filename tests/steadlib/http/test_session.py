@@ -1,4 +1,4 @@
-"""Small requests with aiohttp, directly and through a proxy."""
+"""Tests for the aiohttp-based `HttpClient`, both direct and through a proxy."""
 
 import socket
 from contextlib import closing
@@ -12,10 +12,10 @@ from steadlib.http.session import HttpClient
 from tests.support.forward_proxy import forward_proxy
 
 pytestmark = pytest.mark.asyncio
-NAME = "server.invalid"  # only the proxy knows it
+HOSTNAME = "server.invalid"  # Only the proxy can resolve this name.
 
 
-class Server(BaseHTTPRequestHandler):
+class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         body = self.headers.get("Cookie", "").encode() or self.headers["User-Agent"].encode()
         self.send_response(302 if self.path == "/moved" else 200)
@@ -31,86 +31,85 @@ class Server(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def server():
-    with ThreadingHTTPServer(("127.0.0.1", 0), Server) as running:
-        thread = Thread(target=running.serve_forever, kwargs={"poll_interval": 0.01})
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as httpd:
+        thread = Thread(target=httpd.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
         try:
-            yield running.server_address
+            yield httpd.server_address
         finally:
-            running.shutdown()
+            httpd.shutdown()
             thread.join()
 
 
-async def test_a_server_elsewhere_is_asked_through_the_proxy_and_this_host_directly(server):
-    """Each request chooses: one client talks to several servers."""
+async def test_remote_host_uses_the_proxy_and_loopback_does_not(server):
+    """The proxy is chosen per request, because one client talks to several servers."""
     with forward_proxy() as proxy:
-        proxy.names[NAME] = server
+        proxy.names[HOSTNAME] = server
         environ = {"http_proxy": proxy.url.replace("//", "//ann:secret@")}
         async with HttpClient(timeout_s=20, environ=environ) as client:
-            there = await client.request("GET", f"http://{NAME}/x", limit=100)
-            here = await client.request("GET", f"http://127.0.0.1:{server[1]}/x", limit=100)
-    assert (there.body, here.body) == (b"stead", b"stead")
-    assert proxy.asked == [f"GET http://{NAME}/x"]
+            proxied = await client.request("GET", f"http://{HOSTNAME}/x", limit=100)
+            direct = await client.request("GET", f"http://127.0.0.1:{server[1]}/x", limit=100)
+    assert (proxied.body, direct.body) == (b"stead", b"stead")
+    assert proxy.asked == [f"GET http://{HOSTNAME}/x"]
     assert proxy.logins == ["Basic YW5uOnNlY3JldA=="]
 
 
 async def test_cookies_are_not_kept_and_redirects_not_followed(server):
     async with HttpClient(timeout_s=20, environ={}) as client:
         for _ in range(2):
-            answer = await client.request("GET", f"http://127.0.0.1:{server[1]}/moved", limit=5)
-            assert (answer.status, answer.body) == (302, b"stead")
+            response = await client.request("GET", f"http://127.0.0.1:{server[1]}/moved", limit=5)
+            assert (response.status, response.body) == (302, b"stead")
         with pytest.raises(OSError, match="larger than 4 bytes"):
             await client.request("GET", f"http://127.0.0.1:{server[1]}/", limit=4)
 
 
 @pytest.mark.parametrize(
-    ("status", "words"),
+    ("status", "message"),
     [
         (407, "requires a valid user name and password"),
         (502, "cannot reach the server"),
         (403, "refused to connect"),
     ],
 )
-async def test_a_proxy_that_refuses_is_named_without_its_password(status, words):
-    """To look at the server would not help."""
+async def test_proxy_refusal_is_reported_without_secrets(status, message):
     with forward_proxy() as proxy:
         proxy.status = status
         environ = {"HTTPS_PROXY": proxy.url.replace("//", "//ann:secret@")}
         async with HttpClient(timeout_s=20, environ=environ) as client:
             with pytest.raises(ProxyError) as caught:
-                await client.request("GET", f"https://{NAME}/token-in-the-path")
+                await client.request("GET", f"https://{HOSTNAME}/token-in-the-path")
     assert caught.value.status == status
-    assert f"in HTTPS_PROXY {words}" in describe_network_error(caught.value)
+    assert f"in HTTPS_PROXY {message}" in describe_network_error(caught.value)
     assert "secret" not in str(caught.value)
     assert "token-in-the-path" not in str(caught.value)
 
 
-async def test_a_proxy_that_does_not_answer_is_named():
+async def test_unreachable_proxy_is_reported():
     with closing(socket.socket()) as closed:
-        closed.bind(("127.0.0.1", 0))  # and does not listen
+        closed.bind(("127.0.0.1", 0))  # Without listen(), connections are refused.
         proxy = f"127.0.0.1:{closed.getsockname()[1]}"
         async with HttpClient(
             timeout_s=20, environ={"HTTP_PROXY": f"ann:secret@{proxy}"}
         ) as client:
             with pytest.raises(ProxyError) as caught:
-                await client.request("GET", f"http://{NAME}/")
+                await client.request("GET", f"http://{HOSTNAME}/")
     assert (
         describe_network_error(caught.value)
         == f"the proxy {proxy} in HTTP_PROXY cannot be reached: connection refused"
     )
 
 
-async def test_what_is_no_http_is_an_error_without_the_url(server):
-    """The address of a webhook is often its password."""
+async def test_invalid_response_error_omits_the_url(server):
+    """A webhook URL often contains a secret."""
     with closing(socket.create_server(("127.0.0.1", 0))) as listening:
 
-        def answer():
+        def send_garbage():
             connection, _ = listening.accept()
             with connection:
                 connection.recv(4096)
                 connection.sendall(b"HTTP/9 nonsense\r\n\r\n")
 
-        thread = Thread(target=answer)
+        thread = Thread(target=send_garbage)
         thread.start()
         async with HttpClient(timeout_s=20, environ={}) as client:
             with pytest.raises(OSError, match="invalid response") as caught:

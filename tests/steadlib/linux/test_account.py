@@ -1,4 +1,4 @@
-"""The user of a service, and the environment that it inherits."""
+"""Tests for choosing a service's Unix account (`hab` by default) and inherited environment."""
 
 import grp
 import os
@@ -18,14 +18,13 @@ from steadlib.linux.account import (
 MISSING = "no-such-user-here"
 
 
-def test_users_are_switched_only_where_we_may_and_shall() -> None:
+def test_current_user_is_used_if_switching_is_disabled() -> None:
     """Without the capabilities, or with --own-user, everything runs as the current user."""
     assert resolve_account("nobody", "nogroup", can_switch=False) == get_current_account()
     assert resolve_account(MISSING, None, can_switch=False) == get_current_account()
 
 
 def test_a_package_runs_as_the_user_it_names() -> None:
-    """The group is the named one, else the user's name."""
     nobody = pwd.getpwnam("nobody")
     account = resolve_account("nobody", "nogroup", can_switch=True)
     if os.geteuid() != nobody.pw_uid:
@@ -33,34 +32,34 @@ def test_a_package_runs_as_the_user_it_names() -> None:
         assert account.get_popen_arguments()["user"] == nobody.pw_uid
 
 
-def test_a_service_does_not_quietly_get_a_larger_account_than_it_was_written_for() -> None:
-    """A named user that does not exist is refused, with the command that creates it."""
+def test_missing_user_is_an_error() -> None:
+    """Falling back to the current user would silently give the service more privileges."""
     with pytest.raises(ServiceError, match=MISSING) as caught:
         resolve_account(MISSING, None, can_switch=True)
     assert f"useradd --system --user-group {MISSING}" in caught.value.next
 
 
 @pytest.fixture
-def hosts(monkeypatch: pytest.MonkeyPatch) -> Callable[[set[str], set[str]], None]:
-    """A host with just these users and groups."""
+def set_accounts(monkeypatch: pytest.MonkeyPatch) -> Callable[[set[str], set[str]], None]:
+    """Return a function that makes only the given users and groups exist."""
 
-    def exist(users: set[str], groups: set[str]) -> None:
+    def patch_accounts(users: set[str], groups: set[str]) -> None:
         real_user, real_group = pwd.getpwnam("nobody"), grp.getgrgid(0)
 
-        def named(there: set[str], entry: object) -> Callable[[str], object]:
-            return lambda name: entry if name in there else {}[name]
+        def make_lookup(existing: set[str], entry: object) -> Callable[[str], object]:
+            return lambda name: entry if name in existing else {}[name]
 
-        monkeypatch.setattr(pwd, "getpwnam", named(users, real_user))
-        monkeypatch.setattr(grp, "getgrnam", named(groups, real_group))
+        monkeypatch.setattr(pwd, "getpwnam", make_lookup(users, real_user))
+        monkeypatch.setattr(grp, "getgrnam", make_lookup(groups, real_group))
 
-    return exist
+    return patch_accounts
 
 
 def test_without_the_default_user_a_service_runs_as_the_supervisors_user(
-    hosts: Callable[[set[str], set[str]], None],
+    set_accounts: Callable[[set[str], set[str]], None],
 ) -> None:
     """Many hosts have no user hab, and must keep working."""
-    hosts(set(), set())
+    set_accounts(set(), set())
     account = resolve_account("hab", "hab", can_switch=True)
     assert account.uid is None
     command = "create it: useradd --system --user-group hab"
@@ -70,11 +69,10 @@ def test_without_the_default_user_a_service_runs_as_the_supervisors_user(
     )
 
 
-def test_a_package_that_names_no_user_can_be_loaded(
-    hosts: Callable[[set[str], set[str]], None],
+def test_package_without_a_user_runs_as_current_user_with_a_notice(
+    set_accounts: Callable[[set[str], set[str]], None],
 ) -> None:
-    """It requires no user; the user that runs it is reported."""
-    hosts(set(), set())
+    set_accounts(set(), set())
     account = resolve_account(None, None, can_switch=True)
     assert account.notice.startswith(f"runs as {get_current_account().user}: ")
 
@@ -87,41 +85,44 @@ def test_a_package_that_names_no_user_can_be_loaded(
         ({"shop"}, set(), "groupadd --system www"),
     ],
 )
-def test_a_missing_user_has_the_command_that_creates_it(
-    hosts: Callable[[set[str], set[str]], None], users: set[str], groups: set[str], command: str
+def test_error_suggests_commands_to_create_the_missing_user_and_group(
+    set_accounts: Callable[[set[str], set[str]], None],
+    users: set[str],
+    groups: set[str],
+    command: str,
 ) -> None:
-    """User, group, or both."""
-    hosts(users, groups)
+    set_accounts(users, groups)
     with pytest.raises(ServiceError) as caught:
         resolve_account("shop", "www", can_switch=True)
     assert caught.value.next == f"create it: {command}"
 
 
 @pytest.mark.parametrize(
-    ("there", "switch", "told"),
+    ("existing", "can_switch", "is_reported"),
     [(set(), True, True), (set(), False, False), ({"hab"}, True, False)],
 )
 def test_a_missing_default_user_is_reported_when_the_supervisor_starts(
-    hosts: Callable[[set[str], set[str]], None], there: set[str], switch: bool, told: bool
+    set_accounts: Callable[[set[str], set[str]], None],
+    existing: set[str],
+    can_switch: bool,
+    is_reported: bool,
 ) -> None:
-    """Before the first service runs as root. A supervisor that does not switch users needs no user
-    hab.
-    """
-    hosts(there, there)
-    said = describe_missing_default_user(can_switch=switch)
+    """The warning precedes any service running as root, and applies only if users are switched."""
+    set_accounts(existing, existing)
+    warning = describe_missing_default_user(can_switch=can_switch)
     assert (
         (
             f"run as {get_current_account().user}; create it: useradd --system --user-group hab"
-            in said
+            in warning
         )
-        is told
-        is bool(said)
+        is is_reported
+        is bool(warning)
     )
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="others never run anything as root")
 def test_running_as_root_instead_of_another_user_is_reported() -> None:
-    """Also with --own-user, although the operator chose it."""
+    """The notice appears even if the operator chose this with --own-user."""
     assert (
         "runs as root, not as nobody"
         in resolve_account("nobody", "nogroup", can_switch=False).notice
@@ -130,13 +131,15 @@ def test_running_as_root_instead_of_another_user_is_reported() -> None:
 
 
 def test_a_service_inherits_no_secret_of_the_supervisor() -> None:
-    """An allow-list, not a block-list."""
-    given = {"SECRET": "x", "STEAD_TOKEN": "y", "TZ": "UTC", "LC_ALL": "C", "https_proxy": "p"}
-    kept = clean_environment(given, get_current_account())
-    assert kept["TZ"] == "UTC"
-    assert kept["LC_ALL"] == "C"
-    assert not {"SECRET", "STEAD_TOKEN", "https_proxy"} & kept.keys()
+    """Inherited variables are selected with an allowlist."""
+    environ = {"SECRET": "x", "STEAD_TOKEN": "y", "TZ": "UTC", "LC_ALL": "C", "https_proxy": "p"}
+    inherited = clean_environment(environ, get_current_account())
+    assert inherited["TZ"] == "UTC"
+    assert inherited["LC_ALL"] == "C"
+    assert not {"SECRET", "STEAD_TOKEN", "https_proxy"} & inherited.keys()
     assert (
-        clean_environment(given, get_current_account(), extra_names={"HTTPS_PROXY"})["https_proxy"]
+        clean_environment(environ, get_current_account(), extra_names={"HTTPS_PROXY"})[
+            "https_proxy"
+        ]
         == "p"
     )

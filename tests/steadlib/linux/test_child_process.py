@@ -1,4 +1,4 @@
-"""Watching a child process: its output, its end, its deadline."""
+"""Tests for waiting for a child process with output limits and a deadline."""
 
 from __future__ import annotations
 
@@ -25,30 +25,29 @@ def run(
     return wait_for_child(child, outputs, deadline, grace_period_s=0), list(outputs.values())
 
 
-def text(output: LimitedSink) -> bytes:
+def get_content(output: LimitedSink) -> bytes:
     assert isinstance(output.file, io.BytesIO)
     return output.file.getvalue()
 
 
 def test_each_pipe_has_its_own_output_and_limit() -> None:
-    """The end of one pipe does not end the other; bytes beyond a limit are counted."""
-    ended, (stdout, stderr) = run(
+    """Closing one pipe does not affect the other. Bytes over the limit are counted and dropped."""
+    status, (stdout, stderr) = run(
         "echo out; exec >&-; sleep 0.1; echo a long message >&2; exit 3", limit=6
     )
-    assert ended == ExitStatus(3)
-    assert (text(stdout), stdout.dropped) == (b"out\n", 0)
-    assert (text(stderr), stderr.dropped) == (b"a long", 9)
+    assert status == ExitStatus(3)
+    assert (get_content(stdout), stdout.dropped) == (b"out\n", 0)
+    assert (get_content(stderr), stderr.dropped) == (b"a long", 9)
 
 
-def test_a_child_that_keeps_the_pipes_does_not_delay_the_end() -> None:
-    """It is killed with the group, after everything that was written has been copied."""
-    ended, (stdout, _) = run("(sleep 60; echo survived) & echo done")
-    assert (ended, text(stdout)) == (ExitStatus(0), b"done\n")
+def test_background_process_holding_the_pipes_does_not_delay_the_result() -> None:
+    """The process group is killed once the pending output has been copied."""
+    status, (stdout, _) = run("(sleep 60; echo survived) & echo done")
+    assert (status, get_content(stdout)) == (ExitStatus(0), b"done\n")
 
 
-def test_the_deadline_ends_the_whole_group() -> None:
-    """The shell and what it waits for."""
-    ended, (stdout, _) = run("(sleep 60; echo survived); echo survived", deadline=time.monotonic())
-    assert ended.timed_out
-    assert ended.code < 0
-    assert text(stdout) == b""
+def test_deadline_kills_the_process_group() -> None:
+    status, (stdout, _) = run("(sleep 60; echo survived); echo survived", deadline=time.monotonic())
+    assert status.timed_out
+    assert status.code < 0
+    assert get_content(stdout) == b""

@@ -1,4 +1,4 @@
-"""The kernel's socket tables are parsed correctly."""
+"""Tests for parsing the kernel's socket tables in /proc/net."""
 
 import os
 import socket
@@ -38,7 +38,7 @@ def test_connections_and_truncated_rows_are_skipped() -> None:
         ("0000000000000000FFFF00000100007F", "::ffff:127.0.0.1"),
     ],
 )
-def test_addresses_are_words_in_the_byte_order_of_the_host(
+def test_hex_address_is_parsed_in_host_byte_order(
     digits: str, address: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.byteorder", "little")

@@ -1,4 +1,4 @@
-"""Short programs: their output, and every way in which they fail."""
+"""Tests for `run_program`, which runs a short command and captures its output."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from tests.support import deadlines
 
 
 def test_a_program_has_an_exit_code_and_output() -> None:
-    done = run_program(["sh", "-c", "cat; echo out; echo err >&2; exit 3"], timeout_s=30)
-    assert (done.code, done.ok, done.text, done.error_output, done.reason) == (
+    result = run_program(["sh", "-c", "cat; echo out; echo err >&2; exit 3"], timeout_s=30)
+    assert (result.code, result.ok, result.text, result.error_output, result.reason) == (
         3,
         False,
         "out\n",
@@ -24,17 +24,21 @@ def test_a_program_has_an_exit_code_and_output() -> None:
 
 
 @pytest.mark.parametrize(("argv", "missing"), [("no-such-program", True), ("/etc/passwd", False)])
-def test_a_program_that_cannot_start_says_why(argv: str, missing: bool) -> None:
-    done = run_program([argv])
-    assert (done.code, done.ok, done.is_missing) == (None, False, missing)
-    assert done.reason in ("No such file or directory", "Permission denied")
+def test_start_failure_is_reported_with_a_reason(argv: str, missing: bool) -> None:
+    result = run_program([argv])
+    assert (result.code, result.ok, result.is_missing) == (None, False, missing)
+    assert result.reason in ("No such file or directory", "Permission denied")
 
 
-def test_at_the_deadline_all_its_processes_end(
+def test_timeout_returns_the_partial_output(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Another one that has its output open is not waited for."""
+    """A background process that holds the output pipe open is not waited for."""
     deadlines.pass_when(monkeypatch, deadlines.written(tmp_path / "there"))
     script = "echo begun; echo >there; sleep 1000 & while sleep 0.02; do echo; done"
-    done = run_program(["sh", "-c", script], cwd=tmp_path, timeout_s=50)
-    assert (done.code, done.text.split(), done.reason) == (None, ["begun"], "timed out after 50 s")
+    result = run_program(["sh", "-c", script], cwd=tmp_path, timeout_s=50)
+    assert (result.code, result.text.split(), result.reason) == (
+        None,
+        ["begun"],
+        "timed out after 50 s",
+    )

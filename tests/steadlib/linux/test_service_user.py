@@ -1,3 +1,5 @@
+"""Tests for the dedicated Unix user that each isolated service gets."""
+
 import re
 from pathlib import Path
 

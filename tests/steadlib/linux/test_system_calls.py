@@ -1,4 +1,4 @@
-"""With a Python that has these calls, and with one that lacks them."""
+"""Tests for the pidfd and memfd wrappers, on Python builds with and without native support."""
 
 import os
 import re
@@ -15,14 +15,14 @@ PROJECT = Path(__file__).resolve().parents[3]
 
 
 @pytest.fixture(params=["complete", "compiled for old systems"])
-def python(request, monkeypatch):
+def python_build(request, monkeypatch):
     if request.param != "complete":
         for name in ("os.pidfd_open", "os.memfd_create", "signal.pidfd_send_signal"):
             monkeypatch.delattr(name, raising=False)
 
 
-@pytest.mark.usefixtures("python")
-def test_a_process_is_held_and_signalled_until_it_has_ended():
+@pytest.mark.usefixtures("python_build")
+def test_pidfd_signals_a_process_until_it_exits():
     with subprocess.Popen(["sleep", "60"]) as child:
         pidfd = pidfd_open(child.pid)
         assert not os.get_inheritable(pidfd)
@@ -36,8 +36,8 @@ def test_a_process_is_held_and_signalled_until_it_has_ended():
     os.close(pidfd)
 
 
-@pytest.mark.usefixtures("python")
-def test_a_file_in_memory_is_not_inherited():
+@pytest.mark.usefixtures("python_build")
+def test_memfd_is_usable_and_not_inheritable():
     with open(memfd_create("stead"), "w+b", buffering=0) as file:
         file.write(b"value")
         assert (os.pread(file.fileno(), 9, 0), os.get_inheritable(file.fileno())) == (
@@ -46,11 +46,13 @@ def test_a_file_in_memory_is_not_inherited():
         )
 
 
-def test_no_other_module_relies_on_python_for_them():
-    direct = re.compile(r"\b(?:os|signal)\.(?:pidfd_\w+|memfd_create|P_PIDFD|MFD_\w+)")
+def test_other_modules_use_the_wrappers():
+    direct_call = re.compile(r"\b(?:os|signal)\.(?:pidfd_\w+|memfd_create|P_PIDFD|MFD_\w+)")
     files = (
         file
         for part in ("hart", "builder", "depot", "supervisor", "stead", "steadlib")
         for file in (PROJECT / part).rglob("*.py")
     )
-    assert [file.name for file in files if direct.search(file.read_text())] == ["system_calls.py"]
+    assert [file.name for file in files if direct_call.search(file.read_text())] == [
+        "system_calls.py"
+    ]

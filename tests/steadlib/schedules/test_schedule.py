@@ -1,4 +1,4 @@
-"""When jobs are due."""
+"""Tests for job schedules: cron expressions, intervals and time zones."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from steadlib.schedules.schedule import (
 )
 
 
-def at(text: str, zone: str = "UTC") -> float:
+def to_timestamp(text: str, zone: str = "UTC") -> float:
     return datetime.fromisoformat(text).replace(tzinfo=ZoneInfo(zone)).timestamp()
 
 
 def cron(expression: str, zone: str = "UTC") -> Schedule:
-    made = read({"cron": expression, "time_zone": zone}, "it")
-    assert made is not None
-    return made
+    schedule = read({"cron": expression, "time_zone": zone}, "it")
+    assert schedule is not None
+    return schedule
 
 
 @pytest.mark.parametrize(
@@ -39,7 +39,7 @@ def cron(expression: str, zone: str = "UTC") -> Schedule:
     [
         ("0 3 * * *", "UTC", "2026-03-01T03:00:00", "2026-03-02T03:00:00"),
         ("0 3 * * *", "Europe/Berlin", "2026-01-01T12:00:00", "2026-01-02T03:00:00"),
-        # 02:30 is not there that night: once, not never
+        # Daylight saving time skips 02:30 that night, but the job still runs once.
         ("30 2 * * *", "Europe/Berlin", "2026-03-28T12:00:00", "2026-03-29T03:00:00"),
         ("*/15 * * * *", "UTC", "2026-01-01T00:14:59", "2026-01-01T00:15:00"),
         ("@daily", "UTC", "2026-01-01T00:00:00", "2026-01-02T00:00:00"),
@@ -52,23 +52,23 @@ def cron(expression: str, zone: str = "UTC") -> Schedule:
 def test_a_cron_expression_is_read_in_its_zone(
     expression: str, zone: str, after: str, due: str
 ) -> None:
-    assert due_after(cron(expression, zone), at(after, zone)) == at(due, zone)
+    assert due_after(cron(expression, zone), to_timestamp(after, zone)) == to_timestamp(due, zone)
 
 
-def test_an_hour_that_comes_twice_is_one_run() -> None:
+def test_job_runs_once_when_daylight_saving_time_repeats_an_hour() -> None:
     first = due_after(
-        cron("30 2 * * *", "Europe/Berlin"), at("2026-10-24T12:00:00", "Europe/Berlin")
+        cron("30 2 * * *", "Europe/Berlin"), to_timestamp("2026-10-24T12:00:00", "Europe/Berlin")
     )
     second = due_after(cron("30 2 * * *", "Europe/Berlin"), first)
-    assert second == at("2026-10-26T02:30:00", "Europe/Berlin")
+    assert second == to_timestamp("2026-10-26T02:30:00", "Europe/Berlin")
 
 
 @pytest.mark.parametrize(
     ("now", "anchor"),
     [(100, 100), (159.9, 100), (160, 160), (1000, 1000)],
 )
-def test_what_was_missed_is_due_once(now: float, anchor: float) -> None:
-    """Less than one interval late keeps the beat; more begins a new one."""
+def test_missed_runs_are_coalesced(now: float, anchor: float) -> None:
+    """A delay of less than one interval keeps the cadence. A longer delay restarts it."""
     assert advance_anchor(Schedule(every_s=60), 100, now) == anchor
 
 
@@ -76,17 +76,17 @@ def test_what_was_missed_is_due_once(now: float, anchor: float) -> None:
     ("text", "seconds"),
     [("90s", 90), ("15m", 900), ("1h30m", 5400), ("2d", 172_800), (7, 7), ("0.5s", 0.5)],
 )
-def test_durations(text: str | int, seconds: float) -> None:
+def test_duration_is_parsed(text: str | int, seconds: float) -> None:
     assert read_duration(text, "it") == seconds
 
 
 @given(st.integers(0, 31_000_000) | st.sampled_from([0.5, 1.25, 1e-3]))
-def test_a_shown_duration_is_exact(seconds: float) -> None:
+def test_formatted_duration_round_trips(seconds: float) -> None:
     assert read_duration(format_duration(seconds), "it") == seconds
 
 
 @pytest.mark.parametrize(
-    ("given_", "why"),
+    ("table", "message"),
     [
         ({"every": "15"}, "is not a duration"),
         ({"every": "15 m"}, "is not a duration"),
@@ -114,30 +114,30 @@ def test_a_shown_duration_is_exact(seconds: float) -> None:
         ({"cron": 3}, "must be strings"),
     ],
 )
-def test_a_schedule_that_nobody_can_follow_is_refused(given_: dict[str, Any], why: str) -> None:
-    with pytest.raises(FormatError, match=why):
-        read(given_, "it")
+def test_invalid_schedule_is_rejected(table: dict[str, Any], message: str) -> None:
+    with pytest.raises(FormatError, match=message):
+        read(table, "it")
 
 
-def test_a_schedule_says_itself() -> None:
-    for told in (
+def test_schedule_round_trips_through_a_table() -> None:
+    for table in (
         {"every": "1h30m", "overlap": "queue", "jitter": "5m"},
         {"cron": "0 3 * * *", "time_zone": "UTC", "overlap": "skip"},
     ):
-        assert to_table(read(told, "it")) == told
+        assert to_table(read(table, "it")) == table
     assert (read({}, "it"), to_table(None)) == (None, {})
 
 
 @pytest.mark.parametrize("zone", ["UTC", "Etc/UTC"])
-def test_utc_needs_no_data_of_the_host(zone: str) -> None:
+def test_utc_works_without_tzdata(zone: str) -> None:
     """Small containers have no tzdata."""
-    told = {"cron": "0 3 * * *", "time_zone": zone}
-    act = (
+    table = {"cron": "0 3 * * *", "time_zone": zone}
+    statement = (
         "from steadlib.schedules.schedule import due_after, read; "
-        f"print(due_after(read({told}, 'it'), 0.0))"
+        f"print(due_after(read({table}, 'it'), 0.0))"
     )
-    code = f"import sys; sys.modules['tzdata'] = None; {act}"
-    done = subprocess.run(
+    code = f"import sys; sys.modules['tzdata'] = None; {statement}"
+    result = subprocess.run(
         [sys.executable, "-c", code],
         env={"PYTHONTZPATH": ""},
         capture_output=True,
@@ -145,16 +145,18 @@ def test_utc_needs_no_data_of_the_host(zone: str) -> None:
         check=True,
         timeout=60,
     )
-    assert done.stdout == "10800.0\n"
+    assert result.stdout == "10800.0\n"
 
 
-def test_a_zone_that_the_host_has_lost_is_told_when_it_counts() -> None:
-    """And when a person types it. Distributions have moved old names to a package of their own."""
+def test_unknown_time_zone_is_reported_when_evaluated_and_when_parsed() -> None:
+    """Distributions have moved old zone names to the tzdata-legacy package."""
     with pytest.raises(
         FormatError, match="time zone 'US/Atlantis': is not in this host's time zone database"
-    ) as counted:
+    ) as evaluation_error:
         due_after(Schedule(cron="0 3 * * *", time_zone="US/Atlantis"), 0.0)
-    with pytest.raises(FormatError, match="is not in this host's time zone database") as typed:
+    with pytest.raises(
+        FormatError, match="is not in this host's time zone database"
+    ) as parse_error:
         cron("0 3 * * *", "US/Atlantis")
-    assert "tzdata-legacy" in counted.value.next
-    assert "tzdata-legacy" in typed.value.next
+    assert "tzdata-legacy" in evaluation_error.value.next
+    assert "tzdata-legacy" in parse_error.value.next

@@ -1,4 +1,4 @@
-"""The end of a certificate."""
+"""Tests for reading the expiry time from a DER-encoded certificate."""
 
 from __future__ import annotations
 
@@ -13,10 +13,13 @@ from steadlib.server.tls import parse_expiry
 
 
 @pytest.mark.parametrize(
-    ("end", "seconds"), [("20260131120000Z", 1_769_860_800.0), ("20510131120000Z", 2_558_779_200.0)]
+    ("not_after", "seconds"),
+    [("20260131120000Z", 1_769_860_800.0), ("20510131120000Z", 2_558_779_200.0)],
 )
-def test_the_end_of_a_certificate_is_read(tmp_path: Path, end: str, seconds: float) -> None:
-    """With two digits for the year, and from 2050 on with four."""
+def test_expiry_is_parsed_and_malformed_der_is_rejected(
+    tmp_path: Path, not_after: str, seconds: float
+) -> None:
+    """X.509 uses two-digit years until 2049, and four-digit years from 2050."""
     files = ["-keyout", str(tmp_path / "key"), "-out", str(tmp_path / "cert")]
     config = tmp_path / "ca.cnf"
     (tmp_path / "index").touch()
@@ -30,7 +33,7 @@ def test_the_end_of_a_certificate_is_read(tmp_path: Path, end: str, seconds: flo
         check=True,
         capture_output=True,
     )
-    made = [
+    signing_options = [
         "-selfsign",
         "-keyfile",
         str(tmp_path / "key"),
@@ -40,7 +43,7 @@ def test_the_end_of_a_certificate_is_read(tmp_path: Path, end: str, seconds: flo
         str(tmp_path / "signed"),
         "-notext",
     ]
-    ca = [
+    sign_command = [
         "openssl",
         "ca",
         "-batch",
@@ -49,10 +52,10 @@ def test_the_end_of_a_certificate_is_read(tmp_path: Path, end: str, seconds: flo
         "-startdate",
         "20200101000000Z",
         "-enddate",
-        end,
-        *made,
+        not_after,
+        *signing_options,
     ]
-    subprocess.run(ca, check=True, capture_output=True)
+    subprocess.run(sign_command, check=True, capture_output=True)
     der = ssl.PEM_cert_to_DER_cert((tmp_path / "signed").read_text())
     assert parse_expiry(der) == seconds
     for broken in (b"", der[:40], b"\x30\x80", bytes(100)):

@@ -1,4 +1,4 @@
-"""One connection, without a network."""
+"""Tests for a single HTTP server connection with a mock transport."""
 
 from __future__ import annotations
 
@@ -14,16 +14,17 @@ from steadlib.server.connection_slots import ConnectionSlot
 
 
 @pytest.mark.asyncio
-async def test_a_first_head_that_arrives_in_parts_is_waited_for_from_the_beginning() -> None:
-    """Its first part can come with the end of the TLS handshake, before aiohttp waits. Such a
-    client could keep its connection for ever.
+async def test_header_timer_runs_while_the_first_request_is_incomplete() -> None:
+    """Data can arrive with the end of the TLS handshake, before aiohttp starts waiting.
+
+    Without the timer, such a client could hold its connection forever.
     """
 
-    async def answer(_: web.BaseRequest) -> web.Response:
+    async def handler(_: web.BaseRequest) -> web.Response:
         return web.Response()
 
     loop = asyncio.get_running_loop()
-    connection = HttpConnection(web.Server(answer), cast(ConnectionSlot, Mock()), loop=loop)
+    connection = HttpConnection(web.Server(handler), cast(ConnectionSlot, Mock()), loop=loop)
     transport: Any = Mock(spec=asyncio.Transport)
     connection.connection_made(transport)
     connection.data_received(b"GET / HT")

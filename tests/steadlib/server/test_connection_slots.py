@@ -1,4 +1,4 @@
-"""How many connections a server has at once, and how many of them one client."""
+"""Tests for a server's total and per-client connection limits."""
 
 from __future__ import annotations
 
@@ -15,34 +15,34 @@ from steadlib.server.connection_slots import (
 )
 
 
-def taken(places: ConnectionSlots, address: str) -> list[ConnectionSlot]:
-    """As many as this client gets."""
-    found = list[ConnectionSlot]()
-    while isinstance(place := places.acquire(address), ConnectionSlot):
-        found.append(place)
-    return found
+def acquire_all(slots: ConnectionSlots, address: str) -> list[ConnectionSlot]:
+    """Acquire slots for a client until it is refused, and return them."""
+    acquired = list[ConnectionSlot]()
+    while isinstance(slot := slots.acquire(address), ConnectionSlot):
+        acquired.append(slot)
+    return acquired
 
 
-def test_one_client_leaves_places_for_others() -> None:
-    places = ConnectionSlots(8)
-    assert len(taken(places, "192.0.2.1")) == 6
-    assert places.acquire("192.0.2.1") is Refusal.FULL_FOR_CLIENT
-    assert len(taken(places, "192.0.2.2")) == 2
-    assert places.acquire("192.0.2.2") is Refusal.FULL
+def test_one_client_cannot_take_all_slots() -> None:
+    slots = ConnectionSlots(8)
+    assert len(acquire_all(slots, "192.0.2.1")) == 6
+    assert slots.acquire("192.0.2.1") is Refusal.FULL_FOR_CLIENT
+    assert len(acquire_all(slots, "192.0.2.2")) == 2
+    assert slots.acquire("192.0.2.2") is Refusal.FULL
 
 
-def test_a_proxy_on_this_host_has_all_places() -> None:
-    """It brings many clients."""
+def test_loopback_client_can_take_all_slots() -> None:
+    """A local reverse proxy connects on behalf of many clients."""
     for address in ("127.0.0.1", "::1", "::ffff:127.0.0.1"):
-        assert len(taken(ConnectionSlots(8), address)) == 8
+        assert len(acquire_all(ConnectionSlots(8), address)) == 8
 
 
-def test_a_place_is_free_again_once() -> None:
-    places = ConnectionSlots(4)
-    first, *_ = taken(places, "192.0.2.1")
+def test_double_release_frees_only_one_slot() -> None:
+    slots = ConnectionSlots(4)
+    first, *_ = acquire_all(slots, "192.0.2.1")
     first.release()
     first.release()
-    assert len(taken(places, "192.0.2.1")) == 1
+    assert len(acquire_all(slots, "192.0.2.1")) == 1
 
 
 @pytest.mark.parametrize(
@@ -55,24 +55,29 @@ def test_a_place_is_free_again_once() -> None:
         ("fe80::1%eth0", "fe80::2%eth0", True),
     ],
 )
-def test_a_host_has_one_ipv4_address_or_an_ipv6_network(one: str, other: str, same: bool) -> None:
-    """It can choose among 2^64 addresses of IPv6."""
+def test_client_is_identified_by_ipv4_address_or_ipv6_prefix(
+    one: str, other: str, same: bool
+) -> None:
+    """One IPv6 host can use any address in its /64."""
     assert (get_client_key(one) == get_client_key(other)) is same
 
 
-def test_as_many_are_open_as_a_simple_count_says() -> None:
-    """Whatever order clients come and go in."""
-    random, places, opened = Random(1), ConnectionSlots(20), list[tuple[str, ConnectionSlot]]()
+def test_random_acquire_and_release_matches_a_reference_model() -> None:
+    random, slots, opened = Random(1), ConnectionSlots(20), list[tuple[str, ConnectionSlot]]()
     for _ in range(5000):
         if opened and random.random() < 0.5:
             opened.pop(random.randrange(len(opened)))[1].release()
             continue
         address = f"192.0.2.{random.randrange(4)}"
-        mine = Counter(each for each, _ in opened)[address]
+        client_count = Counter(client for client, _ in opened)[address]
         expected = (
-            Refusal.FULL if len(opened) == 20 else Refusal.FULL_FOR_CLIENT if mine == 15 else None
+            Refusal.FULL
+            if len(opened) == 20
+            else Refusal.FULL_FOR_CLIENT
+            if client_count == 15
+            else None
         )
-        place = places.acquire(address)
-        if isinstance(place, ConnectionSlot):
-            opened.append((address, place))
-        assert (place if isinstance(place, Refusal) else None) is expected
+        slot = slots.acquire(address)
+        if isinstance(slot, ConnectionSlot):
+            opened.append((address, slot))
+        assert (slot if isinstance(slot, Refusal) else None) is expected

@@ -1,4 +1,4 @@
-"""Accepting connections, over real sockets on loopback."""
+"""Tests for accepting connections on real loopback sockets."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from tests.support.waiting import DEADLINE_S
 pytestmark = pytest.mark.asyncio
 
 
-class Echo(asyncio.Protocol):
-    """Leaves its place at the end, as each protocol has to."""
+class Greeter(asyncio.Protocol):
+    """A protocol that sends "hello", and releases its connection slot when it is closed."""
 
-    def __init__(self, place: ConnectionSlot) -> None:
-        self._slot = place
+    def __init__(self, slot: ConnectionSlot) -> None:
+        self._slot = slot
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
@@ -38,16 +38,16 @@ class Echo(asyncio.Protocol):
 
 
 @dataclass
-class Served:
-    """A listener, and what it has refused."""
+class RunningServer:
+    """A listener with its clients and a record of the connections that it refused."""
 
     listener: Listener
     address: tuple[str, int]
     refused: list[Refusal]
     clients: list[asyncio.StreamWriter]
 
-    async def hello(self) -> bytes:
-        """What the server says to a new client, which stays."""
+    async def read_greeting(self) -> bytes:
+        """Connect a new client, keep it open, and return the greeting (empty if refused)."""
         reader, writer = await asyncio.open_connection(*self.address)
         self.clients.append(writer)
         async with asyncio.timeout(20):
@@ -55,40 +55,42 @@ class Served:
 
 
 @asynccontextmanager
-async def served(most: int, tls: TlsFiles | None = None) -> AsyncIterator[Served]:
-    async def connect() -> type[Echo]:
-        return Echo
+async def start_server(
+    max_connections: int, tls: TlsFiles | None = None
+) -> AsyncIterator[RunningServer]:
+    async def connect() -> type[Greeter]:
+        return Greeter
 
     listening, refused = create_listening_socket(socket.AF_INET, ("127.0.0.1", 0)), list[Refusal]()
-    made = Listener(
+    acceptor = Listener(
         [listening],
         connect,
-        ConnectionSlots(most),
+        ConnectionSlots(max_connections),
         refused.append,
         tls.create_context if tls else None,
     )
-    found = Served(made, listening.getsockname(), refused, [])
+    server = RunningServer(acceptor, listening.getsockname(), refused, [])
     try:
-        yield found
+        yield server
     finally:
-        await made.close()
-        for client in found.clients:
+        await acceptor.close()
+        for client in server.clients:
             client.close()
 
 
 async def test_a_connection_beyond_the_limit_is_closed_until_another_one_ends() -> None:
-    async with served(2) as server:
-        assert [await server.hello() for _ in range(3)] == [b"hello", b"hello", b""]
+    async with start_server(2) as server:
+        assert [await server.read_greeting() for _ in range(3)] == [b"hello", b"hello", b""]
         assert server.refused == [Refusal.FULL]
         server.clients[0].close()
         async with asyncio.timeout(20):
-            while not await server.hello():
+            while not await server.read_greeting():
                 pass
 
 
 async def test_a_connection_that_is_accepted_while_the_server_closes_is_closed() -> None:
     """Its task is cancelled before the first step, so nothing in that task can close it."""
-    async with served(2) as server:
+    async with start_server(2) as server:
         with socket.create_connection(server.address) as client:
             client.settimeout(DEADLINE_S)
             server.listener._accept(server.listener._sockets[0])
@@ -98,25 +100,25 @@ async def test_a_connection_that_is_accepted_while_the_server_closes_is_closed()
 
 
 @needs_openssl
-async def test_a_handshake_that_never_ends_loses_its_place(
+async def test_stalled_tls_handshake_releases_its_slot(
     tmp_path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "TLS_HANDSHAKE_TIMEOUT_S", 0.1)
-    async with served(1, self_signed(tmp_path, "server")) as server:
+    async with start_server(1, self_signed(tmp_path, "server")) as server:
         for _ in range(2):
-            assert await server.hello() == b""
+            assert await server.read_greeting() == b""
         assert server.refused == [Refusal.HANDSHAKE] * 2
 
 
-async def test_without_descriptors_it_waits_until_there_are_some(
+async def test_accept_pauses_and_retries_when_out_of_file_descriptors(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A listener that is tried again at once would take a whole processor."""
+    """Retrying immediately would spin at full CPU."""
     monkeypatch.setattr(listener, "ACCEPT_PAUSE_S", 0.01)
     tries = 0
 
-    class Exhausted:
-        """The listening socket of a process without descriptors, three times."""
+    class ExhaustedSocket:
+        """A listening socket whose first three accept calls fail with EMFILE."""
 
         def __init__(self, real: socket.socket) -> None:
             self.fileno, self.close, self._real = real.fileno, real.close, real
@@ -128,9 +130,9 @@ async def test_without_descriptors_it_waits_until_there_are_some(
                 raise OSError(errno.EMFILE, "too many open files")
             return self._real.accept()
 
-    async with served(2) as server:
+    async with start_server(2) as server:
         server.listener._pause()
-        server.listener._sockets = [Exhausted(server.listener._sockets[0])]
+        server.listener._sockets = [ExhaustedSocket(server.listener._sockets[0])]
         server.listener._resume()
-        assert await server.hello() == b"hello"
+        assert await server.read_greeting() == b"hello"
         assert tries >= 4

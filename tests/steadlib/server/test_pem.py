@@ -1,4 +1,4 @@
-"""Certificates as people save them."""
+"""Tests for diagnosing common formatting mistakes in PEM files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ PEM = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"
 
 
 @pytest.mark.parametrize(
-    ("data", "said"),
+    ("data", "message"),
     [
         (PEM.encode("utf-16"), "UTF-16"),
         (PEM.replace("-----B", "  -----B").encode(), "line 1 is indented"),
@@ -24,10 +24,12 @@ PEM = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"
         (PEM.replace(" ", "\u00a0").encode(), "line 1 has a non-breaking space"),
     ],
 )
-def test_the_cause_is_named(tmp_path: Path, data: bytes, said: str) -> None:
+def test_malformed_pem_is_rejected_with_the_cause(
+    tmp_path: Path, data: bytes, message: str
+) -> None:
     path = tmp_path / "site.pem"
     path.write_bytes(data)
-    with pytest.raises(FormatError, match=said):
+    with pytest.raises(FormatError, match=message):
         check_pem_format(path)
 
 
@@ -40,7 +42,7 @@ def test_the_cause_is_named(tmp_path: Path, data: bytes, said: str) -> None:
         b"Bag Attributes\n" + PEM.encode(),
     ],
 )
-def test_what_openssl_reads_is_left_to_it(tmp_path: Path, data: bytes) -> None:
+def test_variants_that_openssl_can_read_are_accepted(tmp_path: Path, data: bytes) -> None:
     path = tmp_path / "site.pem"
     path.write_bytes(data)
     check_pem_format(path)

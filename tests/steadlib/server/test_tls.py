@@ -1,6 +1,4 @@
-"""The TLS of every server: which files serve, and what is shown after a renewal. Handshakes are in
-memory.
-"""
+"""Tests for loading and reloading a server's TLS certificate, using in-memory handshakes."""
 
 from __future__ import annotations
 
@@ -18,51 +16,53 @@ from tests.support.certificates.loopback import EC, RSA, needs_openssl, replace_
 pytestmark = needs_openssl
 
 
-def shown(server: ssl.SSLContext, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> str:
-    """The certificate that a new client gets."""
+def fetch_certificate(
+    server: ssl.SSLContext, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3
+) -> str:
+    """Perform a handshake, and return the server's certificate as PEM."""
     client = ssl.create_default_context()
     client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
     client.minimum_version, client.maximum_version = ssl.TLSVersion.MINIMUM_SUPPORTED, version
     client.set_ciphers("ALL:@SECLEVEL=0")
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = [client.wrap_bio(down, up), server.wrap_bio(up, down, server_side=True)]
-    while ends:
-        for each in list(ends):
+    pending = [client.wrap_bio(down, up), server.wrap_bio(up, down, server_side=True)]
+    while pending:
+        for peer in list(pending):
             try:
-                each.do_handshake()
+                peer.do_handshake()
             except ssl.SSLWantReadError:
                 continue
-            ends.remove(each)
-            if each.server_side is False:
-                found = each.getpeercert(binary_form=True)
-    assert found is not None
-    return ssl.DER_cert_to_PEM_cert(found)
+            pending.remove(peer)
+            if peer.server_side is False:
+                der = peer.getpeercert(binary_form=True)
+    assert der is not None
+    return ssl.DER_cert_to_PEM_cert(der)
 
 
 @pytest.mark.slow
-def test_a_renewed_certificate_is_shown_to_the_next_client_also_with_another_kind_of_key(
+def test_renewed_certificate_is_served_even_with_a_different_key_type(
     tmp_path: Path,
 ) -> None:
-    """While only one of the two files is new the former pair stays in use, and the reason is
-    reported once.
+    """Until both files are replaced, the old pair stays in use and the mismatch is reported
+    once.
     """
     reported = list[SteadError | None]()
     files = self_signed(tmp_path, "first")
     tls = ReloadingTls(files, reported.append)
     for name, kind in (("second", RSA), ("third", EC)):
-        before, new = shown(tls.get_context()), self_signed(tmp_path, name, kind)
+        before, new = fetch_certificate(tls.get_context()), self_signed(tmp_path, name, kind)
         new.key.replace(files.key)
-        assert [shown(tls.get_context()) for _ in range(2)] == [before] * 2
+        assert [fetch_certificate(tls.get_context()) for _ in range(2)] == [before] * 2
         assert len(reported) == 1
         assert f"{files.key}: does not match the certificate" in str(reported.pop())
         new.certificate.replace(files.certificate)
-        assert shown(tls.get_context()) == files.certificate.read_text() != before
+        assert fetch_certificate(tls.get_context()) == files.certificate.read_text() != before
         assert reported == [None]
         reported.clear()
 
 
 def test_a_certificate_that_becomes_readable_is_used(tmp_path: Path) -> None:
-    """Its content does not change then, nor its time."""
+    """The reload must happen although neither the content nor the mtime has changed."""
     reported = list[SteadError | None]()
     files = self_signed(tmp_path, "first")
     tls = ReloadingTls(files, reported.append)
@@ -70,12 +70,12 @@ def test_a_certificate_that_becomes_readable_is_used(tmp_path: Path) -> None:
     files.key.rename(tmp_path / "away")
     tls.get_context()
     (tmp_path / "away").rename(files.key)
-    assert shown(tls.get_context()) == files.certificate.read_text()
+    assert fetch_certificate(tls.get_context()) == files.certificate.read_text()
     assert [type(error) for error in reported] == [NotFoundError, type(None)]
 
 
-def test_the_end_of_a_renewed_certificate_is_known_without_a_connection(tmp_path: Path) -> None:
-    """A warning about the former one would be wrong."""
+def test_expiry_is_updated_without_a_new_connection(tmp_path: Path) -> None:
+    """Otherwise an idle server would warn about a certificate that was already renewed."""
     files = self_signed(tmp_path, "first")
     tls = ReloadingTls(files, lambda _error: None)
     first = tls.expires_at
@@ -101,18 +101,18 @@ def test_the_end_of_a_renewed_certificate_is_known_without_a_connection(tmp_path
     assert tls.expires_at > first + 86_400
 
 
-def test_older_versions_than_1_2_are_refused(tmp_path: Path) -> None:
+def test_tls_versions_before_1_2_are_rejected(tmp_path: Path) -> None:
     context = self_signed(tmp_path, "server").create_context()
-    assert shown(context, ssl.TLSVersion.TLSv1_2)
+    assert fetch_certificate(context, ssl.TLSVersion.TLSv1_2)
     with pytest.raises(ssl.SSLError), pytest.warns(DeprecationWarning, match="TLSv1_1"):
-        shown(context, ssl.TLSVersion.TLSv1_1)
+        fetch_certificate(context, ssl.TLSVersion.TLSv1_1)
 
 
-def test_files_that_do_not_serve_are_refused_with_their_names(tmp_path: Path) -> None:
+def test_unusable_files_are_rejected_by_name(tmp_path: Path) -> None:
     good, other = self_signed(tmp_path, "server"), self_signed(tmp_path, "other")
     empty, locked = tmp_path / "empty", tmp_path / "locked"
     empty.touch()
-    lock = [
+    encrypt_command = [
         "openssl",
         "ec",
         "-in",
@@ -123,8 +123,8 @@ def test_files_that_do_not_serve_are_refused_with_their_names(tmp_path: Path) ->
         "-out",
         str(locked),
     ]
-    subprocess.run(lock, check=True, capture_output=True)
-    for wrong, error, named, cause in [
+    subprocess.run(encrypt_command, check=True, capture_output=True)
+    for files, error, file_name, cause in [
         (replace(good, key=tmp_path / "none"), NotFoundError, "none", "no such file"),
         (replace(good, key=tmp_path), StorageError, str(tmp_path), "is a directory"),
         (replace(good, key=other.key), FormatError, "other.key", "does not match the certificate"),
@@ -143,13 +143,13 @@ def test_files_that_do_not_serve_are_refused_with_their_names(tmp_path: Path) ->
             "contains no certificates",
         ),
     ]:
-        with pytest.raises(error, match=cause) as refused:
-            wrong.create_context()
-        assert named in str(refused.value)
-        assert refused.value.next or cause == "is empty"
+        with pytest.raises(error, match=cause) as caught:
+            files.create_context()
+        assert file_name in str(caught.value)
+        assert caught.value.next or cause == "is empty"
 
 
-def test_only_clients_of_the_authorities_come_in(tmp_path: Path) -> None:
+def test_client_certificate_is_required_only_with_a_client_ca(tmp_path: Path) -> None:
     files = replace(
         self_signed(tmp_path, "server"),
         client_authorities=self_signed(tmp_path, "client").certificate,

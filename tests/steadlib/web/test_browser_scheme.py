@@ -1,4 +1,4 @@
-"""Whether a browser uses TLS, behind any number of proxies."""
+"""Tests for determining a browser's URL scheme from the X-Forwarded-Proto header."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from steadlib.web.browser_scheme import get_browser_scheme
 
 
 @pytest.mark.parametrize(
-    ("said", "own", "scheme"),
+    ("header", "connection_scheme", "scheme"),
     [
         (None, "http", "http"),
         (None, "https", "https"),
@@ -23,8 +23,13 @@ from steadlib.web.browser_scheme import get_browser_scheme
         (",https", "http", "http"),
     ],
 )
-def test_the_first_proxy_knows_how_the_browser_has_come(
-    said: str | None, own: str, scheme: str
+def test_first_forwarded_value_determines_the_scheme(
+    header: str | None, connection_scheme: str, scheme: str
 ) -> None:
-    """Each further proxy adds its own word."""
-    assert get_browser_scheme({} if said is None else {"X-Forwarded-Proto": said}, own) == scheme
+    """Each proxy appends a value, so the first one describes the browser's connection."""
+    assert (
+        get_browser_scheme(
+            {} if header is None else {"X-Forwarded-Proto": header}, connection_scheme
+        )
+        == scheme
+    )

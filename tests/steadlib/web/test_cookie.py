@@ -1,4 +1,4 @@
-"""The cookies of web pages."""
+"""Tests for setting and removing the web UI's cookies."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from steadlib.web.cookie import put_cookie, remove_cookie
 
 
 @pytest.mark.parametrize(
-    ("own", "proxies", "is_secure"),
+    ("scheme", "forwarded_proto", "is_secure"),
     [
         ("http", "", False),
         ("https", "", True),
@@ -20,26 +20,32 @@ from steadlib.web.cookie import put_cookie, remove_cookie
         ("https", "http", False),
     ],
 )
-def test_a_cookie_is_sent_as_the_browser_reaches_the_server(
-    own: str, proxies: str, is_secure: bool
+def test_cookie_is_secure_only_if_the_browser_uses_https(
+    scheme: str, forwarded_proto: str, is_secure: bool
 ) -> None:
-    """Over TLS only if it uses TLS: otherwise it would not send the cookie at all."""
-    request = SimpleNamespace(scheme=own, headers={"X-Forwarded-Proto": proxies})
+    """A browser does not send a Secure cookie over plain HTTP."""
+    request = SimpleNamespace(scheme=scheme, headers={"X-Forwarded-Proto": forwarded_proto})
     response = web.Response()
     put_cookie(request, response, "stead_x", "secret", max_age_s=60)
-    found = response.cookies["stead_x"]
-    assert (found.value, found["httponly"], found["samesite"], found["path"], found["max-age"]) == (
+    cookie = response.cookies["stead_x"]
+    assert (
+        cookie.value,
+        cookie["httponly"],
+        cookie["samesite"],
+        cookie["path"],
+        cookie["max-age"],
+    ) == (
         "secret",
         True,
         "Lax",
         "/",
         "60",
     )
-    assert bool(found["secure"]) is is_secure
+    assert bool(cookie["secure"]) is is_secure
 
 
-def test_a_cookie_is_removed_where_it_was_put() -> None:
+def test_removal_expires_the_cookie_on_the_same_path() -> None:
     response = web.Response()
     remove_cookie(response, "stead_x")
-    found = response.cookies["stead_x"]
-    assert (found.value, found["path"], found["max-age"]) == ("", "/", "0")
+    cookie = response.cookies["stead_x"]
+    assert (cookie.value, cookie["path"], cookie["max-age"]) == ("", "/", "0")

@@ -1,4 +1,4 @@
-"""How pages say times, and the parts that all pages share."""
+"""Tests for the web UI's time formatting and shared template macros."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ DAY = 86_400
 
 
 @pytest.mark.parametrize(
-    ("seconds", "said"),
+    ("seconds", "expected"),
     [
         (-90, "1 minute ago"),
         (-3 * DAY, "3 days ago"),
@@ -22,30 +22,30 @@ DAY = 86_400
         (400 * DAY, "in 1 year"),
     ],
 )
-def test_times_are_relative_in_both_directions(seconds: int, said: str) -> None:
+def test_times_are_relative_in_both_directions(seconds: int, expected: str) -> None:
     now_us = 1_800_000_000 * SECOND_US
-    assert ago(now_us + seconds * SECOND_US, now_us) == said
+    assert ago(now_us + seconds * SECOND_US, now_us) == expected
 
 
 def test_exact_times_are_in_utc() -> None:
     assert (exact_time(0), iso_time(0)) == ("1970-01-01 00:00:00 UTC", "1970-01-01T00:00:00Z")
 
 
-def test_a_text_does_not_look_like_another_one(tmp_path: Path) -> None:
-    """Some characters reverse what follows. Arabic needs none of them."""
+def test_bidirectional_control_characters_are_stripped(tmp_path: Path) -> None:
+    """They can disguise text by reversing it. Arabic renders correctly without them."""
     (tmp_path / "it.html").write_text(
         "{{ text }}{% set part %}<b>{{ text }}</b>{% endset %}{{ part }}"
     )
-    shown = Pages(tmp_path, base="", site="test").render(
+    html = Pages(tmp_path, base="", site="test").render(
         "it.html", {"text": "\u202egpj\u202c \u2066<é>\u2069 \u0633\u0644\u0627\u0645"}
     )
     assert (
-        shown
+        html
         == "gpj &lt;é&gt; \u0633\u0644\u0627\u0645<b>gpj &lt;é&gt; \u0633\u0644\u0627\u0645</b>"
     )
 
 
-def test_a_change_says_what_it_does_before_its_button_and_escapes_all_values(
+def test_macros_escape_values_and_confirmation_text_precedes_the_button(
     tmp_path: Path,
 ) -> None:
     (tmp_path / "it.html").write_text(

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Run the builder's commands in-process, and locate the sample applications."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ APPLICATIONS = PROJECT / "tests/builder/applications"
 
 
 def run(command: str, *args: str) -> str:
+    """Run the Click command with this function name, assert success, and return its stdout."""
     result = CliRunner().invoke(
         (vars(plan) | vars(plan_check) | vars(package))[command],
         args,

@@ -1,6 +1,4 @@
-"""The documents of a build's evidence, opened and checked by the libraries that define their
-formats.
-"""
+"""Read a build's attestations (SBOM, provenance and test results) and validate their schemas."""
 
 from __future__ import annotations
 
@@ -10,15 +8,15 @@ from pathlib import Path
 from typing import Any
 
 
-def payloads(file: Path) -> dict[str, Any]:
-    """The statements of a file by predicate type, without checking their signatures."""
+def read_statements(file: Path) -> dict[str, Any]:
+    """Return a file's in-toto statements by predicate type, without verifying signatures."""
     lines = [json.loads(line) for line in file.read_bytes().splitlines()]
     statements = [json.loads(base64.b64decode(line["payload"])) for line in lines]
-    return {each["predicateType"]: each for each in statements}
+    return {statement["predicateType"]: statement for statement in statements}
 
 
-def demand_valid(statements: dict[str, Any]) -> None:
-    """Every document follows the schema of its format."""
+def assert_valid_statements(statements: dict[str, Any]) -> None:
+    """Assert that the reference library of each format accepts the statements."""
     from cyclonedx.schema import SchemaVersion
     from cyclonedx.validation.json import JsonStrictValidator
     from google.protobuf.json_format import ParseDict

@@ -1,6 +1,4 @@
-"""Unpacks an image and runs it as a container engine would: process 1 of its own namespaces, with
-its user and environment.
-"""
+"""A minimal container runtime that unpacks an image and runs it as PID 1 in new namespaces."""
 
 from __future__ import annotations
 
@@ -12,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-START = """
+START_SCRIPT = """
 root=$1; user=$2; shift 2
 ip link set lo up
 mount -t proc proc "$root/proc"
@@ -22,23 +20,23 @@ exec chroot --userspec="$user" --groups= "$root" /usr/bin/env -i "$@"
 """  # noqa: E501
 
 
-def impossible() -> str:
-    """Why containers cannot be run here; empty if they can."""
+def find_container_obstacle() -> str:
+    """Return the reason why containers cannot run here, or an empty string if they can."""
     missing = [
         name for name in ("unshare", "nsenter", "ip", "chroot") if shutil.which(name) is None
     ]
     if os.geteuid() != 0 or missing:
         return f"needs root and {', '.join(missing) or 'namespaces'}"
-    tried = subprocess.run(
+    probe = subprocess.run(
         ["unshare", "--net", "--pid", "--mount", "--ipc", "--uts", "--fork", "true"],
         capture_output=True,
         check=False,
     )
-    return "" if tried.returncode == 0 else "needs namespaces"
+    return "" if probe.returncode == 0 else "needs namespaces"
 
 
 class Container:
-    """A container of an archive's image."""
+    """A container whose root file system is unpacked from an image archive."""
 
     def __init__(self, archive: Path, work: Path) -> None:
         layout, self.root = work / "layout", work / "rootfs"
@@ -53,8 +51,8 @@ class Container:
     def start(
         self, environment: Mapping[str, str], output: Path, *, user: str = ""
     ) -> subprocess.Popen[bytes]:
-        """The process whose child is process 1 of the container."""
-        words = [
+        """Start the container, and return the `unshare` process that is the parent of its PID 1."""
+        argv = [
             *self.config["Env"],
             *(f"{name}={value}" for name, value in environment.items()),
             *self.config["Entrypoint"],
@@ -75,22 +73,22 @@ class Container:
                     *namespaces,
                     "sh",
                     "-ec",
-                    START,
+                    START_SCRIPT,
                     "sh",
                     self.root,
                     user or self.config["User"],
-                    *words,
+                    *argv,
                 ],
                 stdout=stream,
                 stderr=stream,
             )
 
-    def first_process(self, unshare: subprocess.Popen[bytes]) -> int:
-        """Its pid on this host."""
+    def get_init_pid(self, unshare: subprocess.Popen[bytes]) -> int:
+        """Return the host's PID for the container's PID 1."""
         return int(Path(f"/proc/{unshare.pid}/task/{unshare.pid}/children").read_text().split()[0])
 
-    def run(self, pid: int, *words: str) -> subprocess.CompletedProcess[str]:
-        """Run a command beside the container's process, as `podman exec` does."""
+    def run(self, pid: int, *argv: str) -> subprocess.CompletedProcess[str]:
+        """Run a command inside the container, as `podman exec` does."""
         uid, gid = self.config["User"].split(":")
         enter = [
             "nsenter",
@@ -109,7 +107,7 @@ class Container:
             gid,
         ]
         return subprocess.run(
-            [*enter, "/usr/bin/env", "-i", *self.config["Env"], *words],
+            [*enter, "/usr/bin/env", "-i", *self.config["Env"], *argv],
             capture_output=True,
             text=True,
             check=False,

@@ -1,4 +1,4 @@
-"""A small service and a stand-in for Stead's package, installed and ready to be exported."""
+"""Packages and helpers for tests of `stead pkg export`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from supervisor.cli.systemd_unit import TEMPLATE_DIR
 from tests.support.builder.workshop import Workshop
 from tests.support.paths import PROJECT
 
-WEB = """
+WEB_PLAN = """
     [package]
     name = "web"
     version = "1.0.0"
@@ -27,7 +27,7 @@ WEB = """
     http = "port"
     exposes = ["http"]
 """
-STAND_IN = f"""
+STEAD_STUB_PLAN = f"""
     [package]
     name = "stead"
     version = "0.1.0"
@@ -43,18 +43,19 @@ STAND_IN = f"""
 """
 
 
-def stocked(base: Path) -> Workshop:
+def create_export_workshop(base: Path) -> Workshop:
+    """Return a workshop in which a small web service and a stub of Stead are installed."""
     workshop = Workshop(base)
     workshop.install(
-        workshop.build(workshop.plan(WEB, name="web", default_dot_toml="port = 8080\n"))
+        workshop.build(workshop.plan(WEB_PLAN, name="web", default_dot_toml="port = 8080\n"))
     )
-    workshop.install(workshop.build(workshop.plan(STAND_IN, name="stead")))
+    workshop.install(workshop.build(workshop.plan(STEAD_STUB_PLAN, name="stead")))
     return workshop
 
 
-def export(command: click.Command, workshop: Workshop, to: Path, *more: str) -> dict[str, Any]:
-    """Run an export command for the service; its JSON."""
-    words = [
+def export(command: click.Command, workshop: Workshop, to: Path, *options: str) -> dict[str, Any]:
+    """Run an export command for the web service, and return its parsed JSON output."""
+    arguments = [
         "acme/web",
         "--root",
         str(workshop.root.path),
@@ -63,7 +64,7 @@ def export(command: click.Command, workshop: Workshop, to: Path, *more: str) -> 
         "-o",
         str(to),
         "--json",
-        *more,
+        *options,
     ]
-    result = CliRunner().invoke(command, words, catch_exceptions=False)
+    result = CliRunner().invoke(command, arguments, catch_exceptions=False)
     return json.loads(result.stdout)  # type: ignore[no-any-return]

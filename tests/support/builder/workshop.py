@@ -1,4 +1,4 @@
-"""A root with a signing key, and builds in it, without a command line."""
+"""Build and install packages in a temporary Stead root directory, without the command line."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ HOST = {"PATH": "/usr/local/bin:/usr/bin:/bin"}
 
 
 class Workshop:
-    """One root below a test's directory."""
+    """A temporary Stead root directory with a signing key and default build options."""
 
     def __init__(self, base: Path, *, origin: str = "acme") -> None:
         self.base = base
@@ -41,7 +41,10 @@ class Workshop:
         )
 
     def plan(self, text: str, *, name: str = "plan", file: str = "plan.toml", **files: str) -> Path:
-        """A plan's folder; names of files are written with __ for / and _dot_ for a dot."""
+        """Write a plan (a build recipe) and additional files, and return their directory.
+
+        In the keywords that name the files, `__` stands for a slash and `_dot_` for a dot.
+        """
         folder = self.base / name
         folder.mkdir(parents=True, exist_ok=True)
         (folder / file).write_text(dedent(text))
@@ -58,7 +61,7 @@ class Workshop:
         return InstalledTree(self.root).install(built.path, self.keys.public)
 
     def metafiles(self, built: Built) -> dict[str, bytes]:
-        """What an artifact says about itself, after its signature was verified."""
+        """Verify the artifact's signature, and return its metadata files by name."""
         with built.path.open("rb") as stream:
             verify(stream, self.keys.public, thing=built.path.name)
             stream.seek(0)
@@ -66,13 +69,11 @@ class Workshop:
             return read_metafiles(stream)
 
     def leftovers(self) -> list[str]:
-        """Files of the packages' tree and the caches that a build must not leave, whatever happened
-        to it.
-        """
-        found = [
+        """List the installed files and cached artifacts. A failed build must leave none."""
+        files = [
             path
-            for place in ("pkgs", "cache/artifacts")
-            for path in (self.root.path / place).rglob("*")
+            for subdirectory in ("pkgs", "cache/artifacts")
+            for path in (self.root.path / subdirectory).rglob("*")
             if path.is_file()
         ]
-        return sorted(str(path.relative_to(self.root.path)) for path in found)
+        return sorted(str(path.relative_to(self.root.path)) for path in files)

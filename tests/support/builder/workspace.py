@@ -1,4 +1,4 @@
-"""Ten plans in layers, and the command that builds them."""
+"""A directory of interdependent plans, for tests of `stead pkg build --all`."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from hart.keys.cache import KeyCache, generate_signing_pair
 from tests.support.waiting import DEADLINE_S, until
 
 STEAD = str(Path(sys.executable).with_name("stead"))
+# Each plan has a one-letter name, and maps to the names of its dependencies.
 LAYERS = {
     "a": "",
     "b": "",
@@ -30,21 +31,21 @@ LAYERS = {
 }
 
 
-def runs(command: list[str]) -> bool:
-    """Whether a process with this command line exists, also in a sandbox."""
-    wanted = "".join(f"{word}\0" for word in command).encode()
+def is_command_running(command: list[str]) -> bool:
+    """Return whether a process with this command line exists, even inside a sandbox."""
+    cmdline = "".join(f"{word}\0" for word in command).encode()
     for process in Path("/proc").glob("[0-9]*/cmdline"):
         with suppress(OSError):
-            if process.read_bytes() == wanted:
+            if process.read_bytes() == cmdline:
                 return True
     return False
 
 
 class Workspace:
-    """A folder of plans, with a root and a key beside it."""
+    """A directory of plans with its own Stead root directory and signing key."""
 
     def __init__(self, base: Path, root: str = "root", layers: Mapping[str, str] = LAYERS) -> None:
-        self.top, self.root = base / "plans", base / root
+        self.plans_dir, self.root = base / "plans", base / root
         self.env = {
             name: value
             for name, value in os.environ.items()
@@ -62,7 +63,7 @@ class Workspace:
             self.plan(name, needs)
 
     def plan(self, name: str, needs: str = "", install: str = 'echo hello >"$out/x"') -> None:
-        folder = self.top / name
+        folder = self.plans_dir / name
         folder.mkdir(parents=True, exist_ok=True)
         deps = [f"acme/{need}" for need in needs]
         (folder / "plan.toml").write_text(
@@ -71,21 +72,31 @@ class Workspace:
         )
 
     def start(self, *options: str) -> subprocess.Popen[str]:
-        command = [STEAD, "pkg", "build", "--all", str(self.top), "-j", "2", "--json", *options]
+        command = [
+            STEAD,
+            "pkg",
+            "build",
+            "--all",
+            str(self.plans_dir),
+            "-j",
+            "2",
+            "--json",
+            *options,
+        ]
         return subprocess.Popen(
             command,
             env=self.env,
-            cwd=self.top.parent,
+            cwd=self.plans_dir.parent,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
         )
 
     def build(self, *options: str, code: int = 0) -> dict[str, Any]:
-        """The plans of the run by name."""
+        """Build all plans, assert the exit code, and return each plan's result by name."""
         process = self.start(*options)
-        out, self.said = process.communicate(timeout=100)
-        assert process.returncode == code, self.said
+        out, self.stderr = process.communicate(timeout=100)
+        assert process.returncode == code, self.stderr
         return {
             entry["plan"].split("/")[1]: entry
             for entry in json.loads(out or '{"plans": []}')["plans"]
@@ -108,11 +119,16 @@ class Workspace:
 
         def has_step_started() -> bool:
             assert process.poll() is None
-            return runs(step)
+            return is_command_running(step)
 
         until("the step has started", has_step_started, retry_on=())
         process.kill()
         process.communicate()
         # If the step outlives the command, it exits by itself after a minute.
-        until("the step has exited", lambda: not runs(step), within_s=60 + DEADLINE_S, retry_on=())
+        until(
+            "the step has exited",
+            lambda: not is_command_running(step),
+            within_s=60 + DEADLINE_S,
+            retry_on=(),
+        )
         self.plan(name, needs)

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A shell script that starts an installed Stead supervisor under systemd in a QEMU guest."""
 
 from __future__ import annotations
 

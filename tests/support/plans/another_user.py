@@ -1,4 +1,4 @@
-"""Commands of root as those of an ordinary user: servers such as PostgreSQL refuse to run as
+"""Run commands as an unprivileged user, because servers such as PostgreSQL refuse to run as
 root.
 """
 
@@ -14,8 +14,9 @@ NOBODY = ("unshare", "--user", "--map-user=65534", "--map-group=65534")
 
 @cache
 def another_user() -> tuple[str, ...]:
-    """What stands in front of the command. The user has the same files. Empty if nothing is needed,
-    or this system cannot.
+    """Return a command prefix that maps root to `nobody` and keeps access to root's files.
+
+    The prefix is empty if the current user is not root, or if user namespaces are unavailable.
     """
     if os.geteuid() != 0 or shutil.which("unshare") is None:
         return ()

@@ -1,4 +1,4 @@
-"""Three hosts that run one of the plans, with a client on each that writes all the time."""
+"""A three-host cluster of a program from `plans/`, with a continuously writing client per host."""
 
 import os
 import shutil
@@ -75,7 +75,7 @@ class Lab:
         self.boot(number)
         self.writers.append(threading.Thread(target=self.write, args=(number,), daemon=True))
         self.writers[-1].start()
-        self.until_all("know each other", self.sees_all_hosts)
+        self.until_all("see each other", self.sees_all_hosts)
 
     def sees_all_hosts(self, number):
         return self.hosts[number].ask("ring status")["counts"]["alive"] == len(self.hosts)
@@ -107,10 +107,10 @@ class Lab:
         until("the host has no processes", kill_processes)
         self.hosts.pop(number).process.wait()
 
-    def run(self, *words, on=None, stdin="", code=0, **environ):
+    def run(self, *arguments, on=None, stdin="", code=0, **environ):
         root = self.root(min(self.hosts) if on is None else on)
-        result = stead(*words, env={"STEAD_ROOT": str(root.path), **environ}, stdin=stdin)
-        assert result.code == code, f"{words}: {result}\n{self.describe()}"
+        result = stead(*arguments, env={"STEAD_ROOT": str(root.path), **environ}, stdin=stdin)
+        assert result.code == code, f"{arguments}: {result}\n{self.describe()}"
         return result.out.strip()
 
     def load(self, number, *options):

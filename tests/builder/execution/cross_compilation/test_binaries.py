@@ -1,4 +1,4 @@
-"""Binaries of another machine in a package."""
+"""Tests for detecting packaged binaries that were built for the wrong architecture."""
 
 from __future__ import annotations
 
@@ -14,36 +14,36 @@ from hart.target import Target
 ARM = Target.AARCH64_LINUX
 
 
-def header(machine: int, *, big: bool = False) -> bytes:
-    """The beginning of a program."""
+def make_elf_header(machine: int, *, big_endian: bool = False) -> bytes:
+    """Return the start of an ELF header with the given `e_machine` value."""
     return (
         b"\x7fELF\x02"
-        + (b"\x02" if big else b"\x01")
+        + (b"\x02" if big_endian else b"\x01")
         + bytes(12)
-        + machine.to_bytes(2, "big" if big else "little")
+        + machine.to_bytes(2, "big" if big_endian else "little")
     )
 
 
-def test_the_header_names_the_machine() -> None:
-    assert read_architecture(header(62)) == "x86_64"
-    assert read_architecture(header(183)) == "aarch64"
-    assert read_architecture(header(22, big=True)) == "machine 22"
+def test_architecture_is_read_from_elf_header() -> None:
+    assert read_architecture(make_elf_header(62)) == "x86_64"
+    assert read_architecture(make_elf_header(183)) == "aarch64"
+    assert read_architecture(make_elf_header(22, big_endian=True)) == "machine 22"
     assert read_architecture(b"\x7fELF") is None
     assert read_architecture(b"#!/bin/sh\nexec something else\n") is None
 
 
-def test_files_for_each_machine_side_by_side_are_no_mistake() -> None:
-    both = {"prebuilds/linux-x64/a.node": "x86_64", "prebuilds/linux-arm64/a.node": "aarch64"}
-    assert find_foreign_paths(both, ARM) == []
+def test_foreign_binary_is_accepted_if_a_native_variant_exists() -> None:
+    prebuilds = {"prebuilds/linux-x64/a.node": "x86_64", "prebuilds/linux-arm64/a.node": "aarch64"}
+    assert find_foreign_paths(prebuilds, ARM) == []
     assert find_foreign_paths(
         {"lib/a.cpython-311-x86_64-linux-gnu.so": "x86_64", "bin/a": "aarch64"}, ARM
     ) == ["lib/a.cpython-311-x86_64-linux-gnu.so"]
 
 
-def test_the_warning_names_the_files(tmp_path: Path) -> None:
+def test_warning_lists_foreign_binaries(tmp_path: Path) -> None:
     for name in range(7):
-        (tmp_path / f"tool{name}").write_bytes(header(62))
-    (tmp_path / "own").write_bytes(header(183))
+        (tmp_path / f"tool{name}").write_bytes(make_elf_header(62))
+    (tmp_path / "own").write_bytes(make_elf_header(183))
     (tmp_path / "link").symlink_to("tool0")
     text = describe_foreign_binaries(tmp_path, ARM)
     assert "tool0 (x86_64), " in text

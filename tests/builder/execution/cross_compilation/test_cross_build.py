@@ -1,4 +1,7 @@
-"""Packages for another machine than this one."""
+"""Tests for building packages for another CPU architecture.
+
+A `Workshop` builds and installs packages in a temporary Stead root directory.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ import pytest
 from builder.execution.cross_compilation import host
 from builder.execution.cross_compilation.core.toolchain import ARCHITECTURES
 from steadlib.errors import BuildError, ConflictError, UsageError
-from tests.support.builder.targets import HERE, OTHER
+from tests.support.builder.targets import FOREIGN_TARGET, HOST_TARGET
 from tests.support.builder.workshop import HOST, RELEASE, Workshop
 
 PLAN = """
@@ -30,68 +33,82 @@ PLAN = """
 
 @pytest.fixture
 def workshop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Workshop:
-    """Without emulators."""
+    """Return a workshop that targets a foreign architecture and has no emulator for it."""
     monkeypatch.setattr(host, "EMULATORS", tmp_path)
-    made = Workshop(tmp_path)
-    made.options = replace(made.options, target=OTHER)
-    return made
+    cross_workshop = Workshop(tmp_path)
+    cross_workshop.options = replace(cross_workshop.options, target=FOREIGN_TARGET)
+    return cross_workshop
 
 
-def test_the_package_says_its_target_and_names_binaries_of_this_machine(
+def test_cross_build_records_target_and_warns_about_host_binaries(
     workshop: Workshop, capsys: pytest.CaptureFixture[str]
 ) -> None:
     built = workshop.build(workshop.plan(PLAN))
-    assert built.path.name == f"acme-tool-1-{RELEASE}-{OTHER}.hart"
-    assert workshop.metafiles(built)["TARGET"].decode().strip() == OTHER
+    assert built.path.name == f"acme-tool-1-{RELEASE}-{FOREIGN_TARGET}.hart"
+    assert workshop.metafiles(built)["TARGET"].decode().strip() == FOREIGN_TARGET
     assert built.logs is not None
-    assert (built.logs / "01-build.log").read_text() == f"for {OTHER}: {ARCHITECTURES[OTHER].go}\n"
-    said = capsys.readouterr().err
     assert (
-        f"the package targets {OTHER}, but these files were built for another architecture: "
-        f"bin/tool ({ARCHITECTURES[HERE].python})" in said
+        built.logs / "01-build.log"
+    ).read_text() == f"for {FOREIGN_TARGET}: {ARCHITECTURES[FOREIGN_TARGET].go}\n"
+    stderr = capsys.readouterr().err
+    assert (
+        f"the package targets {FOREIGN_TARGET}, "
+        "but these files were built for another architecture: "
+        f"bin/tool ({ARCHITECTURES[HOST_TARGET].python})" in stderr
     )
-    assert f"check      skipped: this host cannot run programs for {OTHER}" in said
-    with pytest.raises(UsageError, match=f"is for {OTHER}, but this host is {HERE}") as caught:
+    assert f"check      skipped: this host cannot run programs for {FOREIGN_TARGET}" in stderr
+    with pytest.raises(
+        UsageError, match=f"is for {FOREIGN_TARGET}, but this host is {HOST_TARGET}"
+    ) as caught:
         workshop.install(built)
     assert (
         caught.value.next
-        == f"stead pkg install acme/tool, or build it: stead pkg build --target {HERE}"
+        == f"stead pkg install acme/tool, or build it: stead pkg build --target {HOST_TARGET}"
     )
 
 
-def test_both_packages_can_be_one_release(workshop: Workshop) -> None:
-    folder = workshop.plan(PLAN.replace('"false"', '"true"').replace("$GOARCH", ""))
-    paths = {workshop.build(folder, target=target).path.name for target in (HERE, OTHER)}
+def test_one_release_can_be_built_for_both_targets(workshop: Workshop) -> None:
+    plan_dir = workshop.plan(PLAN.replace('"false"', '"true"').replace("$GOARCH", ""))
+    paths = {
+        workshop.build(plan_dir, target=target).path.name
+        for target in (HOST_TARGET, FOREIGN_TARGET)
+    }
     assert paths == {f"acme-tool-1-{RELEASE}-{target}.hart" for target in ARCHITECTURES}
 
 
-def test_dependencies_must_be_installable_here(workshop: Workshop) -> None:
-    folder = workshop.plan('[package]\nname = "tool"\nversion = "1"\ndeps = ["acme/openssl"]\n')
-    with pytest.raises(ConflictError, match=f"dependency acme/openssl: is needed for {OTHER}"):
-        workshop.build(folder)
+def test_dependency_for_foreign_target_is_rejected(workshop: Workshop) -> None:
+    plan_dir = workshop.plan('[package]\nname = "tool"\nversion = "1"\ndeps = ["acme/openssl"]\n')
+    with pytest.raises(
+        ConflictError, match=f"dependency acme/openssl: is needed for {FOREIGN_TARGET}"
+    ):
+        workshop.build(plan_dir)
 
 
-@pytest.mark.skipif(host.has_compiler(OTHER, HOST["PATH"]), reason="this host has the compiler")
-def test_a_missing_compiler_is_named(workshop: Workshop) -> None:
-    folder = workshop.plan(PLAN.replace("'echo", "'$CC --version; echo"))
-    with pytest.raises(BuildError, match=f"no C compiler for {OTHER} is installed") as caught:
-        workshop.build(folder)
+@pytest.mark.skipif(
+    host.has_compiler(FOREIGN_TARGET, HOST["PATH"]), reason="this host has the compiler"
+)
+def test_missing_cross_compiler_is_reported(workshop: Workshop) -> None:
+    plan_dir = workshop.plan(PLAN.replace("'echo", "'$CC --version; echo"))
+    with pytest.raises(
+        BuildError, match=f"no C compiler for {FOREIGN_TARGET} is installed"
+    ) as caught:
+        workshop.build(plan_dir)
     assert "apt-get install gcc-" in caught.value.next
 
 
-def test_steps_find_programs_of_cargo_where_they_always_are(workshop: Workshop) -> None:
-    """Cargo puts them into a folder of the target."""
-    tools = workshop.base / "tools/bin"
-    tools.mkdir(parents=True)
-    (tools / "cargo").write_text(
+def test_cargo_output_is_available_at_the_native_build_path(workshop: Workshop) -> None:
+    """When cross-compiling, Cargo writes to a subdirectory named after the target."""
+    bin_dir = workshop.base / "tools/bin"
+    bin_dir.mkdir(parents=True)
+    (bin_dir / "cargo").write_text(
         '#!/bin/sh\nmkdir -p "target/$CARGO_BUILD_TARGET/release" && echo made '
         '>"target/$CARGO_BUILD_TARGET/release/tool"\n'
     )
-    (tools / "cargo").chmod(0o755)
-    folder = workshop.plan(
+    (bin_dir / "cargo").chmod(0o755)
+    plan_dir = workshop.plan(
         PLAN.replace("'echo", "'cargo build --release && cat target/release/tool; echo")
     )
-    built = workshop.build(folder, environ={"PATH": f"{tools}:{HOST['PATH']}"})
+    built = workshop.build(plan_dir, environ={"PATH": f"{bin_dir}:{HOST['PATH']}"})
     assert built.logs is not None
     assert (built.logs / "01-build.log").read_text().startswith("made\n")
 
@@ -107,17 +124,18 @@ def test_plan_sh_gets_the_same_variables(workshop: Workshop) -> None:
     built = workshop.build(
         workshop.plan(text, file="plan.sh"), environ={**workshop.options.environ, "DO_CHECK": "1"}
     )
-    assert built.target == OTHER
+    assert built.target == FOREIGN_TARGET
     assert built.logs is not None
     (log,) = built.logs.glob("*-build.log")
     assert log.read_text() == (
-        f"{OTHER} {ARCHITECTURES[OTHER].go} {ARCHITECTURES[OTHER].gnu}-gcc\ncargo is a function\n"
+        f"{FOREIGN_TARGET} {ARCHITECTURES[FOREIGN_TARGET].go} "
+        f"{ARCHITECTURES[FOREIGN_TARGET].gnu}-gcc\ncargo is a function\n"
     )
 
 
 @pytest.mark.slow
 @pytest.mark.skipif(
-    not host.has_compiler(OTHER, None) or shutil.which("cmake") is None,
+    not host.has_compiler(FOREIGN_TARGET, None) or shutil.which("cmake") is None,
     reason="needs a cross compiler and CMake",
 )
 @pytest.mark.parametrize(
@@ -131,7 +149,7 @@ def test_plan_sh_gets_the_same_variables(workshop: Workshop) -> None:
 def test_c_programs_are_built_for_the_target(
     workshop: Workshop, build: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    folder = workshop.plan(
+    plan_dir = workshop.plan(
         PLAN.replace("'echo", f'\'cp "$plan_dir"/* . && {build}; echo').replace(
             "/bin/true", "tool"
         ),
@@ -141,5 +159,5 @@ def test_c_programs_are_built_for_the_target(
         ),
         Makefile="tool: main.c\n\t$(CC) -o $@ $<\n",
     )
-    workshop.build(folder, environ={"PATH": os.environ["PATH"]})
+    workshop.build(plan_dir, environ={"PATH": os.environ["PATH"]})
     assert "built for another architecture" not in capsys.readouterr().err

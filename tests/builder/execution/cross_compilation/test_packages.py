@@ -1,4 +1,7 @@
-"""Lock files for another machine: its own compiled packages are fetched and installed."""
+"""Tests that a cross build installs the Python and npm packages of the target architecture.
+
+A `Workshop` builds and installs packages in a temporary Stead root directory.
+"""
 
 from __future__ import annotations
 
@@ -18,28 +21,28 @@ from steadlib.errors import ConflictError, NotFoundError
 from tests.support.builder.npm_project import PLAN as NPM_PLAN
 from tests.support.builder.package_managers import needs_npm
 from tests.support.builder.python_project import PLAN, STEP, pip, wheel
-from tests.support.builder.targets import OTHER
+from tests.support.builder.targets import FOREIGN_TARGET
 from tests.support.builder.workshop import Workshop
 
 
 @pytest.fixture
 def workshop(tmp_path: Path) -> Workshop:
-    made = Workshop(tmp_path)
-    made.options = replace(made.options, target=OTHER)
-    return made
+    cross_workshop = Workshop(tmp_path)
+    cross_workshop.options = replace(cross_workshop.options, target=FOREIGN_TARGET)
+    return cross_workshop
 
 
-def compiled(index: Path, machine: str) -> str:
-    """A compiled package for one machine, as a requirement with its hash."""
-    found = wheel(index, "native", code=f"MACHINE = {machine!r}")
+def add_native_wheel(index: Path, machine: str) -> str:
+    """Add a wheel for one architecture to the index, and return its hashed requirement."""
+    requirement = wheel(index, "native", code=f"MACHINE = {machine!r}")
     (index / "native-1.0-py3-none-any.whl").rename(
         index / f"native-1.0-py3-none-manylinux2014_{machine}.whl"
     )
-    return found
+    return requirement
 
 
-def files(built: Built) -> set[str]:
-    """The files of a package, by their last two parts."""
+def list_packaged_files(built: Built) -> set[str]:
+    """Return the last two components of each path in the artifact."""
     with built.path.open("rb") as stream:
         stream.seek(read_header(stream, thing="").payload_offset)
         with tarfile.open(fileobj=stream, mode="r:xz") as archive:
@@ -56,46 +59,52 @@ def files(built: Built) -> set[str]:
         ),
     ],
 )
-def test_python_packages_are_those_of_the_target(workshop: Workshop, plan: str) -> None:
+def test_python_wheels_match_the_target(workshop: Workshop, plan: str) -> None:
     index = workshop.base / "index"
     hashes = [
-        compiled(index, machine.python).partition(" ")[2] for machine in ARCHITECTURES.values()
+        add_native_wheel(index, machine.python).partition(" ")[2]
+        for machine in ARCHITECTURES.values()
     ]
-    folder = workshop.plan(plan, requirements_dot_txt=f"native==1.0 {' '.join(hashes)}\n")
-    built = workshop.build(folder, environ=pip(index))
-    assert "lib/native.py" in files(built)
+    plan_dir = workshop.plan(plan, requirements_dot_txt=f"native==1.0 {' '.join(hashes)}\n")
+    built = workshop.build(plan_dir, environ=pip(index))
+    assert "lib/native.py" in list_packaged_files(built)
     fetched = next((workshop.root.sources / "locked").glob("*/native-*"))
-    assert fetched.name.endswith(f"_{ARCHITECTURES[OTHER].python}.whl")
+    assert fetched.name.endswith(f"_{ARCHITECTURES[FOREIGN_TARGET].python}.whl")
 
 
 @pytest.mark.slow
-def test_a_package_without_a_wheel_for_the_target_is_named(workshop: Workshop) -> None:
+def test_missing_wheel_for_the_target_is_reported(workshop: Workshop) -> None:
     index = workshop.base / "index"
-    here = next(machine for target, machine in ARCHITECTURES.items() if target != OTHER)
-    folder = workshop.plan(PLAN, requirements_dot_txt=f"{compiled(index, here.python)}\n")
-    with pytest.raises(NotFoundError, match=f"native==1.0 has no wheel for {OTHER}"):
-        workshop.build(folder, environ=pip(index))
+    host_architecture = next(
+        machine for target, machine in ARCHITECTURES.items() if target != FOREIGN_TARGET
+    )
+    plan_dir = workshop.plan(
+        PLAN, requirements_dot_txt=f"{add_native_wheel(index, host_architecture.python)}\n"
+    )
+    with pytest.raises(NotFoundError, match=f"native==1.0 has no wheel for {FOREIGN_TARGET}"):
+        workshop.build(plan_dir, environ=pip(index))
 
 
-def test_the_interpreter_of_this_host_is_refused(workshop: Workshop) -> None:
-    folder = workshop.plan(
+def test_packaging_the_host_interpreter_is_rejected(workshop: Workshop) -> None:
+    plan_dir = workshop.plan(
         PLAN.replace('into = "lib"', 'into = "lib"\n    interpreter = true'),
         requirements_dot_txt="",
     )
     with pytest.raises(
-        ConflictError, match=f"cannot package this host's Python when cross-compiling for {OTHER}"
+        ConflictError,
+        match=f"cannot package this host's Python when cross-compiling for {FOREIGN_TARGET}",
     ):
-        workshop.build(folder)
+        workshop.build(plan_dir)
 
 
 @needs_npm
 @pytest.mark.network
-def test_npm_packages_are_those_of_the_target(workshop: Workshop) -> None:
+def test_npm_packages_match_the_target(workshop: Workshop) -> None:
     names = {
         f"@msgpackr-extract/msgpackr-extract-linux-{machine.node}": "3.0.3"
         for machine in ARCHITECTURES.values()
     }
-    folder = workshop.plan(
+    plan_dir = workshop.plan(
         NPM_PLAN,
         package_dot_json=json.dumps(
             {"name": "shop", "version": "1.0.0", "optionalDependencies": names}
@@ -103,14 +112,16 @@ def test_npm_packages_are_those_of_the_target(workshop: Workshop) -> None:
     )
     subprocess.run(
         ["npm", "install", "--package-lock-only", "--ignore-scripts", "--no-audit"],
-        cwd=folder,
+        cwd=plan_dir,
         capture_output=True,
         check=True,
     )
     built = workshop.build(
-        folder, environ=dict(os.environ) | {"npm_config_cache": str(workshop.base / "cache")}
+        plan_dir, environ=dict(os.environ) | {"npm_config_cache": str(workshop.base / "cache")}
     )
-    found = {
-        name.split("/")[0] for name in files(built) if name.startswith("msgpackr-extract-linux-")
+    native_modules = {
+        name.split("/")[0]
+        for name in list_packaged_files(built)
+        if name.startswith("msgpackr-extract-linux-")
     }
-    assert found == {f"msgpackr-extract-linux-{ARCHITECTURES[OTHER].node}"}
+    assert native_modules == {f"msgpackr-extract-linux-{ARCHITECTURES[FOREIGN_TARGET].node}"}

@@ -1,4 +1,4 @@
-"""What a failed step tells about missing headers and libraries."""
+"""Tests for diagnosing missing headers and libraries from the output of a failed build step."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from builder.execution.host_tools.development_files import diagnose_missing_library
 
-CASES = {
+PACKAGES_BY_ERROR = {
     "src/x.c:3:10: fatal error: libpq-fe.h: No such file or directory": "libpq-dev",
     "Error: pg_config executable not found.": "libpq-dev",
     (
@@ -20,14 +20,14 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize("line", CASES)
-def test_the_package_that_brings_it_is_named(line: str) -> None:
-    told = diagnose_missing_library(["gcc -c src/x.c", line, "error: command failed"])
-    assert told is not None
-    assert told[1].endswith(f" {CASES[line]}")
+@pytest.mark.parametrize("line", PACKAGES_BY_ERROR)
+def test_advice_names_the_missing_development_package(line: str) -> None:
+    diagnosis = diagnose_missing_library(["gcc -c src/x.c", line, "error: command failed"])
+    assert diagnosis is not None
+    assert diagnosis[1].endswith(f" {PACKAGES_BY_ERROR[line]}")
 
 
-def test_other_failures_are_none_of_it() -> None:
+def test_unrelated_errors_get_no_diagnosis() -> None:
     assert (
         diagnose_missing_library(["error: Package foo failed", "AssertionError: not found"]) is None
     )

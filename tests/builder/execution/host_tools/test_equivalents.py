@@ -1,4 +1,6 @@
-"""Which program or library of a host stands for a core package, and in which version."""
+"""Tests for mapping Habitat's `core/*` packages to equivalent programs and libraries on the
+host.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,7 @@ from builder.execution.host_tools.equivalents import (
 from hart.ident import Ident
 
 
-def test_a_package_is_the_program_of_its_name_or_a_known_other_one() -> None:
+def test_package_name_maps_to_program_name() -> None:
     assert [program(name) for name in ("make", "diffutils", "python")] == [
         "make",
         "diff",
@@ -20,14 +22,14 @@ def test_a_package_is_the_program_of_its_name_or_a_known_other_one() -> None:
     ]
 
 
-def test_a_library_is_known_by_its_header_or_by_its_name_for_pkg_config() -> None:
+def test_library_is_detected_by_header_or_pkg_config_file() -> None:
     assert list(iter_library_markers("glibc")) == ["include/stdio.h"]
     assert list(iter_library_markers("libxml2")) == ["pkgconfig/libxml-2.0.pc"]
     assert list(iter_library_markers("png")) == ["pkgconfig/png.pc", "pkgconfig/libpng.pc"]
 
 
 @pytest.mark.parametrize(
-    ("wanted", "version", "is_fit"),
+    ("requirement", "version", "is_satisfied"),
     [
         ("core/gcc", "12.2.0-14+deb12u1", True),
         ("core/gcc", "", True),
@@ -40,6 +42,8 @@ def test_a_library_is_known_by_its_header_or_by_its_name_for_pkg_config() -> Non
         ("core/gcc/12.2.0/20260101000000", "12.2.0", False),
     ],
 )
-def test_a_version_in_the_plan_is_kept(wanted: str, version: str, *, is_fit: bool) -> None:
-    """A plan that names a version has a reason, so another one is as good as none."""
-    assert satisfies_version(Ident.parse(wanted), version) is is_fit
+def test_host_version_must_satisfy_the_requested_version(
+    requirement: str, version: str, *, is_satisfied: bool
+) -> None:
+    """A plan pins a version deliberately, so no other version may be substituted."""
+    assert satisfies_version(Ident.parse(requirement), version) is is_satisfied

@@ -1,4 +1,7 @@
-"""Builds whose tools are those of the host, since no depot has them."""
+"""Tests for using the host's tools in place of build dependencies that are not installed.
+
+A `Workshop` builds and installs packages in a temporary Stead root directory.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from builder.execution.host_tools.host_packages import find_host_packages
 from hart.evidence.bundle import beside
 from hart.ident import Ident
 from steadlib.errors import NotFoundError
-from tests.support.builder.attestations import payloads
+from tests.support.builder.attestations import read_statements
 from tests.support.builder.workshop import HOST, Workshop
 
 pytestmark = pytest.mark.slow
@@ -64,12 +67,10 @@ def workshop(tmp_path: Path) -> Workshop:
 
 
 @pytest.mark.parametrize(("file", "text"), [("plan.sh", PLAN_SH), ("plan.toml", PLAN_TOML)])
-def test_tools_of_the_host_stand_for_build_dependencies(
+def test_host_tools_satisfy_build_dependencies(
     workshop: Workshop, capsys: pytest.CaptureFixture[str], file: str, text: str
 ) -> None:
-    """Their paths work, one line names them, and the evidence has their versions. The package does
-    not depend on them.
-    """
+    """The tools are logged and recorded in the attestations, but do not become dependencies."""
     built = workshop.build(workshop.plan(text, file=file))
     (line,) = [
         line
@@ -81,18 +82,20 @@ def test_tools_of_the_host_stand_for_build_dependencies(
     package = workshop.install(built)
     assert subprocess.run([package.path / "bin/tool"], check=False).returncode == 7
     assert (package.metadata.deps, package.metadata.build_deps) == ((), ())
-    statements = payloads(beside(built.path))
+    statements = read_statements(beside(built.path))
     definition = statements["https://slsa.dev/provenance/v1"]["predicate"]["buildDefinition"]
     tools = definition["internalParameters"]["hostTools"]
     assert tools["host/make"].startswith("make 4")
     assert tools["core/gcc"] in line
-    listed = statements["https://cyclonedx.org/bom"]["predicate"]["components"]
-    assert {each["scope"] for each in listed} == {"excluded"}
-    assert any(each["name"].endswith("make") and each["version"].startswith("4") for each in listed)
+    components = statements["https://cyclonedx.org/bom"]["predicate"]["components"]
+    assert {component["scope"] for component in components} == {"excluded"}
+    assert any(
+        component["name"].endswith("make") and component["version"].startswith("4")
+        for component in components
+    )
 
 
-def test_a_dependency_at_run_time_is_never_one_of_the_host(workshop: Workshop) -> None:
-    """The error says what is missing, and the ways to continue."""
+def test_runtime_dependency_is_never_taken_from_the_host(workshop: Workshop) -> None:
     with pytest.raises(NotFoundError, match=r"^dependency core/glibc: is not installed") as caught:
         resolve(
             [Ident.parse("core/gcc")],
@@ -108,7 +111,7 @@ def test_a_dependency_at_run_time_is_never_one_of_the_host(workshop: Workshop) -
     )
 
 
-def test_a_tool_that_the_host_lacks_is_named(workshop: Workshop) -> None:
+def test_missing_host_tool_is_reported(workshop: Workshop) -> None:
     with pytest.raises(NotFoundError, match="this host has no no-such-tool either") as caught:
         resolve(
             [Ident.parse("core/gcc"), Ident.parse("core/no-such-tool")],
@@ -122,23 +125,27 @@ def test_a_tool_that_the_host_lacks_is_named(workshop: Workshop) -> None:
 
 
 def test_packages_of_other_origins_are_not_replaced(workshop: Workshop) -> None:
-    """Their names say nothing about a host's programs."""
+    """The name of a third-party package need not match the host program of the same name."""
     with pytest.raises(NotFoundError, match="acme/make"):
         resolve([Ident.parse("acme/make")], [], workshop.options, "x86_64-linux", print)
 
 
 @pytest.mark.usefixtures("workshop")
-def test_libraries_of_this_machine_are_none_for_another_one() -> None:
-    """Its programs are: they run here."""
-    wishes, path = [Ident.parse("core/make"), Ident.parse("core/glibc")], HOST["PATH"]
-    assert [*find_host_packages(wishes, path, os.uname().machine)] == wishes
-    assert [*find_host_packages(wishes, path, "no-such-machine")] == wishes[:1]
+def test_cross_build_uses_host_programs_but_not_host_libraries() -> None:
+    dependencies, path = [Ident.parse("core/make"), Ident.parse("core/glibc")], HOST["PATH"]
+    assert [*find_host_packages(dependencies, path, os.uname().machine)] == dependencies
+    assert [*find_host_packages(dependencies, path, "no-such-machine")] == dependencies[:1]
 
 
-def test_an_installed_package_comes_first(workshop: Workshop) -> None:
-    made = Workshop(workshop.base, origin="core")
-    package = made.install(
-        made.build(made.plan("[package]\nname = 'make'\nversion = '9'\n", name="make"))
+def test_installed_package_takes_precedence_over_host_tool(workshop: Workshop) -> None:
+    core_workshop = Workshop(workshop.base, origin="core")
+    package = core_workshop.install(
+        core_workshop.build(
+            core_workshop.plan("[package]\nname = 'make'\nversion = '9'\n", name="make")
+        )
     )
     resolved = resolve([Ident.parse("core/make")], [], workshop.options, "x86_64-linux", print)
-    assert ([each.ident for each in resolved.build], resolved.host_tools) == ([package.ident], ())
+    assert ([dependency.ident for dependency in resolved.build], resolved.host_tools) == (
+        [package.ident],
+        (),
+    )

@@ -1,4 +1,4 @@
-"""Which of the host's tools a build used, and their versions."""
+"""Tests for detecting which host tools a build used, and their versions."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from builder.execution.host_tools.tool_versions import (
 from hart.root import Root
 
 
-def test_tools_that_the_steps_name_bring_those_that_they_start() -> None:
+def test_used_tools_include_indirectly_invoked_tools() -> None:
     assert find_used_tools("npm ci && npm run build") == ["node", "npm"]
     assert find_used_tools("./configure --prefix=/x\nmake -j4 install") == [
         "cc",
@@ -22,8 +22,8 @@ def test_tools_that_the_steps_name_bring_those_that_they_start() -> None:
     assert find_used_tools("cp cc-wrapper.txt $out; echo remake") == []
 
 
-def test_a_tool_is_asked_once_until_it_changes(tmp_path: Path) -> None:
-    """And is not run for a text that is no version; tools of packages are dependencies."""
+def test_version_is_cached_until_the_tool_changes(tmp_path: Path) -> None:
+    """Tools from installed packages are skipped, because they are recorded as dependencies."""
     root, tool, log = Root(tmp_path / "root"), tmp_path / "bin/make", tmp_path / "log"
     tool.parent.mkdir()
     script = (
@@ -36,15 +36,15 @@ def test_a_tool_is_asked_once_until_it_changes(tmp_path: Path) -> None:
     assert log.read_text() == "run\n"
     tool.write_text(script.replace("4.3", "4.4.1"))
     assert read_tool_versions("make", str(tool.parent), root) == {"make": "version 4.4.1 (x)"}
-    inside = root.pkgs / "core/make/1/2/bin"
-    inside.mkdir(parents=True)
-    (inside / "make").write_text(script)
-    (inside / "make").chmod(0o755)
-    assert read_tool_versions("make", str(inside), root) == {}
+    package_bin = root.pkgs / "core/make/1/2/bin"
+    package_bin.mkdir(parents=True)
+    (package_bin / "make").write_text(script)
+    (package_bin / "make").chmod(0o755)
+    assert read_tool_versions("make", str(package_bin), root) == {}
 
 
-def test_a_tool_that_is_asked_has_a_home_directory_that_ends(tmp_path: Path) -> None:
-    """Some write settings there, and root can create any directory."""
+def test_version_query_uses_a_temporary_home_directory(tmp_path: Path) -> None:
+    """Some tools write settings to HOME, and as root they could create any directory."""
     tool = tmp_path / "make"
     tool.write_text('#!/bin/sh\ntouch "$HOME/settings" && echo "4.3 $HOME"\n')
     tool.chmod(0o755)

@@ -1,4 +1,4 @@
-"""The monitoring of a sandbox's network counters."""
+"""Tests for `Gate`, which watches kernel counters for a build sandbox's network attempts."""
 
 import os
 from contextlib import closing

@@ -1,12 +1,12 @@
-"""Which directories the sandbox takes for those of people."""
+"""Tests for how the build sandbox recognizes home directories."""
 
 from builder.execution.sandbox.host import find_home_dirs
 from builder.execution.sandbox.view import find_toolchain_dirs, is_under
 
 
-def test_steps_do_not_see_the_state_of_a_home_that_no_account_has() -> None:
-    """As the HOME of a CI job. The keys of projects are there."""
+def test_state_directory_is_hidden_in_a_home_without_a_passwd_entry() -> None:
+    """CI jobs often have such a HOME, and the state directory contains project keys."""
     on_path = ["/job/home/.local/bin"]
-    shown = find_toolchain_dirs(on_path, find_home_dirs(on_path))
-    assert is_under("/job/home/.local/bin/tool", shown)
-    assert not is_under("/job/home/.local/state/stead", shown)
+    visible_dirs = find_toolchain_dirs(on_path, find_home_dirs(on_path))
+    assert is_under("/job/home/.local/bin/tool", visible_dirs)
+    assert not is_under("/job/home/.local/state/stead", visible_dirs)

@@ -1,4 +1,4 @@
-"""What is said where the system allows no sandbox."""
+"""Tests for the advice given when the host forbids the user namespaces that the sandbox needs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from builder.execution.sandbox.host import suggest_namespace_fix
 
 
 @pytest.mark.parametrize(
-    ("settings", "helps"),
+    ("settings", "advice"),
     [
         # Ubuntu since 23.10
         (
@@ -29,5 +29,5 @@ from builder.execution.sandbox.host import suggest_namespace_fix
         ),
     ],
 )
-def test_the_setting_that_refuses_a_sandbox_is_named(settings: dict[str, str], helps: str) -> None:
-    assert helps in suggest_namespace_fix(lambda name: settings.get(name, ""))
+def test_advice_names_the_blocking_kernel_setting(settings: dict[str, str], advice: str) -> None:
+    assert advice in suggest_namespace_fix(lambda name: settings.get(name, ""))

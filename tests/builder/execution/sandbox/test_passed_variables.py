@@ -1,4 +1,4 @@
-"""Variables of the caller that steps get."""
+"""Tests for passing the caller's environment variables to build steps, and for redacting them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from builder.execution.sandbox.passed_variables import (
 
 
 def test_only_named_variables_and_studio_secrets_are_passed() -> None:
-    """A plan cannot ask for what publishes packages, nor replace what the build sets."""
+    """A plan can neither request the publishing token nor override the build's own variables."""
     environ = {
         "HTTPS_PROXY": "http://proxy",
         "HAB_STUDIO_SECRET_PATH": "/x",
@@ -27,8 +27,8 @@ def test_only_named_variables_and_studio_secrets_are_passed() -> None:
     ) == ["/ca.pem"]
 
 
-def test_values_are_replaced_in_output_that_arrives_in_pieces() -> None:
-    """What only looks like the beginning of a value is printed."""
+def test_secret_split_across_writes_is_redacted() -> None:
+    """Text that only matches the start of a secret is written unchanged."""
 
     class Sink:
         text = b""

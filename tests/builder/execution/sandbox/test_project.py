@@ -1,4 +1,4 @@
-"""Which folder steps without a `network` key see around their plan."""
+"""Tests for finding the project and tool directories that are visible in the build sandbox."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ import pytest
 from builder.execution.sandbox.host import find_project_root, read_host
 
 
-def test_a_plan_sees_its_project_with_and_without_git(tmp_path: Path) -> None:
-    """An archive of a repository has no .git, and its plans build all the same."""
+def test_project_root_is_found_with_and_without_git(tmp_path: Path) -> None:
+    """A source archive has no .git directory, but its plans must still build."""
     project = tmp_path / "project"
     plan = project / "plans" / "web"
     plan.mkdir(parents=True)
     assert find_project_root(plan, []) == plan
     (project / "pyproject.toml").touch()
     assert find_project_root(plan, []) == project
-    assert find_project_root(plan, [str(project)]) == plan, "a home directory is no project"
+    assert find_project_root(plan, [str(project)]) == plan, "a home directory is not a project root"
     (tmp_path / ".git").mkdir()
     assert find_project_root(plan, []) == tmp_path
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root runs a command as somebody else")
-def test_closed_folders_on_path_are_passed_over(tmp_path: Path) -> None:
+def test_inaccessible_path_entries_are_skipped(tmp_path: Path) -> None:
     """`sudo -E -u builder` passes on root's PATH."""
     (tmp_path / "closed" / "bin").mkdir(parents=True)
     (tmp_path / "closed").chmod(0o700)

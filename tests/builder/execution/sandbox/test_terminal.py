@@ -1,4 +1,4 @@
-"""`attach` in a plan.sh: a shell in the middle of a build, on the caller's terminal."""
+"""Tests for `attach`, which opens a debugging shell in the middle of a plan.sh build."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ PLAN = """
 """
 
 
-class Typist:
-    """Someone at the terminal of a build."""
+class TerminalSession:
+    """A `stead pkg build` process that runs on a pseudo-terminal."""
 
     def __init__(self, workshop: Workshop, folder: Path) -> None:
-        self.fd, theirs = os.openpty()
-        words = [
+        self.fd, child_fd = os.openpty()
+        arguments = [
             "pkg",
             "build",
             str(folder),
@@ -50,31 +50,33 @@ class Typist:
                 sys.executable,
                 "-m",
                 "stead",
-                *words,
+                *arguments,
                 "--origin",
                 "acme",
                 "--results",
                 str(workshop.options.results),
             ],
             env=dict(os.environ) | HOST | {"TERM": "dumb"},
-            stdin=theirs,
-            stdout=theirs,
-            stderr=theirs,
+            stdin=child_fd,
+            stdout=child_fd,
+            stderr=child_fd,
             start_new_session=True,
         )
-        os.close(theirs)
-        self.shown = ""
+        os.close(child_fd)
+        self.output = ""
 
     def wait_for(self, text: str) -> str:
-        """What was shown until then."""
+        """Wait until the text appears, and return the output that preceded it."""
 
         def is_shown() -> bool:
-            if text not in self.shown and select.select([self.fd], [], [], 0.5)[0]:
-                self.shown += os.read(self.fd, 65536).decode("utf-8", "replace")
-            return text in self.shown
+            if text not in self.output and select.select([self.fd], [], [], 0.5)[0]:
+                self.output += os.read(self.fd, 65536).decode("utf-8", "replace")
+            return text in self.output
 
-        until(f"{text!r} is shown", is_shown, retry_on=(), interval_s=0, details=lambda: self.shown)
-        before, _, self.shown = self.shown.partition(text)
+        until(
+            f"{text!r} is shown", is_shown, retry_on=(), interval_s=0, details=lambda: self.output
+        )
+        before, _, self.output = self.output.partition(text)
         return before
 
     def enter(self, command: str) -> None:
@@ -82,23 +84,23 @@ class Typist:
         os.write(self.fd, f"{command}\r".encode())
 
 
-def test_a_plan_opens_a_shell_with_its_variables_and_functions(tmp_path: Path) -> None:
-    """Ctrl-C ends a command there, not the build, which continues with what was changed."""
+def test_attach_opens_a_shell_with_the_plans_variables_and_functions(tmp_path: Path) -> None:
+    """Ctrl-C interrupts only the current command. The build resumes with any changed variables."""
     workshop = Workshop(tmp_path)
-    typist = Typist(workshop, workshop.plan(PLAN, file="plan.sh"))
-    assert "=>   7:   attach" in typist.wait_for("[1] ")
-    typist.enter("greet")
-    typist.wait_for("hello from red")
-    typist.enter("whereami 1")
-    assert typist.wait_for("[3] ").count("\r\n    ") == 2
-    typist.enter("bash -c 'echo begun; exec sleep 300'")
-    typist.wait_for("begun\r\n")
-    os.write(typist.fd, b"\x03")
-    typist.enter("colour=blue; false")
-    typist.enter("quit")
-    typist.wait_for("results/acme-small")
-    assert typist.process.wait(60) == 0
-    os.close(typist.fd)
+    terminal = TerminalSession(workshop, workshop.plan(PLAN, file="plan.sh"))
+    assert "=>   7:   attach" in terminal.wait_for("[1] ")
+    terminal.enter("greet")
+    terminal.wait_for("hello from red")
+    terminal.enter("whereami 1")
+    assert terminal.wait_for("[3] ").count("\r\n    ") == 2
+    terminal.enter("bash -c 'echo begun; exec sleep 300'")
+    terminal.wait_for("begun\r\n")
+    os.write(terminal.fd, b"\x03")
+    terminal.enter("colour=blue; false")
+    terminal.enter("quit")
+    terminal.wait_for("results/acme-small")
+    assert terminal.process.wait(60) == 0
+    os.close(terminal.fd)
     (artifact,) = workshop.options.results.glob("*.hart")
     from hart.installed.tree import InstalledTree
 
@@ -107,8 +109,8 @@ def test_a_plan_opens_a_shell_with_its_variables_and_functions(tmp_path: Path) -
     ).read_text() == "blue\n"
 
 
-def test_without_a_terminal_the_build_stops_and_says_so(tmp_path: Path) -> None:
-    """In CI it would wait for ever."""
+def test_attach_fails_without_a_terminal(tmp_path: Path) -> None:
+    """Otherwise a CI build would hang forever."""
     workshop = Workshop(tmp_path)
     with pytest.raises(
         BuildError, match=r"attach on line 7 of plan\.sh: requires an interactive terminal"

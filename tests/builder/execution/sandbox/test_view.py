@@ -1,4 +1,7 @@
-"""What steps see of the host."""
+"""Tests for the build sandbox's mounts, and for diagnosing accesses that it blocked.
+
+Legacy plans (`strict=False`) predate the sandbox and get fewer restrictions.
+"""
 
 from __future__ import annotations
 
@@ -41,14 +44,13 @@ HOST = Host(
 )
 
 
-def test_steps_see_tools_and_the_builds_own_directories_only() -> None:
-    """No password hash, private key or home directory, and nothing of the host can be written."""
-    wanted = MountRequest(
+def test_secrets_are_hidden_and_only_the_build_directory_is_writable() -> None:
+    request = MountRequest(
         writable={"/build": "/hab/cache/build/web-1"},
         read={"/home/me/web": "/home/me/web"},
         etc_dir="/own",
     )
-    mounts = {mount.target: mount for mount in compute_mounts(HOST, wanted)}
+    mounts = {mount.target: mount for mount in compute_mounts(HOST, request)}
     assert mounts["/build"] == Mount("/build", Access.WRITE, "/hab/cache/build/web-1")
     assert mounts["/etc/resolv.conf"].source == "/own/resolv.conf"
     assert [name for name, mount in mounts.items() if mount.access is Access.WRITE] == ["/build"]
@@ -63,8 +65,7 @@ def test_steps_see_tools_and_the_builds_own_directories_only() -> None:
         assert find_mount(hidden, mounts.values()) is None
 
 
-def test_a_plan_that_uses_the_network_has_the_hosts_name_servers() -> None:
-    """And its users, if the plan is from before the sandbox."""
+def test_legacy_plan_with_network_gets_the_hosts_dns_and_user_files() -> None:
     mounts = {
         mount.target: mount.source
         for mount in compute_mounts(
@@ -78,14 +79,14 @@ def test_a_plan_that_uses_the_network_has_the_hosts_name_servers() -> None:
     )
 
 
-def test_secrets_within_the_project_are_covered() -> None:
-    """The root's keys too, when the root lies in the project."""
-    wanted = MountRequest(
+def test_secrets_inside_the_project_are_masked() -> None:
+    """This includes the signing keys if Stead's root directory is inside the project."""
+    request = MountRequest(
         writable={"/w": "/w", "/w/root/pkgs": "/staged"},
         hidden={"/w/root": True, "/w/.env": False, "/elsewhere": True},
         strict=False,
     )
-    mounts = {mount.target: mount.access for mount in compute_mounts(HOST, wanted)}
+    mounts = {mount.target: mount.access for mount in compute_mounts(HOST, request)}
     assert (mounts["/w/root"], mounts["/w/.env"], mounts["/w/root/pkgs"]) == (
         Access.EMPTY,
         Access.READ,
@@ -95,7 +96,7 @@ def test_secrets_within_the_project_are_covered() -> None:
     assert list(mounts).index("/w/root") < list(mounts).index("/w/root/pkgs")
 
 
-def test_a_toolchain_is_shown_without_credentials_beside_it() -> None:
+def test_toolchain_is_mounted_without_neighboring_credentials() -> None:
     """Cargo's token, Docker's logins and the modules of private repositories stay hidden."""
     homes = ["/root"]
     assert find_toolchain_dirs(["/root/.cargo/bin"], homes) == ["/root/.cargo/bin", "/root/.rustup"]
@@ -113,22 +114,21 @@ def test_a_toolchain_is_shown_without_credentials_beside_it() -> None:
     ]
 
 
-def test_steps_are_an_own_user_only_if_the_plan_is_written_for_it() -> None:
-    """Older plans may change owners when root builds them."""
+def test_only_strict_plans_run_as_a_dedicated_user() -> None:
+    """Legacy plans may call chown when root builds them."""
     strict = build_bwrap_arguments(
         [], Identity(uses_dedicated_user=True, caller_is_root=True, strict=True), network=False
     )
     assert {"--unshare-user", "--unshare-net", "--unshare-pid"} <= set(strict)
     assert strict[-2:] == ["--remount-ro", "/"]
-    older = build_bwrap_arguments(
+    legacy = build_bwrap_arguments(
         [], Identity(uses_dedicated_user=False, caller_is_root=True, strict=False), network=True
     )
-    assert "CAP_CHOWN" in older
-    assert not {"--unshare-user", "--unshare-net", "CAP_SYS_ADMIN"} & set(older)
+    assert "CAP_CHOWN" in legacy
+    assert not {"--unshare-user", "--unshare-net", "CAP_SYS_ADMIN"} & set(legacy)
 
 
-def test_attempts_to_use_the_network_are_counted() -> None:
-    """By the kernel, for both versions of the protocol."""
+def test_unroutable_ipv4_and_ipv6_packets_are_counted() -> None:
     assert (
         count_unroutable_packets(
             "Ip: Forwarding OutNoRoutes\nIp: 2 3\nIcmp: x\nIcmp: 1\n",
@@ -140,25 +140,29 @@ def test_attempts_to_use_the_network_are_counted() -> None:
     assert (parse_child_pid(b'{ "child-pid": 41, "x": 1 }'), parse_child_pid(b"")) == (41, None)
 
 
-def test_what_the_sandbox_refused_is_named() -> None:
-    """As far as the step's output names a path. A file that is nowhere is the step's own
-    mistake.
-    """
+def test_blocked_path_is_found_in_step_output() -> None:
+    """A file that does not exist on the host either is not blamed on the sandbox."""
     mounts = [Mount("/usr", Access.READ, "/usr"), Mount("/w/root", Access.EMPTY)]
-    there = {"/root/.ssh/id_rsa", "/hab/cache/keys", "/w/root/x", "/usr/x"}.__contains__
+    exists_on_host = {"/root/.ssh/id_rsa", "/hab/cache/keys", "/w/root/x", "/usr/x"}.__contains__
     assert "read /root/.ssh/id_rsa," in str(
         find_refusal(
-            ["cat: /root/.ssh/id_rsa: No such file or directory", "make: *** 1"], mounts, there
+            ["cat: /root/.ssh/id_rsa: No such file or directory", "make: *** 1"],
+            mounts,
+            exists_on_host,
         )
     )
     assert "read /hab/cache/keys/*.key," in str(
-        find_refusal(["cat: '/hab/cache/keys/*.key': No such file or directory"], mounts, there)
+        find_refusal(
+            ["cat: '/hab/cache/keys/*.key': No such file or directory"], mounts, exists_on_host
+        )
     )
     assert "read /w/root/x," in str(
-        find_refusal(["open /w/root/x: no such file or directory"], mounts, there)
+        find_refusal(["open /w/root/x: no such file or directory"], mounts, exists_on_host)
     )
     assert "write to /etc/x," in str(
-        find_refusal(["touch: cannot touch '/etc/x': Read-only file system"], mounts, there)
+        find_refusal(
+            ["touch: cannot touch '/etc/x': Read-only file system"], mounts, exists_on_host
+        )
     )
     assert (
         find_refusal(
@@ -168,16 +172,16 @@ def test_what_the_sandbox_refused_is_named() -> None:
                 "cc a/b.c: not found",
             ],
             mounts,
-            there,
+            exists_on_host,
         )
         is None
     )
 
 
-def test_files_that_steps_need_are_found_in_the_plan() -> None:
-    """Programs do not always name what they miss, and a test for a file does not fail."""
+def test_hidden_paths_are_found_in_the_plan_text() -> None:
+    """Errors do not always name the missing file, and `test -e` prints no error at all."""
     mounts = [Mount("/usr", Access.READ, "/usr"), Mount("/tmp", Access.WRITE, "/hab/work/tmp")]
-    there = {
+    exists_on_host = {
         "/run/db/socket",
         "/opt/tool",
         "/usr/x",
@@ -185,12 +189,16 @@ def test_files_that_steps_need_are_found_in_the_plan() -> None:
         "/tmp/made",
         "/hab/work/tmp/made",
     }.__contains__
-    assert find_hidden_path("psql -h /run/db/socket", mounts, there) == "/run/db/socket"
-    assert find_hidden_path("curl unix:///run/db/socket", mounts, there) == "/run/db/socket"
-    assert find_hidden_path("cat /tmp/made /tmp/x", mounts, there) == "/tmp/x"
+    assert find_hidden_path("psql -h /run/db/socket", mounts, exists_on_host) == "/run/db/socket"
+    assert (
+        find_hidden_path("curl unix:///run/db/socket", mounts, exists_on_host) == "/run/db/socket"
+    )
+    assert find_hidden_path("cat /tmp/made /tmp/x", mounts, exists_on_host) == "/tmp/x"
     assert (
         find_hidden_path(
-            "# as /opt/tool\n./configure --prefix=/nowhere /usr/x $out/opt/tool", mounts, there
+            "# as /opt/tool\n./configure --prefix=/nowhere /usr/x $out/opt/tool",
+            mounts,
+            exists_on_host,
         )
         == ""
     )
@@ -200,12 +208,15 @@ def test_files_that_steps_need_are_found_in_the_plan() -> None:
         '[[ -n $x && -d "/opt/tool" ]]',
         "[ ! -f /opt/tool ]",
     ):
-        assert find_tested_hidden_path(text, mounts, there) == "/opt/tool", text
-    assert find_tested_hidden_path("make PREFIX=/opt/tool; cp -r /opt/tool x", mounts, there) == ""
+        assert find_tested_hidden_path(text, mounts, exists_on_host) == "/opt/tool", text
+    assert (
+        find_tested_hidden_path("make PREFIX=/opt/tool; cp -r /opt/tool x", mounts, exists_on_host)
+        == ""
+    )
 
 
-def test_a_server_of_the_host_is_missed_in_a_sandbox_without_a_network() -> None:
-    """As curl, Python, Go and Node say it."""
+def test_refused_connection_is_recognized_in_step_output() -> None:
+    """The messages come from curl, Python, Go and Node.js."""
     for line in (
         "curl: (7) Failed to connect to localhost",
         "[Errno 111] Connection refused",

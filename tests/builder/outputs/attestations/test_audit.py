@@ -1,6 +1,4 @@
-"""Known vulnerabilities: the right versions in each ecosystem's order, from folders and zip
-files.
-"""
+"""Tests for `stead pkg audit`, which matches package URLs against OSV vulnerability advisories."""
 
 from __future__ import annotations
 
@@ -21,30 +19,33 @@ from tests.support.builder.workshop import Workshop
 HIGH = "CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:H/I:N/A:N"  # 7.5
 
 
-def entry(
-    id_: str, ecosystem: str, name: str, *events: dict[str, str], **more: Any
+def make_advisory(
+    id_: str, ecosystem: str, name: str, *events: dict[str, str], **fields: Any
 ) -> dict[str, Any]:
-    """A vulnerability with one range."""
+    """Return an OSV advisory with one affected version range."""
     kind = "SEMVER" if ecosystem in ("Go", "crates.io", "npm") else "ECOSYSTEM"
     package = {"ecosystem": ecosystem, "name": name}
     return {
         "id": id_,
         "summary": f"about {name}",
         "affected": [{"package": package, "ranges": [{"type": kind, "events": [*events]}]}],
-        **more,
+        **fields,
     }
 
 
-def listed(folder: Path, *entries: dict[str, Any]) -> AdvisoryList:
-    folder.mkdir(parents=True, exist_ok=True)
-    for each in entries:
-        (folder / f"{each['id']}.json").write_text(json.dumps(each))
-    return AdvisoryList(folder)
+def write_database(directory: Path, *entries: dict[str, Any]) -> AdvisoryList:
+    directory.mkdir(parents=True, exist_ok=True)
+    for advisory in entries:
+        (directory / f"{advisory['id']}.json").write_text(json.dumps(advisory))
+    return AdvisoryList(directory)
 
 
-def found(purl: str, *lists: AdvisoryList) -> list[tuple[str, str]]:
-    """Names and fixed versions."""
-    return [(each.id, each.fixed) for each in audit({purl: {"acme/web"}}, lists).vulnerabilities]
+def find_vulnerabilities(purl: str, *lists: AdvisoryList) -> list[tuple[str, str]]:
+    """Return the ID and fixed version of each advisory that affects the package."""
+    return [
+        (finding.id, finding.fixed)
+        for finding in audit({purl: {"acme/web"}}, lists).vulnerabilities
+    ]
 
 
 @pytest.mark.parametrize(
@@ -114,25 +115,27 @@ def test_versions_are_compared_in_the_order_of_their_ecosystem(
     affected: list[str],
     safe: list[str],
 ) -> None:
-    there = listed(tmp_path, entry("X-1", ecosystem, name, {"introduced": "0"}, {"fixed": fixed}))
+    database = write_database(
+        tmp_path, make_advisory("X-1", ecosystem, name, {"introduced": "0"}, {"fixed": fixed})
+    )
     for version in affected:
-        assert found(f"{purl}@{version}", there) == [("X-1", fixed)], version
+        assert find_vulnerabilities(f"{purl}@{version}", database) == [("X-1", fixed)], version
     for version in safe:
-        assert found(f"{purl}@{version}", there) == [], version
+        assert find_vulnerabilities(f"{purl}@{version}", database) == [], version
 
 
-def test_ranges_have_gaps_last_versions_and_listed_versions(tmp_path: Path) -> None:
-    """The examples of the format's description."""
+def test_disjoint_ranges_last_affected_and_explicit_versions_are_matched(tmp_path: Path) -> None:
+    """The examples come from the OSV specification."""
     gaps = (
         {"introduced": "1.0.0"},
         {"fixed": "1.0.2"},
         {"introduced": "3.0.0"},
         {"fixed": "3.2.5"},
     )
-    there = listed(
+    database = write_database(
         tmp_path,
-        entry("X-1", "npm", "gaps", *gaps),
-        entry("X-2", "npm", "last", {"introduced": "0"}, {"last_affected": "2.1.214"}),
+        make_advisory("X-1", "npm", "gaps", *gaps),
+        make_advisory("X-2", "npm", "last", {"introduced": "0"}, {"last_affected": "2.1.214"}),
     )
     expected = {
         "0.9.0": [],
@@ -142,41 +145,49 @@ def test_ranges_have_gaps_last_versions_and_listed_versions(tmp_path: Path) -> N
         "3.0.0": [("X-1", "3.2.5")],
         "3.2.5": [],
     }
-    assert {version: found(f"pkg:npm/gaps@{version}", there) for version in expected} == expected
-    assert found("pkg:npm/last@2.1.214", there) == [("X-2", "")]
-    assert found("pkg:npm/last@2.1.215", there) == []
+    assert {
+        version: find_vulnerabilities(f"pkg:npm/gaps@{version}", database) for version in expected
+    } == expected
+    assert find_vulnerabilities("pkg:npm/last@2.1.214", database) == [("X-2", "")]
+    assert find_vulnerabilities("pkg:npm/last@2.1.215", database) == []
     by_list = {
         "id": "X-3",
         "affected": [{"package": {"ecosystem": "PyPI", "name": "odd"}, "versions": ["2019a"]}],
     }
-    assert found("pkg:pypi/odd@2019a", listed(tmp_path / "more", by_list)) == [("X-3", "")]
+    assert find_vulnerabilities(
+        "pkg:pypi/odd@2019a", write_database(tmp_path / "more", by_list)
+    ) == [("X-3", "")]
 
 
-def test_a_distributions_other_releases_and_withdrawn_entries_do_not_count(tmp_path: Path) -> None:
-    there = listed(
+def test_withdrawn_advisories_and_other_distribution_releases_are_ignored(tmp_path: Path) -> None:
+    database = write_database(
         tmp_path,
-        entry("X-1", "Debian:11", "zlib", {"introduced": "0"}),
-        entry("X-2", "PyPI", "six", {"introduced": "0"}, withdrawn="2026-01-01T00:00:00Z"),
+        make_advisory("X-1", "Debian:11", "zlib", {"introduced": "0"}),
+        make_advisory("X-2", "PyPI", "six", {"introduced": "0"}, withdrawn="2026-01-01T00:00:00Z"),
     )
-    assert found("pkg:deb/debian/zlib1g@1.2-1?distro=debian-12&upstream=zlib", there) == []
-    assert found("pkg:deb/debian/zlib1g@1.2-1?distro=debian-11&upstream=zlib", there) == [
-        ("X-1", "")
-    ]
-    assert found("pkg:pypi/six@1.0", there) == []
-    # two releases of Debian have other fixes for the same package; the version says which release
-    # it is of
+    assert (
+        find_vulnerabilities("pkg:deb/debian/zlib1g@1.2-1?distro=debian-12&upstream=zlib", database)
+        == []
+    )
+    assert find_vulnerabilities(
+        "pkg:deb/debian/zlib1g@1.2-1?distro=debian-11&upstream=zlib", database
+    ) == [("X-1", "")]
+    assert find_vulnerabilities("pkg:pypi/six@1.0", database) == []
+    # Each Debian release has its own fix. The version suffix identifies the release.
     fixes = (("12", "5:7.0.15-1~deb12u10"), ("13", "5:8.0.2-3+deb13u1"))
-    both = listed(
+    both = write_database(
         tmp_path / "fixes",
         *(
-            entry(f"D-{n}", f"Debian:{n}", "redis", {"introduced": "0"}, {"fixed": at})
-            for n, at in fixes
+            make_advisory(
+                f"D-{n}", f"Debian:{n}", "redis", {"introduced": "0"}, {"fixed": fixed_version}
+            )
+            for n, fixed_version in fixes
         ),
     )
-    assert found("pkg:deb/debian/redis@5:7.0.15-1~deb12u10", both) == []
+    assert find_vulnerabilities("pkg:deb/debian/redis@5:7.0.15-1~deb12u10", both) == []
 
 
-@pytest.mark.parametrize("names_itself", [True, False])
+@pytest.mark.parametrize("has_purl", [True, False])
 @pytest.mark.parametrize(
     ("purl", "entries"),
     [
@@ -199,48 +210,54 @@ def test_a_distributions_other_releases_and_withdrawn_entries_do_not_count(tmp_p
         ),
     ],
 )
-def test_the_list_of_a_distributions_own_release_counts(
-    purl: str, entries: dict[str, str], names_itself: bool, tmp_path: Path
+def test_only_advisories_for_the_same_distribution_release_match(
+    purl: str, entries: dict[str, str], has_purl: bool, tmp_path: Path
 ) -> None:
-    """Also where an entry has the package's URL, which is the same for all releases."""
+    """This holds even if an advisory has a package URL, which is the same for all releases."""
     plain, name = purl.partition("@")[0], purl.partition("@")[0].rpartition("/")[2]
-    made = [
-        entry(f"X-{n}", of, name, {"introduced": "0"}, {"fixed": at})
-        for n, (of, at) in enumerate(entries.items())
+    advisories = [
+        make_advisory(f"X-{n}", ecosystem, name, {"introduced": "0"}, {"fixed": fixed_version})
+        for n, (ecosystem, fixed_version) in enumerate(entries.items())
     ]
-    for each in made if names_itself else ():
-        each["affected"][0]["package"]["purl"] = f"{plain}?arch=source"
-    there = listed(tmp_path, *made)
-    assert found(purl, there) == []
+    for advisory in advisories if has_purl else ():
+        advisory["affected"][0]["package"]["purl"] = f"{plain}?arch=source"
+    database = write_database(tmp_path, *advisories)
+    assert find_vulnerabilities(purl, database) == []
     older = (
         purl.replace("deb12u10", "deb12u9").replace("-r5", "-r4").replace("ubuntu1.10", "ubuntu1.9")
     )
-    assert found(older, there) == [("X-0", next(iter(entries.values())))]
+    assert find_vulnerabilities(older, database) == [("X-0", next(iter(entries.values())))]
 
 
-def test_a_release_that_is_named_by_a_word_is_compared_with_all(tmp_path: Path) -> None:
-    """Lists have numbers. Without a comparison every package would look safe."""
-    there = listed(tmp_path, entry("X-1", "Debian:12", "zlib", {"introduced": "0"}))
-    assert found("pkg:deb/debian/zlib@1.2-1?distro=bookworm", there) == [("X-1", "")]
+def test_release_codename_matches_advisories_for_all_releases(tmp_path: Path) -> None:
+    """Advisories use release numbers, so an exact match would make every package look safe."""
+    database = write_database(
+        tmp_path, make_advisory("X-1", "Debian:12", "zlib", {"introduced": "0"})
+    )
+    assert find_vulnerabilities("pkg:deb/debian/zlib@1.2-1?distro=bookworm", database) == [
+        ("X-1", "")
+    ]
 
 
-def test_packages_of_red_hats_relatives_are_found_by_their_source_and_their_own_name(
+def test_rpm_is_matched_by_source_and_binary_package_name(
     tmp_path: Path,
 ) -> None:
-    """Rocky's list has the names of sources, AlmaLinux's those of built packages; both have the
-    epoch.
-    """
-    begins = {"introduced": "0"}
-    there = listed(
+    """Rocky Linux lists source packages and AlmaLinux binary packages. Both include the epoch."""
+    introduced = {"introduced": "0"}
+    database = write_database(
         tmp_path,
-        entry("RLSA-1", "Rocky Linux:9", "openssl", begins, {"fixed": "1:3.0.7-25.el9_3"}),
-        entry("RLSA-2", "Rocky Linux:8", "openssl", begins),
-        entry("ALSA-1", "AlmaLinux:9", "openssl-libs", begins, {"fixed": "1:3.0.7-25.el9_3"}),
-        entry(
+        make_advisory(
+            "RLSA-1", "Rocky Linux:9", "openssl", introduced, {"fixed": "1:3.0.7-25.el9_3"}
+        ),
+        make_advisory("RLSA-2", "Rocky Linux:8", "openssl", introduced),
+        make_advisory(
+            "ALSA-1", "AlmaLinux:9", "openssl-libs", introduced, {"fixed": "1:3.0.7-25.el9_3"}
+        ),
+        make_advisory(
             "RHSA-1",
             "Red Hat:enterprise_linux:9::baseos",
             "openssl-libs",
-            begins,
+            introduced,
             {"fixed": "1:3.0.7-25.el9_3"},
         ),
     )
@@ -250,80 +267,97 @@ def test_packages_of_red_hats_relatives_are_found_by_their_source_and_their_own_
             f"pkg:rpm/{distribution}/openssl-libs@3.0.7-{{}}?distro={distribution}-9.3&epoch=1&"
             "upstream=openssl-3.0.7-24.el9.src.rpm"
         )
-        assert found(purl.format("24.el9"), there) == [(name, fixed)]
-        assert found(purl.format("25.el9_3"), there) == []
+        assert find_vulnerabilities(purl.format("24.el9"), database) == [(name, fixed)]
+        assert find_vulnerabilities(purl.format("25.el9_3"), database) == []
 
 
-def test_what_no_list_is_about_is_named(tmp_path: Path) -> None:
-    """Else a package of such a distribution would seem to have no vulnerability."""
-    there = listed(tmp_path, entry("X-1", "PyPI", "six", {"introduced": "0"}))
+def test_package_without_a_matching_database_is_reported_as_unchecked(tmp_path: Path) -> None:
+    """Otherwise it would appear to have no vulnerabilities."""
+    database = write_database(tmp_path, make_advisory("X-1", "PyPI", "six", {"introduced": "0"}))
     report = audit(
         {
             "pkg:rpm/fedora/openssl-libs@3.0.7-1?distro=fedora-39&epoch=1": {"x"},
             "pkg:pypi/flask@3.0": {"x"},
         },
-        [there],
+        [database],
     )
     assert report.unchecked == ["openssl-libs 1:3.0.7-1"]
 
 
-def test_the_same_vulnerability_in_two_lists_is_reported_once_and_the_worst_first(
+def test_vulnerabilities_are_deduplicated_and_sorted_by_severity(
     tmp_path: Path,
 ) -> None:
-    begins = {"introduced": "0"}
-    first = listed(
+    introduced = {"introduced": "0"}
+    first = write_database(
         tmp_path / "1",
-        entry(
-            "GHSA-1", "PyPI", "a", begins, aliases=["CVE-1"], database_specific={"severity": "LOW"}
+        make_advisory(
+            "GHSA-1",
+            "PyPI",
+            "a",
+            introduced,
+            aliases=["CVE-1"],
+            database_specific={"severity": "LOW"},
         ),
     )
-    second = listed(
+    second = write_database(
         tmp_path / "2",
-        entry(
+        make_advisory(
             "PYSEC-1",
             "PyPI",
             "a",
-            begins,
+            introduced,
             {"fixed": "9"},
             aliases=["CVE-1"],
             severity=[{"type": "CVSS_V3", "score": HIGH}],
         ),
-        entry("PYSEC-2", "PyPI", "b", begins, database_specific={"severity": "CRITICAL"}),
+        make_advisory(
+            "PYSEC-2", "PyPI", "b", introduced, database_specific={"severity": "CRITICAL"}
+        ),
     )
     report = audit({"pkg:pypi/a@1": {"x"}, "pkg:pypi/b@1": {"x"}}, [first, second])
-    shown = [
-        (each.id, str(each.severity), each.score, each.fixed) for each in report.vulnerabilities
+    summary = [
+        (finding.id, str(finding.severity), finding.score, finding.fixed)
+        for finding in report.vulnerabilities
     ]
-    assert shown == [("PYSEC-2", "critical", None, ""), ("PYSEC-1", "high", 7.5, "9")]
+    assert summary == [("PYSEC-2", "critical", None, ""), ("PYSEC-1", "high", 7.5, "9")]
     assert report.advisories == 3
 
 
-def test_a_damaged_or_empty_list_is_an_error(tmp_path: Path) -> None:
-    """An audit with a part of a list would pass wrongly."""
+def test_corrupt_or_empty_database_is_an_error(tmp_path: Path) -> None:
+    """An audit against an incomplete database could wrongly pass."""
     with pytest.raises(NotFoundError, match="no OSV advisories"):
-        found("pkg:pypi/a@1", listed(tmp_path / "empty"))
-    damaged = listed(tmp_path / "damaged", entry("X-1", "PyPI", "a", {"introduced": "0"}))
+        find_vulnerabilities("pkg:pypi/a@1", write_database(tmp_path / "empty"))
+    damaged = write_database(
+        tmp_path / "damaged", make_advisory("X-1", "PyPI", "a", {"introduced": "0"})
+    )
     (tmp_path / "damaged/X-1.json").write_text('{"id": "X-1", "name": "a"')
     with pytest.raises(FormatError, match="not valid JSON"):
-        found("pkg:pypi/a@1", damaged)
+        find_vulnerabilities("pkg:pypi/a@1", damaged)
     (tmp_path / "half.zip").write_bytes(b"PK\x03\x04 and nothing else")
     with pytest.raises(FormatError, match="zip"):
-        found("pkg:pypi/a@1", AdvisoryList(tmp_path / "half.zip"))
+        find_vulnerabilities("pkg:pypi/a@1", AdvisoryList(tmp_path / "half.zip"))
 
 
 @pytest.mark.slow
-def test_the_command_finds_what_a_build_put_into_a_package(tmp_path: Path) -> None:
-    """In an artifact, and installed, also without evidence; the exit code is for CI."""
+def test_audit_command_finds_vulnerability_in_artifact_and_installed_package(
+    tmp_path: Path,
+) -> None:
+    """An installed package is audited even without attestations.
+
+    The exit code can fail a CI job.
+    """
     workshop = Workshop(tmp_path)
-    made = (
+    install_step = (
         "mkdir -p $out/six-1.15.0.dist-info; printf 'Name: six\\\\nVersion: "
         "1.15.0\\\\n\\\\n' > $out/six-1.15.0.dist-info/METADATA"
     )
     built = workshop.build(
-        workshop.plan(f'[package]\nname = "web"\nversion = "1.0"\n[steps]\ninstall = "{made}"\n')
+        workshop.plan(
+            f'[package]\nname = "web"\nversion = "1.0"\n[steps]\ninstall = "{install_step}"\n'
+        )
     )
     severity = [{"type": "CVSS_V3", "score": HIGH}]
-    there = entry(
+    advisory = make_advisory(
         "PYSEC-1",
         "PyPI",
         "six",
@@ -333,17 +367,17 @@ def test_the_command_finds_what_a_build_put_into_a_package(tmp_path: Path) -> No
         severity=severity,
     )
     with zipfile.ZipFile(tmp_path / "all.zip", "w") as archive:
-        archive.writestr("PYSEC-1.json", json.dumps(there))
+        archive.writestr("PYSEC-1.json", json.dumps(advisory))
     env = {
         "PATH": "/usr/bin:/bin",
         "STEAD_ROOT": str(workshop.root.path),
         "STEAD_KEYS": str(workshop.keys.path),
     }
-    words = ("pkg", "audit", "--database", str(tmp_path / "all.zip"))
+    command = ("pkg", "audit", "--database", str(tmp_path / "all.zip"))
 
-    done = forked.stead(*words, str(built.result), "--json", env=env)
-    assert done.returncode == 12, done.stderr
-    (row,) = json.loads(done.stdout)["vulnerabilities"]
+    result = forked.stead(*command, str(built.result), "--json", env=env)
+    assert result.returncode == 12, result.stderr
+    (row,) = json.loads(result.stdout)["vulnerabilities"]
     assert (row["id"], row["severity"], row["version"], row["fixed"]) == (
         "PYSEC-1",
         "high",
@@ -353,10 +387,10 @@ def test_the_command_finds_what_a_build_put_into_a_package(tmp_path: Path) -> No
     assert row["packages"] == [str(built.ident)]
     workshop.install(built)
     beside(built.path).unlink()
-    for more, code in (
+    for options, code in (
         ((), 12),
         (("acme/web",), 12),
         (("--fail-on", "critical"), 0),
         (("--ignore", "CVE-1"), 0),
     ):
-        assert forked.stead(*words, *more, env=env).returncode == code, more
+        assert forked.stead(*command, *options, env=env).returncode == code, options

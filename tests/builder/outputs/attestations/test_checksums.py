@@ -1,4 +1,4 @@
-"""The checksums of an artifact."""
+"""Tests for computing an artifact's SHA-256 and BLAKE2b checksums."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from steadlib.limits import COPY_CHUNK_SIZE
     "size",
     [0, INLINE_HASH_BYTES, INLINE_HASH_BYTES + (MAX_QUEUED_CHUNKS + 3) * COPY_CHUNK_SIZE + 1],
 )
-def test_they_are_the_same_with_and_without_a_thread(tmp_path: Path, size: int) -> None:
+def test_checksums_are_correct_for_inline_and_threaded_hashing(tmp_path: Path, size: int) -> None:
     (tmp_path / "file").write_bytes(data := os.urandom(size))
     assert compute_checksums(tmp_path / "file") == (
         hashlib.sha256(data).hexdigest(),

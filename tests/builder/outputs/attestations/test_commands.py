@@ -1,4 +1,7 @@
-"""`stead pkg evidence` and `pkg install --evidence`, as users type them."""
+"""Tests for `stead pkg evidence`, which shows, adds and verifies a package's attestations.
+
+`beside(artifact)` is the path of the artifact's attestation file.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ import pytest
 
 from hart.evidence.bundle import beside
 from tests.support import forked
-from tests.support.builder.attestations import demand_valid, payloads
+from tests.support.builder.attestations import assert_valid_statements, read_statements
 from tests.support.builder.workshop import Workshop
 
 pytestmark = pytest.mark.slow
@@ -28,7 +31,7 @@ REPORT = """<testsuites><testsuite name="web">
 </testsuite></testsuites>"""
 
 
-def test_results_of_tests_are_added_and_damage_is_found(tmp_path: Path) -> None:
+def test_junit_results_are_added_and_tampering_is_detected(tmp_path: Path) -> None:
     workshop = Workshop(tmp_path)
     built = workshop.build(workshop.plan(PLAN))
     workshop.install(built)
@@ -40,31 +43,31 @@ def test_results_of_tests_are_added_and_damage_is_found(tmp_path: Path) -> None:
     file, report = str(built.result), tmp_path / "report.xml"
 
     report.write_text(REPORT)
-    done = forked.stead("pkg", "evidence", "add", file, "--junit", str(report), env=env)
-    assert done.returncode == 0, done.stderr
-    demand_valid(payloads(beside(built.result)))
+    result = forked.stead("pkg", "evidence", "add", file, "--junit", str(report), env=env)
+    assert result.returncode == 0, result.stderr
+    assert_valid_statements(read_statements(beside(built.result)))
     for source in (file, "acme/web"):
-        done = forked.stead("pkg", "evidence", "show", source, "--json", env=env)
-        facts = json.loads(done.stdout)
-        assert facts["tests"] == ["failed: 1 passed, 1 failed: tls"]
-        assert facts["licenses"] == "MIT"
+        result = forked.stead("pkg", "evidence", "show", source, "--json", env=env)
+        summary = json.loads(result.stdout)
+        assert summary["tests"] == ["failed: 1 passed, 1 failed: tls"]
+        assert summary["licenses"] == "MIT"
         assert forked.stead("pkg", "evidence", "verify", source, env=env).returncode == 0
-    done = forked.stead("pkg", "evidence", "show", file, "--document", "sbom", env=env)
-    assert json.loads(done.stdout)["bomFormat"] == "CycloneDX"
+    result = forked.stead("pkg", "evidence", "show", file, "--document", "sbom", env=env)
+    assert json.loads(result.stdout)["bomFormat"] == "CycloneDX"
 
     (workshop.root.package(built.ident) / "bin/web").write_text("2\n")
-    done = forked.stead("pkg", "evidence", "verify", "acme/web", env=env)
-    assert (done.returncode, "bin/web" in done.stderr) == (4, True), done.stderr
+    result = forked.stead("pkg", "evidence", "verify", "acme/web", env=env)
+    assert (result.returncode, "bin/web" in result.stderr) == (4, True), result.stderr
     other = workshop.build(
         workshop.plan(PLAN.replace("echo 1", "echo 3"), name="other"), release="20260102030406"
     )
     beside(other.result).write_bytes(beside(built.result).read_bytes())
-    done = forked.stead("pkg", "evidence", "verify", str(other.result), env=env)
-    assert (done.returncode, "a different package" in done.stderr) == (4, True), done.stderr
+    result = forked.stead("pkg", "evidence", "verify", str(other.result), env=env)
+    assert (result.returncode, "a different package" in result.stderr) == (4, True), result.stderr
     beside(other.result).unlink()
     beside(other.path).unlink()
-    done = forked.stead("pkg", "evidence", "show", str(other.result), env=env)
-    assert (done.returncode, "next:" in done.stderr) == (5, True), done.stderr
+    result = forked.stead("pkg", "evidence", "show", str(other.result), env=env)
+    assert (result.returncode, "next:" in result.stderr) == (5, True), result.stderr
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""What an application runs with, by the graph of a lock file."""
+"""Tests for finding an application's runtime dependencies in the graph of a lock file."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from pathlib import Path
 from builder.outputs.attestations import lock_graph
 from builder.outputs.attestations.locked import read_manifests
 
-USED = {"@a/web@1.0.0", "ms@2.0.0", "alias@3.0.0"}  # and not the `ms` of a tool
+# Only a development tool needs ms@9.0.0.
+RUNTIME_PACKAGES = {"@a/web@1.0.0", "ms@2.0.0", "alias@3.0.0"}
 PNPM = """lockfileVersion: '9.0'
 
 importers:
@@ -103,12 +104,11 @@ YARN_4 = """__metadata:
 PACKAGE = json.dumps({"dependencies": {"@a/web": "^1.0.0"}, "devDependencies": {"tool": "5"}})
 
 
-def test_what_only_tools_need_is_not_in_the_package() -> None:
-    """Also another version of a package that the application needs."""
-    assert lock_graph.find_pnpm_packages(PNPM) == USED
-    assert lock_graph.find_bun_packages(BUN) == USED
-    assert lock_graph.find_yarn_packages(YARN_1, [PACKAGE]) == USED
-    assert lock_graph.find_yarn_packages(YARN_4, [PACKAGE]) == USED
+def test_development_dependencies_are_excluded() -> None:
+    assert lock_graph.find_pnpm_packages(PNPM) == RUNTIME_PACKAGES
+    assert lock_graph.find_bun_packages(BUN) == RUNTIME_PACKAGES
+    assert lock_graph.find_yarn_packages(YARN_1, [PACKAGE]) == RUNTIME_PACKAGES
+    assert lock_graph.find_yarn_packages(YARN_4, [PACKAGE]) == RUNTIME_PACKAGES
 
 
 CRATES = {
@@ -118,7 +118,7 @@ CRATES = {
     ),
     "derive": '[lib]\nproc-macro = true\n[dependencies]\nsyn = "1"\n',
 }
-OWN = """[package]
+ROOT_MANIFEST = """[package]
 name = "shop"
 version = "1.0.0"
 [dependencies]
@@ -146,12 +146,13 @@ CARGO = (
 )
 
 
-def test_a_program_has_the_crates_that_are_compiled_into_it() -> None:
-    """Without those of its tests, of build scripts, of macros, and of other systems. An unknown
-    manifest hides nothing.
+def test_only_crates_linked_into_the_program_are_included() -> None:
+    """Dependencies of tests, build scripts, macros and other platforms are excluded.
+
+    Without a manifest, nothing is excluded.
     """
     assert lock_graph.find_cargo_crates(
-        CARGO, [OWN], lambda name, _version: CRATES.get(name, "")
+        CARGO, [ROOT_MANIFEST], lambda name, _version: CRATES.get(name, "")
     ) == {"shop@1.0.0", "web@1.0.0", "log@1.0.0"}
     assert "hex@1.0.0" in lock_graph.find_cargo_crates(CARGO, [], lambda _name, _version: "")
 

@@ -1,6 +1,4 @@
-"""The bill of materials of real builds, beside their lock files: what is in the package, and
-nothing else.
-"""
+"""Tests for the software bill of materials (SBOM) of a real build with npm, pip and Cargo."""
 
 from __future__ import annotations
 
@@ -13,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from hart.evidence.bundle import beside
-from tests.support.builder.attestations import payloads
+from tests.support.builder.attestations import read_statements
 from tests.support.builder.workshop import Workshop
 
 PLAN = """
@@ -44,13 +42,13 @@ SHA512 = {
         "g7nH6P6dyDioJogAAGprGpCtVImJhpPk/roCzdb3fIh61/s/nPsfR6onyMwkCAR/OlC3yBC0lESvUoQEAssIrw=="
     ),
 }
-NEEDS = {"dependencies": {"ms": "2.0.0"}, "devDependencies": {"depd": "2.0.0"}}
-NODE = {
+NPM_DEPENDENCIES = {"dependencies": {"ms": "2.0.0"}, "devDependencies": {"depd": "2.0.0"}}
+NPM_LOCK = {
     "name": "shop",
     "version": "1.0.0",
     "lockfileVersion": 3,
     "packages": {
-        "": {"name": "shop", "version": "1.0.0", **NEEDS},
+        "": {"name": "shop", "version": "1.0.0", **NPM_DEPENDENCIES},
         **{
             f"node_modules/{name}": {
                 "version": "2.0.0",
@@ -86,29 +84,28 @@ TOOLS = {"pkg:npm/depd@2.0.0", "pkg:cargo/hex@0.4.3", "pkg:cargo/autocfg@1.5.2"}
 )
 @pytest.mark.slow
 @pytest.mark.network
-def test_a_bill_has_the_libraries_of_the_lock_files_that_are_in_the_package(tmp_path: Path) -> None:
-    """One package from three languages. What only builds or tests it is excluded."""
+def test_sbom_lists_packaged_libraries_and_marks_build_tools_as_excluded(tmp_path: Path) -> None:
     workshop = Workshop(tmp_path)
-    # the steps have another home
+    # Build steps have their own HOME, so rustup must be located explicitly.
     plan = PLAN.format(rustup=os.environ.get("RUSTUP_HOME") or Path.home() / ".rustup")
     files = {
-        "package_dot_json": json.dumps({"name": "shop", "version": "1.0.0", **NEEDS}),
-        "package-lock_dot_json": json.dumps(NODE),
+        "package_dot_json": json.dumps({"name": "shop", "version": "1.0.0", **NPM_DEPENDENCIES}),
+        "package-lock_dot_json": json.dumps(NPM_LOCK),
     }
     main = 'fn main() { println!("{}", itoa::Buffer::new().format(42)); }\n'
-    folder = workshop.plan(
+    plan_dir = workshop.plan(
         plan, requirements_dot_txt=PYTHON, Cargo_dot_toml=CARGO_TOML, src__main_dot_rs=main, **files
     )
-    subprocess.run(["cargo", "generate-lockfile", "--quiet"], cwd=folder, check=True)
-    built = workshop.build(folder, environ=dict(os.environ))
-    (bill,) = (
-        each["predicate"]
-        for kind, each in payloads(beside(built.path)).items()
+    subprocess.run(["cargo", "generate-lockfile", "--quiet"], cwd=plan_dir, check=True)
+    built = workshop.build(plan_dir, environ=dict(os.environ))
+    (sbom,) = (
+        entry["predicate"]
+        for kind, entry in read_statements(beside(built.path)).items()
         if "cyclonedx" in kind
     )
-    listed = {
-        each["purl"]: each.get("scope")
-        for each in bill["components"]
-        if each.get("purl", "").startswith(("pkg:npm", "pkg:pypi", "pkg:cargo"))
+    scopes = {
+        entry["purl"]: entry.get("scope")
+        for entry in sbom["components"]
+        if entry.get("purl", "").startswith(("pkg:npm", "pkg:pypi", "pkg:cargo"))
     }
-    assert listed == dict.fromkeys(IN_PACKAGE) | dict.fromkeys(TOOLS, "excluded")
+    assert scopes == dict.fromkeys(IN_PACKAGE) | dict.fromkeys(TOOLS, "excluded")

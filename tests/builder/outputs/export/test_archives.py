@@ -1,4 +1,4 @@
-"""Tar archives and Debian packages of a service."""
+"""Tests for exporting a service as a tar archive and as Debian packages."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ import pytest
 from builder.cli.export import deb, tar
 from hart.ident import Ident
 from steadlib.linux.needrestart import NEEDRESTART_CONFIG, NEEDRESTART_PATH
-from tests.support.builder.exports import export, stocked
+from tests.support.builder.exports import create_export_workshop, export
 
 
 def test_a_tar_archive_has_the_packages_and_links_to_their_programs(tmp_path: Path) -> None:
-    workshop = stocked(tmp_path)
+    workshop = create_export_workshop(tmp_path)
     export(tar, workshop, tmp_path / "web.tar.gz")
     with tarfile.open(tmp_path / "web.tar.gz") as archive:
         stead = archive.getmember("hab/bin/stead")
@@ -32,9 +32,9 @@ def test_a_tar_archive_has_the_packages_and_links_to_their_programs(tmp_path: Pa
         assert not [name for name in archive.getnames() if "stead" in name or "orders" in name]
 
 
-def test_an_export_has_the_release_that_was_built_last(tmp_path: Path) -> None:
-    """Also if an earlier one is installed, as `stead pkg install` and `stead svc load` choose."""
-    workshop = stocked(tmp_path)
+def test_export_uses_the_most_recently_built_release(tmp_path: Path) -> None:
+    """Like `stead pkg install`, the export prefers that release to an older installed one."""
+    workshop = create_export_workshop(tmp_path)
     workshop.build(tmp_path / "web", release="20260103030405")
     assert (
         export(tar, workshop, tmp_path / "web.tar.gz", "--no-hab-sup")["package"]
@@ -45,7 +45,7 @@ def test_an_export_has_the_release_that_was_built_last(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.skipif(shutil.which("dpkg-deb") is None, reason="needs dpkg")
 def test_debian_packages_install_a_service_with_its_configuration(tmp_path: Path) -> None:
-    workshop = stocked(tmp_path)
+    workshop = create_export_workshop(tmp_path)
     files = [Path(file) for file in export(deb, workshop, tmp_path / "deb")["files"]]
     assert [file.name.split("_")[0] for file in files] == [
         "acme-stead-0.1.0-20260102030405",

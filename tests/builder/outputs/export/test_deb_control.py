@@ -1,4 +1,4 @@
-"""Debian's names, versions and control files for packages of any name."""
+"""Tests for the names, versions, control files and scripts of exported Debian packages."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from hart.version import ident_key
 IDENT = Ident.parse("acme/Web_X/v1.2-rc+1/20260102030405")
 
 
-def test_names_and_versions_are_those_that_debian_accepts() -> None:
+def test_names_and_versions_are_converted_to_debian_syntax() -> None:
     assert service_package_name(IDENT) == "acme-web-x"
     assert release_package_name(IDENT) == "acme-web-x-v1.2-rc+1-20260102030405"
     assert format_version(IDENT) == "1.2~rc+1-20260102030405"
@@ -35,7 +35,9 @@ def test_names_and_versions_are_those_that_debian_accepts() -> None:
 
 
 def test_debian_orders_versions_as_stead_does() -> None:
-    """So `apt upgrade` replaces a release candidate by the final release, and never goes back."""
+    """`apt upgrade` must replace a release candidate with the final release, and never
+    downgrade.
+    """
     ordered = [
         "master",
         "0.9",
@@ -48,10 +50,10 @@ def test_debian_orders_versions_as_stead_does() -> None:
         "1.2.0.1",
         "1.10",
     ]
-    idents = [Ident.parse(f"a/b/{each}/20260102030405") for each in ordered]
+    idents = [Ident.parse(f"a/b/{version}/20260102030405") for version in ordered]
     assert sorted(idents, key=ident_key) == idents
-    assert sorted((format_version(each) for each in idents), key=DebianVersion) == [
-        format_version(each) for each in idents
+    assert sorted((format_version(ident) for ident in idents), key=DebianVersion) == [
+        format_version(ident) for ident in idents
     ]
 
 
@@ -94,7 +96,7 @@ def test_a_maintainer_needs_an_address(text: str, maintainer: str) -> None:
     assert format_maintainer(text) == maintainer
 
 
-def test_scripts_are_valid_for_the_shell() -> None:
+def test_maintainer_scripts_have_valid_shell_syntax() -> None:
     for scripts in (
         render_supervisor_scripts(),
         render_release_scripts("/hab", IDENT),
@@ -104,13 +106,13 @@ def test_scripts_are_valid_for_the_shell() -> None:
             subprocess.run(["sh", "-n"], input=text.encode(), check=True)
 
 
-def test_defaults_stand_as_comments_in_the_configuration() -> None:
+def test_config_file_lists_defaults_as_comments() -> None:
     lines = render_config(IDENT, "port = 1\n\n[a]\nb = 2\n").decode().splitlines()
     assert all(line.startswith("#") for line in lines)
     assert lines[-4:] == ["# port = 1", "#", "# [a]", "# b = 2"]
 
 
-def test_facts_that_a_plan_leaves_out_are_empty() -> None:
+def test_manifest_placeholders_are_parsed_as_empty_fields() -> None:
     text = (
         "# acme / web\nNo description provided\n\n* __Maintainer__: Ann <a@b.c>\n"
         "* __Upstream URL__: No upstream URL provided\n"

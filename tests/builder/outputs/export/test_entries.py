@@ -1,4 +1,4 @@
-"""Entries become an archive whose bytes depend on nothing else."""
+"""Tests for writing reproducible tar archives from a list of entries."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from builder.outputs.export.entries import Entry, normalize_entries, write_tar
 from steadlib.errors import ConflictError
 
 
-def archived(entries: list[Entry]) -> bytes:
-    to = io.BytesIO()
-    write_tar(normalize_entries(entries, mtime=7), to)
-    return to.getvalue()
+def make_tar(entries: list[Entry]) -> bytes:
+    buffer = io.BytesIO()
+    write_tar(normalize_entries(entries, mtime=7), buffer)
+    return buffer.getvalue()
 
 
 def test_the_order_of_entries_does_not_change_the_archive() -> None:
@@ -23,12 +23,12 @@ def test_the_order_of_entries_does_not_change_the_archive() -> None:
         Entry(name="a-c", link="a/b"),
         Entry(name="d", uid=42, mtime=3),
     ]
-    assert archived(entries) == archived(entries[::-1])
+    assert make_tar(entries) == make_tar(entries[::-1])
 
 
-def test_missing_directories_stand_before_what_is_in_them() -> None:
+def test_missing_parent_directories_are_inserted_before_their_contents() -> None:
     with tarfile.open(
-        fileobj=io.BytesIO(archived([Entry(name="a/b/c", data=b"x"), Entry(name="a.d", data=b"")]))
+        fileobj=io.BytesIO(make_tar([Entry(name="a/b/c", data=b"x"), Entry(name="a.d", data=b"")]))
     ) as archive:
         members = {member.name: member for member in archive}
     assert [*members] == ["a", "a/b", "a/b/c", "a.d"]
@@ -36,7 +36,7 @@ def test_missing_directories_stand_before_what_is_in_them() -> None:
     assert members["a"].mtime == 7
 
 
-def test_one_name_cannot_have_two_contents() -> None:
+def test_identical_entries_are_merged_and_conflicting_entries_are_rejected() -> None:
     same = Entry(name="a", data=b"1")
     assert len(normalize_entries([same, same], mtime=0)) == 1
     with pytest.raises(ConflictError, match="two conflicting sources"):

@@ -1,4 +1,4 @@
-"""What an image needs of the host: programs that scripts call, and users."""
+"""Tests for finding the host programs and user accounts that an exported container image needs."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def test_programs_of_probes_are_found(command: str, programs: set[str]) -> None:
     assert find_probe_programs("") == set()
 
 
-def test_the_first_user_of_a_package_runs_the_image() -> None:
+def test_first_non_root_service_user_gets_uid_42() -> None:
     passwd, group = build_account_entries(["root", "redis", "redis", "web"])
     assert passwd.data is not None
     assert [line.split(":")[0:3:2] for line in passwd.data.decode().split()] == [
@@ -67,7 +67,7 @@ def test_the_first_user_of_a_package_runs_the_image() -> None:
     assert b"redis:x:42:\n" in group.data
 
 
-def test_the_python_that_extensions_need_is_in_their_names(tmp_path: Path) -> None:
+def test_python_versions_are_read_from_extension_module_names(tmp_path: Path) -> None:
     for name in (
         "a.cpython-311-x86_64-linux-gnu.so",
         "b.cpython-312-x86_64-linux-gnu.so",
@@ -81,8 +81,8 @@ def test_the_python_that_extensions_need_is_in_their_names(tmp_path: Path) -> No
     }
 
 
-def test_an_interpreter_of_a_package_is_for_that_package_alone(tmp_path: Path) -> None:
-    """It is on its PATH, and not on that of others."""
+def test_bundled_interpreter_satisfies_only_its_own_package(tmp_path: Path) -> None:
+    """The interpreter is not on the PATH of other packages."""
     packages = []
     for name in ("own", "host"):
         for file in ("hooks/run", "python/bin/python3" if name == "own" else "share/x"):
@@ -95,6 +95,6 @@ def test_an_interpreter_of_a_package_is_for_that_package_alone(tmp_path: Path) -
                 metadata=SimpleNamespace(path=(), runtime_path=path, service=None),
             )
         )
-    own, host = cast("list[InstalledPackage]", packages)
-    assert find_required_programs([own], tmp_path) == {"/bin/sh"}
-    assert find_required_programs([own, host], tmp_path) == {"/bin/sh", "python3"}
+    with_python, without_python = cast("list[InstalledPackage]", packages)
+    assert find_required_programs([with_python], tmp_path) == {"/bin/sh"}
+    assert find_required_programs([with_python, without_python], tmp_path) == {"/bin/sh", "python3"}

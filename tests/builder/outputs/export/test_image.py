@@ -1,4 +1,4 @@
-"""The documents of an image are those that container tools read."""
+"""Tests for the OCI and Docker metadata of an exported container image."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PROCESS = Process(
 )
 
 
-def test_the_configuration_says_how_the_container_runs() -> None:
+def test_image_config_describes_platform_layers_and_process() -> None:
     config = json.loads(
         image.render_config(
             PROCESS, LAYERS, target=Target.AARCH64_LINUX, labels={"x": "y"}, time_s=0
@@ -37,13 +37,13 @@ def test_the_configuration_says_how_the_container_runs() -> None:
     assert "A=b" in config["config"]["Env"]
 
 
-def test_one_archive_has_an_index_for_each_kind_of_tool() -> None:
+def test_oci_and_docker_indexes_list_all_tags() -> None:
     index = json.loads(
         image.render_index(
             "c" * 64, 9, name="acme/web", tags=["1", "latest"], target=Target.X86_64_LINUX
         )
     )
-    names = [each["annotations"]["io.containerd.image.name"] for each in index["manifests"]]
+    names = [manifest["annotations"]["io.containerd.image.name"] for manifest in index["manifests"]]
     assert names == ["docker.io/acme/web:1", "docker.io/acme/web:latest"]
     docker = json.loads(
         image.render_docker_index("d" * 64, LAYERS, name="acme/web", tags=["1", "latest"])
@@ -66,5 +66,5 @@ def test_one_archive_has_an_index_for_each_kind_of_tool() -> None:
         ("r.org:5/w", "r.org:5/w"),
     ],
 )
-def test_a_name_without_a_registry_is_dockers(name: str, full: str) -> None:
+def test_name_without_a_registry_defaults_to_docker_hub(name: str, full: str) -> None:
     assert image.qualify_name(name) == full

@@ -1,6 +1,4 @@
-"""Layers are kept for later exports, found by all that they depend on, and removed when nothing
-uses them.
-"""
+"""Tests for the cache that reuses container image layers between exports."""
 
 from __future__ import annotations
 
@@ -15,7 +13,7 @@ from builder.outputs.export.layer_cache import RETENTION_S, LayerCache
 from builder.outputs.export.layout import LayerContent, write_layers
 
 
-def test_a_kept_layer_is_found_by_its_facts_until_it_is_unused_for_long(tmp_path: Path) -> None:
+def test_layer_is_found_by_its_key_until_it_is_pruned(tmp_path: Path) -> None:
     first, second = tmp_path / "first", tmp_path / "second"
     first.mkdir()
     second.mkdir()
@@ -32,7 +30,7 @@ def test_a_kept_layer_is_found_by_its_facts_until_it_is_unused_for_long(tmp_path
 
 
 @pytest.mark.parametrize("damaged", [b"ab", b"abd"])
-def test_a_damaged_layer_is_written_again(tmp_path: Path, damaged: bytes) -> None:
+def test_corrupt_layer_is_a_cache_miss(tmp_path: Path, damaged: bytes) -> None:
     layer = Layer(digest=sha256(b"abc").hexdigest(), size=3, diff_id="b" * 64, made_by="acme/web")
     (tmp_path / layer.digest).write_bytes(b"abc")
     cache = LayerCache(tmp_path / "cache", 1e9)

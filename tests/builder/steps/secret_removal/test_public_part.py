@@ -1,4 +1,4 @@
-"""What a package gets of files that may have secrets."""
+"""Tests for stripping secrets from files before they are packaged."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ import pytest
 from builder.steps.secret_removal.public_part import extract_public_content
 
 PEM = "-----BEGIN {}-----\nMIIEowIBAAKCAQEAx7Jd\n"
-SAME = "same"
+UNCHANGED = "same"
+# Maps a file's path and content to the packaged content. None means that the file is excluded.
 FILES = {
     (
         ".env",
@@ -16,7 +17,7 @@ FILES = {
     (
         ".env",
         "# settings\nGREETING=hi\nAPI_KEY=\nVITE_MAP_KEY=pk.123\nURL=https://${TOKEN}@example.org\n",
-    ): SAME,
+    ): UNCHANGED,
     (
         ".env",
         (
@@ -24,7 +25,7 @@ FILES = {
             "SIGNING_PASSPHRASE=word\nSALT=abc\n"
         ),
     ): "A=hi\n",
-    (".env.example", "DB_PASSWORD=change-me\n"): SAME,
+    (".env.example", "DB_PASSWORD=change-me\n"): UNCHANGED,
     (
         "requirements.txt",
         "--index-url https://me:word@pypi.example.org/simple\na==1\n",
@@ -36,10 +37,16 @@ FILES = {
     (
         "compose.yaml",
         "services:\n  db:\n    environment:\n      - POSTGRES_PASSWORD=${PASSWORD:?}\n",
-    ): SAME,
+    ): UNCHANGED,
     (".npmrc", "//registry.example.org/:_authToken=0123456789\n"): None,
-    (".npmrc", "legacy-peer-deps=true\n//registry.example.org/:_authToken=${NPM_TOKEN}\n"): SAME,
-    ("config/secrets.yml", "production:\n  secret_key_base: <%= ENV['SECRET_KEY_BASE'] %>\n"): SAME,
+    (
+        ".npmrc",
+        "legacy-peer-deps=true\n//registry.example.org/:_authToken=${NPM_TOKEN}\n",
+    ): UNCHANGED,
+    (
+        "config/secrets.yml",
+        "production:\n  secret_key_base: <%= ENV['SECRET_KEY_BASE'] %>\n",
+    ): UNCHANGED,
     ("config/secrets.yml", "development:\n  stripe: abc\n"): None,
     (
         ".mvn/settings.xml",
@@ -48,18 +55,18 @@ FILES = {
     (
         ".mvn/settings.xml",
         "<servers><server><id>a</id><password>${env.WORD}</password></server></servers>",
-    ): SAME,
+    ): UNCHANGED,
     ("auth.json", '{"http-basic": {"repo.example.org": {"username": "a", "password": "b"}}}'): None,
     ("infra/.terraform/terraform.tfstate", "{}"): None,
-    ("certs/ca.pem", PEM.format("CERTIFICATE")): SAME,
+    ("certs/ca.pem", PEM.format("CERTIFICATE")): UNCHANGED,
     ("certs/server.pem", PEM.format("CERTIFICATE") + PEM.format("PRIVATE KEY")): None,
     ("deploy/production", PEM.format("OPENSSH PRIVATE KEY")): None,
     ("app.p12", "\1\2"): None,
-    ("lang/password.txt", "Hi @FULLNAME@!\n\nYour password : @PASSWORD@\n"): SAME,
+    ("lang/password.txt", "Hi @FULLNAME@!\n\nYour password : @PASSWORD@\n"): UNCHANGED,
     (
         "email/reset_password.txt",
         "Dear {{ user.name }},\n\n{{ url_for('reset', token=token, _external=True) }}\n",
-    ): SAME,
+    ): UNCHANGED,
     (
         "email/reset_password.txt",
         "Dear {{ user.name }},\n\nhttps://example.org/?token=0123456789\n",
@@ -68,12 +75,14 @@ FILES = {
     ("password.txt", "@USER@\npassword: word\n"): None,
     ("k8s/db.yaml", "apiVersion: v1\nkind: Secret\nstringData:\n  a: b\n"): None,
     # the application's own default
-    ("config/default.json", '{"greeting": "hi", "password": "postgres"}'): SAME,
+    ("config/default.json", '{"greeting": "hi", "password": "postgres"}'): UNCHANGED,
 }
 
 
 @pytest.mark.parametrize(("file", "text"), FILES, ids=str)
-def test_a_package_gets_what_is_public(file: str, text: str) -> None:
-    wanted = FILES[file, text]
-    part = extract_public_content(file.split("/"), text.encode())
-    assert part == (None if wanted is None else (text if wanted == SAME else wanted).encode())
+def test_only_public_content_is_packaged(file: str, text: str) -> None:
+    expected = FILES[file, text]
+    content = extract_public_content(file.split("/"), text.encode())
+    assert content == (
+        None if expected is None else (text if expected == UNCHANGED else expected).encode()
+    )

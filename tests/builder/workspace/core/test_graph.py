@@ -1,4 +1,4 @@
-"""Which plans depend on each other."""
+"""Tests for the dependency graph of the plans that `stead pkg build --all` builds."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from hart.ident import Ident
 from steadlib.errors import PlanError
 
 
-def plan(name: str, *dependencies: str, text: str = "") -> WorkspacePlan:
+def make_plan(name: str, *dependencies: str, text: str = "") -> WorkspacePlan:
     ident = Ident.parse(f"acme/{name}" if "/" in name else f"acme/{name}/1")
     folder = Path("/w") / ident.name
     return WorkspacePlan(
@@ -30,23 +30,23 @@ def plan(name: str, *dependencies: str, text: str = "") -> WorkspacePlan:
     )
 
 
-def shown(*plans: WorkspacePlan) -> dict[str, list[str]]:
+def describe_graph(*plans: WorkspacePlan) -> dict[str, list[str]]:
     return {
         f"{ident.name}/{ident.version}": [f"{need.name}/{need.version}" for need in needs]
         for ident, needs in build_dependency_graph(plans).items()
     }
 
 
-def test_a_dependency_is_the_newest_plan_that_satisfies_it() -> None:
-    """As the newest installed release would be; packages without a plan come from elsewhere."""
+def test_dependency_resolves_to_the_newest_matching_plan() -> None:
+    """Dependencies without a matching plan are external, and add no edge."""
     plans = [
-        plan("lib/1.9"),
-        plan("lib/1.10"),
-        plan("a", "acme/lib", "core/gcc"),
-        plan("b", "acme/lib/1.9"),
-        plan("c", "acme/lib/3"),
+        make_plan("lib/1.9"),
+        make_plan("lib/1.10"),
+        make_plan("a", "acme/lib", "core/gcc"),
+        make_plan("b", "acme/lib/1.9"),
+        make_plan("c", "acme/lib/3"),
     ]
-    assert shown(*plans) == {
+    assert describe_graph(*plans) == {
         "lib/1.9": [],
         "lib/1.10": [],
         "a/1": ["lib/1.10"],
@@ -55,40 +55,41 @@ def test_a_dependency_is_the_newest_plan_that_satisfies_it() -> None:
     }
 
 
-def test_a_release_and_the_package_itself_are_never_built_first() -> None:
-    """A compiler is built with its last release."""
-    assert shown(plan("gcc", "acme/gcc"), plan("a", "acme/gcc/1/20260101000000")) == {
+def test_exact_release_and_self_dependencies_add_no_edge() -> None:
+    """For example, a compiler is built with its own previous release."""
+    assert describe_graph(
+        make_plan("gcc", "acme/gcc"), make_plan("a", "acme/gcc/1/20260101000000")
+    ) == {
         "gcc/1": [],
         "a/1": [],
     }
 
 
 def test_a_version_that_is_computed_satisfies_every_dependency() -> None:
-    """The plan's function pkg_version runs during the build."""
-    assert shown(plan("lib/0.version-not-set-yet"), plan("a", "acme/lib/4"))["a/1"] == [
-        "lib/0.version-not-set-yet"
-    ]
+    """The version is unknown until the plan's pkg_version function runs during the build."""
+    assert describe_graph(make_plan("lib/0.version-not-set-yet"), make_plan("a", "acme/lib/4"))[
+        "a/1"
+    ] == ["lib/0.version-not-set-yet"]
 
 
 def test_two_plans_of_one_package_are_refused() -> None:
-    """With both files."""
     with pytest.raises(PlanError, match=r"acme/a/1: has two plans: a/plan\.toml and a/plan\.toml"):
-        build_dependency_graph([plan("a"), plan("a")])
+        build_dependency_graph([make_plan("a"), make_plan("a")])
 
 
-def test_a_cycle_is_shown_with_the_lines_that_close_it() -> None:
-    """A comment that names the package is not the line."""
-    first = plan(
+def test_cycle_is_reported_with_the_line_of_each_dependency() -> None:
+    """Comments that mention the package are skipped."""
+    first = make_plan(
         "a", "acme/b", text='# acme/b\ndeps = [\n  "acme/b-tools",\n  "acme/b", # acme/b\n]\n'
     )
     with pytest.raises(PlanError) as caught:
         build_dependency_graph(
             [
                 first,
-                plan("b", "acme/c/1"),
-                plan("c", "acme/a", text="deps=(acme/a)"),
-                plan("d", "acme/a"),
-                plan("e"),
+                make_plan("b", "acme/c/1"),
+                make_plan("c", "acme/a", text="deps=(acme/a)"),
+                make_plan("d", "acme/a"),
+                make_plan("e"),
             ]
         )
     assert caught.value.cause.splitlines() == [
@@ -101,14 +102,13 @@ def test_a_cycle_is_shown_with_the_lines_that_close_it() -> None:
 
 
 def test_all_cycles_are_found_at_once() -> None:
-    """Those that share a plan are one after the other."""
     a, b, c, d = (Ident("acme", name) for name in "abcd")
     assert find_cycles({a: [b], b: [a], c: [d], d: [c, a]}) == [(a, b), (c, d)]
 
 
-def test_a_changed_file_concerns_its_plan_and_all_dependents() -> None:
+def test_changed_file_affects_its_plan_and_all_dependents() -> None:
     """A changed submodule is reported as its directory."""
-    plans = [plan("a"), plan("b", "acme/a"), plan("c", "acme/b"), plan("d")]
+    plans = [make_plan("a"), make_plan("b", "acme/a"), make_plan("c", "acme/b"), make_plan("d")]
     changed = find_affected_plans(plans, {Path("/w/a/src/x.c"), Path("/w/README")})
     assert {ident.name for ident in changed} == {"a"}
     assert {ident.name for ident in find_dependents(build_dependency_graph(plans), changed)} == {

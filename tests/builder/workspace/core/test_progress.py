@@ -1,4 +1,4 @@
-"""What a build of many plans prints."""
+"""Tests for the progress output and summary of `stead pkg build --all`."""
 
 from __future__ import annotations
 
@@ -29,8 +29,7 @@ FAILED = Failure(
 )
 
 
-def test_a_terminal_shows_what_runs_and_since_when() -> None:
-    """The oldest first; as many as there is room for."""
+def test_live_status_lists_running_plans_oldest_first_within_the_height() -> None:
     running = {B: RunningPlan(90.0, "build"), A: RunningPlan(20.0, "install")}
     lines = format_live_status(COUNTS, running, 100.0, 10.0, height=20)
     assert lines == [
@@ -44,16 +43,15 @@ def test_a_terminal_shows_what_runs_and_since_when() -> None:
     ]
 
 
-def test_a_log_says_what_runs() -> None:
-    """CI systems end jobs that print nothing."""
+def test_heartbeat_lists_running_plans() -> None:
+    """CI systems kill jobs that print nothing."""
     assert (
         format_heartbeat(COUNTS, {A: RunningPlan(20.0, "build")}, 100.0)
         == "running: acme/a (build, 1 min 20 s); 4 waiting"
     )
 
 
-def test_an_unchanged_plan_prints_only_its_warnings() -> None:
-    """With --verbose everything."""
+def test_unchanged_plan_prints_only_warnings_unless_verbose() -> None:
     result = Result(
         plan=A, ident=A, reused=True, output="building\nwarning: bad\n", warnings=("bad",)
     )
@@ -61,8 +59,11 @@ def test_an_unchanged_plan_prints_only_its_warnings() -> None:
     assert len(format_result(result, COUNTS, verbose=True)) == 2
 
 
-def test_the_summary_has_the_next_command_for_each_failure() -> None:
-    """That of the error, or the build of the plan alone, if a step has a log."""
+def test_summary_suggests_a_command_for_each_failure() -> None:
+    """For a failed step it suggests building that plan alone.
+
+    Other errors keep their own advice.
+    """
     missing = Failure(
         kind="NotFoundError",
         thing="key",

@@ -1,4 +1,4 @@
-"""The order of a build of many plans."""
+"""Tests for the scheduler of `stead pkg build --all`."""
 
 from __future__ import annotations
 
@@ -14,17 +14,18 @@ def ident(name: object) -> Ident:
     return Ident("acme", str(name))
 
 
-def graph(**needs: str) -> dict[Ident, tuple[Ident, ...]]:
-    return {ident(name): tuple(map(ident, wanted)) for name, wanted in needs.items()}
+def make_graph(**needs: str) -> dict[Ident, tuple[Ident, ...]]:
+    """Return a graph of one-letter plans. `c="ab"` means that c depends on a and b."""
+    return {ident(name): tuple(map(ident, dependencies)) for name, dependencies in needs.items()}
 
 
-def states(schedule: Schedule) -> dict[str, str]:
+def get_states(schedule: Schedule) -> dict[str, str]:
     return {plan.name: str(state) for plan, state in schedule.states.items()}
 
 
 def test_the_longest_chain_begins_first() -> None:
-    """Else it alone would run at the end, on one processor."""
-    schedule = Schedule(graph(a="", b="", c="b", d="c", e="a"))
+    """Otherwise that chain would run alone on one CPU at the end."""
+    schedule = Schedule(make_graph(a="", b="", c="b", d="c", e="a"))
     assert schedule.start_next() == ident("b")
     assert schedule.start_next() == ident("a")
     assert schedule.start_next() is None
@@ -32,12 +33,11 @@ def test_the_longest_chain_begins_first() -> None:
     assert schedule.start_next() == ident("c")
 
 
-def test_a_failure_stops_dependents_only() -> None:
-    """Each names the plan that failed."""
-    schedule = Schedule(graph(a="", b="a", c="b", d=""))
+def test_failure_blocks_only_dependents() -> None:
+    schedule = Schedule(make_graph(a="", b="a", c="b", d=""))
     assert schedule.start_next() == ident("a")
     schedule.fail(ident("a"))
-    assert states(schedule) == {"a": "failed", "b": "blocked", "c": "blocked", "d": "waiting"}
+    assert get_states(schedule) == {"a": "failed", "b": "blocked", "c": "blocked", "d": "waiting"}
     assert schedule.blocked_by == {ident("b"): ident("a"), ident("c"): ident("a")}
     assert not schedule.is_complete
     assert schedule.start_next() == ident("d")
@@ -45,21 +45,19 @@ def test_a_failure_stops_dependents_only() -> None:
     assert schedule.is_complete
 
 
-def test_a_stop_lets_running_builds_end() -> None:
-    """And begins no more."""
-    schedule = Schedule(graph(a="", b="", c="b"))
+def test_stop_lets_running_builds_finish_but_starts_no_more() -> None:
+    schedule = Schedule(make_graph(a="", b="", c="b"))
     assert schedule.start_next() == ident("b")
     schedule.stop()
     assert schedule.start_next() is None
     assert not schedule.is_complete
     schedule.finish(ident("b"), reused=False)
-    assert states(schedule) == {"a": "stopped", "b": "built", "c": "stopped"}
+    assert get_states(schedule) == {"a": "stopped", "b": "built", "c": "stopped"}
     assert schedule.is_complete
 
 
-def test_processors_are_shared_by_the_plans_that_can_run() -> None:
-    """A plan that runs alone gets all."""
-    schedule = Schedule(graph(a="", b="", c="ab"))
+def test_cpus_are_divided_among_runnable_plans() -> None:
+    schedule = Schedule(make_graph(a="", b="", c="ab"))
     assert schedule.allocate_cpus(8, 8) == 4
     assert schedule.allocate_cpus(8, 1) == 8
     for name in "ab":
@@ -74,15 +72,13 @@ def test_processors_are_shared_by_the_plans_that_can_run() -> None:
     st.sets(st.integers(0, 11), max_size=3),
     st.randoms(),
 )
-def test_every_plan_ends_after_its_dependencies(
-    links: list[set[int]], workers: int, bad: set[int], random: object
+def test_every_plan_starts_after_its_dependencies(
+    links: list[set[int]], workers: int, failing: set[int], random: object
 ) -> None:
-    """With any graph, number of workers, failures and order of ends: nothing is left, and only
-    dependents of failures are blocked.
-    """
+    """For any graph and completion order, only the dependents of failed plans remain unbuilt."""
     needs = {
-        ident(number): tuple(ident(need) for need in wanted if need < number)
-        for number, wanted in enumerate(links)
+        ident(number): tuple(ident(need) for need in dependencies if need < number)
+        for number, dependencies in enumerate(links)
     }
     schedule, running = Schedule(needs), list[Ident]()
     while not schedule.is_complete:
@@ -92,7 +88,7 @@ def test_every_plan_ends_after_its_dependencies(
             )
             running.append(plan)
         plan = running.pop(random.randrange(len(running)))  # type: ignore[attr-defined]
-        if int(plan.name) in bad:
+        if int(plan.name) in failing:
             schedule.fail(plan)
         else:
             schedule.finish(plan, reused=False)

@@ -1,4 +1,4 @@
-"""AWS on loopback, as for the supervisor."""
+"""Fixtures for fake AWS APIs (`aws`, `front`) and instance metadata (`imds`) on loopback."""
 
 from tests.support.aws.fixtures import aws, front, imds
 

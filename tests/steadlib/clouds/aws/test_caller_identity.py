@@ -1,4 +1,7 @@
-"""The signed `sts:GetCallerIdentity`: bound to one conversation, and sent to AWS only."""
+"""Tests for proving an AWS identity with a signed `sts:GetCallerIdentity` request.
+
+The signature covers a binding, a value that ties the proof to one session and prevents replay.
+"""
 
 import asyncio
 
@@ -10,8 +13,8 @@ from steadlib.errors import DeniedError, FormatError, UnavailableError
 from tests.support.aws.fake_aws import ACCOUNT
 
 pytestmark = pytest.mark.slow
-ONE, OTHER = b"1" * 32, b"2" * 32
-PARTS = {
+BINDING, OTHER_BINDING = b"1" * 32, b"2" * 32
+PROOF = {
     "region": "eu-west-1",
     "host": "h",
     "key": "AKIA",
@@ -21,28 +24,28 @@ PARTS = {
 }
 
 
-def run(work):
+def run(scenario):
     async def main():
         aws = Aws()
         try:
-            return await work(aws)
+            return await scenario(aws)
         finally:
             await aws.close()
 
     return asyncio.run(main())
 
 
-def test_aws_says_whose_signature_it_is(aws):
+def test_verify_returns_the_signers_identity(aws):
     aws.check_signatures()
 
-    async def work(connection):
-        return await verify(connection, await sign(connection, ONE), ONE)
+    async def scenario(connection):
+        return await verify(connection, await sign(connection, BINDING), BINDING)
 
-    found = run(work)
-    assert (found.account, found.role, found.region) == (ACCOUNT, "", "eu-west-1")
+    caller = run(scenario)
+    assert (caller.account, caller.role, caller.region) == (ACCOUNT, "", "eu-west-1")
 
 
-def test_the_role_of_temporary_credentials(aws, monkeypatch):
+def test_temporary_credentials_yield_role_and_session(aws, monkeypatch):
     async def assume(connection):
         return await connection.call(
             "sts",
@@ -56,48 +59,48 @@ def test_the_role_of_temporary_credentials(aws, monkeypatch):
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", keys["SecretAccessKey"])
     monkeypatch.setenv("AWS_SESSION_TOKEN", keys["SessionToken"])
 
-    async def work(connection):
-        return await verify(connection, await sign(connection, ONE), ONE)
+    async def scenario(connection):
+        return await verify(connection, await sign(connection, BINDING), BINDING)
 
-    found = run(work)
-    assert (found.account, found.role, found.session) == (
+    caller = run(scenario)
+    assert (caller.account, caller.role, caller.session) == (
         ACCOUNT,
         "stead-host",
         "i-0123456789abcdef0",
     )
 
 
-def test_a_proof_of_another_conversation_is_worthless(aws):
+def test_proof_with_a_different_binding_is_rejected(aws):
     aws.check_signatures()
 
-    async def work(connection):
-        await verify(connection, await sign(connection, ONE), OTHER)
+    async def scenario(connection):
+        await verify(connection, await sign(connection, BINDING), OTHER_BINDING)
 
     with pytest.raises(DeniedError, match="SignatureDoesNotMatch"):
-        run(work)
+        run(scenario)
 
 
-def test_a_request_goes_to_this_hosts_endpoint_only(aws):
-    async def work(connection):
-        parts = await sign(connection, ONE)
+def test_proof_with_a_foreign_host_or_region_is_not_forwarded(aws):
+    async def scenario(connection):
+        proof = await sign(connection, BINDING)
         for change in ({"host": "evil.example.org"}, {"region": "xx-evil-1"}):
             with pytest.raises(DeniedError):
-                await verify(connection, parts | change, ONE)
+                await verify(connection, proof | change, BINDING)
 
-    run(work)
+    run(scenario)
     assert not aws.calls["sts:GetCallerIdentity"]
 
 
-def test_no_answer(aws):
+def test_invalid_sts_response_raises_unavailable_error(aws):
     aws.rules.append(
         lambda call: (200, {}, b"<html>") if call.action == "GetCallerIdentity" else None
     )
 
-    async def work(connection):
-        await verify(connection, await sign(connection, ONE), ONE)
+    async def scenario(connection):
+        await verify(connection, await sign(connection, BINDING), BINDING)
 
     with pytest.raises(UnavailableError):
-        run(work)
+        run(scenario)
 
 
 @pytest.mark.parametrize(
@@ -112,13 +115,13 @@ def test_no_answer(aws):
         {"host": "a/b"},
     ],
 )
-def test_parts_that_are_none(change):
+def test_malformed_proof_field_is_rejected(change):
     with pytest.raises(FormatError, match=f"valid {next(iter(change))}"):
-        build_request_headers(PARTS | change, ONE)
+        build_request_headers(PROOF | change, BINDING)
 
 
 def test_the_binding_is_signed():
-    headers = build_request_headers(PARTS, ONE)
-    assert headers["X-Stead-Join"] == ONE.hex()
+    headers = build_request_headers(PROOF, BINDING)
+    assert headers["X-Stead-Join"] == BINDING.hex()
     assert "SignedHeaders=content-type;host;x-amz-date;x-stead-join, " in headers["Authorization"]
     assert BODY.startswith(b"Action=GetCallerIdentity&")

@@ -1,4 +1,4 @@
-"""Calls to AWS: pages, regions, roles, throttling, and a missing permission that is named."""
+"""Tests for the AWS client against a fake AWS: pagination, regions, roles, retries and errors."""
 
 import asyncio
 
@@ -12,11 +12,13 @@ from tests.support.aws.fake_aws import query_error
 pytestmark = pytest.mark.slow
 
 
-def run(work):
+def run(scenario):
+    """Call an async function with a new client, and return its result and the API call counts."""
+
     async def main():
         connection = Aws()
         try:
-            return await work(connection), connection.call_counts
+            return await scenario(connection), connection.call_counts
         finally:
             await connection.close()
 
@@ -24,7 +26,7 @@ def run(work):
 
 
 def test_pages_are_followed_and_counted(aws):
-    async def work(connection):
+    async def scenario(connection):
         await connection.call("ec2", "RunInstances", ImageId="ami-12c6146b", MinCount=7, MaxCount=7)
         pages = [
             page async for page in connection.iter_pages("ec2", "DescribeInstances", MaxResults=5)
@@ -33,30 +35,30 @@ def test_pages_are_followed_and_counted(aws):
             len(reservation["Instances"]) for page in pages for reservation in page["Reservations"]
         ]
 
-    found, calls = run(work)
-    assert sum(found) == 7
+    result, calls = run(scenario)
+    assert sum(result) == 7
     assert calls["ec2:DescribeInstances"] >= 1
 
 
-def test_the_region_is_the_instances_own(aws, imds, monkeypatch):
+def test_region_defaults_to_the_instance_metadata(aws, imds, monkeypatch):
     monkeypatch.delenv("AWS_REGION")
     imds.be("i-1", region="eu-north-1")
-    found, _ = run(lambda connection: connection.region())
-    assert found == "eu-north-1"
+    result, _ = run(lambda connection: connection.region())
+    assert result == "eu-north-1"
 
 
-def test_another_account_by_its_role(aws):
-    place = CallTarget(region="us-east-1", role="arn:aws:iam::210987654321:role/stead-discovery")
+def test_cross_account_role_is_assumed_once(aws):
+    target = CallTarget(region="us-east-1", role="arn:aws:iam::210987654321:role/stead-discovery")
 
-    async def work(connection):
-        return [await connection.call("ec2", "DescribeInstances", at=place) for _ in range(2)]
+    async def scenario(connection):
+        return [await connection.call("ec2", "DescribeInstances", at=target) for _ in range(2)]
 
-    found, _ = run(work)
-    assert found[0]["Reservations"] == []
+    result, _ = run(scenario)
+    assert result[0]["Reservations"] == []
     assert aws.calls["sts:AssumeRole"] == 1
 
 
-def test_a_role_that_may_not_be_assumed(aws):
+def test_denied_assume_role_names_the_permission(aws):
     aws.refuse("AssumeRole", query_error("AccessDenied", status=403))
     with pytest.raises(DeniedError) as caught:
         run(
@@ -67,26 +69,26 @@ def test_a_role_that_may_not_be_assumed(aws):
     assert "allow sts:AssumeRole on arn:aws:iam::210987654321:role/r" in caught.value.next
 
 
-def test_a_missing_permission_is_named(aws):
+def test_error_names_the_missing_permission(aws):
     aws.refuse("DescribeInstances", query_error("UnauthorizedOperation", status=403))
     with pytest.raises(DeniedError) as caught:
         run(lambda connection: connection.call("ec2", "DescribeInstances"))
     assert caught.value.next == "allow ec2:DescribeInstances in the role's policy"
 
 
-def test_throttled_calls_are_repeated(aws):
-    answers = iter([True, True])
+def test_throttled_call_is_retried(aws):
+    throttled = iter([True, True])
     aws.rules.append(
         lambda call: (
-            query_error("RequestLimitExceeded", status=503) if next(answers, False) else None
+            query_error("RequestLimitExceeded", status=503) if next(throttled, False) else None
         )
     )
-    found, calls = run(lambda connection: connection.call("ec2", "DescribeInstances"))
-    assert found["Reservations"] == []
+    result, calls = run(lambda connection: connection.call("ec2", "DescribeInstances"))
+    assert result["Reservations"] == []
     assert calls["ec2:DescribeInstances"] == aws.calls["ec2:DescribeInstances"] == 3
 
 
-def test_no_answer_at_all(aws, monkeypatch):
+def test_unreachable_endpoint_suggests_aws_doctor(aws, monkeypatch):
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:9")
     monkeypatch.setattr(client, "MAX_ATTEMPTS", 1)
     with pytest.raises(UnavailableError) as caught:
@@ -94,7 +96,7 @@ def test_no_answer_at_all(aws, monkeypatch):
     assert caught.value.next == "stead aws doctor"
 
 
-def test_no_credentials(aws, monkeypatch):
+def test_missing_credentials_are_reported(aws, monkeypatch):
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
     with pytest.raises(DeniedError, match="has no credentials"):
@@ -102,7 +104,7 @@ def test_no_credentials(aws, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("name", "value", "words"),
+    ("name", "value", "message"),
     [
         ("AWS_PROFILE", "nosuch", "nosuch"),
         ("AWS_CONFIG_FILE", __file__, "Unable to parse config file"),
@@ -110,22 +112,21 @@ def test_no_credentials(aws, monkeypatch):
         ("AWS_DEFAULTS_MODE", "fast", "invalid defaults mode"),
     ],
 )
-def test_wrong_settings_are_no_bug(aws, monkeypatch, name, value, words):
+def test_invalid_aws_setting_raises_usage_error(aws, monkeypatch, name, value, message):
     monkeypatch.setenv(name, value)
-    with pytest.raises(UsageError, match=words) as caught:
+    with pytest.raises(UsageError, match=message) as caught:
         run(lambda connection: connection.call("ec2", "DescribeInstances"))
     assert "AWS_*" in caught.value.next
 
 
-def test_without_a_region_the_settings_are_named(aws, monkeypatch):
+def test_missing_region_suggests_aws_region(aws, monkeypatch):
     monkeypatch.delenv("AWS_REGION")
     with pytest.raises(UnavailableError) as caught:
         run(lambda connection: connection.call("ec2", "DescribeInstances"))
     assert caught.value.next.startswith("set AWS_REGION; or ")
 
 
-def test_an_answer_that_is_not_from_aws(aws):
-    """As a proxy sends it that wants a login."""
+def test_html_response_is_attributed_to_a_proxy(aws):
     aws.refuse("DescribeInstances", (200, {"Content-Type": "text/html"}, b"Please log in"))
     with pytest.raises(UnavailableError, match="may have come from a proxy"):
         run(lambda connection: connection.call("ec2", "DescribeInstances"))

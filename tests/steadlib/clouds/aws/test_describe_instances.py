@@ -1,5 +1,6 @@
-"""DescribeInstances without AWS's client: signed and read as botocore does it, and left to botocore
-where that knows more.
+"""Tests for the lightweight DescribeInstances client, which avoids importing botocore.
+
+It must sign and parse as botocore does, and falls back to botocore for anything unusual.
 """
 
 import asyncio
@@ -36,7 +37,7 @@ KEYS = {
     "AWS_SECRET_ACCESS_KEY": "secret",
     "AWS_CONFIG_FILE": "/dev/null",
 }
-PLAIN = {
+BASIC_ENV = {
     **KEYS,
     "AWS_SHARED_CREDENTIALS_FILE": "/dev/null",
     "BOTO_CONFIG": "/dev/null",
@@ -51,18 +52,18 @@ INSTANCE = """<item><instanceId>i-1</instanceId><instanceState><code>16</code><n
 <tagSet><item><key>Name</key><value/></item><item><key>ring</key><value>prod</value></item></tagSet></item>"""  # noqa: E501
 
 
-def answer(instances=INSTANCE, more=""):
+def make_response(instances=INSTANCE, extra_xml=""):
     return f"""<?xml version="1.0"?><DescribeInstancesResponse xmlns="http://ec2.amazonaws.com/doc/2016-11-15/"><reservationSet>
-<item><instancesSet>{instances}</instancesSet></item></reservationSet>{more}</DescribeInstancesResponse>""".encode()
+<item><instancesSet>{instances}</instancesSet></item></reservationSet>{extra_xml}</DescribeInstancesResponse>""".encode()
 
 
 @pytest.fixture
 def ec2(monkeypatch):
-    """EC2 with one instance, and no metadata service."""
+    """Yield a fake EC2 endpoint that lists one instance, with instance metadata disabled."""
     front = Front(0)
-    front.refuse("DescribeInstances", (200, {"Content-Type": "text/xml"}, answer()))
+    front.refuse("DescribeInstances", (200, {"Content-Type": "text/xml"}, make_response()))
     for name, value in {
-        **PLAIN,
+        **BASIC_ENV,
         "AWS_ENDPOINT_URL": front.url,
         "AWS_REGION": "eu-west-1",
         "AWS_EC2_METADATA_DISABLED": "true",
@@ -73,7 +74,7 @@ def ec2(monkeypatch):
 
 
 @pytest.mark.parametrize("token", ["", "a/long+token=="])
-def test_the_signature_is_that_of_botocore(token):
+def test_signature_matches_botocore(token):
     auth = pytest.importorskip("botocore.auth")
     from botocore.awsrequest import AWSRequest
     from botocore.credentials import Credentials as Keys
@@ -82,58 +83,69 @@ def test_the_signature_is_that_of_botocore(token):
     headers = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
     request = AWSRequest("POST", "https://ec2.eu-west-1.amazonaws.com/", data=body, headers=headers)
     auth.SigV4Auth(Keys("AKIA", "secret", token or None), "ec2", "eu-west-1").add_auth(request)
-    at = timegm(strptime(request.headers["X-Amz-Date"], "%Y%m%dT%H%M%SZ"))
-    found = sign(
+    timestamp = timegm(strptime(request.headers["X-Amz-Date"], "%Y%m%dT%H%M%SZ"))
+    signed_headers = sign(
         Credentials(key="AKIA", secret="secret", token=token),
         "ec2.eu-west-1.amazonaws.com",
         "eu-west-1",
         body,
-        at,
+        timestamp,
     )
-    assert found["authorization"] == request.headers["Authorization"]
+    assert signed_headers["authorization"] == request.headers["Authorization"]
 
 
-def test_an_answer_has_the_fields_of_botocore():
-    (found,) = parse_response(answer())
-    assert (found["InstanceId"], found["State"]) == ("i-1", {"Name": "running"})
-    assert found["Tags"] == [{"Key": "Name", "Value": ""}, {"Key": "ring", "Value": "prod"}]
-    assert [get_address(found, kind) for kind in AddressKind] == [
+def test_response_is_parsed_into_botocore_fields():
+    (instance,) = parse_response(make_response())
+    assert (instance["InstanceId"], instance["State"]) == ("i-1", {"Name": "running"})
+    assert instance["Tags"] == [{"Key": "Name", "Value": ""}, {"Key": "ring", "Value": "prod"}]
+    assert [get_address(instance, kind) for kind in AddressKind] == [
         "10.0.0.1",
         "192.0.2.1",
         "2001:db8::2",
     ]
-    assert parse_response(answer("")) == []
+    assert parse_response(make_response("")) == []
 
 
 @pytest.mark.parametrize(
-    "text", [b"", b"<html/>", b"{}", answer(more="<nextToken>x</nextToken>"), answer()[:-9]]
+    "text",
+    [
+        b"",
+        b"<html/>",
+        b"{}",
+        make_response(extra_xml="<nextToken>x</nextToken>"),
+        make_response()[:-9],
+    ],
 )
-def test_an_incomplete_answer_is_none(text):
+def test_invalid_or_paginated_response_is_not_parsed(text):
     assert parse_response(text) is None
 
 
-def test_other_settings_are_left_to_the_client(tmp_path):
+def test_unsupported_settings_require_botocore(tmp_path):
     config = tmp_path / "config"
     config.write_text("[default]\nregion = eu-west-1\n")
-    assert has_only_supported_settings(PLAIN)
-    more = {"AWS_PROFILE": "a"}, {"AWS_USE_FIPS_ENDPOINT": "true"}, {"AWS_CONFIG_FILE": str(config)}
-    assert not any(has_only_supported_settings(PLAIN | each) for each in more)
+    assert has_only_supported_settings(BASIC_ENV)
+    unsupported = (
+        {"AWS_PROFILE": "a"},
+        {"AWS_USE_FIPS_ENDPOINT": "true"},
+        {"AWS_CONFIG_FILE": str(config)},
+    )
+    assert not any(has_only_supported_settings(BASIC_ENV | setting) for setting in unsupported)
 
 
-def test_a_host_that_joins_loads_no_client(ec2):
-    """It would take a second of processor time: nine hosts that start together would need as
-    many.
-    """
+def test_listing_instances_does_not_import_botocore(ec2):
+    """The import would cost each starting host about a second of CPU time."""
     code = """if True:
         import asyncio, json, sys
         from steadlib.clouds.aws.client import Aws
         found = asyncio.run(Aws().list_instances([]))
         print(json.dumps([found[0]["InstanceId"], sorted({"aiohttp", "botocore", "aiobotocore"} & set(sys.modules))]))"""  # noqa: E501
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert json.loads(done.stdout) == ["i-1", []]
+    result = subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, text=True, check=True
+    )
+    assert json.loads(result.stdout) == ["i-1", []]
 
 
-def test_a_throttled_call_is_repeated(ec2, monkeypatch):
+def test_throttled_call_is_retried(ec2, monkeypatch):
     monkeypatch.setattr("steadlib.clouds.aws.describe_instances.RETRY_DELAYS_S", (0.0, 0.0))
     refused = [query_error("RequestLimitExceeded", status=503)] * 2
     ec2.rules.insert(0, lambda _: refused.pop() if refused else None)
@@ -142,11 +154,11 @@ def test_a_throttled_call_is_repeated(ec2, monkeypatch):
     assert aws.call_counts == ec2.calls == {"ec2:DescribeInstances": 3}
 
 
-def test_an_error_and_an_assumed_role_are_left_to_the_client(ec2, monkeypatch):
-    asked = []
+def test_error_and_assumed_role_fall_back_to_botocore(ec2, monkeypatch):
+    targets = []
 
     async def pages(self, service, operation, *, at, **_):
-        asked.append(at)
+        targets.append(at)
         yield {"Reservations": []}
 
     monkeypatch.setattr(Aws, "iter_pages", pages)
@@ -154,12 +166,11 @@ def test_an_error_and_an_assumed_role_are_left_to_the_client(ec2, monkeypatch):
     assert asyncio.run(Aws().list_instances([], at=role)) == []
     ec2.rules.insert(0, lambda _: query_error("UnauthorizedOperation", status=403))
     assert asyncio.run(Aws().list_instances([])) == []
-    assert asked == [role, CallTarget()]
+    assert targets == [role, CallTarget()]
 
 
 @pytest.mark.parametrize(("status", "calls"), [(503, 3), (429, 3), (501, 1), (403, 1)])
-def test_a_call_is_repeated_where_that_can_help(ec2, status, calls, monkeypatch):
-    """What is left is explained by AWS's client."""
+def test_only_transient_statuses_are_retried(ec2, status, calls, monkeypatch):
     monkeypatch.setattr("steadlib.clouds.aws.describe_instances.RETRY_DELAYS_S", (0.0, 0.0))
     ec2.rules.clear()
     ec2.refuse("DescribeInstances", (status, {}, b""))
@@ -169,11 +180,10 @@ def test_a_call_is_repeated_where_that_can_help(ec2, status, calls, monkeypatch)
     )
 
 
-def test_ec2_is_asked_through_the_proxy(ec2):
-    """AWS's larger client is not needed for that."""
+def test_request_uses_the_http_proxy(ec2):
     with forward_proxy() as proxy:
         proxy.names["ec2.invalid"] = ("127.0.0.1", int(ec2.url.rpartition(":")[2]))
         environ = {**os.environ, "AWS_ENDPOINT_URL": "http://ec2.invalid", "HTTP_PROXY": proxy.url}
-        found, _ = asyncio.run(describe_instances(environ, Metadata(environ), "", FILTERS))
-    assert [each["InstanceId"] for each in found] == ["i-1"]
+        instances, _ = asyncio.run(describe_instances(environ, Metadata(environ), "", FILTERS))
+    assert [instance["InstanceId"] for instance in instances] == ["i-1"]
     assert proxy.asked == ["POST http://ec2.invalid/"]

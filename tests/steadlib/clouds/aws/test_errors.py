@@ -1,4 +1,4 @@
-"""What AWS refuses is said in words that name the permission."""
+"""Tests for translating AWS errors into Stead's errors, and for deciding whether to retry."""
 
 import errno
 import socket
@@ -14,7 +14,7 @@ from steadlib.recovery import Recovery
 
 
 @pytest.mark.parametrize(
-    ("code", "status", "kind", "words"),
+    ("code", "status", "error_class", "message"),
     [
         ("UnauthorizedOperation", 403, DeniedError, "allow ec2:DescribeInstances"),
         ("AccessDeniedException", 403, DeniedError, "allow ec2:DescribeInstances"),
@@ -30,15 +30,15 @@ from steadlib.recovery import Recovery
         ("ValidationError", 400, InputError, "ValidationError: text of AWS"),
     ],
 )
-def test_each_kind_of_refusal(code, status, kind, words):
+def test_error_code_maps_to_exception_class_and_message(code, status, error_class, message):
     error = translate_error("ec2:DescribeInstances", code, "text of AWS", status=status)
-    assert type(error) is kind
-    assert words in f"{error} {error.next}"
+    assert type(error) is error_class
+    assert message in f"{error} {error.next}"
     assert error.data["code"] == code
 
 
 class BotocoreError(Exception):
-    """As botocore makes them."""
+    """A stub that keeps its details in `kwargs`, as botocore's exceptions do."""
 
     def __init__(self, **kwargs):
         super().__init__()
@@ -99,5 +99,5 @@ SERVER = SimpleNamespace(host="sts.test", port=443, ssl=True, is_ssl=True)
         (TimeoutError(), Recovery.TRANSIENT),
     ],
 )
-def test_a_call_without_an_answer_is_repeated_by_the_rule_of_all_requests(error, expected):
+def test_connection_error_is_classified_for_retry(error, expected):
     assert classify_call_error(error) is expected

@@ -1,4 +1,4 @@
-"""The instance metadata service: version 2 only, and a clear reason when it does not answer."""
+"""Tests for the EC2 instance metadata (IMDSv2) client, against the fake `imds` server."""
 
 import asyncio
 import socket
@@ -10,7 +10,9 @@ from steadlib.clouds.aws.metadata import Metadata, get_endpoint, read_identity
 from steadlib.errors import FormatError, UnavailableError
 
 
-def ask(path=None, *, times=1):
+def fetch_metadata(path=None, *, times=1):
+    """Return the results of fetching a path, or by default the instance identity, repeatedly."""
+
     async def main():
         service = Metadata()
         return [await (service.get(path) if path else service.identity()) for _ in range(times)]
@@ -18,10 +20,15 @@ def ask(path=None, *, times=1):
     return asyncio.run(main())
 
 
-def test_an_instance_knows_itself(imds):
+def test_identity_is_parsed_and_cached(imds):
     imds.be("i-1", region="eu-west-1", address="10.0.0.9")
-    found = ask(times=2)
-    assert (found[0].instance, found[0].region, found[0].zone, found[0].address) == (
+    identities = fetch_metadata(times=2)
+    assert (
+        identities[0].instance,
+        identities[0].region,
+        identities[0].zone,
+        identities[0].address,
+    ) == (
         "i-1",
         "eu-west-1",
         "eu-west-1a",
@@ -30,11 +37,11 @@ def test_an_instance_knows_itself(imds):
     assert imds.asked["dynamic/instance-identity/document"] == 1
 
 
-def test_what_the_service_does_not_have_is_none(imds):
-    assert ask("meta-data/spot/instance-action") == [None]
+def test_missing_path_returns_none(imds):
+    assert fetch_metadata("meta-data/spot/instance-action") == [None]
 
 
-def test_a_token_that_has_ended_is_renewed(imds):
+def test_expired_token_is_renewed(imds):
     imds.be("i-1")
 
     async def main():
@@ -47,33 +54,33 @@ def test_a_token_that_has_ended_is_renewed(imds):
     assert len(imds.tokens) == 2
 
 
-def test_version_one_is_not_used(imds):
+def test_there_is_no_fallback_to_imdsv1(imds):
     imds.be("i-1")
     imds.v1_only = True
     with pytest.raises(UnavailableError, match="does not support IMDSv2"):
-        ask("meta-data/instance-id")
+        fetch_metadata("meta-data/instance-id")
     assert not imds.asked
 
 
-def test_a_service_that_is_switched_off_is_named(imds):
+def test_disabled_service_is_reported_with_advice(imds):
     imds.off = True
     with pytest.raises(UnavailableError) as caught:
-        ask("meta-data/instance-id")
+        fetch_metadata("meta-data/instance-id")
     assert "is disabled" in caught.value.cause
     assert "--http-endpoint enabled --instance-id" in caught.value.next
 
 
-def test_a_slow_service(imds, monkeypatch):
+def test_slow_service_times_out(imds, monkeypatch):
     monkeypatch.setattr(metadata, "METADATA_TIMEOUT_S", 0.05)
     monkeypatch.setattr(metadata, "METADATA_TRIES", 2)
     imds.wait_s = 0.3
     with pytest.raises(UnavailableError, match="did not respond within"):
-        ask("meta-data/instance-id")
+        fetch_metadata("meta-data/instance-id")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("uid", [0, 1000])
-def test_no_service(monkeypatch, uid):
+def test_unreachable_service_is_reported_with_advice(monkeypatch, uid):
     monkeypatch.setattr("os.geteuid", lambda: uid)
     monkeypatch.delenv("AWS_EC2_METADATA_DISABLED", raising=False)
     with socket.socket() as refusing:
@@ -82,12 +89,12 @@ def test_no_service(monkeypatch, uid):
             "AWS_EC2_METADATA_SERVICE_ENDPOINT", f"http://127.0.0.1:{refusing.getsockname()[1]}"
         )
         with pytest.raises(UnavailableError, match="cannot be reached") as caught:
-            ask("meta-data/instance-id")
+            fetch_metadata("meta-data/instance-id")
     assert ("as root" in caught.value.next) == (uid != 0)
     assert "check that this is an EC2 instance" in caught.value.next
 
 
-def test_the_endpoint_is_that_of_other_tools():
+def test_endpoint_follows_the_standard_aws_variables():
     assert (
         get_endpoint({"AWS_EC2_METADATA_SERVICE_ENDPOINT": "http://127.0.0.1:1/"})
         == "http://127.0.0.1:1"
@@ -100,7 +107,7 @@ def test_the_endpoint_is_that_of_other_tools():
 
 
 @pytest.mark.parametrize("text", ["", "{}", "[]", "[" * 20_000, '{"instanceId": 1}'])
-def test_a_document_that_is_none(text):
-    """A stranger may send it."""
+def test_malformed_identity_document_is_rejected(text):
+    """The document may come from an untrusted peer."""
     with pytest.raises(FormatError):
         read_identity(text)

@@ -1,4 +1,4 @@
-"""Requests without a larger client: AWS's own endpoints are behind TLS."""
+"""Tests for TLS verification in the minimal HTTP client for AWS endpoints."""
 
 import asyncio
 import ssl
@@ -11,15 +11,15 @@ from tests.support.depot.tls_server import certificate, pytestmark, url
 __all__ = ["certificate", "pytestmark", "url"]
 
 
-def test_an_endpoint_needs_a_certificate_that_is_trusted(url, certificate):
-    """By the host, or by AWS_CA_BUNDLE."""
+def test_endpoint_certificate_must_be_trusted(url, certificate):
+    """The CA comes from the system's trust store or from AWS_CA_BUNDLE."""
 
-    def ask(ca_file):
+    def send_request(ca_file):
         return asyncio.run(
             request("GET", f"{url}/", {"host": "x"}, timeout_s=20, limit=10, ca_file=ca_file)
         )
 
-    status, body = ask(certificate)
+    status, body = send_request(certificate)
     assert (status, len(body)) == (404, 10)
     with pytest.raises(ssl.SSLCertVerificationError):
-        ask("")
+        send_request("")

@@ -1,4 +1,4 @@
-"""What tools are told for another machine, and what their failures mean."""
+"""Tests for cross-compilation environment variables and the diagnosis of toolchain errors."""
 
 from __future__ import annotations
 
@@ -12,22 +12,29 @@ from hart.target import Target
 X86, ARM = Target.X86_64_LINUX, Target.AARCH64_LINUX
 
 
-def test_each_tool_gets_its_own_name_of_the_machine() -> None:
-    there = build_cross_variables(ARM, X86, has_compiler=True, steps="/build/steps")
-    assert (there["GOARCH"], there["CGO_ENABLED"], there["CC"]) == (
+def test_each_toolchain_gets_its_own_name_for_the_target_architecture() -> None:
+    arm_env = build_cross_variables(ARM, X86, has_compiler=True, steps="/build/steps")
+    assert (arm_env["GOARCH"], arm_env["CGO_ENABLED"], arm_env["CC"]) == (
         "arm64",
         "1",
         "aarch64-linux-gnu-gcc",
     )
-    assert (there["build_alias"], there["host_alias"]) == ("x86_64-linux-gnu", "aarch64-linux-gnu")
-    assert there["CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER"] == "aarch64-linux-gnu-gcc"
-    assert "manylinux2014_aarch64" in there["PIP_PLATFORM"].split()
-    back = build_cross_variables(X86, ARM, has_compiler=False, steps="/build/steps")
-    assert (back["GOARCH"], back["CGO_ENABLED"], back["npm_config_cpu"]) == ("amd64", "0", "x64")
+    assert (arm_env["build_alias"], arm_env["host_alias"]) == (
+        "x86_64-linux-gnu",
+        "aarch64-linux-gnu",
+    )
+    assert arm_env["CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER"] == "aarch64-linux-gnu-gcc"
+    assert "manylinux2014_aarch64" in arm_env["PIP_PLATFORM"].split()
+    x86_env = build_cross_variables(X86, ARM, has_compiler=False, steps="/build/steps")
+    assert (x86_env["GOARCH"], x86_env["CGO_ENABLED"], x86_env["npm_config_cpu"]) == (
+        "amd64",
+        "0",
+        "x64",
+    )
     assert build_cross_variables(ARM, ARM, has_compiler=True, steps="/build/steps") == {}
 
 
-def test_the_command_offers_every_machine() -> None:
+def test_target_option_offers_every_architecture() -> None:
     (option,) = (option for option in build.params if option.name == "target")
     assert list(option.type.choices) == list(ARCHITECTURES)  # type: ignore[attr-defined]
 
@@ -63,11 +70,11 @@ def test_the_command_offers_every_machine() -> None:
         ("main.c:1: error: expected ;", False, None, ""),
     ],
 )
-def test_failures_name_what_is_missing(
+def test_toolchain_error_is_diagnosed_with_cause_and_advice(
     line: str, has_compiler: bool, cause: str | None, advice: str
 ) -> None:
-    found = explain(["before", line], ARM, has_compiler=has_compiler)
-    assert (found is None) == (cause is None)
-    if found is not None and cause is not None:
-        assert cause in found[0]
-        assert advice in found[1]
+    diagnosis = explain(["before", line], ARM, has_compiler=has_compiler)
+    assert (diagnosis is None) == (cause is None)
+    if diagnosis is not None and cause is not None:
+        assert cause in diagnosis[0]
+        assert advice in diagnosis[1]

@@ -1,4 +1,4 @@
-"""The packages of every lock file, with the package URLs that other tools use."""
+"""Tests for parsing lock files into SBOM components with package URLs (purls)."""
 
 from __future__ import annotations
 
@@ -134,19 +134,20 @@ PYTHON = f"six==1.17.0 --hash=sha256:{'a' * 64}\n"
         ("package-lock.json", "{", []),
     ],
 )
-def test_the_packages_of_a_lock_file(name: str, text: str, expected: list[str]) -> None:
-    found = parse_lock_file(name, text)
-    assert [f"{'dev ' if each.development else ''}{each.purl}" for each in found] == expected
-    assert {each.detected_by for each in found} <= {(f"lock file {name}",)}
+def test_lock_file_is_parsed_into_components(name: str, text: str, expected: list[str]) -> None:
+    components = parse_lock_file(name, text)
+    assert [
+        f"{'dev ' if component.development else ''}{component.purl}" for component in components
+    ] == expected
+    assert {component.detected_by for component in components} <= {(f"lock file {name}",)}
 
 
-def test_a_lock_file_has_hashes_and_licences() -> None:
+def test_components_include_hashes_and_licenses() -> None:
     first = parse_lock_file("package-lock.json", json.dumps(NPM))[0]
     assert (first.hashes, first.licenses) == ({"SHA-512": HEX}, ("MIT",))
 
 
-def test_package_urls_are_those_of_their_specification() -> None:
-    """Compared with the library of the specification."""
+def test_package_urls_match_the_reference_library() -> None:
     for kind, name, version in (
         ("pypi", "Flask_Login", "1.0+local"),
         ("npm", "@a/b", "1.0.0-rc.1"),
@@ -160,10 +161,8 @@ def test_package_urls_are_those_of_their_specification() -> None:
         assert package_url(kind, name, version) == expected
 
 
-def test_what_is_found_twice_is_one_component() -> None:
-    """With a licence from one place and a hash from the other; what is in the package was not only
-    there to build it.
-    """
+def test_duplicate_components_are_merged() -> None:
+    """A component that is found in the package is no longer marked as development-only."""
     locked = make_component(
         "golang",
         "x/y",
@@ -173,6 +172,10 @@ def test_what_is_found_twice_is_one_component() -> None:
         development=True,
     )
     built = make_component("golang", "x/y", "1", licenses=["MIT"], detected_by="in the package")
-    (both,) = merge_components([locked, built])
-    assert (both.licenses, both.hashes, both.development) == (("MIT",), {"SHA-256": "aa"}, False)
-    assert both.detected_by == ("lock file go.sum", "in the package")
+    (merged,) = merge_components([locked, built])
+    assert (merged.licenses, merged.hashes, merged.development) == (
+        ("MIT",),
+        {"SHA-256": "aa"},
+        False,
+    )
+    assert merged.detected_by == ("lock file go.sum", "in the package")

@@ -1,4 +1,4 @@
-"""How the sources of a plan are named in its documents."""
+"""Tests for how a plan's sources are identified in the SBOM and provenance."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ COMMIT = "b" * 40
         (Scheme.FILE, "patch.diff", ""),
     ],
 )
-def test_a_source_has_the_package_url_of_its_type_and_no_password(
+def test_source_maps_to_a_package_url_without_credentials(
     scheme: Scheme, locator: str, purl: str
 ) -> None:
     assert build_component(Pin(scheme=scheme, locator=locator, sha256=SHA), None).purl == purl
 
 
-def test_a_git_source_is_its_commit() -> None:
+def test_git_source_is_identified_by_commit() -> None:
     github, other = (
         Pin(scheme=Scheme.GIT, locator=url, sha256=None, commit=COMMIT)
         for url in ("https://github.com/a/b.git", "https://x@example.org/c/d.git")
@@ -50,7 +50,7 @@ def test_a_git_source_is_its_commit() -> None:
     assert build_resource(other, None).digests == {"gitCommit": COMMIT}
 
 
-def test_of_several_locations_the_one_that_was_fetched_is_named() -> None:
+def test_fetched_alternate_is_selected_by_checksum() -> None:
     first, second = (
         Pin(scheme=Scheme.URL, locator=f"https://{digit}.org/x-1.tar", sha256=digit * 64)
         for digit in "12"

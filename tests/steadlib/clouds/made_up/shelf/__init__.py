@@ -1,3 +1,1 @@
-"""A small cloud for depots. A host proves its name with the binding itself, and `secrets/NAME` in
-the directory SHELF is a secret.
-"""
+"""A fake cloud provider named "shelf", which test_second_cloud.py loads as a plugin."""

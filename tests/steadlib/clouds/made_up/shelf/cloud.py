@@ -1,4 +1,4 @@
-"""The cloud itself."""
+"""A fake implementation of the cloud provider interface in steadlib/clouds/cloud.py."""
 
 from pathlib import Path
 
@@ -7,6 +7,11 @@ from steadlib.errors import DeniedError
 
 
 class Shelf:
+    """A cloud provider that reads secrets from files in `$SHELF/secrets`.
+
+    Its identity proof is just the unsigned binding, the value that ties a proof to one session.
+    """
+
     def __init__(self, environ):
         self.path = Path(environ["SHELF"])
 
