@@ -1,1 +1,1 @@
-"""Tests; packages at every level so that no test folder shadows a real one."""
+"""Tests for the depot (Stead's package registry): its server, client and commands."""

@@ -1,8 +1,9 @@
-"""`storage`: a test with this fixture runs with each place for a depot's data;
-`pytest.mark.usefixtures` applies it to a whole file.
+"""Fixtures that run depot tests against each storage backend.
 
-With PostgreSQL, the packages are in an object store if the file says `OBJECTS = True`. `make
-test-postgres` runs all other tests of the server with PostgreSQL too, through STEAD_TEST_STORAGE.
+A test that uses `storage` runs once with SQLite and once with PostgreSQL. If its module sets
+`OBJECTS = True`, the PostgreSQL run also keeps packages in an object store.
+
+`make test-postgres` sets STEAD_TEST_STORAGE to run all other depot tests with PostgreSQL too.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from tests.support.depot.storage_fixtures import bucket_url, endpoint, in_postgr
 
 __all__ = ["bucket_url", "endpoint", "postgres"]  # Fixtures.
 
-# a real hash takes a tenth of a second, on purpose
+# Use cheap password hashing. The production settings deliberately take 0.1 s per hash.
 passwords.ARGON2_PASSES, passwords.MEMORY_BYTES = 1, 8 << 10
 
 
@@ -28,9 +29,7 @@ passwords.ARGON2_PASSES, passwords.MEMORY_BYTES = 1, 8 << 10
     ]
 )
 def storage(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """With PostgreSQL each data directory gets a catalog there when it is opened first, as if it
-    had been opened with its URL.
-    """
+    """Select the catalog backend for every depot that the test opens, and yield its name."""
     if request.param == "sqlite":
         yield "sqlite"
         return
@@ -44,7 +43,9 @@ def storage(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.fixture(autouse=True)
-def _everywhere(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def _use_postgres_if_requested(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[None]:
     if os.environ.get("STEAD_TEST_STORAGE") != "postgres" or "storage" in request.fixturenames:
         yield
         return

@@ -1,4 +1,4 @@
-"""Addresses: what the command line takes, what is compared, what is shown."""
+"""Tests for parsing the depot's `--listen` address and for formatting addresses."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from steadlib.errors import UsageError
 
 
 @pytest.mark.parametrize(
-    ("listen", "port", "meant"),
+    ("listen", "port", "expected"),
     [
         ("127.0.0.1", None, ("127.0.0.1", 9636)),
         ("127.0.0.1:80", None, ("127.0.0.1", 80)),
@@ -23,11 +23,11 @@ from steadlib.errors import UsageError
         ("[fe80::1%eth0]:81", None, ("fe80::1%eth0", 81)),
     ],
 )
-def test_an_address_is_a_host_with_or_without_port(
-    listen: str, port: int | None, meant: tuple[str, int]
+def test_listen_address_is_a_host_with_an_optional_port(
+    listen: str, port: int | None, expected: tuple[str, int]
 ) -> None:
-    """`--port` wins. IPv6 with a port needs brackets, without one it does not."""
-    assert parse_listen_address(listen, port) == meant
+    """`--port` takes precedence. An IPv6 address needs brackets only if a port follows."""
+    assert parse_listen_address(listen, port) == expected
 
 
 @pytest.mark.parametrize(
@@ -49,8 +49,7 @@ def test_an_address_is_a_host_with_or_without_port(
         "http://127.0.0.1",
     ],
 )
-def test_what_is_no_address_is_refused(listen: str) -> None:
-    """Before anything is opened."""
+def test_invalid_listen_address_is_rejected(listen: str) -> None:
     with pytest.raises(UsageError):
         parse_listen_address(listen, None)
 
@@ -67,12 +66,12 @@ def test_what_is_no_address_is_refused(listen: str) -> None:
     ],
 )
 def test_a_printed_url_can_be_opened(host: str, expected: str) -> None:
-    """Brackets around IPv6, an escaped zone, and no "all addresses"."""
+    """IPv6 addresses get brackets, zones are escaped, and wildcard addresses become loopback."""
     assert build_local_url(host, 9636) == expected
 
 
 def test_an_ipv4_client_of_an_ipv6_socket_is_shown_as_ipv4() -> None:
-    """So that a log can be searched for one address."""
+    """Each client has one spelling in the log, which makes the log searchable."""
     assert [
         format_peer_address(host) for host in ("::ffff:10.1.2.3", "10.1.2.3", "fd00::1", None)
     ] == [

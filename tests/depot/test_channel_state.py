@@ -1,4 +1,4 @@
-"""Signed states of channels."""
+"""Tests for ChannelState, the signed, versioned and expiring list of a channel's releases."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ STATE = ChannelState(
 )
 
 
-def trust(name: KeyName) -> PublicSigningKey:
+def get_public_key(name: KeyName) -> PublicSigningKey:
     return {KEY.key: KEY, STRANGER.key: STRANGER, OTHER.key: OTHER}[name].public
 
 
-def test_a_state_says_which_release_is_the_newest() -> None:
+def test_newest_returns_the_latest_matching_release() -> None:
     state = STATE.with_release(NEWER, TARGET, NOW)
     assert state.newest(Ident("acme", "web"), TARGET) == NEWER
     assert state.newest(Ident("acme", "web", "1.9"), TARGET) == WEB
@@ -35,35 +35,39 @@ def test_a_state_says_which_release_is_the_newest() -> None:
     assert state.without_release(NEWER, TARGET, NOW).newest(Ident("acme", "web"), TARGET) == WEB
 
 
-def test_each_state_follows_the_one_before_and_lasts_as_long() -> None:
-    after = STATE.with_release(NEWER, TARGET, NOW)
-    assert (after.version, after.expires_us, after.lasts_days) == (4, NOW + 30 * DAY_US, 30)
-
-
-def test_what_is_signed_is_read_again() -> None:
-    state = STATE.following(NOW, revoked=frozenset({STRANGER.key}))
-    assert read(sign(state, KEY), "acme", "stable", trust).following(NOW) == state.following(
-        NOW, key=KEY.key
+def test_change_increments_the_version_and_renews_the_expiry() -> None:
+    next_state = STATE.with_release(NEWER, TARGET, NOW)
+    assert (next_state.version, next_state.expires_us, next_state.lasts_days) == (
+        4,
+        NOW + 30 * DAY_US,
+        30,
     )
 
 
+def test_sign_and_read_round_trip() -> None:
+    state = STATE.following(NOW, revoked=frozenset({STRANGER.key}))
+    assert read(sign(state, KEY), "acme", "stable", get_public_key).following(
+        NOW
+    ) == state.following(NOW, key=KEY.key)
+
+
 @pytest.mark.parametrize("change", [b'"payload":"', b"signatures", b'"sig":"'])
-def test_a_changed_state_is_refused(change: bytes) -> None:
+def test_tampered_state_is_rejected(change: bytes) -> None:
     with pytest.raises(TrustError):
-        read(sign(STATE, KEY).replace(change, b"x" + change), "acme", "stable", trust)
+        read(sign(STATE, KEY).replace(change, b"x" + change), "acme", "stable", get_public_key)
 
 
-def test_a_state_is_for_one_channel_and_signed_by_its_origin() -> None:
+def test_state_for_another_channel_or_from_another_origin_is_rejected() -> None:
     with pytest.raises(FormatError, match="not the requested channel"):
-        read(sign(STATE, KEY), "acme", "nightly", trust)
+        read(sign(STATE, KEY), "acme", "nightly", get_public_key)
     with pytest.raises(TrustError, match="is not signed by acme"):
-        read(sign(STATE, OTHER), "acme", "stable", trust)
+        read(sign(STATE, OTHER), "acme", "stable", get_public_key)
 
 
 @pytest.mark.parametrize(
-    ("found", "seen", "now_us", "cause"),
+    ("received", "last_accepted", "now_us", "cause"),
     [
-        (None, None, NOW, ""),  # a channel that nobody has signed
+        (None, None, NOW, ""),  # The channel has never been signed.
         (STATE, None, NOW, ""),
         (STATE, STATE, NOW, ""),
         (None, STATE, NOW, "returned no signed state"),
@@ -76,12 +80,12 @@ def test_a_state_is_for_one_channel_and_signed_by_its_origin() -> None:
         (STATE, STATE, NOW + 3 * DAY_US, "expired 2 days ago"),
     ],
 )
-def test_a_host_goes_neither_back_nor_on_without_a_state(
-    found: ChannelState | None, seen: ChannelState | None, now_us: int, cause: str
+def test_check_rejects_missing_older_and_expired_states(
+    received: ChannelState | None, last_accepted: ChannelState | None, now_us: int, cause: str
 ) -> None:
     if not cause:
-        check(found, seen, now_us, "the depot")
+        check(received, last_accepted, now_us, "the depot")
         return
-    with pytest.raises(TrustError, match=cause) as refused:
-        check(found, seen, now_us, "the depot")
-    assert "running services are not affected" in refused.value.next
+    with pytest.raises(TrustError, match=cause) as caught:
+        check(received, last_accepted, now_us, "the depot")
+    assert "running services are not affected" in caught.value.next

@@ -1,4 +1,9 @@
-"""The verbs that talk to a depot: what people type and see."""
+"""Tests for the output and exit codes of the `stead pkg` and `stead origin` commands.
+
+The commands run in-process against a simulated depot. The exit codes are 2 (usage), 3 (invalid
+input), 4 (untrusted), 5 (not found), 6 (conflict), 7 (unavailable), 8 (denied) and 11 (hook
+failed).
+"""
 
 import json
 import os
@@ -28,7 +33,7 @@ TOKEN = "stead-token"
 
 
 @dataclass
-class Done:
+class CommandResult:
     code: int
     out: str
     err: str
@@ -39,7 +44,7 @@ class Done:
 
 
 class Shell:
-    """A person with a root, a key cache and a depot."""
+    """A user's environment: a Stead root, a key cache and a simulated depot."""
 
     def __init__(
         self,
@@ -59,7 +64,7 @@ class Shell:
         monkeypatch.setenv("STEAD_TOKEN", TOKEN)
         self.keys = trusting(self.root / "cache/keys", "acme", "base")
 
-    def stead(self, *args: object) -> Done:
+    def stead(self, *args: object) -> CommandResult:
         argv = [str(arg) for arg in args]
         self._monkeypatch.setattr("sys.argv", ["stead", *argv])
         self._capsys.readouterr()
@@ -68,13 +73,13 @@ class Shell:
         captured = self._capsys.readouterr()
         assert "Traceback" not in captured.err
         assert isinstance(stop.value.code, int)
-        return Done(stop.value.code, captured.out, captured.err)
+        return CommandResult(stop.value.code, captured.out, captured.err)
 
-    def make(self, name: str, **more: Any) -> Path:
-        return make_package(self.home / "made", name, **more)
+    def make(self, name: str, **options: Any) -> Path:
+        return make_package(self.home / "made", name, **options)
 
-    def publish(self, name: str, *channels: str, **more: Any) -> Path:
-        path = self.make(name, **more)
+    def publish(self, name: str, *channels: str, **options: Any) -> Path:
+        path = self.make(name, **options)
         self.simulator.add(path, *channels)
         return path
 
@@ -83,8 +88,8 @@ class Shell:
         self.publish("acme/lib", needs=(BASE,))
         self.publish("acme/app", needs=(LIB, BASE))
 
-    def path(self, who: Any) -> Path:
-        return self.root / "pkgs" / str(who)
+    def path(self, release: Any) -> Path:
+        return self.root / "pkgs" / str(release)
 
 
 @pytest.fixture
@@ -100,22 +105,25 @@ def shell(
 
 
 @pytest.mark.parametrize("blocks", [True, False])
-def test_info_reads_the_beginning_of_a_package_in_a_depot(shell: Shell, blocks: bool) -> None:
-    """Metadata and files, as of the same file on disk."""
+def test_info_is_the_same_for_a_remote_package_and_its_local_file(
+    shell: Shell, blocks: bool
+) -> None:
     large = random.Random(1).randbytes(3_000_000)
-    made = shell.publish(
+    artifact = shell.publish(
         "acme/app", "stable", blocks=blocks, files={"bin/run": b"#!/bin/sh\n", "large": large}
     )
-    assert shell.stead("pkg", "info", "acme/app").out == shell.stead("pkg", "info", made).out
-    there, here = (
-        shell.stead("pkg", "info", source, "--files", "--json").data for source in (APP, made)
+    assert shell.stead("pkg", "info", "acme/app").out == shell.stead("pkg", "info", artifact).out
+    remote_info, local_info = (
+        shell.stead("pkg", "info", source, "--files", "--json").data for source in (APP, artifact)
     )
-    assert there == here
+    assert remote_info == local_info
     files = {
-        row["path"]: (row["mode"], row["size"]) for row in there["files"] if row["kind"] == "file"
+        row["path"]: (row["mode"], row["size"])
+        for row in remote_info["files"]
+        if row["kind"] == "file"
     }
     assert (files["bin/run"], files["large"]) == (("0755", 10), ("0644", len(large)))
-    assert "0755" in shell.stead("pkg", "info", made, "--files").out
+    assert "0755" in shell.stead("pkg", "info", artifact, "--files").out
 
 
 def test_info_names_the_channels_of_a_package(shell: Shell) -> None:
@@ -127,40 +135,35 @@ def test_info_names_the_channels_of_a_package(shell: Shell) -> None:
 # --- install
 
 
-def test_install_tells_what_it_chose_and_what_it_did(shell: Shell) -> None:
-    """Choice, downloads and packages on stderr, nothing on stdout; the second run has nothing to
-    do.
-    """
+def test_install_reports_progress_on_stderr_and_is_idempotent(shell: Shell) -> None:
     shell.publish_app()
-    done = shell.stead("pkg", "install", "acme/app")
-    assert done.code == 0
-    assert done.out == ""
-    assert f"{APP}: newest in channel stable" in done.err
-    assert f"downloaded {LIB}" in done.err
-    assert done.err.index(f"installed {BASE}") < done.err.index(f"installed {APP}")
-    assert f"{APP} is installed, with 2 dependencies" in done.err
-    again = shell.stead("pkg", "install", "acme/app")
-    assert (again.code, "already installed" in again.err) == (0, True)
+    result = shell.stead("pkg", "install", "acme/app")
+    assert result.code == 0
+    assert result.out == ""
+    assert f"{APP}: newest in channel stable" in result.err
+    assert f"downloaded {LIB}" in result.err
+    assert result.err.index(f"installed {BASE}") < result.err.index(f"installed {APP}")
+    assert f"{APP} is installed, with 2 dependencies" in result.err
+    second_result = shell.stead("pkg", "install", "acme/app")
+    assert (second_result.code, "already installed" in second_result.err) == (0, True)
 
 
-def test_install_as_json_is_one_document(shell: Shell) -> None:
-    """A row for each package asked for, with what is new because of it."""
+def test_install_json_has_one_row_per_requested_package(shell: Shell) -> None:
     shell.publish_app()
-    done = shell.stead("pkg", "install", "base/libc", "acme/app", "--json")
-    assert [(row["package"], row["new"]) for row in done.data] == [
+    result = shell.stead("pkg", "install", "base/libc", "acme/app", "--json")
+    assert [(row["package"], row["new"]) for row in result.data] == [
         (str(BASE), [str(BASE)]),
         (str(APP), [str(LIB), str(APP)]),
     ]
-    assert done.data[1]["path"] == str(shell.path(APP))
-    again = shell.stead("pkg", "install", "acme/app", "--json")
-    assert again.data[0]["new"] == []
+    assert result.data[1]["path"] == str(shell.path(APP))
+    second_result = shell.stead("pkg", "install", "acme/app", "--json")
+    assert second_result.data[0]["new"] == []
 
 
 @pytest.mark.parametrize("name", ["STEAD_CHANNEL", "HAB_BLDR_CHANNEL"])
-def test_the_channel_comes_from_option_or_environment(
+def test_channel_option_overrides_the_environment_variable(
     shell: Shell, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    """An option beats the environment, the environment beats stable."""
     shell.publish("acme/app/1.0")
     shell.publish("acme/app/2.0", "next")
     monkeypatch.setenv(name, "next")
@@ -172,58 +175,56 @@ def test_the_channel_comes_from_option_or_environment(
         shell.stead("pkg", "install", "acme/app", "--json").data[0]["package"]
         == f"acme/app/2.0/{RELEASE}"
     )
-    done = shell.stead("pkg", "install", "acme/app", "-c", "stable", "--ignore-local", "--json")
-    assert done.data[0]["package"] == f"acme/app/1.0/{RELEASE}"
+    result = shell.stead("pkg", "install", "acme/app", "-c", "stable", "--ignore-local", "--json")
+    assert result.data[0]["package"] == f"acme/app/1.0/{RELEASE}"
 
 
-def test_a_package_in_another_channel_is_pointed_at(shell: Shell) -> None:
-    """The next command is one that works."""
+def test_package_in_another_channel_suggests_a_working_command(shell: Shell) -> None:
     shell.publish("acme/app", "next")
-    done = shell.stead("pkg", "install", "acme/app")
-    assert done.code == 5
-    assert "stead pkg install acme/app --channel next" in done.err
-    assert shell.stead(*done.err.split("next: stead ")[1].split()).code == 0
+    result = shell.stead("pkg", "install", "acme/app")
+    assert result.code == 5
+    assert "stead pkg install acme/app --channel next" in result.err
+    assert shell.stead(*result.err.split("next: stead ")[1].split()).code == 0
 
 
 @pytest.mark.parametrize(
-    ("typed", "found"),
+    ("typed", "suggestion"),
     [("acme/ap", "acme/app"), ("acm/app", "acme/app"), ("acme/app/9.9", str(APP))],
     ids=["a misspelt name", "a misspelt origin", "another version"],
 )
-def test_a_package_that_is_not_there_is_answered_with_the_closest(
-    shell: Shell, typed: str, found: str
+def test_unknown_package_suggests_the_closest_match(
+    shell: Shell, typed: str, suggestion: str
 ) -> None:
-    """The next command is one that works."""
     shell.publish("acme/app")
-    done = shell.stead("pkg", "install", typed)
-    assert (done.code, found in done.err) == (5, True), done.err
-    assert shell.stead(*done.err.split("next: stead ")[1].split()).code == 0
+    result = shell.stead("pkg", "install", typed)
+    assert (result.code, suggestion in result.err) == (5, True), result.err
+    assert shell.stead(*result.err.split("next: stead ")[1].split()).code == 0
 
 
-def test_a_missing_key_stops_and_names_the_way(shell: Shell) -> None:
-    """Exit 4; the command works and shows the fingerprint; then the install does."""
+def test_missing_key_fails_and_the_suggested_download_fixes_it(shell: Shell) -> None:
     shell.publish("acme/app")
     shell.simulator.add_key(key_of("acme"))
-    empty = shell.home / "keys"
-    done = shell.stead("pkg", "install", "acme/app", "--cache-key-path", empty)
-    assert done.code == 4
+    empty_key_cache = shell.home / "keys"
+    result = shell.stead("pkg", "install", "acme/app", "--cache-key-path", empty_key_cache)
+    assert result.code == 4
     assert (
         "stead origin key download acme, and verify the fingerprint with the origin's owner; "
-        "or use --fetch-keys" in done.err
+        "or use --fetch-keys" in result.err
     )
     assert not list((shell.root / "pkgs").glob("*/*/*/*"))
-    fetched = shell.stead("origin", "key", "download", "acme", "--cache-key-path", empty, "--json")
+    fetched = shell.stead(
+        "origin", "key", "download", "acme", "--cache-key-path", empty_key_cache, "--json"
+    )
     assert [(row["key"], row["fingerprint"], row["new"]) for row in fetched.data] == [
         (f"acme-{RELEASE}", key_of("acme").public.fingerprint, True)
     ]
-    assert shell.stead("pkg", "install", "acme/app", "--cache-key-path", empty).code == 0
+    assert shell.stead("pkg", "install", "acme/app", "--cache-key-path", empty_key_cache).code == 0
 
 
-def test_fetch_keys_says_whom_it_trusts(shell: Shell) -> None:
-    """Trust on first use is told, as text and as JSON."""
+def test_fetch_keys_reports_the_fingerprint_of_each_new_key(shell: Shell) -> None:
     shell.publish("acme/app")
     shell.simulator.add_key(key_of("acme"))
-    done = shell.stead(
+    result = shell.stead(
         "pkg",
         "install",
         "acme/app",
@@ -233,61 +234,59 @@ def test_fetch_keys_says_whom_it_trusts(shell: Shell) -> None:
         "--json",
     )
     fingerprint = key_of("acme").public.fingerprint
-    assert done.data[0]["keys_trusted"] == [{"key": f"acme-{RELEASE}", "fingerprint": fingerprint}]
-    assert fingerprint in done.err
+    assert result.data[0]["keys_trusted"] == [
+        {"key": f"acme-{RELEASE}", "fingerprint": fingerprint}
+    ]
+    assert fingerprint in result.err
 
 
 def test_a_file_is_installed_offline(shell: Shell) -> None:
-    """A path that exists is a file, whatever its name."""
+    """An argument that is an existing path is treated as a file, whatever its name."""
     path = shell.make("acme/app", file_name="some file")
     assert shell.stead("pkg", "install", path, "--offline").code == 0
     assert shell.path(APP).is_dir()
     assert shell.simulator.requests == []
 
 
-def test_a_hart_that_is_no_file_is_not_taken_for_an_ident(shell: Shell) -> None:
-    """As Habitat."""
-    done = shell.stead("pkg", "install", "acme/app.hart")
-    assert (done.code, "no such file" in done.err) == (5, True)
+def test_missing_hart_file_is_not_parsed_as_an_ident(shell: Shell) -> None:
+    """This matches Habitat's behavior."""
+    result = shell.stead("pkg", "install", "acme/app.hart")
+    assert (result.code, "no such file" in result.err) == (5, True)
 
 
 @pytest.mark.parametrize("name", ["app", "a/b/c/d/e", "Acme/app", "../x", ""])
-def test_a_bad_ident_is_refused_before_anything_is_asked(shell: Shell, name: str) -> None:
-    """Exit 3."""
+def test_invalid_ident_is_rejected_before_any_request(shell: Shell, name: str) -> None:
     assert shell.stead("pkg", "install", name).code == 3
     assert shell.simulator.requests == []
 
 
 def test_an_install_hook_runs_once_with_its_configuration(shell: Shell) -> None:
-    """Dependencies first; the status is kept; a second install does not run it again."""
+    """The hooks of dependencies run first."""
     hook = '#!/bin/sh\necho "{{pkg.name}} {{cfg.word}}" >> "{{pkg.svc_data_path}}/../../../ran"\n'
-    said = {"default_config": 'word = "hello"\n', "svc_user": None}
-    shell.publish("base/libc", files={"hooks/install": hook.encode()}, **said)
-    shell.publish("acme/app", needs=(BASE,), files={"hooks/install": hook.encode()}, **said)
-    done = shell.stead("pkg", "install", "acme/app", "--json")
-    assert done.code == 0, done.err
-    assert done.data[0]["hooks_run"] == [str(BASE), str(APP)]
+    metadata = {"default_config": 'word = "hello"\n', "svc_user": None}
+    shell.publish("base/libc", files={"hooks/install": hook.encode()}, **metadata)
+    shell.publish("acme/app", needs=(BASE,), files={"hooks/install": hook.encode()}, **metadata)
+    result = shell.stead("pkg", "install", "acme/app", "--json")
+    assert result.code == 0, result.err
+    assert result.data[0]["hooks_run"] == [str(BASE), str(APP)]
     assert (shell.root / "ran").read_text() == "libc hello\napp hello\n"
     assert (shell.path(APP) / "INSTALL_HOOK_STATUS").read_text().strip() == "0"
     assert shell.stead("pkg", "install", "acme/app", "--json").data[0]["hooks_run"] == []
 
 
-def test_a_failing_install_hook_names_its_log_and_runs_again(
+def test_failed_install_hook_reports_its_log_and_is_retried_by_the_next_install(
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Exit 11; the package is there; the status is the hook's code; the next install tries
-    again.
-    """
     hook = (
         b'#!/bin/sh\necho trouble >&2\n[ -z "$STEAD_TOKEN" ] || exit 99\n'
         b'[ "{{cfg.works}}" = true ] || exit 7\n'
     )
     shell.publish("acme/app", files={"hooks/install": hook}, default_config="works = false\n")
-    done = shell.stead("pkg", "install", "acme/app")
-    assert done.code == 11
-    assert "exit code 7" in done.err
+    result = shell.stead("pkg", "install", "acme/app")
+    assert result.code == 11
+    assert "exit code 7" in result.err
     log = shell.root / "svc/app/logs/install.stderr.log"
-    assert str(log) in done.err
+    assert str(log) in result.err
     assert log.read_text() == "trouble\n"
     assert (shell.path(APP) / "INSTALL_HOOK_STATUS").read_text().strip() == "7"
     monkeypatch.setenv("HAB_APP", "works = true")
@@ -295,13 +294,11 @@ def test_a_failing_install_hook_names_its_log_and_runs_again(
 
 
 def test_install_hooks_can_be_ignored(shell: Shell) -> None:
-    """--ignore-install-hook."""
     shell.publish("acme/app", files={"hooks/install": b"#!/bin/sh\nexit 1\n"})
     assert shell.stead("pkg", "install", "acme/app", "--ignore-install-hook").code == 0
 
 
-def test_binlink_makes_links_and_leaves_others_alone(shell: Shell) -> None:
-    """A wrong link stays unless forced; a file stays always."""
+def test_binlink_replaces_symlinks_only_with_force_and_never_replaces_files(shell: Shell) -> None:
     prefix = f"/hab/pkgs/{APP}"
     files = {"bin/run": b"#!/bin/sh\n", "bin/other": b"#!/bin/sh\n", "bin/plain": b"#!/bin/sh\n"}
     shell.publish("acme/app", files=files, path=(f"{prefix}/bin",))
@@ -327,51 +324,54 @@ def test_binlink_makes_links_and_leaves_others_alone(shell: Shell) -> None:
 # --- publish
 
 
-def test_upload_sends_key_then_needs_then_the_package(shell: Shell) -> None:
-    """Who finds the package can install it. Then: already published."""
+def test_upload_sends_keys_and_dependencies_before_the_package(shell: Shell) -> None:
+    """A package must be installable as soon as it is visible."""
     shell.simulator.channels |= {"acme": {"stable", "unstable"}, "base": {"stable", "unstable"}}
     shell.make("base/libc")
     shell.make("acme/lib", needs=(BASE,))
     path = shell.make("acme/app", needs=(LIB, BASE))
-    done = shell.stead("pkg", "upload", path, "-c", "stable", "--json")
-    assert done.code == 0, done.err
-    assert [(row["package"], row["new"]) for row in done.data] == [
+    result = shell.stead("pkg", "upload", path, "-c", "stable", "--json")
+    assert result.code == 0, result.err
+    assert [(row["package"], row["new"]) for row in result.data] == [
         (str(BASE), True),
         (str(LIB), True),
         (str(APP), True),
     ]
     assert sorted(shell.simulator.keys) == [f"acme-{RELEASE}", f"base-{RELEASE}"]
     assert shell.simulator.packages[str(APP)].channels == {"unstable", "stable"}
-    again = shell.stead("pkg", "upload", path)
-    assert again.code == 0
-    assert f"{APP}: already published" in again.err
+    second_result = shell.stead("pkg", "upload", path)
+    assert second_result.code == 0
+    assert f"{APP}: already published" in second_result.err
 
 
-def test_upload_in_a_format_that_the_depot_lacks_names_the_other_one(shell: Shell) -> None:
-    """Exit 3, whether the depot has this release or not. A package that is there in both formats is
-    published in the one that it reads.
+def test_upload_in_an_unsupported_format_suggests_converting(shell: Shell) -> None:
+    """The error is the same whether or not the release is already published.
+
+    If both formats exist locally, the supported one is uploaded.
     """
     shell.simulator.channels |= {"acme": {"stable", "unstable"}}
-    made = shell.make("acme/app")
-    other = made.parent / "stead" / made.name
+    artifact = shell.make("acme/app")
+    other = artifact.parent / "stead" / artifact.name
     make_package(other.parent, "acme/app", blocks=True)
     for _ in range(2):
-        done = shell.stead("pkg", "upload", other)
-        assert done.code == 3
-        assert "supports only Habitat's package format" in done.err
-        assert f"stead pkg convert {other} DIR --format habitat" in done.err
-        done = shell.stead("pkg", "upload", made, "-c", "stable", "--json")
-        assert done.code == 0
-        assert [(row["package"], row["formats"]) for row in done.data] == [(str(APP), ["habitat"])]
+        result = shell.stead("pkg", "upload", other)
+        assert result.code == 3
+        assert "supports only Habitat's package format" in result.err
+        assert f"stead pkg convert {other} DIR --format habitat" in result.err
+        result = shell.stead("pkg", "upload", artifact, "-c", "stable", "--json")
+        assert result.code == 0
+        assert [(row["package"], row["formats"]) for row in result.data] == [
+            (str(APP), ["habitat"])
+        ]
         assert (
             "in Habitat's package format only, because this depot does not support Stead's format"
-            in done.err
+            in result.err
         )
         assert shell.simulator.packages[str(APP)].channels == {"unstable", "stable"}
 
 
-def test_upload_finds_needs_in_the_artifact_cache(shell: Shell) -> None:
-    """As `pkg build` and `pkg install` leave them there."""
+def test_upload_finds_dependencies_in_the_artifact_cache(shell: Shell) -> None:
+    """`pkg build` and `pkg install` leave artifacts in that cache."""
     shell.simulator.channels |= {"acme": set(), "base": set()}
     cache = shell.root / "cache/artifacts"
     cache.mkdir(parents=True)
@@ -380,43 +380,38 @@ def test_upload_finds_needs_in_the_artifact_cache(shell: Shell) -> None:
     assert set(shell.simulator.packages) == {str(APP), str(BASE)}
 
 
-def test_upload_without_a_needed_package_sends_nothing(shell: Shell) -> None:
-    """All are found before any is sent."""
+def test_upload_with_a_missing_dependency_sends_nothing(shell: Shell) -> None:
     shell.simulator.channels |= {"acme": set()}
-    done = shell.stead("pkg", "upload", shell.make("acme/app", needs=(LIB,)))
-    assert (done.code, str(LIB) in done.err) == (5, True)
+    result = shell.stead("pkg", "upload", shell.make("acme/app", needs=(LIB,)))
+    assert (result.code, str(LIB) in result.err) == (5, True)
     assert shell.simulator.packages == {}
 
 
-def test_upload_of_other_bytes_under_a_published_name_is_a_conflict(shell: Shell) -> None:
-    """Exit 6."""
+def test_upload_of_different_content_for_a_release_is_a_conflict(shell: Shell) -> None:
     shell.simulator.add_bytes(b"other", APP, ())
     assert shell.stead("pkg", "upload", shell.make("acme/app")).code == 6
 
 
-def test_upload_into_a_missing_origin_says_how_to_make_it(shell: Shell) -> None:
-    """And that command works."""
+def test_upload_to_a_missing_origin_suggests_creating_it(shell: Shell) -> None:
     path = shell.make("acme/app")
-    done = shell.stead("pkg", "upload", path)
-    assert (done.code, "stead origin create acme" in done.err) == (5, True)
+    result = shell.stead("pkg", "upload", path)
+    assert (result.code, "stead origin create acme" in result.err) == (5, True)
     assert shell.stead("origin", "create", "acme").code == 0
     assert shell.stead("pkg", "upload", path).code == 0
 
 
 @pytest.mark.parametrize("token", ["", "wrong"])
-def test_upload_without_a_good_token_says_how_to_get_one(
+def test_upload_without_a_valid_token_mentions_the_token_variable(
     shell: Shell, monkeypatch: pytest.MonkeyPatch, token: str
 ) -> None:
-    """Exit 8; the token is not shown."""
     monkeypatch.setenv("STEAD_TOKEN", token)
     shell.simulator.channels |= {"acme": set()}
-    done = shell.stead("pkg", "upload", shell.make("acme/app"))
-    assert (done.code, "STEAD_TOKEN" in done.err) == (8, True)
+    result = shell.stead("pkg", "upload", shell.make("acme/app"))
+    assert (result.code, "STEAD_TOKEN" in result.err) == (8, True)
     assert shell.simulator.packages == {}
 
 
 def test_a_damaged_artifact_is_not_uploaded(shell: Shell) -> None:
-    """Exit 4, before anything is sent."""
     path = shell.make("acme/app")
     data = bytearray(path.read_bytes())
     data[-1] ^= 1
@@ -426,7 +421,6 @@ def test_a_damaged_artifact_is_not_uploaded(shell: Shell) -> None:
 
 
 def test_promote_demote_and_channels(shell: Shell) -> None:
-    """A release goes in and out; a missing channel is an error with the way to make it."""
     shell.publish("acme/app", "unstable")
     assert shell.stead("pkg", "promote", APP, "stable").code == 0
     assert {row["name"] for row in shell.stead("pkg", "channels", APP, "--json").data} == {
@@ -449,20 +443,21 @@ def test_promote_demote_and_channels(shell: Shell) -> None:
     [("promote", "stable"), ("demote", "next"), ("channels",)],
     ids=lambda command: str(command[0]),
 )
-def test_a_command_for_one_release_names_the_newest(shell: Shell, command: tuple[str, ...]) -> None:
-    """Nothing is moved by a name that means several releases; the next command moves the newest."""
+def test_partial_ident_is_rejected_and_the_newest_release_is_suggested(
+    shell: Shell, command: tuple[str, ...]
+) -> None:
+    """A partial ident could match several releases."""
     shell.publish("acme/app", "next")
-    short = shell.stead("pkg", command[0], "acme/app", *command[1:])
-    assert (short.code, short.err.splitlines()[1]) == (
+    result = shell.stead("pkg", command[0], "acme/app", *command[1:])
+    assert (result.code, result.err.splitlines()[1]) == (
         3,
         f"  next: stead pkg {' '.join([command[0], str(APP), *command[1:]])}",
     )
-    assert shell.stead(*short.err.split("next: stead ")[1].split()).code == 0
+    assert shell.stead(*result.err.split("next: stead ")[1].split()).code == 0
     assert shell.stead("pkg", command[0], "acme/nothing", *command[1:]).code == 3
 
 
-def test_search_shows_each_package_once(shell: Shell) -> None:
-    """And says when there are more."""
+def test_search_lists_each_package_once_and_reports_truncation(shell: Shell) -> None:
     shell.publish("acme/app/1.0")
     shell.publish("acme/app/2.0")
     shell.publish("acme/apple")
@@ -470,30 +465,28 @@ def test_search_shows_each_package_once(shell: Shell) -> None:
         "acme/app",
         "acme/apple",
     ]
-    cut = shell.stead("pkg", "search", "app", "--limit", "1")
-    assert cut.out == "acme/app\n"
-    assert "more packages match" in cut.err
-    none = shell.stead("pkg", "search", "nothing", "--json")
-    assert (none.code, none.data) == (0, [])
+    limited = shell.stead("pkg", "search", "app", "--limit", "1")
+    assert limited.out == "acme/app\n"
+    assert "more packages match" in limited.err
+    no_matches = shell.stead("pkg", "search", "nothing", "--json")
+    assert (no_matches.code, no_matches.data) == (0, [])
 
 
 # --- origins and keys
 
 
-def test_an_origin_is_made_once_and_shown(shell: Shell) -> None:
-    """A second time is a conflict."""
+def test_origin_create_key_upload_and_info(shell: Shell) -> None:
     assert shell.stead("origin", "create", "acme", "--json").data["name"] == "acme"
     assert shell.stead("origin", "create", "acme").code == 6
     assert shell.stead("origin", "create", "Not An Origin").code == 2
     assert shell.stead("origin", "key", "upload", "acme", "--json").data["new"] is True
     assert shell.stead("origin", "key", "upload", "acme", "--json").data["new"] is False
-    facts = shell.stead("origin", "info", "acme", "--json").data
-    assert (facts["owner"], facts["keys"]) == ("ada", [f"acme-{RELEASE}"])
+    info = shell.stead("origin", "info", "acme", "--json").data
+    assert (info["owner"], info["keys"]) == ("ada", [f"acme-{RELEASE}"])
     assert shell.stead("origin", "info", "nobody").code == 5
 
 
-def test_a_key_file_can_be_uploaded_but_no_secret_one(shell: Shell) -> None:
-    """Secret keys never leave the host."""
+def test_pubfile_accepts_only_a_public_key(shell: Shell) -> None:
     shell.simulator.channels |= {"acme": set()}
     public, secret = shell.home / "a.pub", shell.home / "a.sig.key"
     public.write_text(key_of("acme").public.text())
@@ -504,20 +497,19 @@ def test_a_key_file_can_be_uploaded_but_no_secret_one(shell: Shell) -> None:
     assert shell.stead("origin", "key", "upload", "--pubfile", shell.home / "none").code == 5
 
 
-def test_a_key_that_differs_from_ours_is_an_alarm(shell: Shell) -> None:
-    """Exit 4; ours stays."""
+def test_downloaded_key_cannot_replace_a_different_local_key(shell: Shell) -> None:
     shell.simulator.add_key(key_of("acme", seed=1))
-    done = shell.stead("origin", "key", "download", "acme")
-    assert done.code == 4
+    result = shell.stead("origin", "key", "download", "acme")
+    assert result.code == 4
     assert (
         KeyCache(shell.root / "cache/keys").latest_public("acme").raw == key_of("acme").public.raw
     )
 
 
-# --- trouble
+# --- failures
 
 
-def commands(path: Path) -> list[tuple[object, ...]]:
+def list_depot_commands(path: Path) -> list[tuple[object, ...]]:
     return [
         ("pkg", "install", "acme/app"),
         ("pkg", "upload", path),
@@ -532,55 +524,52 @@ def commands(path: Path) -> list[tuple[object, ...]]:
     ]
 
 
-def test_no_depot_there_is_said_by_every_command(
+def test_every_command_reports_an_unreachable_depot(
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Exit 7, the URL, and how to start one; with --json as JSON."""
-    # one try: the waits have their own tests
+    # Disable retries, which have their own tests.
     monkeypatch.setattr("depot.client.retry.Backoff.wait_s", lambda *_, **__: None)
-    with socket.socket() as held:  # bound, not listening: refused, and nobody else can take it
-        held.bind(("127.0.0.1", 0))
-        url = f"http://127.0.0.1:{held.getsockname()[1]}"
+    # A bound socket that does not listen reserves the port and refuses connections.
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        url = f"http://127.0.0.1:{reserved.getsockname()[1]}"
         path = shell.make("acme/app")
-        for words in commands(path):
-            done = shell.stead(*words, "--url", url, "--json")
-            assert done.code == 7, (words, done.err)
-            error = json.loads(done.err.splitlines()[-1])
+        for arguments in list_depot_commands(path):
+            result = shell.stead(*arguments, "--url", url, "--json")
+            assert result.code == 7, (arguments, result.err)
+            error = json.loads(result.err.splitlines()[-1])
             assert url in error["thing"]
             assert "stead depot serve" in error["next"]
-            assert done.out == ""
+            assert result.out == ""
 
 
 @pytest.mark.parametrize("url", ["nonsense", "ftp://x", "http://a:b@c/"])
-def test_a_bad_url_is_said_by_every_command(shell: Shell, url: str) -> None:
-    """Exit 2."""
-    for words in commands(shell.make("acme/app")):
-        assert shell.stead(*words, "--url", url).code == 2, words
+def test_every_command_rejects_an_invalid_url(shell: Shell, url: str) -> None:
+    for arguments in list_depot_commands(shell.make("acme/app")):
+        assert shell.stead(*arguments, "--url", url).code == 2, arguments
 
 
-def test_a_web_site_is_not_taken_for_a_depot(shell: Shell) -> None:
-    """HTML with status 200: a format error that asks whether this is a depot."""
+def test_html_response_suggests_checking_the_depot_url(shell: Shell) -> None:
     shell.publish("acme/app")
     shell.simulator.faults = Faults(body=b"<html>hello</html>")
-    for words in (
+    for arguments in (
         ("pkg", "install", "acme/app"),
         ("pkg", "search", "app"),
         ("origin", "info", "acme"),
     ):
-        done = shell.stead(*words)
-        assert (done.code, "points to a depot" in done.err) == (3, True), done.err
+        result = shell.stead(*arguments)
+        assert (result.code, "points to a depot" in result.err) == (3, True), result.err
 
 
-def test_a_token_over_plain_http_to_another_host_is_warned_about(
+def test_sending_a_token_over_remote_http_prints_a_warning(
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It could be read on the way."""
     from depot.cli.options import create_depot_client
 
-    shown: list[str] = []
-    monkeypatch.setattr("depot.cli.options.warn", shown.append)
+    warnings: list[str] = []
+    monkeypatch.setattr("depot.cli.options.warn", warnings.append)
     create_depot_client("http://depot.example", None)
     create_depot_client("https://depot.example", None)
     create_depot_client("http://127.0.0.1:1", None)
-    assert len(shown) == 1
-    assert "unencrypted" in shown[0]
+    assert len(warnings) == 1
+    assert "unencrypted" in warnings[0]

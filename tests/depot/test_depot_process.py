@@ -1,6 +1,4 @@
-"""`stead depot serve` as a process: killed in the middle of publishing, on a full disk, with large
-files.
-"""
+"""Tests for the `stead depot serve` process: startup, shutdown, full disks and large files."""
 
 from __future__ import annotations
 
@@ -24,7 +22,7 @@ from hart.artifact import checksum, sign_payload
 from steadlib.limits import MIB
 from tests.support.depot.artifacts import KEY, artifact, ident
 from tests.support.depot.client import Client, session
-from tests.support.depot.process import START_S, served, stead, token
+from tests.support.depot.process import START_S, create_depot_token, run_depot_process, stead
 from tests.support.depot.running_depot import parts
 from tests.support.disks import fill, small_disk
 from tests.support.waiting import until_async
@@ -32,14 +30,12 @@ from tests.support.waiting import until_async
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.asyncio]
 
 
-async def test_a_server_is_ready_when_it_says_so_and_ends_at_term(tmp_path: Path) -> None:
-    """The readiness line on stderr, exit code 0, no log and no socket left behind; the next one
-    starts on the same data.
-    """
+async def test_server_reports_readiness_and_exits_cleanly_on_sigterm(tmp_path: Path) -> None:
+    """No write-ahead log or socket is left behind, and the server can start again."""
     data = tmp_path / "depot"
     for _ in range(2):
-        with served(data) as server:
-            async with session(await asyncio.to_thread(token, data)) as http:
+        with run_depot_process(data) as server:
+            async with session(await asyncio.to_thread(create_depot_token, data)) as http:
                 assert await Client(http, server.url).status(routes.PROFILE) == 200
             assert f"listening on {server.url}\n" in server.log.read_text()
             assert await asyncio.to_thread(server.stop) == 0
@@ -53,41 +49,41 @@ async def test_a_server_is_ready_when_it_says_so_and_ends_at_term(tmp_path: Path
 
 
 @pytest.mark.skipif(not socket.has_ipv6, reason="this host has no IPv6")
-async def test_all_addresses_are_ipv4_and_ipv6_and_the_printed_url_opens(tmp_path: Path) -> None:
-    """`--listen '[::]'` is for everybody, and nobody can open `http://[::]`. An IPv4 client is
-    logged as such.
-    """
-    with served(tmp_path / "depot", "--listen", "[::]") as server:
+async def test_ipv6_wildcard_serves_both_ip_versions_and_prints_a_usable_url(
+    tmp_path: Path,
+) -> None:
+    """`http://[::]` cannot be opened. IPv4 clients are logged with their IPv4 address."""
+    with run_depot_process(tmp_path / "depot", "--listen", "[::]") as server:
         port = server.url.rsplit(":", 1)[1]
         async with aiohttp.ClientSession() as http:
             for url in (server.url, f"http://127.0.0.1:{port}", f"http://[::1]:{port}"):
                 assert await Client(http, url).status(routes.STATUS) == 200
-            async with http.post(f"http://127.0.0.1:{port}/v1/depot/origins") as answer:
-                assert answer.status == 401
+            async with http.post(f"http://127.0.0.1:{port}/v1/depot/origins") as response:
+                assert response.status == 401
         log = server.log.read_text()
     assert f"listening on {server.url}\n" in log
     assert "all addresses of this host" in log
     assert '"remote": "127.0.0.1"' in log
 
 
-async def test_a_server_collects_old_orphans_from_its_start(tmp_path: Path) -> None:
-    """What a killed publish left behind a day ago goes, what is younger may yet get its package."""
+async def test_old_orphaned_blobs_are_removed_at_startup(tmp_path: Path) -> None:
+    """A recent blob is kept because it may belong to an upload that is still in progress."""
     data = tmp_path / "depot"
-    old, young = (data / "blobs" / (digit * 2) / (digit * 64) for digit in "ab")
-    for path in (old, young):
+    old, recent = (data / "blobs" / (digit * 2) / (digit * 64) for digit in "ab")
+    for path in (old, recent):
         path.parent.mkdir(parents=True)
         path.write_bytes(b"orphan")
     os.utime(old, (0, 0))
-    with served(data) as server:
+    with run_depot_process(data) as server:
         await until_async(
             "the files are removed", lambda: '"files.removed"' in server.log.read_text()
         )
     assert not old.exists()
-    assert young.exists()
+    assert recent.exists()
 
 
-async def test_a_server_waits_for_a_command_that_has_its_data_for_a_moment(tmp_path: Path) -> None:
-    """`stead depot token create` right behind `stead depot serve &` may come first."""
+async def test_server_waits_for_a_briefly_locked_data_directory(tmp_path: Path) -> None:
+    """`stead depot token create`, run right after `stead depot serve &`, may get the lock first."""
     data = tmp_path / "depot"
     store = await asyncio.to_thread(open_store, data)
     server = await asyncio.create_subprocess_exec(
@@ -97,32 +93,32 @@ async def test_a_server_waits_for_a_command_that_has_its_data_for_a_moment(tmp_p
     try:
         async with asyncio.timeout(START_S):
             while b"start.waits" not in (line := await server.stderr.readline()):
-                assert line, "it has ended"
+                assert line, "the server exited"
             await store.close()
             while b"listening on" not in (line := await server.stderr.readline()):
-                assert line, "it has ended"
+                assert line, "the server exited"
     finally:
         server.terminate()
         await server.communicate()
 
 
 async def test_a_second_server_on_the_same_data_is_refused(tmp_path: Path) -> None:
-    """Exit code 6, and the first one goes on."""
     data = tmp_path / "depot"
-    with served(data) as server:
+    with run_depot_process(data) as server:
         command = stead("depot", "serve", "--data", str(data), "--port", "0")
-        done = await asyncio.to_thread(
+        result = await asyncio.to_thread(
             subprocess.run, command, capture_output=True, timeout=START_S, check=False
         )
-        assert done.returncode == 6
-        assert b"in use by another process" in done.stderr
+        assert result.returncode == 6
+        assert b"in use by another process" in result.stderr
         assert server.process.poll() is None
 
 
 @pytest.mark.parametrize("freed", [True, False])
-async def test_a_start_on_a_full_disk_waits_for_room(tmp_path: Path, *, freed: bool) -> None:
-    """After a reboot nobody is there to start it again. It says what it waits for, and can be
-    stopped meanwhile.
+async def test_startup_on_a_full_disk_waits_for_free_space(tmp_path: Path, *, freed: bool) -> None:
+    """After a reboot, no operator may be present to start the server again.
+
+    The waiting server logs the reason and can be stopped.
     """
     log = tmp_path / "depot.log"
     with small_disk(tmp_path / "disk", "1m") as disk:
@@ -132,12 +128,12 @@ async def test_a_start_on_a_full_disk_waits_for_room(tmp_path: Path, *, freed: b
             command = stead("depot", "serve", "--data", str(disk / "depot"), "--port", "0")
             process = await asyncio.to_thread(subprocess.Popen, command, stderr=stderr)
         try:
-            await until_async("the second server waits", lambda: '"start.waits"' in log.read_text())
+            await until_async("the server waits", lambda: '"start.waits"' in log.read_text())
             assert "no space left on the device" in log.read_text()
             if freed:
                 (disk / "hog").unlink()
                 await until_async(
-                    "the second server listens", lambda: "listening on http://" in log.read_text()
+                    "the server listens", lambda: "listening on http://" in log.read_text()
                 )
             process.terminate()
             assert await asyncio.to_thread(process.wait, 60) == 0
@@ -146,13 +142,13 @@ async def test_a_start_on_a_full_disk_waits_for_room(tmp_path: Path, *, freed: b
             process.wait()
 
 
-async def test_a_file_size_limit_is_507_too(tmp_path: Path) -> None:
-    """The unprivileged way to run out of room: RLIMIT_FSIZE, which is EFBIG."""
+async def test_upload_over_the_file_size_limit_returns_507(tmp_path: Path) -> None:
+    """RLIMIT_FSIZE simulates a full disk without requiring root."""
     data = tmp_path / "depot"
     small = artifact(tmp_path / "w", ident("small"), content=random.Random(1).randbytes(100_000))
     large = artifact(tmp_path / "w", ident("large"), content=random.Random(2).randbytes(900_000))
-    with served(data, largest_file=800_000) as server:
-        async with session(await asyncio.to_thread(token, data)) as http:
+    with run_depot_process(data, largest_file=800_000) as server:
+        async with session(await asyncio.to_thread(create_depot_token, data)) as http:
             client = Client(http, server.url)
             await client.acme()
             assert await client.upload(small) == 201
@@ -162,74 +158,76 @@ async def test_a_file_size_limit_is_507_too(tmp_path: Path) -> None:
         assert await asyncio.to_thread(server.stop) == 0
 
 
-async def test_a_catalog_at_a_limit_changes_again_when_the_limit_is_raised(tmp_path: Path) -> None:
-    """As with a used-up quota SQLite says "disk I/O error"; nothing is lost, and nobody has to
-    restart the depot.
-    """
+async def test_catalog_recovers_without_a_restart_when_the_file_size_limit_is_raised(
+    tmp_path: Path,
+) -> None:
+    """SQLite reports "disk I/O error" here, as it does for an exhausted quota."""
     data = tmp_path / "depot"
-    with served(data, largest_file=600_000) as server:
-        async with session(await asyncio.to_thread(token, data)) as http:
+    with run_depot_process(data, largest_file=600_000) as server:
+        async with session(await asyncio.to_thread(create_depot_token, data)) as http:
             client = Client(http, server.url)
             await client.acme()
-            answers = {
+            statuses = {
                 await client.status(routes.CHANNEL_CREATE, origin="acme", channel=f"c{number}")
                 for number in range(60)
             }
-            assert answers == {201, 507}
+            assert statuses == {201, 507}
             assert "file size limit is exceeded" in server.log.read_text()
-            _, most = resource.getrlimit(resource.RLIMIT_FSIZE)
-            resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, (most, most))
+            _, hard_limit = resource.getrlimit(resource.RLIMIT_FSIZE)
+            resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, (hard_limit, hard_limit))
             assert await client.status(routes.CHANNEL_CREATE, origin="acme", channel="last") == 201
         assert await asyncio.to_thread(server.stop) == 0
 
 
-async def test_large_files_go_through_in_constant_memory(tmp_path: Path) -> None:
-    """120 MB up, and down twice (hashed, then by sendfile), below 120 MB resident: not even one
-    copy fits.
+async def test_large_files_are_streamed_in_constant_memory(tmp_path: Path) -> None:
+    """The memory limit is smaller than the file.
+
+    The first download is hashed, and the second uses sendfile.
     """
-    data, made = tmp_path / "depot", artifact(tmp_path / "w", ident("large"))
+    data, package = tmp_path / "depot", artifact(tmp_path / "w", ident("large"))
     payload, file = tmp_path / "payload", tmp_path / "large.hart"
-    # a small archive with its metafiles first, and ballast behind it that only hashing reads
+    # Pad a small archive. The server parses only the leading metadata and hashes the rest.
     with payload.open("wb") as out:
-        out.write(made.data.split(b"\n\n", 1)[1])
+        out.write(package.data.split(b"\n\n", 1)[1])
         chunk = random.Random(3).randbytes(MIB)
         for _ in range(120):
             out.write(chunk)
     sign_payload(payload, file, KEY)
     payload.unlink()
-    name, size = checksum(file), file.stat().st_size
+    digest, size = checksum(file), file.stat().st_size
 
-    async def pieces() -> AsyncIterator[bytes]:
+    async def stream_chunks() -> AsyncIterator[bytes]:
         with file.open("rb") as source:
             while block := source.read(MIB):
                 yield block
 
-    with served(data) as server:
-        async with session(await asyncio.to_thread(token, data)) as http:
+    with run_depot_process(data) as server:
+        async with session(await asyncio.to_thread(create_depot_token, data)) as http:
             client = Client(http, server.url)
             await client.acme()
-            query = {"checksum": name, "target": str(made.target)}
+            query = {"checksum": digest, "target": str(package.target)}
             assert (
-                await client.status(routes.UPLOAD, query=query, data=pieces(), **parts(made.ident))
+                await client.status(
+                    routes.UPLOAD, query=query, data=stream_chunks(), **parts(package.ident)
+                )
                 == 201
             )
             for _ in range(2):
-                assert await client.download(made.ident) == (200, name, size)
+                assert await client.download(package.ident) == (200, digest, size)
         peak = server.peak_kib()
         assert peak < 120_000, f"{peak} KiB resident"
 
 
-async def test_a_stop_waits_for_an_upload_under_way(tmp_path: Path) -> None:
-    """TERM refuses new connections, finishes what was begun, and ends with 0."""
+async def test_sigterm_waits_for_an_upload_in_progress(tmp_path: Path) -> None:
     data = tmp_path / "depot"
-    made = artifact(tmp_path / "w", content=random.Random(1).randbytes(300_000))
-    with served(data) as server:
-        async with session(await asyncio.to_thread(token, data)) as http:
+    package = artifact(tmp_path / "w", content=random.Random(1).randbytes(300_000))
+    with run_depot_process(data) as server:
+        async with session(await asyncio.to_thread(create_depot_token, data)) as http:
             client = Client(http, server.url)
             await client.acme()
 
-            async def pieces() -> AsyncIterator[bytes]:
-                yield made.data[:1000]
+            async def stream_chunks() -> AsyncIterator[bytes]:
+                yield package.data[:1000]
                 await until_async(
                     "the upload has started", lambda: bool(list((data / "tmp").iterdir()))
                 )
@@ -237,9 +235,9 @@ async def test_a_stop_waits_for_an_upload_under_way(tmp_path: Path) -> None:
                 await until_async(
                     "the server is stopping", lambda: "stopping" in server.log.read_text()
                 )
-                yield made.data[1000:]
+                yield package.data[1000:]
 
-            assert await client.upload(made, data=pieces()) == 201
+            assert await client.upload(package, data=stream_chunks()) == 201
         assert await asyncio.to_thread(server.process.wait, 60) == 0
     store = await asyncio.to_thread(open_store, data)
     assert (await check_store(store)).packages == 1

@@ -1,7 +1,8 @@
-"""The manual's procedures for depots have the outcomes that it describes.
+"""Run the shell examples in the manual's depot guides and check their outcomes.
 
-Addresses, system directories and key names are replaced. Shell functions stand in for systemd and
-for the user who types a password or confirms a code in a browser.
+Each test maps section headings to shell checks that run after that section. Addresses, system
+directories and key names are replaced. Shell functions stand in for systemd and for the user who
+types a password or confirms a code in a browser.
 """
 
 import socket
@@ -12,7 +13,7 @@ import pytest
 from tests.support.guides import add_checks, read_blocks, run_script
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
-FUNCTIONS = r"""
+SHELL_PRELUDE = r"""
 export STEAD_ROOT=$HOME/root STEAD_ORIGIN=acme STEAD_DEPOT_URL=https://depot.example.org
 useradd() { :; }
 systemctl() {
@@ -59,19 +60,19 @@ def run_with_depot(script: str, home: Path) -> None:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{probe.getsockname()[1]}"
-    script = FUNCTIONS + script + "\nkill %%\nwait\n"
-    for printed, local in {
+    script = SHELL_PRELUDE + script + "\nkill %%\nwait\n"
+    for documented, local in {
         "https://depot.example.org": f"http://{address}",
         "127.0.0.1:9636": address,
         "/var/lib/": f"{home}/",
         "/etc/systemd/system/": f"{home}/",
         "/backup/": f"{home}/backup/",
     }.items():
-        script = script.replace(printed, local)
+        script = script.replace(documented, local)
     run_script(script, home)
 
 
-def set_up_depot() -> str:
+def read_setup_script() -> str:
     sections = read_blocks("guides/depot.md", "sh")
     return sections["Start the service"] + sections["Create accounts"]
 
@@ -116,7 +117,7 @@ def test_hosts_get_a_release_only_between_its_promotion_and_withdrawal(tmp_path:
             new_host_installs 1.3.0
         """,
     }
-    setup = set_up_depot() + "bob=$(create_token bob)\nunset STEAD_TOKEN\n"
+    setup = read_setup_script() + "bob=$(create_token bob)\nunset STEAD_TOKEN\n"
     run_with_depot(setup + add_checks(read_blocks("guides/publish.md", "sh"), checks), tmp_path)
 
 
@@ -137,4 +138,4 @@ def test_a_new_host_refuses_the_packages_of_a_revoked_key(tmp_path: Path) -> Non
     sections = read_blocks("reference/depot.md", "sh")
     script = add_checks({heading: sections[heading] for heading in checks}, checks)
     script = script.replace("acme-20260131120000", "$old")
-    run_with_depot(set_up_depot() + PUBLISH + script, tmp_path)
+    run_with_depot(read_setup_script() + PUBLISH + script, tmp_path)

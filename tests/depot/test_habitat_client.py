@@ -1,4 +1,4 @@
-"""Habitat's own client, where it is on PATH, makes everyday requests to a depot on loopback."""
+"""Compatibility tests that run Chef Habitat's `hab` client against a local Stead depot."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.depot.artifacts import KEY, RELEASE, artifact, ident
-from tests.support.depot.process import served, token
+from tests.support.depot.process import create_depot_token, run_depot_process
 
 pytestmark = [
     pytest.mark.slow,
@@ -25,15 +25,15 @@ WEB, NEW, LIB = (f"acme/{name}/{RELEASE}" for name in ("web/1.0", "web/1.10", "l
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """`hab` with folders of its own, and what it printed last."""
+    """A runner for `hab` that uses isolated directories and records each command's output."""
 
     base: Path
     url: str
     token: str
-    printed: list[str] = field(default_factory=list)
+    outputs: list[str] = field(default_factory=list)
 
     def run(self, *args: str, **environ: str) -> int:
-        given = {
+        base_env = {
             "PATH": os.environ["PATH"],
             "HOME": str(self.base),
             "FS_ROOT": str(self.base / "root"),
@@ -44,22 +44,22 @@ class Client:
             "HAB_AUTH_TOKEN": self.token,
             "HAB_CACHE_KEY_PATH": str(self.base / "keys"),
         }
-        done = subprocess.run(
+        result = subprocess.run(
             ["hab", *args],
             cwd=self.base,
-            env=given | environ,
+            env=base_env | environ,
             capture_output=True,
             text=True,
             timeout=60,
             check=False,
         )
-        self.printed.append(done.stdout + done.stderr)
-        return done.returncode
+        self.outputs.append(result.stdout + result.stderr)
+        return result.returncode
 
 
-# What members of a team type, the exit code, and what they must read. Bob has an account and no
-# role at first.
-TEAM = f"""
+# Columns: user, `hab` command, expected exit code, and a regular expression for the output. Bob
+# starts with an account but is not a member of the origin.
+TEAM_STEPS = f"""
 alice | origin create acme                                   | 0 | Created origin acme
 alice | pkg upload {{web}}                                     | 0 | Uploaded {LIB}[^*]+Uploaded {WEB}
 alice | pkg upload {{web}}                                     | 0 | Using existing {WEB}
@@ -96,39 +96,35 @@ bob   | origin delete empty                                  | 0 | Deleted
 """  # noqa: E501
 
 
-def prepare(base: Path) -> list[str]:
-    """Keys and artifacts as a build leaves them; returns the artifacts' files: a library, and two
-    releases that need it.
-    """
+def write_build_output(base: Path) -> list[str]:
+    """Write keys and artifacts, and return the paths of lib 1.0, web 1.0 and web 1.10."""
     for name in ("root", "keys", "artifacts", "elsewhere", "bulk/keys"):
         (base / name).mkdir(parents=True)
     (base / f"keys/{KEY.key}.pub").write_text(KEY.public.text())
     (base / f"keys/{KEY.key}.sig.key").write_text(KEY.text())
     lib = artifact(base / "w", ident("lib"))
     files = []
-    for made in (
+    for package in (
         lib,
         *(
             artifact(base / "w", ident("web", version), deps=(lib.ident,), tdeps=(lib.ident,))
             for version in ("1.0", "1.10")
         ),
     ):
-        files.append(f"artifacts/{made.ident.archive_name(made.target)}")
-        (base / files[-1]).write_bytes(made.data)
+        files.append(f"artifacts/{package.ident.archive_name(package.target)}")
+        (base / files[-1]).write_bytes(package.data)
     shutil.copytree(base / "artifacts", base / "bulk/artifacts")
     shutil.copy(base / f"keys/{KEY.key}.pub", base / "bulk/keys")
     return files
 
 
-def test_everyday_requests_succeed_and_refusals_say_why(tmp_path: Path) -> None:
-    """From an origin to a deletion. Without a channel it installs from `base`, which nobody has
-    created.
-    """
-    _, web, new = prepare(tmp_path)
+def test_common_hab_commands_work(tmp_path: Path) -> None:
+    """`hab` installs from the channel `base` by default, which must work without creating it."""
+    _, web, new = write_build_output(tmp_path)
     data = tmp_path / "depot"
-    with served(data) as server:
-        hab = Client(tmp_path, server.url, token(data))
-        elsewhere = {"HAB_CACHE_KEY_PATH": str(tmp_path / "elsewhere")}
+    with run_depot_process(data) as server:
+        hab = Client(tmp_path, server.url, create_depot_token(data))
+        other_key_cache = {"HAB_CACHE_KEY_PATH": str(tmp_path / "elsewhere")}
         for command in (
             "origin create acme",
             "origin key upload acme --secret",
@@ -150,47 +146,49 @@ def test_everyday_requests_succeed_and_refusals_say_why(tmp_path: Path) -> None:
             "pkg bulkupload --channel rc bulk",
             "origin info acme",
         ):
-            assert hab.run(*command.split()) == 0, hab.printed[-1]
+            assert hab.run(*command.split()) == 0, hab.outputs[-1]
         for command in (
             "origin key download acme",
             "origin key download acme --secret",
             "origin key download acme --encryption",
         ):
-            assert hab.run(*command.split(), **elsewhere) == 0, hab.printed[-1]
+            assert hab.run(*command.split(), **other_key_cache) == 0, hab.outputs[-1]
         assert (tmp_path / f"elsewhere/{KEY.key}.sig.key").read_text() == KEY.text()
         assert hab.run("pkg", "promote", LIB, "stable") == 0
         assert hab.run("pkg", "delete", LIB) == 1
         assert re.search(
-            r"\[422 [\w ]+\] Deleting package in stable channel not allowed", hab.printed[-1]
+            r"\[422 [\w ]+\] Deleting package in stable channel not allowed", hab.outputs[-1]
         )
         assert server.stop() == 0
 
 
-def test_a_team_shares_an_origin_and_reads_why_something_fails(tmp_path: Path) -> None:
-    _, web, new = prepare(tmp_path)
+def test_team_workflow_has_the_expected_exit_codes_and_messages(tmp_path: Path) -> None:
+    _, web, new = write_build_output(tmp_path)
     data = tmp_path / "depot"
-    with served(data) as server:
+    with run_depot_process(data) as server:
         team = {
-            name: Client(tmp_path, server.url, token(data, account=name))
+            name: Client(tmp_path, server.url, create_depot_token(data, account=name))
             for name in ("alice", "bob")
         }
-        wrong = []
-        for line in TEAM.strip().splitlines():
-            name, command, code, text = (part.strip() for part in line.split("|"))
-            got = team[name].run(*command.format(web=web, new=new).split())
-            if got != int(code) or not re.search(text, team[name].printed[-1]):
-                wrong.append(f"{name}: hab {command}: exit {got}\n{team[name].printed[-1]}")
-        assert not wrong, "\n".join(wrong)
+        failures = []
+        for line in TEAM_STEPS.strip().splitlines():
+            name, command, code, pattern = (part.strip() for part in line.split("|"))
+            exit_code = team[name].run(*command.format(web=web, new=new).split())
+            if exit_code != int(code) or not re.search(pattern, team[name].outputs[-1]):
+                failures.append(
+                    f"{name}: hab {command}: exit {exit_code}\n{team[name].outputs[-1]}"
+                )
+        assert not failures, "\n".join(failures)
         assert server.stop() == 0
 
 
-def test_a_package_whose_dependency_is_nowhere_is_not_uploaded(tmp_path: Path) -> None:
-    lib, web, _ = prepare(tmp_path)
+def test_package_with_a_missing_dependency_is_not_uploaded(tmp_path: Path) -> None:
+    lib, web, _ = write_build_output(tmp_path)
     (tmp_path / lib).unlink()
     data = tmp_path / "depot"
-    with served(data) as server:
-        hab = Client(tmp_path, server.url, token(data))
+    with run_depot_process(data) as server:
+        hab = Client(tmp_path, server.url, create_depot_token(data))
         assert hab.run("origin", "create", "acme") == 0
         assert hab.run("pkg", "upload", web) == 1
-        assert LIB in hab.printed[-1]
+        assert LIB in hab.outputs[-1]
         assert server.stop() == 0

@@ -1,4 +1,4 @@
-"""The description of the interface, and the server measured by it."""
+"""Tests for the depot's OpenAPI document, including fuzzing the server with it."""
 
 from __future__ import annotations
 
@@ -12,39 +12,37 @@ from hypothesis import HealthCheck, given, settings
 from schemathesis import openapi as schemas
 
 from depot import openapi, routes
-from tests.support.depot.process import served, token
+from tests.support.depot.process import create_depot_token, run_depot_process
 
 
 def test_every_route_is_described_once() -> None:
-    found = openapi.build_document("/v1", {routes.STATUS: "Whether it runs"})
+    document = openapi.build_document("/v1", {routes.STATUS: "Whether it runs"})
     described = {
-        (method, path) for path, operations in found["paths"].items() for method in operations
+        (method, path) for path, operations in document["paths"].items() for method in operations
     }
     assert described == {(route.method.lower(), route.pattern) for route in routes.ROUTES}
-    names = [
-        each["operationId"]
-        for operations in found["paths"].values()
-        for each in operations.values()
+    operation_ids = [
+        entry["operationId"]
+        for operations in document["paths"].values()
+        for entry in operations.values()
     ]
-    assert len(set(names)) == len(names)
-    assert found["paths"]["/status"]["get"]["summary"] == "Whether it runs"
-    for path, operations in found["paths"].items():
+    assert len(set(operation_ids)) == len(operation_ids)
+    assert document["paths"]["/status"]["get"]["summary"] == "Whether it runs"
+    for path, operations in document["paths"].items():
         for operation in operations.values():
             assert [
-                each["name"] for each in operation["parameters"] if each["in"] == "path"
+                entry["name"] for entry in operation["parameters"] if entry["in"] == "path"
             ] == re.findall(r"{(\w+)}", path)
 
 
 @pytest.mark.slow
-def test_no_request_makes_the_server_fail(tmp_path: Path) -> None:
-    """Valid and invalid ones for each route, with a token that may do everything. The depot still
-    works afterwards.
-    """
-    with served(tmp_path / "data") as depot:
-        access = token(tmp_path / "data")
+def test_generated_requests_cause_no_server_errors(tmp_path: Path) -> None:
+    """Schemathesis generates requests for every route and sends them with an unrestricted token."""
+    with run_depot_process(tmp_path / "data") as depot:
+        access_token = create_depot_token(tmp_path / "data")
         with urllib.request.urlopen(f"{depot.url}/v1/openapi.json") as response:
             schema = schemas.from_dict(json.load(response))
-        operations = [found.ok() for found in schema.get_all_operations()]
+        operations = [result.ok() for result in schema.get_all_operations()]
         assert len(operations) == len(routes.ROUTES)
         for operation in operations:
 
@@ -58,7 +56,7 @@ def test_no_request_makes_the_server_fail(tmp_path: Path) -> None:
             def send(case: object) -> None:
                 response = case.call(
                     base_url=f"{depot.url}/v1",
-                    headers={"Authorization": f"Bearer {access}"},
+                    headers={"Authorization": f"Bearer {access_token}"},
                     timeout=20,
                 )
                 assert response.status_code < 500 or response.status_code == 501, (

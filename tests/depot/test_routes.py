@@ -1,4 +1,4 @@
-"""The depot's HTTP surface as values: paths, statuses, pages."""
+"""Tests for depot.routes: URL patterns, status codes, error documents and pagination."""
 
 from __future__ import annotations
 
@@ -19,48 +19,49 @@ from steadlib.errors import (
 
 
 def test_every_route_is_listed_once() -> None:
-    """The server registers ROUTES: a route that is missing there does not exist."""
-    named = [value for value in vars(routes).values() if isinstance(value, Route)]
-    assert sorted(named, key=repr) == sorted(routes.ROUTES, key=repr)
+    """The server registers only the routes in ROUTES."""
+    defined_routes = [value for value in vars(routes).values() if isinstance(value, Route)]
+    assert sorted(defined_routes, key=repr) == sorted(routes.ROUTES, key=repr)
     assert len(set(routes.ROUTES)) == len(routes.ROUTES)
 
 
-def test_literal_components_come_before_variable_ones() -> None:
-    """The first match wins, so a pattern that could swallow a later literal one must not stand
-    before it.
-    """
+def test_no_route_shadows_a_later_route() -> None:
+    """The first match wins, so literal segments must come before variable ones."""
 
-    def swallows(first: Route, second: Route) -> bool:
-        ours, theirs = first.pattern.split("/"), second.pattern.split("/")
-        fits = len(ours) == len(theirs) and all(
-            a == b or a.startswith("{") for a, b in zip(ours, theirs, strict=True)
+    def shadows(first: Route, second: Route) -> bool:
+        first_segments, second_segments = first.pattern.split("/"), second.pattern.split("/")
+        matches = len(first_segments) == len(second_segments) and all(
+            a == b or a.startswith("{")
+            for a, b in zip(first_segments, second_segments, strict=True)
         )
-        return fits and first.method == second.method and first.pattern != second.pattern
+        return matches and first.method == second.method and first.pattern != second.pattern
 
-    for place, route in enumerate(routes.ROUTES):
-        for later in routes.ROUTES[place + 1 :]:
-            assert not swallows(route, later), (route, later)
+    for index, route in enumerate(routes.ROUTES):
+        for later in routes.ROUTES[index + 1 :]:
+            assert not shadows(route, later), (route, later)
 
 
-def test_an_origin_is_no_word_of_another_address() -> None:
-    """The first match wins: nobody could list the packages of an origin `search`."""
-    taken = set[str]()
-    for place, route in enumerate(routes.ROUTES):
-        words = route.pattern.split("/")
-        for earlier in routes.ROUTES[:place]:
-            pairs = list(zip(earlier.pattern.split("/"), words, strict=False))
-            fits = len(words) == earlier.pattern.count("/") + 1 and earlier.method == route.method
-            if fits and all("{" in first + second or first == second for first, second in pairs):
-                taken |= {
+def test_origin_names_that_collide_with_routes_are_reserved() -> None:
+    """For example, the search route would shadow the packages of an origin named `search`."""
+    reserved = set[str]()
+    for index, route in enumerate(routes.ROUTES):
+        segments = route.pattern.split("/")
+        for earlier in routes.ROUTES[:index]:
+            pairs = list(zip(earlier.pattern.split("/"), segments, strict=False))
+            matches = (
+                len(segments) == earlier.pattern.count("/") + 1 and earlier.method == route.method
+            )
+            if matches and all("{" in first + second or first == second for first, second in pairs):
+                reserved |= {
                     first
                     for first, second in pairs
                     if second == "{origin}" != first and "{" not in first
                 }
-    assert taken == routes.TAKEN_ORIGINS
+    assert reserved == routes.TAKEN_ORIGINS
 
 
-def test_parts_of_a_path_are_encoded_as_one_component() -> None:
-    """A version may hold any printable character; none of them makes a path of its own."""
+def test_path_parameters_are_percent_encoded() -> None:
+    """A version may contain any printable character, including a slash."""
     path = routes.DOWNLOAD.path(
         origin="core", name="x", version="1 ../?#%2f", release="20260101000000"
     )
@@ -68,7 +69,7 @@ def test_parts_of_a_path_are_encoded_as_one_component() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "meant"),
+    ("url", "expected"),
     [
         ("http://depot", "http://depot/v1"),
         ("http://depot:9636/", "http://depot:9636/v1"),
@@ -76,13 +77,13 @@ def test_parts_of_a_path_are_encoded_as_one_component() -> None:
         ("http://[::1]:80", "http://[::1]:80/v1"),
     ],
 )
-def test_a_url_without_path_means_v1_and_any_other_is_kept(given: str, meant: str) -> None:
-    """As Habitat's client does."""
-    assert routes.base_url(given) == meant
+def test_base_url_defaults_to_the_v1_path(url: str, expected: str) -> None:
+    """This matches Habitat's client."""
+    assert routes.base_url(url) == expected
 
 
 @pytest.mark.parametrize(
-    "given",
+    "url",
     [
         "ftp://depot",
         "depot",
@@ -94,21 +95,20 @@ def test_a_url_without_path_means_v1_and_any_other_is_kept(given: str, meant: st
         "http://\x1b[31m/",
     ],
 )
-def test_what_is_no_depot_url_is_refused(given: str) -> None:
-    """Also one that carries a password: it would end in logs."""
+def test_invalid_depot_url_is_rejected(url: str) -> None:
+    """A URL with a password is invalid because the password would appear in logs."""
     with pytest.raises(UsageError):
-        routes.base_url(given)
+        routes.base_url(url)
 
 
-def test_every_family_of_errors_has_a_status() -> None:
-    """A new family must say what it means to a client."""
-    for name, family in vars(errors).items():
+def test_every_error_class_maps_to_a_status() -> None:
+    for name, error_type in vars(errors).items():
         if (
-            isinstance(family, type)
-            and issubclass(family, SteadError)
+            isinstance(error_type, type)
+            and issubclass(error_type, SteadError)
             and name not in ("SteadError", "BuildError", "ServiceError")
         ):
-            assert routes.status_of(family("it", "is wrong")) in {
+            assert routes.status_of(error_type("it", "is wrong")) in {
                 400,
                 403,
                 404,
@@ -120,13 +120,13 @@ def test_every_family_of_errors_has_a_status() -> None:
             }, name
 
 
-def test_a_status_in_the_error_wins_over_its_family() -> None:
-    """The API wants 401 and 403, 417 and 501 where the family alone cannot know."""
+def test_explicit_status_overrides_the_default_of_the_error_class() -> None:
+    """One class can stand for several statuses, such as 401 and 403."""
     assert routes.status_of(DeniedError("it", "no", status=401)) == 401
 
 
 @pytest.mark.parametrize(
-    ("status", "family", "again"),
+    ("status", "error_type", "is_retryable"),
     [
         (400, FormatError, False),
         (401, DeniedError, False),
@@ -144,26 +144,26 @@ def test_a_status_in_the_error_wins_over_its_family() -> None:
         (507, StorageError, False),
     ],
 )
-def test_a_status_is_an_error_and_says_whether_to_try_again(
-    status: int, family: type[SteadError], *, again: bool
+def test_status_maps_to_an_error_class_and_retry_policy(
+    status: int, error_type: type[SteadError], *, is_retryable: bool
 ) -> None:
-    """5xx may pass, except an unserved target and a full disk; everything else is final."""
+    """408, 429 and 5xx are retryable, except 501 (unsupported target) and 507 (full disk)."""
     error = routes.error_of(status, "package core/x")
-    assert type(error) is family
+    assert type(error) is error_type
     assert routes.status_of(error) == status
-    # what depot/client/transport.py asks again after
-    assert isinstance(error, UnavailableError) is again
+    # The client retries only UnavailableError.
+    assert isinstance(error, UnavailableError) is is_retryable
 
 
-def test_a_problem_document_carries_thing_cause_and_next() -> None:
-    """RFC 9457, for clients that ask for it."""
+def test_problem_document_includes_subject_cause_and_suggestion() -> None:
+    """The format is defined by RFC 9457."""
     body = routes.problem(TrustError("upload of acme/web", "is not signed", next="sign it"))
     assert (body["status"], body["title"], body["next"]) == (422, "TrustError", "sign it")
     assert routes.problem_text(body) == "upload of acme/web: is not signed"
 
 
-def test_a_refusal_names_the_token_that_would_do() -> None:
-    """As a command of ours around checked parts: what a depot sends is never a command."""
+def test_denial_suggests_a_token_command_built_from_validated_fields() -> None:
+    """The client builds the command itself, so that a depot cannot inject shell code."""
     error = access_error({"account": "alice", "scope": "promote:acme/rc.1"})
     assert routes.needed_token(routes.problem(error)).endswith(
         "stead depot token create --account alice --scope promote:acme/rc.1"
@@ -179,7 +179,7 @@ def test_a_refusal_names_the_token_that_would_do() -> None:
         assert routes.needed_token(routes.problem(access_error(needs))) == ""
 
 
-def test_a_member_with_a_lower_role_needs_another_role_and_no_invitation() -> None:
+def test_suggestion_for_an_existing_member_is_a_role_change() -> None:
     needs = {
         "account": "alice",
         "scope": "admin",
@@ -200,8 +200,7 @@ def access_error(needs: object) -> DeniedError:
     return DeniedError("access denied", "no", status=403, needs=needs)
 
 
-def test_the_user_agent_names_the_target() -> None:
-    """Habitat's clients and ours say what they run on."""
+def test_target_is_parsed_from_the_user_agent() -> None:
     assert routes.target_of_user_agent("hab/1.6.1/20260101 (x86_64-linux; 6.1.0)") == "x86_64-linux"
     assert (
         routes.target_of_user_agent(routes.user_agent("0.1", "x86_64-linux-kernel2", "2.6"))
@@ -211,18 +210,18 @@ def test_the_user_agent_names_the_target() -> None:
 
 
 def test_an_etag_is_the_checksum() -> None:
-    """So a client can bind a download to what it was told."""
+    """A client can then tie a download to the checksum in the package's metadata."""
     assert routes.etag("ab" * 32) == f'"{"ab" * 32}"'
 
 
 def test_times_are_naive_iso_with_six_digits_of_microseconds() -> None:
-    """Habitat's client fails on a zone."""
+    """Habitat's client cannot parse a timestamp with a time zone."""
     assert routes.timestamp(1_577_836_800_000_000) == "2020-01-01T00:00:00.000000"
     assert routes.timestamp(1_577_836_800_123_456) == "2020-01-01T00:00:00.123456"
 
 
 @pytest.mark.parametrize(
-    ("start", "count", "total", "end", "status", "following"),
+    ("start", "count", "total", "end", "status", "next_start"),
     [
         (0, 50, 120, 49, 206, 50),
         (50, 50, 120, 99, 206, 100),
@@ -232,13 +231,16 @@ def test_times_are_naive_iso_with_six_digits_of_microseconds() -> None:
         (0, 50, 50, 49, 200, None),
     ],
 )
-def test_a_page_says_where_it_ends_and_whether_more_follows(
-    start: int, count: int, total: int, end: int, status: int, following: int | None
+def test_page_reports_its_range_and_whether_more_pages_follow(
+    start: int, count: int, total: int, end: int, status: int, next_start: int | None
 ) -> None:
-    """`range_end` is the last row's index, `total` when there is none; 206 while rows are left."""
+    """`range_end` is the index of the last row, or `total` for an empty page.
+
+    The status is 206 if more rows remain.
+    """
     body = routes.page(list(range(count)), start=start, total=total)
     assert (body["range_end"], routes.page_status(body), routes.next_start(body)) == (
         end,
         status,
-        following,
+        next_start,
     )

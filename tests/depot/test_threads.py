@@ -1,4 +1,4 @@
-"""Work in a thread ends before what it uses is closed."""
+"""Tests for `run_to_completion`, which delays cancellation until its worker thread finishes."""
 
 from __future__ import annotations
 
@@ -11,29 +11,31 @@ from depot.threads import run_to_completion
 
 
 @pytest.mark.asyncio
-async def test_a_file_is_not_closed_under_a_thread_that_reads_it() -> None:
-    """Its descriptor could already be another file, and a good download would be called damaged."""
-    begun, go, closed = threading.Event(), threading.Event(), threading.Event()
+async def test_cancellation_waits_for_the_thread_before_cleanup_runs() -> None:
+    """If a file were closed while a thread reads it, its descriptor could be reused for another
+    file, and a valid download would be reported as corrupt.
+    """
+    started, resume, closed = threading.Event(), threading.Event(), threading.Event()
 
     def read() -> bool:
-        begun.set()
-        assert go.wait(20)
+        started.set()
+        assert resume.wait(20)
         return closed.is_set()
 
-    seen: list[bool] = []
+    closed_during_read: list[bool] = []
 
     async def send() -> None:
         try:
-            await run_to_completion(lambda: seen.append(read()))
+            await run_to_completion(lambda: closed_during_read.append(read()))
         finally:
             closed.set()
 
-    sending = asyncio.ensure_future(send())
-    assert await asyncio.to_thread(begun.wait, 20)
-    sending.cancel()
+    task = asyncio.ensure_future(send())
+    assert await asyncio.to_thread(started.wait, 20)
+    task.cancel()
     await asyncio.sleep(0)
     assert not closed.is_set()
-    go.set()
+    resume.set()
     with pytest.raises(asyncio.CancelledError):
-        await sending
-    assert seen == [False]
+        await task
+    assert closed_during_read == [False]

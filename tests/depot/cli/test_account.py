@@ -1,4 +1,4 @@
-"""`stead depot account` on the depot's host, without a running server."""
+"""Tests for `stead depot account`, run directly on the data directory without a server."""
 
 from __future__ import annotations
 
@@ -16,13 +16,16 @@ from tests.support.depot.server_commands import run
 
 
 @pytest.fixture
-def data(tmp_path: Path) -> tuple[str, str]:
-    """carla owns acme and has two tokens, ben one."""
-    found = ("--data", str(tmp_path / "depot"))
-    for name in ("carla", "carla", "ben"):
-        run(token_create, "--account", name, *found)
+def data_option(tmp_path: Path) -> tuple[str, str]:
+    """Create a depot and return its `--data` option.
 
-    async def create() -> None:
+    Carla owns the origin acme and has two tokens, and Ben has one token.
+    """
+    option = ("--data", str(tmp_path / "depot"))
+    for name in ("carla", "carla", "ben"):
+        run(token_create, "--account", name, *option)
+
+    async def create_origin() -> None:
         store = open_store(tmp_path / "depot")
         await store.write(
             lambda writer: writer.add_origin("acme", writer.ensure_account("carla").id),
@@ -30,53 +33,62 @@ def data(tmp_path: Path) -> tuple[str, str]:
         )
         await store.close()
 
-    asyncio.run(create())
-    return found
+    asyncio.run(create_origin())
+    return option
 
 
-def test_one_command_ends_all_that_a_person_can_do(data: tuple[str, str]) -> None:
-    said = CliRunner().invoke(account.disable, ["carla", *data], catch_exceptions=False).stderr
+def test_disabling_an_account_revokes_all_access_and_can_transfer_its_origins(
+    data_option: tuple[str, str],
+) -> None:
+    stderr = (
+        CliRunner().invoke(account.disable, ["carla", *data_option], catch_exceptions=False).stderr
+    )
     assert (
         "disabled carla: revoked 2 tokens and sessions, its password and all sign-in methods"
-        in said
+        in stderr
     )
-    assert "origin acme has no other owner" in said
-    assert "stead depot account disable carla --heir ACCOUNT" in said
-    assert [row["state"] for row in run(token_list, "--account", "carla", *data)] == [
+    assert "origin acme has no other owner" in stderr
+    assert "stead depot account disable carla --heir ACCOUNT" in stderr
+    assert [row["state"] for row in run(token_list, "--account", "carla", *data_option)] == [
         "revoked",
         "revoked",
     ]
-    assert [row["state"] for row in run(token_list, "--account", "ben", *data)] == ["valid"]
-    assert run(account.disable, "carla", "--heir", "ben", *data)["given"] == ["acme"]
-    states = {row["account"]: (row["state"], row["origins"]) for row in run(account.list_, *data)}
+    assert [row["state"] for row in run(token_list, "--account", "ben", *data_option)] == ["valid"]
+    assert run(account.disable, "carla", "--heir", "ben", *data_option)["given"] == ["acme"]
+    states = {
+        row["account"]: (row["state"], row["origins"]) for row in run(account.list_, *data_option)
+    }
     assert states == {
         "ben": ("enabled", {"acme": "owner"}),
         "carla": ("disabled", {"acme": "maintainer"}),
     }
-    assert run(account.enable, "carla", *data) == {"account": "carla", "state": "enabled"}
+    assert run(account.enable, "carla", *data_option) == {"account": "carla", "state": "enabled"}
 
 
-def test_a_person_of_the_provider_gets_an_account(data: tuple[str, str]) -> None:
-    """Also one that is new."""
-    said = CliRunner().invoke(
-        account.connect, ["eve", "--openid", "eve@example.org", *data], catch_exceptions=False
+def test_connect_links_an_openid_identity_to_a_new_or_existing_account(
+    data_option: tuple[str, str],
+) -> None:
+    result = CliRunner().invoke(
+        account.connect,
+        ["eve", "--openid", "eve@example.org", *data_option],
+        catch_exceptions=False,
     )
-    assert "eve@example.org can now sign in as eve" in said.stdout + said.stderr
-    assert run(account.connect, "ben", "--openid", "17", *data) == {
+    assert "eve@example.org can now sign in as eve" in result.stdout + result.stderr
+    assert run(account.connect, "ben", "--openid", "17", *data_option) == {
         "account": "ben",
         "person": "17",
     }
-    assert {row["account"]: row["sign_in"] for row in run(account.list_, *data)} == {
+    assert {row["account"]: row["sign_in"] for row in run(account.list_, *data_option)} == {
         "ben": ["openid"],
         "carla": [],
         "eve": ["openid"],
     }
 
 
-def test_a_misspelt_name_is_an_error(data: tuple[str, str]) -> None:
+def test_unknown_account_name_is_reported(data_option: tuple[str, str]) -> None:
     with pytest.raises(NotFoundError, match="account karla: does not exist"):
-        run(account.disable, "karla", *data)
+        run(account.disable, "karla", *data_option)
     assert (
         "account karla has no tokens"
-        in CliRunner().invoke(token_list, ["--account", "karla", *data]).stderr
+        in CliRunner().invoke(token_list, ["--account", "karla", *data_option]).stderr
     )

@@ -1,4 +1,4 @@
-"""The next command that refusals of a depot come with."""
+"""Tests for the suggested next command (`error.next`) when the depot rejects a request."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tests.support.depot.running_depot import running_depot
 pytestmark = pytest.mark.asyncio
 
 
-async def refusal(url: str, token: str, command: str, *args: str) -> SteadError:
-    """The error of `stead COMMAND`."""
+async def run_failing(url: str, token: str, command: str, *args: str) -> SteadError:
+    """Run `stead COMMAND`, expect it to fail, and return the error."""
     with pytest.raises(SteadError) as caught:
         await asyncio.to_thread(
             CliRunner().invoke,
@@ -29,25 +29,25 @@ async def refusal(url: str, token: str, command: str, *args: str) -> SteadError:
     return caught.value
 
 
-async def test_refusals_about_channels_and_releases_name_the_next_command(tmp_path: Path) -> None:
-    """Of an approval that is missing, a wrong channel, a release in use, and a member that has
-    another role.
-    """
+async def test_channel_release_and_member_errors_suggest_a_command(tmp_path: Path) -> None:
+    """The cases are an unknown channel, deleting a promoted release, and inviting a member."""
     async with running_depot(tmp_path) as depot:
         alice = await depot.acme()
         await depot.token("ci")
-        made = artifact(tmp_path / "w", ident(version="1.0"))
-        release = str(made.ident)
-        assert (await depot.upload(made, alice)).status == 201
-        assert (await depot.promote(made, "stable", alice)).status == 200
-        missing = await refusal(depot.url, alice, "channel promote", "acme", "nosuch", "stable")
-        assert missing.next == "stead channel list acme"
+        package = artifact(tmp_path / "w", ident(version="1.0"))
+        release = str(package.ident)
+        assert (await depot.upload(package, alice)).status == 201
+        assert (await depot.promote(package, "stable", alice)).status == 200
+        channel_error = await run_failing(
+            depot.url, alice, "channel promote", "acme", "nosuch", "stable"
+        )
+        assert channel_error.next == "stead channel list acme"
         assert (
-            await refusal(depot.url, alice, "channel history", "acme", "nosuch")
-        ).next == missing.next
+            await run_failing(depot.url, alice, "channel history", "acme", "nosuch")
+        ).next == channel_error.next
         assert (
             f"stead pkg demote {release} CHANNEL"
-            in (await refusal(depot.url, alice, "pkg delete", release)).next
+            in (await run_failing(depot.url, alice, "pkg delete", release)).next
         )
         assert not (
             await asyncio.to_thread(
@@ -57,28 +57,27 @@ async def test_refusals_about_channels_and_releases_name_the_next_command(tmp_pa
                 catch_exceptions=False,
             )
         ).exit_code
-        member = await refusal(
+        invite_error = await run_failing(
             depot.url, alice, "origin invite", "acme", "ci", "--role", "maintainer", "--join"
         )
-        assert "stead origin role acme ci maintainer" in member.next
+        assert "stead origin role acme ci maintainer" in invite_error.next
 
 
-async def test_the_channel_of_all_uploads_is_not_signed() -> None:
-    """Its hosts would get no new releases."""
-    refused = await refusal("http://127.0.0.1:1", "x", "origin sign", "acme", "unstable")
-    assert isinstance(refused, UsageError)
-    assert refused.next == "stead origin sign acme stable"
+async def test_unstable_channel_cannot_be_signed() -> None:
+    """Uploads enter `unstable` without signing it, so its hosts would get no new releases."""
+    error = await run_failing("http://127.0.0.1:1", "x", "origin sign", "acme", "unstable")
+    assert isinstance(error, UsageError)
+    assert error.next == "stead origin sign acme stable"
 
 
-async def test_what_a_protected_channel_asks_for_is_what_the_next_command_does() -> None:
-    """Tests, another account, or both."""
-    said = []
+async def test_suggestion_matches_the_unmet_requirement_of_a_protected_channel() -> None:
+    suggestions = []
     for code in (ErrorCode.NEEDS_APPROVALS, ErrorCode.NEEDS_TESTS):
         with (
             pytest.raises(ConflictError) as caught,
             suggest_approval_steps("stead pkg promote X stable"),
         ):
             raise ConflictError("promotion", "is refused", error_code=code)
-        said.append(caught.value.next)
-    assert said[0] == "ask another account to run: stead pkg promote X stable"
-    assert said[1].startswith("stead pkg attestations add")
+        suggestions.append(caught.value.next)
+    assert suggestions[0] == "ask another account to run: stead pkg promote X stable"
+    assert suggestions[1].startswith("stead pkg attestations add")

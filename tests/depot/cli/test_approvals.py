@@ -1,4 +1,7 @@
-"""Channels that need several accounts, as each of them meets them on the command line."""
+"""CLI tests for protected channels, where several accounts must approve each promotion.
+
+An account approves a release by running `stead pkg promote`.
+"""
 
 from __future__ import annotations
 
@@ -16,15 +19,17 @@ from tests.support.depot.channel_commands import facts, run
 from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 pytestmark = pytest.mark.asyncio
-NEW = f"acme/web/2.0/{RELEASE}"
+NEW_RELEASE = f"acme/web/2.0/{RELEASE}"
 STABLE = {"origin": "acme", "channel": "stable"}
 
 
 @asynccontextmanager
-async def protected(
+async def protected_depot(
     folder: Path, rules: dict[str, object] | None = None
 ) -> AsyncIterator[tuple[RunningDepot, str, str]]:
-    """stable has acme/web 1.0 and needs two accounts for 2.0; the tokens of ann and ben."""
+    """Yield a depot and the tokens of Ann and Ben. acme/web 1.0 is in `stable`, and promoting
+    2.0 requires two approvals.
+    """
     async with running_depot(folder / "depot") as depot:
         ann = await depot.acme("ann")
         ben = await depot.member(ann, "ben", "maintainer")
@@ -41,32 +46,40 @@ async def protected(
         yield depot, ann, ben
 
 
-async def newest(depot: RunningDepot) -> str:
+async def fetch_stable_version(depot: RunningDepot) -> str:
     return str(
         (await depot.ask(routes.CHANNEL_LATEST, name="web", **STABLE)).json["ident"]["version"]
     )
 
 
-async def test_an_approval_is_no_error_and_the_last_one_promotes(tmp_path: Path) -> None:
-    """The same account cannot approve twice."""
-    async with protected(tmp_path) as (depot, ann, ben):
+async def test_release_is_promoted_after_two_different_accounts_approve(tmp_path: Path) -> None:
+    async with protected_depot(tmp_path) as (depot, ann, ben):
         assert (
             "approval recorded (1 of 2): another account must also promote the release"
-            in await run(depot.url, ann, "pkg promote", NEW, "stable")
+            in await run(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
         )
-        assert await newest(depot) == "1.0"
-        with pytest.raises(ConflictError, match=r"has 1 of 2 approvals \(ann\)") as again:
-            await run(depot.url, ann, "pkg promote", NEW, "stable")
-        assert again.value.next == f"ask another account to run: stead pkg promote {NEW} stable"
-        done = await facts(depot.url, ben, "pkg promote", NEW, "stable")
-        assert (done["in_channel"], done["promoted"], await newest(depot)) == (True, True, "2.0")
+        assert await fetch_stable_version(depot) == "1.0"
+        with pytest.raises(ConflictError, match=r"has 1 of 2 approvals \(ann\)") as caught:
+            await run(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
+        assert (
+            caught.value.next
+            == f"ask another account to run: stead pkg promote {NEW_RELEASE} stable"
+        )
+        result = await facts(depot.url, ben, "pkg promote", NEW_RELEASE, "stable")
+        assert (result["in_channel"], result["promoted"], await fetch_stable_version(depot)) == (
+            True,
+            True,
+            "2.0",
+        )
 
 
-async def test_programs_see_that_the_release_is_not_in_the_channel(tmp_path: Path) -> None:
-    async with protected(tmp_path) as (depot, ann, _):
-        done = await facts(depot.url, ann, "pkg promote", NEW, "stable")
-        assert done == {
-            "package": NEW,
+async def test_json_output_shows_that_a_pending_release_is_not_in_the_channel(
+    tmp_path: Path,
+) -> None:
+    async with protected_depot(tmp_path) as (depot, ann, _):
+        result = await facts(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
+        assert result == {
+            "package": NEW_RELEASE,
             "target": "x86_64-linux",
             "targets": ["x86_64-linux"],
             "channel": "stable",
@@ -75,26 +88,25 @@ async def test_programs_see_that_the_release_is_not_in_the_channel(tmp_path: Pat
         }
 
 
-async def test_missing_tests_stay_an_error(tmp_path: Path) -> None:
-    """Another account cannot help."""
-    async with protected(tmp_path, {"approvals": 2, "tested": True}) as (depot, ann, _):
+async def test_promotion_without_required_tests_fails(tmp_path: Path) -> None:
+    """Unlike a missing approval, this is an error, because a second account cannot fix it."""
+    async with protected_depot(tmp_path, {"approvals": 2, "tested": True}) as (depot, ann, _):
         with pytest.raises(
             ConflictError, match="has no passing tests in its attestations"
         ) as caught:
-            await run(depot.url, ann, "pkg promote", NEW, "stable")
+            await run(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
         assert "stead pkg attestations add" in caught.value.next
 
 
-async def test_what_waits_is_listed_and_can_be_refused(tmp_path: Path) -> None:
-    """By any maintainer, also by the one that has approved it by mistake."""
-    async with protected(tmp_path) as (depot, ann, ben):
+async def test_pending_promotion_is_listed_and_can_be_rejected_by_demoting(tmp_path: Path) -> None:
+    async with protected_depot(tmp_path) as (depot, ann, ben):
         assert "no releases of acme are waiting" in await run(
             depot.url, ben, "channel approvals", "acme"
         )
-        await run(depot.url, ann, "pkg promote", NEW, "stable")
+        await run(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
         (row,) = await facts(depot.url, ben, "channel approvals", "acme")
         assert (row["package"], row["channel"], row["approved_by"], row["approvals"]) == (
-            NEW,
+            NEW_RELEASE,
             "stable",
             ["ann"],
             2,
@@ -105,101 +117,108 @@ async def test_what_waits_is_listed_and_can_be_refused(tmp_path: Path) -> None:
         assert "no releases of acme are waiting" in await run(
             depot.url, ben, "channel approvals", "acme", "beta"
         )
-        await run(depot.url, ben, "pkg demote", NEW, "stable")
+        await run(depot.url, ben, "pkg demote", NEW_RELEASE, "stable")
         assert await facts(depot.url, ben, "channel approvals", "acme") == []
         assert "approval recorded (1 of 2)" in await run(
-            depot.url, ben, "pkg promote", NEW, "stable"
+            depot.url, ben, "pkg promote", NEW_RELEASE, "stable"
         )
 
 
-async def test_an_upload_is_done_when_its_channel_waits_for_another_account(
+async def test_upload_succeeds_while_its_promotion_awaits_approval(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with protected(tmp_path) as (depot, ann, _):
-        made = artifact(tmp_path / "w", ident(version="3.0"))
-        file, keys = tmp_path / made.ident.archive_name(made.target), tmp_path / "keys"
-        await asyncio.to_thread(file.write_bytes, made.data)
+    async with protected_depot(tmp_path) as (depot, ann, _):
+        package = artifact(tmp_path / "w", ident(version="3.0"))
+        file, keys = tmp_path / package.ident.archive_name(package.target), tmp_path / "keys"
+        await asyncio.to_thread(file.write_bytes, package.data)
         await asyncio.to_thread(keys.mkdir)
         await asyncio.to_thread((keys / f"{KEY.key}.pub").write_text, KEY.public.text())
         monkeypatch.setenv("STEAD_ROOT", str(tmp_path / "root"))
-        call = (str(file), "--channel", "stable", "--cache-key-path", str(keys))
-        said = await run(depot.url, ann, "pkg upload", *call)
+        arguments = (str(file), "--channel", "stable", "--cache-key-path", str(keys))
+        output = await run(depot.url, ann, "pkg upload", *arguments)
         assert (
-            f"{made.ident}: published at {depot.url}/v1; approval recorded (1 of 2): "
-            "another account must also promote the release" in said
+            f"{package.ident}: published at {depot.url}/v1; approval recorded (1 of 2): "
+            "another account must also promote the release" in output
         )
 
 
-async def test_all_of_a_channel_is_approved_at_once(tmp_path: Path) -> None:
-    async with protected(tmp_path) as (depot, ann, ben):
-        call = ("channel promote", "acme", "unstable", "stable")
-        assert (await facts(depot.url, ann, *call))["in_channel"] is False
-        assert ((await facts(depot.url, ben, *call))["in_channel"], await newest(depot)) == (
+async def test_bulk_promotion_is_approved_as_a_whole(tmp_path: Path) -> None:
+    async with protected_depot(tmp_path) as (depot, ann, ben):
+        arguments = ("channel promote", "acme", "unstable", "stable")
+        assert (await facts(depot.url, ann, *arguments))["in_channel"] is False
+        assert (
+            (await facts(depot.url, ben, *arguments))["in_channel"],
+            await fetch_stable_version(depot),
+        ) == (
             True,
             "2.0",
         )
 
 
-async def test_a_release_comes_back_into_a_protected_channel_with_two_accounts_only(
+async def test_restoring_a_demoted_or_yanked_release_requires_approvals(
     tmp_path: Path,
 ) -> None:
-    """By whichever command: one that was taken out, or yanked, is promoted by a revert and by the
-    end of the yanking.
-    """
-    async with protected(tmp_path) as (depot, ann, ben):
+    """`channel revert` and `pkg yank --undo` must not bypass the channel's rules."""
+    async with protected_depot(tmp_path) as (depot, ann, ben):
         for token in (ann, ben):
-            await run(depot.url, token, "pkg promote", NEW, "stable")
-        await run(depot.url, ben, "pkg demote", NEW, "stable")
-        assert f"another account must also promote them or run the same revert: {NEW}" in await run(
-            depot.url, ben, "channel revert", "acme", "stable"
+            await run(depot.url, token, "pkg promote", NEW_RELEASE, "stable")
+        await run(depot.url, ben, "pkg demote", NEW_RELEASE, "stable")
+        assert (
+            f"another account must also promote them or run the same revert: {NEW_RELEASE}"
+            in await run(depot.url, ben, "channel revert", "acme", "stable")
         )
-        assert await newest(depot) == "1.0"
-        await run(depot.url, ann, "pkg promote", NEW, "stable")
-        assert await newest(depot) == "2.0"
+        assert await fetch_stable_version(depot) == "1.0"
+        await run(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
+        assert await fetch_stable_version(depot) == "2.0"
 
-        await run(depot.url, ben, "pkg yank", NEW)
-        assert "approval recorded (1 of 2)" in await run(depot.url, ben, "pkg yank", NEW, "--undo")
+        await run(depot.url, ben, "pkg yank", NEW_RELEASE)
+        assert "approval recorded (1 of 2)" in await run(
+            depot.url, ben, "pkg yank", NEW_RELEASE, "--undo"
+        )
         assert "stead pkg yank IDENT --undo" in await run(
             depot.url, ben, "channel approvals", "acme"
         )
-        assert await newest(depot) == "1.0"
-        assert await facts(depot.url, ann, "pkg yank", NEW, "--undo") == {
-            "package": NEW,
+        assert await fetch_stable_version(depot) == "1.0"
+        assert await facts(depot.url, ann, "pkg yank", NEW_RELEASE, "--undo") == {
+            "package": NEW_RELEASE,
             "yanked": False,
         }
-        assert await newest(depot) == "2.0"
+        assert await fetch_stable_version(depot) == "2.0"
         assert await facts(depot.url, ben, "channel approvals", "acme") == []
 
 
-async def test_a_promotion_is_taken_back_by_one_account(tmp_path: Path) -> None:
-    """At night there may be no other."""
-    async with protected(tmp_path) as (depot, ann, ben):
+async def test_one_account_can_revert_a_promotion(tmp_path: Path) -> None:
+    """A second approver may not be available in an emergency."""
+    async with protected_depot(tmp_path) as (depot, ann, ben):
         for token in (ann, ben):
-            await run(depot.url, token, "pkg promote", NEW, "stable")
-        assert (await facts(depot.url, ben, "channel revert", "acme", "stable"))["removed"] == [NEW]
-        assert await newest(depot) == "1.0"
+            await run(depot.url, token, "pkg promote", NEW_RELEASE, "stable")
+        assert (await facts(depot.url, ben, "channel revert", "acme", "stable"))["removed"] == [
+            NEW_RELEASE
+        ]
+        assert await fetch_stable_version(depot) == "1.0"
         assert (await depot.ask(routes.PACKAGE, **parts(ident(version="2.0")))).status == 200
 
 
 @pytest.mark.parametrize("how", ["alone", "with all of another channel"])
-async def test_the_channel_base_begins_with_the_rules_of_stable(tmp_path: Path, how: str) -> None:
-    """Hosts that ask for it got what is in stable, and must not get less than that by one
-    account.
+async def test_new_base_channel_inherits_the_rules_of_stable(tmp_path: Path, how: str) -> None:
+    """Until `base` exists, requests for it are served from `stable`.
+
+    One account must not be able to bypass the approvals by creating it.
     """
     base = {"origin": "acme", "channel": "base", "name": "web"}
-    async with protected(tmp_path) as (depot, ann, ben):
+    async with protected_depot(tmp_path) as (depot, ann, ben):
         assert (await depot.ask(routes.CHANNEL_LATEST, **base)).json["ident"]["version"] == "1.0"
         if how == "alone":
             assert (
                 await depot.ask(routes.CHANNEL_CREATE, token=ben, origin="acme", channel="base")
             ).status == 201
             assert "approval recorded (1 of 2)" in await run(
-                depot.url, ben, "pkg promote", NEW, "base"
+                depot.url, ben, "pkg promote", NEW_RELEASE, "base"
             )
         else:
             assert "approval recorded (1 of 2)" in await run(
                 depot.url, ben, "channel promote", "acme", "unstable", "base"
             )
         assert (await depot.ask(routes.CHANNEL_LATEST, **base)).status == 404
-        await run(depot.url, ann, "pkg promote", NEW, "base")
+        await run(depot.url, ann, "pkg promote", NEW_RELEASE, "base")
         assert (await depot.ask(routes.CHANNEL_LATEST, **base)).json["ident"]["version"] == "2.0"

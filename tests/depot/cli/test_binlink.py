@@ -1,4 +1,4 @@
-"""`stead pkg binlink`: links to the programs of an installed package."""
+"""Tests for `stead pkg binlink`, which creates symlinks to an installed package's programs."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ WEB = ident("web")
 
 
 @pytest.fixture
-def links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A directory for links, and a package with the programs `serve` and `check`."""
+def link_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Install a package with the programs `serve` and `check`, and return a path for links."""
     monkeypatch.setenv("STEAD_ROOT", str(tmp_path / "root"))
     monkeypatch.delenv("HAB_BINLINK_DIR", raising=False)
     files = {"bin/serve": b"#!/bin/sh\n", "bin/check": b"#!/bin/sh\n", "bin/data/x": b""}
-    made = make_artifact(tmp_path, metadata(WEB, [], path=(f"/hab/pkgs/{WEB}/bin",)), files)
-    InstalledTree(Root(tmp_path / "root")).install(made, trust)
+    artifact = make_artifact(tmp_path, metadata(WEB, [], path=(f"/hab/pkgs/{WEB}/bin",)), files)
+    InstalledTree(Root(tmp_path / "root")).install(artifact, trust)
     return tmp_path / "links"
 
 
@@ -32,56 +32,57 @@ def run(*args: object) -> Result:
     return CliRunner().invoke(binlink, [*map(str, args)])
 
 
-def test_all_programs_or_one_are_linked(links: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Into --dest, or where Habitat's variable says."""
-    assert run("acme/web", "serve", "--dest", links).exit_code == 0
-    assert [path.name for path in links.iterdir()] == ["serve"]
-    monkeypatch.setenv("HAB_BINLINK_DIR", str(links))
-    done = run("acme/web", "--json")
-    assert {Path(row["path"]).name: row["state"] for row in json.loads(done.stdout)} == {
+def test_links_one_program_or_all_programs(link_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The destination comes from --dest or from HAB_BINLINK_DIR."""
+    assert run("acme/web", "serve", "--dest", link_dir).exit_code == 0
+    assert [path.name for path in link_dir.iterdir()] == ["serve"]
+    monkeypatch.setenv("HAB_BINLINK_DIR", str(link_dir))
+    result = run("acme/web", "--json")
+    assert {Path(row["path"]).name: row["state"] for row in json.loads(result.stdout)} == {
         "serve": "already there",
         "check": "made",
     }
-    assert (links / "check").resolve() == links.parent / f"root/pkgs/{WEB}/bin/check"
+    assert (link_dir / "check").resolve() == link_dir.parent / f"root/pkgs/{WEB}/bin/check"
 
 
-def test_a_link_that_leads_elsewhere_needs_force(links: Path) -> None:
-    """It may be of another package, on purpose; that is a warning, as with hab."""
-    links.mkdir()
-    (links / "serve").symlink_to("/bin/true")
-    done = run("acme/web", "-d", links)
-    assert (done.exit_code, "see --force" in done.stderr) == (0, True)
-    assert (links / "serve").readlink() == Path("/bin/true")
-    assert run("acme/web", "-d", links, "--force").exit_code == 0
-    assert (links / "serve").resolve().name == "serve"
+def test_replacing_an_existing_symlink_requires_force(link_dir: Path) -> None:
+    """The link may deliberately point to another package, so Stead only warns, as `hab` does."""
+    link_dir.mkdir()
+    (link_dir / "serve").symlink_to("/bin/true")
+    result = run("acme/web", "-d", link_dir)
+    assert (result.exit_code, "see --force" in result.stderr) == (0, True)
+    assert (link_dir / "serve").readlink() == Path("/bin/true")
+    assert run("acme/web", "-d", link_dir, "--force").exit_code == 0
+    assert (link_dir / "serve").resolve().name == "serve"
 
 
-def test_a_file_in_the_way_is_an_error(links: Path) -> None:
-    """A script must not believe that the program is linked; the others are."""
-    links.mkdir()
-    (links / "serve").write_text("mine")
-    done = run("acme/web", "-d", links, "--force")
-    assert isinstance(done.exception, ConflictError)
-    assert "links/serve: a file already exists at this path" in str(done.exception)
-    assert (links / "serve").read_text() == "mine"
-    assert (links / "check").is_symlink()
+def test_regular_file_at_the_link_path_is_an_error(link_dir: Path) -> None:
+    """The command fails so that scripts notice, but it still links the other programs."""
+    link_dir.mkdir()
+    (link_dir / "serve").write_text("mine")
+    result = run("acme/web", "-d", link_dir, "--force")
+    assert isinstance(result.exception, ConflictError)
+    assert "links/serve: a file already exists at this path" in str(result.exception)
+    assert (link_dir / "serve").read_text() == "mine"
+    assert (link_dir / "check").is_symlink()
 
 
-def test_what_is_not_there_is_named(links: Path) -> None:
-    """The package, or the program, with those that there are."""
+def test_missing_package_or_program_is_reported(link_dir: Path) -> None:
     assert isinstance(run("acme/db").exception, NotFoundError)
-    done = run("acme/web", "start", "--dest", links)
-    assert "available programs: check, serve" in str(done.exception)
-    assert not links.exists()
+    result = run("acme/web", "start", "--dest", link_dir)
+    assert "available programs: check, serve" in str(result.exception)
+    assert not link_dir.exists()
 
 
-def test_a_directory_of_root_says_what_helps(links: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """/bin is the default."""
+def test_permission_error_suggests_the_dest_option(
+    link_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The default destination is /bin, which only root can write to."""
 
-    def refused(*_: object) -> None:
+    def deny_symlink(*_: object) -> None:
         raise PermissionError(13, "Permission denied", "/bin")
 
-    monkeypatch.setattr("depot.client.binlink.os.symlink", refused)
-    error = run("acme/web", "--dest", links).exception
+    monkeypatch.setattr("depot.client.binlink.os.symlink", deny_symlink)
+    error = run("acme/web", "--dest", link_dir).exception
     assert isinstance(error, StorageError)
     assert "--dest DIR" in error.next

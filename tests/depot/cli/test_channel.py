@@ -1,4 +1,4 @@
-"""`stead channel list` and `delete`, against a depot."""
+"""Tests for `stead channel list` and `stead channel delete` against a running depot."""
 
 from __future__ import annotations
 
@@ -15,41 +15,41 @@ from tests.support.depot.running_depot import running_depot
 pytestmark = pytest.mark.asyncio
 
 
-async def test_a_channel_is_listed_until_it_is_deleted_and_its_releases_stay(
+async def test_deleting_a_channel_unlists_it_but_keeps_its_releases(
     tmp_path: Path,
 ) -> None:
     async with running_depot(tmp_path) as depot:
-        alice = await depot.acme()
-        made = artifact(tmp_path / "w")
-        assert (await depot.upload(made, alice)).status == 201
-        await run(depot.url, alice, "channel promote", "acme", "unstable", "rc")
-        assert (await run(depot.url, alice, "channel list", "acme")).split() == [
+        token = await depot.acme()
+        package = artifact(tmp_path / "w")
+        assert (await depot.upload(package, token)).status == 201
+        await run(depot.url, token, "channel promote", "acme", "unstable", "rc")
+        assert (await run(depot.url, token, "channel list", "acme")).split() == [
             "name",
             "rc",
             "stable",
             "unstable",
         ][1:]
         assert "deleted channel rc of acme" in await run(
-            depot.url, alice, "channel delete", "acme", "rc"
+            depot.url, token, "channel delete", "acme", "rc"
         )
-        assert json.loads(await run(depot.url, alice, "channel list", "acme", "--json")) == [
+        assert json.loads(await run(depot.url, token, "channel list", "acme", "--json")) == [
             {"name": "stable"},
             {"name": "unstable"},
         ]
-        assert str(made.ident) in await run(depot.url, alice, "pkg releases", "acme/web")
+        assert str(package.ident) in await run(depot.url, token, "pkg releases", "acme/web")
 
 
-async def test_refusals_name_the_next_command(tmp_path: Path) -> None:
+async def test_errors_suggest_the_next_command(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        alice = await depot.acme()
-        with pytest.raises(NotFoundError) as missing:
-            await run(depot.url, alice, "channel delete", "acme", "nosuch")
-        assert missing.value.next == "stead channel list acme"
+        token = await depot.acme()
+        with pytest.raises(NotFoundError) as unknown_channel:
+            await run(depot.url, token, "channel delete", "acme", "nosuch")
+        assert unknown_channel.value.next == "stead channel list acme"
         with pytest.raises(
             DeniedError, match="is a built-in channel and cannot be deleted"
-        ) as permanent:
-            await run(depot.url, alice, "channel delete", "acme", "stable")
-        assert "stead pkg demote" in permanent.value.next
-        with pytest.raises(NotFoundError, match="does not exist") as nowhere:
-            await run(depot.url, alice, "channel list", "nosuch")
-        assert "stead origin create nosuch" in nowhere.value.next
+        ) as builtin_channel:
+            await run(depot.url, token, "channel delete", "acme", "stable")
+        assert "stead pkg demote" in builtin_channel.value.next
+        with pytest.raises(NotFoundError, match="does not exist") as unknown_origin:
+            await run(depot.url, token, "channel list", "nosuch")
+        assert "stead origin create nosuch" in unknown_origin.value.next

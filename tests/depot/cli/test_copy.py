@@ -1,4 +1,8 @@
-"""`stead depot copy`: the other site gets what hosts get here, at once or by a file."""
+"""Tests for `stead depot copy`, which copies a channel's packages to another depot.
+
+Packages are copied either directly or through a transfer file. A channel's "state" is the signed
+list of its releases, and a "notice" marks a release as yanked or a package as deprecated.
+"""
 
 from __future__ import annotations
 
@@ -28,17 +32,17 @@ pytestmark = pytest.mark.slow
 TARGET = {"target": "x86_64-linux"}
 
 
-def test_a_file_is_on_disk_when_the_command_ends(
+def test_transfer_file_is_synced_before_and_after_its_rename(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its content before it has its name, and then the name: the disk may be unplugged at once."""
-    out, seen, fsync = tmp_path / "acme.stead", [], os.fsync
+    """The user may unplug the disk as soon as the command exits."""
+    out, fsync_calls, fsync = tmp_path / "acme.stead", [], os.fsync
 
-    def told(fd: int) -> None:
-        seen.append((Path(f"/proc/self/fd/{fd}").readlink().name, out.exists()))
+    def record_fsync(fd: int) -> None:
+        fsync_calls.append((Path(f"/proc/self/fd/{fd}").readlink().name, out.exists()))
         fsync(fd)
 
-    monkeypatch.setattr(os, "fsync", told)
+    monkeypatch.setattr(os, "fsync", record_fsync)
     (tmp_path / "folder").mkdir()
     copy._write_transfer_file(
         out,
@@ -46,28 +50,33 @@ def test_a_file_is_on_disk_when_the_command_ends(
         Transfer(releases=[], channel="stable", target="x86_64-linux"),
         KEY,
     )
-    assert seen == [("acme.stead.part", False), (tmp_path.name, True)]
+    assert fsync_calls == [("acme.stead.part", False), (tmp_path.name, True)]
     assert [path.name for path in tmp_path.iterdir() if path.is_file()] == ["acme.stead"]
 
 
-class Sites:
-    """The depots of two sites. `file`: what is copied goes through a file."""
+class DepotPair:
+    """A source and a destination depot. With `by_file`, copies go through a transfer file."""
 
     def __init__(
         self,
         folder: Path,
-        here: RunningDepot,
-        there: RunningDepot,
+        source: RunningDepot,
+        destination: RunningDepot,
         tokens: tuple[str, str],
         *,
         by_file: bool,
     ) -> None:
-        self.folder, self.here, self.there, self.by_file = folder, here, there, by_file
-        self.token, self.other = tokens
+        self.folder, self.source, self.destination, self.by_file = (
+            folder,
+            source,
+            destination,
+            by_file,
+        )
+        self.token, self.destination_token = tokens
         self.env = {
             "STEAD_ROOT": str(folder / "root"),
             "STEAD_UPSTREAM_TOKEN": self.token,
-            "STEAD_TOKEN": self.other,
+            "STEAD_TOKEN": self.destination_token,
             "STEAD_CHANNEL": "",
         }
         KeyCache(folder / "root/cache/keys").store_pair(KEY)
@@ -76,43 +85,49 @@ class Sites:
         runner = CliRunner(
             env=self.env | ({"STEAD_DEPOT_URL": url, "STEAD_TOKEN": self.token} if url else {})
         )
-        done = await asyncio.to_thread(
+        result = await asyncio.to_thread(
             runner.invoke, stead.load(command), list(map(str, args)), catch_exceptions=False
         )
-        assert done.exit_code == 0, done.output
-        return done
+        assert result.exit_code == 0, result.output
+        return result
 
     async def copy(self, *names: str) -> Any:
-        """The last answer of the command."""
+        """Copy packages to the destination and return the result of the last command."""
         if not self.by_file:
             return await self.run(
-                "depot copy", self.here.url, self.there.url, *names, "-t", "x86_64-linux", "--json"
+                "depot copy",
+                self.source.url,
+                self.destination.url,
+                *names,
+                "-t",
+                "x86_64-linux",
+                "--json",
             )
         file = self.folder / "acme.stead"
         await self.run(
-            "depot copy", self.here.url, file, *names, "-t", "x86_64-linux", "--origin", "acme"
+            "depot copy", self.source.url, file, *names, "-t", "x86_64-linux", "--origin", "acme"
         )
-        return await self.run("depot copy", file, self.there.url, "--json")
+        return await self.run("depot copy", file, self.destination.url, "--json")
 
     async def publish(self, version: str, *, name: str = "web", **fields: Any) -> Artifact:
-        made = artifact(self.folder / "w", ident(name, version), **fields)
-        assert (await self.here.upload(made, self.token)).status == 201
-        assert (await self.here.promote(made, "stable", self.token)).status == 200
-        return made
+        package = artifact(self.folder / "w", ident(name, version), **fields)
+        assert (await self.source.upload(package, self.token)).status == 201
+        assert (await self.source.promote(package, "stable", self.token)).status == 200
+        return package
 
-    async def yank(self, made: Artifact) -> None:
+    async def yank(self, package: Artifact) -> None:
         notice = {"reason": "loses data"}
         assert (
-            await self.here.ask(
-                routes.RELEASE_NOTICE, token=self.token, json=notice, **parts(made.ident)
+            await self.source.ask(
+                routes.RELEASE_NOTICE, token=self.token, json=notice, **parts(package.ident)
             )
         ).status == 204
 
-    async def newest(
+    async def fetch_copied_version(
         self, channel: str = "stable", *, token: str | None = None, name: str = "web"
     ) -> str | None:
-        """What hosts of the other site get."""
-        found = await self.there.ask(
+        """Return the latest version in a channel of the destination, or None."""
+        response = await self.destination.ask(
             routes.CHANNEL_LATEST,
             token=token,
             query=TARGET,
@@ -120,180 +135,216 @@ class Sites:
             channel=channel,
             name=name,
         )
-        return found.json["ident"]["version"] if found.status == 200 else None
+        return response.json["ident"]["version"] if response.status == 200 else None
 
 
 @asynccontextmanager
-async def sites(folder: Path, *, by_file: bool = False) -> AsyncIterator[Sites]:
-    async with running_depot(folder / "here") as here, running_depot(folder / "there") as there:
-        yield Sites(
-            folder, here, there, (await here.acme(), await there.token("bob")), by_file=by_file
+async def run_depot_pair(folder: Path, *, by_file: bool = False) -> AsyncIterator[DepotPair]:
+    async with (
+        running_depot(folder / "here") as source,
+        running_depot(folder / "there") as destination,
+    ):
+        yield DepotPair(
+            folder,
+            source,
+            destination,
+            (await source.acme(), await destination.token("bob")),
+            by_file=by_file,
         )
 
 
-BOTH = pytest.mark.parametrize("by_file", [False, True], ids=["at once", "by a file"])
+DIRECT_AND_BY_FILE = pytest.mark.parametrize("by_file", [False, True], ids=["direct", "by file"])
 
 
 @pytest.mark.slow
-@BOTH
+@DIRECT_AND_BY_FILE
 @pytest.mark.asyncio
-async def test_yanked_releases_are_yanked_there_too(tmp_path: Path, *, by_file: bool) -> None:
-    """The release that hosts get is copied; one that was copied before is yanked afterwards; one
-    that others need is copied as yanked.
+async def test_yanks_and_deprecations_are_copied(tmp_path: Path, *, by_file: bool) -> None:
+    """The newest release that is not yanked is copied.
+
+    A later yank also reaches releases that were copied earlier, including dependencies.
     """
-    async with sites(tmp_path, by_file=by_file) as both:
-        lib = await both.publish("1.0", name="lib")
-        await both.publish("1.0", deps=(lib.ident,), tdeps=(lib.ident,))
-        await both.yank(await both.publish("2.0"))
-        await both.copy("acme")
-        assert await both.newest() == await both.newest("unstable") == "1.0"
-        bad = await both.publish("3.0")
-        await both.copy("acme")
-        assert await both.newest() == "3.0"
-        await both.yank(bad)
-        await both.yank(lib)
+    async with run_depot_pair(tmp_path, by_file=by_file) as depots:
+        lib = await depots.publish("1.0", name="lib")
+        await depots.publish("1.0", deps=(lib.ident,), tdeps=(lib.ident,))
+        await depots.yank(await depots.publish("2.0"))
+        await depots.copy("acme")
+        assert (
+            await depots.fetch_copied_version()
+            == await depots.fetch_copied_version("unstable")
+            == "1.0"
+        )
+        bad = await depots.publish("3.0")
+        await depots.copy("acme")
+        assert await depots.fetch_copied_version() == "3.0"
+        await depots.yank(bad)
+        await depots.yank(lib)
         notice = {"reason": "renamed", "successor": "acme/site"}
         assert (
-            await both.here.ask(
-                routes.PACKAGE_NOTICE, token=both.token, json=notice, origin="acme", name="web"
+            await depots.source.ask(
+                routes.PACKAGE_NOTICE, token=depots.token, json=notice, origin="acme", name="web"
             )
         ).status == 204
-        assert json.loads((await both.copy("acme/web")).stdout)["notices"] == 3
-        assert await both.newest() == "1.0"
-        assert await both.newest("unstable", name="lib") is None
-        record = (await both.there.ask(routes.PACKAGE, query=TARGET, **parts(bad.ident))).json
+        assert json.loads((await depots.copy("acme/web")).stdout)["notices"] == 3
+        assert await depots.fetch_copied_version() == "1.0"
+        assert await depots.fetch_copied_version("unstable", name="lib") is None
+        record = (
+            await depots.destination.ask(routes.PACKAGE, query=TARGET, **parts(bad.ident))
+        ).json
         assert (record["yanked"], record["deprecated"]["successor"]) == ("loses data", "acme/site")
-        assert json.loads((await both.copy("acme/web")).stdout)["notices"] == 0
+        assert json.loads((await depots.copy("acme/web")).stdout)["notices"] == 0
 
 
-@BOTH
+@DIRECT_AND_BY_FILE
 @pytest.mark.asyncio
-async def test_a_private_package_stays_private(tmp_path: Path, *, by_file: bool) -> None:
-    """Unless the other site has decided otherwise."""
-    async with sites(tmp_path, by_file=by_file) as both:
-        made = await both.publish("1.0")
-        assert (
-            await both.here.ask(
-                routes.VISIBILITY, token=both.token, visibility="private", **parts(made.ident)
-            )
-        ).status == 200
-        await both.copy("acme")
-        assert (await both.newest(), await both.newest(token=both.other)) == (None, "1.0")
-        public = {"visibility": "public"}
-        assert (
-            await both.there.ask(
-                routes.SETTINGS_UPDATE, token=both.other, json=public, origin="acme", name="web"
-            )
-        ).status == 200
-        made = await both.publish("2.0")
-        assert (
-            await both.here.ask(
-                routes.VISIBILITY, token=both.token, visibility="private", **parts(made.ident)
-            )
-        ).status == 200
-        await both.copy("acme")
-        assert await both.newest() == "2.0"
-
-
-@BOTH
-@pytest.mark.asyncio
-async def test_a_signed_state_follows_also_when_no_package_is_new(
+async def test_private_package_stays_private_unless_the_destination_overrides_it(
     tmp_path: Path, *, by_file: bool
 ) -> None:
-    """Else hosts of the other site would refuse it when its time is over."""
-    async with sites(tmp_path, by_file=by_file) as both:
-        await both.publish("1.0")
+    async with run_depot_pair(tmp_path, by_file=by_file) as depots:
+        package = await depots.publish("1.0")
+        assert (
+            await depots.source.ask(
+                routes.VISIBILITY, token=depots.token, visibility="private", **parts(package.ident)
+            )
+        ).status == 200
+        await depots.copy("acme")
+        assert (
+            await depots.fetch_copied_version(),
+            await depots.fetch_copied_version(token=depots.destination_token),
+        ) == (None, "1.0")
+        public = {"visibility": "public"}
+        assert (
+            await depots.destination.ask(
+                routes.SETTINGS_UPDATE,
+                token=depots.destination_token,
+                json=public,
+                origin="acme",
+                name="web",
+            )
+        ).status == 200
+        package = await depots.publish("2.0")
+        assert (
+            await depots.source.ask(
+                routes.VISIBILITY, token=depots.token, visibility="private", **parts(package.ident)
+            )
+        ).status == 200
+        await depots.copy("acme")
+        assert await depots.fetch_copied_version() == "2.0"
+
+
+@DIRECT_AND_BY_FILE
+@pytest.mark.asyncio
+async def test_renewed_state_is_copied_even_without_new_packages(
+    tmp_path: Path, *, by_file: bool
+) -> None:
+    """Otherwise the state would expire, and the destination's hosts would reject the channel."""
+    async with run_depot_pair(tmp_path, by_file=by_file) as depots:
+        await depots.publish("1.0")
         for version in (1, 2):
-            await both.run("origin sign", "acme", "stable", url=both.here.url)
-            await both.copy("acme")
-            place = {"origin": "acme", "channel": "stable"}
-            shown = [
-                (await depot.ask(routes.CHANNEL_STATE, **place)).data
-                for depot in (both.here, both.there)
+            await depots.run("origin sign", "acme", "stable", url=depots.source.url)
+            await depots.copy("acme")
+            channel_params = {"origin": "acme", "channel": "stable"}
+            states = [
+                (await depot.ask(routes.CHANNEL_STATE, **channel_params)).data
+                for depot in (depots.source, depots.destination)
             ]
-            assert shown[0] == shown[1], version
+            assert states[0] == states[1], version
 
 
 @pytest.mark.slow
-@BOTH
+@DIRECT_AND_BY_FILE
 @pytest.mark.asyncio
-async def test_a_signed_state_brings_nothing_past_the_approvals_of_the_other_site(
+async def test_copied_state_does_not_bypass_approvals_at_the_destination(
     tmp_path: Path, *, by_file: bool
 ) -> None:
-    """Hosts there follow the state, which has what is in the channel here."""
-    async with sites(tmp_path, by_file=by_file) as both:
-        host, place = (
-            Computer(tmp_path / "host", both.there.url),
+    """Hosts install what the signed state lists, so the state must wait for the approvals too."""
+    async with run_depot_pair(tmp_path, by_file=by_file) as depots:
+        host, channel_params = (
+            Computer(tmp_path / "host", depots.destination.url),
             {"origin": "acme", "channel": "stable"},
         )
-        await both.publish("1.0", relocatable=True)
-        await both.run("origin sign", "acme", "stable", url=both.here.url)
-        await both.copy("acme")
-        eve = await both.there.member(both.other, "eve", "maintainer")
+        await depots.publish("1.0", relocatable=True)
+        await depots.run("origin sign", "acme", "stable", url=depots.source.url)
+        await depots.copy("acme")
+        eve = await depots.destination.member(depots.destination_token, "eve", "maintainer")
         assert (
-            await both.there.ask(
-                routes.CHANNEL_RULES_CHANGE, token=both.other, json={"approvals": 2}, **place
+            await depots.destination.ask(
+                routes.CHANNEL_RULES_CHANGE,
+                token=depots.destination_token,
+                json={"approvals": 2},
+                **channel_params,
             )
         ).status == 200
-        await both.publish("2.0", relocatable=True)
-        await both.run("origin sign", "acme", "stable", url=both.here.url)
-        await both.copy("acme")
-        assert (await both.newest(), await host.newest()) == ("1.0", "1.0")
-        both.env["STEAD_TOKEN"] = eve
-        await both.copy("acme")
-        assert (await both.newest(), await host.newest()) == ("2.0", "2.0")
+        await depots.publish("2.0", relocatable=True)
+        await depots.run("origin sign", "acme", "stable", url=depots.source.url)
+        await depots.copy("acme")
+        assert (await depots.fetch_copied_version(), await host.fetch_copied_version()) == (
+            "1.0",
+            "1.0",
+        )
+        depots.env["STEAD_TOKEN"] = eve
+        await depots.copy("acme")
+        assert (await depots.fetch_copied_version(), await host.fetch_copied_version()) == (
+            "2.0",
+            "2.0",
+        )
 
 
 @pytest.mark.asyncio
-async def test_what_hosts_refuse_is_not_copied(tmp_path: Path) -> None:
-    """The other packages are, and the command says so and fails."""
-    async with sites(tmp_path) as both:
+async def test_package_signed_with_a_revoked_key_is_not_copied(tmp_path: Path) -> None:
+    """The command copies the other packages before it fails."""
+    async with run_depot_pair(tmp_path) as depots:
         text, revision = STRANGER.public.text(), STRANGER.key.revision
-        uploaded = await both.here.ask(
-            routes.KEY_UPLOAD, token=both.token, data=text, origin="acme", revision=revision
+        uploaded = await depots.source.ask(
+            routes.KEY_UPLOAD, token=depots.token, data=text, origin="acme", revision=revision
         )
         assert uploaded.status == 201
         KeyCache(tmp_path / "root/cache/keys").store_pair(STRANGER)
-        await both.publish("1.0")
-        await both.publish("1.0", name="db", key=STRANGER)
-        await both.run("origin sign", "acme", "stable", url=both.here.url)
-        await both.run("origin key revoke", KEY.key, url=both.here.url)
+        await depots.publish("1.0")
+        await depots.publish("1.0", name="db", key=STRANGER)
+        await depots.run("origin sign", "acme", "stable", url=depots.source.url)
+        await depots.run("origin key revoke", KEY.key, url=depots.source.url)
         with pytest.raises(
             TrustError, match=r"acme/web/1.0/.*: was not copied because hosts would reject it"
         ):
-            await both.copy("acme")
-        assert (await both.newest(), await both.newest(name="db")) == (None, "1.0")
+            await depots.copy("acme")
+        assert (
+            await depots.fetch_copied_version(),
+            await depots.fetch_copied_version(name="db"),
+        ) == (None, "1.0")
 
 
 @pytest.mark.asyncio
-async def test_a_release_that_left_the_channel_is_named(tmp_path: Path) -> None:
-    """The other site may have promoted it itself, so it stays there."""
-    async with sites(tmp_path) as both:
-        await both.publish("1.0")
-        newest = await both.publish("2.0")
-        assert "stead pkg demote" not in (await both.copy("acme")).stderr
-        gone = await both.here.ask(
-            routes.DEMOTE, token=both.token, query=TARGET, channel="stable", **parts(newest.ident)
+async def test_release_demoted_at_the_source_is_reported_but_not_demoted(tmp_path: Path) -> None:
+    """The destination may have promoted the release independently."""
+    async with run_depot_pair(tmp_path) as depots:
+        await depots.publish("1.0")
+        newest = await depots.publish("2.0")
+        assert "stead pkg demote" not in (await depots.copy("acme")).stderr
+        response = await depots.source.ask(
+            routes.DEMOTE, token=depots.token, query=TARGET, channel="stable", **parts(newest.ident)
         )
-        assert gone.status == 200
-        said = (await both.copy("acme")).stderr
-        assert f"stead pkg demote {newest.ident} stable --url {both.there.url}" in said
-        assert await both.newest() == "2.0"
+        assert response.status == 200
+        stderr = (await depots.copy("acme")).stderr
+        assert f"stead pkg demote {newest.ident} stable --url {depots.destination.url}" in stderr
+        assert await depots.fetch_copied_version() == "2.0"
 
 
 @pytest.mark.asyncio
-async def test_a_token_that_may_not_yank_copies_the_packages_and_then_fails(tmp_path: Path) -> None:
-    async with sites(tmp_path) as both:
-        bad = await both.publish("1.0")
-        await both.copy("acme")
-        await both.yank(bad)
-        await both.publish("0.9")
-        both.env["STEAD_TOKEN"] = await both.there.token(
+async def test_token_without_yank_permission_copies_packages_and_then_fails(tmp_path: Path) -> None:
+    async with run_depot_pair(tmp_path) as depots:
+        bad = await depots.publish("1.0")
+        await depots.copy("acme")
+        await depots.yank(bad)
+        await depots.publish("0.9")
+        depots.env["STEAD_TOKEN"] = await depots.destination.token(
             "bob", "publish:acme", "promote:acme/stable"
         )
         with pytest.raises(DeniedError, match="the token lacks the scope admin"):
-            await both.copy("acme")
-        assert await both.newest() == "1.0"
+            await depots.copy("acme")
+        assert await depots.fetch_copied_version() == "1.0"
         assert (
-            await both.there.ask(routes.PACKAGE, query=TARGET, **parts(ident(version="0.9")))
+            await depots.destination.ask(
+                routes.PACKAGE, query=TARGET, **parts(ident(version="0.9"))
+            )
         ).status == 200

@@ -1,6 +1,4 @@
-"""`stead pkg download`: packages, what they need, and keys in a directory, and installing from it
-without a depot.
-"""
+"""Tests for `stead pkg download`, which saves packages and keys for offline installation."""
 
 from __future__ import annotations
 
@@ -23,7 +21,10 @@ APP, LIB, BASE = ident("acme/app"), ident("acme/lib"), ident("base/libc")
 
 @pytest.fixture
 def depot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Simulator]:
-    """acme/app ← acme/lib ← base/libc, and the two origins' keys; this host knows neither."""
+    """Serve acme/app, its dependencies acme/lib and base/libc, and both origins' keys.
+
+    The local host does not trust either key yet.
+    """
     with Simulator() as simulator:
         for name, needs in (("base/libc", ()), ("acme/lib", (BASE,)), ("acme/app", (LIB, BASE))):
             simulator.add(make_package(tmp_path / "made", name, needs=needs))
@@ -36,72 +37,74 @@ def depot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Simulator
 
 
 def run(*args: object) -> list[dict[str, str]]:
-    done = CliRunner().invoke(download, [*map(str, args), "--json"], catch_exceptions=False)
-    found: list[dict[str, str]] = json.loads(done.stdout)
-    return found
+    result = CliRunner().invoke(download, [*map(str, args), "--json"], catch_exceptions=False)
+    rows: list[dict[str, str]] = json.loads(result.stdout)
+    return rows
 
 
-def test_what_was_downloaded_installs_on_a_host_without_a_depot(
+def test_downloaded_packages_install_offline(
     depot: Simulator, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The file is named, its needs lie beside it; the keys are trusted only when they are imported
-    or named.
+    """Dependencies are found next to the package file.
+
+    The downloaded keys are trusted only if the user imports them or passes --cache-key-path.
     """
-    air = tmp_path / "air"
-    rows = run("acme/app", "--download-directory", air)
+    download_dir = tmp_path / "air"
+    rows = run("acme/app", "--download-directory", download_dir)
     assert {row["package"] for row in rows} == {str(APP), str(LIB), str(BASE)}
-    assert sorted(path.name for path in (air / "artifacts").iterdir()) == sorted(
-        each.archive_name(TARGET) for each in (APP, LIB, BASE)
+    assert sorted(path.name for path in (download_dir / "artifacts").iterdir()) == sorted(
+        release.archive_name(TARGET) for release in (APP, LIB, BASE)
     )
-    assert sorted(path.name for path in (air / "keys").iterdir()) == [
+    assert sorted(path.name for path in (download_dir / "keys").iterdir()) == [
         f"acme-{RELEASE}.pub",
         f"base-{RELEASE}.pub",
     ]
     assert not (tmp_path / "root").exists()
 
     monkeypatch.setenv("STEAD_ROOT", str(tmp_path / "elsewhere"))
-    file = air / "artifacts" / APP.archive_name(TARGET)
+    file = download_dir / "artifacts" / APP.archive_name(TARGET)
     with pytest.raises(TrustError, match="so packages signed with it cannot be installed"):
         CliRunner().invoke(install, [str(file), "--offline"], catch_exceptions=False)
-    done = CliRunner().invoke(
+    result = CliRunner().invoke(
         install,
-        [str(file), "--offline", "--cache-key-path", str(air / "keys"), "--json"],
+        [str(file), "--offline", "--cache-key-path", str(download_dir / "keys"), "--json"],
         catch_exceptions=False,
     )
-    assert json.loads(done.stdout)[0]["new"] == [str(BASE), str(LIB), str(APP)]
+    assert json.loads(result.stdout)[0]["new"] == [str(BASE), str(LIB), str(APP)]
 
 
-def test_a_damaged_file_beside_the_package_is_replaced_by_the_depots(
+def test_corrupt_local_dependency_is_fetched_from_the_depot(
     depot: Simulator, tmp_path: Path
 ) -> None:
-    """It is a person's file, so it stays."""
-    air = tmp_path / "air"
-    run("acme/app", "--download-directory", air)
-    damaged = air / "artifacts" / LIB.archive_name(TARGET)
+    """The corrupt file belongs to the user, so it is not deleted."""
+    download_dir = tmp_path / "air"
+    run("acme/app", "--download-directory", download_dir)
+    damaged = download_dir / "artifacts" / LIB.archive_name(TARGET)
     damaged.chmod(0o644)
     damaged.write_bytes(damaged.read_bytes()[:-1] + b"!")
     args = [
-        str(air / "artifacts" / APP.archive_name(TARGET)),
+        str(download_dir / "artifacts" / APP.archive_name(TARGET)),
         "--cache-key-path",
-        str(air / "keys"),
+        str(download_dir / "keys"),
     ]
     with pytest.raises(TrustError):
         CliRunner().invoke(install, [*args, "--offline"], catch_exceptions=False)
-    done = CliRunner().invoke(install, args, catch_exceptions=False)
-    assert (done.exit_code, "skipping this file" in done.stderr) == (0, True)
+    result = CliRunner().invoke(install, args, catch_exceptions=False)
+    assert (result.exit_code, "skipping this file" in result.stderr) == (0, True)
     assert damaged.exists()
 
 
-def test_what_is_there_is_not_fetched_again(depot: Simulator, tmp_path: Path) -> None:
-    """Also by another run, for another package that needs the same."""
+def test_existing_dependencies_are_not_downloaded_again(depot: Simulator, tmp_path: Path) -> None:
     run("acme/lib", "--download-directory", tmp_path / "air")
-    before = len(depot.asked("/download"))
+    before = len(depot.find_requests("/download"))
     run("acme/app", "--download-directory", tmp_path / "air")
-    assert len(depot.asked("/download")) == before + 1
+    assert len(depot.find_requests("/download")) == before + 1
 
 
-def test_this_host_s_own_key_cache_gets_no_key_by_the_way(depot: Simulator, tmp_path: Path) -> None:
-    """Without a directory it is where the keys would go: what is in it is trusted."""
+def test_keys_enter_the_host_key_cache_only_with_fetch_keys(
+    depot: Simulator, tmp_path: Path
+) -> None:
+    """Without --download-directory, keys go to the host's cache, where they become trusted."""
     with pytest.raises(TrustError, match=r"public key .* is not in"):
         run("acme/app")
     assert run("acme/app", "--fetch-keys")[0]["path"].startswith(
@@ -110,17 +113,17 @@ def test_this_host_s_own_key_cache_gets_no_key_by_the_way(depot: Simulator, tmp_
     assert len(KeyCache(tmp_path / "root/cache/keys").list()) == 2
 
 
-def test_a_depot_cannot_exchange_a_key_that_this_host_knows(
+def test_depot_cannot_substitute_a_key_that_the_host_already_has(
     depot: Simulator, tmp_path: Path
 ) -> None:
-    """Else the next host would trust the depot's."""
-    known = KeyCache(tmp_path / "root/cache/keys")
-    known.store(key_of("base", seed=1).public)
+    """Otherwise the offline host would end up trusting the substituted key."""
+    key_cache = KeyCache(tmp_path / "root/cache/keys")
+    key_cache.store(key_of("base", seed=1).public)
     with pytest.raises(TrustError):
         run("acme/app", "--download-directory", tmp_path / "air")
 
 
-LISTS = {
+PACKAGE_LISTS = {
     "list": "\ufeffacme/app  # the application\r\n\r\n# nothing\r\nbase/libc\r\n",
     "list.toml": (
         f'format_version = 1\nfile_descriptor = "x"\n[[{TARGET}]]\nchannel = "stable"\n'
@@ -130,23 +133,25 @@ LISTS = {
 }
 
 
-@pytest.mark.parametrize("name", LISTS)
-def test_a_file_names_the_packages(depot: Simulator, tmp_path: Path, name: str) -> None:
-    """Lines as people save them, or Habitat's TOML with a channel for each set."""
+@pytest.mark.parametrize("name", PACKAGE_LISTS)
+def test_package_list_is_read_from_a_text_or_toml_file(
+    depot: Simulator, tmp_path: Path, name: str
+) -> None:
+    """Text files may have a BOM, CRLF and comments. The TOML format is Habitat's."""
     depot.packages[str(BASE)].channels.add("next")
-    (tmp_path / name).write_bytes(LISTS[name].encode())
+    (tmp_path / name).write_bytes(PACKAGE_LISTS[name].encode())
     assert len(run("--file", tmp_path / name, "--download-directory", tmp_path / "air")) == 3
 
 
-BAD: dict[str, tuple[dict[str, str], type[SteadError]]] = {
+INVALID_LISTS: dict[str, tuple[dict[str, str], type[SteadError]]] = {
     "nothing": ({}, UsageError),
     "no such file": ({"--file": "absent"}, NotFoundError),
-    "an unknown machine": (
+    "an unknown target": (
         {"bad.toml": '[[pdp11-ultrix]]\nchannel = "stable"\npackages = ["acme/app"]\n'},
         FormatError,
     ),
     "no channel": ({"bad.toml": f'[[{TARGET}]]\npackages = ["acme/app"]\n'}, FormatError),
-    "packages that are none": (
+    "a package that is not a string": (
         {"bad.toml": f'[[{TARGET}]]\nchannel = "stable"\npackages = [1]\n'},
         FormatError,
     ),
@@ -155,21 +160,23 @@ BAD: dict[str, tuple[dict[str, str], type[SteadError]]] = {
 }
 
 
-@pytest.mark.parametrize("name", BAD)
-def test_a_bad_list_downloads_nothing(depot: Simulator, tmp_path: Path, name: str) -> None:
-    """And says what is wrong with it."""
-    given, family = BAD[name]
+@pytest.mark.parametrize("name", INVALID_LISTS)
+def test_invalid_package_list_fails_before_any_request(
+    depot: Simulator, tmp_path: Path, name: str
+) -> None:
+    files, error_type = INVALID_LISTS[name]
     args: list[Any] = []
-    for key, text in given.items():
+    for key, text in files.items():
         (tmp_path / key).write_text(text) if key.endswith(".toml") else None
         args += ["--file", tmp_path / (key if key.endswith(".toml") else text)]
-    with pytest.raises(family):
+    with pytest.raises(error_type):
         run(*args, "--download-directory", tmp_path / "air")
     assert depot.requests == []
 
 
-def test_what_the_channel_lacks_is_an_error_or_left_out(depot: Simulator, tmp_path: Path) -> None:
-    """The error says where it is; Habitat's option goes on without it."""
+def test_package_missing_from_the_channel_fails_unless_ignored(
+    depot: Simulator, tmp_path: Path
+) -> None:
     depot.packages[str(APP)].channels = {"unstable"}
     with pytest.raises(NotFoundError) as caught:
         run("acme/app", "base/libc", "--download-directory", tmp_path / "air")

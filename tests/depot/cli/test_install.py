@@ -1,4 +1,4 @@
-"""The modules that `stead pkg install` loads."""
+"""Test that `stead pkg install FILE` avoids importing the slow networking modules."""
 
 import subprocess
 import sys
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.support.depot.simulator import ident, make_package, trusting
 
-PROGRAM = """
+PRINT_MODULES_SCRIPT = """
 import sys, stead
 try:
     stead.main(sys.argv[1:])
@@ -19,7 +19,16 @@ def test_installing_a_file_does_not_load_the_depot_client(tmp_path: Path) -> Non
     trusting(tmp_path / "root/cache/keys", "acme")
     package = make_package(tmp_path / "made", "acme/app")
     modules = subprocess.check_output(
-        [sys.executable, "-c", PROGRAM, "pkg", "install", package, "--root", tmp_path / "root"],
+        [
+            sys.executable,
+            "-c",
+            PRINT_MODULES_SCRIPT,
+            "pkg",
+            "install",
+            package,
+            "--root",
+            tmp_path / "root",
+        ],
         text=True,
     ).split()
     assert (tmp_path / "root/pkgs" / str(ident("acme/app"))).is_dir()

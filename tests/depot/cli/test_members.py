@@ -1,4 +1,4 @@
-"""`stead origin members` and the commands that change them, against a depot."""
+"""Tests for the `stead origin` commands that manage an origin's members and invitations."""
 
 from __future__ import annotations
 
@@ -17,31 +17,30 @@ pytestmark = pytest.mark.asyncio
 
 
 async def run(url: str, token: str, *args: str) -> str:
-    """What `stead origin …` prints; its error is raised."""
+    """Run a `stead origin` subcommand and return its output. Errors propagate as exceptions."""
     command = stead.load(f"origin {args[0]}")
-    call = [*args[1:], "--url", url, "--auth", token]
-    done = await asyncio.to_thread(CliRunner().invoke, command, call, catch_exceptions=False)
-    assert done.exit_code == 0, done.output
-    return done.output
+    arguments = [*args[1:], "--url", url, "--auth", token]
+    result = await asyncio.to_thread(CliRunner().invoke, command, arguments, catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    return result.output
 
 
-async def test_two_people_share_an_origin_until_one_has_it(tmp_path: Path) -> None:
-    """The whole life of a membership, as the manual shows it."""
+async def test_membership_lifecycle_from_invitation_to_origin_deletion(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         alice, bob = await depot.acme(), await depot.token("bob")
         await depot.token("ci")
 
-        async def roles() -> dict[str, tuple[str, str]]:
+        async def fetch_roles() -> dict[str, tuple[str, str]]:
             rows = json.loads(await run(depot.url, alice, "members", "acme", "--json"))
             return {row["account"]: (row["role"], row["state"]) for row in rows}
 
-        said = await run(depot.url, alice, "invite", "acme", "bob", "--role", "maintainer")
-        assert "to accept: stead origin accept acme" in said
-        assert (await roles())["bob"] == ("maintainer", "invited")
+        output = await run(depot.url, alice, "invite", "acme", "bob", "--role", "maintainer")
+        assert "to accept: stead origin accept acme" in output
+        assert (await fetch_roles())["bob"] == ("maintainer", "invited")
         assert "maintainer" in await run(depot.url, bob, "invitations")
         assert "joined acme" in await run(depot.url, bob, "accept", "acme")
         await run(depot.url, alice, "invite", "acme", "ci", "--role", "member", "--join")
-        assert await roles() == {
+        assert await fetch_roles() == {
             "alice": ("owner", "member"),
             "bob": ("maintainer", "member"),
             "ci": ("member", "member"),
@@ -61,7 +60,7 @@ async def test_two_people_share_an_origin_until_one_has_it(tmp_path: Path) -> No
 
 
 async def test_an_invitation_can_be_declined_and_withdrawn(tmp_path: Path) -> None:
-    """Afterwards the account can be invited again."""
+    """An account that has declined can be invited again."""
     async with running_depot(tmp_path) as depot:
         alice, bob = await depot.acme(), await depot.token("bob")
         await run(depot.url, alice, "invite", "acme", "bob")
@@ -77,8 +76,8 @@ async def test_an_invitation_can_be_declined_and_withdrawn(tmp_path: Path) -> No
             await run(depot.url, alice, "remove", "acme", "bob")
 
 
-async def test_a_refusal_names_the_command_that_helps(tmp_path: Path) -> None:
-    """Also for the operator of the depot, who is a member of no origin."""
+async def test_nonmember_is_told_how_to_get_access(tmp_path: Path) -> None:
+    """The depot's operator belongs to no origin, but can create a token for the owner."""
     async with running_depot(tmp_path) as depot:
         await depot.acme()
         with pytest.raises(DeniedError, match="which belongs to alice") as caught:
@@ -88,8 +87,10 @@ async def test_a_refusal_names_the_command_that_helps(tmp_path: Path) -> None:
 
 
 async def test_an_invited_account_is_told_to_accept(tmp_path: Path) -> None:
-    """Another invitation would be refused. One to a lower role than the command needs is accepted
-    first, and the role changed then.
+    """Suggesting a second invitation would fail.
+
+    If the invited role is too low, the suggestion is to accept first and then ask for a higher
+    role.
     """
     async with running_depot(tmp_path) as depot:
         alice, bob, carol = await depot.acme(), await depot.token("bob"), await depot.token("carol")
@@ -97,12 +98,12 @@ async def test_an_invited_account_is_told_to_accept(tmp_path: Path) -> None:
         await run(depot.url, alice, "invite", "acme", "carol", "--role", "readonly_member")
         with pytest.raises(
             DeniedError, match="bob has not accepted its invitation to origin acme"
-        ) as enough:
+        ) as bob_error:
             await run(depot.url, bob, "role", "acme", "alice", "member")
-        assert enough.value.next == "stead origin accept acme"
-        with pytest.raises(DeniedError, match="carol has not accepted") as lower:
+        assert bob_error.value.next == "stead origin accept acme"
+        with pytest.raises(DeniedError, match="carol has not accepted") as carol_error:
             await run(depot.url, carol, "role", "acme", "alice", "member")
-        assert lower.value.next.startswith(
+        assert carol_error.value.next.startswith(
             "stead origin accept acme; then ask an administrator of acme to run: "
             "stead origin role acme carol "
         )

@@ -1,4 +1,4 @@
-"""The commands for published releases and for channels, against a real depot."""
+"""An end-to-end test of the commands that manage releases and channels in a real depot."""
 
 from __future__ import annotations
 
@@ -12,51 +12,53 @@ import pytest
 
 from tests.support import forked
 from tests.support.depot.artifacts import KEY, RELEASE, artifact, ident
-from tests.support.depot.process import served, token
+from tests.support.depot.process import create_depot_token, run_depot_process
 
 pytestmark = pytest.mark.slow
 Run = Callable[..., Any]
 
 
 def publish(base: Path, run: Run) -> None:
-    """The releases 1.0 and 1.10 of acme/web; the older one is in stable."""
+    """Upload acme/web 1.0 and 1.10, and promote 1.0 to `stable`."""
     (base / "key.pub").write_text(KEY.public.text())
     (base / "root/cache/keys").mkdir(parents=True)
     (base / f"root/cache/keys/{KEY.key}.pub").write_text(KEY.public.text())
     run("origin", "create", "acme")
     run("origin", "key", "upload", "--pubfile", str(base / "key.pub"))
-    for version, more in (("1.0", ["--channel", "stable"]), ("1.10", [])):
-        made = artifact(base / "w", ident(version=version), relocatable=True)
-        file = base / made.ident.archive_name(made.target)
-        file.write_bytes(made.data)
-        run("pkg", "upload", str(file), *more)
+    for version, options in (("1.0", ["--channel", "stable"]), ("1.10", [])):
+        package = artifact(base / "w", ident(version=version), relocatable=True)
+        file = base / package.ident.archive_name(package.target)
+        file.write_bytes(package.data)
+        run("pkg", "upload", str(file), *options)
 
 
 def test_releases_are_listed_yanked_deprecated_hidden_and_deleted(tmp_path: Path) -> None:
-    """And a channel goes back after everything was promoted to it."""
+    """The test also reverts a bulk promotion."""
     data, old, new = tmp_path / "depot", f"acme/web/1.0/{RELEASE}", f"acme/web/1.10/{RELEASE}"
-    with served(data) as server:
-        kept = {
+    with run_depot_process(data) as server:
+        clean_env = {
             name: value
             for name, value in os.environ.items()
             if not name.startswith(("STEAD_", "HAB_"))
         }
-        env = kept | {
+        env = clean_env | {
             "STEAD_ROOT": str(tmp_path / "root"),
             "STEAD_DEPOT_URL": server.url,
-            "STEAD_TOKEN": token(data),
+            "STEAD_TOKEN": create_depot_token(data),
         }
 
         def run(*args: str, code: int = 0, anonymous: bool = False) -> Any:
-            done = forked.stead(*args, env=env | ({"STEAD_TOKEN": ""} if anonymous else {}))
-            assert done.returncode == code, done.stderr
-            return json.loads(done.stdout) if "--json" in args and not code else done.stderr
+            result = forked.stead(*args, env=env | ({"STEAD_TOKEN": ""} if anonymous else {}))
+            assert result.returncode == code, result.stderr
+            return json.loads(result.stdout) if "--json" in args and not code else result.stderr
 
-        def listed(**who: bool) -> list[str]:
-            return [row["package"] for row in run("pkg", "releases", "acme/web", "--json", **who)]
+        def list_releases(**options: bool) -> list[str]:
+            return [
+                row["package"] for row in run("pkg", "releases", "acme/web", "--json", **options)
+            ]
 
         publish(tmp_path, run)
-        assert listed() == [new, old]
+        assert list_releases() == [new, old]
         assert [row["package"] for row in run("pkg", "search", "web", "--releases", "--json")] == [
             old,
             new,
@@ -79,7 +81,7 @@ def test_releases_are_listed_yanked_deprecated_hidden_and_deleted(tmp_path: Path
             "pkg", "releases", "acme/web", code=5, anonymous=True
         )
         run("pkg", "visibility", old, "public")
-        assert (listed(anonymous=True), listed()) == ([old], [new, old])
+        assert (list_releases(anonymous=True), list_releases()) == ([old], [new, old])
 
         assert (
             run("pkg", "visibility", "acme", "private", "--json")["default_package_visibility"]
@@ -93,4 +95,4 @@ def test_releases_are_listed_yanked_deprecated_hidden_and_deleted(tmp_path: Path
         assert "is in channel stable" in run("pkg", "delete", new, code=3)
         assert run("channel", "revert", "acme", "stable", "--json")["removed"] == [new]
         run("pkg", "delete", new)
-        assert listed() == [old]
+        assert list_releases() == [old]

@@ -1,4 +1,8 @@
-"""Revoking the key that signed a channel's current state."""
+"""Tests for revoking the key that signed a channel's current state.
+
+A state is the signed list of a channel's releases and the origin's revoked keys. In these tests,
+the old key is stolen, and the owner revokes it from `acme.laptop`.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ from hart.keys.cache import KeyName, generate_signing_pair
 from hart.target import host_target
 from steadlib.errors import NotFoundError, TrustError
 from tests.support.depot.artifacts import RELEASE
-from tests.support.depot.revocation import FRESH, GOOD, PLANTED, TRUST, fetch_state
+from tests.support.depot.revocation import FRESH_KEY, GOOD, PLANTED_RELEASE, TRUST, fetch_state
 from tests.support.depot.trust import NEW, OLD, Company, Computer, company
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
@@ -34,6 +38,7 @@ class KilledError(Exception):
 
 @asynccontextmanager
 async def signed_with_old_key(tmp_path: Path) -> AsyncIterator[Company]:
+    """Yield an origin whose channels are signed with the old key."""
     async with company(tmp_path) as acme:
         (acme.laptop.keys.path / f"{NEW.key}.sig.key").unlink()
         await acme.publish("1.0")
@@ -45,7 +50,10 @@ async def signed_with_old_key(tmp_path: Path) -> AsyncIterator[Company]:
 
 
 async def plant_state(acme: Company, state: ChannelState) -> None:
-    """Store a state that the old key signed. It keeps its ID, which any signer can choose."""
+    """Sign a state with the old key and write it directly to the depot's catalog.
+
+    The state keeps its ID, because a signer can choose any ID.
+    """
     data = channel_state.sign(state, OLD)
     if state.id:
         unsealed = unseal(data, channel_state.PAYLOAD_TYPE, "acme", TRUST, thing="state")
@@ -67,8 +75,8 @@ async def assert_revoked(acme: Company) -> None:
 
 
 @pytest.mark.slow
-async def test_a_revocation_is_finished_after_an_interruption_at_each_step(tmp_path: Path) -> None:
-    """The command stops before and after each request, until a run has no step left to stop at."""
+async def test_interrupted_revocation_completes_when_run_again(tmp_path: Path) -> None:
+    """The command is interrupted before and after each of its requests in turn."""
     ask, steps_left = Depot.ask, 0
 
     def take_step() -> None:
@@ -100,7 +108,7 @@ async def test_a_revocation_is_finished_after_an_interruption_at_each_step(tmp_p
 
 @pytest.mark.slow
 @pytest.mark.parametrize("option", [None, "--renew", "--after-restore"])
-async def test_an_unpublished_revocation_does_not_block_the_machine(
+async def test_key_revoked_only_locally_does_not_block_signing_or_revoking(
     tmp_path: Path, option: str | None
 ) -> None:
     async with signed_with_old_key(tmp_path) as acme:
@@ -112,11 +120,11 @@ async def test_an_unpublished_revocation_does_not_block_the_machine(
 
 
 @pytest.mark.parametrize("copies_id", [False, True])
-async def test_a_state_of_the_thief_is_not_endorsed(tmp_path: Path, copies_id: bool) -> None:
-    """It also does not keep the revocation from the other channels."""
+async def test_forged_state_is_not_signed_with_the_new_key(tmp_path: Path, copies_id: bool) -> None:
+    """A forged state in one channel does not stop the revocation in the other channels."""
     async with signed_with_old_key(tmp_path) as acme:
         known = await fetch_state(acme, "next")
-        forged = known.with_release(PLANTED, str(host_target()), wall_us())
+        forged = known.with_release(PLANTED_RELEASE, str(host_target()), wall_us())
         await plant_state(acme, replace(known, releases=forged.releases) if copies_id else forged)
         forged = await fetch_state(acme, "next")
         for _ in range(2):
@@ -141,9 +149,9 @@ async def test_a_new_machine_signs_only_the_states_that_were_reviewed(tmp_path: 
         acme.laptop.keys.store_pair(NEW)
         options = ["--accept", "0" * 32]
         for _ in CHANNELS:
-            with pytest.raises(TrustError) as refusal:
+            with pytest.raises(TrustError) as caught:
                 await acme.laptop.run("origin key revoke", OLD.key, *options)
-            options = ["--accept", str(refusal.value.data["digest"])]
+            options = ["--accept", str(caught.value.data["digest"])]
         await acme.laptop.run("origin key revoke", OLD.key, *options)
         await assert_revoked(acme)
 
@@ -189,14 +197,14 @@ async def test_the_owner_recovers_after_a_thief_has_revoked_all_other_keys(tmp_p
         await copy_old_key(acme).run("origin key revoke", NEW.key)
         host = acme.computer("host")
         assert await host.newest() == "1.0"
-        with pytest.raises(TrustError) as refusal:
+        with pytest.raises(TrustError) as caught:
             await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
-        assert "stead origin key generate acme" in refusal.value.next
+        assert "stead origin key generate acme" in caught.value.next
 
-        acme.laptop.keys.store_pair(FRESH)
+        acme.laptop.keys.store_pair(FRESH_KEY)
         await acme.laptop.run("origin key upload", "acme")
         await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
-        await acme.publish("2.0", key=FRESH)
+        await acme.publish("2.0", key=FRESH_KEY)
         for computer in (host, acme.computer("new-host")):
             assert await computer.newest() == "2.0"
             assert computer.keys.revoked("acme") == {OLD.key, NEW.key}
@@ -206,18 +214,18 @@ async def test_the_owner_recovers_after_a_thief_has_revoked_all_other_keys(tmp_p
 async def test_the_owner_is_told_to_revoke_a_key_that_the_thief_added(tmp_path: Path) -> None:
     async with signed_with_old_key(tmp_path) as acme:
         thief = copy_old_key(acme)
-        thief.keys.store_pair(FRESH)
+        thief.keys.store_pair(FRESH_KEY)
         await thief.run("origin key upload", "acme")
-        await acme.publish("6.6", channel=None, key=FRESH)
-        await thief.run("pkg promote", PLANTED, "stable")
-        with pytest.raises(NotFoundError) as refusal:
+        await acme.publish("6.6", channel=None, key=FRESH_KEY)
+        await thief.run("pkg promote", PLANTED_RELEASE, "stable")
+        with pytest.raises(NotFoundError) as caught:
             await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
-        assert f"stead origin key revoke {FRESH.key}" in refusal.value.next
+        assert f"stead origin key revoke {FRESH_KEY.key}" in caught.value.next
 
-        await acme.laptop.run("origin key revoke", FRESH.key, "--discard-unknown")
+        await acme.laptop.run("origin key revoke", FRESH_KEY.key, "--discard-unknown")
         for channel in CHANNELS:
             state = await fetch_state(acme, channel)
-            assert (state.revoked, state.idents) == ({OLD.key, FRESH.key}, {GOOD})
+            assert (state.revoked, state.idents) == ({OLD.key, FRESH_KEY.key}, {GOOD})
 
 
 @pytest.mark.slow
@@ -225,9 +233,9 @@ async def test_a_release_that_a_thief_demoted_needs_its_approvals_again(tmp_path
     async with signed_with_old_key(tmp_path) as acme:
         await acme.laptop.run("channel protect", "acme", "stable")
         await copy_old_key(acme).run("pkg demote", GOOD, "stable")
-        with pytest.raises(TrustError) as refusal:
+        with pytest.raises(TrustError) as caught:
             await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
-        assert "stead channel history acme stable" in refusal.value.next
+        assert "stead channel history acme stable" in caught.value.next
 
         bob = acme.computer("bob")
         bob.env["STEAD_TOKEN"] = await acme.depot.token("bob")

@@ -1,4 +1,7 @@
-"""`stead depot …`: tokens with and without a running server, the check of all data, addresses."""
+"""Tests for depot administration: access tokens, the admin socket and `stead depot verify`.
+
+Admin commands open the data directory directly, or use the admin socket if a server is running.
+"""
 
 from __future__ import annotations
 
@@ -37,52 +40,60 @@ from tests.support.depot.server_commands import run
 
 
 @pytest.fixture
-def data(tmp_path: Path) -> Iterator[tuple[str, str]]:
+def data_option(tmp_path: Path) -> Iterator[tuple[str, str]]:
     return ("--data", str(tmp_path / "depot"))
 
 
-def test_the_data_directory_is_below_the_root_unless_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`<root>/depot`."""
+def test_data_directory_defaults_to_depot_under_the_root(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STEAD_ROOT", "/r")
     assert server.resolve_data_directory(None, None) == Path("/r/depot")
     assert server.resolve_data_directory("/other", None) == Path("/other/depot")
     assert server.resolve_data_directory("/other", "/data") == Path("/data")
 
 
-def test_a_token_is_made_shown_once_listed_and_revoked(data: tuple[str, str]) -> None:
-    """With no server running; nothing needs to exist before."""
-    made = run(
-        token_create, "--account", "alice", "--scope", "publish:acme", "--expires", "1d", *data
+def test_token_is_created_listed_and_revoked_without_a_server(data_option: tuple[str, str]) -> None:
+    """The secret is shown only when the token is created."""
+    created = run(
+        token_create,
+        "--account",
+        "alice",
+        "--scope",
+        "publish:acme",
+        "--expires",
+        "1d",
+        *data_option,
     )
-    assert access.parse_token(made["token"]) is not None
-    (row,) = run(token_list, *data)
+    assert access.parse_token(created["token"]) is not None
+    (row,) = run(token_list, *data_option)
     assert (row["id"], row["account"], row["scopes"], row["state"]) == (
-        made["id"],
+        created["id"],
         "alice",
         ["publish:acme"],
         "valid",
     )
-    assert made["token"] not in json.dumps(row)
-    assert run(token_revoke, made["id"], *data) == {"id": made["id"]}
-    assert run(token_list, *data)[0]["state"] == "revoked"
+    assert created["token"] not in json.dumps(row)
+    assert run(token_revoke, created["id"], *data_option) == {"id": created["id"]}
+    assert run(token_list, *data_option)[0]["state"] == "revoked"
 
 
-def test_a_token_is_printed_alone_on_stdout(data: tuple[str, str]) -> None:
-    """So that a shell can take it into a variable; the rest goes to stderr."""
-    done = CliRunner().invoke(token_create, ["--account", "alice", *data], catch_exceptions=False)
-    assert access.parse_token(done.stdout.strip()) is not None
-    assert "alice" in done.stderr
+def test_a_token_is_printed_alone_on_stdout(data_option: tuple[str, str]) -> None:
+    """Other messages go to stderr, so that a shell can capture the token in a variable."""
+    result = CliRunner().invoke(
+        token_create, ["--account", "alice", *data_option], catch_exceptions=False
+    )
+    assert access.parse_token(result.stdout.strip()) is not None
+    assert "alice" in result.stderr
 
 
 @pytest.mark.parametrize("as_json", [True, False])
-def test_a_token_without_scope_says_what_it_may_do(data: tuple[str, str], *, as_json: bool) -> None:
-    """And how to restrict it; on stderr, so that scripts read what they always did."""
-    args = ["--account", "alice", *data, *(["--json"] if as_json else [])]
-    done = CliRunner().invoke(token_create, args, catch_exceptions=False)
-    token = json.loads(done.stdout)["token"] if as_json else done.stdout.strip()
+def test_unscoped_token_prints_a_warning(data_option: tuple[str, str], *, as_json: bool) -> None:
+    """The warning goes to stderr so that it does not break scripts."""
+    args = ["--account", "alice", *data_option, *(["--json"] if as_json else [])]
+    result = CliRunner().invoke(token_create, args, catch_exceptions=False)
+    token = json.loads(result.stdout)["token"] if as_json else result.stdout.strip()
     assert access.parse_token(token) is not None
-    assert "has all permissions of account alice" in done.stderr
-    assert "--scope publish:ORIGIN" in done.stderr
+    assert "has all permissions of account alice" in result.stderr
+    assert "--scope publish:ORIGIN" in result.stderr
     restricted = CliRunner().invoke(
         token_create, [*args, "--scope", "admin"], catch_exceptions=False
     )
@@ -90,10 +101,10 @@ def test_a_token_without_scope_says_what_it_may_do(data: tuple[str, str], *, as_
 
 
 @pytest.mark.asyncio
-async def test_a_token_for_an_origin_of_another_account_is_made_with_a_warning(
-    tmp_path: Path, data: tuple[str, str], capsys: pytest.CaptureFixture[str]
+async def test_token_scoped_to_an_origin_warns_if_the_account_is_not_a_member(
+    tmp_path: Path, data_option: tuple[str, str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Publishing needs the account's role, too; the command in the warning gives it."""
+    """Publishing also requires a role, so the warning includes the command that grants it."""
     async with running_depot(tmp_path / "depot") as depot, serve_admin_socket(depot.store):
         await depot.store.write(
             lambda writer: writer.add_origin("acme", writer.ensure_account("alice").id),
@@ -108,23 +119,26 @@ async def test_a_token_for_an_origin_of_another_account_is_made_with_a_warning(
                 "publish:acme",
                 "--scope",
                 "promote:acme/stable",
-                *data,
+                *data_option,
             ]
             await asyncio.to_thread(token_create.main, args, standalone_mode=False)
             return capsys.readouterr().err
 
-        said = await create("ci")
+        stderr = await create("ci")
         assert (
             "the owner, alice, can grant it with: stead origin invite acme ci --role maintainer "
-            "--join" in said
+            "--join" in stderr
         )
         assert "warning" not in await create("alice")
 
 
-def test_without_a_root_no_token_is_made_for_a_new_depot_unsaid(
+def test_token_creation_warns_when_it_creates_a_depot_in_the_default_root(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The depot that runs has other data, and would refuse it. Listing and revoking make none."""
+    """The running depot probably uses another directory and would reject the token.
+
+    Listing and revoking tokens never create a depot.
+    """
     monkeypatch.delenv("STEAD_ROOT", raising=False)
     monkeypatch.setattr("hart.root.DEFAULT_ROOT", tmp_path)
     runner = CliRunner()
@@ -148,38 +162,39 @@ def test_without_a_root_no_token_is_made_for_a_new_depot_unsaid(
         ("--account", "a", "--expires", "never"),
     ],
 )
-def test_a_wrong_wish_for_a_token_makes_nothing(
-    data: tuple[str, str], args: tuple[str, ...]
+def test_invalid_token_options_do_not_create_the_data_directory(
+    data_option: tuple[str, str], args: tuple[str, ...]
 ) -> None:
-    """Not even the depot's directory."""
     with pytest.raises((UsageError, FormatError)):
-        run(token_create, *args, *data)
-    assert not Path(data[1]).exists()
+        run(token_create, *args, *data_option)
+    assert not Path(data_option[1]).exists()
 
 
-def test_revoking_what_is_not_there_is_an_error(data: tuple[str, str]) -> None:
-    """A typing mistake must not look like a revocation."""
+def test_revoking_an_unknown_token_fails(data_option: tuple[str, str]) -> None:
+    """A typo must not look like a successful revocation."""
     with pytest.raises(NotFoundError):
-        run(token_revoke, "nobody", *data)
+        run(token_revoke, "nobody", *data_option)
 
 
 @pytest.mark.asyncio
-async def test_tokens_are_made_through_a_running_server(tmp_path: Path) -> None:
-    """Its lock is held, so the admin socket does it; the token works at once."""
+async def test_tokens_are_managed_through_the_admin_socket_of_a_running_server(
+    tmp_path: Path,
+) -> None:
+    """The server holds the lock on the data directory. Changes take effect immediately."""
     async with running_depot(tmp_path / "depot") as depot, serve_admin_socket(depot.store):
         request = CreateToken("bob", ["read"], 60)
-        made = await asyncio.to_thread(run_admin_request, tmp_path / "depot", request)
-        shown = await depot.ask(routes.PROFILE, token=made.token)
-        assert shown.json["name"] == "bob"
-        await asyncio.to_thread(run_admin_request, tmp_path / "depot", RevokeToken(made.id))
-        assert (await depot.ask(routes.PROFILE, token=made.token)).status == 401
+        created = await asyncio.to_thread(run_admin_request, tmp_path / "depot", request)
+        profile = await depot.ask(routes.PROFILE, token=created.token)
+        assert profile.json["name"] == "bob"
+        await asyncio.to_thread(run_admin_request, tmp_path / "depot", RevokeToken(created.id))
+        assert (await depot.ask(routes.PROFILE, token=created.token)).status == 401
         with pytest.raises(NotFoundError):
             await asyncio.to_thread(run_admin_request, tmp_path / "depot", RevokeToken("nobody"))
 
 
 @pytest.mark.asyncio
-async def test_the_socket_works_below_a_very_long_path(tmp_path: Path) -> None:
-    """A socket's path has 108 bytes; directories have not."""
+async def test_admin_socket_works_in_a_directory_with_a_long_path(tmp_path: Path) -> None:
+    """Unix socket paths are limited to 108 bytes."""
     directory = tmp_path / ("d" * 100) / ("e" * 100)
     store = await asyncio.to_thread(open_store, directory)
     async with serve_admin_socket(store):
@@ -189,8 +204,8 @@ async def test_the_socket_works_below_a_very_long_path(tmp_path: Path) -> None:
 
 
 @pytest.mark.asyncio
-async def test_a_socket_that_was_left_behind_is_taken_over(tmp_path: Path) -> None:
-    """Whoever holds the lock owns the path."""
+async def test_stale_admin_socket_is_replaced(tmp_path: Path) -> None:
+    """The process that holds the data directory's lock owns the socket path."""
     (tmp_path / "admin.sock").write_text("left by a server that was killed")
     store = await asyncio.to_thread(open_store, tmp_path)
     async with serve_admin_socket(store):
@@ -213,10 +228,10 @@ async def test_a_socket_that_was_left_behind_is_taken_over(tmp_path: Path) -> No
         b"x" * 100_000 + b"\n",
     ],
 )
-async def test_a_malformed_admin_request_is_an_error_and_the_socket_goes_on(
+async def test_admin_socket_rejects_a_malformed_request_and_keeps_serving(
     tmp_path: Path, line: bytes
 ) -> None:
-    """Only our own user can send one, but a newer or older stead may."""
+    """A different version of Stead could send such a request."""
     store = await asyncio.to_thread(open_store, tmp_path)
     async with serve_admin_socket(store):
         with closing(socket.socket(socket.AF_UNIX)) as client:
@@ -225,17 +240,17 @@ async def test_a_malformed_admin_request_is_an_error_and_the_socket_goes_on(
             await loop.sock_connect(client, str(tmp_path / "admin.sock"))
             await loop.sock_sendall(client, line)
             async with asyncio.timeout(60):
-                answer = await loop.sock_recv(client, 10_000)
-        assert json.loads(answer)["error"] == "UsageError"
+                response = await loop.sock_recv(client, 10_000)
+        assert json.loads(response)["error"] == "UsageError"
         assert await asyncio.to_thread(send_request, tmp_path, ListTokens()) == Tokens([])
     await store.close()
 
 
 @pytest.mark.asyncio
-async def test_the_socket_answers_its_own_user_and_root_only(
+async def test_admin_socket_rejects_untrusted_users(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By the peer's credentials: modes of files are not enough."""
+    """The server checks peer credentials instead of relying on file permissions."""
     store = await asyncio.to_thread(open_store, tmp_path)
     monkeypatch.setattr(admin_socket, "is_trusted_peer", lambda _: False)
     async with serve_admin_socket(store):
@@ -244,14 +259,13 @@ async def test_the_socket_answers_its_own_user_and_root_only(
     await store.close()
 
 
-def test_no_server_means_no_answer(tmp_path: Path) -> None:
-    """Told as unavailable, which the command tries again for a while."""
+def test_admin_request_without_a_server_raises_unavailable_error(tmp_path: Path) -> None:
+    """Commands retry this error for a while."""
     with pytest.raises(UnavailableError):
         send_request(tmp_path, ListTokens())
 
 
-def test_one_process_has_the_data_at_a_time(tmp_path: Path) -> None:
-    """The second one is told who is in its way."""
+def test_data_directory_cannot_be_opened_twice(tmp_path: Path) -> None:
     store = open_store(tmp_path)
     with pytest.raises(ConflictError, match="in use"):
         open_store(tmp_path)
@@ -259,41 +273,44 @@ def test_one_process_has_the_data_at_a_time(tmp_path: Path) -> None:
     asyncio.run(open_store(tmp_path).close())
 
 
-async def fill(directory: Path, workspace: Path) -> list[str]:
-    """A depot with two packages; the checksums of their blobs."""
+async def populate_depot(directory: Path, workspace: Path) -> list[str]:
+    """Create a depot with two packages and return their checksums."""
     async with running_depot(directory) as depot:
         token = await depot.acme()
-        made = [artifact(workspace, ident(name)) for name in ("web", "db")]
-        for one in made:
-            assert (await depot.upload(one, token)).status == 201
-        assert (await depot.ask(routes.PACKAGE, **parts(made[0].ident))).status == 200
-    return [one.checksum for one in made]
+        packages = [artifact(workspace, ident(name)) for name in ("web", "db")]
+        for package in packages:
+            assert (await depot.upload(package, token)).status == 201
+        assert (await depot.ask(routes.PACKAGE, **parts(packages[0].ident))).status == 200
+    return [package.checksum for package in packages]
 
 
-def problems(data: tuple[str, str]) -> list[str]:
-    """What `depot verify` finds; it must fail exactly when there is something."""
-    done = CliRunner().invoke(verify, [*data, "--json"])
-    found = [row["thing"] for row in json.loads(done.stdout)["problems"]]
-    assert isinstance(done.exception, TrustError) is bool(found)
-    return found
+def find_problems(data_option: tuple[str, str]) -> list[str]:
+    """Run `depot verify` and return the subject of each problem.
+
+    Assert that the command fails if and only if it finds one.
+    """
+    result = CliRunner().invoke(verify, [*data_option, "--json"])
+    subjects = [row["thing"] for row in json.loads(result.stdout)["problems"]]
+    assert isinstance(result.exception, TrustError) is bool(subjects)
+    return subjects
 
 
-def test_a_whole_depot_has_no_problems(tmp_path: Path, data: tuple[str, str]) -> None:
-    """Counts and the audit trail's head are shown."""
-    asyncio.run(fill(Path(data[1]), tmp_path))
-    report = run(verify, *data)
+def test_verify_passes_for_an_intact_depot(tmp_path: Path, data_option: tuple[str, str]) -> None:
+    asyncio.run(populate_depot(Path(data_option[1]), tmp_path))
+    report = run(verify, *data_option)
     assert (report["packages"], report["problems"]) == (2, [])
     assert len(report["audit_head"]) == 64
 
 
-def test_a_missing_and_a_rotten_blob_are_named(tmp_path: Path, data: tuple[str, str]) -> None:
-    """Each with its package, one line each."""
-    web, db = asyncio.run(fill(Path(data[1]), tmp_path))
-    (Path(data[1]) / "blobs" / web[:2] / web).unlink()
-    rotten = Path(data[1]) / "blobs" / db[:2] / db
-    rotten.write_bytes(rotten.read_bytes()[:-1] + b"!")
-    found = problems(data)
-    assert [thing.split("/")[1] for thing in found] == ["web", "db"]
+def test_verify_reports_missing_and_corrupt_blobs(
+    tmp_path: Path, data_option: tuple[str, str]
+) -> None:
+    web, db = asyncio.run(populate_depot(Path(data_option[1]), tmp_path))
+    (Path(data_option[1]) / "blobs" / web[:2] / web).unlink()
+    corrupt_blob = Path(data_option[1]) / "blobs" / db[:2] / db
+    corrupt_blob.write_bytes(corrupt_blob.read_bytes()[:-1] + b"!")
+    subjects = find_problems(data_option)
+    assert [thing.split("/")[1] for thing in subjects] == ["web", "db"]
 
 
 @pytest.mark.parametrize(
@@ -305,28 +322,29 @@ def test_a_missing_and_a_rotten_blob_are_named(tmp_path: Path, data: tuple[str, 
         "UPDATE audit SET detail = '{}' WHERE action = 'package.publish'",
     ],
 )
-def test_an_edited_audit_trail_is_found(tmp_path: Path, data: tuple[str, str], edit: str) -> None:
-    """Offline, with an ordinary SQL shell."""
-    asyncio.run(fill(Path(data[1]), tmp_path))
-    with closing(sqlite3.connect(Path(data[1]) / "depot.sqlite")) as connection:
+def test_verify_detects_an_edited_audit_trail(
+    tmp_path: Path, data_option: tuple[str, str], edit: str
+) -> None:
+    asyncio.run(populate_depot(Path(data_option[1]), tmp_path))
+    with closing(sqlite3.connect(Path(data_option[1]) / "depot.sqlite")) as connection:
         connection.execute(edit)
         connection.commit()
-    assert problems(data) == ["audit trail"]
+    assert find_problems(data_option) == ["audit trail"]
 
 
-def test_a_row_that_names_other_bytes_is_found(tmp_path: Path, data: tuple[str, str]) -> None:
-    """A key that is gone, a checksum that was exchanged."""
-    web, db = asyncio.run(fill(Path(data[1]), tmp_path))
-    with closing(sqlite3.connect(Path(data[1]) / "depot.sqlite")) as connection:
+def test_verify_detects_a_wrong_checksum_and_an_unknown_key_in_the_catalog(
+    tmp_path: Path, data_option: tuple[str, str]
+) -> None:
+    web, db = asyncio.run(populate_depot(Path(data_option[1]), tmp_path))
+    with closing(sqlite3.connect(Path(data_option[1]) / "depot.sqlite")) as connection:
         connection.execute("UPDATE packages SET checksum = ? WHERE checksum = ?", (db, web))
         connection.execute("UPDATE packages SET key_name = 'acme-20990101000000' WHERE name = 'db'")
         connection.commit()
-    assert len(problems(data)) == 2
+    assert len(find_problems(data_option)) == 2
 
 
 @pytest.mark.asyncio
 async def test_a_running_depot_can_be_verified(tmp_path: Path) -> None:
-    """Beside the server, changing nothing."""
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.acme()
         assert (await depot.upload(artifact(tmp_path / "w"), token)).status == 201
@@ -335,20 +353,20 @@ async def test_a_running_depot_can_be_verified(tmp_path: Path) -> None:
         assert (await depot.upload(artifact(tmp_path / "w", ident("db")), token)).status == 201
 
 
-def test_verifying_what_is_not_there_makes_nothing(data: tuple[str, str]) -> None:
-    """A typing mistake must not become an empty, healthy depot."""
+def test_verify_does_not_create_a_missing_depot(data_option: tuple[str, str]) -> None:
+    """A mistyped path must not be reported as an empty, healthy depot."""
     with pytest.raises(NotFoundError, match="does not exist"):
-        run(verify, *data)
-    assert not Path(data[1]).exists()
+        run(verify, *data_option)
+    assert not Path(data_option[1]).exists()
 
 
 @pytest.mark.asyncio
 async def test_only_the_digest_of_a_token_is_on_disk(tmp_path: Path) -> None:
-    """Whoever steals the files has no token."""
+    """Stealing the depot's files must not reveal usable tokens."""
     store = await asyncio.to_thread(open_store, tmp_path)
-    made = await tokens.create(store, "alice", [], 60)
+    created = await tokens.create(store, "alice", [], 60)
     await store.close()
-    kept = (tmp_path / "depot.sqlite").read_bytes()
-    assert made.id.encode() in kept
-    assert made.token.removeprefix("stead_")[16:].encode() not in kept
+    database_bytes = (tmp_path / "depot.sqlite").read_bytes()
+    assert created.id.encode() in database_bytes
+    assert created.token.removeprefix("stead_")[16:].encode() not in database_bytes
     assert (tmp_path / "blobs").stat().st_mode & 0o077 == 0

@@ -1,4 +1,7 @@
-"""A command acts on all targets of a release, or names those that it left out."""
+"""Tests for releases that are built for several targets (platforms such as x86_64-linux).
+
+A command must either act on all targets of a release or report the ones that it skipped.
+"""
 
 from __future__ import annotations
 
@@ -20,20 +23,20 @@ from tests.support.depot.trust import Company, company
 from tests.support.depot.web_forms import send
 
 pytestmark = pytest.mark.asyncio
-WEB, OWN, OTHER = ident(), host_target(), Target.AARCH64_WINDOWS
+WEB, NATIVE, FOREIGN = ident(), host_target(), Target.AARCH64_WINDOWS
 
 
 @asynccontextmanager
 async def two_targets(tmp_path: Path) -> AsyncIterator[Company]:
     async with company(tmp_path) as acme:
-        for target in (OWN, OTHER):
+        for target in (NATIVE, FOREIGN):
             package = artifact(tmp_path / "w", WEB, target=target)
             assert (await acme.depot.upload(package, acme.token)).status == 201
         yield acme
 
 
 async def find_stable_targets(acme: Company) -> set[str]:
-    return {target for target in (OWN, OTHER) if await newest(acme.depot, target=str(target))}
+    return {target for target in (NATIVE, FOREIGN) if await newest(acme.depot, target=str(target))}
 
 
 async def find_signed_targets(acme: Company) -> set[str]:
@@ -44,35 +47,35 @@ async def find_signed_targets(acme: Company) -> set[str]:
 async def test_promote_and_demote_change_all_targets(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_older_depot: bool
 ) -> None:
-    if is_older_depot:  # It ignores the parameter `all_targets`.
+    if is_older_depot:  # Older depots ignore the parameter `all_targets`.
         monkeypatch.setattr(RequestContext, "query_flag", lambda *_: False)
     async with two_targets(tmp_path) as acme:
         await acme.laptop.run("origin sign", "acme", "stable")
         for command, arguments, expected in (
-            ("pkg promote", [], {OWN, OTHER}),
+            ("pkg promote", [], {NATIVE, FOREIGN}),
             ("pkg demote", [], set()),
-            ("pkg promote", [OTHER], {OTHER}),
+            ("pkg promote", [FOREIGN], {FOREIGN}),
             ("pkg demote", [], set()),
         ):
             await acme.laptop.run(command, WEB, "stable", *arguments)
             assert await find_stable_targets(acme) == await find_signed_targets(acme) == expected
 
 
-async def test_a_target_that_was_left_out_is_named_and_not_signed(tmp_path: Path) -> None:
+async def test_skipped_target_is_reported_and_not_signed(tmp_path: Path) -> None:
     async with two_targets(tmp_path) as acme:
-        await acme.laptop.run("pkg promote", WEB, "stable", OTHER)
+        await acme.laptop.run("pkg promote", WEB, "stable", FOREIGN)
         await acme.laptop.run("origin sign", "acme", "stable")
-        assert await find_signed_targets(acme) == {OTHER}
+        assert await find_signed_targets(acme) == {FOREIGN}
         rows = json.loads(await acme.laptop.run("pkg channels", WEB, "--json"))
         assert {row["name"]: row["targets"] for row in rows} == {
-            "stable": [OTHER],
-            "unstable": [OWN, OTHER],
+            "stable": [FOREIGN],
+            "unstable": [NATIVE, FOREIGN],
         }
-        assert OTHER in await acme.laptop.run("pkg promote", WEB, "stable", OWN)
+        assert FOREIGN in await acme.laptop.run("pkg promote", WEB, "stable", NATIVE)
         copy = (acme.depot.url, tmp_path / "copy.stead", "acme", "--origin", "acme")
-        assert OTHER in await acme.laptop.run("depot copy", *copy)
-        assert OTHER in await acme.laptop.run("channel revert", "acme", "stable")
-        assert OTHER in await acme.laptop.run("pkg delete", WEB)
+        assert FOREIGN in await acme.laptop.run("depot copy", *copy)
+        assert FOREIGN in await acme.laptop.run("channel revert", "acme", "stable")
+        assert FOREIGN in await acme.laptop.run("pkg delete", WEB)
 
 
 async def test_a_promotion_is_approved_and_reverted_as_a_whole(tmp_path: Path) -> None:
@@ -81,7 +84,7 @@ async def test_a_promotion_is_approved_and_reverted_as_a_whole(tmp_path: Path) -
         bob.env["STEAD_TOKEN"] = await acme.depot.token("bob")
         await acme.laptop.run("origin invite", "acme", "bob", "--role", "maintainer", "--join")
         await acme.laptop.run("channel protect", "acme", "stable")
-        for computer, expected in ((acme.laptop, set()), (bob, {OWN, OTHER})):
+        for computer, expected in ((acme.laptop, set()), (bob, {NATIVE, FOREIGN})):
             await computer.run("pkg promote", WEB, "stable")
             assert await find_stable_targets(acme) == expected
         await acme.laptop.run("channel revert", "acme", "stable")
@@ -89,7 +92,7 @@ async def test_a_promotion_is_approved_and_reverted_as_a_whole(tmp_path: Path) -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("arguments", "expected"), [([], {OWN, OTHER}), ([OWN], {OWN})])
+@pytest.mark.parametrize(("arguments", "expected"), [([], {NATIVE, FOREIGN}), ([NATIVE], {NATIVE})])
 async def test_an_older_depot_gets_an_approval_for_each_target(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, arguments: list[str], expected: set[str]
 ) -> None:
@@ -108,24 +111,29 @@ async def test_an_older_depot_gets_an_approval_for_each_target(
         assert all(target in pending for target in expected)
 
 
-async def test_buttons_change_all_targets_and_habitats_routes_change_one(tmp_path: Path) -> None:
+async def test_web_ui_changes_all_targets_and_habitat_api_changes_one(tmp_path: Path) -> None:
     async with two_targets(tmp_path) as acme:
         for action, route, after_route, after_button in (
-            ("promote", routes.PROMOTE, {OWN}, {OWN, OTHER}),
-            ("demote", routes.DEMOTE, {OTHER}, set()),
+            ("promote", routes.PROMOTE, {NATIVE}, {NATIVE, FOREIGN}),
+            ("demote", routes.DEMOTE, {FOREIGN}, set()),
         ):
             await acme.depot.ask(
-                route, token=acme.token, query={"target": str(OWN)}, channel="stable", **parts(WEB)
+                route,
+                token=acme.token,
+                query={"target": str(NATIVE)},
+                channel="stable",
+                **parts(WEB),
             )
             assert await find_stable_targets(acme) == after_route
             await send(acme.depot, acme.token, f"/pkgs/{WEB}/{action}", channel="stable")
             assert await find_stable_targets(acme) == after_button
 
 
-async def test_a_release_that_remains_the_newest_is_named(tmp_path: Path) -> None:
+async def test_promotion_warns_if_another_release_still_sorts_as_newest(tmp_path: Path) -> None:
+    """Suffixes are compared as text, so rc.9 sorts after rc.10."""
     async with company(tmp_path) as acme:
         head = (await acme.publish("2.0.0-rc.9")).ident
-        later = artifact(tmp_path / "w", ident(version="2.0.0-rc.10"), target=OWN)
+        later = artifact(tmp_path / "w", ident(version="2.0.0-rc.10"), target=NATIVE)
         file = tmp_path / "later.hart"
         file.write_bytes(later.data)
         assert str(head) in await acme.laptop.run("pkg upload", file, "--channel", "stable")

@@ -1,4 +1,8 @@
-"""Signed channels and revoked keys, by the commands of several computers."""
+"""CLI tests for signed channels and key revocation across several machines.
+
+A signed channel has a "state": a versioned list of its releases and of revoked keys, signed by the
+origin. Hosts trust the state instead of the depot. `acme.laptop` holds the signing keys.
+"""
 
 from __future__ import annotations
 
@@ -20,25 +24,24 @@ from tests.support.depot.trust import NEW, OLD, Computer, company
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 
 
-def files(folder: Path, pattern: str) -> list[Path]:
+def find_files(folder: Path, pattern: str) -> list[Path]:
     return sorted(folder.glob(pattern))
 
 
-ASKED = {
+PACKAGE_ARGUMENTS = {
     "the newest": ["acme/web"],
     "a release": [f"acme/web/1.0/{RELEASE}"],
-    "of unstable": ["acme/web", "--channel", "unstable"],
-    "one that needs it": ["acme/app"],
-    "of another origin that needs it": ["corp/shop"],
+    "from unstable": ["acme/web", "--channel", "unstable"],
+    "a dependent package": ["acme/app"],
+    "a dependent package of another origin": ["corp/shop"],
 }
 
 
-@pytest.mark.parametrize("asked", ASKED.values(), ids=list(ASKED))
+@pytest.mark.parametrize("arguments", PACKAGE_ARGUMENTS.values(), ids=list(PACKAGE_ARGUMENTS))
 @pytest.mark.parametrize("command", ["pkg download", "pkg install"])
-async def test_a_new_host_gets_nothing_of_a_revoked_key(
-    tmp_path: Path, command: str, asked: list[str]
+async def test_new_host_rejects_packages_signed_with_a_revoked_key(
+    tmp_path: Path, command: str, arguments: list[str]
 ) -> None:
-    """Neither to install it, nor for other hosts."""
     async with company(tmp_path) as acme:
         web = (await acme.publish("1.0")).ident
         await acme.publish("1.0", name="app", key=NEW, deps=(web,), tdeps=(web,))
@@ -52,7 +55,7 @@ async def test_a_new_host_gets_nothing_of_a_revoked_key(
             revision=RELEASE,
         )
         shop = Ident("corp", "shop", "1.0", RELEASE)
-        made = artifact(
+        package = artifact(
             tmp_path / "w",
             shop,
             target=host_target(),
@@ -61,53 +64,61 @@ async def test_a_new_host_gets_nothing_of_a_revoked_key(
             deps=(web,),
             tdeps=(web,),
         )
-        assert (await acme.depot.upload(made, acme.token)).status == 201
+        assert (await acme.depot.upload(package, acme.token)).status == 201
         await laptop.run("pkg promote", shop, "stable")
         await laptop.run("origin sign", "acme", "stable")
         await laptop.run("origin key revoke", OLD.key)
 
-        host, into = acme.computer("host"), tmp_path / "air"
-        more = ["--download-directory", into] if command == "pkg download" else ["--fetch-keys"]
+        host, download_dir = acme.computer("host"), tmp_path / "air"
+        options = (
+            ["--download-directory", download_dir]
+            if command == "pkg download"
+            else ["--fetch-keys"]
+        )
         with pytest.raises(TrustError, match=f"key {OLD.key}: was revoked by acme"):
-            await host.run(command, *asked, *more)
+            await host.run(command, *arguments, *options)
         assert (
-            files(tmp_path, "*/artifacts/acme-web-*") + files(tmp_path, "host/pkgs/acme/web/*")
+            find_files(tmp_path, "*/artifacts/acme-web-*")
+            + find_files(tmp_path, "host/pkgs/acme/web/*")
             == []
         )
 
 
-async def test_a_host_without_a_depot_hears_of_a_revoked_key(tmp_path: Path) -> None:
-    """By what is downloaded for it: the old package lies there still, and its key is not
-    imported.
-    """
+async def test_offline_host_learns_of_a_revocation_from_the_download_directory(
+    tmp_path: Path,
+) -> None:
+    """The old package is still in the directory, but it can no longer be installed."""
     async with company(tmp_path) as acme:
-        old, air = await acme.publish("1.0"), tmp_path / "air"
+        old, download_dir = await acme.publish("1.0"), tmp_path / "air"
         await acme.laptop.run("origin sign", "acme", "stable")
         online, offline = acme.computer("online"), acme.computer("offline")
-        said = await online.run("pkg download", "acme/web", "--download-directory", air)
+        output = await online.run("pkg download", "acme/web", "--download-directory", download_dir)
         assert (
-            f"saved {OLD.key}.pub from the depot in {air / 'keys'}: before you import it on a host"
-            in said
+            f"saved {OLD.key}.pub from the depot in {download_dir / 'keys'}: "
+            "before you import it on a host" in output
         )
-        assert "now trusted" not in said
+        assert "now trusted" not in output
         await offline.run("origin key import", stdin=OLD.public.text())
 
         await acme.laptop.run("origin key revoke", OLD.key)
         await acme.publish("2.0", key=NEW)
-        await online.run("pkg download", "acme/web", "--download-directory", air)
-        await offline.run("origin key import", stdin=(air / f"keys/{NEW.key}.pub").read_text())
-        first, second = files(air, "artifacts/*.hart")
+        await online.run("pkg download", "acme/web", "--download-directory", download_dir)
+        await offline.run(
+            "origin key import", stdin=(download_dir / f"keys/{NEW.key}.pub").read_text()
+        )
+        first, second = find_files(download_dir, "artifacts/*.hart")
         with pytest.raises(TrustError, match="was revoked by acme"):
             await offline.run("pkg install", "--offline", first)
         await offline.run("pkg install", "--offline", second)
         (tmp_path / "copied.hart").write_bytes(old.data)
-        with pytest.raises(TrustError, match="was revoked by acme"):  # it remembers
+        # The host has stored the revocation.
+        with pytest.raises(TrustError, match="was revoked by acme"):
             await offline.run("pkg install", "--offline", tmp_path / "copied.hart")
         with pytest.raises(TrustError, match="was revoked by acme"):
             await offline.run("origin key import", stdin=OLD.public.text())
 
 
-async def test_a_cached_release_that_left_the_channel_is_not_the_newest_offline(
+async def test_offline_install_ignores_a_cached_release_that_was_demoted(
     tmp_path: Path,
 ) -> None:
     async with company(tmp_path) as acme:
@@ -121,8 +132,7 @@ async def test_a_cached_release_that_left_the_channel_is_not_the_newest_offline(
         assert "acme/web/1.0" in await host.run("pkg install", "--offline", "acme/web")
 
 
-async def test_a_yanked_release_leaves_signed_channels(tmp_path: Path) -> None:
-    """As it leaves others; and comes back."""
+async def test_yank_and_undo_update_the_signed_state(tmp_path: Path) -> None:
     async with company(tmp_path) as acme:
         await acme.publish("1.0")
         newest = await acme.publish("2.0")
@@ -136,8 +146,8 @@ async def test_a_yanked_release_leaves_signed_channels(tmp_path: Path) -> None:
         assert await acme.computer("second").newest() == "2.0"
 
 
-async def test_a_deleted_release_leaves_signed_channels(tmp_path: Path) -> None:
-    """Else hosts would ask for it in vain."""
+async def test_deleted_release_is_removed_from_the_signed_state(tmp_path: Path) -> None:
+    """Otherwise hosts would try to download a release that no longer exists."""
     async with company(tmp_path) as acme:
         await acme.laptop.run("channel promote", "acme", "stable", "next")
         await acme.publish("1.0", channel="next")
@@ -147,22 +157,25 @@ async def test_a_deleted_release_leaves_signed_channels(tmp_path: Path) -> None:
         assert await acme.computer("host").newest("next") == "1.0"
 
 
-async def test_a_signed_state_names_private_releases_to_members_only(tmp_path: Path) -> None:
-    """Hosts without a token follow the public ones."""
+async def test_signed_state_lists_private_releases_only_for_members(tmp_path: Path) -> None:
+    """Hosts without a token install the newest public release."""
     async with company(tmp_path) as acme:
         await acme.publish("1.0")
-        place = {"origin": "acme", "channel": "stable"}
-        for secret in (await acme.publish("2.0"), await acme.publish("1.0", name="billing")):
-            await acme.laptop.run("pkg visibility", secret.ident, "private")
+        channel_params = {"origin": "acme", "channel": "stable"}
+        for private_package in (
+            await acme.publish("2.0"),
+            await acme.publish("1.0", name="billing"),
+        ):
+            await acme.laptop.run("pkg visibility", private_package.ident, "private")
         await acme.laptop.run("origin sign", "acme", "stable")
         await acme.publish("3.0")
         await acme.laptop.run("pkg visibility", ident(version="3.0"), "private")
         for token, count in ((None, 1), (acme.token, 4)):
-            answer = await acme.depot.ask(routes.CHANNEL_STATE, token=token, **place)
+            response = await acme.depot.ask(routes.CHANNEL_STATE, token=token, **channel_params)
             assert (
                 len(
                     read(
-                        answer.data,
+                        response.data,
                         "acme",
                         "stable",
                         {OLD.key: OLD.public, NEW.key: NEW.public}.__getitem__,
@@ -176,54 +189,55 @@ async def test_a_signed_state_names_private_releases_to_members_only(tmp_path: P
         assert await host.newest() == "3.0"
 
 
-async def test_an_old_state_cannot_be_signed_again(tmp_path: Path) -> None:
-    """A depot that goes back is refused where the key is; after a restore its owner says so, and
-    hosts follow.
+async def test_rolled_back_state_is_signed_only_with_after_restore(tmp_path: Path) -> None:
+    """The signing machine detects the rollback.
+
+    Once the owner confirms that the depot was restored from a backup, hosts accept the new state.
     """
     async with company(tmp_path) as acme:
         host, laptop, depot = acme.computer("host"), acme.laptop, acme.depot
         await acme.publish("1.0")
         await acme.publish("2.0")
         await laptop.run("origin sign", "acme", "stable")
-        before = (
+        old_state = (
             await depot.ask(routes.CHANNEL_STATE, token=acme.token, origin="acme", channel="stable")
         ).data.decode()
         await laptop.run("pkg demote", ident(version="2.0"), "stable")
         assert await host.newest() == "1.0"
 
-        def go_back(writer: object) -> None:
-            writer.execute("UPDATE channel_states SET body = ?, version = 1", before)  # type: ignore[attr-defined]
+        def restore_old_state(writer: object) -> None:
+            writer.execute("UPDATE channel_states SET body = ?, version = 1", old_state)  # type: ignore[attr-defined]
 
-        await depot.store.write(go_back, by="")
-        said = await acme.laptop.run("pkg promote", ident(version="1.0"), "stable")
+        await depot.store.write(restore_old_state, by="")
+        output = await acme.laptop.run("pkg promote", ident(version="1.0"), "stable")
         assert (
-            "returned an older state (version 1) than the last accepted state (version 2)" in said
+            "returned an older state (version 1) than the last accepted state (version 2)" in output
         )
-        with pytest.raises(TrustError, match="returned an older state") as refused:
+        with pytest.raises(TrustError, match="returned an older state") as caught:
             await laptop.run("origin sign", "acme", "stable")
-        assert "stead origin sign acme stable --after-restore" in refused.value.next
+        assert "stead origin sign acme stable --after-restore" in caught.value.next
         await laptop.run("origin sign", "acme", "stable", "--after-restore")
         assert await acme.computer("another").newest() == "1.0"
         await acme.publish("3.0")
         assert await host.newest() == "3.0"
 
 
-async def test_a_timer_signs_no_other_releases(tmp_path: Path) -> None:
-    """Else it would sign whatever the depot says."""
+async def test_renew_does_not_add_releases_to_the_state(tmp_path: Path) -> None:
+    """Renewals run unattended, so they must not sign whatever the depot lists."""
     async with company(tmp_path) as acme:
         with pytest.raises(NotFoundError, match="has never been signed"):
             await acme.laptop.run("origin sign", "acme", "stable", "--renew")
         await acme.publish("1.0")
         await acme.laptop.run("origin sign", "acme", "stable")
-        made = await acme.publish("2.0", channel=None)
-        assert (await acme.depot.promote(made, "stable", acme.token)).status == 200
+        package = await acme.publish("2.0", channel=None)
+        assert (await acme.depot.promote(package, "stable", acme.token)).status == 200
         assert "with 1 release" in await acme.laptop.run("origin sign", "acme", "stable", "--renew")
         assert await acme.computer("host").newest() == "1.0"
         assert "with 2 releases" in await acme.laptop.run("origin sign", "acme", "stable")
 
 
-async def test_the_depot_refuses_what_a_revoked_key_has_signed(tmp_path: Path) -> None:
-    """A stolen key must not take back its revocation."""
+async def test_revoked_key_cannot_sign_and_its_packages_are_flagged(tmp_path: Path) -> None:
+    """A thief must not be able to undo the revocation with the stolen key."""
     async with company(tmp_path) as acme:
         await acme.publish("1.0")
         await acme.laptop.run("origin sign", "acme", "stable")
@@ -241,13 +255,13 @@ async def test_the_depot_refuses_what_a_revoked_key_has_signed(tmp_path: Path) -
             assert "The signing key was revoked." in await page.text()
 
 
-@pytest.mark.parametrize("channels", [set(), {"stable"}], ids=["waits", "yanked"])
-async def test_the_depot_takes_no_state_with_what_a_protected_channel_lacks(
+@pytest.mark.parametrize("channels", [set(), {"stable"}], ids=["unapproved", "yanked"])
+async def test_depot_rejects_a_state_that_adds_a_release_to_a_protected_channel(
     tmp_path: Path, channels: set[str]
 ) -> None:
-    """Hosts follow the state: one account with the origin's key would do for all."""
+    """Otherwise one account with the signing key could bypass the approvals."""
     async with company(tmp_path) as acme:
-        place = {"origin": "acme", "channel": "stable"}
+        channel_params = {"origin": "acme", "channel": "stable"}
         await acme.publish("1.0")
         await acme.laptop.run("origin sign", "acme", "stable")
         new = await acme.publish("2.0", channel="stable" if channels else None)
@@ -255,19 +269,27 @@ async def test_the_depot_takes_no_state_with_what_a_protected_channel_lacks(
             await acme.laptop.run("pkg yank", new.ident)
         assert (
             await acme.depot.ask(
-                routes.CHANNEL_RULES_CHANGE, token=acme.token, json={"approvals": 2}, **place
+                routes.CHANNEL_RULES_CHANGE,
+                token=acme.token,
+                json={"approvals": 2},
+                **channel_params,
             )
         ).status == 200
-        shown = await acme.depot.ask(routes.CHANNEL_STATE, token=acme.token, **place)
-        before = read(
-            shown.data, "acme", "stable", {OLD.key: OLD.public, NEW.key: NEW.public}.__getitem__
+        state_response = await acme.depot.ask(
+            routes.CHANNEL_STATE, token=acme.token, **channel_params
+        )
+        old_state = read(
+            state_response.data,
+            "acme",
+            "stable",
+            {OLD.key: OLD.public, NEW.key: NEW.public}.__getitem__,
         )
         for state, status in (
-            (before.with_release(new.ident, str(new.target), wall_us()), 409),
-            (before.following(wall_us()), 201),
+            (old_state.with_release(new.ident, str(new.target), wall_us()), 409),
+            (old_state.following(wall_us()), 201),
         ):
-            answer = await acme.depot.ask(
-                routes.CHANNEL_SIGN, token=acme.token, data=sign(state, NEW), **place
+            response = await acme.depot.ask(
+                routes.CHANNEL_SIGN, token=acme.token, data=sign(state, NEW), **channel_params
             )
-            assert answer.status == status, answer
+            assert response.status == status, response
         assert await acme.computer("host").newest() == "1.0"

@@ -1,4 +1,7 @@
-"""Advice for a depot's refusal depends on its error code, and on its text only for old depots."""
+"""Tests for how the client chooses a suggestion when the depot rejects a request.
+
+The client uses the error code. It parses the message only for old depots that send no code.
+"""
 
 import pytest
 
@@ -10,19 +13,21 @@ from steadlib.errors import ConflictError, ErrorCode
 
 
 @pytest.mark.parametrize(
-    ("approved", "tested"), [(("tests",), True), (("ann",), False), (("ann", "bob"), False)]
+    ("approvers", "tested"), [(("tests",), True), (("ann",), False), (("ann", "bob"), False)]
 )
-def test_advice_names_only_what_a_promotion_lacks(approved: tuple[str, ...], tested: bool) -> None:
-    """Neither the wording nor an account that is called `tests` changes it."""
-    lack = UnmetRequirements(
-        rules=ChannelRules(2, requires_tests=True), approvers=approved, are_tests_met=tested
+def test_suggestion_covers_only_the_unmet_promotion_requirements(
+    approvers: tuple[str, ...], tested: bool
+) -> None:
+    """The suggestion is unaffected by the message's wording or by an account named `tests`."""
+    unmet = UnmetRequirements(
+        rules=ChannelRules(2, requires_tests=True), approvers=approvers, are_tests_met=tested
     )
     with pytest.raises(ConflictError) as sent:
-        raise_if_unapproved("waits", {Ident("acme", "web"): lack})
+        raise_if_unapproved("waits", {Ident("acme", "web"): unmet})
     code = read_error_code(409, routes.problem(sent.value) | {"detail": "reworded"})
     with pytest.raises(ConflictError) as received, suggest_approval_steps("PROMOTE"):
         raise ConflictError("promotion", "reworded", error_code=code or "")
-    assert ("PROMOTE" in received.value.next) == (len(approved) < 2)
+    assert ("PROMOTE" in received.value.next) == (len(approvers) < 2)
     assert ("--junit" in received.value.next) != tested
 
 
@@ -55,6 +60,6 @@ def test_text_is_read_only_if_the_depot_sends_no_code(
 
 
 @pytest.mark.parametrize("code", [ErrorCode.CHANNEL_STATE_EXPIRED, "from_the_future", 7, [], None])
-def test_a_depot_cannot_choose_other_codes(code: object) -> None:
-    """The codes of local checks must not come from a server."""
+def test_unknown_and_client_side_error_codes_are_ignored(code: object) -> None:
+    """A server must not be able to fake the result of a local check."""
     assert read_error_code(409, {"error_code": code}) is None

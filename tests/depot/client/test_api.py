@@ -1,4 +1,7 @@
-"""The depot's client against a depot that can misbehave."""
+"""Tests for the depot client, using a simulated depot with fault injection.
+
+A "record" is a release's JSON metadata. A `.part` file holds an incomplete download.
+"""
 
 import asyncio
 import hashlib
@@ -36,7 +39,7 @@ from steadlib.errors import (
 )
 from tests.support.depot.simulator import RELEASE, TARGET, Simulator, ident, key_of, make_package
 
-BRISK = ClientSettings(
+FAST_SETTINGS = ClientSettings(
     connect_s=2,
     read_s=0.3,
     request_s=2,
@@ -49,66 +52,66 @@ APP = ident("acme/app/1.0")
 
 @pytest_asyncio.fixture
 async def simulator() -> AsyncIterator[Simulator]:
-    async with Simulator() as made:
-        yield made
+    async with Simulator() as server:
+        yield server
 
 
-class Clientele:
-    """Clients of one simulator; they do not really wait between tries."""
+class ClientFactory:
+    """A factory for clients that record their retry delays instead of sleeping."""
 
     def __init__(self, simulator: Simulator) -> None:
         self.simulator = simulator
-        self.waited: list[float] = []
+        self.retry_delays: list[float] = []
 
     def client(
-        self, *, token: str | None = None, pace: ClientSettings = BRISK, url: str | None = None
+        self,
+        *,
+        token: str | None = None,
+        pace: ClientSettings = FAST_SETTINGS,
+        url: str | None = None,
     ) -> Depot:
         async def sleep(wait_s: float) -> None:
-            self.waited.append(wait_s)
+            self.retry_delays.append(wait_s)
 
         return Depot(
             url or self.simulator.url, token=token, pace=pace, chance=random.Random(7), sleep=sleep
         )
 
 
-def artifact(directory: Path, name: str = "acme/app/1.0", **more: object) -> Path:
-    return make_package(directory, name, **more)  # type: ignore[arg-type]
+def build_artifact(directory: Path, name: str = "acme/app/1.0", **options: object) -> Path:
+    return make_package(directory, name, **options)  # type: ignore[arg-type]
 
 
-# --- when to try again
+# --- Retries
 
 
 @given(st.integers(min_value=1, max_value=5), st.integers())
-def test_waits_double_within_their_bounds(failed: int, seed: int) -> None:
-    """Between half and all of the doubled first wait, never over the cap: no stampede, no endless
-    wait.
-    """
-    wait_s = Backoff(first_s=1.0, max_s=6.0).wait_s(failed, random.Random(seed))
+def test_backoff_is_exponential_with_jitter_and_a_cap(failures: int, seed: int) -> None:
+    wait_s = Backoff(first_s=1.0, max_s=6.0).wait_s(failures, random.Random(seed))
     assert wait_s is not None
-    whole = min(6.0, 2.0 ** (failed - 1))
-    assert whole / 2 <= wait_s <= whole
+    ceiling = min(6.0, 2.0 ** (failures - 1))
+    assert ceiling / 2 <= wait_s <= ceiling
 
 
-def test_tries_end_and_fewer_where_nobody_listens() -> None:
-    """The last failure gets no wait: the caller gives up."""
-    backoff, chance = Backoff(tries=3, connect_tries=2), random.Random(0)
-    assert [backoff.wait_s(failed, chance) is None for failed in (1, 2, 3)] == [False, False, True]
-    assert backoff.wait_s(2, chance, refused=True) is None
+def test_attempts_are_limited_with_a_lower_limit_for_refused_connections() -> None:
+    """A delay of None tells the caller to give up."""
+    backoff, rng = Backoff(tries=3, connect_tries=2), random.Random(0)
+    assert [backoff.wait_s(failures, rng) is None for failures in (1, 2, 3)] == [False, False, True]
+    assert backoff.wait_s(2, rng, refused=True) is None
 
 
-def test_a_body_is_too_slow_only_after_the_window() -> None:
-    """A stall is not a trickle; a trickle over the whole window is."""
+def test_transfer_rate_is_checked_only_after_a_full_window() -> None:
+    """A brief stall must not abort a download."""
     assert not is_too_slow(0, 59.0, rate_min=1000, window_s=60)
     assert is_too_slow(59_999, 60.0, rate_min=1000, window_s=60)
     assert not is_too_slow(60_000, 60.0, rate_min=1000, window_s=60)
 
 
-# --- answers
+# --- Response parsing
 
 
 @given(st.binary(max_size=200))
-def test_arbitrary_answers_raise_our_error_or_nothing(raw: bytes) -> None:
-    """Whatever a depot sends, no parser of ours falls over."""
+def test_arbitrary_bytes_raise_format_error(raw: bytes) -> None:
     for parse in (
         responses.package,
         responses.page,
@@ -131,8 +134,7 @@ JSON = st.recursive(
 
 
 @given(JSON)
-def test_arbitrary_json_raises_our_error_or_nothing(value: object) -> None:
-    """Well-formed JSON of a wrong shape is a FormatError too, which names the request."""
+def test_arbitrary_json_parses_or_raises_format_error_naming_the_request(value: object) -> None:
     import json
 
     for parse in (
@@ -150,23 +152,21 @@ def test_arbitrary_json_raises_our_error_or_nothing(value: object) -> None:
         assert thing == "answer"
 
 
-def test_a_deeply_nested_answer_is_refused() -> None:
-    """Recursion in the parser is not a crash."""
+def test_deeply_nested_json_raises_format_error() -> None:
     with pytest.raises(FormatError):
         responses.package(b"[" * 200_000, "answer")
 
 
-# --- asking
+# --- Requests
 
 
 @pytest.mark.asyncio
-async def test_latest_is_the_channel_s_head_and_none_when_there_is_none(
+async def test_latest_returns_the_newest_release_in_the_channel_or_none(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """404 is an answer, not an error."""
-    simulator.add(artifact(tmp_path), "stable")
-    simulator.add(artifact(tmp_path, "acme/app/2.0"), "next")
-    async with Clientele(simulator).client() as depot:
+    simulator.add(build_artifact(tmp_path), "stable")
+    simulator.add(build_artifact(tmp_path, "acme/app/2.0"), "next")
+    async with ClientFactory(simulator).client() as depot:
         stable = await depot.latest(Ident.parse("acme/app"), channel="stable", target=TARGET)
         assert stable is not None
         assert stable.ident == APP
@@ -182,9 +182,8 @@ async def test_latest_is_the_channel_s_head_and_none_when_there_is_none(
 
 
 @pytest.mark.asyncio
-async def test_requests_say_who_asks_and_want_no_compression(simulator: Simulator) -> None:
-    """The user agent names the target; identity encoding only; the token goes along."""
-    async with Clientele(simulator).client(token="secret-token") as depot:
+async def test_requests_send_user_agent_token_and_identity_encoding(simulator: Simulator) -> None:
+    async with ClientFactory(simulator).client(token="secret-token") as depot:
         await depot.channels_with(APP, target=TARGET)
     (_, _, headers) = simulator.requests[0]
     assert headers["User-Agent"].startswith("stead/")
@@ -194,33 +193,32 @@ async def test_requests_say_who_asks_and_want_no_compression(simulator: Simulato
 
 
 @pytest.mark.asyncio
-async def test_a_depot_that_answers_about_another_package_is_refused(
+async def test_record_for_a_different_package_is_rejected(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """Mix-up at the depot: the record must be about what was asked for."""
-    simulator.add(artifact(tmp_path))
-    simulator.faults.answer_about = "evil/app/1.0/20260101000000"
-    async with Clientele(simulator).client() as depot:
+    simulator.add(build_artifact(tmp_path))
+    simulator.faults.reported_ident = "evil/app/1.0/20260101000000"
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(TrustError, match="evil/app"):
             await depot.latest(Ident.parse("acme/app"), channel="stable", target=TARGET)
 
 
 @pytest.mark.asyncio
-async def test_an_upload_that_was_refused_half_way_leaves_no_connection(tmp_path: Path) -> None:
-    """The answer comes before the body has gone out, and nobody reads the rest."""
+async def test_upload_rejected_midway_leaks_no_socket(tmp_path: Path) -> None:
+    """The server responds before the body is sent and never reads the rest."""
 
     async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         writer.write(b"HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
-        await over.wait()
+        await finished.wait()
         writer.transport.abort()
 
-    over = asyncio.Event()
+    finished = asyncio.Event()
     server = await asyncio.start_server(refuse, "127.0.0.1", 0)
     large = tmp_path / "large"
     with large.open("wb") as file:
-        file.truncate(50_000_000)  # more than any buffer on the way
-    question = DepotRequest(
+        file.truncate(50_000_000)  # Larger than the socket buffers.
+    request = DepotRequest(
         subject="it",
         route=routes.CHANNEL_LATEST,
         path_params={"origin": "acme", "channel": "stable", "name": "app"},
@@ -238,14 +236,14 @@ async def test_an_upload_that_was_refused_half_way_leaves_no_connection(tmp_path
     transport.connections.open()
     try:
         with pytest.raises(LimitError):
-            await transport.send_file(question, large, lambda _sent, _size: None)
-        # mostly one; none where the answer came before the body had begun
-        left = list(transport.connections.sockets)
+            await transport.send_file(request, large, lambda _sent, _size: None)
+        # There is one socket, or none if the response arrived before the body started.
+        sockets = list(transport.connections.sockets)
     finally:
         await transport.connections.close()
-        over.set()
+        finished.set()
         server.close()
-    assert all(each.fileno() < 0 for each in left)
+    assert all(sock.fileno() < 0 for sock in sockets)
 
 
 STATUSES = [
@@ -261,145 +259,143 @@ STATUSES = [
 
 
 @pytest.mark.asyncio
-@pytest.mark.parametrize(("status", "family", "advice"), STATUSES)
-async def test_a_refusal_is_final_and_of_its_family(
-    simulator: Simulator, status: int, family: type[SteadError], advice: str
+@pytest.mark.parametrize(("status", "error_type", "advice"), STATUSES)
+async def test_permanent_error_status_raises_the_matching_exception_without_retry(
+    simulator: Simulator, status: int, error_type: type[SteadError], advice: str
 ) -> None:
-    """4xx, 501 and 507 are asked once."""
     simulator.faults.statuses = [status] * 9
-    clientele = Clientele(simulator)
-    async with clientele.client() as depot:
-        with pytest.raises(family) as caught:
+    factory = ClientFactory(simulator)
+    async with factory.client() as depot:
+        with pytest.raises(error_type) as caught:
             await depot.origin("acme")
     assert advice in caught.value.next
     assert len(simulator.requests) == 1
-    assert clientele.waited == []
+    assert factory.retry_delays == []
 
 
 @pytest.mark.asyncio
-async def test_a_busy_depot_is_asked_again(simulator: Simulator) -> None:
-    """503 twice, then an answer."""
+async def test_server_errors_are_retried(simulator: Simulator) -> None:
     simulator.channels["acme"] = set()
     simulator.faults.statuses = [503, 500]
-    clientele = Clientele(simulator)
-    async with clientele.client() as depot:
+    factory = ClientFactory(simulator)
+    async with factory.client() as depot:
         assert (await depot.origin("acme")).owner == "ada"
-    assert len(clientele.waited) == 2
+    assert len(factory.retry_delays) == 2
 
 
 @pytest.mark.asyncio
-async def test_a_depot_that_stays_busy_is_unavailable(simulator: Simulator) -> None:
-    """The tries end."""
+async def test_persistent_503_raises_unavailable_error_after_all_attempts(
+    simulator: Simulator,
+) -> None:
     simulator.faults.statuses = [503] * 9
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(UnavailableError):
             await depot.origin("acme")
-    assert len(simulator.requests) == BRISK.backoff.tries
+    assert len(simulator.requests) == FAST_SETTINGS.backoff.tries
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_depot_that_says_nothing_is_unavailable(simulator: Simulator) -> None:
-    """Silence ends at the read timeout, on each try."""
+async def test_unresponsive_depot_times_out(simulator: Simulator) -> None:
     simulator.faults.hang_times = 9
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(UnavailableError, match=r"the request to .* timed out"):
             await depot.origin("acme")
 
 
 @pytest.mark.asyncio
-async def test_creating_an_origin_is_not_repeated_after_a_doubtful_end(
+async def test_origin_creation_is_not_retried_after_an_ambiguous_failure(
     simulator: Simulator,
 ) -> None:
-    """A second try could not tell our own origin from somebody else's."""
+    """A retry could not tell whether the first attempt or another user created the origin."""
     simulator.faults.statuses = [503]
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(UnavailableError):
             await depot.create_origin("acme")
     assert len(simulator.requests) == 1
 
 
 @pytest.mark.asyncio
-async def test_no_depot_there_names_the_url_and_how_to_start_one(unused_tcp_port: int) -> None:
-    """Connection refused: fewer tries, and the command."""
+async def test_refused_connection_reports_the_url_and_how_to_start_a_depot(
+    unused_tcp_port: int,
+) -> None:
     url = f"http://127.0.0.1:{unused_tcp_port}"
-    clientele = Clientele(Simulator())
-    async with clientele.client(url=url) as depot:
+    factory = ClientFactory(Simulator())
+    async with factory.client(url=url) as depot:
         with pytest.raises(UnavailableError) as caught:
             await depot.create_origin("acme")
     assert url in caught.value.thing
     assert "stead depot serve" in caught.value.next
-    assert len(clientele.waited) == 1
+    assert len(factory.retry_delays) == 1
 
 
 @pytest.mark.asyncio
 async def test_a_redirect_is_not_followed(simulator: Simulator) -> None:
-    """A token is sent to the configured depot only. The redirect leads back to the recorder: a
-    client that followed it would be seen.
+    """The token must reach only the configured depot.
+
+    The redirect points back to the simulator, which would record a second request.
     """
     simulator.faults.location = f"{simulator.url}/elsewhere"
-    async with Clientele(simulator).client(token="t") as depot:
+    async with ClientFactory(simulator).client(token="t") as depot:
         with pytest.raises(FormatError, match="redirects"):
             await depot.origin("acme")
     assert len(simulator.requests) == 1
 
 
 @pytest.mark.asyncio
-async def test_a_compressed_answer_is_refused_unread(simulator: Simulator) -> None:
-    """No bomb gets to a decompressor."""
+async def test_compressed_response_is_rejected(simulator: Simulator) -> None:
+    """The response could be a decompression bomb."""
     simulator.channels["acme"] = set()
     simulator.faults.encoding = "gzip"
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(FormatError, match="compressed"):
             await depot.origin("acme")
 
 
 @pytest.mark.asyncio
-async def test_a_huge_answer_is_cut(simulator: Simulator) -> None:
-    """JSON has a cap."""
+async def test_oversized_json_response_is_rejected(simulator: Simulator) -> None:
     simulator.channels["acme"] = set()
     simulator.faults.body = b" " * (5 * 1024 * 1024)
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(LimitError):
             await depot.origin("acme")
 
 
 @pytest.mark.asyncio
-async def test_the_environment_s_proxy_is_not_used(
+async def test_generic_proxy_variables_are_ignored(
     simulator: Simulator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A variable that some other program wanted must not see our token."""
+    """A proxy that was configured for another program must not see the token."""
     for name in ("http_proxy", "HTTP_PROXY", "all_proxy"):
         monkeypatch.setenv(name, "http://127.0.0.1:1")
     simulator.channels["acme"] = set()
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         assert (await depot.origin("acme")).name == "acme"
 
 
 @pytest.mark.parametrize(
     "url", ["ftp://host", "host:9636", "http://user:pw@host", "http://host:99999", "http://"]
 )
-def test_a_bad_url_is_the_caller_s_fault(url: str) -> None:
-    """Found before anything is sent."""
+def test_invalid_url_raises_usage_error(url: str) -> None:
     with pytest.raises(UsageError):
         Depot(url)
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("token", ["good", "good\r\n", "\ufeffgood \n"])
-async def test_a_token_is_taken_as_files_and_editors_end_it(
+async def test_whitespace_and_bom_are_stripped_from_the_token(
     simulator: Simulator, token: str
 ) -> None:
-    """`$(cat token)` keeps a carriage return, an environment file a blank."""
+    """`$(cat token)` keeps a carriage return, and environment files keep trailing spaces."""
     simulator.token = "good"
-    async with Clientele(simulator).client(token=token) as depot:
+    async with ClientFactory(simulator).client(token=token) as depot:
         await depot.create_origin("acme")
     assert simulator.requests[-1][2]["Authorization"] == "Bearer good"
 
 
 @pytest.mark.parametrize("token", ["a b", "a\nb", "ä"])
-def test_a_token_that_would_break_the_header_is_refused(token: str) -> None:
-    """No header injection; the token is not in the message."""
+def test_token_with_invalid_characters_is_rejected(token: str) -> None:
+    """This prevents header injection. The error message must not reveal the token."""
     with pytest.raises(UsageError) as caught:
         Depot("http://127.0.0.1", token=token)
     assert token not in str(caught.value)
@@ -408,8 +404,7 @@ def test_a_token_that_would_break_the_header_is_refused(token: str) -> None:
 @pytest.mark.parametrize(
     "proxy", ["socks5://host", "ftp://host", "http://", "http://user:secret@host:99999"]
 )
-def test_a_bad_proxy_is_named_without_its_password(proxy: str) -> None:
-    """It may have one."""
+def test_invalid_proxy_error_omits_the_password(proxy: str) -> None:
     with pytest.raises(UsageError) as caught:
         Depot("http://127.0.0.1", proxy=proxy)
     assert "STEAD_PROXY" in str(caught.value)
@@ -418,12 +413,11 @@ def test_a_bad_proxy_is_named_without_its_password(proxy: str) -> None:
 
 @pytest.mark.parametrize("scheme", ["http://", "", "https://"])
 @pytest.mark.asyncio
-async def test_a_proxy_that_is_named_is_used(
+async def test_configured_proxy_is_used_and_named_when_unreachable(
     scheme: str, simulator: Simulator, unused_tcp_port: int
 ) -> None:
-    """And blamed when it does not answer."""
     async with Depot(
-        simulator.url, proxy=f"{scheme}127.0.0.1:{unused_tcp_port}", pace=BRISK
+        simulator.url, proxy=f"{scheme}127.0.0.1:{unused_tcp_port}", pace=FAST_SETTINGS
     ) as depot:
         with pytest.raises(UnavailableError, match="STEAD_PROXY"):
             await depot.origin("acme")
@@ -431,17 +425,19 @@ async def test_a_proxy_that_is_named_is_used(
 
 
 @pytest.mark.asyncio
-async def test_https_to_a_plain_port_is_no_matter_of_trust(simulator: Simulator) -> None:
-    """A wrong URL, asked once."""
-    async with Clientele(simulator).client(url=simulator.url.replace("http:", "https:")) as depot:
+async def test_https_to_a_plain_http_port_raises_format_error(simulator: Simulator) -> None:
+    """The cause is a wrong URL, so a TrustError would be misleading."""
+    async with ClientFactory(simulator).client(
+        url=simulator.url.replace("http:", "https:")
+    ) as depot:
         with pytest.raises(FormatError, match="TLS"):
             await depot.origin("acme")
 
 
 @pytest.mark.asyncio
-async def test_a_wrong_prefix_is_no_depot(simulator: Simulator) -> None:
-    """404 where a depot always has an answer."""
-    async with Clientele(simulator).client(url=f"{simulator.url}/nope") as depot:
+async def test_wrong_url_prefix_is_reported_as_no_depot(simulator: Simulator) -> None:
+    """A real depot never returns 404 for these routes."""
+    async with ClientFactory(simulator).client(url=f"{simulator.url}/nope") as depot:
         with pytest.raises(FormatError, match="there is no depot at"):
             await depot.search("app")
         with pytest.raises(FormatError, match="there is no depot at"):
@@ -453,24 +449,21 @@ async def test_a_wrong_prefix_is_no_depot(simulator: Simulator) -> None:
 
 @pytest.mark.asyncio
 async def test_search_reads_every_page(simulator: Simulator) -> None:
-    """120 packages are three pages."""
     for number in range(120):
         simulator.add_bytes(b"x", ident(f"acme/tool{number:03}/1.0"), ())
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         assert len(await depot.search("tool")) == 120
-        assert len(simulator.asked("/search/")) == 3
+        assert len(simulator.find_requests("/search/")) == 3
         assert len(await depot.search("tool", limit=10)) == 10
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("text", [" ", "..", "\udcff", "x" * 600])
-async def test_what_nothing_can_be_called_is_not_searched_for(
+async def test_invalid_search_term_is_rejected_before_any_request(
     simulator: Simulator, text: str
 ) -> None:
-    """Also bytes of a command line that are no text, and what is longer than any name: a usage
-    error that does not repeat all of it.
-    """
-    async with Clientele(simulator).client() as depot:
+    """The error message truncates a long term."""
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(UsageError) as caught:
             await depot.search(text)
     assert len(str(caught.value)) < 300
@@ -478,21 +471,22 @@ async def test_what_nothing_can_be_called_is_not_searched_for(
 
 
 @pytest.mark.asyncio
-async def test_pages_that_go_in_circles_end(simulator: Simulator) -> None:
-    """A depot that always says 206 does not hold us for ever."""
+async def test_pagination_that_does_not_advance_is_an_error(simulator: Simulator) -> None:
     for number in range(120):
         simulator.add_bytes(b"x", ident(f"acme/tool{number:03}/1.0"), ())
     simulator.faults.circular_pages = True
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(FormatError, match="does not advance"):
             await depot.search("tool")
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("channel", ["", ".", "..", "a/b", "a b", "-x"])
-async def test_a_channel_s_name_cannot_change_the_path(simulator: Simulator, channel: str) -> None:
-    """Nothing is asked for a name that is none."""
-    async with Clientele(simulator).client() as depot:
+async def test_invalid_channel_name_is_rejected_before_any_request(
+    simulator: Simulator, channel: str
+) -> None:
+    """Such a name could change the request path."""
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(UsageError):
             await depot.promote(APP, channel, TARGET)
     assert simulator.requests == []
@@ -501,53 +495,50 @@ async def test_a_channel_s_name_cannot_change_the_path(simulator: Simulator, cha
 # --- download
 
 
-async def fetch(depot: Depot, into: Path, who: Ident = APP) -> Path:
-    return await depot.download(who, target=TARGET, into=into)
+async def fetch(depot: Depot, cache_dir: Path, release: Ident = APP) -> Path:
+    return await depot.download(release, target=TARGET, into=cache_dir)
 
 
-def parts(directory: Path) -> list[str]:
+def list_files(directory: Path) -> list[str]:
     return sorted(path.name for path in directory.iterdir())
 
 
 @pytest.mark.asyncio
-async def test_a_download_gets_the_name_that_the_ident_gives(
+async def test_download_is_named_after_the_ident_and_reports_progress(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """The bytes, the mode, and nothing left beside."""
-    stored = simulator.add(artifact(tmp_path / "made"))
-    into = tmp_path / "cache"
-    seen: list[tuple[int, int | None]] = []
-    async with Clientele(simulator).client() as depot:
+    stored = simulator.add(build_artifact(tmp_path / "made"))
+    cache_dir = tmp_path / "cache"
+    progress_calls: list[tuple[int, int | None]] = []
+    async with ClientFactory(simulator).client() as depot:
         path = await depot.download(
             APP,
             target=TARGET,
-            into=into,
-            progress=lambda done, total, /: seen.append((done, total)),
+            into=cache_dir,
+            progress=lambda done, total, /: progress_calls.append((done, total)),
         )
     assert path.read_bytes() == stored.data
-    assert parts(into) == [APP.archive_name(TARGET)]
+    assert list_files(cache_dir) == [APP.archive_name(TARGET)]
     assert path.stat().st_mode & 0o777 == 0o644
-    assert seen[-1] == (len(stored.data), len(stored.data))
+    assert progress_calls[-1] == (len(stored.data), len(stored.data))
 
 
 @pytest.mark.asyncio
-async def test_a_file_that_is_there_is_not_sent_again(simulator: Simulator, tmp_path: Path) -> None:
-    """One download, two calls."""
-    simulator.add(artifact(tmp_path / "made"))
-    async with Clientele(simulator).client() as depot:
+async def test_cached_file_is_not_downloaded_again(simulator: Simulator, tmp_path: Path) -> None:
+    simulator.add(build_artifact(tmp_path / "made"))
+    async with ClientFactory(simulator).client() as depot:
         await fetch(depot, tmp_path / "cache")
         await fetch(depot, tmp_path / "cache")
-    assert len(simulator.asked("/download")) == 1
+    assert len(simulator.find_requests("/download")) == 1
 
 
 @pytest.mark.asyncio
-async def test_a_cut_download_goes_on_where_it_was_cut(
+async def test_interrupted_download_resumes_with_range_requests(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """Range with If-Range: no byte twice."""
-    stored = simulator.add(artifact(tmp_path / "made"))
+    stored = simulator.add(build_artifact(tmp_path / "made"))
     simulator.faults.cut_at, simulator.faults.cut_times = 100, 2
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         path = await fetch(depot, tmp_path / "cache")
     assert path.read_bytes() == stored.data
     ranges = [
@@ -557,138 +548,134 @@ async def test_a_cut_download_goes_on_where_it_was_cut(
 
 
 @pytest.mark.asyncio
-async def test_a_later_run_resumes_what_an_earlier_one_left(
+async def test_later_download_resumes_from_the_part_file(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """The part survives the process."""
-    stored = simulator.add(artifact(tmp_path / "made"))
-    into = tmp_path / "cache"
+    stored = simulator.add(build_artifact(tmp_path / "made"))
+    cache_dir = tmp_path / "cache"
     simulator.faults.cut_at, simulator.faults.cut_times = 50, 3
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(UnavailableError, match=r"closed the connection|cut"):
-            await fetch(depot, into)
-        assert parts(into) == [f".{APP.archive_name(TARGET)}.part"]
-        path = await fetch(depot, into)
+            await fetch(depot, cache_dir)
+        assert list_files(cache_dir) == [f".{APP.archive_name(TARGET)}.part"]
+        path = await fetch(depot, cache_dir)
     assert path.read_bytes() == stored.data
     assert simulator.requests[-1][2]["Range"] == "bytes=150-"
 
 
 @pytest.mark.asyncio
-async def test_a_whole_part_needs_no_request(simulator: Simulator, tmp_path: Path) -> None:
-    """Killed between the last byte and the name: only the name is missing."""
-    stored = simulator.add(artifact(tmp_path / "made"))
-    into = tmp_path / "cache"
-    into.mkdir()
-    (into / f".{APP.archive_name(TARGET)}.part").write_bytes(stored.data)
-    async with Clientele(simulator).client() as depot:
-        assert (await fetch(depot, into)).read_bytes() == stored.data
-    assert simulator.asked("/download") == []
+async def test_complete_part_file_is_not_downloaded_again(
+    simulator: Simulator, tmp_path: Path
+) -> None:
+    """A process that is killed just before the rename leaves such a file."""
+    stored = simulator.add(build_artifact(tmp_path / "made"))
+    cache_dir = tmp_path / "cache"
+    cache_dir.mkdir()
+    (cache_dir / f".{APP.archive_name(TARGET)}.part").write_bytes(stored.data)
+    async with ClientFactory(simulator).client() as depot:
+        assert (await fetch(depot, cache_dir)).read_bytes() == stored.data
+    assert simulator.find_requests("/download") == []
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize(
-    "left", [b"rubbish", bytes(10_000_000)], ids=["short", "longer than the file"]
+    "part_content", [b"rubbish", bytes(10_000_000)], ids=["short", "longer than the file"]
 )
 @pytest.mark.parametrize("no_range", [False, True])
-async def test_a_wrong_part_is_thrown_away(
-    simulator: Simulator, tmp_path: Path, left: bytes, no_range: bool
+async def test_corrupt_part_file_is_discarded(
+    simulator: Simulator, tmp_path: Path, part_content: bytes, no_range: bool
 ) -> None:
-    """Bytes of an earlier try may be anything: the checksum decides, and then everything is fetched
-    anew.
-    """
-    stored = simulator.add(artifact(tmp_path / "made"))
+    stored = simulator.add(build_artifact(tmp_path / "made"))
     simulator.faults.no_range = no_range
-    into = tmp_path / "cache"
-    into.mkdir()
-    (into / f".{APP.archive_name(TARGET)}.part").write_bytes(left)
-    async with Clientele(simulator).client() as depot:
-        assert (await fetch(depot, into)).read_bytes() == stored.data
-    assert parts(into) == [APP.archive_name(TARGET)]
+    cache_dir = tmp_path / "cache"
+    cache_dir.mkdir()
+    (cache_dir / f".{APP.archive_name(TARGET)}.part").write_bytes(part_content)
+    async with ClientFactory(simulator).client() as depot:
+        assert (await fetch(depot, cache_dir)).read_bytes() == stored.data
+    assert list_files(cache_dir) == [APP.archive_name(TARGET)]
 
 
 @pytest.mark.asyncio
-async def test_a_depot_without_ranges_serves_the_whole_again(
+async def test_download_restarts_if_the_depot_does_not_support_ranges(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """Builder knows neither Range nor length."""
-    stored = simulator.add(artifact(tmp_path / "made"))
+    """Habitat's Builder supports neither Range nor Content-Length."""
+    stored = simulator.add(build_artifact(tmp_path / "made"))
     simulator.faults.no_range = True
     simulator.faults.cut_at, simulator.faults.cut_times = 60, 1
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         assert (await fetch(depot, tmp_path / "cache")).read_bytes() == stored.data
 
 
 @pytest.mark.asyncio
-async def test_fetch_refuses_other_bytes_than_the_record_names(
+async def test_download_with_a_wrong_checksum_is_rejected_and_deleted(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """One flipped bit; nothing gets the artifact's name, nothing is left."""
-    simulator.add(artifact(tmp_path / "made"))
-    simulator.faults.flip = True
-    async with Clientele(simulator).client() as depot:
+    simulator.add(build_artifact(tmp_path / "made"))
+    simulator.faults.flip_bit = True
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(TrustError, match="checksum"):
             await fetch(depot, tmp_path / "cache")
-    assert parts(tmp_path / "cache") == []
+    assert list_files(tmp_path / "cache") == []
 
 
 @pytest.mark.asyncio
-async def test_fetch_refuses_a_body_that_never_ends(simulator: Simulator, tmp_path: Path) -> None:
-    """Cut at the cap; the disk gets its room back."""
-    simulator.add(artifact(tmp_path / "made"))
-    simulator.faults.endless = True
-    pace = ClientSettings(
-        read_s=1, backoff=BRISK.backoff, download_limits=DownloadLimits(size=1_000_000)
-    )
-    async with Clientele(simulator).client(pace=pace) as depot:
-        with pytest.raises(LimitError):
-            await fetch(depot, tmp_path / "cache")
-    assert parts(tmp_path / "cache") == []
-
-
-@pytest.mark.asyncio
-async def test_fetch_cuts_an_endless_body_at_the_record_s_size(
+async def test_endless_download_stops_at_the_size_limit_and_is_deleted(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """No byte beyond what was declared is written."""
-    stored = simulator.add(artifact(tmp_path / "made"))
+    simulator.add(build_artifact(tmp_path / "made"))
+    simulator.faults.endless = True
+    pace = ClientSettings(
+        read_s=1, backoff=FAST_SETTINGS.backoff, download_limits=DownloadLimits(size=1_000_000)
+    )
+    async with ClientFactory(simulator).client(pace=pace) as depot:
+        with pytest.raises(LimitError):
+            await fetch(depot, tmp_path / "cache")
+    assert list_files(tmp_path / "cache") == []
+
+
+@pytest.mark.asyncio
+async def test_endless_download_stops_at_the_size_in_the_record(
+    simulator: Simulator, tmp_path: Path
+) -> None:
+    stored = simulator.add(build_artifact(tmp_path / "made"))
     simulator.faults.endless, simulator.faults.size = True, len(stored.data)
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(LimitError, match=str(len(stored.data))):
             await fetch(depot, tmp_path / "cache")
 
 
 @pytest.mark.asyncio
-async def test_fetch_refuses_a_length_that_contradicts_the_record(
+async def test_content_length_that_differs_from_the_record_is_rejected(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """Two sizes from one depot: one is a lie."""
-    simulator.add(artifact(tmp_path / "made"))
+    simulator.add(build_artifact(tmp_path / "made"))
     simulator.faults.size = 10**6
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(TrustError, match="1000000"):
             await fetch(depot, tmp_path / "cache")
 
 
 @pytest.mark.asyncio
-async def test_fetch_refuses_a_length_over_the_cap_at_once(
+async def test_content_length_over_the_limit_is_rejected(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """Nothing is written for a file that may not be."""
-    simulator.add(artifact(tmp_path / "made"))
-    async with Clientele(simulator).client(
+    simulator.add(build_artifact(tmp_path / "made"))
+    async with ClientFactory(simulator).client(
         pace=ClientSettings(download_limits=DownloadLimits(size=10))
     ) as depot:
         with pytest.raises(LimitError):
             await fetch(depot, tmp_path / "cache")
-    assert parts(tmp_path / "cache") == []
+    assert list_files(tmp_path / "cache") == []
 
 
 @pytest.mark.asyncio
-async def test_fetch_gives_up_on_a_trickle(simulator: Simulator, tmp_path: Path) -> None:
-    """A byte now and then keeps no connection alive; what came is kept for the next run."""
-    simulator.add(artifact(tmp_path / "made"))
+async def test_download_below_the_minimum_rate_is_aborted(
+    simulator: Simulator, tmp_path: Path
+) -> None:
+    simulator.add(build_artifact(tmp_path / "made"))
     simulator.faults.trickle = True
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(UnavailableError, match="slower"):
             await fetch(depot, tmp_path / "cache")
 
@@ -696,48 +683,46 @@ async def test_fetch_gives_up_on_a_trickle(simulator: Simulator, tmp_path: Path)
 @pytest.mark.slow
 @pytest.mark.asyncio
 @pytest.mark.parametrize("head", [b"HTTP/1.1 102 Processing\r\n\r\n", b"x"])
-async def test_fetch_gives_up_on_an_answer_that_never_begins(
+async def test_download_times_out_if_the_headers_never_complete(
     simulator: Simulator, tmp_path: Path, head: bytes
 ) -> None:
-    """Neither interim answers nor a header byte now and then put off the deadline for the answer's
-    head.
-    """
-    simulator.add(artifact(tmp_path / "made"))
-    simulator.faults.instead_of_head = head
+    """Neither 1xx responses nor slowly arriving header bytes extend the deadline."""
+    simulator.add(build_artifact(tmp_path / "made"))
+    simulator.faults.endless_headers = head
     async with (
         asyncio.timeout(20),
-        Clientele(simulator).client(pace=replace(BRISK, request_s=0.3)) as depot,
+        ClientFactory(simulator).client(pace=replace(FAST_SETTINGS, request_s=0.3)) as depot,
     ):
         with pytest.raises(UnavailableError, match="did not respond"):
             await fetch(depot, tmp_path / "cache")
 
 
 @pytest.mark.asyncio
-async def test_an_origin_of_another_name_is_refused(simulator: Simulator) -> None:
-    """As with packages: an answer about something else is no answer."""
+async def test_response_for_a_different_origin_is_rejected(simulator: Simulator) -> None:
     simulator.channels["acme"] = set()
     simulator.faults.body = b'{"name": "evil", "owner_account": "eve"}'
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(TrustError, match="evil"):
             await depot.origin("acme")
 
 
 @pytest.mark.asyncio
-async def test_fetch_never_uses_the_depot_s_file_name(simulator: Simulator, tmp_path: Path) -> None:
-    """X-Filename with a path in it is refused, not followed."""
-    simulator.add(artifact(tmp_path / "made"))
+async def test_path_traversal_in_the_filename_header_is_rejected(
+    simulator: Simulator, tmp_path: Path
+) -> None:
+    simulator.add(build_artifact(tmp_path / "made"))
     simulator.faults.file_name = "../../etc/passwd"
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(TrustError, match="a different file"):
             await fetch(depot, tmp_path / "cache")
-    assert parts(tmp_path / "cache") == []
+    assert list_files(tmp_path / "cache") == []
 
 
 @pytest.mark.asyncio
-async def test_fetch_refuses_a_compressed_body(simulator: Simulator, tmp_path: Path) -> None:
-    """It could be a bomb."""
-    simulator.add(artifact(tmp_path / "made"))
-    async with Clientele(simulator).client() as depot:
+async def test_compressed_download_is_rejected(simulator: Simulator, tmp_path: Path) -> None:
+    """The body could be a decompression bomb."""
+    simulator.add(build_artifact(tmp_path / "made"))
+    async with ClientFactory(simulator).client() as depot:
         record = await depot.package(APP, target=TARGET)
         assert record is not None
         simulator.faults.encoding = "br"
@@ -746,39 +731,35 @@ async def test_fetch_refuses_a_compressed_body(simulator: Simulator, tmp_path: P
 
 
 @pytest.mark.asyncio
-async def test_a_range_that_starts_elsewhere_is_not_glued_on(
+async def test_download_restarts_if_the_range_has_a_wrong_offset(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """The part starts over instead."""
-    stored = simulator.add(artifact(tmp_path / "made"))
+    stored = simulator.add(build_artifact(tmp_path / "made"))
     simulator.faults.wrong_range = True
     simulator.faults.cut_at, simulator.faults.cut_times = 40, 1
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         assert (await fetch(depot, tmp_path / "cache")).read_bytes() == stored.data
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_downloads_of_one_file_at_once_do_not_mix(
+async def test_concurrent_downloads_of_a_file_share_one_request(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """Eight at once, one download, eight right answers."""
     data = random.Random(1).randbytes(2_000_000)
     simulator.add_bytes(data, APP, ())
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         paths = await asyncio.gather(*(fetch(depot, tmp_path / "cache") for _ in range(8)))
     assert {hashlib.sha256(path.read_bytes()).digest() for path in paths} == {
         hashlib.sha256(data).digest()
     }
-    assert len(simulator.asked("/download")) == 1
-    assert parts(tmp_path / "cache") == [APP.archive_name(TARGET)]
+    assert len(simulator.find_requests("/download")) == 1
+    assert list_files(tmp_path / "cache") == [APP.archive_name(TARGET)]
 
 
 @pytest.mark.asyncio
-async def test_a_cancelled_download_leaves_a_part_that_can_go_on(
-    simulator: Simulator, tmp_path: Path
-) -> None:
-    """Ctrl-C keeps what came, and frees the lock."""
+async def test_cancelled_download_can_be_resumed(simulator: Simulator, tmp_path: Path) -> None:
+    """Cancellation keeps the part file and releases its lock."""
     data = random.Random(2).randbytes(500_000)
     simulator.add_bytes(data, APP, ())
     simulator.faults.cut_at, simulator.faults.cut_times = 300_000, 1
@@ -788,7 +769,7 @@ async def test_a_cancelled_download_leaves_a_part_that_can_go_on(
         started.set()
         await asyncio.Event().wait()
 
-    async with Depot(simulator.url, pace=BRISK, sleep=sleep) as depot:
+    async with Depot(simulator.url, pace=FAST_SETTINGS, sleep=sleep) as depot:
         task = asyncio.ensure_future(fetch(depot, tmp_path / "cache"))
         await started.wait()
         task.cancel()
@@ -799,35 +780,31 @@ async def test_a_cancelled_download_leaves_a_part_that_can_go_on(
 
 
 @pytest.mark.asyncio
-async def test_a_symbolic_link_in_place_of_the_part_is_refused(
-    simulator: Simulator, tmp_path: Path
-) -> None:
-    """Nobody makes us write through a link."""
-    simulator.add(artifact(tmp_path / "made"))
+async def test_part_file_symlink_is_not_followed(simulator: Simulator, tmp_path: Path) -> None:
+    simulator.add(build_artifact(tmp_path / "made"))
     victim = tmp_path / "victim"
     victim.write_text("precious")
-    into = tmp_path / "cache"
-    into.mkdir()
-    (into / f".{APP.archive_name(TARGET)}.part").symlink_to(victim)
-    async with Clientele(simulator).client() as depot:
+    cache_dir = tmp_path / "cache"
+    cache_dir.mkdir()
+    (cache_dir / f".{APP.archive_name(TARGET)}.part").symlink_to(victim)
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(StorageError):
-            await fetch(depot, into)
+            await fetch(depot, cache_dir)
     assert victim.read_text() == "precious"
 
 
 @pytest.mark.asyncio
-async def test_a_release_that_the_depot_lacks_is_not_found(
+async def test_missing_record_or_file_raises_not_found_error(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """Record missing, and file missing."""
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(NotFoundError, match="no such release"):
             await fetch(depot, tmp_path / "cache")
-        simulator.add(artifact(tmp_path / "made"))
+        simulator.add(build_artifact(tmp_path / "made"))
         simulator.faults.lost = {str(APP)}
         with pytest.raises(NotFoundError):
             await fetch(depot, tmp_path / "cache")
-    assert parts(tmp_path / "cache") == []
+    assert list_files(tmp_path / "cache") == []
 
 
 # --- publish
@@ -837,68 +814,66 @@ async def test_a_release_that_the_depot_lacks_is_not_found(
 async def test_an_upload_is_streamed_with_its_length_and_promoted(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """The channel is made when it is missing; progress reaches the end."""
-    path = artifact(tmp_path)
-    seen: list[tuple[int, int | None]] = []
-    async with Clientele(simulator).client() as depot:
-        done = await depot.upload(
-            path, channel="next", progress=lambda so_far, total, /: seen.append((so_far, total))
+    """The client creates the missing channel and reports progress up to the full size."""
+    path = build_artifact(tmp_path)
+    progress_calls: list[tuple[int, int | None]] = []
+    async with ClientFactory(simulator).client() as depot:
+        result = await depot.upload(
+            path,
+            channel="next",
+            progress=lambda so_far, total, /: progress_calls.append((so_far, total)),
         )
-        assert done.new
-        names = {each.name for each in await depot.channels(APP, TARGET)}
+        assert result.new
+        names = {channel.name for channel in await depot.channels(APP, TARGET)}
     assert names == {"unstable", "next"}
     assert simulator.packages[str(APP)].data == path.read_bytes()
     size = path.stat().st_size
-    assert seen[-1] == (size, size)
-    posted = next(
+    assert progress_calls[-1] == (size, size)
+    upload_headers = next(
         headers
-        for method, where, headers in simulator.requests
-        if method == "POST" and "checksum=" in where
+        for method, url_path, headers in simulator.requests
+        if method == "POST" and "checksum=" in url_path
     )
-    assert posted["Content-Length"] == str(size)
+    assert upload_headers["Content-Length"] == str(size)
 
 
 @pytest.mark.asyncio
-async def test_an_upload_of_the_same_bytes_is_no_error(
-    simulator: Simulator, tmp_path: Path
-) -> None:
-    """Idempotent: the second answer says that it was there."""
-    path = artifact(tmp_path)
-    async with Clientele(simulator).client() as depot:
+async def test_upload_is_idempotent(simulator: Simulator, tmp_path: Path) -> None:
+    path = build_artifact(tmp_path)
+    async with ClientFactory(simulator).client() as depot:
         assert (await depot.upload(path)).new
         assert not (await depot.upload(path)).new
 
 
 @pytest.mark.asyncio
-async def test_an_upload_of_other_bytes_is_a_conflict(simulator: Simulator, tmp_path: Path) -> None:
-    """A published release never changes."""
+async def test_upload_of_different_content_for_a_release_is_a_conflict(
+    simulator: Simulator, tmp_path: Path
+) -> None:
     simulator.add_bytes(b"other", APP, ())
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(ConflictError, match="releases are immutable"):
-            await depot.upload(artifact(tmp_path))
+            await depot.upload(build_artifact(tmp_path))
 
 
 @pytest.mark.asyncio
-async def test_an_upload_starts_over_when_the_depot_is_busy(
+async def test_upload_restarts_from_the_beginning_after_503(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """The body is read again from its start."""
-    path = artifact(tmp_path)
+    path = build_artifact(tmp_path)
     simulator.faults.statuses = [503]
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         assert (await depot.upload(path)).new
     assert simulator.packages[str(APP)].data == path.read_bytes()
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_an_upload_that_nobody_answers_ends(simulator: Simulator, tmp_path: Path) -> None:
-    """Silence after the last byte ends at the deadline."""
+async def test_upload_without_a_response_times_out(simulator: Simulator, tmp_path: Path) -> None:
     simulator.faults.hang_times = 9
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(UnavailableError):
             await depot.upload(
-                artifact(tmp_path, files={"big": random.Random(3).randbytes(3_000_000)})
+                build_artifact(tmp_path, files={"big": random.Random(3).randbytes(3_000_000)})
             )
 
 
@@ -906,11 +881,11 @@ async def test_an_upload_that_nobody_answers_ends(simulator: Simulator, tmp_path
 
 
 @pytest.mark.asyncio
-async def test_a_public_key_goes_up_and_comes_down(simulator: Simulator) -> None:
-    """The second upload finds it there; another key under its name is a conflict."""
+async def test_public_key_round_trip(simulator: Simulator) -> None:
+    """Uploading a key twice is allowed, but a different key with the same name is a conflict."""
     key = key_of("acme")
     simulator.channels["acme"] = set()
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         assert await depot.upload_public_key(key.public.text())
         assert not await depot.upload_public_key(key.public.text())
         assert await depot.public_keys("acme") == [KeyName("acme", RELEASE)]
@@ -921,8 +896,7 @@ async def test_a_public_key_goes_up_and_comes_down(simulator: Simulator) -> None
 
 @pytest.mark.asyncio
 async def test_a_secret_key_is_never_sent(simulator: Simulator) -> None:
-    """Whatever text is given: only a public signing key leaves this host."""
-    async with Clientele(simulator).client() as depot:
+    async with ClientFactory(simulator).client() as depot:
         with pytest.raises(UsageError):
             await depot.upload_public_key(key_of("acme").text())
     assert simulator.requests == []

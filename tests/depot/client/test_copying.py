@@ -1,4 +1,4 @@
-"""Packages from one depot to another, at once and by a file."""
+"""Tests for copying packages between depots, directly or through a signed transfer file."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TARGET = "x86_64-linux"
 WEB, LIB = (Ident("acme", name, "1.0", RELEASE) for name in ("web", "lib"))
 
 
-def silent(_event: object) -> None:
+def ignore_event(_event: object) -> None:
     pass
 
 
@@ -33,16 +33,16 @@ async def test_an_origin_is_copied_with_dependencies_in_both_formats_and_only_on
         running_depot(tmp_path / "first") as first,
         running_depot(tmp_path / "second") as second,
     ):
-        token, other = await first.acme(), await second.token("bob")
+        token, target_token = await first.acme(), await second.token("bob")
         lib = artifact(tmp_path / "w", LIB)
-        made = [
+        web_formats = [
             artifact(tmp_path / "w", WEB, deps=(LIB,), tdeps=(LIB,), blocks=blocks)
             for blocks in (False, True)
         ]
-        for each in (lib, *made):
-            assert (await first.upload(each, token)).status == 201
-        assert (await first.promote(made[0], "stable", token)).status == 200
-        async with Depot(first.url) as source, Depot(second.url, token=other) as target:
+        for package in (lib, *web_formats):
+            assert (await first.upload(package, token)).status == 201
+        assert (await first.promote(web_formats[0], "stable", token)).status == 200
+        async with Depot(first.url) as source, Depot(second.url, token=target_token) as target:
             releases = await copying.select_releases(source, ["acme"], "stable", TARGET)
             assert (
                 releases == await copying.find_missing(target, releases, "stable", TARGET) == [WEB]
@@ -53,20 +53,20 @@ async def test_an_origin_is_copied_with_dependencies_in_both_formats_and_only_on
                 transfer,
                 tmp_path / "folder",
                 KeyCache(tmp_path / "folder" / "keys"),
-                silent,
+                ignore_event,
             )
-            await copying.publish(target, transfer, tmp_path / "folder", silent)
+            await copying.publish(target, transfer, tmp_path / "folder", ignore_event)
             assert await copying.find_missing(target, releases, "stable", TARGET) == []
             with pytest.raises(NotFoundError, match="is not in channel nightly"):
                 await copying.select_releases(source, ["acme/web"], "nightly", TARGET)
-        for query, wanted in (({}, made[0]), (routes.READS_STEAD, made[1])):
+        for query, expected in (({}, web_formats[0]), (routes.READS_STEAD, web_formats[1])):
             assert (
                 await second.ask(routes.DOWNLOAD, query=dict(query), **parts(WEB))
-            ).data == wanted.data
+            ).data == expected.data
         assert (await second.ask(routes.DOWNLOAD, **parts(LIB))).data == lib.data
 
 
-def filled(folder: Path) -> Path:
+def populate_directory(folder: Path) -> Path:
     for name, text in (
         ("artifacts/a-1.hart", b"package"),
         ("artifacts/stead/a-1.hart", b""),
@@ -77,11 +77,11 @@ def filled(folder: Path) -> Path:
     return folder
 
 
-def packed(tmp_path: Path) -> bytes:
+def build_transfer_file(tmp_path: Path) -> bytes:
     out = io.BytesIO()
     assert (
         transfer_file.write(
-            filled(tmp_path / "folder"),
+            populate_directory(tmp_path / "folder"),
             Transfer(releases=[WEB], channel="stable", target=TARGET),
             out,
             KEY,
@@ -91,15 +91,15 @@ def packed(tmp_path: Path) -> bytes:
     return out.getvalue()
 
 
-def trust(name: object) -> object:
+def get_trusted_key(name: object) -> object:
     if name != KEY.key:
         raise NotFoundError(f"key {name}", "is not here")
     return KEY.public
 
 
-def test_a_file_has_the_same_folder_again(tmp_path: Path) -> None:
+def test_transfer_file_round_trip(tmp_path: Path) -> None:
     transfer = transfer_file.read(
-        io.BytesIO(packed(tmp_path)), tmp_path / "again", trust, thing="it"
+        io.BytesIO(build_transfer_file(tmp_path)), tmp_path / "again", get_trusted_key, thing="it"
     )
     assert transfer == Transfer(releases=[WEB], channel="stable", target=TARGET, signer=KEY.key)
     for path in (tmp_path / "folder").rglob("*.*"):
@@ -111,17 +111,17 @@ def test_a_file_has_the_same_folder_again(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "error"),
     [
-        (b"package", b"pagkace", TrustError),  # as long as before
+        (b"package", b"pagkace", TrustError),  # The length is unchanged.
         (b"package", b"pack", TrustError),
         (b"key", b"key and more", TrustError),
         (b'"sig":"', b'"sig":"AAAA', TrustError),
         (b"payload", b"nothing", FormatError),
     ],
 )
-def test_a_changed_file_is_refused(
+def test_modified_transfer_file_is_rejected(
     tmp_path: Path, old: bytes, new: bytes, error: type[Exception]
 ) -> None:
-    data = packed(tmp_path)
+    data = build_transfer_file(tmp_path)
     changed = (
         data.replace(old, new, 1)
         if old.startswith((b'"', b"pay"))
@@ -129,23 +129,25 @@ def test_a_changed_file_is_refused(
     )
     assert changed != data
     with pytest.raises(error):
-        transfer_file.read(io.BytesIO(changed), tmp_path / "again", trust, thing="it")
+        transfer_file.read(io.BytesIO(changed), tmp_path / "again", get_trusted_key, thing="it")
 
 
-def test_a_file_of_an_unknown_signer_is_refused(tmp_path: Path) -> None:
+def test_transfer_file_from_an_unknown_signer_is_rejected(tmp_path: Path) -> None:
     out = io.BytesIO()
     transfer_file.write(
-        filled(tmp_path / "folder"),
+        populate_directory(tmp_path / "folder"),
         Transfer(releases=[WEB], channel="stable", target=TARGET),
         out,
         STRANGER,
     )
     with pytest.raises(NotFoundError, match="is not here"):
-        transfer_file.read(io.BytesIO(out.getvalue()), tmp_path / "again", trust, thing="it")
+        transfer_file.read(
+            io.BytesIO(out.getvalue()), tmp_path / "again", get_trusted_key, thing="it"
+        )
 
 
 @pytest.mark.parametrize(
     "name", ["../keys/x", "keys/../../x", "/etc/x", "keys/.hidden", "other/x", "keys/a/b"]
 )
-def test_names_lead_nowhere_else(name: str) -> None:
+def test_member_names_cannot_escape_the_allowed_directories(name: str) -> None:
     assert not transfer_file.ALLOWED_NAME.fullmatch(name)

@@ -1,4 +1,7 @@
-"""Installing what is still downloaded: the reader waits, and a failure leads to the usual way."""
+"""Tests for unpacking a package while it is still downloading.
+
+If this streaming installation fails, the client falls back to installing the complete file.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ from tests.support.depot.simulator import Simulator
 __all__ = ["simulator"]
 
 
-def test_a_reader_waits_for_what_is_not_there_yet(tmp_path: Path) -> None:
+def test_reader_blocks_until_more_data_arrives(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"first\nsecond\n")
     growing = GrowingFile(path)
@@ -38,7 +41,7 @@ def test_a_reader_waits_for_what_is_not_there_yet(tmp_path: Path) -> None:
     assert reader.seek(0, io.SEEK_END) == 13
 
 
-def test_a_reader_learns_that_the_rest_never_comes(tmp_path: Path) -> None:
+def test_reader_raises_if_the_download_fails(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"half")
     growing = GrowingFile(path)
@@ -50,12 +53,10 @@ def test_a_reader_learns_that_the_rest_never_comes(tmp_path: Path) -> None:
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("blocks", [True, False])
-async def test_a_package_is_installed_from_its_download(
+async def test_package_is_installed_while_downloading_despite_an_interruption(
     tmp_path: Path, simulator: Simulator, blocks: bool, monkeypatch
 ) -> None:
-    """Nothing is read again: the file is in the cache, and was not checked there. An interruption
-    does no harm.
-    """
+    """`open_artifact` is disabled to prove that the cached file is not read a second time."""
     host = Host(tmp_path, simulator, "acme")
     host.publish("acme/app", blocks=blocks, files={"data": bytes(5_000_000)})
     simulator.faults.cut_at, simulator.faults.cut_times = 300, 1
@@ -70,10 +71,9 @@ async def test_a_package_is_installed_from_its_download(
 
 
 @pytest.mark.asyncio
-async def test_a_package_that_cannot_be_installed_so_says_why(
+async def test_missing_key_is_reported_and_nothing_is_installed(
     tmp_path: Path, simulator: Simulator
 ) -> None:
-    """The missing key is named with the command to get it, and nothing is left."""
     host = Host(tmp_path, simulator)
     host.publish("acme/app", blocks=True)
     with pytest.raises(
@@ -83,28 +83,26 @@ async def test_a_package_that_cannot_be_installed_so_says_why(
     assert host.tree.list() == []
 
 
-def open_below(directory: Path) -> list[str]:
-    found = (os.path.realpath(entry) for entry in Path("/proc/self/fd").iterdir())
-    return [path for path in found if path.startswith(str(directory))]
+def list_open_files(directory: Path) -> list[str]:
+    paths = (os.path.realpath(entry) for entry in Path("/proc/self/fd").iterdir())
+    return [path for path in paths if path.startswith(str(directory))]
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("blocks", [True, False])
-async def test_a_damaged_package_is_downloaded_once(
+async def test_corrupt_package_is_downloaded_once_and_leaks_no_files_or_threads(
     tmp_path: Path, simulator: Simulator, blocks: bool
 ) -> None:
-    """Its record names the checksum of the wrong bytes. Nothing stays: no file, no thread, nothing
-    that is open.
-    """
+    """The depot's checksum matches the corrupt bytes, so only the signature check fails."""
     host = Host(tmp_path, simulator, "acme")
     host.publish("acme/app", blocks=blocks, files={"data": bytes(5_000_000)})
-    simulator.faults.flip = simulator.faults.honest_lie = True
+    simulator.faults.flip_bit = simulator.faults.matching_checksum = True
     with pytest.raises(TrustError, match="corrupt or was tampered with"):
         await host.install("acme/app")
-    assert len(simulator.asked("/download")) == 1
-    assert not host.cached(APP).exists()
+    assert len(simulator.find_requests("/download")) == 1
+    assert not host.cache_path(APP).exists()
     assert host.tree.list() == []
-    for thread in [each for each in threading.enumerate() if "install" in each.name]:
-        thread.join(30)  # it ends soon after its job
+    for thread in [candidate for candidate in threading.enumerate() if "install" in candidate.name]:
+        thread.join(30)  # The thread exits shortly after its job finishes.
         assert not thread.is_alive()
-    assert open_below(tmp_path) == []
+    assert list_open_files(tmp_path) == []

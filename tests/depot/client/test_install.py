@@ -1,4 +1,7 @@
-"""Installing with closure: what goes in, in which order, and what is refused."""
+"""Tests for installing a package and its transitive dependencies from a simulated depot.
+
+They cover release selection, installation order, signature checks and the artifact cache.
+"""
 
 import asyncio
 from pathlib import Path
@@ -28,7 +31,7 @@ from steadlib.errors import (
     TrustError,
     UnavailableError,
 )
-from tests.support.depot.install_host import APP, BASE, BRISK, LIB, Host, simulator
+from tests.support.depot.install_host import APP, BASE, FAST_SETTINGS, LIB, Host, simulator
 from tests.support.depot.simulator import (
     RELEASE,
     TARGET,
@@ -46,7 +49,7 @@ def host(tmp_path: Path, simulator: Simulator) -> Host:
     return Host(tmp_path, simulator, "acme", "base")
 
 
-# --- the choice and the order
+# --- release selection and installation order
 
 
 OLD, NEW = ident("acme/app/1.0"), ident("acme/app/2.0")
@@ -65,42 +68,39 @@ OLD, NEW = ident("acme/app/1.0"), ident("acme/app/2.0")
         (None, None, False, None),
     ],
 )
-def test_what_is_installed_wins_only_when_strictly_newer(
+def test_installed_release_is_preferred_only_if_strictly_newer(
     remote: Ident | None,
     local: Ident | None,
     *,
     ignore_local: bool,
     expected: tuple[Ident, ReleaseSource] | None,
 ) -> None:
-    """Which release is installed, as a table."""
     choice = choose_release(remote, local, channel="stable", ignore_local=ignore_local)
     assert (None if choice is None else (choice.ident, choice.source)) == expected
 
 
 @given(st.permutations(range(6)), st.data())
-def test_every_package_comes_after_what_it_needs(order: list[int], data: st.DataObject) -> None:
-    """Whatever the graph without circles looks like."""
+def test_dependencies_are_sorted_before_their_dependents(
+    order: list[int], data: st.DataObject
+) -> None:
     idents = [ident(f"acme/p{number}") for number in order]
-    needs = {
-        each: data.draw(st.lists(st.sampled_from(idents[:at]), unique=True)) if at else []
-        for at, each in enumerate(idents)
+    dependencies = {
+        release: data.draw(st.lists(st.sampled_from(idents[:index]), unique=True)) if index else []
+        for index, release in enumerate(idents)
     }
-    ordered = sort_for_install(needs)
+    ordered = sort_for_install(dependencies)
     assert sorted(map(str, ordered)) == sorted(map(str, idents))
-    for at, each in enumerate(ordered):
-        assert set(needs[each]) <= set(ordered[:at])
+    for index, release in enumerate(ordered):
+        assert set(dependencies[release]) <= set(ordered[:index])
 
 
-def test_a_circle_of_needs_is_refused() -> None:
-    """No order exists; the circle is named."""
+def test_sorting_rejects_a_dependency_cycle() -> None:
     with pytest.raises(FormatError, match="circular dependency"):
         sort_for_install({APP: [LIB], LIB: [APP]})
 
 
-def test_cached_names_are_read_with_dashes_in_every_part() -> None:
-    """The newest first; what does not fit is left out; a similar name may be in it, since only the
-    content can tell.
-    """
+def test_cached_file_names_are_parsed_filtered_and_sorted_newest_first() -> None:
+    """Names and versions can contain dashes, so only a file's content identifies it for certain."""
     names = [
         f"acme-app-{version}-{RELEASE}-{TARGET}.hart" for version in ("1.0", "2.0-rc1", "10.0")
     ]
@@ -109,43 +109,43 @@ def test_cached_names_are_read_with_dashes_in_every_part() -> None:
         f"acme-application-1.0-{RELEASE}-{TARGET}.hart",
         f"acme-app-1.0-{RELEASE}-other.hart",
     ]
-    found = parse_cached_idents(names, Ident.parse("acme/app"), TARGET)
-    assert [each.version for each in found] == ["10.0", "2.0-rc1", "1.0"]
+    releases = parse_cached_idents(names, Ident.parse("acme/app"), TARGET)
+    assert [release.version for release in releases] == ["10.0", "2.0-rc1", "1.0"]
     assert [
-        each.version for each in parse_cached_idents(names, Ident.parse("acme/app/1.0"), TARGET)
+        release.version
+        for release in parse_cached_idents(names, Ident.parse("acme/app/1.0"), TARGET)
     ] == ["1.0"]
 
 
-# --- the way
+# --- installing from a depot
 
 
 @pytest.mark.asyncio
-async def test_a_package_comes_with_all_that_it_needs_and_last(host: Host) -> None:
-    """Closure deepest first; a second call finds it installed and asks for no artifact."""
+async def test_dependencies_are_installed_first_and_reinstalling_downloads_nothing(
+    host: Host,
+) -> None:
     host.publish_app()
     report = await host.install("acme/app")
     assert report.new == [BASE, LIB, APP]
     assert report.package.ident == APP
     assert host.installed == {str(BASE), str(LIB), str(APP)}
-    before = len(host.simulator.asked("/download"))
-    again = await host.install("acme/app")
-    assert (again.new, again.package.ident) == ([], APP)
-    assert len(host.simulator.asked("/download")) == before == 3
+    before = len(host.simulator.find_requests("/download"))
+    second_report = await host.install("acme/app")
+    assert (second_report.new, second_report.package.ident) == ([], APP)
+    assert len(host.simulator.find_requests("/download")) == before == 3
 
 
 @pytest.mark.asyncio
-async def test_what_is_installed_is_not_fetched(host: Host) -> None:
-    """A dependency that is there already is left alone."""
+async def test_installed_dependency_is_not_downloaded_again(host: Host) -> None:
     host.publish_app()
     await host.install("acme/lib")
     report = await host.install("acme/app")
     assert report.new == [APP]
-    assert len(host.simulator.asked("/download")) == 3
+    assert len(host.simulator.find_requests("/download")) == 3
 
 
 @pytest.mark.asyncio
-async def test_the_exact_releases_of_tdeps_are_taken(host: Host) -> None:
-    """A newer dependency in the channel does not change what was frozen at the build."""
+async def test_dependencies_are_pinned_to_the_releases_used_at_build_time(host: Host) -> None:
     host.publish_app()
     host.publish("acme/lib/9.0")
     await host.install("acme/app")
@@ -153,20 +153,20 @@ async def test_the_exact_releases_of_tdeps_are_taken(host: Host) -> None:
 
 
 @pytest.mark.asyncio
-async def test_the_channel_decides_and_the_newest_in_it_wins(host: Host) -> None:
-    """1.0 in stable, 2.0 in next."""
+async def test_newest_release_in_the_channel_is_chosen_unless_a_newer_one_is_installed(
+    host: Host,
+) -> None:
     host.publish("acme/app/1.0")
     host.publish("acme/app/2.0", "next")
     assert (await host.install("acme/app")).package.ident.version == "1.0"
     assert (await host.install("acme/app", channel="next")).package.ident.version == "2.0"
-    stays = await host.install("acme/app")
-    assert (stays.package.ident.version, stays.choice.source) == ("2.0", ReleaseSource.INSTALLED)
+    report = await host.install("acme/app")
+    assert (report.package.ident.version, report.choice.source) == ("2.0", ReleaseSource.INSTALLED)
     assert (await host.install("acme/app", ignore_local=True)).package.ident.version == "1.0"
 
 
 @pytest.mark.asyncio
 async def test_a_fully_qualified_ident_needs_no_channel(host: Host) -> None:
-    """It is taken as it is, also when only unstable has it."""
     host.publish("acme/app", "unstable")
     report = await host.install(APP)
     assert report.new == [APP]
@@ -174,8 +174,7 @@ async def test_a_fully_qualified_ident_needs_no_channel(host: Host) -> None:
 
 
 @pytest.mark.asyncio
-async def test_a_missing_package_says_in_which_channels_it_is(host: Host) -> None:
-    """The error's next command works."""
+async def test_package_missing_from_a_channel_reports_its_other_channels(host: Host) -> None:
     host.publish("acme/app", "next")
     with pytest.raises(
         NotFoundError, match=r"is not in channel stable; available in next"
@@ -187,10 +186,10 @@ async def test_a_missing_package_says_in_which_channels_it_is(host: Host) -> Non
 
 
 @pytest.mark.asyncio
-async def test_a_package_for_other_machines_says_for_which(host: Host) -> None:
+async def test_package_missing_for_a_target_reports_its_other_targets(host: Host) -> None:
     host.publish("acme/app")
     other = next(target for target in Target if target != TARGET)
-    async with Depot(host.simulator.url, pace=BRISK) as depot:
+    async with Depot(host.simulator.url, pace=FAST_SETTINGS) as depot:
         error = await artifacts.build_not_in_channel_error(
             depot, Ident.parse("acme/app"), channel="stable", target=other, command="install"
         )
@@ -199,25 +198,23 @@ async def test_a_package_for_other_machines_says_for_which(host: Host) -> None:
     with pytest.raises(
         NotFoundError, match=f"is available in .* for {TARGET}, but not for {other}"
     ):
-        async with Depot(host.simulator.url, pace=BRISK) as depot:
+        async with Depot(host.simulator.url, pace=FAST_SETTINGS) as depot:
             await obtain(depot, host.tree, host.keys, APP, target=other)
 
 
 @pytest.mark.asyncio
-async def test_downloads_of_a_closure_go_side_by_side_but_not_all_at_once(host: Host) -> None:
-    """Twelve dependencies: all arrive."""
-    needs = tuple(ident(f"acme/d{number:02}") for number in range(12))
-    for need in needs:
-        host.publish(str(need.family))
-    host.publish("acme/app", needs=needs)
+async def test_package_with_many_dependencies_is_installed(host: Host) -> None:
+    dependencies = tuple(ident(f"acme/d{number:02}") for number in range(12))
+    for dependency in dependencies:
+        host.publish(str(dependency.family))
+    host.publish("acme/app", needs=dependencies)
     report = await host.install("acme/app")
     assert report.new[-1] == APP
     assert len(report.new) == 13
 
 
 @pytest.mark.asyncio
-async def test_a_dependency_that_is_nowhere_leaves_the_rest_whole(host: Host) -> None:
-    """Nothing half: what the package needs and is missing keeps the package out."""
+async def test_missing_dependency_prevents_installation(host: Host) -> None:
     host.publish("base/libc")
     host.publish("acme/app", needs=(LIB, BASE))
     with pytest.raises(NotFoundError, match="acme/lib"):
@@ -226,8 +223,7 @@ async def test_a_dependency_that_is_nowhere_leaves_the_rest_whole(host: Host) ->
 
 
 @pytest.mark.asyncio
-async def test_a_failed_install_goes_on_where_it_stopped(host: Host) -> None:
-    """What was downloaded stays in the cache; the second call fetches the rest."""
+async def test_retry_after_a_failure_reuses_cached_downloads(host: Host) -> None:
     host.publish_app()
     host.simulator.faults.lost = {str(BASE)}
     with pytest.raises(NotFoundError):
@@ -236,64 +232,59 @@ async def test_a_failed_install_goes_on_where_it_stopped(host: Host) -> None:
     host.simulator.faults.lost = set()
     report = await host.install("acme/app")
     assert report.new == [BASE, LIB, APP]
-    assert len([path for path in host.simulator.asked("/download") if "/app/" in path]) == 1
+    assert len([path for path in host.simulator.find_requests("/download") if "/app/" in path]) == 1
 
 
 @pytest.mark.asyncio
-async def test_two_installs_at_once_both_succeed(host: Host) -> None:
-    """One package, one download, both say that it is there."""
+async def test_concurrent_installs_succeed_and_share_downloads(host: Host) -> None:
     host.publish_app()
     first, second = await asyncio.gather(host.install("acme/app"), host.install("acme/app"))
     assert first.package.ident == second.package.ident == APP
-    assert len(host.simulator.asked("/download")) == 3
+    assert len(host.simulator.find_requests("/download")) == 3
 
 
 # --- keys and trust
 
 
 @pytest.mark.asyncio
-async def test_a_key_that_is_not_here_is_never_fetched_silently(
-    simulator: Simulator, tmp_path: Path
-) -> None:
-    """The error names the key and the command; the depot is not even asked for the key; the
-    artifact waits in the cache.
-    """
+async def test_unknown_key_is_not_fetched_by_default(simulator: Simulator, tmp_path: Path) -> None:
+    """The error suggests how to get the key, and the artifact stays cached for the retry."""
     host = Host(tmp_path, simulator)
     host.publish("acme/app")
     simulator.add_key(key_of("acme"))
     with pytest.raises(TrustError, match="public key acme-") as caught:
         await host.install("acme/app")
     assert "stead origin key download acme" in caught.value.next
-    assert "--fetch-keys" not in caught.value.next, "only some commands have it"
-    assert simulator.asked("/keys") == []
+    assert "--fetch-keys" not in caught.value.next, "not every command has this option"
+    assert simulator.find_requests("/keys") == []
     assert host.installed == set()
     host.keys.store(key_of("acme").public)
     await host.install("acme/app")
-    assert len(simulator.asked("/download")) == 1
+    assert len(simulator.find_requests("/download")) == 1
 
 
 @pytest.mark.asyncio
-async def test_trust_on_first_use_tells_the_fingerprint_and_keeps_the_key(
+async def test_trust_on_first_use_reports_fingerprints_and_stores_keys(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """Only when asked for, once for each key."""
     host = Host(tmp_path, simulator)
     host.publish_app()
     for origin in ("acme", "base"):
         simulator.add_key(key_of(origin))
     await host.install("acme/app", trust_depot_keys=True)
-    told = {str(event.key): event.fingerprint for event in host.told(artifacts.KeyTrusted)}
-    assert told == {
+    fingerprints = {
+        str(event.key): event.fingerprint for event in host.events_of_type(artifacts.KeyTrusted)
+    }
+    assert fingerprints == {
         str(key_of(origin).key): key_of(origin).public.fingerprint for origin in ("acme", "base")
     }
-    assert {str(entry.key) for entry in host.keys.list()} == set(told)
+    assert {str(entry.key) for entry in host.keys.list()} == set(fingerprints)
 
 
 @pytest.mark.asyncio
-async def test_fetch_refuses_a_depot_key_that_did_not_sign_the_package(
+async def test_fetched_key_is_not_stored_if_the_signature_is_invalid(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """Trust on first use still wants a valid signature, and keeps no key that gave none."""
     host = Host(tmp_path, simulator)
     host.publish("acme/app")
     simulator.add_key(key_of("acme", seed=1))
@@ -304,8 +295,9 @@ async def test_fetch_refuses_a_depot_key_that_did_not_sign_the_package(
 
 
 @pytest.mark.asyncio
-async def test_fetch_refuses_a_key_under_another_name(simulator: Simulator, tmp_path: Path) -> None:
-    """The depot answers the question for acme's key with evil's."""
+async def test_fetched_key_with_a_different_name_is_rejected(
+    simulator: Simulator, tmp_path: Path
+) -> None:
     host = Host(tmp_path, simulator)
     host.publish("acme/app")
     simulator.faults.key_text = key_of("evil").public.text()
@@ -314,32 +306,28 @@ async def test_fetch_refuses_a_key_under_another_name(simulator: Simulator, tmp_
     assert host.keys.list() == []
 
 
-def test_a_file_that_another_origin_s_key_signed_is_refused_when_it_is_read(tmp_path: Path) -> None:
-    """Also where nothing says which package it should be, as before an upload."""
-    made = make_package(tmp_path, "acme/app", key=key_of("evil"))
+def test_open_artifact_rejects_a_signature_from_another_origin(tmp_path: Path) -> None:
+    """The check also applies when no particular package is expected, as before an upload."""
+    path = make_package(tmp_path, "acme/app", key=key_of("evil"))
     with pytest.raises(TrustError, match="evil"):
-        open_artifact(made, None, key_of("evil").public, None)
+        open_artifact(path, None, key_of("evil").public, None)
 
 
 @pytest.mark.asyncio
-async def test_a_pinned_key_is_not_replaced_by_the_depot_s(host: Host) -> None:
-    """The depot's own key under the same name changes nothing, with or without permission to
-    fetch.
-    """
+async def test_depot_cannot_replace_a_trusted_key(host: Host) -> None:
     evil = key_of("acme", seed=1)
-    data = make_package(host.made, "acme/app", key=evil).read_bytes()
+    data = make_package(host.build_dir, "acme/app", key=evil).read_bytes()
     host.simulator.add_bytes(data, APP, (), "stable")
     host.simulator.add_key(evil)
     with pytest.raises(TrustError):
         await host.install("acme/app", trust_depot_keys=True)
     assert host.installed == set()
-    assert not host.cached(APP).exists()
+    assert not host.cache_path(APP).exists()
 
 
 @pytest.mark.asyncio
-async def test_fetch_refuses_a_trusted_key_of_another_origin(host: Host) -> None:
-    """Base's key is trusted, but not for acme."""
-    data = make_package(host.made, "acme/app", key=key_of("base")).read_bytes()
+async def test_trusted_key_cannot_sign_for_another_origin(host: Host) -> None:
+    data = make_package(host.build_dir, "acme/app", key=key_of("base")).read_bytes()
     host.simulator.add_bytes(data, APP, (), "stable")
     with pytest.raises(TrustError, match="cannot sign packages of origin acme"):
         await host.install("acme/app")
@@ -347,14 +335,12 @@ async def test_fetch_refuses_a_trusted_key_of_another_origin(host: Host) -> None
 
 
 @pytest.mark.asyncio
-@pytest.mark.parametrize("at", [0, 20, 100, 250, -1])
-async def test_fetch_refuses_a_flipped_bit_that_the_depot_stands_for(host: Host, at: int) -> None:
-    """The record's checksum fits the damaged bytes; the signature does not. What stays in the cache
-    does no harm.
-    """
-    good = make_package(host.made, "acme/app").read_bytes()
+@pytest.mark.parametrize("index", [0, 20, 100, 250, -1])
+async def test_flipped_bit_is_detected_even_if_the_checksum_matches(host: Host, index: int) -> None:
+    """The failed attempt must not prevent a later installation of the intact package."""
+    good = make_package(host.build_dir, "acme/app").read_bytes()
     data = bytearray(good)
-    data[at] ^= 1
+    data[index] ^= 1
     host.simulator.add_bytes(bytes(data), APP, (), "stable")
     with pytest.raises((TrustError, FormatError)):
         await host.install("acme/app", trust_depot_keys=True)
@@ -364,20 +350,24 @@ async def test_fetch_refuses_a_flipped_bit_that_the_depot_stands_for(host: Host,
 
 
 @pytest.mark.asyncio
-async def test_fetch_refuses_another_package_under_the_wanted_name(host: Host) -> None:
-    """Mix-up: acme/lib's bytes, rightly signed, offered as acme/app."""
-    host.simulator.add_bytes(make_package(host.made, "acme/lib").read_bytes(), APP, (), "stable")
+async def test_validly_signed_substitute_package_is_rejected(host: Host) -> None:
+    host.simulator.add_bytes(
+        make_package(host.build_dir, "acme/lib").read_bytes(), APP, (), "stable"
+    )
     with pytest.raises(TrustError, match="a different package: acme/lib"):
         await host.install("acme/app")
     assert host.installed == set()
-    assert not host.cached(APP).exists()
+    assert not host.cache_path(APP).exists()
 
 
 @pytest.mark.asyncio
-async def test_fetch_refuses_an_older_release_under_a_newer_name(host: Host) -> None:
-    """Downgrade: the record says 2.0, the bytes are 1.0's."""
+async def test_older_release_served_as_a_newer_one_is_rejected(host: Host) -> None:
+    """This prevents downgrade attacks."""
     host.simulator.add_bytes(
-        make_package(host.made, "acme/app/1.0").read_bytes(), ident("acme/app/2.0"), (), "stable"
+        make_package(host.build_dir, "acme/app/1.0").read_bytes(),
+        ident("acme/app/2.0"),
+        (),
+        "stable",
     )
     with pytest.raises(TrustError, match=r"acme/app/1\.0"):
         await host.install("acme/app")
@@ -385,18 +375,18 @@ async def test_fetch_refuses_an_older_release_under_a_newer_name(host: Host) -> 
 
 
 @pytest.mark.asyncio
-async def test_fetch_decompresses_nothing_that_is_not_verified(
+async def test_signature_is_verified_before_decompression(
     host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A bomb signed by nobody never reaches the decompressor."""
+    """An unverified payload could be a decompression bomb."""
     import hart.archive.extract
 
     def read(*_: object, **__: object) -> None:
         raise AssertionError("decompressed before the signature was checked")
 
     monkeypatch.setattr(hart.archive.extract, "read_metafiles", read)
-    payload, out = host.made / "bomb", host.made / "bomb.hart"
-    host.made.mkdir(parents=True)
+    payload, out = host.build_dir / "bomb", host.build_dir / "bomb.hart"
+    host.build_dir.mkdir(parents=True)
     payload.write_bytes(b"\xfd7zXZ\0" + bytes(100))
     sign_payload(payload, out, key_of("acme", seed=1))
     host.simulator.add_bytes(out.read_bytes(), APP, (), "stable")
@@ -409,53 +399,55 @@ async def test_fetch_decompresses_nothing_that_is_not_verified(
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("damage", ["flipped", "short", "other"])
-async def test_a_damaged_file_in_the_cache_is_fetched_again(host: Host, damage: str) -> None:
-    """It is told, removed, and replaced."""
+async def test_corrupt_cached_file_is_reported_and_downloaded_again(
+    host: Host, damage: str
+) -> None:
     path = host.publish("acme/app")
     data = bytearray(path.read_bytes())
     data[-1] ^= 1
-    wrong = {
+    corrupt_contents = {
         "flipped": bytes(data),
         "short": path.read_bytes()[:-20],
-        "other": make_package(host.made, "acme/lib").read_bytes(),
+        "other": make_package(host.build_dir, "acme/lib").read_bytes(),
     }
     host.tree.root.artifacts.mkdir(parents=True)
-    host.cached(APP).write_bytes(wrong[damage])
+    host.cache_path(APP).write_bytes(corrupt_contents[damage])
     report = await host.install("acme/app")
     assert report.new == [APP]
-    assert [event.path for event in host.told(artifacts.CacheDropped)] == [host.cached(APP)]
-    assert host.cached(APP).read_bytes() == path.read_bytes()
+    assert [event.path for event in host.events_of_type(artifacts.CacheDropped)] == [
+        host.cache_path(APP)
+    ]
+    assert host.cache_path(APP).read_bytes() == path.read_bytes()
 
 
 @pytest.mark.asyncio
-async def test_a_good_file_in_the_cache_is_not_fetched(host: Host) -> None:
-    """What a build left there, for example."""
+async def test_valid_cached_file_is_not_downloaded(host: Host) -> None:
     path = host.publish("acme/app")
     host.tree.root.artifacts.mkdir(parents=True)
-    host.cached(APP).write_bytes(path.read_bytes())
+    host.cache_path(APP).write_bytes(path.read_bytes())
     await host.install("acme/app")
-    assert host.simulator.asked("/download") == []
+    assert host.simulator.find_requests("/download") == []
 
 
 @pytest.mark.asyncio
-async def test_offline_takes_the_newest_of_cache_and_installed(host: Host) -> None:
-    """No depot is asked; a damaged or similar name in the cache is passed over, and stays."""
+async def test_offline_install_chooses_the_newest_cached_or_installed_release(host: Host) -> None:
+    """Corrupt files and packages with similar names are skipped but not deleted."""
     host.tree.root.artifacts.mkdir(parents=True)
     for name in ("acme/app/1.0", "acme/app/2.0", "base/libc"):
-        needs = () if name == "base/libc" else (BASE,)
-        host.cached(ident(name)).write_bytes(
-            make_package(host.made, name, needs=needs).read_bytes()
+        dependencies = () if name == "base/libc" else (BASE,)
+        host.cache_path(ident(name)).write_bytes(
+            make_package(host.build_dir, name, needs=dependencies).read_bytes()
         )
-    host.cached(ident("acme/app/3.0")).write_bytes(b"rubbish")
-    host.cached(ident("acme/app-x/9.0")).write_bytes(
-        make_package(host.made, "acme/app-x/9.0").read_bytes()
+    host.cache_path(ident("acme/app/3.0")).write_bytes(b"rubbish")
+    host.cache_path(ident("acme/app-x/9.0")).write_bytes(
+        make_package(host.build_dir, "acme/app-x/9.0").read_bytes()
     )
     report = await host.install("acme/app", offline=True)
     assert report.new == [BASE, ident("acme/app/2.0")]
     assert report.choice.source is ReleaseSource.CACHE
-    assert host.cached(ident("acme/app/3.0")).exists()
-    again = await host.install("acme/app", offline=True)
-    assert (again.new, again.choice.source) == ([], ReleaseSource.INSTALLED)
+    assert host.cache_path(ident("acme/app/3.0")).exists()
+    second_report = await host.install("acme/app", offline=True)
+    assert (second_report.new, second_report.choice.source) == ([], ReleaseSource.INSTALLED)
     with pytest.raises(NotFoundError, match="neither installed nor"):
         await host.install("acme/other", offline=True)
     assert host.simulator.requests == []
@@ -465,11 +457,10 @@ async def test_offline_takes_the_newest_of_cache_and_installed(host: Host) -> No
 
 
 @pytest.mark.asyncio
-async def test_a_file_is_installed_with_what_the_depot_has_for_it(host: Host) -> None:
-    """The package itself was never published."""
+async def test_local_file_is_installed_with_dependencies_from_the_depot(host: Host) -> None:
     host.publish("base/libc")
     host.publish("acme/lib", needs=(BASE,))
-    path = make_package(host.made, "acme/app", needs=(LIB, BASE), file_name="renamed.hart")
+    path = make_package(host.build_dir, "acme/app", needs=(LIB, BASE), file_name="renamed.hart")
     report = await host.install_file(path)
     assert report.new == [BASE, LIB, APP]
     assert report.choice.source is ReleaseSource.FILE
@@ -478,31 +469,28 @@ async def test_a_file_is_installed_with_what_the_depot_has_for_it(host: Host) ->
 
 @pytest.mark.asyncio
 async def test_a_file_signed_by_another_origin_is_refused(host: Host) -> None:
-    """Also when it is given as a file."""
     with pytest.raises(TrustError, match="cannot sign"):
-        await host.install_file(make_package(host.made, "acme/app", key=key_of("base")))
+        await host.install_file(make_package(host.build_dir, "acme/app", key=key_of("base")))
     assert host.installed == set()
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("content", [b"", b"hello", b"HART-1\n", bytes(1000)])
-async def test_a_file_that_is_no_artifact_is_refused(
+async def test_file_that_is_not_an_artifact_raises_input_error(
     host: Host, tmp_path: Path, content: bytes
 ) -> None:
-    """A format error, no traceback."""
     path = tmp_path / "x.hart"
     path.write_bytes(content)
     with pytest.raises(InputError):
         await host.install_file(path)
 
 
-# --- trouble
+# --- failures
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_an_unreachable_depot_leaves_what_is_installed(host: Host) -> None:
-    """The error is unavailable; nothing was touched."""
+async def test_unreachable_depot_leaves_installed_packages_unchanged(host: Host) -> None:
     host.publish_app()
     await host.install("acme/app")
     host.simulator.faults.hang_times = 9
@@ -512,26 +500,24 @@ async def test_an_unreachable_depot_leaves_what_is_installed(host: Host) -> None
 
 
 @pytest.mark.asyncio
-async def test_a_cut_connection_in_the_closure_is_resumed(host: Host) -> None:
-    """Range for a dependency, too."""
+async def test_install_resumes_an_interrupted_download(host: Host) -> None:
     host.publish_app()
     host.simulator.faults.cut_at, host.simulator.faults.cut_times = 80, 1
     assert (await host.install("acme/app")).new == [BASE, LIB, APP]
 
 
 @pytest.mark.asyncio
-async def test_a_full_disk_is_a_storage_error_and_leaves_no_part(
+async def test_full_disk_raises_storage_error_and_leaves_no_partial_file(
     host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """ENOSPC while downloading."""
     import errno
 
     host.publish("acme/app")
 
-    def full(*_: object) -> int:
+    def raise_enospc(*_: object) -> int:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr("depot.client.part_file.os.write", full)
+    monkeypatch.setattr("depot.client.part_file.os.write", raise_enospc)
     with pytest.raises(StorageError, match="no space left"):
         await host.install("acme/app")
     assert list(host.tree.root.artifacts.iterdir()) == []
@@ -539,8 +525,7 @@ async def test_a_full_disk_is_a_storage_error_and_leaves_no_part(
 
 
 @pytest.mark.asyncio
-async def test_two_packages_that_need_each_other_are_refused(host: Host) -> None:
-    """A circle cannot have been built; nothing goes in."""
+async def test_circular_dependency_installs_nothing(host: Host) -> None:
     host.publish("acme/lib", needs=(APP,))
     host.publish("acme/app", needs=(LIB,))
     with pytest.raises(FormatError, match="circular dependency"):
@@ -549,8 +534,9 @@ async def test_two_packages_that_need_each_other_are_refused(host: Host) -> None
 
 
 @pytest.mark.asyncio
-async def test_an_endless_closure_ends(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each package needs one more: cut at the cap."""
+async def test_number_of_transitive_dependencies_is_limited(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(artifacts, "CLOSURE_MAX", 5)
     for number in range(8):
         host.publish(f"acme/p{number}", needs=(ident(f"acme/p{number + 1}"),))
@@ -563,11 +549,10 @@ async def test_an_endless_closure_ends(host: Host, monkeypatch: pytest.MonkeyPat
 async def test_a_missing_key_is_reported_before_a_large_download(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """Not after gigabytes."""
     host = Host(tmp_path, simulator)
     host.publish("acme/app")
     simulator.faults.size = KEY_PRECHECK_MIN_SIZE
     with pytest.raises(artifacts.KeyMissingError, match="public key acme-") as caught:
         await host.install("acme/app")
     assert "stead origin key download acme" in caught.value.next
-    assert host.told(artifacts.Downloading) == []
+    assert host.events_of_type(artifacts.Downloading) == []

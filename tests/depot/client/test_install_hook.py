@@ -1,4 +1,7 @@
-"""Install hooks: what their templates see, who runs them, and what they cannot do to us."""
+"""Tests for the install hook, a templated script that runs after its package is unpacked.
+
+They cover template rendering, isolation from the installer, timeouts and failures.
+"""
 
 import os
 import signal
@@ -18,254 +21,248 @@ from tests.support.temporary_files import let_others_reach
 from tests.support.waiting import until
 
 APP = ident("acme/app")
-CLEAN = {"PATH": "/usr/bin:/bin"}
+CLEAN_ENV = {"PATH": "/usr/bin:/bin"}
 
 
-class Place:
-    """A root with one installed package, made for each test."""
+class Host:
+    """A temporary Stead root in which a test installs a package with an install hook."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.root = Root(directory / "root")
         self.tree = InstalledTree(self.root)
 
-    def install(self, hook: str, *, name: str = "acme/app", **more: Any) -> InstalledPackage:
-        files = {"hooks/install": hook.encode()} | more.pop("files", {})
-        path = make_package(self.directory, name, files=files, **more)
+    def install(self, hook: str, *, name: str = "acme/app", **options: Any) -> InstalledPackage:
+        files = {"hooks/install": hook.encode()} | options.pop("files", {})
+        path = make_package(self.directory, name, files=files, **options)
         return self.tree.install(path, lambda name: key_of(name.name, name.revision).public)
 
-    def log(self, stream: str) -> bytes:
+    def read_log(self, stream: str) -> bytes:
         return (self.root.service("app") / f"logs/install.{stream}.log").read_bytes()
 
-    def status(self, package: InstalledPackage) -> str:
+    def read_hook_status(self, package: InstalledPackage) -> str:
         return (package.path / "INSTALL_HOOK_STATUS").read_text().strip()
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Place:
-    return Place(tmp_path)
+def host(tmp_path: Path) -> Host:
+    return Host(tmp_path)
 
 
-def test_a_template_sees_the_package_and_its_configuration_only(place: Place) -> None:
-    """`pkg` and `cfg`; no `sys`, no `svc`, no `bind`."""
-    package = place.install(
+def test_template_context_has_only_pkg_and_cfg(host: Host) -> None:
+    package = host.install(
         "#!/bin/sh\necho '{{cfg.a}}' '{{sys.ip}}{{svc.service}}{{bind.x}}' {{pkg.ident}}\n",
         default_config="a = 1\n",
     )
-    run_install_hook(package, place.tree, switch_user=False, environ=CLEAN)
-    assert place.log("stdout") == f"1  {APP}\n".encode()
+    run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
+    assert host.read_log("stdout") == f"1  {APP}\n".encode()
 
 
-def test_a_hook_sees_files_of_config_install_rendered(place: Place) -> None:
-    """config_install/ is rendered before the hook runs, with the user's configuration on top."""
-    user = place.root.user_config("app")
-    user.parent.mkdir(parents=True)
-    user.write_text('name = "user"\n')
-    package = place.install(
+def test_config_install_is_rendered_with_user_overrides_before_the_hook(host: Host) -> None:
+    user_config = host.root.user_config("app")
+    user_config.parent.mkdir(parents=True)
+    user_config.write_text('name = "user"\n')
+    package = host.install(
         "#!/bin/sh\ncat {{pkg.svc_config_install_path}}/etc/a.conf\n",
         files={"config_install/etc/a.conf": b"name={{cfg.name}} port={{cfg.port}}\n"},
         default_config='name = "default"\nport = 1\n',
     )
-    run = run_install_hook(package, place.tree, switch_user=False, environ=CLEAN)
-    assert (run.code, place.log("stdout")) == (0, b"name=user port=1\n")
+    result = run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
+    assert (result.code, host.read_log("stdout")) == (0, b"name=user port=1\n")
 
 
-def test_a_link_of_the_services_user_leads_our_writing_nowhere(place: Place) -> None:
-    """config_install/ belongs to the service's user, who must not make an installing root write
-    elsewhere.
-    """
-    canary = place.directory / "shadow"
+def test_rendering_does_not_follow_symlinks(host: Host) -> None:
+    """The service user owns config_install/ and must not be able to redirect root's writes."""
+    canary = host.directory / "shadow"
     canary.write_text("untouched")
-    theirs = place.root.service("app") / "config_install"
-    theirs.mkdir(parents=True)
-    (theirs / "a.conf").symlink_to(canary)
-    (theirs / "sub").symlink_to(place.directory)
+    config_dir = host.root.service("app") / "config_install"
+    config_dir.mkdir(parents=True)
+    (config_dir / "a.conf").symlink_to(canary)
+    (config_dir / "sub").symlink_to(host.directory)
     evil = {"config_install/a.conf": b"evil\n", "config_install/sub/shadow": b"evil\n"}
-    package = place.install("#!/bin/sh\necho ran\n", files=evil)
+    package = host.install("#!/bin/sh\necho ran\n", files=evil)
     with pytest.raises(StorageError):
-        run_install_hook(package, place.tree, switch_user=False, environ=CLEAN)
+        run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
     assert canary.read_text() == "untouched"
-    assert (theirs / "a.conf").read_bytes() == b"evil\n"
+    assert (config_dir / "a.conf").read_bytes() == b"evil\n"
 
 
-def test_a_value_from_the_configuration_is_no_command(place: Place) -> None:
-    """`sh` quotes."""
-    package = place.install(
+def test_sh_helper_prevents_shell_injection(host: Host) -> None:
+    package = host.install(
         "#!/bin/sh\necho {{sh cfg.word}}\n",
         default_config='word = "$(touch /tmp/x); `id`"\n',
         strict_templates=True,
     )
-    run_install_hook(package, place.tree, switch_user=False, environ=CLEAN)
-    assert place.log("stdout") == b"$(touch /tmp/x); `id`\n"
+    run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
+    assert host.read_log("stdout") == b"$(touch /tmp/x); `id`\n"
 
 
-def test_a_hook_gets_neither_our_token_nor_our_input(place: Place) -> None:
-    """What whoever installs has in the environment is no package's business, except a few names."""
-    package = place.install("#!/bin/sh\nenv\ncat\n")
+def test_hook_inherits_neither_secrets_nor_stdin(host: Host) -> None:
+    """Only a few allowed environment variables, such as proxy settings, are passed on."""
+    package = host.install("#!/bin/sh\nenv\ncat\n")
     run_install_hook(
         package,
-        place.tree,
+        host.tree,
         switch_user=False,
-        environ=CLEAN | {"STEAD_TOKEN": "canary", "AWS_SECRET": "canary", "https_proxy": "seen"},
+        environ=CLEAN_ENV
+        | {"STEAD_TOKEN": "canary", "AWS_SECRET": "canary", "https_proxy": "seen"},
     )
-    assert b"canary" not in place.log("stdout")
-    assert b"https_proxy=seen" in place.log("stdout")
+    assert b"canary" not in host.read_log("stdout")
+    assert b"https_proxy=seen" in host.read_log("stdout")
 
 
-def test_a_package_called_token_does_not_get_our_token(place: Place) -> None:
-    """STEAD_TOKEN would be its configuration by name."""
-    package = place.install("#!/bin/sh\necho {{cfg.secret}}\n", name="acme/token")
+def test_package_named_token_cannot_read_the_depot_token(host: Host) -> None:
+    """STEAD_<NAME> normally overrides a package's configuration, which here is STEAD_TOKEN."""
+    package = host.install("#!/bin/sh\necho {{cfg.secret}}\n", name="acme/token")
     run_install_hook(
-        package, place.tree, switch_user=False, environ=CLEAN | {"STEAD_TOKEN": 'secret = "canary"'}
+        package,
+        host.tree,
+        switch_user=False,
+        environ=CLEAN_ENV | {"STEAD_TOKEN": 'secret = "canary"'},
     )
-    assert (place.root.service("token") / "logs/install.stdout.log").read_bytes() == b"\n"
+    assert (host.root.service("token") / "logs/install.stdout.log").read_bytes() == b"\n"
 
 
 def test_a_hook_that_hangs_is_killed_with_its_children(
-    place: Place, monkeypatch: pytest.MonkeyPatch
+    host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """At the deadline the whole group ends; the status says that it did not succeed."""
-    package = place.install(
-        f"#!/bin/sh\nsleep 1000 & echo $! > {place.directory}/child\nsleep 1000\n"
+    package = host.install(
+        f"#!/bin/sh\nsleep 1000 & echo $! > {host.directory}/child\nsleep 1000\n"
     )
-    deadlines.pass_when(monkeypatch, deadlines.written(place.directory / "child"))
+    deadlines.pass_when(monkeypatch, deadlines.written(host.directory / "child"))
     with pytest.raises(ServiceError, match=r"timed out after .* and was killed"):
-        run_install_hook(package, place.tree, switch_user=False, environ=CLEAN, timeout_s=50)
+        run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV, timeout_s=50)
     monkeypatch.undo()
-    assert place.status(package) == "137"
-    child = int((place.directory / "child").read_text())
-    until("its child is gone", lambda: not procfs.is_alive(child))
+    assert host.read_hook_status(package) == "137"
+    child = int((host.directory / "child").read_text())
+    until("the hook's child process exits", lambda: not procfs.is_alive(child))
 
 
-def test_a_package_sets_the_time_out_of_its_hook(place: Place) -> None:
-    """In service.toml, as for every other hook; the message says where."""
-    package = place.install("#!/bin/sh\nsleep 1000\n", service="[timeouts]\ninstall = 0.5\n")
+def test_package_can_set_the_hook_timeout(host: Host) -> None:
+    package = host.install("#!/bin/sh\nsleep 1000\n", service="[timeouts]\ninstall = 0.5\n")
     with pytest.raises(ServiceError, match=r"timed out after 0.5 s and was killed") as caught:
-        run_install_hook(package, place.tree, switch_user=False, environ=CLEAN)
+        run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
     assert "[service.timeouts] install = SECONDS" in caught.value.next
 
 
-def test_a_hook_may_have_no_time_out(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
-    """0 is no limit: then nothing is computed from the clock."""
-    package = place.install("#!/bin/sh\necho done\n", service="[timeouts]\ninstall = 0\n")
+def test_timeout_of_zero_means_no_limit(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    package = host.install("#!/bin/sh\necho done\n", service="[timeouts]\ninstall = 0\n")
     monkeypatch.setattr("hart.runtime.hook_timeouts.HOOK_TIMEOUTS_S", {"install": 0.0})
-    assert run_install_hook(package, place.tree, switch_user=False, environ=CLEAN).code == 0
+    assert run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV).code == 0
 
 
 @pytest.mark.parametrize("umask", [0o000, 0o022, 0o077])
-def test_nothing_of_a_hook_is_readable_by_other_users(place: Place, umask: int) -> None:
-    """Its text and its configuration may hold passwords, and what it prints too; whatever the
-    operator's umask is.
-    """
-    package = place.install(
+def test_hook_files_are_not_world_readable_under_any_umask(host: Host, umask: int) -> None:
+    """The rendered hook, its configuration and its output may contain passwords."""
+    package = host.install(
         "#!/bin/sh\n# {{cfg.password}}\necho {{cfg.password}}\ntouch {{pkg.svc_data_path}}/made\n",
         files={"config_install/secret": b"{{cfg.password}}"},
         default_config='password = "canary"\n',
     )
-    log = place.root.service("app") / "logs/install.stdout.log"
+    log = host.root.service("app") / "logs/install.stdout.log"
     log.parent.mkdir(parents=True)
-    log.touch(0o644)  # of an earlier version
-    before = os.umask(umask)
+    log.touch(0o644)  # An older version of Stead left a world-readable log.
+    old_umask = os.umask(umask)
     try:
-        run_install_hook(package, place.tree, switch_user=False, environ=CLEAN)
+        run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
     finally:
-        os.umask(before)
-    service = place.root.service("app")
-    holding = [
+        os.umask(old_umask)
+    service = host.root.service("app")
+    files_with_secret = [
         path for path in service.rglob("*") if path.is_file() and b"canary" in path.read_bytes()
     ]
-    assert {path.name for path in holding} == {"install", "secret", "install.stdout.log"}
-    assert [oct(path.stat().st_mode & 0o007) for path in holding] == ["0o0"] * 3
+    assert {path.name for path in files_with_secret} == {"install", "secret", "install.stdout.log"}
+    assert [oct(path.stat().st_mode & 0o007) for path in files_with_secret] == ["0o0"] * 3
     assert (service / "data/made").stat().st_mode & 0o777 == 0o644
 
 
-def test_a_user_file_that_cannot_be_read_stops_the_hook(place: Place) -> None:
-    """A dangling link is not "no configuration": the hook would set up something else."""
-    package = place.install("#!/bin/sh\ntouch {{pkg.svc_data_path}}/ran\n")
-    user = place.root.user_config("app")
-    user.parent.mkdir(parents=True)
-    user.symlink_to("/nowhere")
+def test_unreadable_user_config_prevents_the_hook_from_running(host: Host) -> None:
+    """Ignoring a dangling symlink would run the hook with the wrong settings."""
+    package = host.install("#!/bin/sh\ntouch {{pkg.svc_data_path}}/ran\n")
+    user_config = host.root.user_config("app")
+    user_config.parent.mkdir(parents=True)
+    user_config.symlink_to("/nowhere")
     with pytest.raises(StorageError, match="broken symbolic link"):
-        run_install_hook(package, place.tree, switch_user=False, environ=CLEAN)
-    assert not (place.root.service("app") / "data/ran").exists()
+        run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
+    assert not (host.root.service("app") / "data/ran").exists()
 
 
-def test_a_hook_saved_with_a_byte_order_mark_runs(place: Place) -> None:
-    """The kernel would not know its first line."""
-    package = place.install("\ufeff#!/bin/sh\necho ran\n")
-    run_install_hook(package, place.tree, switch_user=False, environ=CLEAN)
-    assert place.log("stdout") == b"ran\n"
+def test_a_hook_saved_with_a_byte_order_mark_runs(host: Host) -> None:
+    """The kernel does not recognize a shebang that follows a BOM, so the BOM must be stripped."""
+    package = host.install("\ufeff#!/bin/sh\necho ran\n")
+    run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
+    assert host.read_log("stdout") == b"ran\n"
 
 
-def test_a_hook_that_floods_fills_no_disk(place: Place) -> None:
-    """Each log has a cap; the hook itself goes on and ends well."""
-    package = place.install(
+def test_excess_output_is_dropped_without_failing_the_hook(host: Host) -> None:
+    package = host.install(
         f"#!/bin/sh\nhead -c {3 * INSTALL_HOOK_OUTPUT_MAX} /dev/zero\nhead -c 10 /dev/zero >&2\n"
     )
-    run = run_install_hook(package, place.tree, switch_user=False, environ=CLEAN)
-    assert (run.code, run.dropped) == (0, 2 * INSTALL_HOOK_OUTPUT_MAX)
-    assert (len(place.log("stdout")), len(place.log("stderr"))) == (INSTALL_HOOK_OUTPUT_MAX, 10)
+    result = run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
+    assert (result.code, result.dropped) == (0, 2 * INSTALL_HOOK_OUTPUT_MAX)
+    assert (len(host.read_log("stdout")), len(host.read_log("stderr"))) == (
+        INSTALL_HOOK_OUTPUT_MAX,
+        10,
+    )
 
 
-def test_what_a_hook_leaves_runs_on_and_does_not_hold_us(place: Place) -> None:
-    """Also while it has our pipe open."""
-    go, done = place.directory / "go", place.directory / "done"
-    package = place.install(
-        f"#!/bin/sh\necho done\n(until test -e {go}; do sleep 0.02; done; touch {done}) &\n"
+def test_background_process_survives_and_does_not_block_the_installer(host: Host) -> None:
+    """The installer returns even though the process still holds the output pipe open."""
+    start_marker, done_marker = host.directory / "go", host.directory / "done"
+    package = host.install(
+        f"#!/bin/sh\necho done\n"
+        f"(until test -e {start_marker}; do sleep 0.02; done; touch {done_marker}) &\n"
     )
     assert (
-        run_install_hook(package, place.tree, switch_user=False, environ=CLEAN, timeout_s=30).code
+        run_install_hook(
+            package, host.tree, switch_user=False, environ=CLEAN_ENV, timeout_s=30
+        ).code
         == 0
     )
-    assert place.log("stdout") == b"done\n"
-    go.touch()
-    until("it has done its work", done.exists)
+    assert host.read_log("stdout") == b"done\n"
+    start_marker.touch()
+    until("the background process finishes", done_marker.exists)
 
 
-def test_a_hook_that_dies_by_a_signal_says_so(place: Place) -> None:
-    """Not as an exit code."""
-    package = place.install("#!/bin/sh\nkill -TERM $$\n")
+def test_hook_killed_by_a_signal_reports_the_signal(host: Host) -> None:
+    package = host.install("#!/bin/sh\nkill -TERM $$\n")
     with pytest.raises(ServiceError, match="SIGTERM") as caught:
-        run_install_hook(package, place.tree, switch_user=False, environ=CLEAN)
+        run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
     assert caught.value.data["code"] == -signal.SIGTERM
 
 
-def test_a_hook_without_interpreter_is_a_service_error(place: Place) -> None:
-    """The first line names a program that is not there."""
-    package = place.install("#!/no/such/program\n")
+def test_missing_interpreter_raises_service_error(host: Host) -> None:
+    package = host.install("#!/no/such/program\n")
     with pytest.raises(ServiceError, match="cannot be started"):
-        run_install_hook(package, place.tree, switch_user=False, environ=CLEAN)
+        run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
 
 
-def test_a_hook_that_cannot_be_rendered_does_not_run(place: Place) -> None:
-    """Undefined value in a strict package; text that is not UTF-8; configuration that is no
-    TOML.
-    """
-    strict = place.install(
-        f"#!/bin/sh\ntouch {place.directory}/ran {{{{cfg.nothing}}}}\n", strict_templates=True
+def test_a_hook_that_cannot_be_rendered_does_not_run(host: Host) -> None:
+    """The cases are an undefined variable in strict mode, invalid UTF-8 and invalid TOML."""
+    strict = host.install(
+        f"#!/bin/sh\ntouch {host.directory}/ran {{{{cfg.nothing}}}}\n", strict_templates=True
     )
     with pytest.raises(InputError):
-        run_install_hook(strict, place.tree, switch_user=False, environ=CLEAN)
+        run_install_hook(strict, host.tree, switch_user=False, environ=CLEAN_ENV)
     (strict.path / "hooks/install").write_bytes(b"\xff\xfe")
     with pytest.raises(ConfigError, match="UTF-8"):
-        run_install_hook(strict, place.tree, switch_user=False, environ=CLEAN)
-    user = place.root.user_config("app")
-    user.parent.mkdir(parents=True)
-    user.write_text("= broken")
+        run_install_hook(strict, host.tree, switch_user=False, environ=CLEAN_ENV)
+    user_config = host.root.user_config("app")
+    user_config.parent.mkdir(parents=True)
+    user_config.write_text("= broken")
     with pytest.raises(InputError):
-        run_install_hook(strict, place.tree, switch_user=False, environ=CLEAN)
-    assert not (place.directory / "ran").exists()
+        run_install_hook(strict, host.tree, switch_user=False, environ=CLEAN_ENV)
+    assert not (host.directory / "ran").exists()
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may switch users")
-def test_a_hook_runs_as_the_service_s_user(place: Place) -> None:
-    """Owner of its directories, and nothing more."""
-    let_others_reach(place.directory)
-    package = place.install(
+def test_hook_runs_as_the_service_user_and_can_write_its_data_directory(host: Host) -> None:
+    let_others_reach(host.directory)
+    package = host.install(
         "#!/bin/sh\nid -un\ntouch {{pkg.svc_data_path}}/mine\n",
         svc_user="nobody",
         svc_group="nogroup",
     )
-    run_install_hook(package, place.tree, switch_user=True, environ=CLEAN)
-    assert place.log("stdout") == b"nobody\n"
-    assert (place.root.service("app") / "data/mine").stat().st_uid != 0
+    run_install_hook(package, host.tree, switch_user=True, environ=CLEAN_ENV)
+    assert host.read_log("stdout") == b"nobody\n"
+    assert (host.root.service("app") / "data/mine").stat().st_uid != 0

@@ -1,4 +1,7 @@
-"""depot.client.local_install: what lies beside a package file."""
+"""Tests for the revocation check when a package is installed from a local file.
+
+`stead pkg download` saves packages in `artifacts/` and key revocations in `keys/` next to it.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from steadlib.errors import TrustError
 from tests.support.packages.building import KEY, unprivileged
 
 
-def test_a_key_that_the_download_knew_as_revoked_is_refused(tmp_path: Path) -> None:
+def test_key_revoked_in_the_download_directory_is_rejected(tmp_path: Path) -> None:
     KeyCache(tmp_path / "keys").revoke(KEY.key)
     with pytest.raises(TrustError, match="was revoked by acme"):
         check_downloaded_revocations(tmp_path / "artifacts" / "web.hart", KEY.key)
@@ -22,12 +25,10 @@ def test_a_key_that_the_download_knew_as_revoked_is_refused(tmp_path: Path) -> N
 @pytest.mark.skipif(
     os.geteuid() != 0, reason="only root makes a directory that its user cannot read"
 )
-def test_a_closed_folder_of_another_program_keeps_no_file_from_being_installed(
+def test_unreadable_keys_directory_is_an_error_only_next_to_artifacts(
     tmp_path: Path,
 ) -> None:
-    """A project has its packages in `results` and the keys of its servers beside them. In a
-    download, the same is an error.
-    """
+    """A project may have an unrelated `keys/` directory next to its build output in `results/`."""
     (tmp_path / "keys").mkdir()
     with unprivileged(tmp_path):
         (tmp_path / "keys").chmod(0)

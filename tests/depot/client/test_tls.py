@@ -1,4 +1,7 @@
-"""Depots behind `https://`: whom commands trust."""
+"""Tests for TLS certificate verification when connecting to a depot.
+
+The test server always returns 404, so a "no depot" error shows that the handshake succeeded.
+"""
 
 from __future__ import annotations
 
@@ -15,16 +18,16 @@ from tests.support.depot.tls_server import certificate, pytestmark, url
 __all__ = ["certificate", "pytestmark", "url"]  # Fixtures.
 
 
-def stead(*words: str, url: str, trusted: str, home: Path) -> subprocess.CompletedProcess[str]:
+def stead(*arguments: str, url: str, ca_file: str, home: Path) -> subprocess.CompletedProcess[str]:
     env = {
         **os.environ,
         "STEAD_ROOT": str(home),
         "STEAD_DEPOT_URL": url,
-        "SSL_CERT_FILE": trusted,
+        "SSL_CERT_FILE": ca_file,
         "SSL_CERT_DIR": str(home / "none"),
     }
     return subprocess.run(
-        [sys.executable, "-m", "stead", *words],
+        [sys.executable, "-m", "stead", *arguments],
         env=env,
         capture_output=True,
         text=True,
@@ -33,26 +36,25 @@ def stead(*words: str, url: str, trusted: str, home: Path) -> subprocess.Complet
     )
 
 
-def test_a_depot_is_trusted_by_the_hosts_authorities_or_ssl_cert_file(
+def test_certificate_is_trusted_only_if_it_is_in_ssl_cert_file(
     url: str, certificate: str, tmp_path: Path
 ) -> None:
-    """There is an answer, though not a depot's; without the authority there is none."""
-    known = stead("pkg", "search", "x", url=url, trusted=certificate, home=tmp_path)
-    assert "there is no depot at" in known.stderr
-    unknown = stead("pkg", "search", "x", url=url, trusted=str(tmp_path / "none"), home=tmp_path)
-    assert (unknown.returncode, "its TLS certificate is not trusted" in unknown.stderr) == (
+    with_ca = stead("pkg", "search", "x", url=url, ca_file=certificate, home=tmp_path)
+    assert "there is no depot at" in with_ca.stderr
+    without_ca = stead("pkg", "search", "x", url=url, ca_file=str(tmp_path / "none"), home=tmp_path)
+    assert (without_ca.returncode, "its TLS certificate is not trusted" in without_ca.stderr) == (
         4,
         True,
-    ), unknown.stderr
+    ), without_ca.stderr
 
 
-def test_doctor_trusts_whom_other_commands_trust(
+def test_doctor_uses_the_same_trust_store_as_other_commands(
     url: str, certificate: str, tmp_path: Path
 ) -> None:
-    """It asks with a connection of its own."""
-    done = stead("doctor", "--json", url=url, trusted=certificate, home=tmp_path)
-    levels = {row["check"]: row["level"] for row in json.loads(done.stdout)}
-    assert levels["depot"] == "ok", done.stdout
+    """`stead doctor` opens its own connection instead of using the depot client."""
+    result = stead("doctor", "--json", url=url, ca_file=certificate, home=tmp_path)
+    levels = {row["check"]: row["level"] for row in json.loads(result.stdout)}
+    assert levels["depot"] == "ok", result.stdout
 
 
 @pytest.mark.parametrize(
@@ -63,7 +65,7 @@ def test_doctor_trusts_whom_other_commands_trust(
         (True, "localhost", "not trusted"),
     ],
 )
-def test_the_client_checks_authority_and_name(
+def test_client_verifies_the_ca_and_the_host_name(
     url: str, certificate: str, trusted: bool, host: str, cause: str
 ) -> None:
     code = f"""
@@ -81,7 +83,7 @@ asyncio.run(ask())
         "SSL_CERT_FILE": certificate if trusted else os.devnull,
         "SSL_CERT_DIR": os.devnull,
     }
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code],
         env=env,
         capture_output=True,
@@ -89,4 +91,4 @@ asyncio.run(ask())
         timeout=60,
         check=False,
     )
-    assert cause in done.stderr.splitlines()[-1]
+    assert cause in result.stderr.splitlines()[-1]

@@ -1,4 +1,4 @@
-"""How the depot's client connects, waits and tries again."""
+"""Tests for the depot client's transport: DNS, connections, timeouts, retries and proxies."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from tests.support.depot.simulator import TARGET, Simulator, make_package
 from tests.support.forward_proxy import forward_proxy
 
 pytestmark = pytest.mark.asyncio
-BRISK = ClientSettings(
+FAST_SETTINGS = ClientSettings(
     connect_s=2, read_s=0.3, request_s=2, upload_s=0.5, backoff=Backoff(tries=3, connect_tries=2)
 )
 APP = Ident.parse("acme/app")
@@ -36,37 +36,39 @@ APP = Ident.parse("acme/app")
 
 @pytest_asyncio.fixture
 async def simulator() -> AsyncIterator[Simulator]:
-    async with Simulator() as made:
-        yield made
+    async with Simulator() as server:
+        yield server
 
 
-class Waits:
-    """A client's waits between tries: noted, not waited for."""
+class ClientFactory:
+    """A factory for clients that record their retry delays instead of sleeping."""
 
     def __init__(self) -> None:
-        self.s: list[float] = []
+        self.retry_delays: list[float] = []
 
-    def client(self, url: str, **more: Any) -> Depot:
+    def client(self, url: str, **options: Any) -> Depot:
         async def sleep(wait_s: float) -> None:
-            self.s.append(wait_s)
+            self.retry_delays.append(wait_s)
 
-        return Depot(url, chance=random.Random(7), sleep=sleep, **{"pace": BRISK, **more})
+        return Depot(
+            url, chance=random.Random(7), sleep=sleep, **{"pace": FAST_SETTINGS, **options}
+        )
 
 
-async def test_the_depot_s_name_is_looked_up_beside_the_event_loop_s_threads(
+async def test_dns_lookup_runs_in_a_dedicated_thread(
     simulator: Simulator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A supervisor asks many depots, and name servers that hang must not hold up its health checks
-    and installations.
+    """A hanging DNS server must not block the thread pool that a supervisor uses for health
+    checks and installations.
     """
     threads = []
 
-    def system(host: str, *_: object, **__: object) -> list[Any]:
+    def fake_getaddrinfo(host: str, *_: object, **__: object) -> list[Any]:
         threads.append((host, threading.current_thread().name))
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", 0))]
 
-    monkeypatch.setattr(socket, "getaddrinfo", system)
-    async with Waits().client(simulator.url.replace("127.0.0.1", "depot.example")) as depot:
+    monkeypatch.setattr(socket, "getaddrinfo", fake_getaddrinfo)
+    async with ClientFactory().client(simulator.url.replace("127.0.0.1", "depot.example")) as depot:
         assert await depot.latest(APP, channel="stable", target=TARGET) is None
     assert threads == [("depot.example", "resolve depot.example")]
 
@@ -78,84 +80,83 @@ async def test_the_depot_s_name_is_looked_up_beside_the_event_loop_s_threads(
         (socket.EAI_AGAIN, "cannot resolve the host name: Temporary failure", 2),
     ],
 )
-async def test_a_name_that_is_wrong_differs_from_name_servers_that_are_away(
+async def test_temporary_dns_failure_is_retried_but_an_unknown_host_is_not(
     monkeypatch: pytest.MonkeyPatch, code: int, cause: str, attempts: int
 ) -> None:
-    """The first is the caller's mistake, the second is not, and worth another attempt."""
 
-    def system(*_: object, **__: object) -> list[Any]:
+    def fake_getaddrinfo(*_: object, **__: object) -> list[Any]:
         raise socket.gaierror(code, "Temporary failure in name resolution")
 
-    monkeypatch.setattr(socket, "getaddrinfo", system)
-    waits = Waits()
-    async with waits.client("http://depot.example:1") as depot:
+    monkeypatch.setattr(socket, "getaddrinfo", fake_getaddrinfo)
+    factory = ClientFactory()
+    async with factory.client("http://depot.example:1") as depot:
         with pytest.raises(UnavailableError, match=cause):
             await depot.latest(APP, channel="stable", target=TARGET)
-    assert len(waits.s) == attempts - 1
+    assert len(factory.retry_delays) == attempts - 1
 
 
 @pytest.mark.parametrize("status", [429, 503])
-async def test_a_depot_that_says_when_is_not_asked_before(
-    simulator: Simulator, status: int
-) -> None:
-    """And a little later, by chance: a whole fleet was told the same."""
+async def test_retry_after_is_honored_with_jitter(simulator: Simulator, status: int) -> None:
+    """Without jitter, all hosts that received the same header would retry at once."""
     simulator.channels["acme"] = set()
     simulator.faults.statuses, simulator.faults.headers = [status], {"Retry-After": "20"}
-    waits = Waits()
-    async with waits.client(simulator.url) as depot:
+    factory = ClientFactory()
+    async with factory.client(simulator.url) as depot:
         assert (await depot.origin("acme")).name == "acme"
-    assert [20 < wait_s < 21 for wait_s in waits.s] == [True]
+    assert [20 < wait_s < 21 for wait_s in factory.retry_delays] == [True]
 
 
-async def test_what_was_refused_for_load_is_asked_again_also_where_twice_would_be_wrong(
+async def test_non_idempotent_request_is_retried_if_retry_after_is_set(
     simulator: Simulator,
 ) -> None:
-    """`Retry-After` says that nothing was done, so the origin can only be ours."""
+    """`Retry-After` means that the depot did not process the request."""
     simulator.faults.statuses, simulator.faults.headers = [503], {"Retry-After": "1"}
-    async with Waits().client(simulator.url) as depot:
+    async with ClientFactory().client(simulator.url) as depot:
         await depot.create_origin("acme")
     assert "acme" in simulator.channels
 
 
 @pytest.mark.slow
-async def test_a_download_may_take_long_to_begin(simulator: Simulator, tmp_path: Path) -> None:
-    """Builder fetches gigabytes before its first byte: longer than any silence later on."""
+async def test_first_byte_of_a_download_may_take_longer_than_the_read_timeout(
+    simulator: Simulator, tmp_path: Path
+) -> None:
+    """Habitat's Builder may fetch gigabytes from its storage before it responds."""
     stored = simulator.add(make_package(tmp_path, "acme/app/1.0"))
-    simulator.faults.late_s = 2 * BRISK.read_s
-    async with Waits().client(simulator.url) as depot:
+    simulator.faults.download_delay_s = 2 * FAST_SETTINGS.read_s
+    async with ClientFactory().client(simulator.url) as depot:
         path = await depot.download(stored.ident, target=TARGET, into=tmp_path / "cache")
     assert path.read_bytes() == stored.data
-    assert len(simulator.asked("/download")) == 1
+    assert len(simulator.find_requests("/download")) == 1
 
 
 @pytest.mark.slow
 async def test_a_download_that_never_begins_is_tried_twice(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    """Each try makes the depot fetch it again, and each takes minutes."""
+    """Each attempt takes minutes and makes the depot fetch the package again."""
     stored = simulator.add(make_package(tmp_path, "acme/app/1.0"))
-    simulator.faults.late_s = 60
-    async with Waits().client(simulator.url, pace=replace(BRISK, request_s=0.2)) as depot:
+    simulator.faults.download_delay_s = 60
+    async with ClientFactory().client(
+        simulator.url, pace=replace(FAST_SETTINGS, request_s=0.2)
+    ) as depot:
         with pytest.raises(UnavailableError, match=r"did not respond within 0.5 s"):
             await depot.download(stored.ident, target=TARGET, into=tmp_path / "cache")
-    assert len(simulator.asked("/download")) == 2
+    assert len(simulator.find_requests("/download")) == 2
 
 
-async def test_what_makes_something_never_meets_a_connection_that_is_being_closed() -> None:
-    """Servers and balancers close idle connections whenever they like; an upload or a new origin
-    must not be lost in it.
-    """
-    heads: list[list[bytes]] = []
+async def test_post_requests_use_a_new_connection() -> None:
+    """Servers and load balancers can close an idle connection just as the client reuses it."""
+    methods_by_connection: list[list[bytes]] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        here: list[bytes] = []
-        heads.append(here)
+        methods: list[bytes] = []
+        methods_by_connection.append(methods)
         with suppress(asyncio.IncompleteReadError):
             while True:
                 head = await reader.readuntil(b"\r\n\r\n")
-                here.append(head.split()[0])
-                if len(here) > 1 and here[-1] == b"POST":
-                    break  # closed at the very moment when it was used again
+                methods.append(head.split()[0])
+                if len(methods) > 1 and methods[-1] == b"POST":
+                    break  # Close the connection just as it is reused.
                 writer.write(
                     b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"
                     if b"GET" in head
@@ -164,35 +165,36 @@ async def test_what_makes_something_never_meets_a_connection_that_is_being_close
         writer.close()
 
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
-    waits = Waits()
+    factory = ClientFactory()
     async with (
         server,
-        waits.client(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}") as depot,
+        factory.client(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}") as depot,
     ):
         for _ in range(2):
             await depot.latest(APP, channel="stable", target=TARGET)
         await depot.create_origin("acme")
         await depot.create_channel("acme", "next")
-    assert (heads, waits.s) == ([[b"GET", b"GET"], [b"POST"], [b"POST"]], [])
+    assert (methods_by_connection, factory.retry_delays) == (
+        [[b"GET", b"GET"], [b"POST"], [b"POST"]],
+        [],
+    )
 
 
-async def test_a_host_that_is_gone_is_noticed_whatever_the_patience(simulator: Simulator) -> None:
-    """The kernel asks whether the other side still lives, so a long wait is for a depot that
-    works.
-    """
-    async with Waits().client(simulator.url) as depot:
+async def test_tcp_keepalive_detects_a_dead_host_within_30_seconds(simulator: Simulator) -> None:
+    """Long timeouts then apply only to a depot that is still alive."""
+    async with ClientFactory().client(simulator.url) as depot:
         await depot.latest(APP, channel="stable", target=TARGET)
         (connection,) = depot._transport.connections.sockets
         assert connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
-        idle, every, times = (
+        idle, interval, probes = (
             connection.getsockopt(socket.IPPROTO_TCP, option)
             for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT)
         )
-    assert idle + every * times <= 30
+    assert idle + interval * probes <= 30
 
 
 @pytest.mark.parametrize(
-    ("status", "family", "cause", "advice"),
+    ("status", "error_type", "cause", "advice"),
     [
         (
             413,
@@ -210,114 +212,117 @@ async def test_a_host_that_is_gone_is_noticed_whatever_the_patience(simulator: S
         ),
     ],
 )
-async def test_what_a_proxy_answers_is_told_as_the_proxys(
+async def test_proxy_errors_are_attributed_to_the_proxy(
     simulator: Simulator,
     tmp_path: Path,
     status: int,
-    family: type[SteadError],
+    error_type: type[SteadError],
     cause: str,
     advice: str,
 ) -> None:
-    """With the setting that helps; its page of HTML, compressed or not, says nothing."""
+    """The client ignores the proxy's error page and suggests the relevant setting."""
     simulator.faults.statuses = [status] * 9
     simulator.faults.headers = {"Server": "nginx/1.27", "Content-Encoding": "gzip"}
-    async with Waits().client(simulator.url) as depot:
-        with pytest.raises(family) as caught:
+    async with ClientFactory().client(simulator.url) as depot:
+        with pytest.raises(error_type) as caught:
             await depot.upload(make_package(tmp_path, "acme/app/1.0"))
     assert cause in caught.value.cause
     assert advice in caught.value.next
 
 
-async def test_a_depot_that_refuses_a_size_says_so_itself(tmp_path: Path) -> None:
-    """Through a proxy too: the explanation is the depot's."""
-    made = artifact(tmp_path / "made", content=bytes(5000))
-    file = tmp_path / made.ident.archive_name(TARGET)
-    file.write_bytes(made.data)
+async def test_size_limit_error_from_the_depot_keeps_its_message(tmp_path: Path) -> None:
+    package = artifact(tmp_path / "made", content=bytes(5000))
+    file = tmp_path / package.ident.archive_name(TARGET)
+    file.write_bytes(package.data)
     async with (
         running_depot(tmp_path / "depot", max_upload=100) as depot,
-        Waits().client(depot.url, token=await depot.acme()) as client,
+        ClientFactory().client(depot.url, token=await depot.acme()) as client,
     ):
         with pytest.raises(LimitError, match="is larger than 100 bytes"):
             await client.upload(file)
 
 
-async def test_a_refusal_says_what_is_missing_and_the_command_that_helps(tmp_path: Path) -> None:
-    """An account that is no member of the origin, a scope that does not cover it, a token that is
-    none any more, and none at all.
-    """
-    made = artifact(tmp_path / "made")
-    file = tmp_path / made.ident.archive_name(TARGET)
-    file.write_bytes(made.data)
+async def test_denied_upload_reports_the_cause_and_suggests_a_fix(tmp_path: Path) -> None:
+    """The cases are a nonmember, a wrong scope, a missing token and a revoked token."""
+    package = artifact(tmp_path / "made")
+    file = tmp_path / package.ident.archive_name(TARGET)
+    file.write_bytes(package.data)
 
     async with running_depot(tmp_path / "depot") as depot:
 
-        async def refusal(token: str | None, **more: Any) -> DeniedError:
-            async with Waits().client(depot.url, token=token, **more) as client:
+        async def upload_denied(token: str | None, **options: Any) -> DeniedError:
+            async with ClientFactory().client(depot.url, token=token, **options) as client:
                 with pytest.raises(DeniedError) as caught:
                     await client.upload(file, channel="stable")
             return caught.value
 
         await depot.acme("alice")
-        stranger = await refusal(await depot.token("ci", "publish:acme"))
-        assert "account ci is not a member of origin acme, which belongs to alice" in stranger.cause
-        assert "stead depot token create --account alice --scope publish:acme" in stranger.next
-        elsewhere = await refusal(await depot.token("alice", "publish:other"))
-        assert "the token lacks the scope publish:acme" in elsewhere.cause
+        nonmember_error = await upload_denied(await depot.token("ci", "publish:acme"))
         assert (
-            await refusal(None)
+            "account ci is not a member of origin acme, which belongs to alice"
+            in nonmember_error.cause
+        )
+        assert (
+            "stead depot token create --account alice --scope publish:acme" in nonmember_error.next
+        )
+        scope_error = await upload_denied(await depot.token("alice", "publish:other"))
+        assert "the token lacks the scope publish:acme" in scope_error.cause
+        assert (
+            await upload_denied(None)
         ).cause == "the depot requires a token, and STEAD_TOKEN is not set"
         revoked = await depot.token("alice")
         await tokens.revoke(depot.store, revoked)
         assert (
-            await refusal(revoked, token_from="HAB_AUTH_TOKEN")
+            await upload_denied(revoked, token_from="HAB_AUTH_TOKEN")
         ).cause == "the depot rejected the token in HAB_AUTH_TOKEN"
 
-        publishes = await depot.token("alice", "publish:acme")  # as the first refusal says
-        channel = await refusal(publishes)
+        # The first error suggested this token.
+        publish_token = await depot.token("alice", "publish:acme")
+        promote_error = await upload_denied(publish_token)
         assert (
-            "stead depot token create --account alice --scope promote:acme/stable" in channel.next
+            "stead depot token create --account alice --scope promote:acme/stable"
+            in promote_error.next
         )
-        async with Waits().client(depot.url, token=publishes) as client:
+        async with ClientFactory().client(depot.url, token=publish_token) as client:
             assert not (await client.upload(file)).new
 
 
 @pytest.mark.parametrize(
     ("status", "attempts"), [(425, 3), (503, 3), (501, 1), (505, 1), (507, 1), (511, 1)]
 )
-async def test_a_request_is_repeated_where_that_can_help(
+async def test_only_transient_statuses_are_retried(
     simulator: Simulator, status: int, attempts: int
 ) -> None:
-    """By the same rule as other requests (steadlib/recovery.py)."""
+    """The client uses the shared classification in steadlib/recovery.py."""
     simulator.faults.statuses = [status] * 9
-    async with Waits().client(simulator.url) as depot:
+    async with ClientFactory().client(simulator.url) as depot:
         with pytest.raises(SteadError):
             await depot.origin("acme")
     assert len(simulator.requests) == attempts
 
 
-async def test_a_page_of_a_proxy_says_nothing_about_packages(simulator: Simulator) -> None:
-    """Some answer with 404 while the depot behind them restarts. A supervisor waits for that."""
+async def test_html_404_is_not_treated_as_a_missing_package(simulator: Simulator) -> None:
+    """Some proxies return 404 while the depot restarts, and a supervisor must wait that out."""
     simulator.faults.statuses = [404]
     simulator.faults.headers = {"Content-Type": "text/html"}
-    async with Waits().client(simulator.url) as depot:
+    async with ClientFactory().client(simulator.url) as depot:
         with pytest.raises(FormatError, match="there is no depot at") as caught:
             await depot.latest(APP, channel="stable", target=TARGET)
     assert classify_error(caught.value) is Recovery.NEEDS_OPERATOR
 
 
 @pytest.mark.parametrize(
-    ("status", "family", "attempts"), [(407, DeniedError, 1), (503, UnavailableError, 3)]
+    ("status", "error_type", "attempts"), [(407, DeniedError, 1), (503, UnavailableError, 3)]
 )
-async def test_a_proxy_that_refuses_a_tunnel_is_named(
-    status: int, family: type[SteadError], attempts: int
+async def test_refused_tunnel_error_names_the_proxy_without_its_password(
+    status: int, error_type: type[SteadError], attempts: int
 ) -> None:
-    """Its answer is none of the depot."""
     with forward_proxy() as proxy:
         proxy.status = status
-        async with Waits().client(
+        async with ClientFactory().client(
             "https://depot.invalid", proxy=proxy.url.replace("//", "//ann:secret@")
         ) as depot:
-            with pytest.raises(family, match="the proxy in STEAD_PROXY") as caught:
+            with pytest.raises(error_type, match="the proxy in STEAD_PROXY") as caught:
                 await depot.origin("acme")
     assert "secret" not in f"{caught.value} {caught.value.next}"
     assert len(proxy.asked) == attempts

@@ -1,1 +1,1 @@
-"""Tests; packages at every level so that no test folder shadows a real one."""
+"""Tests that the depot's HTTP API is compatible with Chef Habitat's Builder."""

@@ -1,5 +1,7 @@
-"""The depot's answers to every request, for each role: to those of Habitat's Builder as it answers
-them.
+"""Check the depot's response to every route, for every role, against the conformance table.
+
+The table is in tests/support/depot/api_table. For routes that Chef Habitat's Builder also has, it
+records Builder's behavior.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import pytest
 from depot import routes
 from tests.support.depot.api_table import accounts, channels, extensions, lists, packages
 from tests.support.depot.api_table.row import Row
-from tests.support.depot.api_table.world import world
+from tests.support.depot.api_table.world import run_conformance_depot
 
 TABLE = {
     "accounts": accounts.ACCOUNTS,
@@ -23,39 +25,40 @@ TABLE = {
     "channels": channels.CHANNELS,
     "keys": channels.KEYS,
     "lists": lists.LISTS,
-    "twice": lists.TWICE,
-    "own": extensions.OWN,
+    "missing": lists.MISSING_RESOURCES,
+    "extensions": extensions.EXTENSIONS,
 }
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("storage")
 @pytest.mark.parametrize("section", TABLE)
-def test_every_request_is_answered_as_the_table_says(tmp_path: Path, section: str) -> None:
-    given = lists.GIVEN if section == "lists" else packages.GIVEN
+def test_responses_match_the_table(tmp_path: Path, section: str) -> None:
+    setup_steps = lists.SETUP_STEPS if section == "lists" else packages.SETUP_STEPS
 
     async def compare() -> list[str]:
-        async with world(tmp_path, given) as made:
-            return [each for row in TABLE[section] for each in await made.differences(row)]
+        async with run_conformance_depot(tmp_path, setup_steps) as depot:
+            return [mismatch for row in TABLE[section] for mismatch in await depot.check_row(row)]
 
-    found = asyncio.run(compare())
-    assert not found, "\n".join(found)
+    mismatches = asyncio.run(compare())
+    assert not mismatches, "\n".join(mismatches)
 
 
 def test_every_route_has_a_row() -> None:
-    asked = {route_of(row) for rows in TABLE.values() for row in rows}
-    assert set(routes.ROUTES) - asked == set()
+    covered_routes = {find_route(row) for rows in TABLE.values() for row in rows}
+    assert set(routes.ROUTES) - covered_routes == set()
 
 
-def route_of(row: Row) -> routes.Route | None:
+def find_route(row: Row) -> routes.Route | None:
     method, path = row.request.partition("?")[0].split(" ")
     if method == "UPLOAD":
         return routes.UPLOAD
     return next(
         (
-            each
-            for each in routes.ROUTES
-            if each.method == method and re.fullmatch(re.sub(r"{\w+}", "[^/]+", each.pattern), path)
+            route
+            for route in routes.ROUTES
+            if route.method == method
+            and re.fullmatch(re.sub(r"{\w+}", "[^/]+", route.pattern), path)
         ),
         None,
     )

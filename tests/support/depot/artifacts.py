@@ -1,4 +1,4 @@
-"""Signed artifacts for the depot's tests: small, real, and made in a few milliseconds."""
+"""Build small signed package files (artifacts) for depot tests in a few milliseconds."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.packages.uncompressed import pack_stored
 
 RELEASE = "20260102030405"
 KEY = generate_signing_pair("acme", RELEASE, seed=bytes(32))
-# named for acme, never uploaded
+# A second key of the origin acme, which the depot does not have unless a test uploads it.
 STRANGER = generate_signing_pair("acme", "20260102030406", seed=bytes([2]) * 32)
 OTHER = generate_signing_pair("evil", RELEASE, seed=bytes([1]) * 32)
 
@@ -41,7 +41,7 @@ def ident(name: str = "web", version: str = "1.0", release: str = RELEASE) -> Id
 
 def artifact(
     workspace: Path,
-    of: Ident | None = None,
+    package_ident: Ident | None = None,
     *,
     target: Target = Target.X86_64_LINUX,
     content: bytes = b"hello",
@@ -49,10 +49,19 @@ def artifact(
     blocks: bool = False,
     **fields: Any,
 ) -> Artifact:
-    """A package with one file. `blocks`: in Stead's format; `fields` are those of Metadata."""
-    of = of or ident()
-    meta = replace(Metadata(ident=of, target=target, manifest="# made for a test\n"), **fields)
-    tree = workspace / hashlib.sha256(repr((of, target, content, fields)).encode()).hexdigest()[:16]
+    """Build and sign a package that contains one file.
+
+    `blocks` selects Stead's block format instead of Habitat's tar format. `fields` override fields
+    of the package's Metadata.
+    """
+    package_ident = package_ident or ident()
+    meta = replace(
+        Metadata(ident=package_ident, target=target, manifest="# made for a test\n"), **fields
+    )
+    tree = (
+        workspace
+        / hashlib.sha256(repr((package_ident, target, content, fields)).encode()).hexdigest()[:16]
+    )
     (tree / "bin").mkdir(parents=True, exist_ok=True)
     (tree / "bin" / "it").write_bytes(content)
     for name, text in metafiles.render(meta).items():
@@ -60,9 +69,9 @@ def artifact(
     if blocks:
         payload, signed = tree.with_suffix(".payload"), tree.with_suffix(".hart")
         with payload.open("wb") as sink:
-            beginning, _ = pack_blocks(tree, of, sink, mtime=1_700_000_000)
-        sign_blocks(beginning, payload, signed, key)
-        return Artifact(of, target, signed.read_bytes())
+            index, _ = pack_blocks(tree, package_ident, sink, mtime=1_700_000_000)
+        sign_blocks(index, payload, signed, key)
+        return Artifact(package_ident, target, signed.read_bytes())
     out = io.BytesIO()
-    pack_stored(tree, of, out, mtime=1_700_000_000)
-    return Artifact(of, target, sign_bytes(out.getvalue(), key))
+    pack_stored(tree, package_ident, out, mtime=1_700_000_000)
+    return Artifact(package_ident, target, sign_bytes(out.getvalue(), key))

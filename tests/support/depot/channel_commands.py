@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Run `stead` client commands in-process against a depot, from async tests."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ import stead
 
 
 async def invoke(url: str, token: str, command: str, *args: str) -> Result:
-    call = [*args, "--url", url, "--auth", token]
-    done = await asyncio.to_thread(
-        CliRunner().invoke, stead.load(command), call, catch_exceptions=False
+    arguments = [*args, "--url", url, "--auth", token]
+    result = await asyncio.to_thread(
+        CliRunner().invoke, stead.load(command), arguments, catch_exceptions=False
     )
-    assert done.exit_code == 0, done.output
-    return done
+    assert result.exit_code == 0, result.output
+    return result
 
 
 async def run(url: str, token: str, command: str, *args: str) -> str:
-    """What `stead COMMAND` prints; its error is raised."""
+    """Run `stead COMMAND` and return its output. Errors propagate as exceptions."""
     return (await invoke(url, token, command, *args)).output
 
 
 async def facts(url: str, token: str, command: str, *args: str) -> Any:
-    """Likewise with `--json`, without the log of the depot in this process."""
+    """Run `stead COMMAND --json` and parse stdout, ignoring the depot's log on stderr."""
     return json.loads((await invoke(url, token, command, *args, "--json")).stdout)

@@ -1,4 +1,4 @@
-"""A client of a depot that runs as a process."""
+"""A minimal HTTP client for tests that run the depot as a separate process."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.depot.running_depot import parts
 
 
 class Client:
-    """Requests with one token, and nothing kept alive."""
+    """A client that sends requests through an authenticated session and returns status codes."""
 
     def __init__(self, session: aiohttp.ClientSession, url: str) -> None:
         self._session = session
@@ -26,16 +26,18 @@ class Client:
         *,
         query: dict[str, str] | None = None,
         data: object = None,
-        **of: str,
+        **path_params: str,
     ) -> int:
+        """Send a request and return its status code."""
         async with self._session.request(
-            route.method, f"{self._url}/v1{route.path(**of)}", params=query, data=data
+            route.method, f"{self._url}/v1{route.path(**path_params)}", params=query, data=data
         ) as response:
             await response.read()
             assert response.status != 503 or "Retry-After" in response.headers
             return response.status
 
     async def acme(self) -> None:
+        """Create the origin `acme` and upload its public key."""
         async with self._session.post(
             f"{self._url}/v1/depot/origins", json={"name": "acme"}
         ) as response:
@@ -48,19 +50,19 @@ class Client:
             == 201
         )
 
-    async def upload(self, made: Artifact, *, data: object = None) -> int:
-        query = {"checksum": made.checksum, "target": str(made.target)}
-        body = made.data if data is None else data
-        return await self.status(routes.UPLOAD, query=query, data=body, **parts(made.ident))
+    async def upload(self, package: Artifact, *, data: object = None) -> int:
+        query = {"checksum": package.checksum, "target": str(package.target)}
+        body = package.data if data is None else data
+        return await self.status(routes.UPLOAD, query=query, data=body, **parts(package.ident))
 
-    async def promote(self, made: Artifact) -> int:
-        return await self.status(routes.PROMOTE, channel="stable", **parts(made.ident))
+    async def promote(self, package: Artifact) -> int:
+        return await self.status(routes.PROMOTE, channel="stable", **parts(package.ident))
 
-    async def download(self, of: Ident) -> tuple[int, str, int]:
-        """Status, checksum and size of what comes; in constant memory."""
+    async def download(self, ident: Ident) -> tuple[int, str, int]:
+        """Stream a package and return the status code, checksum and size."""
         digest, size = hashlib.blake2b(digest_size=32), 0
         async with self._session.get(
-            f"{self._url}/v1{routes.DOWNLOAD.path(**parts(of))}"
+            f"{self._url}/v1{routes.DOWNLOAD.path(**parts(ident))}"
         ) as response:
             async for block in response.content.iter_chunked(MIB):
                 digest.update(block)
@@ -69,6 +71,7 @@ class Client:
 
 
 def session(secret: str) -> aiohttp.ClientSession:
+    """Create a session that sends the token and does not reuse connections."""
     return aiohttp.ClientSession(
         headers={"Authorization": f"Bearer {secret}"},
         connector=aiohttp.TCPConnector(force_close=True),

@@ -1,6 +1,4 @@
-"""An object store in this process, whose refusals a test chooses. What real ones do:
-object_store.py.
-"""
+"""An in-process fake S3 server with configurable errors. For a real one, see object_store.py."""
 
 from __future__ import annotations
 
@@ -11,7 +9,7 @@ from contextlib import asynccontextmanager
 
 from aiohttp import web
 
-REFUSALS = {  # as Amazon S3, MinIO and Ceph answer
+REFUSALS = {  # Error responses of Amazon S3, MinIO and Ceph.
     "away": (503, "ServiceUnavailable", "Reduce your request rate."),
     "broken": (500, "InternalError", "no writable replica"),
     "denied": (403, "InvalidAccessKeyId", "The key does not exist in our records."),
@@ -33,8 +31,9 @@ REFUSALS = {  # as Amazon S3, MinIO and Ceph answer
 
 
 class FakeStore:
-    """`refusal`: one of REFUSALS for all requests, or with `writes` for changes only. `asked`:
-    requests by method.
+    """An in-memory bucket that counts requests by HTTP method.
+
+    Set `refusal` to a key of REFUSALS to make requests fail. If `writes` is true, only writes fail.
     """
 
     def __init__(self) -> None:
@@ -44,7 +43,7 @@ class FakeStore:
         self.writes = False
         self.url = ""
 
-    async def answer(self, request: web.Request) -> web.Response:
+    async def handle(self, request: web.Request) -> web.Response:
         self.asked[request.method] += 1
         name, body = request.path, await request.read()
         if self.refusal and (request.method in ("PUT", "POST") or not self.writes):
@@ -54,21 +53,22 @@ class FakeStore:
             case "PUT":
                 self.objects[name] = body
                 return web.Response(headers={"ETag": '"1"'})
-            case "POST":  # a list of files to delete
+            case "POST":  # S3's bulk deletion.
                 keys = re.findall(r"<Key>([^<]+)</Key>", body.decode())
                 for key in keys:
                     del self.objects[f"{name.rstrip('/')}/{key}"]
-                done = "".join(f"<Deleted><Key>{key}</Key></Deleted>" for key in keys)
+                deleted_xml = "".join(f"<Deleted><Key>{key}</Key></Deleted>" for key in keys)
                 return web.Response(
-                    text=f"<DeleteResult>{done}</DeleteResult>", content_type="application/xml"
+                    text=f"<DeleteResult>{deleted_xml}</DeleteResult>",
+                    content_type="application/xml",
                 )
         if name not in self.objects:
             return _error(404, "NoSuchKey", "The specified key does not exist.")
-        data, part = self.objects[name], request.http_range
+        data, byte_range = self.objects[name], request.http_range
         headers = {"ETag": '"1"', "Last-Modified": "Mon, 21 Dec 2026 10:00:00 GMT"}
         if "Range" not in request.headers:
             return web.Response(body=data, headers=headers)
-        start, stop, _ = part.indices(len(data))
+        start, stop, _ = byte_range.indices(len(data))
         headers["Content-Range"] = f"bytes {start}-{stop - 1}/{len(data)}"
         return web.Response(status=206, body=data[start:stop], headers=headers)
 
@@ -83,10 +83,10 @@ def _error(status: int, code: str, message: str) -> web.Response:
 
 @asynccontextmanager
 async def fake_store() -> AsyncIterator[FakeStore]:
-    """Served on loopback; `url` has the bucket `hidden-bucket`."""
+    """Serve a FakeStore on loopback. Its `url` points to the bucket `hidden-bucket`."""
     store = FakeStore()
     app = web.Application(client_max_size=1 << 30)
-    app.router.add_route("*", "/{name:.*}", store.answer)
+    app.router.add_route("*", "/{name:.*}", store.handle)
     runner = web.AppRunner(app, access_log=None)
     await runner.setup()
     try:

@@ -1,7 +1,7 @@
-"""Servers that start in a tenth of a second: forks of one process that has imported their modules.
+"""Start depot servers in about 0.1 s by forking a process that has preloaded their modules.
 
-The tests' own process cannot be forked for this: the object store's client has threads there, which
-a fork does not have.
+The pytest process cannot be the parent, because the object store client runs threads in it and
+threads do not survive a fork.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from tests.support import forked
 from tests.support.depot.process import START_S
 from tests.support.waiting import until
 
-NEEDED = (
+PRELOADED_MODULES = (
     "depot.server.app", "depot.server.admin_socket", "depot.server.mirror.upstream",
     "depot.server.storage.objects", "depot.server.storage.postgres",
 )  # fmt: skip
@@ -37,25 +37,26 @@ NEEDED = (
 class ForkedServer:
     url: str
     pid: int
-    descriptor: int  # of the process, so that no other one is ever killed
+    pidfd: int  # Unlike a PID, a pidfd can never refer to another process.
 
     def kill(self) -> None:
-        """Returns when its files and locks are free."""
+        """Kill the server and wait until its files and locks are released."""
         with suppress(ProcessLookupError):
-            pidfd_send_signal(self.descriptor, signal.SIGKILL)
-        assert select.select([self.descriptor], [], [], START_S)[0], "it does not end"
+            pidfd_send_signal(self.pidfd, signal.SIGKILL)
+        assert select.select([self.pidfd], [], [], START_S)[0], "the server did not exit"
 
 
 class ServerForks:
-    """Starts servers; `start` blocks."""
+    """A handle to the parent process that forks the servers."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self._process = process
         self._started = list[ForkedServer]()
 
     def start(self, data: Path) -> ForkedServer:
+        """Start a server on a data directory and block until it listens."""
         log = data.with_name(f"{data.name}.log")
-        before = log.stat().st_size if log.exists() else 0
+        log_offset = log.stat().st_size if log.exists() else 0
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         print(
@@ -64,22 +65,22 @@ class ServerForks:
             flush=True,
         )
         pid = int(self._process.stdout.readline())
-        descriptor = pidfd_open(pid)
-        self._started.append(ForkedServer("", pid, descriptor))
+        pidfd = pidfd_open(pid)
+        self._started.append(ForkedServer("", pid, pidfd))
 
         def find_address() -> re.Match[bytes] | None:
-            assert not select.select([descriptor], [], [], 0)[0], log.read_text()
-            return re.search(rb"listening on (\S+)\n", log.read_bytes()[before:])
+            assert not select.select([pidfd], [], [], 0)[0], log.read_text()
+            return re.search(rb"listening on (\S+)\n", log.read_bytes()[log_offset:])
 
-        found = until(
+        match = until(
             "the depot listens", find_address, retry_on=(), interval_s=0.005, details=log.read_text
         )
-        return ForkedServer(found[1].decode(), pid, descriptor)
+        return ForkedServer(match[1].decode(), pid, pidfd)
 
-    def end(self) -> None:
+    def kill_all(self) -> None:
         for server in self._started:
             server.kill()
-            os.close(server.descriptor)
+            os.close(server.pidfd)
 
 
 @contextmanager
@@ -91,15 +92,15 @@ def server_forks() -> Iterator[ServerForks]:
         try:
             yield forks
         finally:
-            forks.end()
+            forks.kill_all()
             process.kill()
 
 
 def main() -> None:
-    for name in NEEDED:
-        with suppress(ImportError):  # some need libraries that not every environment has
+    for name in PRELOADED_MODULES:
+        with suppress(ImportError):  # Some modules have optional dependencies.
             import_module(name)
-    # their regular expressions take as long to compile as the rest of a start
+    # Precompile the route patterns, which otherwise account for half of the startup time.
     for route in routes.ROUTES:
         UrlDispatcher().add_resource(routes.DEFAULT_PREFIX + route.pattern)
     for line in sys.stdin:

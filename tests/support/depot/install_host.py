@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A test host that installs packages from a simulated depot."""
 
 from __future__ import annotations
 
@@ -24,50 +24,55 @@ from tests.support.depot.simulator import (
 )
 
 APP, LIB, BASE = ident("acme/app"), ident("acme/lib"), ident("base/libc")
-BRISK = ClientSettings(
+FAST_SETTINGS = ClientSettings(
     connect_s=2, read_s=0.3, request_s=2, backoff=Backoff(tries=2, connect_tries=1, first_s=0.001)
 )
 
 
 @pytest_asyncio.fixture
 async def simulator() -> AsyncIterator[Simulator]:
-    async with Simulator() as made:
-        yield made
+    async with Simulator() as depot:
+        yield depot
 
 
 class Host:
-    """A root with its key cache, and one depot."""
+    """An installation root whose key cache trusts the given origins."""
 
     def __init__(self, directory: Path, simulator: Simulator, *trusted: str) -> None:
-        self.made = directory / "made"
+        self.build_dir = directory / "made"
         self.tree = InstalledTree(Root(directory / "root"))
         self.keys = trusting(directory / "root/cache/keys", *trusted)
         self.simulator = simulator
         self.events: list[Event] = []
 
-    def publish(self, name: str, *channels: str, **more: Any) -> Path:
-        path = make_package(self.made, name, **more)
+    def publish(self, name: str, *channels: str, **options: Any) -> Path:
+        path = make_package(self.build_dir, name, **options)
         self.simulator.add(path, *channels)
         return path
 
     def publish_app(self) -> None:
-        """acme/app needs acme/lib needs base/libc, in this order in TDEPS."""
+        """Publish acme/app, its dependency acme/lib, and their dependency base/libc."""
         self.publish("base/libc")
         self.publish("acme/lib", needs=(BASE,))
         self.publish("acme/app", needs=(LIB, BASE))
 
     async def install(
-        self, wanted: str | Ident, *, channel: str = "stable", offline: bool = False, **more: Any
+        self,
+        package: str | Ident,
+        *,
+        channel: str = "stable",
+        offline: bool = False,
+        **options: Any,
     ) -> InstallReport:
-        name = Ident.parse(wanted) if isinstance(wanted, str) else wanted
-        common = {"channel": channel, "target": TARGET, "progress": self.events.append, **more}
+        name = Ident.parse(package) if isinstance(package, str) else package
+        common = {"channel": channel, "target": TARGET, "progress": self.events.append, **options}
         if offline:
             return await install(None, self.tree, self.keys, name, **common)
-        async with Depot(self.simulator.url, pace=BRISK) as depot:
+        async with Depot(self.simulator.url, pace=FAST_SETTINGS) as depot:
             return await install(depot, self.tree, self.keys, name, **common)
 
-    async def install_file(self, path: Path, **more: Any) -> InstallReport:
-        async with Depot(self.simulator.url, pace=BRISK) as depot:
+    async def install_file(self, path: Path, **options: Any) -> InstallReport:
+        async with Depot(self.simulator.url, pace=FAST_SETTINGS) as depot:
             return await install_file(
                 depot,
                 self.tree,
@@ -75,15 +80,17 @@ class Host:
                 path,
                 target=TARGET,
                 progress=self.events.append,
-                **more,
+                **options,
             )
 
-    def told(self, kind: type) -> list[Any]:
+    def events_of_type(self, kind: type) -> list[Any]:
+        """Return the recorded progress events of one type."""
         return [event for event in self.events if isinstance(event, kind)]
 
     @property
     def installed(self) -> set[str]:
         return {str(package.ident) for package in self.tree.list()}
 
-    def cached(self, who: Ident) -> Path:
-        return self.tree.root.artifacts / who.archive_name(TARGET)
+    def cache_path(self, release: Ident) -> Path:
+        """Return the path of a release in the artifact cache."""
+        return self.tree.root.artifacts / release.archive_name(TARGET)

@@ -1,5 +1,7 @@
-"""Clients that publish, promote, demote and delete without end, and a ledger of what the depot has
-acknowledged to them.
+"""A random workload for crash tests, with a record of the changes that the depot acknowledged.
+
+Clients upload, promote, demote and delete releases. Afterwards, the test compares the record with
+the depot's catalog.
 """
 
 from __future__ import annotations
@@ -23,98 +25,104 @@ from tests.support.waiting import until_async
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """What the depot has of one. `checksum` None: nothing."""
+    """The state of a release in the depot. `checksum` is None if the release does not exist."""
 
     checksum: str | None
     stable: bool = False
 
 
 class Ledger:
-    """One for a whole test; clients come and go."""
+    """The expected state of every release, shared by all clients of a test."""
 
     def __init__(self, workspace: Path, seed: int) -> None:
-        self.releases = dict[Ident, Release]()  # acknowledged
-        # before and after a request that got no answer
-        self.doubtful = dict[Ident, tuple[Release, Release]]()
+        self.releases = dict[Ident, Release]()  # The last acknowledged states.
+        # If a request got no response, both the old and the new state are acceptable.
+        self.unacknowledged = dict[Ident, tuple[Release, Release]]()
         self.acknowledged = 0
-        self.answers = Counter[int]()
-        self._free = list[Artifact]()
-        self._workspace, self._chance, self._count = workspace, random.Random(seed), 0
+        self.status_counts = Counter[int]()
+        self._idle_packages = list[Artifact]()
+        self._workspace, self._rng, self._count = workspace, random.Random(seed), 0
 
-    async def work(self, client: Client) -> None:
-        """Until the server is gone: with new releases, and with those that no other client changes
-        just now.
+    async def run_workload(self, client: Client) -> None:
+        """Make random changes until the connection fails.
+
+        No two clients change a release at once.
         """
         while True:
-            made = (
-                self._new()
-                if not self._free or self._chance.random() < 0.5
-                else self._free.pop(self._chance.randrange(len(self._free)))
+            package = (
+                self._build_package()
+                if not self._idle_packages or self._rng.random() < 0.5
+                else self._idle_packages.pop(self._rng.randrange(len(self._idle_packages)))
             )
-            now = self.releases.get(made.ident, Release(None))
-            published, promoted = Release(made.checksum), Release(made.checksum, stable=True)
-            if now == published:
-                route, after = self._chance.choice(
+            current = self.releases.get(package.ident, Release(None))
+            published, promoted = Release(package.checksum), Release(package.checksum, stable=True)
+            if current == published:
+                route, after = self._rng.choice(
                     [(routes.PROMOTE, promoted), (routes.PACKAGE_DELETE, Release(None))]
                 )
             else:
-                route, after = (routes.DEMOTE if now == promoted else routes.UPLOAD), published
-            await self._change(client, made, route, after)
-            self._free.append(made)
+                route, after = (routes.DEMOTE if current == promoted else routes.UPLOAD), published
+            await self._change(client, package, route, after)
+            self._idle_packages.append(package)
 
-    def _new(self) -> Artifact:
+    def _build_package(self) -> Artifact:
         self._count += 1
         return artifact(
             self._workspace,
             ident(release=f"{20260101000000 + self._count}"),
-            content=self._chance.randbytes(5_000),
+            content=self._rng.randbytes(5_000),
         )
 
-    async def more(self, count: int) -> None:
-        """Returns after so many further acknowledgements."""
-        wanted = self.acknowledged + count
+    async def wait_for_changes(self, count: int) -> None:
+        """Wait until the depot has acknowledged `count` more changes."""
+        target_count = self.acknowledged + count
         await until_async(
-            "more changes are acknowledged", lambda: self.acknowledged >= wanted, interval_s=0.002
+            "more changes are acknowledged",
+            lambda: self.acknowledged >= target_count,
+            interval_s=0.002,
         )
 
-    async def refused(self) -> None:
-        """Returns after a client was asked to try again later."""
-        before = self.answers[503]
-        await until_async("a request fails with 503", lambda: self.answers[503] > before)
+    async def wait_for_503(self) -> None:
+        """Wait until another request fails with 503."""
+        before = self.status_counts[503]
+        await until_async("a request fails with 503", lambda: self.status_counts[503] > before)
 
     async def _change(
-        self, client: Client, made: Artifact, route: routes.Route, after: Release
+        self, client: Client, package: Artifact, route: routes.Route, after: Release
     ) -> None:
-        before = self.releases.get(made.ident, Release(None))
+        before = self.releases.get(package.ident, Release(None))
         try:
-            status = await self._request(client, made, route)
+            status = await self._request(client, package, route)
         except (aiohttp.ClientError, OSError, asyncio.CancelledError):
-            self.doubtful[made.ident] = before, after
+            self.unacknowledged[package.ident] = before, after
             raise
-        self.answers[status] += 1
-        if status == 503:  # nothing has changed; the file of a deleted release may just be removed
+        self.status_counts[status] += 1
+        # Nothing changed. The depot may be removing the file of a deleted release.
+        if status == 503:
             await asyncio.sleep(0.05)
             return
-        assert status in (200, 201, 204), f"{route.method} {made.ident}: {status}"
-        self.releases[made.ident] = after
+        assert status in (200, 201, 204), f"{route.method} {package.ident}: {status}"
+        self.releases[package.ident] = after
         self.acknowledged += 1
 
-    async def _request(self, client: Client, made: Artifact, route: routes.Route) -> int:
+    async def _request(self, client: Client, package: Artifact, route: routes.Route) -> int:
         if route is routes.UPLOAD:
-            return await client.upload(made)
-        place = {} if route is routes.PACKAGE_DELETE else {"channel": channels.STABLE}
-        return await client.status(route, **parts(made.ident), **place)
+            return await client.upload(package)
+        channel_param = {} if route is routes.PACKAGE_DELETE else {"channel": channels.STABLE}
+        return await client.status(route, **parts(package.ident), **channel_param)
 
-    async def differences(self, store: Store) -> list[str]:
-        """Where the catalog is not as acknowledged."""
-        found = list[str]()
-        for of, release in self.releases.items():
-            package = await store.read(lambda reader, of=of: reader.get_package(of, "x86_64-linux"))
-            now = (
+    async def find_mismatches(self, store: Store) -> list[str]:
+        """Describe each release whose catalog state differs from the acknowledged state."""
+        mismatches = list[str]()
+        for release_id, release in self.releases.items():
+            package = await store.read(
+                lambda reader, release_id=release_id: reader.get_package(release_id, "x86_64-linux")
+            )
+            current = (
                 Release(None)
                 if package is None
                 else Release(package.artifact.checksum, stable=channels.STABLE in package.channels)
             )
-            if now not in self.doubtful.get(of, (release,)):
-                found.append(f"{of} was acknowledged as {release} and is {now}")
-        return found
+            if current not in self.unacknowledged.get(release_id, (release,)):
+                mismatches.append(f"{release_id} was acknowledged as {release} and is {current}")
+        return mismatches

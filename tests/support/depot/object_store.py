@@ -1,4 +1,4 @@
-"""An S3-compatible object store for the depot's tests, on loopback: SeaweedFS, else moto."""
+"""Run an S3-compatible object store on loopback: SeaweedFS if it is installed, otherwise moto."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import pytest
 
 from tests.support.waiting import DEADLINE_S, until
 
-PORTS = (
+PORT_OPTIONS = (
     "master.port",
     "master.port.grpc",
     "volume.port",
@@ -30,12 +30,12 @@ PORTS = (
 
 @contextmanager
 def object_store() -> Iterator[str]:
-    """The endpoint's URL, with a bucket `packages`. Skips where neither server is there."""
+    """Yield the URL of a store with the bucket `packages`, or skip if none is installed."""
     pytest.importorskip("obstore", reason="obstore is not installed")
     directory = Path(mkdtemp(prefix="stead-s3-"))
     try:
         program = shutil.which("weed")
-        with _served(program, directory) if program else _moto() as url:
+        with _run_seaweedfs(program, directory) if program else _run_moto() as url:
             with urlopen(Request(f"{url}/packages", method="PUT"), timeout=DEADLINE_S):
                 pass
             yield url
@@ -44,10 +44,10 @@ def object_store() -> Iterator[str]:
 
 
 @contextmanager
-def _served(program: str, directory: Path) -> Iterator[str]:
+def _run_seaweedfs(program: str, directory: Path) -> Iterator[str]:
     data = directory / "data"
     data.mkdir()
-    ports = dict(zip(PORTS, _free_ports(len(PORTS)), strict=True))
+    ports = dict(zip(PORT_OPTIONS, _free_ports(len(PORT_OPTIONS)), strict=True))
     options = [
         "-ip=127.0.0.1",
         "-ip.bind=127.0.0.1",
@@ -56,7 +56,8 @@ def _served(program: str, directory: Path) -> Iterator[str]:
         "-master.volumeSizeLimitMB=64",
         "-volume.max=8",
     ]
-    options += ["-s3.iam=false", "-s3.port.iceberg=0"]  # no accounts, and no fixed port
+    # Disable authentication and the Iceberg endpoint, which has a fixed port.
+    options += ["-s3.iam=false", "-s3.port.iceberg=0"]
     with (directory / "log").open("wb") as log:
         command = [
             program,
@@ -72,7 +73,7 @@ def _served(program: str, directory: Path) -> Iterator[str]:
 
         def is_ready() -> bool:
             assert process.poll() is None, (directory / "log").read_text()
-            return _answers(f"{url}/status")
+            return _is_responding(f"{url}/status")
 
         until(
             "the object store is ready",
@@ -82,11 +83,11 @@ def _served(program: str, directory: Path) -> Iterator[str]:
         )
         yield url
     finally:
-        process.kill()  # its own end takes half a minute
+        process.kill()  # A graceful shutdown takes 30 seconds.
         process.wait()
 
 
-def _answers(url: str) -> bool:
+def _is_responding(url: str) -> bool:
     try:
         with urlopen(url, timeout=5):
             return True
@@ -95,7 +96,7 @@ def _answers(url: str) -> bool:
 
 
 @contextmanager
-def _moto() -> Iterator[str]:
+def _run_moto() -> Iterator[str]:
     pytest.importorskip("moto", reason="neither SeaweedFS (weed) nor moto is installed")
     from tests.support.aws.fake_aws import moto
 
@@ -106,6 +107,6 @@ def _moto() -> Iterator[str]:
 def _free_ports(count: int) -> list[int]:
     with ExitStack() as stack:
         sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for each in sockets:
-            each.bind(("127.0.0.1", 0))
-        return [int(each.getsockname()[1]) for each in sockets]
+        for sock in sockets:
+            sock.bind(("127.0.0.1", 0))
+        return [int(sock.getsockname()[1]) for sock in sockets]

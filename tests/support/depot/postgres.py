@@ -1,7 +1,7 @@
-"""PostgreSQL for the depot's tests: the server that STEAD_TEST_POSTGRES names, else one for each
-worker, on a socket and without a network.
+"""Provide PostgreSQL for depot tests.
 
-Each depot has a schema of its own, which costs less than a database.
+Tests use the server in STEAD_TEST_POSTGRES if it is set. Otherwise, each pytest worker starts a
+server on a Unix socket. Each depot gets its own schema, which is cheaper than a database.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ SETTINGS = ("fsync=off", "full_page_writes=off", "listen_addresses=", "timezone=
 
 
 class Database:
-    """A database for tests; `url` ends with a query."""
+    """A test database. `url` must have a query string, because options are appended to it."""
 
     def __init__(self, url: str, server: PostgresServer | None = None) -> None:
         self.url, self._server = url, server
 
     def place(self, name: str) -> str:
-        """The URL of a new depot's catalog."""
+        """Create a schema and return a connection URL that uses it."""
         self.execute(f'CREATE SCHEMA "{name}"')
         return f"{self.url}&options=-csearch_path%3D{name}"
 
@@ -50,7 +50,7 @@ class Database:
 
     @contextmanager
     def away(self) -> Iterator[None]:
-        """The server has crashed, and comes back at the end of the block."""
+        """Crash the server and restart it when the block exits."""
         if self._server is None:
             pytest.skip("the server in STEAD_TEST_POSTGRES is not stopped")
         self._server.crash()
@@ -60,7 +60,7 @@ class Database:
             self._server.start()
 
     def disconnect(self) -> None:
-        """End all other connections, as a restart of the server does."""
+        """Terminate all other connections, as a server restart would."""
         self.execute(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = "
             "current_database() AND pid <> pg_backend_pid()"
@@ -69,12 +69,12 @@ class Database:
 
 @contextmanager
 def database() -> Iterator[Database]:
-    """Skips where there is none."""
+    """Yield a test database, or skip the test if PostgreSQL is unavailable."""
     pytest.importorskip("psycopg", reason="psycopg is not installed")
     if url := os.environ.get("STEAD_TEST_POSTGRES"):
         yield Database(url)
         return
-    directory = Path(mkdtemp(prefix="stead-pg-"))  # the path of a socket is short
+    directory = Path(mkdtemp(prefix="stead-pg-"))  # Unix socket paths must be short.
     try:
         server = PostgresServer(directory)
         server.start()
@@ -89,21 +89,22 @@ def database() -> Iterator[Database]:
 
 
 class PostgresServer:
-    """A server of its own. PostgreSQL refuses root, so there it runs as the user of Debian's
-    package.
+    """A temporary server.
+
+    PostgreSQL does not run as root, so root starts it as the user `postgres`.
     """
 
     def __init__(self, directory: Path) -> None:
         self._user = "postgres" if os.geteuid() == 0 else None
-        self._directory, self._programs = directory, _programs()
+        self._directory, self._programs = directory, _find_bin_directory()
         if self._user:
             shutil.chown(directory, self._user)
         options = ["--auth=trust", "--username=stead", "--encoding=UTF8", "--locale=C", "--no-sync"]
         command = [self._programs / "initdb", *options, "-D", directory / "data"]
-        made = subprocess.run(
+        result = subprocess.run(
             command, user=self._user, cwd=directory, capture_output=True, text=True, check=False
         )
-        assert made.returncode == 0, made.stderr
+        assert result.returncode == 0, result.stderr
 
     def start(self) -> None:
         settings = [part for setting in SETTINGS for part in ("-c", setting)]
@@ -133,7 +134,7 @@ class PostgresServer:
         self._process.wait(START_S)
 
     def stop(self) -> None:
-        self._process.send_signal(signal.SIGINT)  # TERM would wait for the connections
+        self._process.send_signal(signal.SIGINT)  # SIGTERM would wait for clients to disconnect.
         try:
             self._process.wait(10)
         except subprocess.TimeoutExpired:
@@ -141,11 +142,11 @@ class PostgresServer:
             self._process.wait()
 
 
-def _programs() -> Path:
-    """Where Debian has them, else on PATH."""
-    found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), reverse=True) or [
+def _find_bin_directory() -> Path:
+    """Return the directory of PostgreSQL's binaries, trying Debian's location before PATH."""
+    candidates = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), reverse=True) or [
         Path(shutil.which("initdb") or "")
     ]
-    if not found[0].is_file():
+    if not candidates[0].is_file():
         pytest.skip("PostgreSQL is not installed: apt-get install postgresql")
-    return found[0].parent
+    return candidates[0].parent

@@ -1,4 +1,4 @@
-"""`stead depot serve` as a real process: started, reached, killed."""
+"""Run `stead depot serve` as a subprocess."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from pathlib import Path
 
 from tests.support import forked
 
-START_S = 60.0  # for a loaded machine; a start takes half a second
-CHANGED = (
+START_S = 60.0  # Startup normally takes 0.5 s; this allows for a heavily loaded machine.
+OVERRIDE_LIMITS_SCRIPT = (
     "import json, sys, stead; from steadlib import limits; "
     "vars(limits).update(json.loads(sys.argv.pop(1))); stead.main()"
 )
 
 
 @dataclass(frozen=True, slots=True)
-class Served:
+class DepotProcess:
     """A running server."""
 
     process: subprocess.Popen[bytes]
@@ -35,12 +35,12 @@ class Served:
         self.process.wait(30)
 
     def stop(self) -> int:
-        """TERM, and the exit code."""
+        """Send SIGTERM and return the exit code."""
         self.process.send_signal(signal.SIGTERM)
         return self.process.wait(60)
 
     def peak_kib(self) -> int:
-        """The most memory that it ever had resident (VmHWM)."""
+        """Return the server's peak resident memory (VmHWM)."""
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(
             next(line.split()[1] for line in status.splitlines() if line.startswith("VmHWM:"))
@@ -48,40 +48,54 @@ class Served:
 
 
 def stead(*args: str) -> list[str]:
+    """Return the command line that runs `stead` with these arguments."""
     return [sys.executable, "-m", "stead", *args]
 
 
-def token(data: Path, *scopes: str, account: str = "alice") -> str:
-    """A token, made by the command."""
-    wanted = [part for scope in scopes for part in ("--scope", scope)]
-    done = forked.stead(
-        "depot", "token", "create", "--data", str(data), "--account", account, "--json", *wanted
+def create_depot_token(data: Path, *scopes: str, account: str = "alice") -> str:
+    """Create an access token with `stead depot token create`."""
+    scope_options = [part for scope in scopes for part in ("--scope", scope)]
+    result = forked.stead(
+        "depot",
+        "token",
+        "create",
+        "--data",
+        str(data),
+        "--account",
+        account,
+        "--json",
+        *scope_options,
     )
-    assert done.returncode == 0, done.stderr
-    return str(json.loads(done.stdout)["token"])
+    assert result.returncode == 0, result.stderr
+    return str(json.loads(result.stdout)["token"])
 
 
 @contextmanager
-def served(
+def run_depot_process(
     data: Path,
     *args: str,
     largest_file: int | None = None,
-    changed: Mapping[str, float] | None = None,
-) -> Iterator[Served]:
-    """A server on a free port, ready. Killed at the end of the block if it still runs.
-    `largest_file`: RLIMIT_FSIZE in bytes; `changed`: values of steadlib.limits, which nobody can
-    change but tests.
+    limit_overrides: Mapping[str, float] | None = None,
+) -> Iterator[DepotProcess]:
+    """Start a server on a free port, wait until it is ready, and kill it when the block exits.
+
+    `largest_file` sets RLIMIT_FSIZE in bytes. `limit_overrides` replaces constants in
+    steadlib.limits, which users cannot configure.
     """
     log = data.with_name(f"{data.name}.log")
 
-    def limit() -> None:
+    def limit_file_size() -> None:
         if largest_file is not None:
             resource.setrlimit(
                 resource.RLIMIT_FSIZE, (largest_file, resource.getrlimit(resource.RLIMIT_FSIZE)[1])
             )
 
     with log.open("ab") as stderr:
-        program = ["-m", "stead"] if changed is None else ["-c", CHANGED, json.dumps(changed)]
+        program = (
+            ["-m", "stead"]
+            if limit_overrides is None
+            else ["-c", OVERRIDE_LIMITS_SCRIPT, json.dumps(limit_overrides)]
+        )
         command = [
             sys.executable,
             *program,
@@ -94,8 +108,13 @@ def served(
             "--json",
             *args,
         ]
-        # it only sets a limit
-        process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=stderr, preexec_fn=limit)  # noqa: PLW1509
+        # preexec_fn is safe here because it only sets a resource limit.
+        process = subprocess.Popen(
+            command,
+            stdout=subprocess.PIPE,
+            stderr=stderr,
+            preexec_fn=limit_file_size,  # noqa: PLW1509
+        )
     watchdog = threading.Timer(START_S, process.kill)
     watchdog.start()
     try:
@@ -106,7 +125,7 @@ def served(
             assert line, f"the server did not start: {log.read_text()}"
             lines.append(line)
         watchdog.cancel()
-        yield Served(process, json.loads(b"".join(lines))["url"], log)
+        yield DepotProcess(process, json.loads(b"".join(lines))["url"], log)
     finally:
         watchdog.cancel()
         if process.poll() is None:

@@ -1,6 +1,4 @@
-"""A depot in this process, with a real socket, a real catalog and real blobs; and what tests do
-with it.
-"""
+"""Run a real depot server inside the test process and send HTTP requests to it."""
 
 from __future__ import annotations
 
@@ -31,6 +29,8 @@ from tests.support.waiting import until_async
 
 @dataclass(frozen=True, slots=True)
 class Answer:
+    """An HTTP response whose body has been read."""
+
     status: int
     headers: Any
     data: bytes
@@ -44,7 +44,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class RunningDepot:
-    """A depot that is served, and a client that knows its tokens."""
+    """A running depot, with direct access to its store and an HTTP client for its API."""
 
     store: Store
     url: str
@@ -65,83 +65,93 @@ class RunningDepot:
         headers: dict[str, str] | None = None,
         method: str | None = None,
         query: dict[str, str] | None = None,
-        **parts: str,
+        **path_params: str,
     ) -> Answer:
-        """One request; a route or a path below the prefix."""
-        path = route if isinstance(route, str) else route.path(**parts)
-        chosen = method or (route.method if isinstance(route, Route) else "GET")
-        own = {"Authorization": f"Bearer {token}"} if token else {}
+        """Send a request to a route, or to a path relative to the API prefix."""
+        path = route if isinstance(route, str) else route.path(**path_params)
+        http_method = method or (route.method if isinstance(route, Route) else "GET")
+        auth_headers = {"Authorization": f"Bearer {token}"} if token else {}
         async with self.session.request(
-            chosen,
+            http_method,
             self.url + self.prefix + path,
             data=data,
             json=json,
             params=query,
-            headers=own | (headers or {}),
+            headers=auth_headers | (headers or {}),
         ) as response:
             return Answer(response.status, response.headers, await response.read())
 
     async def get(self, path: str) -> int:
-        """The status of a path as it is, without the prefix."""
+        """Request a path without adding the API prefix and return the status code."""
         async with self.session.get(self.url + path) as response:
             return response.status
 
     async def token(self, account: str = "alice", *scopes: str) -> str:
-        made = await tokens.create(self.store, account, list(scopes), 3600)
-        return made.token
+        """Create an access token for an account."""
+        created = await tokens.create(self.store, account, list(scopes), 3600)
+        return created.token
 
     async def acme(self, account: str = "alice") -> str:
-        """An owner's token of the origin acme, whose key is uploaded."""
+        """Create the origin `acme`, upload its public key and return the owner's token."""
         token = await self.token(account)
         assert (
             await self.ask(routes.ORIGIN_CREATE, token=token, json={"name": "acme"})
         ).status == 201
         text = KEY.public.text()
-        made = await self.ask(
+        response = await self.ask(
             routes.KEY_UPLOAD, token=token, data=text, origin="acme", revision=KEY.key.revision
         )
-        assert made.status == 201
+        assert response.status == 201
         return token
 
     async def member(self, owner: str, account: str, role: str = "readonly_member") -> str:
-        """The token of an account that was invited to acme and has accepted."""
+        """Add an account to `acme`, using the token `owner`, and return the new member's token."""
         token = await self.token(account)
-        made = await self.ask(
+        invitation = await self.ask(
             routes.INVITE, token=owner, origin="acme", user=account, query={"role": role}
         )
-        assert made.status == 201, made
-        done = await self.ask(
-            routes.INVITATION_ACCEPT, token=token, origin="acme", invitation=made.json["id"]
+        assert invitation.status == 201, invitation
+        response = await self.ask(
+            routes.INVITATION_ACCEPT, token=token, origin="acme", invitation=invitation.json["id"]
         )
-        assert done.status == 204, done
+        assert response.status == 204, response
         return token
 
     async def upload(
         self,
-        made: Artifact,
+        package: Artifact,
         token: str | None,
         *,
         at: Ident | None = None,
         data: Any = None,
         **query: str,
     ) -> Answer:
-        """Publish an artifact. `at` is the ident in the URL, `query` changes the query."""
-        asked = {"checksum": made.checksum, "target": str(made.target), **query}
-        wanted = {name: value for name, value in asked.items() if value}
-        body = io.BytesIO(made.data) if data is None else data
+        """Upload an artifact.
+
+        `at` overrides the ident in the URL, and `query` overrides query parameters. An empty value
+        omits the parameter.
+        """
+        params = {"checksum": package.checksum, "target": str(package.target), **query}
+        nonempty_params = {name: value for name, value in params.items() if value}
+        body = io.BytesIO(package.data) if data is None else data
         return await self.ask(
-            routes.UPLOAD, token=token, data=body, query=wanted, **parts(at or made.ident)
+            routes.UPLOAD,
+            token=token,
+            data=body,
+            query=nonempty_params,
+            **parts(at or package.ident),
         )
 
-    async def promote(self, made: Artifact, channel: str, token: str) -> Answer:
-        query = {"target": str(made.target)}
+    async def promote(self, package: Artifact, channel: str, token: str) -> Answer:
+        query = {"target": str(package.target)}
         return await self.ask(
-            routes.PROMOTE, token=token, query=query, channel=channel, **parts(made.ident)
+            routes.PROMOTE, token=token, query=query, channel=channel, **parts(package.ident)
         )
 
     async def idle(self) -> None:
-        """Wait until no upload is under way: a client that went away leaves one behind for a
-        moment.
+        """Wait until no upload is in progress.
+
+        An upload briefly outlives a client that has disconnected.
         """
         # The deadline is shorter than the upload timeout, which would also remove the files.
         await until_async(
@@ -155,14 +165,14 @@ class RunningDepot:
 
 
 def parts(ident: Ident) -> dict[str, str]:
-    """The variable parts of a route for an ident, as far as it goes."""
-    named = {
+    """Return the route parameters for the components that an ident has."""
+    components = {
         "origin": ident.origin,
         "name": ident.name,
         "version": ident.version,
         "release": ident.release,
     }
-    return {name: value for name, value in named.items() if value is not None}
+    return {name: value for name, value in components.items() if value is not None}
 
 
 @asynccontextmanager
@@ -176,22 +186,22 @@ async def running_depot(
     openid: OpenIdProvider | None = None,
     direct_downloads: bool = False,
 ) -> AsyncIterator[RunningDepot]:
-    """A depot in a directory, served on a free port while the block lasts."""
+    """Serve a depot from a data directory on a free port until the block exits."""
     store = await asyncio.to_thread(open_store, directory)
     try:
         publisher = UploadReceiver(store, max_upload)
-        followed = Upstream(upstream, None, store, publisher) if upstream else None
+        upstream_client = Upstream(upstream, None, store, publisher) if upstream else None
         depot = DepotServer(
             store=store,
             publisher=publisher,
             prefix=prefix,
-            upstream=followed,
+            upstream=upstream_client,
             openid=openid,
             direct_downloads=direct_downloads,
         )
         scheme = "https" if tls else "http"
         async with (
-            followed or nullcontext(),
+            upstream_client or nullcontext(),
             run_server(
                 depot,
                 host="127.0.0.1",

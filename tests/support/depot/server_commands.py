@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Run `stead depot` administration commands in-process."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ from click.testing import CliRunner
 
 
 def run(command: click.Command, *args: str) -> Any:
-    """A command's JSON; its errors come out as they are."""
-    done = CliRunner().invoke(command, [*args, "--json"], catch_exceptions=False)
-    return json.loads(done.stdout)
+    """Run a command with `--json` and return the parsed output. Errors propagate as exceptions."""
+    result = CliRunner().invoke(command, [*args, "--json"], catch_exceptions=False)
+    return json.loads(result.stdout)

@@ -1,8 +1,7 @@
-"""A depot in memory that can misbehave, and packages to put into it: the other end for tests of the
-depot's client.
+"""An in-memory depot with fault injection, and a package builder, for testing the depot client.
 
-It speaks through the same `depot/routes.py` as both real ends and knows nothing else of them. What
-it does wrong is one flat record: `Faults`.
+The simulator shares only the route definitions (`depot/routes.py`) with the real server and client.
+Tests inject failures by setting fields of `Simulator.faults`.
 """
 
 import asyncio
@@ -34,15 +33,17 @@ RELEASE = "20260101000000"
 
 
 def ident(text: str) -> Ident:
-    """`acme/app/1.0` gets the tests' release."""
-    found = Ident.parse(text)
+    """Parse a package ident, filling in a default version and release."""
+    parsed = Ident.parse(text)
     return (
-        found if found.is_full else Ident(found.origin, found.name, found.version or "1.0", RELEASE)
+        parsed
+        if parsed.is_full
+        else Ident(parsed.origin, parsed.name, parsed.version or "1.0", RELEASE)
     )
 
 
 def key_of(origin: str, revision: str = RELEASE, seed: int = 0) -> SecretSigningKey:
-    """An origin's signing key, the same in every run."""
+    """Return a deterministic signing key for an origin."""
     digest = hashlib.blake2b(f"{origin} {revision} {seed}".encode(), digest_size=32).digest()
     return generate_signing_pair(origin, revision, digest)
 
@@ -56,22 +57,24 @@ def make_package(
     key: SecretSigningKey | None = None,
     file_name: str | None = None,
     blocks: bool = False,
-    **said: Any,
+    **metadata_fields: Any,
 ) -> Path:
-    """A signed artifact in `directory`. `files` by path inside the package; `blocks`: in Stead's
-    format; `said` are further fields of its metadata.
+    """Build a signed artifact in `directory` and return its path.
+
+    `needs` lists the dependencies, and `files` maps paths in the package to their contents.
+    `blocks` selects Stead's block format instead of Habitat's tar format.
     """
-    who = ident(name)
-    tree = directory / "trees" / str(who).replace("/", "-")
+    release = ident(name)
+    tree = directory / "trees" / str(release).replace("/", "-")
     tree.mkdir(parents=True)
     meta = Metadata(
-        ident=who,
+        ident=release,
         target=host_target(),
         deps=needs,
         tdeps=needs,
         relocatable=True,
-        manifest=said.pop("manifest", f"# {who}\n"),
-        **said,
+        manifest=metadata_fields.pop("manifest", f"# {release}\n"),
+        **metadata_fields,
     )
     contents = render(meta) | ({"bin/run": b"#!/bin/sh\n"} if files is None else files)
     for path, data in contents.items():
@@ -80,61 +83,65 @@ def make_package(
         if path.startswith(("bin/", "hooks/")):
             (tree / path).chmod(0o755)
     payload = tree.with_suffix(".payload")
-    artifact = directory / (file_name or who.archive_name(TARGET))
+    artifact = directory / (file_name or release.archive_name(TARGET))
     with payload.open("wb") as out:
         index = (
-            pack_blocks(tree, who, out, mtime=0)[0]
+            pack_blocks(tree, release, out, mtime=0)[0]
             if blocks
-            else pack_stored(tree, who, out, mtime=0)
+            else pack_stored(tree, release, out, mtime=0)
         )
     if index is None:
-        sign_payload(payload, artifact, key or key_of(who.origin))
+        sign_payload(payload, artifact, key or key_of(release.origin))
     else:
-        sign_blocks(index, payload, artifact, key or key_of(who.origin))
+        sign_blocks(index, payload, artifact, key or key_of(release.origin))
     payload.unlink()
     return artifact
 
 
 @dataclass
 class Faults:
-    """What the depot does wrong. Numbers count down where they say `times`."""
+    """The failures to inject. Fields that end in `_times` are decremented on each use.
 
-    statuses: list[int] = field(default_factory=list)  # answers to give before honest ones
-    headers: dict[str, str] = field(default_factory=dict)  # of those answers
-    hang_times: int = 0  # requests that are never answered
-    cut_at: int | None = None  # download: abort the connection after so many bytes of the body
+    A "record" is the JSON metadata that the depot returns for a release.
+    """
+
+    # Status codes to return before responding normally.
+    statuses: list[int] = field(default_factory=list)
+    headers: dict[str, str] = field(default_factory=dict)  # Headers to send with `statuses`.
+    hang_times: int = 0  # The number of requests that get no response.
+    cut_at: int | None = None  # Abort a download after this many bytes.
     cut_times: int = 0
-    flip: bool = False  # download: other bytes, the record's checksum stays
-    # the record names the checksum of the bytes that are sent, whatever they are
-    honest_lie: bool = False
-    instead: bytes | None = None  # download: these bytes for every package
-    late_s: float = 0.0  # download: nothing for so long, then an honest answer
-    endless: bool = False  # download: a body without length that never ends
-    trickle: bool = False  # download: one byte now, one byte later
-    # download: after the begin of an answer, these bytes again and again
-    instead_of_head: bytes | None = None
+    flip_bit: bool = False  # Flip one bit in downloads.
+    # Compute the record's checksum from the corrupted bytes instead of the original ones.
+    matching_checksum: bool = False
+    download_body: bytes | None = None  # Send these bytes instead of any package.
+    download_delay_s: float = 0.0  # Delay the start of downloads.
+    endless: bool = False  # Send an endless download without Content-Length.
+    trickle: bool = False  # Send downloads one byte at a time.
+    # Repeat these bytes forever instead of completing a download's response headers.
+    endless_headers: bytes | None = None
     file_name: str | None = None
-    size: int | None = None  # the record's size
-    no_range: bool = False  # as Builder: no Range, no ETag, no length
-    wrong_range: bool = False  # a part that starts elsewhere
+    size: int | None = None  # Report this size in records.
+    no_range: bool = False  # Ignore Range and omit Content-Length, like Habitat's Builder.
+    wrong_range: bool = False  # Report a wrong offset in Content-Range.
     encoding: str | None = None
-    location: str | None = None  # redirect everything there
-    store: str | None = None  # download: redirect there if the client follows
-    answer_about: str | None = None  # records are about this ident
-    body: bytes | None = None  # every JSON answer
+    location: str | None = None  # Redirect all requests to this URL.
+    store: str | None = None  # Redirect downloads to this URL if the client allows it.
+    reported_ident: str | None = None  # Report this ident in all records.
+    body: bytes | None = None  # Replace the body of every JSON response.
     circular_pages: bool = False
     key_text: str | None = None
-    # idents whose record is there and whose file is not
+    # Releases that have a record but whose download returns 404.
     lost: set[str] = field(default_factory=set)
 
 
 @dataclass
-class Stored:
+class StoredPackage:
     data: bytes | mmap.mmap
     ident: Ident
     needs: tuple[Ident, ...]
     channels: set[str]
-    yanked: str | None = None  # the reason
+    yanked: str | None = None  # The reason, if the release is yanked.
 
     @property
     def checksum(self) -> str:
@@ -142,25 +149,25 @@ class Stored:
 
 
 class Simulator:
-    """`async with` it, or `with` it from tests without a loop (then it has a thread)."""
+    """A fake depot server. Use `async with`, or `with` to run it in a thread."""
 
     def __init__(self) -> None:
         self.faults = Faults()
-        self.packages: dict[str, Stored] = {}
+        self.packages: dict[str, StoredPackage] = {}
         self.channels: dict[str, set[str]] = {}
         self.keys: dict[str, str] = {}
         self.requests: list[tuple[str, str, dict[str, str]]] = []
-        self.token: str | None = None  # demanded for everything that is not a GET
+        self.token: str | None = None  # If set, all requests except GET require this token.
         self.url = ""
         self._runner: web.AppRunner | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
-        self._ending = asyncio.Event()
+        self._stopping = asyncio.Event()
 
-    # --- what it holds
+    # --- Contents
 
-    def add(self, artifact: Path, *channels: str) -> Stored:
-        """Put an artifact in, without asking anybody."""
+    def add(self, artifact: Path, *channels: str) -> StoredPackage:
+        """Add an artifact directly, bypassing the upload API."""
         from depot.client.artifacts import open_artifact, read_key_name
 
         name = read_key_name(artifact)
@@ -168,27 +175,28 @@ class Simulator:
         return self.add_bytes(artifact.read_bytes(), meta.ident, meta.tdeps, *channels)
 
     def add_bytes(
-        self, data: bytes | mmap.mmap, who: Ident, needs: tuple[Ident, ...], *channels: str
-    ) -> Stored:
-        self.channels.setdefault(who.origin, {"stable", "unstable"}).update(channels)
-        stored = Stored(data, who, needs, {"unstable", *(channels or ("stable",))})
-        self.packages[str(who)] = stored
+        self, data: bytes | mmap.mmap, release: Ident, needs: tuple[Ident, ...], *channels: str
+    ) -> StoredPackage:
+        self.channels.setdefault(release.origin, {"stable", "unstable"}).update(channels)
+        stored = StoredPackage(data, release, needs, {"unstable", *(channels or ("stable",))})
+        self.packages[str(release)] = stored
         return stored
 
-    def add_file(self, artifact: Path, who: Ident, *channels: str) -> Stored:
-        """A large artifact, mapped instead of read."""
+    def add_file(self, artifact: Path, release: Ident, *channels: str) -> StoredPackage:
+        """Add a large artifact, using mmap to avoid reading it into memory."""
         with artifact.open("rb") as file:
             data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-        return self.add_bytes(data, who, (), *channels)
+        return self.add_bytes(data, release, (), *channels)
 
     def add_key(self, key: SecretSigningKey) -> None:
         self.channels.setdefault(key.key.name, {"stable", "unstable"})
         self.keys[str(key.key)] = key.public.text()
 
-    def asked(self, part: str) -> list[str]:
+    def find_requests(self, part: str) -> list[str]:
+        """Return "METHOD path" for each received request whose path contains `part`."""
         return [f"{method} {path}" for method, path, _ in self.requests if part in path]
 
-    # --- life
+    # --- Lifecycle
 
     async def __aenter__(self) -> Self:
         app = web.Application(client_max_size=2**40)
@@ -201,21 +209,21 @@ class Simulator:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self._ending.set()
+        self._stopping.set()
         assert self._runner is not None
         await self._runner.cleanup()
 
     def __enter__(self) -> Self:
         ready = threading.Event()
 
-        async def life() -> None:
+        async def serve_until_stopped() -> None:
             self._loop = asyncio.get_running_loop()
-            self._ending = asyncio.Event()
+            self._stopping = asyncio.Event()
             async with self:
                 ready.set()
-                await self._ending.wait()
+                await self._stopping.wait()
 
-        self._thread = threading.Thread(target=lambda: asyncio.run(life()))
+        self._thread = threading.Thread(target=lambda: asyncio.run(serve_until_stopped()))
         self._thread.start()
         assert ready.wait(DEADLINE_S)
         return self
@@ -223,11 +231,11 @@ class Simulator:
     def __exit__(self, *_: object) -> None:
         assert self._loop is not None
         assert self._thread is not None
-        self._loop.call_soon_threadsafe(self._ending.set)
+        self._loop.call_soon_threadsafe(self._stopping.set)
         self._thread.join(DEADLINE_S)
         assert not self._thread.is_alive()
 
-    # --- answers
+    # --- Request handlers
 
     async def _serve(self, request: web.Request) -> web.StreamResponse:
         path = request.raw_path.partition("?")[0]
@@ -235,7 +243,7 @@ class Simulator:
         faults = self.faults
         if faults.hang_times:
             faults.hang_times -= 1
-            await self._ending.wait()
+            await self._stopping.wait()
         if faults.statuses:
             await request.read()
             return web.Response(status=faults.statuses.pop(0), body=b"", headers=faults.headers)
@@ -243,15 +251,15 @@ class Simulator:
             return web.Response(status=302, headers={"Location": faults.location})
         for route, handler in HANDLERS:
             pattern = re.sub(r"\{(\w+)\}", r"(?P<\1>[^/]+)", routes.DEFAULT_PREFIX + route.pattern)
-            found = re.fullmatch(pattern, path)
-            if found is not None and route.method == request.method:
+            match = re.fullmatch(pattern, path)
+            if match is not None and route.method == request.method:
                 if (
                     self.token is not None
                     and route.method != "GET"
                     and request.headers.get("Authorization") != f"Bearer {self.token}"
                 ):
                     return web.Response(status=401, body=b"")
-                return await handler(self, request, found.groupdict())
+                return await handler(self, request, match.groupdict())
         return web.Response(status=404, body=b"")
 
     def _json(self, value: Any, status: int = 200) -> web.Response:
@@ -261,21 +269,21 @@ class Simulator:
             status=status, body=body, content_type="application/json", headers=headers
         )
 
-    def _record(self, stored: Stored) -> dict[str, Any]:
-        about = (
+    def _build_record(self, stored: StoredPackage) -> dict[str, Any]:
+        reported_ident = (
             stored.ident
-            if self.faults.answer_about is None
-            else Ident.parse(self.faults.answer_about)
+            if self.faults.reported_ident is None
+            else Ident.parse(self.faults.reported_ident)
         )
         checksum = stored.checksum
-        if self.faults.honest_lie:
-            checksum = hashlib.blake2b(self._bytes(stored), digest_size=32).hexdigest()
+        if self.faults.matching_checksum:
+            checksum = hashlib.blake2b(self._get_download_bytes(stored), digest_size=32).hexdigest()
         return {
-            "ident": _ident(about),
+            "ident": _ident_to_json(reported_ident),
             "target": TARGET,
             "checksum": checksum,
-            "deps": [_ident(need) for need in stored.needs],
-            "tdeps": [_ident(need) for need in stored.needs],
+            "deps": [_ident_to_json(dependency) for dependency in stored.needs],
+            "tdeps": [_ident_to_json(dependency) for dependency in stored.needs],
             "channels": sorted(stored.channels),
             "manifest": "",
             "config": "",
@@ -283,23 +291,29 @@ class Simulator:
             "yanked": stored.yanked,
         } | ({} if self.faults.size is None else {"size": self.faults.size})
 
-    def _bytes(self, stored: Stored) -> bytes:
-        if self.faults.instead is not None:
-            return self.faults.instead
-        return stored.data[:-1] + bytes([stored.data[-1] ^ 1]) if self.faults.flip else stored.data
+    def _get_download_bytes(self, stored: StoredPackage) -> bytes:
+        if self.faults.download_body is not None:
+            return self.faults.download_body
+        return (
+            stored.data[:-1] + bytes([stored.data[-1] ^ 1]) if self.faults.flip_bit else stored.data
+        )
 
     async def latest(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        wanted = Ident(parts["origin"], parts["name"], parts.get("version"), parts.get("release"))
-        found = [
-            each
-            for each in self.packages.values()
-            if each.ident.satisfies(wanted)
-            and parts["channel"] in each.channels
-            and (wanted.is_full or each.yanked is None)
+        requested = Ident(
+            parts["origin"], parts["name"], parts.get("version"), parts.get("release")
+        )
+        candidates = [
+            package
+            for package in self.packages.values()
+            if package.ident.satisfies(requested)
+            and parts["channel"] in package.channels
+            and (requested.is_full or package.yanked is None)
         ]
-        if not found or request.query.get("target") != TARGET:
+        if not candidates or request.query.get("target") != TARGET:
             return web.Response(status=404, body=b"")
-        return self._json(self._record(max(found, key=lambda each: str(each.ident))))
+        return self._json(
+            self._build_record(max(candidates, key=lambda package: str(package.ident)))
+        )
 
     async def download(self, request: web.Request, parts: dict[str, str]) -> web.StreamResponse:
         stored = self.packages.get(
@@ -307,25 +321,25 @@ class Simulator:
         )
         if stored is None or str(stored.ident) in self.faults.lost:
             return web.Response(status=404, body=b"")
-        faults, data, start = self.faults, self._bytes(stored), 0
+        faults, data, start = self.faults, self._get_download_bytes(stored), 0
         if faults.store is not None and routes.REDIRECT.items() <= request.query.items():
             return web.Response(status=307, headers={"Location": faults.store})
-        await asyncio.sleep(faults.late_s)
-        wanted = request.headers.get("Range", "")
-        ranged = (
-            bool(wanted)
+        await asyncio.sleep(faults.download_delay_s)
+        range_header = request.headers.get("Range", "")
+        is_partial = (
+            bool(range_header)
             and not faults.no_range
             and request.headers.get("If-Range") == routes.etag(stored.checksum)
         )
-        if ranged:
-            start = int(wanted.removeprefix("bytes=").removesuffix("-"))
+        if is_partial:
+            start = int(range_header.removeprefix("bytes=").removesuffix("-"))
             if start >= len(data):
                 return web.Response(status=416, body=b"")
-        if faults.instead_of_head is not None:
-            return await self._headless(request, faults.instead_of_head)
-        response = web.StreamResponse(status=206 if ranged else 200)
+        if faults.endless_headers is not None:
+            return await self._send_endless_headers(request, faults.endless_headers)
+        response = web.StreamResponse(status=206 if is_partial else 200)
         response.headers[routes.X_FILENAME] = faults.file_name or stored.ident.archive_name(TARGET)
-        if ranged:
+        if is_partial:
             first = start + 1 if faults.wrong_range else start
             response.headers["Content-Range"] = f"bytes {first}-{len(data) - 1}/{len(data)}"
         if not faults.no_range and not faults.endless:
@@ -333,54 +347,54 @@ class Simulator:
         if faults.encoding:
             response.headers["Content-Encoding"] = faults.encoding
         await response.prepare(request)
-        return await self._body(request, response, data[start:])
+        return await self._send_body(request, response, data[start:])
 
-    async def _headless(self, request: web.Request, again: bytes) -> web.StreamResponse:
+    async def _send_endless_headers(self, request: web.Request, chunk: bytes) -> web.StreamResponse:
         transport = request.transport
         assert transport is not None
-        transport.write(b"" if again.startswith(b"HTTP") else b"HTTP/1.1 200 OK\r\nX: ")
-        while not self._ending.is_set() and not transport.is_closing():
-            transport.write(again)
+        transport.write(b"" if chunk.startswith(b"HTTP") else b"HTTP/1.1 200 OK\r\nX: ")
+        while not self._stopping.is_set() and not transport.is_closing():
+            transport.write(chunk)
             await asyncio.sleep(0.01)
         transport.close()
         return web.Response()
 
-    async def _body(
+    async def _send_body(
         self, request: web.Request, response: web.StreamResponse, data: bytes
     ) -> web.StreamResponse:
         faults = self.faults
         assert request.transport is not None
         try:
             if faults.endless:
-                while not self._ending.is_set():
+                while not self._stopping.is_set():
                     await response.write(bytes(65536))
             elif faults.trickle:
-                for at in range(len(data)):
-                    await response.write(data[at : at + 1])
+                for offset in range(len(data)):
+                    await response.write(data[offset : offset + 1])
                     await asyncio.sleep(0.01)
             elif faults.cut_at is not None and faults.cut_times:
                 faults.cut_times -= 1
                 await response.write(data[: faults.cut_at])
                 request.transport.close()
             else:
-                for at in range(0, len(data), COPY_CHUNK_SIZE):
-                    await response.write(data[at : at + COPY_CHUNK_SIZE])
+                for offset in range(0, len(data), COPY_CHUNK_SIZE):
+                    await response.write(data[offset : offset + COPY_CHUNK_SIZE])
                 await response.write_eof()
         except ConnectionError:
             pass
         return response
 
     async def upload(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        who = Ident(**parts)
+        release = Ident(**parts)
         data = await request.read()
-        stored = self.packages.get(str(who))
+        stored = self.packages.get(str(release))
         if stored is not None:
             return web.Response(status=409, body=b"", headers={routes.X_CHECKSUM: stored.checksum})
         if hashlib.blake2b(data, digest_size=32).hexdigest() != request.query["checksum"]:
             return web.Response(status=422, body=b"ds:up:3")
-        if data.startswith(b"HART-2"):  # Builder knows its own format only
+        if data.startswith(b"HART-2"):  # Habitat's Builder rejects Stead's format.
             return web.Response(status=422, body=b"ds:up:0")
-        self.add_bytes(data, who, (), "unstable")
+        self.add_bytes(data, release, (), "unstable")
         return web.Response(status=201, body=b"")
 
     async def package_channels(self, _request: web.Request, parts: dict[str, str]) -> web.Response:
@@ -410,12 +424,12 @@ class Simulator:
         return web.Response(status=201, body=b"")
 
     async def promote(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        return self._move(parts, add=True)
+        return self._update_channel(parts, add=True)
 
     async def demote(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        return self._move(parts, add=False)
+        return self._update_channel(parts, add=False)
 
-    def _move(self, parts: dict[str, str], *, add: bool) -> web.Response:
+    def _update_channel(self, parts: dict[str, str], *, add: bool) -> web.Response:
         channel = parts.pop("channel")
         stored = self.packages.get(str(Ident(**parts)))
         if not add and channel == "unstable":
@@ -428,17 +442,23 @@ class Simulator:
         return web.Response(status=200, body=b"")
 
     async def search(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        return self._families(request, lambda family: parts["query"] in str(family))
+        return self._list_packages(request, lambda family: parts["query"] in str(family))
 
     async def list_origin(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        return self._families(request, lambda family: family.origin == parts["origin"])
+        return self._list_packages(request, lambda family: family.origin == parts["origin"])
 
-    def _families(self, request: web.Request, wanted: Callable[[Ident], bool]) -> web.Response:
+    def _list_packages(
+        self, request: web.Request, matches: Callable[[Ident], bool]
+    ) -> web.Response:
         families = sorted(
-            {str(each.ident.family) for each in self.packages.values() if wanted(each.ident.family)}
+            {
+                str(package.ident.family)
+                for package in self.packages.values()
+                if matches(package.ident.family)
+            }
         )
         start = 0 if self.faults.circular_pages else int(request.query["range"])
-        rows = [_ident(Ident.parse(text)) for text in families[start : start + routes.PAGE]]
+        rows = [_ident_to_json(Ident.parse(text)) for text in families[start : start + routes.PAGE]]
         body = routes.page(rows, start=start, total=len(families))
         return self._json(body, routes.page_status(body))
 
@@ -489,8 +509,13 @@ class Simulator:
         return web.Response(status=404, body=b"") if text is None else web.Response(text=text)
 
 
-def _ident(who: Ident) -> dict[str, str | None]:
-    return {"origin": who.origin, "name": who.name, "version": who.version, "release": who.release}
+def _ident_to_json(release: Ident) -> dict[str, str | None]:
+    return {
+        "origin": release.origin,
+        "name": release.name,
+        "version": release.version,
+        "release": release.release,
+    }
 
 
 Handler = Callable[[Simulator, web.Request, dict[str, str]], Awaitable[web.StreamResponse]]
@@ -516,7 +541,7 @@ HANDLERS: tuple[tuple[routes.Route, Handler], ...] = (
 
 
 def trusting(directory: Path, *origins: str) -> KeyCache:
-    """A key cache with the public keys of these origins."""
+    """Create a key cache that trusts the public keys of these origins."""
     cache = KeyCache(directory)
     for origin in origins:
         cache.store(key_of(origin).public)

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Fixtures for depots that keep their catalog in PostgreSQL and their packages in S3."""
 
 from __future__ import annotations
 
@@ -20,22 +20,20 @@ _numbers = itertools.count()
 
 @pytest.fixture(scope="session")
 def postgres() -> Iterator[Database]:
-    with database() as found:
-        yield found
+    with database() as server:
+        yield server
 
 
 @pytest.fixture(scope="session")
 def endpoint() -> Iterator[str]:
-    """An object store with the bucket `packages`."""
+    """Yield the URL of an object store that has the bucket `packages`."""
     with object_store() as url:
         yield url
 
 
 @pytest.fixture
 def bucket_url(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> str:
-    """The URL of an object store that takes any credentials; a prefix can be added after
-    `packages`.
-    """
+    """Set dummy AWS credentials and return an S3 URL with a prefix unique to this test."""
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
         monkeypatch.setenv(name, "test")
     for name in ("AWS_SESSION_TOKEN", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"):
@@ -47,17 +45,19 @@ def bucket_url(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> str:
 def in_postgres(
     server: Database, monkeypatch: pytest.MonkeyPatch, blobs: str = ""
 ) -> Iterator[None]:
-    """Each data directory that this process opens has its catalog there."""
-    made: dict[Path, tuple[str, str]] = {}
+    """Give each depot that this process opens its own PostgreSQL schema instead of SQLite."""
+    schemas: dict[Path, tuple[str, str]] = {}
 
-    def recorded(directory: Path) -> StorageLocations:
-        if directory not in made:
+    def load_locations(directory: Path) -> StorageLocations:
+        if directory not in schemas:
             name = f"depot_{os.getpid()}_{next(_numbers)}"
-            made[directory] = name, server.place(name)
-        return StorageLocations(made[directory][1], blobs.replace("?", f"/{made[directory][0]}?"))
+            schemas[directory] = name, server.place(name)
+        return StorageLocations(
+            schemas[directory][1], blobs.replace("?", f"/{schemas[directory][0]}?")
+        )
 
-    monkeypatch.setattr(locations, "load_locations", recorded)
-    monkeypatch.setattr(locations, "save_locations", lambda _directory, _places: None)
+    monkeypatch.setattr(locations, "load_locations", load_locations)
+    monkeypatch.setattr(locations, "save_locations", lambda _directory, _locations: None)
     yield
-    for name, _url in made.values():
+    for name, _url in schemas.values():
         server.remove(name)

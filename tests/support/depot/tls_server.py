@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Fixtures for an HTTPS server that has a self-signed certificate and always returns 404."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ MAKE_CERTIFICATE = (
 )
 
 
-class NoDepot(BaseHTTPRequestHandler):
+class NotFoundHandler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         self.send_error(404)
 
-    # the name that http.server uses
+    # The parameter name `format` comes from the base class.
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002
         pass
 
 
 @pytest.fixture
 def certificate(tmp_path: Path) -> str:
-    words = [
+    command = [
         *MAKE_CERTIFICATE.split(),
         "-keyout",
         "key.pem",
@@ -42,13 +42,13 @@ def certificate(tmp_path: Path) -> str:
         "-subj",
         "/CN=depot",
     ]
-    subprocess.run(words, cwd=tmp_path, check=True, capture_output=True)
+    subprocess.run(command, cwd=tmp_path, check=True, capture_output=True)
     return str(tmp_path / "cert.pem")
 
 
 @pytest.fixture
 def url(certificate: str, tmp_path: Path) -> Iterator[str]:
-    server = ThreadingHTTPServer(("127.0.0.1", 0), NoDepot)
+    server = ThreadingHTTPServer(("127.0.0.1", 0), NotFoundHandler)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, tmp_path / "key.pem")
     server.socket = context.wrap_socket(

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A depot and several client machines, for testing signed channels and key revocation."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from hart.target import host_target
 from tests.support.depot.artifacts import KEY, STRANGER, Artifact, artifact, ident
 from tests.support.depot.running_depot import RunningDepot, running_depot
 
-OLD, NEW = KEY, STRANGER  # by their revisions
+OLD, NEW = KEY, STRANGER  # Two signing keys of acme; the second has the later revision.
 
 
 class Computer:
-    """With a root of its own."""
+    """A client machine with its own Stead root and key cache."""
 
     def __init__(self, root: Path, url: str, token: str = "") -> None:
         self.root, self.keys = root, KeyCache(root / "cache/keys")
@@ -32,17 +32,17 @@ class Computer:
         }
 
     async def run(self, command: str, *args: object, stdin: str | None = None) -> str:
-        """What `stead COMMAND` prints; its error is raised."""
+        """Run `stead COMMAND` and return its output. Errors propagate as exceptions."""
         call = [command, list(map(str, args))]
         runner = CliRunner(env=self.env)
-        done = await asyncio.to_thread(
+        result = await asyncio.to_thread(
             runner.invoke, stead.load(call[0]), call[1], input=stdin, catch_exceptions=False
         )
-        assert done.exit_code == 0, done.output
-        return done.output
+        assert result.exit_code == 0, result.output
+        return result.output
 
     async def newest(self, channel: str = "stable") -> str:
-        """The version that it installs."""
+        """Install acme/web from a channel and return the highest installed version."""
         await self.run(
             "pkg install",
             "acme/web",
@@ -56,7 +56,7 @@ class Computer:
 
 
 class Company:
-    """The origin acme in a depot, and the computer that has its keys."""
+    """The origin `acme` in a running depot. `laptop` has its secret keys and the owner's token."""
 
     def __init__(self, folder: Path, depot: RunningDepot, token: str) -> None:
         self.folder, self.depot, self.token = folder, depot, token
@@ -70,21 +70,22 @@ class Company:
     async def publish(
         self, version: str, *, name: str = "web", channel: str | None = "stable", **fields: object
     ) -> Artifact:
-        made = artifact(
+        package = artifact(
             self.folder / "w",
             ident(name, version),
             target=host_target(),
             relocatable=True,
             **fields,
         )  # type: ignore[arg-type]
-        assert (await self.depot.upload(made, self.token)).status == 201
+        assert (await self.depot.upload(package, self.token)).status == 201
         if channel:
-            await self.laptop.run("pkg promote", made.ident, channel)
-        return made
+            await self.laptop.run("pkg promote", package.ident, channel)
+        return package
 
 
 @asynccontextmanager
 async def company(tmp_path: Path) -> AsyncIterator[Company]:
+    """Run a depot that has the origin `acme` and both of its public keys."""
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.acme()
         text, revision = NEW.public.text(), NEW.key.revision

@@ -1,4 +1,7 @@
-"""A host that follows a signed channel, and a depot that does what it should not."""
+"""Tests that a host following a signed channel detects a misbehaving depot.
+
+A channel's "state" is the versioned, expiring list of its releases, signed by the origin.
+"""
 
 from __future__ import annotations
 
@@ -26,35 +29,35 @@ WEB, TARGET = Ident("acme", "web"), "x86_64-linux"
 
 
 class Host:
-    """With the origin's key, and a directory for what it has seen."""
+    """A client that has the origin's key pair and stores the states that it has accepted."""
 
     def __init__(self, folder: Path, depot: RunningDepot, token: str) -> None:
-        self.running, self.token, self.folder = depot, token, folder
+        self.server, self.token, self.folder = depot, token, folder
         self.keys = KeyCache(folder / "keys")
         self.keys.store_pair(KEY)
         self.depot = Depot(depot.url, token=token)
         self.depot.trust = ChannelTrust(folder / "channels", self.keys)
-        self.warned = list[str]()
+        self.warnings = list[str]()
 
-    async def newest(self) -> str | None:
+    async def fetch_latest_version(self) -> str | None:
         record = await self.depot.latest(WEB, channel="stable", target=TARGET)
         return None if record is None else record.ident.version
 
     async def publish(self, version: str, *, signed: bool = True) -> Ident:
-        made = artifact(self.folder / "w", ident(version=version))
-        assert (await self.running.upload(made, self.token)).status == 201
-        assert (await self.running.promote(made, "stable", self.token)).status == 200
+        package = artifact(self.folder / "w", ident(version=version))
+        assert (await self.server.upload(package, self.token)).status == 201
+        assert (await self.server.promote(package, "stable", self.token)).status == 200
         if signed:
             await sign_channel_change(
                 self.depot,
                 self.keys,
-                made.ident,
+                package.ident,
                 "stable",
                 TARGET,
                 is_in_channel=True,
-                warn=self.warned.append,
+                warn=self.warnings.append,
             )
-        return made.ident
+        return package.ident
 
     async def sign(self) -> None:
         first = ChannelState(
@@ -70,144 +73,146 @@ class Host:
         )
 
     def tamper(self, statement: str) -> None:
-        """What somebody does who has the depot."""
+        """Modify the catalog directly, as an attacker who controls the depot could."""
         import sqlite3
 
-        with sqlite3.connect(self.running.store.directory / "depot.sqlite") as catalog:
+        with sqlite3.connect(self.server.store.directory / "depot.sqlite") as catalog:
             catalog.execute(statement)
         catalog.close()
 
 
 @asynccontextmanager
-async def host(tmp_path: Path) -> AsyncIterator[Host]:
+async def create_host(tmp_path: Path) -> AsyncIterator[Host]:
     async with running_depot(tmp_path / "depot") as depot:
-        made = Host(tmp_path, depot, await depot.acme())
-        async with made.depot:
-            yield made
+        client = Host(tmp_path, depot, await depot.acme())
+        async with client.depot:
+            yield client
 
 
-async def test_a_channel_without_a_state_is_followed_as_ever(tmp_path: Path) -> None:
-    async with host(tmp_path) as host_:
-        await host_.publish("1.0")
-        assert await host_.newest() == "1.0"
-        assert not host_.warned
+async def test_unsigned_channel_works_without_warnings(tmp_path: Path) -> None:
+    async with create_host(tmp_path) as host:
+        await host.publish("1.0")
+        assert await host.fetch_latest_version() == "1.0"
+        assert not host.warnings
 
 
 async def test_a_promotion_signs_the_next_state(tmp_path: Path) -> None:
-    async with host(tmp_path) as host_:
-        await host_.publish("1.0")
-        await host_.sign()
-        assert await host_.newest() == "1.0"
-        await host_.publish("2.0")
-        assert await host_.newest() == "2.0"
+    async with create_host(tmp_path) as host:
+        await host.publish("1.0")
+        await host.sign()
+        assert await host.fetch_latest_version() == "1.0"
+        await host.publish("2.0")
+        assert await host.fetch_latest_version() == "2.0"
 
 
-async def test_a_release_that_the_origin_did_not_sign_is_not_followed(tmp_path: Path) -> None:
-    """Somebody with a stolen token promotes an old release, or takes one away."""
-    async with host(tmp_path) as host_:
-        await host_.publish("1.0")
-        await host_.sign()
-        await host_.publish("2.0", signed=False)
-        assert await host_.newest() == "1.0"
+async def test_release_missing_from_the_signed_state_is_ignored(tmp_path: Path) -> None:
+    """A stolen token must not be enough to change what hosts install."""
+    async with create_host(tmp_path) as host:
+        await host.publish("1.0")
+        await host.sign()
+        await host.publish("2.0", signed=False)
+        assert await host.fetch_latest_version() == "1.0"
 
 
-async def test_a_depot_that_goes_back_or_withholds_is_refused(tmp_path: Path) -> None:
-    async with host(tmp_path) as host_:
-        await host_.publish("1.0")
-        await host_.sign()
-        earlier = await host_.depot.channel_state("acme", "stable")
-        await host_.publish("2.0")
-        assert await host_.newest() == "2.0"
-        host_.tamper(f"UPDATE channel_states SET body = '{(earlier or b'').decode()}', version = 1")
-        with pytest.raises(TrustError, match="returned an older state"):
-            await host_.newest()
-        host_.tamper("DELETE FROM channel_states")
-        with pytest.raises(TrustError, match="returned no signed state"):
-            await host_.newest()
-
-
-async def test_a_host_that_only_waits_notices_that_updates_are_withheld(tmp_path: Path) -> None:
-    """The depot answers what the host has, for longer than the state lasts."""
-    async with host(tmp_path) as host_:
-        ident_ = await host_.publish("1.0")
-        await host_.sign()
-        assert await host_.newest() == "1.0"
-        assert (
-            await host_.depot.latest(WEB, channel="stable", target=TARGET, known=ident_) is not None
+async def test_older_or_missing_state_is_rejected(tmp_path: Path) -> None:
+    async with create_host(tmp_path) as host:
+        await host.publish("1.0")
+        await host.sign()
+        old_state = await host.depot.channel_state("acme", "stable")
+        await host.publish("2.0")
+        assert await host.fetch_latest_version() == "2.0"
+        host.tamper(
+            f"UPDATE channel_states SET body = '{(old_state or b'').decode()}', version = 1"
         )
-        host_.depot.trust = ChannelTrust(
-            tmp_path / "channels", host_.keys, lambda: wall_us() + 40 * DAY_US
+        with pytest.raises(TrustError, match="returned an older state"):
+            await host.fetch_latest_version()
+        host.tamper("DELETE FROM channel_states")
+        with pytest.raises(TrustError, match="returned no signed state"):
+            await host.fetch_latest_version()
+
+
+async def test_polling_host_detects_an_expired_state(tmp_path: Path) -> None:
+    """A depot could withhold updates by returning the host's current release forever."""
+    async with create_host(tmp_path) as host:
+        release = await host.publish("1.0")
+        await host.sign()
+        assert await host.fetch_latest_version() == "1.0"
+        assert (
+            await host.depot.latest(WEB, channel="stable", target=TARGET, known=release) is not None
+        )
+        host.depot.trust = ChannelTrust(
+            tmp_path / "channels", host.keys, lambda: wall_us() + 40 * DAY_US
         )
         with pytest.raises(TrustError, match="expired 10 days ago"):
-            await host_.depot.latest(WEB, channel="stable", target=TARGET, known=ident_)
+            await host.depot.latest(WEB, channel="stable", target=TARGET, known=release)
 
 
-async def test_an_answer_that_another_promotion_overtakes_is_no_earlier_state(
+async def test_response_overtaken_by_a_promotion_is_not_treated_as_a_rollback(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with host(tmp_path) as host_:
-        await host_.publish("1.0")
-        await host_.sign()
-        assert await host_.newest() == "1.0"
-        ask = host_.depot.channel_state
+    async with create_host(tmp_path) as host:
+        await host.publish("1.0")
+        await host.sign()
+        assert await host.fetch_latest_version() == "1.0"
+        fetch_state = host.depot.channel_state
 
-        async def slowly(origin: str, channel: str) -> bytes | None:
-            monkeypatch.setattr(host_.depot, "channel_state", ask)
-            answer = await ask(origin, channel)
-            await host_.publish("2.0")
-            assert await host_.newest() == "2.0"
-            return answer
+        async def fetch_stale_state(origin: str, channel: str) -> bytes | None:
+            monkeypatch.setattr(host.depot, "channel_state", fetch_state)
+            stale_state = await fetch_state(origin, channel)
+            await host.publish("2.0")
+            assert await host.fetch_latest_version() == "2.0"
+            return stale_state
 
-        monkeypatch.setattr(host_.depot, "channel_state", slowly)
-        assert await host_.newest() == "2.0"
+        monkeypatch.setattr(host.depot, "channel_state", fetch_stale_state)
+        assert await host.fetch_latest_version() == "2.0"
 
 
-async def test_two_promotions_at_once_are_both_in_the_next_state(tmp_path: Path) -> None:
-    async with host(tmp_path) as host_:
-        await host_.publish("1.0")
-        await host_.sign()
+async def test_concurrent_promotions_are_both_signed(tmp_path: Path) -> None:
+    async with create_host(tmp_path) as host:
+        await host.publish("1.0")
+        await host.sign()
         import asyncio
 
-        await asyncio.gather(host_.publish("2.0"), host_.publish("3.0"))
+        await asyncio.gather(host.publish("2.0"), host.publish("3.0"))
         state = await renew(
-            host_.depot, host_.keys, "acme", "stable", lambda state, now_us: state.following(now_us)
+            host.depot, host.keys, "acme", "stable", lambda state, now_us: state.following(now_us)
         )
         assert state is not None
-        assert {each.version for each in state.releases[TARGET]} == {"1.0", "2.0", "3.0"}
+        assert {entry.version for entry in state.releases[TARGET]} == {"1.0", "2.0", "3.0"}
         assert state.version == 4
 
 
 async def test_a_revoked_key_is_not_trusted_any_more(tmp_path: Path) -> None:
-    async with host(tmp_path) as host_:
-        await host_.publish("1.0")
-        await host_.sign()
+    async with create_host(tmp_path) as host:
+        await host.publish("1.0")
+        await host.sign()
         await renew(
-            host_.depot,
-            host_.keys,
+            host.depot,
+            host.keys,
             "acme",
             "stable",
             lambda state, now_us: state.following(now_us, revoked=frozenset({STRANGER.key})),
         )
-        assert await host_.newest() == "1.0"
-        host_.keys.store(STRANGER.public)
+        assert await host.fetch_latest_version() == "1.0"
+        host.keys.store(STRANGER.public)
         with pytest.raises(TrustError, match="was revoked by acme"):
-            host_.keys.public(STRANGER.key)
-        assert host_.keys.public(KEY.key) == KEY.public
+            host.keys.public(STRANGER.key)
+        assert host.keys.public(KEY.key) == KEY.public
 
 
-async def test_a_key_that_the_user_wants_fetched_also_verifies_the_channel(tmp_path: Path) -> None:
-    """`stead pkg install --fetch-keys` on a new host."""
-    async with host(tmp_path) as host_:
-        made = artifact(tmp_path / "w", ident(version="1.0"), relocatable=True)
-        assert (await host_.running.upload(made, host_.token)).status == 201
-        assert (await host_.running.promote(made, "stable", host_.token)).status == 200
-        await host_.sign()
+async def test_key_fetched_from_the_depot_also_verifies_the_channel(tmp_path: Path) -> None:
+    """This is what `stead pkg install --fetch-keys` does on a new host."""
+    async with create_host(tmp_path) as host:
+        package = artifact(tmp_path / "w", ident(version="1.0"), relocatable=True)
+        assert (await host.server.upload(package, host.token)).status == 201
+        assert (await host.server.promote(package, "stable", host.token)).status == 200
+        await host.sign()
         tree = InstalledTree(Root(tmp_path / "new"))
         keys = KeyCache(tree.root.path / "keys")
         with pytest.raises(NotFoundError, match="public key acme"):
-            await install(host_.depot, tree, keys, WEB, channel="stable", target=TARGET)
+            await install(host.depot, tree, keys, WEB, channel="stable", target=TARGET)
         report = await install(
-            host_.depot, tree, keys, WEB, channel="stable", target=TARGET, trust_depot_keys=True
+            host.depot, tree, keys, WEB, channel="stable", target=TARGET, trust_depot_keys=True
         )
         assert report.package.ident.version == "1.0"
-        assert [each.key for each in keys.list()] == [KEY.key]
+        assert [entry.key for entry in keys.list()] == [KEY.key]

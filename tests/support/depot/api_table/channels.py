@@ -1,24 +1,29 @@
-"""Routes for channels, keys, secrets and integrations."""
+"""Expected API responses for channels, keys, secrets and integrations.
+
+Each `Row` has a request and seven status codes, one per role: anonymous, outsider, read-only
+member, member, maintainer, administrator and owner. See row.py for the other fields.
+"""
 
 from __future__ import annotations
 
 from typing import Final
 
-from tests.support.depot.api_table.row import ALL, Row
+from tests.support.depot.api_table.row import ALL_OK, Row
 from tests.support.depot.artifacts import KEY, RELEASE
 
-LAST = f"1.0/{RELEASE}"
-FOR_MAINTAINERS = "401 401 401 401 200 200 200"  # without a token and without the role alike
-WRONG = "401 401 401 401 400 400 400"
-MISSING = "401 401 401 401 404 404 404"
-BOTH = ("channel acme rc-{n}", "package acme/ch-{n}")
+VERSION_RELEASE = f"1.0/{RELEASE}"
+# These routes return 401 for both a missing token and an insufficient role.
+FOR_MAINTAINERS = "401 401 401 401 200 200 200"
+BAD_REQUEST = "401 401 401 401 400 400 400"
+NOT_FOUND = "401 401 401 401 404 404 404"
+CHANNEL_AND_PACKAGE = ("channel acme rc-{n}", "package acme/ch-{n}")
 PROMOTED = ("channel acme rc-{n}", "package acme/ch-{n} rc-{n}")
 
-HAB = "hab/2.1.78/20260101000000 (x86_64-linux; 6.1.0)"
+HAB_USER_AGENT = "hab/2.1.78/20260101000000 (x86_64-linux; 6.1.0)"
 
 CHANNELS: Final = (
-    Row("GET /depot/channels/shop", ALL, "name", counts="3 3 3 3 3 3 3"),
-    Row("GET /depot/channels/none", ALL, counts="0 0 0 0 0 0 0"),
+    Row("GET /depot/channels/shop", ALL_OK, "name", counts="3 3 3 3 3 3 3"),
+    Row("GET /depot/channels/none", ALL_OK, counts="0 0 0 0 0 0 0"),
     Row(
         "POST /depot/channels/acme/new-{n}",
         "401 401 401 401 201 201 201",
@@ -29,92 +34,103 @@ CHANNELS: Final = (
     Row(
         "DELETE /depot/channels/acme/old-{n}",
         FOR_MAINTAINERS,
-        given=("channel acme old-{n}",),
-        says="",
+        setup=("channel acme old-{n}",),
+        body_pattern="",
         scope="promote",
     ),
     Row("DELETE /depot/channels/acme/stable", "401 401 401 401 403 403 403", scope="promote"),
     Row("DELETE /depot/channels/acme/unstable", "401 401 401 401 403 403 403", scope="promote"),
     Row(
-        f"PUT /depot/channels/acme/rc-{{n}}/pkgs/ch-{{n}}/{LAST}/promote",
+        f"PUT /depot/channels/acme/rc-{{n}}/pkgs/ch-{{n}}/{VERSION_RELEASE}/promote",
         FOR_MAINTAINERS,
-        given=BOTH,
-        says="",
+        setup=CHANNEL_AND_PACKAGE,
+        body_pattern="",
         scope="promote",
     ),
     Row(
-        f"PUT /depot/channels/acme/rc-{{n}}/pkgs/ch-{{n}}/{LAST}/promote",
-        "401 403 403 403 200 200 200",  # it hides the text of a 401
-        given=BOTH,
-        agent=HAB,
+        f"PUT /depot/channels/acme/rc-{{n}}/pkgs/ch-{{n}}/{VERSION_RELEASE}/promote",
+        "401 403 403 403 200 200 200",  # `hab` gets 403 because it hides the body of a 401.
+        setup=CHANNEL_AND_PACKAGE,
+        agent=HAB_USER_AGENT,
         scope="promote",
     ),
-    Row(f"PUT /depot/channels/acme/stable/pkgs/none/{LAST}/promote", MISSING, scope="promote"),
-    Row(f"PUT /depot/channels/acme/none/pkgs/none/{LAST}/promote", MISSING, scope="promote"),
     Row(
-        f"PUT /depot/channels/acme/stable/pkgs/none/{LAST}/promote?target=pdp11-unix",
+        f"PUT /depot/channels/acme/stable/pkgs/none/{VERSION_RELEASE}/promote",
+        NOT_FOUND,
+        scope="promote",
+    ),
+    Row(
+        f"PUT /depot/channels/acme/none/pkgs/none/{VERSION_RELEASE}/promote",
+        NOT_FOUND,
+        scope="promote",
+    ),
+    Row(
+        f"PUT /depot/channels/acme/stable/pkgs/none/{VERSION_RELEASE}/promote?target=pdp11-unix",
         "401 401 401 401 422 422 422",
-        says="pdp11-unix",
+        body_pattern="pdp11-unix",
         scope="promote",
     ),
     Row(
-        f"PUT /depot/channels/acme/rc-{{n}}/pkgs/ch-{{n}}/{LAST}/demote",
+        f"PUT /depot/channels/acme/rc-{{n}}/pkgs/ch-{{n}}/{VERSION_RELEASE}/demote",
         FOR_MAINTAINERS,
-        given=PROMOTED,
-        says="",
+        setup=PROMOTED,
+        body_pattern="",
         scope="promote",
     ),
     Row(
-        f"PUT /depot/channels/acme/rc-{{n}}/pkgs/ch-{{n}}/{LAST}/demote",
-        WRONG,
-        given=BOTH,
+        f"PUT /depot/channels/acme/rc-{{n}}/pkgs/ch-{{n}}/{VERSION_RELEASE}/demote",
+        BAD_REQUEST,
+        setup=CHANNEL_AND_PACKAGE,
         scope="promote",
     ),
     Row(
-        f"PUT /depot/channels/acme/unstable/pkgs/none/{LAST}/demote", "403 403 403 403 403 403 403"
+        f"PUT /depot/channels/acme/unstable/pkgs/none/{VERSION_RELEASE}/demote",
+        "403 403 403 403 403 403 403",
     ),
     Row(
         "PUT /depot/channels/acme/rc-{n}/pkgs/promote?channel=all-{n}",
         FOR_MAINTAINERS,
-        given=PROMOTED,
-        says="",
+        setup=PROMOTED,
+        body_pattern="",
         scope="promote",
     ),
     Row(
         "PUT /depot/channels/acme/rc-{n}/pkgs/promote?channel=rc-{n}",
-        WRONG,
-        given=BOTH,
+        BAD_REQUEST,
+        setup=CHANNEL_AND_PACKAGE,
         scope="promote",
     ),
     Row(
         "PUT /depot/channels/acme/rc-{n}/pkgs/promote?channel=unstable",
-        WRONG,
-        given=BOTH,
+        BAD_REQUEST,
+        setup=CHANNEL_AND_PACKAGE,
         scope="promote",
     ),
     Row(
         "PUT /depot/channels/acme/rc-{n}/pkgs/demote?channel=none-{n}",
         FOR_MAINTAINERS,
-        given=PROMOTED,
-        says="",
+        setup=PROMOTED,
+        body_pattern="",
         scope="promote",
     ),
     Row(
         "PUT /depot/channels/acme/rc-{n}/pkgs/demote?channel=rc-{n}",
-        WRONG,
-        given=BOTH,
+        BAD_REQUEST,
+        setup=CHANNEL_AND_PACKAGE,
         scope="promote",
     ),
-    Row("PUT /depot/channels/acme/unstable/pkgs/demote?channel=stable", WRONG, scope="promote"),
+    Row(
+        "PUT /depot/channels/acme/unstable/pkgs/demote?channel=stable", BAD_REQUEST, scope="promote"
+    ),
     Row(
         "GET /depot/events?from_date=2020-1-1&to_date=2099-12-31",
-        ALL,
+        ALL_OK,
         "operation created_at origin channel package_ident",
     ),
     Row("GET /depot/events", "400 400 400 400 400 400 400"),
 )
 
-PEM = KEY.public.text()
+PUBLIC_KEY = KEY.public.text()
 
 LOGIN = {"username": "u", "password": "p"}
 
@@ -122,48 +138,48 @@ KEYS: Final = (
     Row(
         "POST /depot/origins/own-{n}/keys",
         "401 403 403 403 403 201 201",
-        given=("team own-{n}",),
-        says="",
+        setup=("team own-{n}",),
+        body_pattern="",
         scope="admin",
     ),
-    Row("GET /depot/origins/acme/keys", ALL, "origin revision location"),
-    Row("GET /depot/origins/none/keys", ALL, counts="0 0 0 0 0 0 0"),
+    Row("GET /depot/origins/acme/keys", ALL_OK, "origin revision location"),
+    Row("GET /depot/origins/none/keys", ALL_OK, counts="0 0 0 0 0 0 0"),
     Row(
         f"GET /depot/origins/acme/keys/{KEY.key.revision}",
-        ALL,
+        ALL_OK,
         headers={"X-Filename": f"{KEY.key}.pub", "Cache-Control": "private, no-cache"},
     ),
-    Row("GET /depot/origins/acme/keys/latest", ALL, headers={"X-Filename": "acme-"}),
+    Row("GET /depot/origins/acme/keys/latest", ALL_OK, headers={"X-Filename": "acme-"}),
     Row("GET /depot/origins/none/keys/latest", "404 404 404 404 404 404 404"),
     Row(
         f"POST /depot/origins/bare-{{n}}/keys/{KEY.key.revision}",
         "401 403 403 403 403 422 422",
-        given=("team bare-{n}",),
-        send=PEM,
+        setup=("team bare-{n}",),
+        send=PUBLIC_KEY,
         scope="admin",
     ),
     Row("GET /depot/origins/acme/keys/20000101000000", "404 404 404 404 404 404 404"),
     Row(
         f"POST /depot/origins/acme/keys/{KEY.key.revision}",
         "401 403 403 409 409 409 409",
-        send=PEM,
+        send=PUBLIC_KEY,
         scope="publish",
     ),
     Row(
         "POST /depot/origins/acme/keys/20000101000000",
         "401 403 403 403 403 422 422",
         send="x",
-        says="^Invalid origin public key$",
+        body_pattern="^Invalid origin public key$",
         scope="admin",
     ),
     Row(
         "POST /depot/origins/acme/secret_keys/x",
         "401 403 403 403 403 422 422",
         send="x",
-        says="^Invalid origin secret key$",
+        body_pattern="^Invalid origin secret key$",
         scope="admin",
     ),
-    # the second time
+    # The first authorized caller creates the resource, so later callers get 409.
     Row(
         "POST /depot/origins/acme/secret_keys/x",
         "401 403 403 403 403 201 409",
@@ -188,14 +204,14 @@ KEYS: Final = (
         "POST /depot/origins/acme/secret",
         "401 403 403 403 403 422 422",
         send={"value": "x"},
-        says="Missing value for field `name`",
+        body_pattern="Missing value for field `name`",
         scope="admin",
     ),
     Row(
         "POST /depot/origins/acme/secret",
         "401 403 403 403 403 422 422",
         send={"name": "x"},
-        says="Missing value for field `value`",
+        body_pattern="Missing value for field `value`",
         scope="admin",
     ),
     Row(
@@ -207,7 +223,7 @@ KEYS: Final = (
     Row(
         "DELETE /depot/origins/acme/secret/none",
         "401 403 403 403 403 200 200",
-        says="",
+        body_pattern="",
         scope="admin",
     ),
     Row("GET /depot/origins/acme/integrations", "401 403 200 200 200 200 200", scope="read"),
@@ -221,10 +237,10 @@ KEYS: Final = (
         "PUT /depot/origins/acme/integrations/docker/new-{n}",
         "401 403 403 403 201 201 201",
         send={},
-        says="",
+        body_pattern="",
         scope="admin",
     ),
-    # the second time
+    # The first authorized caller creates the resource, so later callers get 409.
     Row(
         "PUT /depot/origins/acme/integrations/docker/hub",
         "401 403 403 403 201 409 409",
@@ -236,7 +252,7 @@ KEYS: Final = (
         "401 403 200 200 200 200 200",
         "origin integration name body",
         scope="read",
-        says='"body": ?{"username": ?"u"}',
+        body_pattern='"body": ?{"username": ?"u"}',
     ),
     Row(
         "GET /depot/origins/acme/integrations/docker/none",

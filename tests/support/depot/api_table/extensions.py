@@ -1,19 +1,23 @@
-"""Routes that Habitat's Builder does not have."""
+"""Expected API responses for the routes that Stead adds to Habitat Builder's API.
+
+Each `Row` has a request and seven status codes, one per role: anonymous, outsider, read-only
+member, member, maintainer, administrator and owner. See row.py for the other fields.
+"""
 
 from __future__ import annotations
 
 from typing import Final
 
-from tests.support.depot.api_table.row import ALL, SIGNED_IN, Row
+from tests.support.depot.api_table.row import ALL_OK, SIGNED_IN, Row
 from tests.support.depot.artifacts import RELEASE
 
-LAST = f"1.0/{RELEASE}"
-NOBODY = "404 404 404 404 404 404 404"
+VERSION_RELEASE = f"1.0/{RELEASE}"
+NOT_FOUND = "404 404 404 404 404 404 404"
 MAINTAINERS = "401 403 403 403 204 204 204"
-READY = ("channel acme own-{n}", "package acme/own-{n} own-{n}")
+PROMOTED_PACKAGE = ("channel acme own-{n}", "package acme/own-{n} own-{n}")
 
-OWN: Final = (
-    Row("GET /openapi.json", ALL, "openapi info paths"),
+EXTENSIONS: Final = (
+    Row("GET /openapi.json", ALL_OK, "openapi info paths"),
     Row("GET /profile/tokens", SIGNED_IN, "tokens"),
     Row(
         "GET /depot/origins/acme/members",
@@ -21,25 +25,26 @@ OWN: Final = (
         "members invitations",
         scope="read",
     ),
-    # this depot has no provider
+    # The test depot has no OpenID provider.
     Row("PUT /depot/origins/acme/groups/ops?role=member", "401 403 403 403 403 403 403"),
     Row("DELETE /depot/origins/acme/groups/ops", "401 403 403 403 403 404 404", scope="admin"),
     Row("GET /depot/events/saas", "501 501 501 501 501 501 501"),
     Row("POST /sign-in", "400 400 400 400 400 400 400", send={}),
-    Row("POST /sign-in/aws", "403 403 403 403 403 403 403", send={}),  # no role has a rule
-    Row("POST /login", ALL, "code secret page wait_s", send={}),
-    Row("POST /login/BCDF-GHJK", NOBODY, send={"secret": "x"}),
-    Row(f"GET /depot/pkgs/shop/web/{LAST}/evidence", NOBODY),
+    # No AWS role has a sign-in rule.
+    Row("POST /sign-in/aws", "403 403 403 403 403 403 403", send={}),
+    Row("POST /login", ALL_OK, "code secret page wait_s", send={}),
+    Row("POST /login/BCDF-GHJK", NOT_FOUND, send={"secret": "x"}),
+    Row(f"GET /depot/pkgs/shop/web/{VERSION_RELEASE}/evidence", NOT_FOUND),
     Row(
-        f"POST /depot/pkgs/acme/example/{LAST}/evidence",
+        f"POST /depot/pkgs/acme/example/{VERSION_RELEASE}/evidence",
         "401 403 403 422 422 422 422",
         send="x",
         scope="publish",
     ),
-    Row(f"GET /depot/pkgs/shop/web/{LAST}/update?since={LAST}", NOBODY),
-    Row("GET /depot/channels/acme/stable/history", ALL),
-    Row("GET /depot/pipelines/acme/example", ALL, "releases"),
-    Row("GET /depot/pipelines/shop/none", NOBODY),
+    Row(f"GET /depot/pkgs/shop/web/{VERSION_RELEASE}/update?since={VERSION_RELEASE}", NOT_FOUND),
+    Row("GET /depot/channels/acme/stable/history", ALL_OK),
+    Row("GET /depot/pipelines/acme/example", ALL_OK, "releases"),
+    Row("GET /depot/pipelines/shop/none", NOT_FOUND),
     Row(
         "GET /depot/running?ident=acme/example",
         "401 403 200 200 200 200 200",
@@ -53,14 +58,14 @@ OWN: Final = (
         send={"ring": "prod", "releases": {}},
         scope="read",
     ),
-    Row("GET /depot/channels/acme/stable/state", NOBODY),
+    Row("GET /depot/channels/acme/stable/state", NOT_FOUND),
     Row(
         "PUT /depot/channels/acme/stable/state",
         "401 401 401 401 422 422 422",
         send="x",
         scope="promote",
     ),
-    Row("GET /depot/channels/acme/stable/rules", ALL),
+    Row("GET /depot/channels/acme/stable/rules", ALL_OK),
     Row(
         "GET /depot/origins/acme/approvals",
         "401 403 200 200 200 200 200",
@@ -70,34 +75,39 @@ OWN: Final = (
     Row(
         "PUT /depot/channels/acme/own-{n}/rules",
         "401 403 403 403 403 200 200",
-        given=READY,
+        setup=PROMOTED_PACKAGE,
         send={},
         scope="admin",
     ),
     Row(
         "PUT /depot/channels/acme/own-{n}/revert",
         "401 403 403 403 200 200 200",
-        given=READY,
+        setup=PROMOTED_PACKAGE,
         scope="promote",
     ),
     Row("PUT /depot/channels/acme/unstable/revert", "401 403 403 403 403 403 403", scope="promote"),
     Row(
-        f"PUT /depot/notices/acme/own-{{n}}/{LAST}",
+        f"PUT /depot/notices/acme/own-{{n}}/{VERSION_RELEASE}",
         MAINTAINERS,
-        given=READY,
+        setup=PROMOTED_PACKAGE,
         send={"reason": "broken"},
         scope="admin",
     ),
-    Row(f"DELETE /depot/notices/acme/own-{{n}}/{LAST}", MAINTAINERS, given=READY, scope="admin"),
+    Row(
+        f"DELETE /depot/notices/acme/own-{{n}}/{VERSION_RELEASE}",
+        MAINTAINERS,
+        setup=PROMOTED_PACKAGE,
+        scope="admin",
+    ),
     Row(
         "PUT /depot/notices/acme/own-{n}",
         MAINTAINERS,
-        given=READY,
+        setup=PROMOTED_PACKAGE,
         send={"successor": "acme/new"},
         scope="admin",
     ),
-    Row("DELETE /depot/notices/acme/own-{n}", MAINTAINERS, given=READY, scope="admin"),
-    Row("GET /depot/origins/acme/notices", ALL, "data"),
+    Row("DELETE /depot/notices/acme/own-{n}", MAINTAINERS, setup=PROMOTED_PACKAGE, scope="admin"),
+    Row("GET /depot/origins/acme/notices", ALL_OK, "data"),
     Row(
         "POST /depot/origins/acme/prune?keep=9&age=9", "401 403 403 403 403 200 200", scope="admin"
     ),

@@ -1,4 +1,4 @@
-"""A row of the table of the depot's HTTP interface, and the callers that are its columns."""
+"""The row type of the API conformance table, which lists the expected response for each caller."""
 
 from __future__ import annotations
 
@@ -14,54 +14,60 @@ ROLES: Final = (
     "administrator",
     "owner",
 )
-# of further tokens of the owner
+# The scopes of the owner's restricted tokens, by caller name.
 SCOPES: Final = {"read": "read", "publish": "publish:acme", "promote": "promote:acme"}
 CALLERS: Final = (*ROLES, *SCOPES, "expired")
-ALL: Final = "200 200 200 200 200 200 200"  # everybody, also without a token
-MORE: Final = "206 206 206 206 206 206 206"  # everybody, and there is another page
+ALL_OK: Final = "200 200 200 200 200 200 200"  # No token is required.
+ALL_PARTIAL: Final = "206 206 206 206 206 206 206"  # No token is required, and more pages follow.
 SIGNED_IN: Final = "401 200 200 200 200 200 200"
-MEMBERS: Final = "0 0 1 1 1 1 1"  # how much each role sees of what is not public
+MEMBER_ONLY_COUNTS: Final = (
+    "0 0 1 1 1 1 1"  # Item counts per role for a package that is not public.
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A request and its answer for each role, in the order of ROLES.
+    """A request and its expected response.
 
-    `{me}` is the role, `{n}` another number for each successful request, and `{i}` the id of an
-    invitation in `given`.
+    `statuses` has one status code per role, in the order of ROLES. The request may contain
+    placeholders: `{me}` is the caller's account, `{n}` is a number that changes after each
+    successful write, and `{i}` is the ID of the invitation that `setup` created.
     """
 
     request: str
     statuses: str
-    fields: str = ""  # of the answer if it succeeds, or of each item in it
-    given: tuple[str, ...] = ()  # what must be there, see `lay` of world.py
-    send: Any = None  # the body, as text or JSON
-    agent: str = "test"  # the User-Agent
-    counts: str = ""  # how many items each role gets
-    span: str = ""  # range_start, range_end and total_count
-    shows: dict[str, str] = field(default_factory=dict)  # the first values of some fields
-    says: str | None = None  # a regular expression for the text that the owner gets; "" for none
-    scope: str = ""  # which one the owner's token needs; "": any, or none
-    headers: dict[str, str] = field(default_factory=dict)  # the beginnings of some, if it succeeds
+    fields: str = ""  # Required JSON fields of a successful response, or of each of its items.
+    setup: tuple[str, ...] = ()  # Setup steps; see `apply_setup_step`.
+    send: Any = None  # The request body, as text or JSON.
+    agent: str = "test"  # The User-Agent header.
+    counts: str = ""  # The number of items that each role receives.
+    page_range: str = ""  # The expected range_start, range_end and total_count.
+    # For each field, its values in the first items of the list.
+    first_values: dict[str, str] = field(default_factory=dict)
+    # A regular expression for the body that the owner receives. "" requires an empty body.
+    body_pattern: str | None = None
+    scope: str = ""  # The token scope that the request requires, if any.
+    # Expected prefixes of header values in a successful response.
+    headers: dict[str, str] = field(default_factory=dict)
 
-    def wanted(self, caller: str) -> set[int]:
-        """The statuses that a role may get, or a token of the owner that has expired or has one
-        scope.
-        """
+    def expected_statuses(self, caller: str) -> set[int]:
+        """Return the acceptable status codes for one of CALLERS."""
         by_role = dict(zip(ROLES, map(int, self.statuses.split()), strict=True))
         if caller in by_role:
             return {by_role[caller]}
         if caller == "expired":
             return {401}
-        if self.role_of(caller) == "owner":
+        if self.effective_role(caller) == "owner":
             return {by_role["owner"]}
-        outside = by_role["outsider"]
-        differs = outside in (401, 403, 404) and outside != by_role["owner"]
-        # of a list an outsider gets a part
-        return {outside} if differs or self.counts else {401, 403}
+        outsider_status = by_role["outsider"]
+        is_outsider_denied = (
+            outsider_status in (401, 403, 404) and outsider_status != by_role["owner"]
+        )
+        # For lists, an outsider receives the public items instead of an error.
+        return {outsider_status} if is_outsider_denied or self.counts else {401, 403}
 
-    def role_of(self, caller: str) -> str:
-        """The role whose answer a caller gets; empty for an invalid token."""
+    def effective_role(self, caller: str) -> str:
+        """Return the role that the depot treats the caller as, or "" for an invalid token."""
         if caller in ROLES or caller not in SCOPES:
             return caller if caller in ROLES else ""
         return "owner" if self.scope in ("", caller) else "outsider"

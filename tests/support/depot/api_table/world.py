@@ -1,4 +1,4 @@
-"""A depot with a caller for each role, and requests of the table made by them."""
+"""Send the requests of the API conformance table to a depot and check the responses."""
 
 from __future__ import annotations
 
@@ -25,14 +25,17 @@ from tests.support.depot.running_depot import Answer, RunningDepot, running_depo
 NUMBERS: Final = count(1)
 
 
-def lay(writer: SqliteWriter, example: ArtifactMetadata, step: str) -> str:
-    """Store one thing that requests need, owned by `owner`. Returns the id of an invitation."""
+def apply_setup_step(writer: SqliteWriter, example: ArtifactMetadata, step: str) -> str:
+    """Create the record that a setup step such as "channel acme rc" describes.
+
+    Return the invitation ID for an "invite" step, and "" for other steps.
+    """
     owner = writer.ensure_account("owner").id
     match step.split(" "):
-        case ["origin" | "team" as word, origin]:
+        case ["origin" | "team" as kind, origin]:
             writer.add_origin(origin, owner)
-            for role in ROLES[2:-1] if word == "team" else ():
-                lay(writer, example, f"member {origin} {role} {role}")
+            for role in ROLES[2:-1] if kind == "team" else ():
+                apply_setup_step(writer, example, f"member {origin} {role} {role}")
         case ["member", origin, name, *role]:
             writer.execute(
                 "INSERT INTO members VALUES (?, ?, ?)",
@@ -52,30 +55,34 @@ def lay(writer: SqliteWriter, example: ArtifactMetadata, step: str) -> str:
             writer.add_channel(origin, name, owner)
         case ["settings", origin, name, *visibility]:
             settings.add_settings(writer, origin, name, owner)
-            for each in visibility:
-                settings.set_visibility(writer, origin, name, each)
+            for level in visibility:
+                settings.set_visibility(writer, origin, name, level)
         case ["package", path, *channels]:
             parts = path.split("/")
             ident = Ident(*parts, *("1.0", RELEASE)[len(parts) - 2 :])
-            made = writer.add_package(replace(example, ident=ident), owner)
+            package = writer.add_package(replace(example, ident=ident), owner)
             for channel in channels:
-                writer.promote(writer.require_channel(ident.origin, channel), made)
+                writer.promote(writer.require_channel(ident.origin, channel), package)
         case _:
             raise AssertionError(step)
     return ""
 
 
 @dataclass(frozen=True, slots=True)
-class World:
-    running: RunningDepot
+class ConformanceDepot:
+    """A running depot with a token for each caller in the table."""
+
+    server: RunningDepot
     folder: Path
     tokens: dict[str, str]
-    example: ArtifactMetadata  # of which all packages have the file
+    example: ArtifactMetadata  # All packages created by setup steps share this artifact.
 
     async def prepare(self, steps: Iterable[str]) -> str:
-        """In one transaction; returns the id of the last invitation."""
-        return await self.running.store.write(
-            lambda writer: "".join([lay(writer, self.example, step) for step in steps]),
+        """Apply setup steps in one transaction and return the invitation ID, if any."""
+        return await self.server.store.write(
+            lambda writer: "".join(
+                [apply_setup_step(writer, self.example, step) for step in steps]
+            ),
             by="owner",
         )
 
@@ -83,104 +90,116 @@ class World:
         method, _, path = request.partition(" ")
         if method == "UPLOAD":
             origin, name = path.split("/")
-            return await self.running.upload(
+            return await self.server.upload(
                 artifact(self.folder, Ident(origin, name, "1.0", RELEASE)), token
             )
-        chosen = {"data": body} if isinstance(body, str) else {"json": body}
-        return await self.running.ask(
-            path, method=method, token=token, headers={"User-Agent": agent}, **chosen
+        body_argument = {"data": body} if isinstance(body, str) else {"json": body}
+        return await self.server.ask(
+            path, method=method, token=token, headers={"User-Agent": agent}, **body_argument
         )
 
-    async def differences(self, row: Row) -> list[str]:
-        """How the depot's answers differ from a row, for each caller."""
-        found, values = [], dict[str, str]()
+    async def check_row(self, row: Row) -> list[str]:
+        """Send the row's request as each caller and describe every mismatch."""
+        mismatches, placeholders = [], dict[str, str]()
         for caller in CALLERS:
-            if not values:  # a refused request changes nothing, so the next caller can try the same
+            # A rejected request changes nothing, so the next caller can reuse the setup.
+            if not placeholders:
                 number = str(next(NUMBERS))
-                values = {
+                placeholders = {
                     "{n}": number,
-                    "{i}": await self.prepare(step.replace("{n}", number) for step in row.given),
+                    "{i}": await self.prepare(step.replace("{n}", number) for step in row.setup),
                 }
             text = json.dumps([row.request, row.send])
-            for name, value in {**values, "{me}": caller if caller in ROLES else "owner"}.items():
+            for name, value in {
+                **placeholders,
+                "{me}": caller if caller in ROLES else "owner",
+            }.items():
                 text = text.replace(name, value)
-            answer = await self.send(*json.loads(text), self.tokens.get(caller), row.agent)
-            found += [f"{row.request} as {caller}: {each}" for each in judge(row, caller, answer)]
-            if answer.status < 400 and not row.request.startswith("GET"):
-                values = {}
-        return found
+            response = await self.send(*json.loads(text), self.tokens.get(caller), row.agent)
+            mismatches += [
+                f"{row.request} as {caller}: {mismatch}"
+                for mismatch in check_response(row, caller, response)
+            ]
+            if response.status < 400 and not row.request.startswith("GET"):
+                placeholders = {}
+        return mismatches
 
 
-def judge(row: Row, caller: str, answer: Answer) -> Iterable[str]:
-    wanted = row.wanted(caller)
-    text = answer.data.decode(errors="replace")
-    if answer.status not in wanted:
-        yield f"{answer.status}, not {wanted}: {text[:100]!r}"
-    elif answer.status >= 400 and not text and not row.request.startswith("HEAD"):
-        yield f"{answer.status} without a text"
-    if answer.status not in wanted or not (role := row.role_of(caller)):
+def check_response(row: Row, caller: str, response: Answer) -> Iterable[str]:
+    expected_statuses = row.expected_statuses(caller)
+    text = response.data.decode(errors="replace")
+    if response.status not in expected_statuses:
+        yield f"{response.status}, not {expected_statuses}: {text[:100]!r}"
+    elif response.status >= 400 and not text and not row.request.startswith("HEAD"):
+        yield f"{response.status} with an empty body"
+    if response.status not in expected_statuses or not (role := row.effective_role(caller)):
         return
     if (
-        row.says is not None
+        row.body_pattern is not None
         and caller == "owner"
-        and not (re.search(row.says, text) if row.says else not text)
+        and not (re.search(row.body_pattern, text) if row.body_pattern else not text)
     ):
-        yield f"says {text[:200]!r}"
-    if answer.status < 300:
-        yield from judge_headers(row, answer)
-        if row.fields or row.counts or row.span or row.shows:
-            yield from judge_body(row, role, answer.json)
+        yield f"unexpected body {text[:200]!r}"
+    if response.status < 300:
+        yield from check_headers(row, response)
+        if row.fields or row.counts or row.page_range or row.first_values:
+            yield from check_body(row, role, response.json)
 
 
-def judge_headers(row: Row, answer: Answer) -> Iterable[str]:
-    if "Cache-Control" not in answer.headers:
-        yield "caches may keep it for as long as they like"
-    for name, beginning in row.headers.items():
-        if not answer.headers.get(name, "").startswith(beginning):
-            yield f"{name} is {answer.headers.get(name)!r}"
+def check_headers(row: Row, response: Answer) -> Iterable[str]:
+    if "Cache-Control" not in response.headers:
+        yield "the Cache-Control header is missing"
+    for name, prefix in row.headers.items():
+        if not response.headers.get(name, "").startswith(prefix):
+            yield f"{name} is {response.headers.get(name)!r}"
 
 
-def judge_body(row: Row, role: str, body: Any) -> Iterable[str]:
-    """The depot may tell more than the row."""
+def check_body(row: Row, role: str, body: Any) -> Iterable[str]:
+    """Yield mismatches in a JSON body. Extra fields are allowed."""
     data = body.get("data", body) if isinstance(body, dict) else body
-    described = body if "data" in row.fields.split() else data
-    for item in described if isinstance(described, list) else [described]:
+    records = body if "data" in row.fields.split() else data
+    for item in records if isinstance(records, list) else [records]:
         if missing := set(row.fields.split()) - set(item):
             yield f"lacks {sorted(missing)}"
     if row.counts and len(data) != int(row.counts.split()[ROLES.index(role)]):
         yield f"{len(data)} items: {str(data)[:200]}"
     if (
-        row.span
-        and (got := f"{body['range_start']} {body['range_end']} {body['total_count']}") != row.span
+        row.page_range
+        and (actual_range := f"{body['range_start']} {body['range_end']} {body['total_count']}")
+        != row.page_range
     ):
-        yield f"range {got}, not {row.span}"
-    for name, first in row.shows.items():
-        if (values := [str(item[name]) for item in data][: len(first.split())]) != first.split():
-            yield f"{name}: {' '.join(values)}, not {first}"
+        yield f"range {actual_range}, not {row.page_range}"
+    for name, expected in row.first_values.items():
+        if (
+            values := [str(item[name]) for item in data][: len(expected.split())]
+        ) != expected.split():
+            yield f"{name}: {' '.join(values)}, not {expected}"
 
 
 @asynccontextmanager
-async def world(folder: Path, given: Iterable[str]) -> AsyncIterator[World]:
-    """A depot with the origin `acme`, and what is given."""
-    async with running_depot(folder / "depot") as served:
-        tokens = {role: await served.token(role) for role in ROLES[1:]}
-        tokens |= {name: await served.token("owner", scope) for name, scope in SCOPES.items()}
-        expired = access.parse_token(tokens.setdefault("expired", await served.token("owner")))
+async def run_conformance_depot(
+    folder: Path, setup_steps: Iterable[str]
+) -> AsyncIterator[ConformanceDepot]:
+    """Run a depot with the origin `acme` and apply the setup steps."""
+    async with running_depot(folder / "depot") as depot:
+        tokens = {role: await depot.token(role) for role in ROLES[1:]}
+        tokens |= {name: await depot.token("owner", scope) for name, scope in SCOPES.items()}
+        expired = access.parse_token(tokens.setdefault("expired", await depot.token("owner")))
         assert expired is not None
-        await served.acme("owner")
-        made = artifact(folder / "packages", Ident("acme", "example", "1.0", RELEASE))
-        assert (await served.upload(made, tokens["owner"])).status == 201
-        package = await served.store.read(
-            lambda reader: reader.get_package(made.ident, str(made.target))
+        await depot.acme("owner")
+        example = artifact(folder / "packages", Ident("acme", "example", "1.0", RELEASE))
+        assert (await depot.upload(example, tokens["owner"])).status == 201
+        package = await depot.store.read(
+            lambda reader: reader.get_package(example.ident, str(example.target))
         )
         assert package is not None
 
-        def complete(writer: SqliteWriter) -> None:
+        def finish_setup(writer: SqliteWriter) -> None:
             writer.execute(
                 "UPDATE tokens SET expires_us = 1 WHERE public_id = ?", expired.public_id
             )
-            for step in (*(f"member acme {role} {role}" for role in ROLES[2:-1]), *given):
-                lay(writer, package.artifact, step)
+            for step in (*(f"member acme {role} {role}" for role in ROLES[2:-1]), *setup_steps):
+                apply_setup_step(writer, package.artifact, step)
 
-        await served.store.write(complete, by="owner")
-        yield World(served, folder / "packages", tokens, package.artifact)
+        await depot.store.write(finish_setup, by="owner")
+        yield ConformanceDepot(depot, folder / "packages", tokens, package.artifact)
