@@ -1,4 +1,4 @@
-"""Waiting for what changes: nobody is missed, and nobody who is told to end goes on."""
+"""Tests for the asyncio helpers that wait for changes, debounce calls and align periodic tasks."""
 
 from __future__ import annotations
 
@@ -39,13 +39,13 @@ async def test_notify_all_wakes_all_waiting_tasks() -> None:
 
 
 @pytest.mark.asyncio
-async def test_what_is_true_is_not_waited_for_and_what_stays_false_is_said() -> None:
+async def test_wait_until_with_zero_timeout_returns_the_predicate_result() -> None:
     assert await ChangeCondition().wait_until(lambda: True, 0.0)
     assert not await ChangeCondition().wait_until(lambda: False, 0.0)
 
 
 @pytest.mark.asyncio
-async def test_an_event_counts_also_when_it_was_set_before() -> None:
+async def test_wait_for_event_sees_an_event_that_is_already_set() -> None:
     event = asyncio.Event()
     assert not await wait_for_event(event, 0.0)
     event.set()
@@ -53,20 +53,21 @@ async def test_an_event_counts_also_when_it_was_set_before() -> None:
 
 
 @pytest.mark.asyncio
-async def test_a_cancellation_that_comes_with_the_event_is_not_lost() -> None:
-    """asyncio.wait_for of Python 3.11 loses it: a supervisor without its holder then stayed in the
-    ring for ever, and went on leading.
+async def test_cancellation_concurrent_with_the_event_is_not_lost() -> None:
+    """Python 3.11's asyncio.wait_for() loses such a cancellation.
+
+    That once kept a supervisor that should have exited in the cluster as a leader.
     """
     event, rounds = asyncio.Event(), 0
 
-    async def keep() -> None:
+    async def wait_repeatedly() -> None:
         nonlocal rounds
         while True:
             event.clear()
             rounds += 1
             await wait_for_event(event, 60.0)
 
-    task = asyncio.get_running_loop().create_task(keep())
+    task = asyncio.get_running_loop().create_task(wait_repeatedly())
     await asyncio.sleep(0)
     await asyncio.sleep(0)
     event.set()
@@ -75,84 +76,84 @@ async def test_a_cancellation_that_comes_with_the_event_is_not_lost() -> None:
     assert (task.done() and task.cancelled(), rounds) == (True, 1)
 
 
-def test_many_requests_of_one_moment_are_one_run_which_sees_the_last_state(loop: Clockwork) -> None:
+def test_debouncer_coalesces_simultaneous_requests(loop: Clockwork) -> None:
     state, seen = 0, list[int]()
-    soon = Debouncer(lambda: seen.append(state), min_delay_s=0.1, max_pause_s=2, share=0.2)
+    debouncer = Debouncer(lambda: seen.append(state), min_delay_s=0.1, max_pause_s=2, share=0.2)
     for state in range(1, 6):  # noqa: B007  the closure reads it
-        soon.request_call()
-    assert (seen, soon.is_pending) == ([], True)
+        debouncer.request_call()
+    assert (seen, debouncer.is_pending) == ([], True)
     loop.run(10)
-    assert (seen, soon.is_pending) == ([5], False)
+    assert (seen, debouncer.is_pending) == ([5], False)
 
 
-def test_a_request_that_comes_during_a_run_leads_to_another_one(loop: Clockwork) -> None:
-    """What had been read by then may be out of date."""
+def test_request_during_a_run_schedules_another_run(loop: Clockwork) -> None:
+    """The current run may have read stale state."""
     runs = list[float]()
 
-    def act() -> None:
+    def callback() -> None:
         runs.append(loop.now)
         if len(runs) < 3:
-            soon.request_call()
+            debouncer.request_call()
             loop.now += 0.1  # the run takes this long
 
-    soon = Debouncer(act, min_delay_s=0.025, max_pause_s=2, share=0.2)
-    soon.request_call()
+    debouncer = Debouncer(callback, min_delay_s=0.025, max_pause_s=2, share=0.2)
+    debouncer.request_call()
     loop.run(10)
     assert runs == pytest.approx([0.025, 0.625, 1.225]), (
-        "a fifth of the time, also for requests of its own"
+        "runs must be spaced at five times their duration"
     )
 
 
-def test_a_slow_run_delays_only_the_next_one_and_by_a_bounded_time(loop: Clockwork) -> None:
-    runs, takes_s = list[float](), 60.0
+def test_slow_run_delays_only_the_next_run_up_to_the_maximum_pause(loop: Clockwork) -> None:
+    runs, duration_s = list[float](), 60.0
 
-    def act() -> None:
+    def callback() -> None:
         runs.append(loop.now)
-        loop.now += takes_s
+        loop.now += duration_s
 
-    soon = Debouncer(act, min_delay_s=0.025, max_pause_s=2, share=0.2)
-    soon.request_call()
+    debouncer = Debouncer(callback, min_delay_s=0.025, max_pause_s=2, share=0.2)
+    debouncer.request_call()
     loop.run(1)
-    takes_s = 0.0
-    soon.request_call()
+    duration_s = 0.0
+    debouncer.request_call()
     loop.run(100)
-    soon.request_call()
+    debouncer.request_call()
     loop.run(200)
     assert runs == pytest.approx([0.025, 62.025, 100.025])
 
 
-def test_after_an_error_the_next_request_counts(loop: Clockwork) -> None:
+def test_debouncer_still_works_after_a_callback_error(loop: Clockwork) -> None:
     runs = list[float]()
 
-    def act() -> None:
+    def callback() -> None:
         runs.append(loop.now)
         if len(runs) == 1:
             raise ZeroDivisionError("planted")
 
-    soon = Debouncer(act, min_delay_s=0.025, max_pause_s=2, share=0.2)
-    soon.request_call()
+    debouncer = Debouncer(callback, min_delay_s=0.025, max_pause_s=2, share=0.2)
+    debouncer.request_call()
     with pytest.raises(ZeroDivisionError):
         loop.run(1)
-    soon.request_call()
+    debouncer.request_call()
     loop.run(2)
     assert len(runs) == 2
 
 
-def test_watched_work_is_due_at_first_after_a_change_and_rarely_without_one() -> None:
-    async def times() -> list[int]:
-        changed, loop, began = ChangeCondition(), asyncio.get_running_loop(), clock.now()
-        watch, found = ChangeWatch(changed), list[int]()
+def test_watch_is_due_initially_on_change_and_at_the_idle_interval() -> None:
+    async def collect_due_times() -> list[int]:
+        changed, loop, started_at = ChangeCondition(), asyncio.get_running_loop(), clock.now()
+        watch, due_times = ChangeWatch(changed), list[int]()
         loop.call_later(5, changed.notify_all)
-        while len(found) < 3:
+        while len(due_times) < 3:
             assert watch.consume_if_due()
             assert not watch.consume_if_due()
-            found.append(round(clock.now() - began))
+            due_times.append(round(clock.now() - started_at))
             await watch.wait_until_due()
-        changed.notify_all()  # while the work is done
+        changed.notify_all()  # Simulate a change while the work is in progress.
         await watch.wait_until_due()
-        return [*found, round(clock.now() - began)]
+        return [*due_times, round(clock.now() - started_at)]
 
-    assert virtual_loop.run(times()) == [0, 5, 5 + IDLE_POLL_S, 5 + 2 * IDLE_POLL_S]
+    assert virtual_loop.run(collect_due_times()) == [0, 5, 5 + IDLE_POLL_S, 5 + 2 * IDLE_POLL_S]
 
 
 def test_periodic_tasks_wake_together() -> None:
@@ -161,7 +162,7 @@ def test_periodic_tasks_wake_together() -> None:
         await sleep_until_tick(period_s)
         return round(clock.now(), 3)
 
-    async def both() -> set[float]:
+    async def collect_wake_times() -> set[float]:
         return set(await asyncio.gather(woken(0.3, 2.0), woken(1.6, 1.0)))
 
-    assert len(virtual_loop.run(both())) == 1
+    assert len(virtual_loop.run(collect_wake_times())) == 1

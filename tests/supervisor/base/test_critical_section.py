@@ -1,4 +1,4 @@
-"""Critical sections: what has begun ends, one at a time, whoever waits for it."""
+"""Tests for CriticalSection, which serializes work and shields started work from cancellation."""
 
 from __future__ import annotations
 
@@ -11,54 +11,54 @@ from supervisor.base.critical_section import CriticalSection
 pytestmark = pytest.mark.asyncio
 
 
-class Disk:
-    """Work that takes until it is told to end."""
+class FakeDisk:
+    """A fake disk whose writes block until the test releases them."""
 
     def __init__(self) -> None:
-        self.done: list[str] = []
-        self.began, self.may_end = asyncio.Event(), asyncio.Event()
+        self.written: list[str] = []
+        self.started, self.may_finish = asyncio.Event(), asyncio.Event()
 
-    async def write(self, what: str) -> str:
-        self.began.set()
-        await self.may_end.wait()
-        self.done.append(what)
-        return what
+    async def write(self, data: str) -> str:
+        self.started.set()
+        await self.may_finish.wait()
+        self.written.append(data)
+        return data
 
 
-async def test_work_that_has_begun_ends_without_its_caller_and_the_next_one_waits_for_it() -> None:
-    section, disk, abandoned = CriticalSection(), Disk(), list[str]()
+async def test_started_work_survives_cancellation_and_blocks_the_next_caller() -> None:
+    section, disk, abandoned = CriticalSection(), FakeDisk(), list[str]()
     first = asyncio.ensure_future(
         section.run(lambda: disk.write("first"), abandoned=lambda: abandoned.append("first"))
     )
-    await disk.began.wait()
+    await disk.started.wait()
     second = asyncio.ensure_future(
         section.run(lambda: disk.write("second"), abandoned=lambda: abandoned.append("second"))
     )
     first.cancel()
     with pytest.raises(asyncio.CancelledError):
         await first
-    assert disk.done == []
-    disk.may_end.set()
+    assert disk.written == []
+    disk.may_finish.set()
     assert await second == "second"
-    assert (disk.done, abandoned) == (["first", "second"], ["first"])
+    assert (disk.written, abandoned) == (["first", "second"], ["first"])
 
 
-async def test_a_caller_that_is_cancelled_before_its_turn_has_begun_nothing() -> None:
-    section, disk = CriticalSection(), Disk()
+async def test_work_cancelled_while_queued_never_starts() -> None:
+    section, disk = CriticalSection(), FakeDisk()
     first = asyncio.ensure_future(section.run(lambda: disk.write("first")))
-    await disk.began.wait()
+    await disk.started.wait()
     second = asyncio.ensure_future(section.run(lambda: disk.write("second")))
     await asyncio.sleep(0)
     second.cancel()
-    disk.may_end.set()
+    disk.may_finish.set()
     assert await first == "first"
     assert await section.run(lambda: disk.write("third")) == "third"
-    assert disk.done == ["first", "third"]
+    assert disk.written == ["first", "third"]
 
 
-async def test_an_error_reaches_the_caller_and_the_section_is_free_again() -> None:
-    section, disk = CriticalSection(), Disk()
-    disk.may_end.set()
+async def test_error_propagates_and_releases_the_section() -> None:
+    section, disk = CriticalSection(), FakeDisk()
+    disk.may_finish.set()
 
     async def fail() -> None:
         raise ValueError("no room")

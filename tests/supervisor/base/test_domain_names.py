@@ -8,16 +8,16 @@ from steadlib.errors import FormatError
 from supervisor.cluster.certificates.core.documents import normalize_domain_name
 from supervisor.model.groups.web_table import parse_domain
 
-READERS = pytest.mark.parametrize(
-    "read",
+for_each_parser = pytest.mark.parametrize(
+    "parse",
     [normalize_domain_name, lambda text: parse_domain(text, "web")],
     ids=["certificate", "route"],
 )
 
 
-@READERS
+@for_each_parser
 @pytest.mark.parametrize(
-    ("typed", "requested"),
+    ("domain", "expected"),
     [
         ("straße.example", "xn--strae-oqa.example"),
         ("*.Straße.example.", "*.xn--strae-oqa.example"),
@@ -28,14 +28,14 @@ READERS = pytest.mark.parametrize(
         ("XN--strae-oqa.example", "xn--strae-oqa.example"),
     ],
 )
-def test_a_domain_is_encoded_as_browsers_encode_it(read, typed: str, requested: str) -> None:
-    assert read(typed) == requested
+def test_a_domain_is_encoded_as_browsers_encode_it(parse, domain: str, expected: str) -> None:
+    assert parse(domain) == expected
 
 
-@READERS
+@for_each_parser
 @pytest.mark.parametrize(
-    "typed", ["a\u200db.example", "ß❤.example", "ü..example", "ü b.example", f"{'ü' * 64}.example"]
+    "domain", ["a\u200db.example", "ß❤.example", "ü..example", "ü b.example", f"{'ü' * 64}.example"]
 )
-def test_an_invalid_domain_is_refused_instead_of_becoming_another_one(read, typed: str) -> None:
+def test_invalid_domain_is_rejected_rather_than_altered(parse, domain: str) -> None:
     with pytest.raises(FormatError):
-        read(typed)
+        parse(domain)

@@ -1,4 +1,4 @@
-"""Durations and times on the command line."""
+"""Tests for parsing durations, times and periods in options such as --since and --until."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ NOW = datetime(2026, 11, 27, 12, tzinfo=UTC)
 
 
 @pytest.mark.parametrize(
-    ("text", "stamp"),
+    ("text", "expected"),
     [
         ("10m", "2026-11-27T11:50:00.000Z"),
         ("1h30m", "2026-11-27T10:30:00.000Z"),
@@ -29,9 +29,9 @@ NOW = datetime(2026, 11, 27, 12, tzinfo=UTC)
         ("2026-07-01 Europe/Berlin", "2026-06-30T22:00:00.000Z"),
     ],
 )
-def test_a_time_is_an_age_or_iso_8601_in_utc(text: str, stamp: str) -> None:
-    """What the log shows can be pasted."""
-    assert parse_time(text, NOW, option="--since") == datetime.fromisoformat(stamp)
+def test_relative_and_absolute_times_are_parsed(text: str, expected: str) -> None:
+    """A timestamp copied from a log is valid input. The default time zone is UTC."""
+    assert parse_time(text, NOW, option="--since") == datetime.fromisoformat(expected)
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_a_time_is_an_age_or_iso_8601_in_utc(text: str, stamp: str) -> None:
         "0001-01-01T00:00+23:00",
     ],
 )
-def test_what_is_no_time_is_refused_with_an_example(text: str) -> None:
+def test_invalid_time_is_rejected(text: str) -> None:
     with pytest.raises(UsageError, match="is not a valid time"):
         parse_time(text, NOW, option="--since")
 
@@ -56,17 +56,17 @@ def test_what_is_no_time_is_refused_with_an_example(text: str) -> None:
 @pytest.mark.parametrize(
     "text", ["10 min", "1m ago", "7:30 PM", "2026-11-20 7:30 a.m.", "last week"]
 )
-def test_a_word_that_follows_no_time_is_not_reported_as_a_time_zone(text: str) -> None:
+def test_word_after_an_invalid_time_is_not_reported_as_a_time_zone(text: str) -> None:
     with pytest.raises(UsageError, match="is not a valid time"):
         parse_time(text, NOW, option="--since")
     with pytest.raises(UsageError, match="is not a valid time"):
         parse_moment(text, NOW.timestamp())
 
 
-def test_an_unknown_time_zone_is_named() -> None:
-    with pytest.raises(UsageError, match="europe/berlin") as refused:
+def test_unknown_time_zone_error_suggests_a_correction() -> None:
+    with pytest.raises(UsageError, match="europe/berlin") as caught:
         parse_time("11:05 europe/berlin", NOW, option="--since")
-    assert "Europe/Berlin" in refused.value.next
+    assert "Europe/Berlin" in caught.value.next
 
 
 def test_a_duration_counts_forward_for_a_deadline() -> None:
@@ -77,13 +77,13 @@ def test_a_duration_counts_forward_for_a_deadline() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "sent"), [("10m", "10m"), ("11:05 Europe/Berlin", "2026-11-27T10:05:00+00:00")]
+    ("text", "expected"), [("10m", "10m"), ("11:05 Europe/Berlin", "2026-11-27T10:05:00+00:00")]
 )
-def test_hosts_get_times_in_a_form_that_every_version_reads(text: str, sent: str) -> None:
-    assert normalize_time(text, NOW, option="--since") == sent
+def test_times_are_normalized_to_a_form_that_all_versions_accept(text: str, expected: str) -> None:
+    assert normalize_time(text, NOW, option="--since") == expected
 
 
-def test_a_day_at_the_end_of_a_period_belongs_to_it() -> None:
+def test_period_includes_its_entire_end_date() -> None:
     assert parse_period("2026-11-20", "2026-11-20", NOW) == (
         datetime(2026, 11, 20, tzinfo=UTC),
         datetime(2026, 11, 21, tzinfo=UTC),
@@ -96,7 +96,7 @@ def test_a_day_at_the_end_of_a_period_belongs_to_it() -> None:
 
 
 @pytest.mark.parametrize(
-    ("since", "until", "why"),
+    ("since", "until", "message"),
     [
         ("2026-11-27T13:00", None, "is in the future: the current time is 12:00 UTC"),
         ("2026-11-28", "2026-11-29", "is in the future"),
@@ -104,11 +104,9 @@ def test_a_day_at_the_end_of_a_period_belongs_to_it() -> None:
         ("2026-11-20T10:00", "2026-11-20T09:00", "is before"),
     ],
 )
-def test_a_period_in_which_nothing_can_be_is_refused(
-    since: str, until: str | None, why: str
-) -> None:
-    """An empty log would read as if nothing had happened."""
-    with pytest.raises(UsageError, match=why):
+def test_future_or_reversed_period_is_rejected(since: str, until: str | None, message: str) -> None:
+    """Empty output would wrongly suggest that nothing happened."""
+    with pytest.raises(UsageError, match=message):
         parse_period(since, until, NOW)
 
 

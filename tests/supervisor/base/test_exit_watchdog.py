@@ -1,4 +1,7 @@
-"""What is to end does: a process of its own for each, since that is what ends."""
+"""Tests for the watchdog that forces a hung supervisor to exit, and for recording exit reasons.
+
+The watchdog terminates its process, so it is tested in a subprocess.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ import asyncio, time
 from contextlib import suppress
 from supervisor.base import exit_watchdog
 
-async def deaf():
+async def ignore_cancellation():
     while True:
         with suppress(asyncio.CancelledError):
             await asyncio.sleep(600)
@@ -33,9 +36,9 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize(
-    ("other", "limit_s", "said"),
+    ("statement", "limit_s", "message"),
     [
-        ("tasks.create_task(deaf())", 0.05, "did not stop within 0.05 s"),
+        ("tasks.create_task(ignore_cancellation())", 0.05, "did not stop within 0.05 s"),
         (
             "tasks.create_task(asyncio.to_thread(time.sleep, 600))",
             0.05,
@@ -43,26 +46,26 @@ asyncio.run(main())
         ),
         ("", 600, "ValueError: the reason to end"),
     ],
-    ids=["a task that does not hear", "a disk that hangs", "all well"],
+    ids=["task ignores cancellation", "thread hangs", "nothing hangs"],
 )
-def test_a_process_whose_tasks_were_told_to_end_ends(other: str, limit_s: float, said: str) -> None:
-    program = PROGRAM.format(other=other, limit_s=limit_s)
-    done = subprocess.run(
+def test_process_exits_even_if_its_tasks_hang(statement: str, limit_s: float, message: str) -> None:
+    program = PROGRAM.format(other=statement, limit_s=limit_s)
+    result = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False
     )
-    assert (done.returncode, said in done.stderr) == (1, True), done.stderr
+    assert (result.returncode, message in result.stderr) == (1, True), result.stderr
 
 
 class StoppedError(Exception):
-    """As `supervisor.run` ends: with an exit code, because of something."""
+    """A stand-in for the exception with which `supervisor.run` exits."""
 
-    def __init__(self, code: int, because: str) -> None:
-        super().__init__(because)
-        self.code, self.reason = code, because
+    def __init__(self, code: int, reason: str) -> None:
+        super().__init__(reason)
+        self.code, self.reason = code, reason
 
 
 @pytest.mark.parametrize(
-    ("error", "kept"),
+    ("error", "expected"),
     [
         (StorageError("/hab/sup", "read-only file system"), "/hab/sup: read-only file system"),
         (
@@ -75,18 +78,18 @@ class StoppedError(Exception):
         (StoppedError(0, "SIGTERM"), None),
     ],
 )
-def test_why_a_supervisor_ended_is_kept_until_the_next_one_has_started(
-    tmp_path: Path, error: BaseException, kept: str | None
+def test_exit_reason_is_recorded_until_cleared(
+    tmp_path: Path, error: BaseException, expected: str | None
 ) -> None:
-    """One line; a requested stop is no reason."""
+    """The reason is stored as one line. A requested stop records nothing."""
     with pytest.raises(type(error)), exit_watchdog.record_exit_reason(tmp_path):
         raise error
     file = tmp_path / exit_watchdog.REASON_FILE
-    assert (file.read_text().strip() if file.exists() else None) == kept
+    assert (file.read_text().strip() if file.exists() else None) == expected
     exit_watchdog.clear_exit_reason(tmp_path)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_reason_that_the_disk_refuses_does_not_hide_the_error(tmp_path: Path) -> None:
+def test_failure_to_record_the_reason_does_not_mask_the_error(tmp_path: Path) -> None:
     with pytest.raises(KeyError), exit_watchdog.record_exit_reason(tmp_path / "none"):
         raise KeyError

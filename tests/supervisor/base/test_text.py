@@ -1,4 +1,4 @@
-"""Values of any origin as texts for people."""
+"""Tests for sanitizing untrusted values for display."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from supervisor.base.text import coerce_timestamp, one_line
 @pytest.mark.parametrize(
     ("value", "line"), [("a\nb\x1b[2J", "a b [2J"), ("ééé", "éé"), (None, ""), (7, "")]
 )
-def test_any_value_is_a_short_line_or_nothing(value: object, line: str) -> None:
+def test_one_line_sanitizes_truncates_and_drops_non_strings(value: object, line: str) -> None:
     assert one_line(value, 9 if value != "ééé" else 5) == line
 
 
@@ -18,5 +18,5 @@ def test_any_value_is_a_short_line_or_nothing(value: object, line: str) -> None:
     ("value", "seconds"),
     [(7, 7.0), (1.5, 1.5), (-1, 0.0), (1e12, 0.0), (float("nan"), 0.0), ("7", 0.0), (None, 0.0)],
 )
-def test_a_moment_can_always_be_shown_as_a_date(value: object, seconds: float) -> None:
+def test_invalid_timestamp_is_coerced_to_zero(value: object, seconds: float) -> None:
     assert coerce_timestamp(value) == seconds

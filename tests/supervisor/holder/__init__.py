@@ -1,1 +1,1 @@
-"""The holder, module by module, and as a process among real ones."""
+"""Tests for the holder, the parent process of the supervisor and all services."""

@@ -1,4 +1,4 @@
-"""Fixtures of the holder's tests."""
+"""Fixtures for tests that run a real holder, the parent process of all services."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ from pathlib import Path
 
 import pytest_asyncio
 
-from tests.support.supervisor.real_holder import Stand
+from tests.support.supervisor.real_holder import HolderHarness
 
 
 @pytest_asyncio.fixture
-async def stand(tmp_path: Path) -> AsyncIterator[Stand]:
-    here = Stand(tmp_path)
-    yield here
-    await here.clear()
+async def harness(tmp_path: Path) -> AsyncIterator[HolderHarness]:
+    """Provide a holder harness, and kill its processes after the test."""
+    holder_harness = HolderHarness(tmp_path)
+    yield holder_harness
+    await holder_harness.clean_up()

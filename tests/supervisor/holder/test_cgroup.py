@@ -1,4 +1,4 @@
-"""Control groups: where ours are made, what is written there, and what they hold."""
+"""Tests for locating, configuring and killing the cgroups of services."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ V1_MOUNTS = """\
 V2_MOUNTS = "30 23 0:26 / /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw,nsdelegate\n"
 
 
-# --- pure
+# --- Tests that need no real cgroups
 
 
-def test_our_own_group_of_version_1() -> None:
+def test_own_v1_cgroups_are_found() -> None:
     membership = "6:freezer:/\n4:memory:/user/x\n3:cpu,cpuacct:/a b\n8:pids:/\n0::/\n"
     v2, v1 = cgroup.find_own_cgroups(V1_MOUNTS, membership)
     assert v2 is None
@@ -40,7 +40,7 @@ def test_our_own_group_of_version_1() -> None:
     }
 
 
-def test_our_own_group_of_version_2_is_above_the_leaf_that_we_moved_to() -> None:
+def test_own_v2_cgroup_excludes_the_holder_leaf() -> None:
     for membership in (
         "0::/system.slice/stead.service\n",
         "0::/system.slice/stead.service/stead-holder\n",
@@ -62,17 +62,17 @@ def test_our_own_group_of_version_2_is_above_the_leaf_that_we_moved_to() -> None
         ("30 23 0:26 /docker/1 /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n", "0::/docker/12\n"),
     ],
 )
-def test_a_group_out_of_reach_is_none(mounts: str, membership: str) -> None:
+def test_inaccessible_cgroup_is_not_returned(mounts: str, membership: str) -> None:
     assert cgroup.find_own_cgroups(mounts, membership) == (None, {})
 
 
-def test_a_mount_of_a_part_and_a_mount_point_with_a_space() -> None:
+def test_subtree_mount_with_escaped_space_is_resolved() -> None:
     mounts = "30 23 0:26 /docker/1 /mnt/c\\040g rw - cgroup2 cgroup2 rw\n"
     assert cgroup.find_own_cgroups(mounts, "0::/docker/1/x\n") == ("/mnt/c g/x", {})
     assert cgroup.find_own_cgroups(mounts, "0::/docker/1\n") == ("/mnt/c g", {})
 
 
-def test_version_2_with_controllers_goes_first_then_version_1_then_2_without() -> None:
+def test_version_preference_is_v2_with_controllers_then_v1_then_bare_v2() -> None:
     assert cgroup_site.choose_version(["memory"], ["memory"]) == 2
     assert cgroup_site.choose_version([], ["memory"]) == 1
     assert cgroup_site.choose_version([], []) == 2
@@ -80,7 +80,7 @@ def test_version_2_with_controllers_goes_first_then_version_1_then_2_without() -
     assert cgroup_site.choose_version(None, []) == 0
 
 
-def test_what_is_written_for_a_limit() -> None:
+def test_limits_map_to_cgroup_control_files() -> None:
     limits = {"memory": 64.0 * MIB, "cpu": 0.5, "pids": 10.0, "nofile": 3.0}
     assert cgroup.build_limit_settings(limits, 2) == [
         ("pids", "pids.max", "10"),
@@ -98,7 +98,7 @@ def test_what_is_written_for_a_limit() -> None:
     assert cgroup.build_limit_settings({}, 2) == []
 
 
-def test_out_of_memory_is_told_with_the_limit() -> None:
+def test_oom_kill_description_includes_the_limit() -> None:
     assert cgroup.parse_counter("oom 3\noom_kill 2\n", "oom_kill") == 2
     assert cgroup.parse_counter("oom_kill_disable 1\n", "oom_kill") == 0
     assert cgroup.describe_oom_kill(0, 5) == ""
@@ -106,7 +106,7 @@ def test_out_of_memory_is_told_with_the_limit() -> None:
     assert "the host" in cgroup.describe_oom_kill(1, None)
 
 
-def test_who_belongs_is_told_by_the_last_two_names() -> None:
+def test_membership_compares_the_last_two_path_components() -> None:
     path = "/sys/fs/cgroup/pids/x/stead-1-2/web.abc"
     assert cgroup.is_in_cgroup("8:pids:/x/stead-1-2/web.abc\n", path)
     assert cgroup.is_in_cgroup("8:pids:/stead-1-2/web.abc/below\n", path)
@@ -121,13 +121,13 @@ def test_the_default_pids_limit_is_not_reported_as_a_missing_request() -> None:
     assert len(site.create_cgroup("web.1", {"pids": 30.0})[1]) == 1
 
 
-def test_no_group_holds_nobody_and_harms_nobody() -> None:
-    nothing = ControlGroup(())
-    nothing.kill()
-    nothing.remove()
-    assert nothing.pids() is None
-    assert not nothing.contains(os.getpid())
-    assert nothing.describe_oom() == ""
+def test_operations_without_cgroups_are_no_ops() -> None:
+    empty_group = ControlGroup(())
+    empty_group.kill()
+    empty_group.remove()
+    assert empty_group.pids() is None
+    assert not empty_group.contains(os.getpid())
+    assert empty_group.describe_oom() == ""
     site = Site(0, {}, "no cgroup file system is mounted")
     assert site.describe() == "session only: no cgroup file system is mounted"
     assert site.create_cgroup("web.1", {"memory": 5.0, "nofile": 3.0}) == (
@@ -136,19 +136,21 @@ def test_no_group_holds_nobody_and_harms_nobody() -> None:
     )
 
 
-# --- with the kernel
+# --- Tests with real cgroups
 
 
-def test_a_frozen_group_is_killed_too(tmp_path: Path) -> None:
-    """Of the version that this host has, and of version 2 where it is mounted beside version 1."""
+def test_kill_works_with_v1_freezer_and_v2_cgroups(tmp_path: Path) -> None:
+    """Every writable hierarchy on this host is tested."""
     v2, v1 = cgroup.find_own_cgroups(
         Path("/proc/self/mountinfo").read_text(), Path("/proc/self/cgroup").read_text()
     )
-    tops = [
-        Path(top) for top in (v1.get("freezer"), v2) if top is not None and os.access(top, os.W_OK)
+    hierarchies = [
+        Path(hierarchy)
+        for hierarchy in (v1.get("freezer"), v2)
+        if hierarchy is not None and os.access(hierarchy, os.W_OK)
     ]
-    for top in tops:
-        path = top / cgroup_site.get_parent_name(str(tmp_path)) / "web.1"
+    for hierarchy in hierarchies:
+        path = hierarchy / cgroup_site.get_parent_name(str(tmp_path)) / "web.1"
         try:
             path.mkdir(parents=True)
         except OSError:
@@ -167,6 +169,6 @@ def test_a_frozen_group_is_killed_too(tmp_path: Path) -> None:
             child.kill()
             child.wait()
             group.remove()
-            gone = not path.exists()
+            was_removed = not path.exists()
             path.parent.rmdir()
-        assert gone
+        assert was_removed

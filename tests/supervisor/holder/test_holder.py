@@ -1,4 +1,8 @@
-"""The holder as a process: what it promises about services, whoever is killed, and when."""
+"""Integration tests for the holder, the parent process of the supervisor and all services.
+
+The tests act as the supervisor. The holder keeps an exited process listed until `forget()` is
+called. A "sleeper" is a service that consists of one identifiable sleep process.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ from supervisor.holder.client.connection import (
     StopRequested,
 )
 from supervisor.holder.protocol import HeldProcess, to_dict
-from tests.support.supervisor.real_holder import Stand, eventually
+from tests.support.supervisor.real_holder import HolderHarness, eventually
 from tests.support.temporary_files import let_others_reach
 from tests.support.waiting import DEADLINE_S, until_async
 
@@ -35,21 +39,21 @@ pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 T = TypeVar("T")
 
 
-async def soon(what: Awaitable[T]) -> T:
+async def with_timeout(what: Awaitable[T]) -> T:
     async with asyncio.timeout(DEADLINE_S):
         return await what
 
 
 async def next_event(client: HolderClient) -> HolderEvent:
     events: AsyncIterator[HolderEvent] = client.events()
-    return await soon(anext(events))
+    return await with_timeout(anext(events))
 
 
-def zombies(parent: int) -> list[int]:
+def list_zombies(parent: int) -> list[int]:
     return [
         pid
         for pid in procfs.iter_pids()
-        if (found := procfs.read_stat(pid)) and found.ppid == parent and found.is_dead
+        if (proc_stat := procfs.read_stat(pid)) and proc_stat.ppid == parent and proc_stat.is_dead
     ]
 
 
@@ -58,368 +62,393 @@ def resident_kib(pid: int) -> int:
     return next(int(line.split()[1]) for line in status.splitlines() if line.startswith("VmRSS:"))
 
 
-async def test_a_service_survives_the_death_of_its_supervisor(stand: Stand) -> None:
-    """Whatever the supervisor dies of, the service keeps its pid, and the holder starts another
-    supervisor.
-    """
-    holder = stand.launch()
-    client = await stand.client()
-    held = await client.start("web", stand.sleeper())
-    record = json.loads((stand.state / "supervisor.json").read_text())["held"]
+async def test_a_service_survives_the_death_of_its_supervisor(harness: HolderHarness) -> None:
+    """The service keeps its PID, and the holder starts a new supervisor."""
+    holder = harness.launch()
+    client = await harness.client()
+    process = await client.start("web", harness.sleeper_request())
+    record = json.loads((harness.state_dir / "supervisor.json").read_text())["held"]
     await client.close()
     os.kill(record["pid"], signal.SIGKILL)
 
-    def replaced() -> bool:
-        path = stand.state / "supervisor.json"
+    def is_replaced() -> bool:
+        path = harness.state_dir / "supervisor.json"
         return path.exists() and json.loads(path.read_text())["held"]["pid"] != record["pid"]
 
-    await eventually(replaced, "no second supervisor")
-    client = await stand.client()
+    await eventually(is_replaced, "a new supervisor has started")
+    client = await harness.client()
     assert holder.poll() is None
-    assert await client.list() == [held]
-    assert stand.sleepers() == [held.pid]
-    assert "terminated with signal 9; restarting it now" in stand.said()
+    assert await client.list() == [process]
+    assert harness.list_sleeper_pids() == [process.pid]
+    assert "terminated with signal 9; restarting it now" in harness.read_stderr()
     await client.close()
 
 
-async def test_killing_the_holder_at_any_moment_leaves_exactly_one_copy(stand: Stand) -> None:
-    """Also between fork, record and gate. Whatever the last holder left half done, the next one has
-    it or nobody runs it.
+async def test_killing_the_holder_at_any_time_leaves_exactly_one_instance(
+    harness: HolderHarness,
+) -> None:
+    """If a start is interrupted, either the next holder adopts the process or the process never
+    runs.
     """
     seed = 1
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     first: HeldProcess | None = None
-    for turn in range(20):
-        stand.launch()
-        client = await stand.client()
-        now = {held.service: held for held in await client.list() if held.running}
-        copies = len(stand.sleepers())
-        assert copies == len(now), (
-            f"seed {seed}, turn {turn}: {copies} copies, {len(now)} held; {stand.said()}"
+    for attempt in range(20):
+        harness.launch()
+        client = await harness.client()
+        running = {process.service: process for process in await client.list() if process.running}
+        instance_count = len(harness.list_sleeper_pids())
+        assert instance_count == len(running), (
+            f"seed {seed}, attempt {attempt}: {instance_count} instances, {len(running)} tracked; "
+            f"{harness.read_stderr()}"
         )
-        if first is not None and "web" in now and chance.random() < 0.5:
-            ended = now["web"]
+        if first is not None and "web" in running and rng.random() < 0.5:
+            ended = running["web"]
             assert await client.signal("web", ended.start_id, signal.SIGKILL)
             assert isinstance(await next_event(client), Exited)
-            now = {}
-        started = None if now else asyncio.ensure_future(client.start("web", stand.sleeper()))
-        await asyncio.sleep(chance.uniform(0, 0.03))
-        stand.kill_holder()
+            running = {}
+        started = (
+            None
+            if running
+            else asyncio.ensure_future(client.start("web", harness.sleeper_request()))
+        )
+        await asyncio.sleep(rng.uniform(0, 0.03))
+        harness.kill_holder()
         if started is not None:
             try:
-                first = await soon(started)
+                first = await with_timeout(started)
             except UnavailableError:
                 first = first or None
         else:
-            first = first or now.get("web")
+            first = first or running.get("web")
         await client.close()
-    stand.launch()
-    client = await stand.client()
-    if not any(held.running for held in await client.list()):
-        await client.start("web", stand.sleeper())
-    (held,) = await client.list()
+    harness.launch()
+    client = await harness.client()
+    if not any(process.running for process in await client.list()):
+        await client.start("web", harness.sleeper_request())
+    (process,) = await client.list()
     await eventually(
-        lambda: stand.sleepers() == [held.pid],
-        f"seed {seed}: {stand.sleepers()} instead of {held.pid}; {stand.said()}",
+        lambda: harness.list_sleeper_pids() == [process.pid],
+        f"seed {seed}: {harness.list_sleeper_pids()} instead of {process.pid}; "
+        f"{harness.read_stderr()}",
     )
     await client.close()
 
 
-async def test_the_next_holder_adopts_and_reports_an_end_that_it_cannot_know(stand: Stand) -> None:
-    """An adopted process is held by its identity; its status went to init, so its end is
-    `unknown`.
+async def test_adopted_process_exits_with_unknown_status(harness: HolderHarness) -> None:
+    """Init reaps a process whose original holder died, so the new holder cannot get its exit
+    status.
     """
-    stand.launch()
-    client = await stand.client()
-    held = await client.start("web", stand.sleeper())
-    stand.kill_holder()
+    harness.launch()
+    client = await harness.client()
+    process = await client.start("web", harness.sleeper_request())
+    harness.kill_holder()
     assert isinstance(await next_event(client), Lost)
     await client.close()
-    stand.launch()
-    client = await stand.client()
+    harness.launch()
+    client = await harness.client()
     (adopted,) = await client.list()
     assert (adopted.start_id, adopted.pid, adopted.running, adopted.adopted) == (
-        held.start_id,
-        held.pid,
+        process.start_id,
+        process.pid,
         True,
         True,
     )
     with pytest.raises(ServiceError, match="already running"):
-        await client.start("web", stand.sleeper())
-    assert await client.signal("web", held.start_id, signal.SIGTERM)
+        await client.start("web", harness.sleeper_request())
+    assert await client.signal("web", process.start_id, signal.SIGTERM)
     event = await next_event(client)
     assert event == Exited(
-        service="web", start_id=held.start_id, code=None, signal=None, is_status_unknown=True
+        service="web", start_id=process.start_id, code=None, signal=None, is_status_unknown=True
     )
-    await client.forget("web", held.start_id)
+    await client.forget("web", process.start_id)
     assert await client.list() == []
     await client.close()
 
 
-async def test_what_a_service_writes_while_no_holder_lives_reaches_its_log(stand: Stand) -> None:
-    """The pipe belongs to the service too, so writing into it neither fails nor is lost; no
-    SIGPIPE.
+async def test_output_written_while_the_holder_is_down_is_logged(harness: HolderHarness) -> None:
+    """The service also holds the read end of its pipe, so it gets no SIGPIPE and loses no
+    output.
     """
-    stand.launch()
-    client = await stand.client()
-    flag = stand.state / "flag"
-    held = await client.start(
+    harness.launch()
+    client = await harness.client()
+    flag = harness.state_dir / "flag"
+    process = await client.start(
         "web",
-        stand.shell(
+        harness.shell_request(
             f"echo before; while ! [ -e {flag} ]; do sleep 0.01; done; echo during; touch {flag}2; "
             "exec sleep 9"
         ),
     )
-    # else it has it in its hand
-    await eventually(lambda: "before" in stand.log("web").read_text(), "no log")
-    stand.kill_holder()
+    # Wait for the log, because a line that the holder has only read would be lost with it.
+    await eventually(lambda: "before" in harness.log("web").read_text(), "the first line is logged")
+    harness.kill_holder()
     await client.close()
     flag.touch()
-    await eventually(Path(f"{flag}2").exists, "the service could not write")
-    stand.launch()
-    client = await stand.client()
-    await eventually(lambda: "during" in stand.log("web").read_text(), "lost")
-    assert [line.split(" ", 1)[1] for line in stand.log("web").read_text().splitlines()] == [
+    await eventually(Path(f"{flag}2").exists, "the service has written the second line")
+    harness.launch()
+    client = await harness.client()
+    await eventually(
+        lambda: "during" in harness.log("web").read_text(), "the second line is logged"
+    )
+    assert [line.split(" ", 1)[1] for line in harness.log("web").read_text().splitlines()] == [
         "before",
         "during",
     ]
-    assert [each.pid for each in await client.list() if each.running] == [held.pid]
+    assert [entry.pid for entry in await client.list() if entry.running] == [process.pid]
     await client.close()
 
 
-@pytest.mark.parametrize("other", ["start_time", "boot_id"])
-async def test_a_recycled_pid_is_never_signalled(stand: Stand, other: str) -> None:
-    """A record whose pid now belongs to somebody else (or comes from before a reboot) is dropped,
-    and the stranger left alone.
+@pytest.mark.parametrize("mismatched_field", ["start_time", "boot_id"])
+async def test_a_recycled_pid_is_never_signalled(
+    harness: HolderHarness, mismatched_field: str
+) -> None:
+    """A record with a reused PID, or from before a reboot, is dropped without touching the
+    process.
     """
-    stranger = stand.stranger()
+    unrelated = harness.start_unrelated_process()
     try:
-        found = procfs.read_stat(stranger.pid)
-        assert found is not None
-        held = HeldProcess(
+        proc_stat = procfs.read_stat(unrelated.pid)
+        assert proc_stat is not None
+        process = HeldProcess(
             service="web",
             start_id="0" * 32,
-            pid=stranger.pid,
-            boot_id="another" if other == "boot_id" else procfs.read_boot_id(),
-            start_time=found.start_time - (other == "start_time"),
+            pid=unrelated.pid,
+            boot_id="another" if mismatched_field == "boot_id" else procfs.read_boot_id(),
+            start_time=proc_stat.start_time - (mismatched_field == "start_time"),
             started_at=1.0,
             running=True,
         )
-        (stand.state / "held").mkdir()
+        (harness.state_dir / "held").mkdir()
         record = {
             "format": 1,
-            "held": to_dict(held),
-            "log": str(stand.log("web")),
+            "held": to_dict(process),
+            "log": str(harness.log("web")),
             "argv": ["/bin/true"],
         }
-        (stand.state / "held" / "web.json").write_text(json.dumps(record))
-        (stand.state / "supervisor.json").write_text(
-            json.dumps({**record, "held": {**to_dict(held), "service": "supervisor"}})
+        (harness.state_dir / "held" / "web.json").write_text(json.dumps(record))
+        (harness.state_dir / "supervisor.json").write_text(
+            json.dumps({**record, "held": {**to_dict(process), "service": "supervisor"}})
         )
-        holder = stand.launch()
-        client = await stand.client()
+        holder = harness.launch()
+        client = await harness.client()
         assert await client.list() == []
-        assert not await client.signal("web", held.start_id, signal.SIGKILL)
+        assert not await client.signal("web", process.start_id, signal.SIGKILL)
         await client.shutdown()
         assert await asyncio.to_thread(holder.wait, DEADLINE_S) == 0
-        assert stranger.poll() is None
-        assert list((stand.state / "held").iterdir()) == []
+        assert unrelated.poll() is None
+        assert list((harness.state_dir / "held").iterdir()) == []
         await client.close()
     finally:
-        stranger.kill()
-        stranger.wait()
+        unrelated.kill()
+        unrelated.wait()
 
 
-async def test_orphans_leave_no_zombies_and_cost_no_status(stand: Stand) -> None:
+async def test_orphans_are_reaped_without_losing_service_exit_status(
+    harness: HolderHarness,
+) -> None:
     """Three hundred double-forked orphans are reaped, while an ended service keeps its status until
     it is forgotten.
     """
-    holder = stand.launch()
-    client = await stand.client()
-    ended = await client.start("short", stand.shell("exit 7"))
+    holder = harness.launch()
+    client = await harness.client()
+    ended = await client.start("short", harness.shell_request("exit 7"))
     event = await next_event(client)
     assert event == Exited(
         service="short", start_id=ended.start_id, code=7, signal=None, is_status_unknown=False
     )
-    done = stand.state / "done"
+    done_file = harness.state_dir / "done"
     script = (
-        f"i=0; while [ $i -lt 300 ]; do (/bin/true &); i=$((i+1)); done; touch {done}; "
+        f"i=0; while [ $i -lt 300 ]; do (/bin/true &); i=$((i+1)); done; touch {done_file}; "
         "exec sleep 100"
     )
-    await client.start("bomb", stand.shell(script, log=str(stand.log("bomb"))))
-    await eventually(done.exists, "the storm did not end")
-    await eventually(lambda: zombies(holder.pid) == [ended.pid], f"zombies: {zombies(holder.pid)}")
-    assert {held.service: held.code for held in await client.list()} == {"short": 7, "bomb": None}
+    await client.start("bomb", harness.shell_request(script, log=str(harness.log("bomb"))))
+    await eventually(done_file.exists, "all orphans have been forked")
+    await eventually(
+        lambda: list_zombies(holder.pid) == [ended.pid], f"zombies: {list_zombies(holder.pid)}"
+    )
+    assert {process.service: process.code for process in await client.list()} == {
+        "short": 7,
+        "bomb": None,
+    }
     await client.forget("short", ended.start_id)
-    assert zombies(holder.pid) == []
+    assert list_zombies(holder.pid) == []
     await client.close()
 
 
-async def test_what_a_dead_main_process_left_behind_is_killed_before_the_next_start(
-    stand: Stand,
+async def test_leftover_children_are_killed_before_the_next_start(
+    harness: HolderHarness,
 ) -> None:
-    """Children in its group, in its session, and in a session of their own, also when the holder
-    was killed in between.
-    """
+    """This covers children in other process groups and sessions, even across a holder crash."""
     for kill in (False, True):
-        stand.launch()
-        client = await stand.client()
+        harness.launch()
+        client = await harness.client()
         script = (
-            f"sleep {stand.number} & setsid sleep {stand.number} & set -m; "
-            f"sleep {stand.number} & echo all; sleep 100"
+            f"sleep {harness.sleep_arg} & setsid sleep {harness.sleep_arg} & set -m; "
+            f"sleep {harness.sleep_arg} & echo all; sleep 100"
         )
-        held = await client.start(
-            "web", stand.shell(script, env={"STAND": stand.token, "PATH": "/bin:/usr/bin"})
+        process = await client.start(
+            "web",
+            harness.shell_request(script, env={"STAND": harness.token, "PATH": "/bin:/usr/bin"}),
         )
-        mark = held.start_id
+        mark = process.start_id
 
-        def left(mark: str = mark) -> list[int]:
-            return procfs.find_live_processes(lambda found: procfs.has_start_id(found.pid, mark))
+        def list_leftovers(mark: str = mark) -> list[int]:
+            return procfs.find_live_processes(
+                lambda proc_stat: procfs.has_start_id(proc_stat.pid, mark)
+            )
 
-        await eventually(lambda: len(left()) == 5, f"{left()}")
-        assert await client.signal("web", held.start_id, signal.SIGKILL, group=False)
+        await eventually(lambda: len(list_leftovers()) == 5, f"{list_leftovers()}")
+        assert await client.signal("web", process.start_id, signal.SIGKILL, group=False)
         assert isinstance(await next_event(client), Exited)
-        assert len(left()) == 4
-        assert await client.signal("web", held.start_id, 0), "somebody is left"
+        assert len(list_leftovers()) == 4
+        assert await client.signal("web", process.start_id, 0), (
+            "leftover processes must still exist"
+        )
         if kill:
-            stand.kill_holder()
+            harness.kill_holder()
             await client.close()
-            stand.launch()
-            client = await stand.client()
-        again = await client.start("web", stand.sleeper())
-        assert left() == []
-        assert stand.sleepers() == [again.pid]
-        assert await client.signal("web", again.start_id, signal.SIGKILL)
+            harness.launch()
+            client = await harness.client()
+        restarted = await client.start("web", harness.sleeper_request())
+        assert list_leftovers() == []
+        assert harness.list_sleeper_pids() == [restarted.pid]
+        assert await client.signal("web", restarted.start_id, signal.SIGKILL)
         await next_event(client)
-        await client.forget("web", again.start_id)
+        await client.forget("web", restarted.start_id)
         await client.close()
-        stand.kill_holder()
+        harness.kill_holder()
 
 
-async def test_children_of_a_main_process_that_died_without_any_holder_are_not_doubled(
-    stand: Stand,
+async def test_children_orphaned_while_the_holder_is_down_are_killed(
+    harness: HolderHarness,
 ) -> None:
-    """The record's process is gone, but what it had started carries its start id: it is removed,
-    not joined by a second copy.
-    """
-    stand.launch()
-    client = await stand.client()
-    held = await client.start("web", stand.shell(f"sleep {stand.number} & wait"))
+    """The new holder identifies the children by the start ID in their environment."""
+    harness.launch()
+    client = await harness.client()
+    process = await client.start("web", harness.shell_request(f"sleep {harness.sleep_arg} & wait"))
     await eventually(
         lambda: (
             len(
                 procfs.find_live_processes(
-                    lambda found: procfs.has_start_id(found.pid, held.start_id)
+                    lambda proc_stat: procfs.has_start_id(proc_stat.pid, process.start_id)
                 )
             )
             == 2
         ),
-        "no child",
+        "the child has started",
     )
-    stand.kill_holder()
-    os.kill(held.pid, signal.SIGKILL)
+    harness.kill_holder()
+    os.kill(process.pid, signal.SIGKILL)
     await eventually(
-        lambda: procfs.find_live_processes(lambda found: found.pid == held.pid) == [], "alive"
+        lambda: procfs.find_live_processes(lambda proc_stat: proc_stat.pid == process.pid) == [],
+        "the main process has exited",
     )
     await client.close()
-    stand.launch()
-    client = await stand.client()
+    harness.launch()
+    client = await harness.client()
     assert (
-        procfs.find_live_processes(lambda found: procfs.has_start_id(found.pid, held.start_id))
+        procfs.find_live_processes(
+            lambda proc_stat: procfs.has_start_id(proc_stat.pid, process.start_id)
+        )
         == []
     )
     await client.close()
 
 
-async def test_a_flood_of_output_neither_grows_nor_blocks_the_holder(stand: Stand) -> None:
-    """Fifty megabytes go by, the holder answers in between, stays small, and the log stays within
-    its files.
-    """
-    holder = stand.launch()
-    client = await stand.client()
-    await client.start("quiet", stand.request("/bin/sleep", "100", log=str(stand.log("quiet"))))
+async def test_a_flood_of_output_neither_grows_nor_blocks_the_holder(
+    harness: HolderHarness,
+) -> None:
+    """During 50 MB of output, the holder stays responsive and its memory and logs stay bounded."""
+    holder = harness.launch()
+    client = await harness.client()
+    await client.start("quiet", harness.request("/bin/sleep", "100", log=str(harness.log("quiet"))))
     before = resident_kib(holder.pid)
     assert before <= 17 * 1024, f"{before} KiB"
-    done = stand.state / "done"
+    done_file = harness.state_dir / "done"
     await client.start(
         "web",
-        stand.shell(
-            f"yes 0123456789012345678901234567890 | head -c 50000000; touch {done}; exec sleep 100"
+        harness.shell_request(
+            f"yes 0123456789012345678901234567890 | head -c 50000000; touch {done_file}; "
+            "exec sleep 100"
         ),
     )
-    while not done.exists():
-        assert len(await soon(client.list())) == 2
-    await eventually(lambda: stand.log("web").exists(), "no log")
-    assert resident_kib(holder.pid) - before <= 8 * 1024, "it grew"
-    assert len(list(stand.state.glob("log/web.log*"))) <= 6, (
-        "four older ones, the current one, and the pipe"
+    while not done_file.exists():
+        assert len(await with_timeout(client.list())) == 2
+    await eventually(lambda: harness.log("web").exists(), "the log exists")
+    assert resident_kib(holder.pid) - before <= 8 * 1024, "memory use grew too much"
+    assert len(list(harness.state_dir.glob("log/web.log*"))) <= 6, (
+        "expected at most four rotated logs, the current log and the pipe"
     )
     await client.close()
 
 
-async def test_a_program_that_cannot_be_run_is_reported_with_the_step_and_the_reason(
-    stand: Stand,
+async def test_failed_start_reports_the_step_and_reason(
+    harness: HolderHarness,
 ) -> None:
-    """The reply says why; no record and no zombie stays, and the name is free again."""
-    holder = stand.launch()
-    client = await stand.client()
-    script = stand.state / "script"
+    """A failed start leaves no record or zombie, and the service name can be reused."""
+    holder = harness.launch()
+    client = await harness.client()
+    script = harness.state_dir / "script"
     script.write_text("#!/no/such/interpreter\n")
     script.chmod(0o755)
-    for request, why in (
-        (stand.request("/no/such/program"), "exec: No such file or directory: /no/such/program"),
+    for request, message in (
+        (harness.request("/no/such/program"), "exec: No such file or directory: /no/such/program"),
         (
-            stand.request(str(script)),
+            harness.request(str(script)),
             "the interpreter in the shebang line of .*/script does not exist",
         ),
         (
-            stand.request("/bin/sleep", "9", cwd="/no/such/place"),
+            harness.request("/bin/sleep", "9", cwd="/no/such/place"),
             "directory /no/such/place: No such file",
         ),
-        (stand.request("/bin/sleep", "9", log="/proc/self/log"), "log /proc/self/log"),
+        (harness.request("/bin/sleep", "9", log="/proc/self/log"), "log /proc/self/log"),
     ):
-        with pytest.raises(ServiceError, match=why):
+        with pytest.raises(ServiceError, match=message):
             await client.start("web", request)
     assert await client.list() == []
-    assert zombies(holder.pid) == []
-    assert list((stand.state / "held").iterdir()) == []
-    assert (await client.start("web", stand.sleeper())).running
+    assert list_zombies(holder.pid) == []
+    assert list((harness.state_dir / "held").iterdir()) == []
+    assert (await client.start("web", harness.sleeper_request())).running
     await client.close()
 
 
-async def test_a_started_process_inherits_nothing_of_the_holder(stand: Stand) -> None:
-    """Environment, descriptors, signal handlers and mask, umask, directory: what the request says
-    and defaults, in a session of its own.
+async def test_a_started_process_inherits_nothing_of_the_holder(harness: HolderHarness) -> None:
+    """The environment, descriptors, signals, umask and directory come from the request or
+    defaults.
     """
-    stand.launch()
-    client = await stand.client()
+    harness.launch()
+    client = await harness.client()
     script = "ls /proc/$$/fd; echo $(umask) / $(pwd) / $(cut -d' ' -f6 /proc/$$/stat) $$; env"
-    held = await client.start(
-        "web", stand.shell(script, umask=0o027, cwd="/usr", env={"A": "1", "STAND": stand.token})
+    process = await client.start(
+        "web",
+        harness.shell_request(
+            script, umask=0o027, cwd="/usr", env={"A": "1", "STAND": harness.token}
+        ),
     )
     assert isinstance(await next_event(client), Exited)
     zero, one, two, first, *environment = [
-        line.split(" ", 1)[1] for line in stand.log("web").read_text().splitlines()
+        line.split(" ", 1)[1] for line in harness.log("web").read_text().splitlines()
     ]
     assert [zero, one, two] == ["0", "1", "2"]
-    assert first == f"0027 / /usr / {held.pid} {held.pid}"
+    assert first == f"0027 / /usr / {process.pid} {process.pid}"
     assert {line.split("=")[0] for line in environment} - {"PWD", "OLDPWD", "SHLVL", "_"} == {
         "A",
         "STAND",
         "STEAD_START_ID",
     }
-    assert f"STEAD_START_ID={held.start_id}" in environment
+    assert f"STEAD_START_ID={process.start_id}" in environment
     await client.start(
-        "plain", stand.request("/bin/cat", "/proc/self/status", log=str(stand.log("plain")))
-    )  # shells set signals themselves
+        "plain", harness.request("/bin/cat", "/proc/self/status", log=str(harness.log("plain")))
+    )  # Avoid a shell, which would install its own signal handlers.
     assert isinstance(await next_event(client), Exited)
     status = dict(
         line.split(" ", 1)[1].split(":\t")
-        for line in stand.log("plain").read_text().splitlines()
+        for line in harness.log("plain").read_text().splitlines()
         if "\t" in line
     )
-    # signals 32 and 33 are the C library's; whoever make spawned has one ignored, and no program
-    # can change that
+    # The C library reserves signals 32 and 33. Children of `make` ignore one of them, and programs
+    # cannot change that.
     library = 0b11 << 31
     assert {name: int(status[name], 16) & ~library for name in ("SigBlk", "SigIgn", "SigCgt")} == {
         "SigBlk": 0,
@@ -430,24 +459,24 @@ async def test_a_started_process_inherits_nothing_of_the_holder(stand: Stand) ->
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may become somebody else")
-async def test_a_service_runs_as_its_user_and_may_open_its_standard_output_again(
-    stand: Stand, tmp_path: Path
+async def test_service_runs_as_its_user_and_can_reopen_stdout(
+    harness: HolderHarness, tmp_path: Path
 ) -> None:
     """Many daemons log to /dev/stdout: the pipe belongs to the service's user."""
     let_others_reach(tmp_path)
-    stand.launch()
-    client = await stand.client()
+    harness.launch()
+    client = await harness.client()
     await client.start(
         "web",
-        stand.shell(
+        harness.shell_request(
             "id -u; id -G; echo again > /dev/stdout; exec sleep 9",
             uid=65534,
             gid=65534,
             groups=[100],
         ),
     )
-    await eventually(lambda: "again" in stand.log("web").read_text(), stand.said())
-    assert [line.split(" ", 1)[1] for line in stand.log("web").read_text().splitlines()] == [
+    await eventually(lambda: "again" in harness.log("web").read_text(), harness.read_stderr())
+    assert [line.split(" ", 1)[1] for line in harness.log("web").read_text().splitlines()] == [
         "65534",
         "65534 100",
         "again",
@@ -455,10 +484,9 @@ async def test_a_service_runs_as_its_user_and_may_open_its_standard_output_again
     await client.close()
 
 
-async def test_garbage_closes_its_own_connection_and_nobody_elses(stand: Stand) -> None:
-    """Whatever the bytes, the others go on."""
-    stand.launch()
-    client = await stand.client()
+async def test_malformed_input_closes_only_its_own_connection(harness: HolderHarness) -> None:
+    harness.launch()
+    client = await harness.client()
     for garbage in (
         b"\n",
         b"{}\n",
@@ -467,73 +495,72 @@ async def test_garbage_closes_its_own_connection_and_nobody_elses(stand: Stand) 
         b"\xff\xfe\n",
         b"x" * 300_000,
     ):
-        with socket.socket(socket.AF_UNIX) as rude:
-            rude.settimeout(DEADLINE_S)
-            rude.connect(str(stand.socket))
+        with socket.socket(socket.AF_UNIX) as raw_socket:
+            raw_socket.settimeout(DEADLINE_S)
+            raw_socket.connect(str(harness.socket))
             try:
-                rude.sendall(garbage)
-                answer = await asyncio.to_thread(rude.recv, 100)
+                raw_socket.sendall(garbage)
+                response = await asyncio.to_thread(raw_socket.recv, 100)
             except (BrokenPipeError, ConnectionResetError):
-                answer = b""
-            assert answer == b"", garbage[:20]
+                response = b""
+            assert response == b"", garbage[:20]
     assert (await client.hello()).version == 1
     with pytest.raises(ServiceError, match="unknown request"):
         await client._request("dance")
     with pytest.raises(ServiceError, match="invalid service name"):
-        await client.start("../web", stand.sleeper())
+        await client.start("../web", harness.sleeper_request())
     await client.close()
 
 
-async def test_a_start_that_is_answered_too_late_is_found_by_the_next_connection(
-    stand: Stand, monkeypatch: pytest.MonkeyPatch
+async def test_timed_out_start_is_visible_to_the_next_connection(
+    harness: HolderHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The holder hangs, here because it is stopped, and its client has left when it goes on. One
-    process runs, and it is held.
+    """The holder is suspended until its client gives up.
+
+    It then starts and tracks exactly one process.
     """
-    holder = stand.launch()
-    await (await stand.client()).close()
+    holder = harness.launch()
+    await (await harness.client()).close()
     # The first request on a connection starts its reply timer, so use a new connection.
-    client = await HolderClient.connect(stand.socket)
+    client = await HolderClient.connect(harness.socket)
     monkeypatch.setattr(connection, "HOLDER_REPLY_S", 0.05)
     holder.send_signal(signal.SIGSTOP)
     try:
         with pytest.raises(UnavailableError, match="no response to `start`"):
-            await client.start("web", stand.sleeper())
+            await client.start("web", harness.sleeper_request())
         assert isinstance(await next_event(client), Lost)
     finally:
         holder.send_signal(signal.SIGCONT)
     monkeypatch.undo()
-    client = await stand.client()
-    (held,) = await client.list()
-    assert (held.running, stand.sleepers()) == (True, [held.pid])
+    client = await harness.client()
+    (process,) = await client.list()
+    assert (process.running, harness.list_sleeper_pids()) == (True, [process.pid])
 
 
-async def test_a_start_that_is_too_long_ends_neither_side(stand: Stand) -> None:
-    """Arguments that no message holds are refused; long ones that the kernel takes are passed on,
-    in any alphabet.
-    """
-    holder = stand.launch()
-    client = await stand.client()
+async def test_oversized_start_request_is_rejected_without_a_crash(harness: HolderHarness) -> None:
+    """Long arguments that fit in a message are accepted, including non-ASCII arguments."""
+    holder = harness.launch()
+    client = await harness.client()
     with pytest.raises(ServiceError, match="too long"):
-        await client.start("web", stand.request("/bin/sleep", "\x01" * 60_000))
-    held = await client.start(
-        "web", stand.request("/bin/sh", "-c", "exec sleep 1000", "я" * 60_000)
+        await client.start("web", harness.request("/bin/sleep", "\x01" * 60_000))
+    process = await client.start(
+        "web", harness.request("/bin/sh", "-c", "exec sleep 1000", "я" * 60_000)
     )
-    assert await client.list() == [held]
+    assert await client.list() == [process]
     assert holder.poll() is None
 
 
-async def test_a_second_holder_is_refused_and_says_who_runs(stand: Stand) -> None:
-    """One holder for a state directory: exit code 6 and the pid of the first."""
-    holder = stand.launch()
-    client = await stand.client()
+async def test_second_holder_exits_and_reports_the_pid_of_the_first(harness: HolderHarness) -> None:
+    """Only one holder may use a state directory."""
+    holder = harness.launch()
+    client = await harness.client()
     command = [
         sys.executable,
         "-P",
         "-m",
         "supervisor.holder.main",
         "--state",
-        str(stand.state),
+        str(harness.state_dir),
         "--supervisor",
         "/bin/true",
     ]
@@ -546,49 +573,49 @@ async def test_a_second_holder_is_refused_and_says_who_runs(stand: Stand) -> Non
     await client.close()
 
 
-async def test_asked_to_stop_it_lets_the_supervisor_stop_the_services(stand: Stand) -> None:
-    """TERM → event → the supervisor stops its services → shutdown → exit 0; who connects later
-    hears it too.
+async def test_sigterm_lets_the_supervisor_stop_services_gracefully(harness: HolderHarness) -> None:
+    """The holder sends a stop event to all clients, including later ones, and waits for
+    `shutdown`.
     """
-    holder = stand.launch()
-    client = await stand.client()
-    held = await client.start("web", stand.sleeper())
+    holder = harness.launch()
+    client = await harness.client()
+    process = await client.start("web", harness.sleeper_request())
     holder.terminate()
     assert await next_event(client) == StopRequested(reason="SIGTERM")
-    late = await stand.client()
+    late = await harness.client()
     assert await next_event(late) == StopRequested(reason="SIGTERM")
-    assert stand.sleepers() == [held.pid]
-    assert await client.signal("web", held.start_id, signal.SIGTERM)
+    assert harness.list_sleeper_pids() == [process.pid]
+    assert await client.signal("web", process.start_id, signal.SIGTERM)
     event = await next_event(client)
     assert event == Exited(
         service="web",
-        start_id=held.start_id,
+        start_id=process.start_id,
         code=None,
         signal=signal.SIGTERM,
         is_status_unknown=False,
     )
-    await client.forget("web", held.start_id)
+    await client.forget("web", process.start_id)
     await client.shutdown()
-    supervisor = json.loads((stand.state / "supervisor.json").read_text())["held"]["pid"]
+    supervisor = json.loads((harness.state_dir / "supervisor.json").read_text())["held"]["pid"]
     os.kill(supervisor, signal.SIGTERM)
     assert await asyncio.to_thread(holder.wait, DEADLINE_S) == 0
-    assert not (stand.state / "supervisor.json").exists()
+    assert not (harness.state_dir / "supervisor.json").exists()
     assert isinstance(await next_event(client), Lost)
     await client.close()
     await late.close()
 
 
-async def test_asked_twice_it_stops_everything_by_force(stand: Stand) -> None:
-    """A second TERM does not wait for the supervisor, a third not even for those that ignore
-    TERM.
+async def test_repeated_sigterm_forces_shutdown(harness: HolderHarness) -> None:
+    """The second SIGTERM bypasses the supervisor, and the third kills services that ignore
+    SIGTERM.
     """
-    holder = stand.launch()
-    client = await stand.client()
-    await client.start("web", stand.sleeper())
-    ready = stand.state / "ready"
+    holder = harness.launch()
+    client = await harness.client()
+    await client.start("web", harness.sleeper_request())
+    ready = harness.state_dir / "ready"
     script = f"trap '' TERM; touch {ready}; while :; do sleep 1; done"
-    await client.start("deaf", stand.shell(script, log=str(stand.log("deaf"))))
-    await eventually(ready.exists, "not ready")
+    await client.start("deaf", harness.shell_request(script, log=str(harness.log("deaf"))))
+    await eventually(ready.exists, "the service ignores SIGTERM")
     holder.terminate()
     assert isinstance(await next_event(client), StopRequested)
     holder.terminate()
@@ -597,68 +624,69 @@ async def test_asked_twice_it_stops_everything_by_force(stand: Stand) -> None:
     assert event.service == "web"
     holder.terminate()
     assert await asyncio.to_thread(holder.wait, DEADLINE_S) == 0
-    assert stand.sleepers() == []
+    assert harness.list_sleeper_pids() == []
     assert (
         procfs.find_live_processes(
-            lambda found: (
-                f"STAND={stand.token}".encode()
-                in procfs.read_proc_file(f"/proc/{found.pid}/environ")
+            lambda proc_stat: (
+                f"STAND={harness.token}".encode()
+                in procfs.read_proc_file(f"/proc/{proc_stat.pid}/environ")
             )
         )
         == []
     )
-    assert list((stand.state / "held").iterdir()) == []
+    assert list((harness.state_dir / "held").iterdir()) == []
     await client.close()
 
 
 @pytest.mark.parametrize(("code", "expected"), [(84, 0), (86, 86)])
-async def test_the_supervisors_last_word_ends_the_holder(
-    stand: Stand, code: int, expected: int
+async def test_special_supervisor_exit_codes_stop_the_holder(
+    harness: HolderHarness, code: int, expected: int
 ) -> None:
-    """84: stop all, all is well. 86: trying again does not help, and the code says so to whoever
-    started us.
+    """Exit code 84 requests a clean shutdown.
+
+    Exit code 86 is a permanent failure, which is propagated.
     """
-    flag = stand.state / "flag"
-    holder = stand.launch(
+    flag = harness.state_dir / "flag"
+    holder = harness.launch(
         ("/bin/sh", "-c", f"while ! [ -e {flag} ]; do sleep 0.01; done; exit {code}")
     )
-    client = await stand.client()
-    await client.start("web", stand.sleeper())
+    client = await harness.client()
+    await client.start("web", harness.sleeper_request())
     flag.touch()
     assert await asyncio.to_thread(holder.wait, DEADLINE_S) == expected
-    assert stand.sleepers() == []
+    assert harness.list_sleeper_pids() == []
     await client.close()
 
 
-async def test_the_holder_tells_why_there_is_no_supervisor(stand: Stand) -> None:
-    """How the last one ended, how many failed in a row, and when the next one starts."""
-    stand.launch(("/bin/sh", "-c", "exit 3"))
-    client = await stand.client()
-    told: dict[str, object] = {}
+async def test_hello_reports_supervisor_failures(harness: HolderHarness) -> None:
+    """The response includes the last exit, the failure count and the time until the next start."""
+    harness.launch(("/bin/sh", "-c", "exit 3"))
+    client = await harness.client()
+    status: dict[str, object] = {}
 
     async def has_failed_three_times() -> bool:
-        nonlocal told
-        told = (await client._request("hello"))["supervisor"]
-        return told["failures"] == 3 and told["pid"] is None
+        nonlocal status
+        status = (await client._request("hello"))["supervisor"]
+        return status["failures"] == 3 and status["pid"] is None
 
     await until_async(
-        "the supervisor has failed three times", has_failed_three_times, details=lambda: told
+        "the supervisor has failed three times", has_failed_three_times, details=lambda: status
     )
-    assert (told["failures"], told["pid"], told["attached"], told["ended"]) == (
+    assert (status["failures"], status["pid"], status["attached"], status["ended"]) == (
         3,
         None,
         False,
         "exit code 3",
     )
-    assert isinstance(told["ended_at"], float)
-    assert isinstance(told["starts_in_s"], float)
-    stand.kill_holder()
-    stand.launch()
-    client = await stand.client()
+    assert isinstance(status["ended_at"], float)
+    assert isinstance(status["starts_in_s"], float)
+    harness.kill_holder()
+    harness.launch()
+    client = await harness.client()
     await client.notify_attached()
-    record = json.loads((stand.state / "supervisor.json").read_text())["held"]
-    told = (await client._request("hello"))["supervisor"]
-    assert told == {
+    record = json.loads((harness.state_dir / "supervisor.json").read_text())["held"]
+    status = (await client._request("hello"))["supervisor"]
+    assert status == {
         "pid": record["pid"],
         "attached": True,
         "failures": 0,
@@ -668,71 +696,74 @@ async def test_the_holder_tells_why_there_is_no_supervisor(stand: Stand) -> None
     }
 
 
-async def test_the_supervisor_hears_hup(stand: Stand) -> None:
-    flag = stand.state / "flag"
-    holder = stand.launch(
+async def test_sighup_is_forwarded_to_the_supervisor(harness: HolderHarness) -> None:
+    flag = harness.state_dir / "flag"
+    holder = harness.launch(
         (
             "/bin/sh",
             "-c",
             f"trap 'touch {flag}1; exit 3' HUP; touch {flag}0; while :; do sleep 0.05; done",
         )
     )
-    client = await stand.client()
-    await eventually(Path(f"{flag}0").exists, stand.said())
+    client = await harness.client()
+    await eventually(Path(f"{flag}0").exists, harness.read_stderr())
     holder.send_signal(signal.SIGHUP)
-    await eventually(Path(f"{flag}1").exists, stand.said())
+    await eventually(Path(f"{flag}1").exists, harness.read_stderr())
     await client.close()
 
 
-async def test_a_former_supervisor_is_gone_before_the_next_one_starts(stand: Stand) -> None:
-    """A supervisor that does not notice its holder's death is killed: never two."""
-    stand.launch()
-    client = await stand.client()
-    former = json.loads((stand.state / "supervisor.json").read_text())["held"]["pid"]
-    stand.kill_holder()
+async def test_old_supervisor_is_killed_before_a_new_one_starts(harness: HolderHarness) -> None:
+    """Two supervisors must never run at once, even if the old one misses its holder's death."""
+    harness.launch()
+    client = await harness.client()
+    old_pid = json.loads((harness.state_dir / "supervisor.json").read_text())["held"]["pid"]
+    harness.kill_holder()
     await client.close()
-    stand.launch()
-    client = await stand.client()
+    harness.launch()
+    client = await harness.client()
 
-    def replaced() -> bool:
-        path = stand.state / "supervisor.json"
-        return path.exists() and json.loads(path.read_text())["held"]["pid"] != former
+    def is_replaced() -> bool:
+        path = harness.state_dir / "supervisor.json"
+        return path.exists() and json.loads(path.read_text())["held"]["pid"] != old_pid
 
-    await eventually(replaced, stand.said())
-    assert procfs.find_live_processes(lambda found: found.pid == former) == []
+    await eventually(is_replaced, harness.read_stderr())
+    assert procfs.find_live_processes(lambda proc_stat: proc_stat.pid == old_pid) == []
     await client.close()
 
 
-async def test_a_corrupt_record_is_moved_aside_and_a_newer_one_refused(stand: Stand) -> None:
-    """Never a crash loop; but what a newer holder wrote is not thrown away, since its process would
-    get a twin.
+async def test_a_corrupt_record_is_moved_aside_and_a_newer_one_refused(
+    harness: HolderHarness,
+) -> None:
+    """A corrupt record must not cause a crash loop.
+
+    A record in a newer format is kept, because dropping it would start a duplicate process.
     """
-    (stand.state / "held").mkdir()
-    (stand.state / "held" / "web.json").write_bytes(b'{"format": 1, "held": {"pid": -')
-    holder = stand.launch()
-    client = await stand.client()
+    (harness.state_dir / "held").mkdir()
+    (harness.state_dir / "held" / "web.json").write_bytes(b'{"format": 1, "held": {"pid": -')
+    holder = harness.launch()
+    client = await harness.client()
     assert await client.list() == []
-    assert "renamed to" in stand.said()
-    assert [path.name for path in (stand.state / "held").iterdir()] == ["web.json.corrupt-1"]
+    assert "renamed to" in harness.read_stderr()
+    assert [path.name for path in (harness.state_dir / "held").iterdir()] == ["web.json.corrupt-1"]
     await client.shutdown()
     await asyncio.to_thread(holder.wait, DEADLINE_S)
     await client.close()
-    (stand.state / "held" / "web.json").write_bytes(b'{"format": 2}')
-    assert await asyncio.to_thread(stand.launch().wait, DEADLINE_S) == 3
-    assert "has format 2" in stand.said()
-    assert (stand.state / "held" / "web.json").read_bytes() == b'{"format": 2}'
+    (harness.state_dir / "held" / "web.json").write_bytes(b'{"format": 2}')
+    assert await asyncio.to_thread(harness.launch().wait, DEADLINE_S) == 3
+    assert "has format 2" in harness.read_stderr()
+    assert (harness.state_dir / "held" / "web.json").read_bytes() == b'{"format": 2}'
 
 
-async def test_a_state_directory_deeper_than_a_socket_address_works(tmp_path: Path) -> None:
-    """A Unix address holds 107 bytes; the root may be anywhere."""
+async def test_state_directory_may_exceed_the_socket_address_limit(tmp_path: Path) -> None:
+    """A Unix socket address is limited to 107 bytes."""
     deep = tmp_path / ("d" * 120)
     deep.mkdir()
-    stand = Stand(deep)
+    harness = HolderHarness(deep)
     try:
-        stand.launch()
-        client = await stand.client()
-        assert (await client.start("web", stand.sleeper())).running
-        assert (stand.socket.stat().st_mode & 0o777) == 0o600
+        harness.launch()
+        client = await harness.client()
+        assert (await client.start("web", harness.sleeper_request())).running
+        assert (harness.socket.stat().st_mode & 0o777) == 0o600
         await client.close()
     finally:
-        await stand.clear()
+        await harness.clean_up()

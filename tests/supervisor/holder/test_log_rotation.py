@@ -1,4 +1,4 @@
-"""Which rotated files there are, and which go."""
+"""Tests for naming and pruning rotated log files."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from supervisor.holder.log_rotation import (
 
 
 @pytest.mark.parametrize(
-    ("sizes", "keep", "files", "gone"),
+    ("sizes", "max_bytes", "max_files", "expected"),
     [
         ([], 0, 9, 0),
         ([5, 5, 5], 15, 9, 0),
@@ -28,10 +28,10 @@ from supervisor.holder.log_rotation import (
         ([9, 1, 1, 1], 3, 2, 2),
     ],
 )
-def test_the_oldest_go_until_bytes_and_files_are_within_their_bounds(
-    sizes: list[int], keep: int, files: int, gone: int
+def test_oldest_files_are_pruned_to_meet_size_and_count_limits(
+    sizes: list[int], max_bytes: int, max_files: int, expected: int
 ) -> None:
-    assert count_excess_files(sizes, keep, files) == gone
+    assert count_excess_files(sizes, max_bytes, max_files) == expected
 
 
 @pytest.mark.parametrize(
@@ -49,13 +49,13 @@ def test_the_oldest_go_until_bytes_and_files_are_within_their_bounds(
         ("run.log." + "9" * 30, None),
     ],
 )
-def test_only_numbered_files_of_the_log_are_its_rotated_ones(name: str, number: int | None) -> None:
-    """A pipe, half-packed files, other logs and what people put there are left alone."""
+def test_only_numbered_files_count_as_rotated_logs(name: str, number: int | None) -> None:
+    """Pipes, partially compressed files, other logs and unrelated files are ignored."""
     assert parse_rotation_number(name, "run.log") == number
 
 
-def test_numbers_go_up_and_packed_files_count(tmp_path: Path) -> None:
-    """Ten is newer than nine, and a file that is rotated never takes the name of a packed one."""
+def test_rotation_numbers_increase_and_include_compressed_files(tmp_path: Path) -> None:
+    """Files sort numerically, and the number of a compressed file is never reused."""
     log = tmp_path / "run.log"
     for name in ("run.log.9", "run.log.10.gz"):
         (tmp_path / name).write_text("x")
@@ -66,6 +66,6 @@ def test_numbers_go_up_and_packed_files_count(tmp_path: Path) -> None:
         (10, "run.log.10.gz"),
         (11, "run.log.11"),
     ]
-    rotate(str(log), 1000)  # somebody removed the log: nothing to rename
+    rotate(str(log), 1000)  # Rotating a missing log does nothing.
     prune(str(log), 4)
     assert [number for number, _ in list_rotated_files(str(log))] == [10, 11]

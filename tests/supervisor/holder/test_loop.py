@@ -1,4 +1,4 @@
-"""Who is called, and who is not called any more."""
+"""Tests for the holder process's minimal event loop, which watches file descriptors."""
 
 from __future__ import annotations
 
@@ -13,79 +13,79 @@ from supervisor.holder.loop import Loop
 
 @pytest.fixture
 def pairs() -> Iterator[list[tuple[socket.socket, socket.socket]]]:
-    made = [socket.socketpair() for _ in range(2)]
-    yield made
-    for pair in made:
+    socket_pairs = [socket.socketpair() for _ in range(2)]
+    yield socket_pairs
+    for pair in socket_pairs:
         for end in pair:
             end.close()
 
 
-def test_a_readable_descriptor_is_called_each_round_until_it_is_read(
+def test_callback_fires_until_the_descriptor_is_read(
     pairs: list[tuple[socket.socket, socket.socket]],
 ) -> None:
-    """Level-triggered: nothing is lost by stopping early."""
+    """The loop is level-triggered, so a callback may stop reading early."""
     loop, called = Loop(), []
-    (ours, theirs), _ = pairs
-    loop.watch(ours.fileno(), lambda: called.append(1))
-    theirs.send(b"x")
+    (reader, writer), _ = pairs
+    loop.watch(reader.fileno(), lambda: called.append(1))
+    writer.send(b"x")
     loop.wait(0)
     loop.wait(0)
-    ours.recv(1)
+    reader.recv(1)
     loop.wait(0)
     assert called == [1, 1]
 
 
-def test_a_number_that_is_used_again_within_a_round_does_not_get_the_old_ones_event(
+def test_reused_descriptor_number_gets_no_stale_event(
     pairs: list[tuple[socket.socket, socket.socket]],
 ) -> None:
-    """Else a fresh pidfd would inherit the event of a closed pipe, and a running service be taken
-    for dead.
+    """Otherwise, a new pidfd could get a closed pipe's event, and a running service would seem
+    dead.
     """
-    loop, wrong = Loop(), []
+    loop, stale_calls = Loop(), []
     fresh_reader, fresh_writer = os.pipe()
-    ends = [ours for ours, _ in pairs]
+    ends = [reader for reader, _ in pairs]
 
     def replace_the_other(other: socket.socket) -> None:
         for end in ends:
             loop.unwatch(end.fileno())
-        # closes the other, and gives its number to a quiet pipe
+        # Close the other socket and reuse its descriptor number for an idle pipe.
         os.dup2(fresh_reader, other.fileno())
-        loop.watch(other.fileno(), lambda: wrong.append(1))
+        loop.watch(other.fileno(), lambda: stale_calls.append(1))
 
     loop.watch(ends[0].fileno(), lambda: replace_the_other(ends[1]))
     loop.watch(ends[1].fileno(), lambda: replace_the_other(ends[0]))
-    for _, theirs in pairs:
-        theirs.send(b"x")
+    for _, writer in pairs:
+        writer.send(b"x")
     loop.wait(0)
     loop.wait(0)
-    assert wrong == []
+    assert stale_calls == []
     os.close(fresh_reader)
     os.close(fresh_writer)
 
 
-def test_who_rests_is_not_called_until_the_rest_is_over(
+def test_paused_descriptor_is_ignored_until_the_pause_expires(
     pairs: list[tuple[socket.socket, socket.socket]],
 ) -> None:
-    """Others go on meanwhile, and the wait ends with the rest and not later."""
+    """Other descriptors are still served, and wait() returns as soon as the pause expires."""
     loop, called = Loop(), []
-    (ours, theirs), (other, others) = pairs
-    loop.watch(ours.fileno(), lambda: called.append("resting"))
+    (reader, writer), (other, other_writer) = pairs
+    loop.watch(reader.fileno(), lambda: called.append("paused"))
     loop.watch(other.fileno(), lambda: called.append("other"))
-    theirs.send(b"x")
-    loop.pause(ours.fileno(), 1000)
+    writer.send(b"x")
+    loop.pause(reader.fileno(), 1000)
     loop.wait(0)
     assert called == []
-    others.send(b"x")
+    other_writer.send(b"x")
     loop.wait(None)
     assert called == ["other"]
     other.recv(1)
-    loop.pause(ours.fileno(), 0.01)
+    loop.pause(reader.fileno(), 0.01)
     loop.wait(None)
     while called == ["other"]:
         loop.wait(None)
-    assert called == ["other", "resting"]
-    loop.pause(ours.fileno(), 1000)
-    loop.unwatch(ours.fileno())
-    loop.pause(ours.fileno(), 1000)
+    assert called == ["other", "paused"]
+    loop.pause(reader.fileno(), 1000)
+    loop.unwatch(reader.fileno())
+    loop.pause(reader.fileno(), 1000)
     loop.wait(0)
-    assert called == ["other", "resting"]
+    assert called == ["other", "paused"]

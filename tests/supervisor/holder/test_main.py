@@ -1,4 +1,6 @@
-"""The holder's command line, and what it loads."""
+"""Tests for the arguments, lock file and imports of the holder, the parent process of all
+services.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +20,7 @@ from tests.support.paths import PROJECT
 
 
 @pytest.mark.parametrize("supervisor", [["/bin/sup", "run", "[x"], ['["/bin/sup", "run", "[x"]']])
-def test_the_supervisor_is_given_as_words_or_as_one_json_list(supervisor: list[str]) -> None:
-    """Both forms mean the same."""
+def test_supervisor_command_accepts_arguments_or_a_json_list(supervisor: list[str]) -> None:
     assert parse_arguments(["--state", "/s", "--supervisor", *supervisor]) == (
         "/s",
         ["/bin/sup", "run", "[x"],
@@ -36,16 +37,13 @@ def test_the_supervisor_is_given_as_words_or_as_one_json_list(supervisor: list[s
         ["--state", "/s", "--supervisor", "[1]"],
     ],
 )
-def test_anything_else_is_a_usage_error(argv: list[str]) -> None:
-    """Exit code 2, not a traceback."""
+def test_invalid_arguments_raise_usage_error(argv: list[str]) -> None:
     with pytest.raises(UsageError):
         parse_arguments(argv)
 
 
-def test_the_lock_has_the_pid_of_who_holds_it_or_none(tmp_path: Path) -> None:
-    """A full disk has the room for it where the old one was. Where it has not, no wrong one stays,
-    and the lock counts all the same.
-    """
+def test_lock_file_contains_the_owner_pid_or_is_empty(tmp_path: Path) -> None:
+    """If the PID cannot be written, the stale PID is removed and the lock is still acquired."""
     lock = tmp_path / "LOCK"
     lock.write_text("4194303 and more\n")
     os.close(acquire_lock(str(tmp_path)))
@@ -63,7 +61,7 @@ def test_the_lock_has_the_pid_of_who_holds_it_or_none(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_holder_starts_on_a_full_disk(tmp_path: Path) -> None:
-    """The lock file has a block from the last holder, and must keep it."""
+    """The lock file must reuse the disk block that the previous holder allocated."""
     with small_disk(tmp_path / "disk", "128k") as disk:
         os.close(acquire_lock(str(disk)))
         fill(disk / "hog")
@@ -71,21 +69,21 @@ def test_a_holder_starts_on_a_full_disk(tmp_path: Path) -> None:
         assert (disk / "LOCK").read_text() == f"{os.getpid()}\n"
 
 
-def test_the_holder_loads_the_standard_library_and_nothing_heavy_of_it() -> None:
-    """It must stay small: no asyncio, no TLS, no subprocess, no package of others."""
+def test_holder_imports_only_lightweight_standard_modules() -> None:
+    """The holder's memory footprint must stay small."""
     script = (
         "import sys; sys.path.insert(0, sys.argv[1]); import supervisor.holder.main; "
         "print(*{m.split('.')[0] for m in sys.modules})"
     )
     project = PROJECT
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-I", "-S", "-c", script, project],
         capture_output=True,
         text=True,
         check=True,
     )
-    # its ctypes loads that
-    loaded = set(done.stdout.split()) - ({"threading"} if sys.version_info >= (3, 14) else set())
+    # Since Python 3.14, ctypes imports threading.
+    loaded = set(result.stdout.split()) - ({"threading"} if sys.version_info >= (3, 14) else set())
     assert not loaded & {
         "asyncio",
         "ssl",

@@ -1,5 +1,8 @@
-"""Services that say themselves when they are ready, held by real holders: nothing is lost, whoever
-is killed, and when.
+"""Tests that readiness notifications survive crashes and upgrades of the holder.
+
+The holder is the parent process of all services. A service notifies it through an sd_notify socket
+("notify") or an s6-style descriptor ("fd"). The test services wait for the file `go`, notify, and
+then create `go.said`.
 """
 
 from __future__ import annotations
@@ -24,23 +27,23 @@ from supervisor.holder.client.connection import (
     SaidReady,
     SaidStatus,
 )
-from tests.support.supervisor.real_holder import Stand, eventually
+from tests.support.supervisor.real_holder import HolderHarness, eventually
 from tests.support.waiting import DEADLINE_S, until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
 SENDER = """
 import os, pathlib, socket, sys, time
-def tell(text):
+def notify(text):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as client:
         client.sendto(text, os.environ["NOTIFY_SOCKET"])
-tell(b"STATUS=warming up")
+notify(b"STATUS=warming up")
 while not pathlib.Path(sys.argv[1]).exists():
     time.sleep(0.01)
-tell(b"READY=1")
+notify(b"READY=1")
 pathlib.Path(sys.argv[1] + ".said").touch()
 for _ in range(100):
-    tell(b"WATCHDOG=1")
+    notify(b"WATCHDOG=1")
 pathlib.Path(sys.argv[1] + ".watched").touch()
 time.sleep(1000)
 """
@@ -57,380 +60,408 @@ WRITER = (
 )
 
 
-class Told:
-    """What one client hears."""
+class EventRecorder:
+    """A recorder of the events that one client receives."""
 
     def __init__(self, client: HolderClient) -> None:
         self.events: list[HolderEvent] = []
-        self._client, self._task = client, asyncio.ensure_future(self._hear())
+        self._client, self._task = client, asyncio.ensure_future(self._record())
 
-    async def _hear(self) -> None:
+    async def _record(self) -> None:
         async for event in self._client.events():
             self.events.append(event)
 
     async def until(self, event: HolderEvent) -> None:
-        await eventually(lambda: event in self.events, f"{event} was not told, but {self.events}")
+        await eventually(lambda: event in self.events, f"{event} follows {self.events}")
 
     async def close(self) -> None:
         await self._client.close()
         await self._task
 
 
-def service(stand: Stand, kind: str) -> object:
-    go = stand.state / "go"
+def make_request(harness: HolderHarness, kind: str) -> object:
+    go = harness.state_dir / "go"
     if kind == "notify":
-        return stand.request(sys.executable, "-c", SENDER, str(go), notify=str(stand.state / "n"))
-    return stand.shell(WRITER.format(go=go), notify_fd=3)
+        return harness.request(
+            sys.executable, "-c", SENDER, str(go), notify=str(harness.state_dir / "n")
+        )
+    return harness.shell_request(WRITER.format(go=go), notify_fd=3)
 
 
-def left(stand: Stand) -> list[str]:
-    """Names that are there for readiness only."""
+def list_channel_paths(harness: HolderHarness) -> list[str]:
+    """Return the readiness socket and pipe paths that exist."""
     return [
         str(path)
-        for path in (stand.state / "n", stand.log("web").with_name("web.log.ready"))
+        for path in (harness.state_dir / "n", harness.log("web").with_name("web.log.ready"))
         if path.exists()
     ]
 
 
-def needed(stand: Stand, kind: str) -> list[str]:
-    """What of these a service that is ready still needs."""
-    return [str(stand.state / "n")] if kind == "notify" else []
+def get_expected_paths(harness: HolderHarness, kind: str) -> list[str]:
+    """Return the readiness paths that should remain once the service is ready."""
+    return [str(harness.state_dir / "n")] if kind == "notify" else []
 
 
-def numbers(pid: int) -> list[int]:
-    """Of a process's descriptors."""
+def list_fds(pid: int) -> list[int]:
+    """Return the open file descriptors of a process."""
     return sorted(int(path.name) for path in Path(f"/proc/{pid}/fd").iterdir())
 
 
-def sleeps(pid: int) -> bool:
-    """A process that reads a file has the state R or D."""
+def is_sleeping(pid: int) -> bool:
+    """Return whether sleep(1) has finished loading and is now sleeping."""
     return Path(f"/proc/{pid}/stat").read_text().split()[1:3] == ["(sleep)", "S"]
 
 
-def behind(pid: int, number: int) -> Path:
+def read_fd_target(pid: int, number: int) -> Path:
     return Path(f"/proc/{pid}/fd/{number}").readlink()
 
 
-def environment(pid: int) -> list[str]:
+def read_environment(pid: int) -> list[str]:
     return Path(f"/proc/{pid}/environ").read_text().split("\0")
 
 
 @pytest.mark.parametrize("kind", ["notify", "fd"])
-async def test_a_service_says_that_it_is_ready_once(stand: Stand, kind: str) -> None:
-    """Sent as an event once, and kept in `Held.ready`. The socket is read as long as the process
-    lives, the pipe is closed.
-    """
-    stand.launch()
-    client = await stand.client()
-    told = Told(client)
-    held = await client.start("web", service(stand, kind))  # type: ignore[arg-type]
+async def test_readiness_is_reported_exactly_once(harness: HolderHarness, kind: str) -> None:
+    """Once the service is ready, its pipe is closed, but its socket is read until it exits."""
+    harness.launch()
+    client = await harness.client()
+    recorder = EventRecorder(client)
+    started = await client.start("web", make_request(harness, kind))  # type: ignore[arg-type]
     if kind == "notify":
-        await told.until(SaidStatus(service="web", start_id=held.start_id, text="warming up"))
+        await recorder.until(
+            SaidStatus(service="web", start_id=started.start_id, text="warming up")
+        )
     assert not (await client.list())[0].ready
-    assert len(left(stand)) == 1
-    (stand.state / "go").touch()
-    await told.until(SaidReady(service="web", start_id=held.start_id))
-    (now,) = await client.list()
-    assert (now.ready, now.running, now.pid) == (True, True, held.pid)
-    await eventually(lambda: left(stand) == needed(stand, kind), f"{left(stand)} are still there")
+    assert len(list_channel_paths(harness)) == 1
+    (harness.state_dir / "go").touch()
+    await recorder.until(SaidReady(service="web", start_id=started.start_id))
+    (current,) = await client.list()
+    assert (current.ready, current.running, current.pid) == (True, True, started.pid)
+    await eventually(
+        lambda: list_channel_paths(harness) == get_expected_paths(harness, kind),
+        f"{list_channel_paths(harness)} are cleaned up",
+    )
     if kind == "notify":
         await eventually(
-            (stand.state / "go.watched").exists, "later notifications are refused, or not read"
+            (harness.state_dir / "go.watched").exists, "later notifications are accepted"
         )
-    assert sum(isinstance(event, SaidReady) for event in told.events) == 1
-    await told.close()
-    later = await stand.client()
+    assert sum(isinstance(event, SaidReady) for event in recorder.events) == 1
+    await recorder.close()
+    later = await harness.client()
     assert (await later.list())[0].ready
 
 
 @pytest.mark.parametrize("kind", ["notify", "fd"])
-async def test_what_is_said_while_no_holder_lives_is_not_lost(stand: Stand, kind: str) -> None:
-    """Also by a service that closes its descriptor when it has written: it keeps the other end
-    without knowing.
+async def test_notification_sent_while_the_holder_is_down_is_not_lost(
+    harness: HolderHarness, kind: str
+) -> None:
+    """The service inherits a second descriptor, which keeps the channel open if it closes the
+    first.
     """
-    stand.launch()
-    client = await stand.client()
-    held = await client.start("web", service(stand, kind))  # type: ignore[arg-type]
-    stand.kill_holder()
+    harness.launch()
+    client = await harness.client()
+    started = await client.start("web", make_request(harness, kind))  # type: ignore[arg-type]
+    harness.kill_holder()
     await client.close()
-    (stand.state / "go").touch()
-    await eventually((stand.state / "go.said").exists, "it could not say it")
-    stand.launch()
-    client = await stand.client()
-    told = Told(client)
+    (harness.state_dir / "go").touch()
+    await eventually((harness.state_dir / "go.said").exists, "the service has notified")
+    harness.launch()
+    client = await harness.client()
+    recorder = EventRecorder(client)
 
     async def find_ready_process():
         (process,) = await client.list()
         return process if process.ready else None
 
-    now = await until_async("the process is ready", find_ready_process, details=stand.said)
-    assert (now.pid, now.running, now.adopted) == (held.pid, True, True)
-    assert procfs.read_stat(held.pid)
-    await eventually(lambda: left(stand) == needed(stand, kind), f"{left(stand)} are still there")
-    await told.close()
+    current = await until_async(
+        "the process is ready", find_ready_process, details=harness.read_stderr
+    )
+    assert (current.pid, current.running, current.adopted) == (started.pid, True, True)
+    assert procfs.read_stat(started.pid)
+    await eventually(
+        lambda: list_channel_paths(harness) == get_expected_paths(harness, kind),
+        f"{list_channel_paths(harness)} are cleaned up",
+    )
+    await recorder.close()
 
 
 @pytest.mark.parametrize("kind", ["notify", "fd"])
-async def test_the_next_holder_hears_what_is_said_later(stand: Stand, kind: str) -> None:
-    """And one that was ready already is ready still."""
-    stand.launch()
-    client = await stand.client()
-    held = await client.start("web", service(stand, kind))  # type: ignore[arg-type]
+async def test_restarted_holder_receives_later_notifications(
+    harness: HolderHarness, kind: str
+) -> None:
+    """The ready state also survives a further restart."""
+    harness.launch()
+    client = await harness.client()
+    started = await client.start("web", make_request(harness, kind))  # type: ignore[arg-type]
     await client.close()
     for _ in range(2):
-        stand.kill_holder()
-        stand.launch()
-        await (await stand.client()).close()
-    client = await stand.client()
-    told = Told(client)
-    (stand.state / "go").touch()
-    await told.until(SaidReady(service="web", start_id=held.start_id))
-    await told.close()
-    stand.kill_holder()
-    stand.launch()
-    client = await stand.client()
+        harness.kill_holder()
+        harness.launch()
+        await (await harness.client()).close()
+    client = await harness.client()
+    recorder = EventRecorder(client)
+    (harness.state_dir / "go").touch()
+    await recorder.until(SaidReady(service="web", start_id=started.start_id))
+    await recorder.close()
+    harness.kill_holder()
+    harness.launch()
+    client = await harness.client()
     assert (await client.list())[0].ready
-    assert "lost" not in stand.said(), stand.said()
+    assert "lost" not in harness.read_stderr(), harness.read_stderr()
 
 
 @pytest.mark.parametrize("kind", ["notify", "fd"])
-async def test_a_holder_killed_at_any_moment_around_the_word_loses_nothing(
-    stand: Stand, kind: str
+async def test_killing_the_holder_during_notification_loses_nothing(
+    harness: HolderHarness, kind: str
 ) -> None:
-    """Also between hearing it and having it on disk: until then the word stays in the kernel."""
+    """The message stays queued in the kernel until the holder has saved the ready state."""
     seed = 1
-    chance = random.Random(seed)
-    for turn in range(10):
-        stand.launch()
-        client = await stand.client()
-        held = await client.start("web", service(stand, kind))  # type: ignore[arg-type]
-        (stand.state / "go").touch()
-        await asyncio.sleep(chance.uniform(0, 0.06))
-        stand.kill_holder()
+    rng = random.Random(seed)
+    for attempt in range(10):
+        harness.launch()
+        client = await harness.client()
+        started = await client.start("web", make_request(harness, kind))  # type: ignore[arg-type]
+        (harness.state_dir / "go").touch()
+        await asyncio.sleep(rng.uniform(0, 0.06))
+        harness.kill_holder()
         await client.close()
         await eventually(
-            (stand.state / "go.said").exists, f"seed {seed}, turn {turn}: it could not say it"
+            (harness.state_dir / "go.said").exists,
+            f"seed {seed}, attempt {attempt}: the service has notified",
         )
-        stand.launch()
-        client = await stand.client()
-        told = Told(client)
+        harness.launch()
+        client = await harness.client()
+        recorder = EventRecorder(client)
         if not (await client.list())[0].ready:
-            await told.until(SaidReady(service="web", start_id=held.start_id))
-        assert await client.signal("web", held.start_id, signal.SIGKILL)
-        # awaited here
+            await recorder.until(SaidReady(service="web", start_id=started.start_id))
+        assert await client.signal("web", started.start_id, signal.SIGKILL)
+        # The lambda is awaited within this iteration, so late binding is safe.
         await eventually(
-            lambda: any(isinstance(event, Exited) for event in told.events),  # noqa: B023
-            "it does not end",
+            lambda: any(isinstance(event, Exited) for event in recorder.events),  # noqa: B023
+            "the service has exited",
         )
-        await client.forget("web", held.start_id)
-        assert left(stand) == [], f"seed {seed}, turn {turn}"
-        await told.close()
-        stand.kill_holder()
+        await client.forget("web", started.start_id)
+        assert list_channel_paths(harness) == [], f"seed {seed}, turn {attempt}"
+        await recorder.close()
+        harness.kill_holder()
         for name in ("go", "go.said", "go.watched"):
-            (stand.state / name).unlink(missing_ok=True)
+            (harness.state_dir / name).unlink(missing_ok=True)
 
 
 @pytest.mark.parametrize("kind", ["notify", "fd"])
 @pytest.mark.parametrize("when", ["before", "during"])
-async def test_an_upgrade_of_the_holder_loses_nothing(stand: Stand, kind: str, when: str) -> None:
-    """The next image has the end in hand, also of a service that has closed all descriptors that it
-    does not know.
+async def test_holder_upgrade_loses_no_notification(
+    harness: HolderHarness, kind: str, when: str
+) -> None:
+    """The upgraded holder inherits the channel, even if the service has closed unknown
+    descriptors.
     """
-    stand.launch()
-    client = await stand.client()
-    go = stand.state / "go"
+    harness.launch()
+    client = await harness.client()
+    go = harness.state_dir / "go"
     if kind == "notify":
         program = f"import os; os.closerange(3, 100)\n{SENDER}"
-        request = stand.request(
-            sys.executable, "-c", program, str(go), notify=str(stand.state / "n")
+        request = harness.request(
+            sys.executable, "-c", program, str(go), notify=str(harness.state_dir / "n")
         )
     else:
-        request = stand.shell(WRITER.format(go=go), notify_fd=3)
-    held = await client.start("web", request)
+        request = harness.shell_request(WRITER.format(go=go), notify_fd=3)
+    started = await client.start("web", request)
     if when == "during":
         go.touch()
     await client.upgrade_holder(sys.executable)
     await client.close()
     while True:
-        client = await stand.client()
+        client = await harness.client()
         if (await client.hello()).upgrade_count == 1:
             break
         await client.close()
     go.touch()
-    told = Told(client)
+    recorder = EventRecorder(client)
     if not (await client.list())[0].ready:
-        await told.until(SaidReady(service="web", start_id=held.start_id))
-    (now,) = await client.list()
-    assert (now.pid, now.ready, now.adopted) == (held.pid, True, False)
-    await eventually(lambda: left(stand) == needed(stand, kind), f"{left(stand)} are still there")
-    assert "lost" not in stand.said()
-    await told.close()
+        await recorder.until(SaidReady(service="web", start_id=started.start_id))
+    (current,) = await client.list()
+    assert (current.pid, current.ready, current.adopted) == (started.pid, True, False)
+    await eventually(
+        lambda: list_channel_paths(harness) == get_expected_paths(harness, kind),
+        f"{list_channel_paths(harness)} are cleaned up",
+    )
+    assert "lost" not in harness.read_stderr()
+    await recorder.close()
 
 
-async def test_a_strangers_notification_does_not_count(stand: Stand) -> None:
-    """Of the same user, but no process of this service. It is said once, and the holder is not kept
-    busy.
-    """
-    stand.launch()
-    client = await stand.client()
-    told = Told(client)
-    held = await client.start("web", service(stand, "notify"))  # type: ignore[arg-type]
-    await told.until(SaidStatus(service="web", start_id=held.start_id, text="warming up"))
-    stranger = await asyncio.create_subprocess_exec(
+async def test_notification_from_an_unrelated_process_is_ignored(harness: HolderHarness) -> None:
+    """The sender runs as the same user. The holder logs one warning and stays responsive."""
+    harness.launch()
+    client = await harness.client()
+    recorder = EventRecorder(client)
+    started = await client.start("web", make_request(harness, "notify"))  # type: ignore[arg-type]
+    await recorder.until(SaidStatus(service="web", start_id=started.start_id, text="warming up"))
+    unrelated = await asyncio.create_subprocess_exec(
         *(sys.executable, "-c", FLOOD),
         stderr=asyncio.subprocess.DEVNULL,
-        env={"NOTIFY_SOCKET": str(stand.state / "n"), "STAND": stand.token},
+        env={"NOTIFY_SOCKET": str(harness.state_dir / "n"), "STAND": harness.token},
     )
     await eventually(
-        lambda: f"ignoring a notification from pid {stranger.pid}" in stand.said(), "nobody noticed"
+        lambda: f"ignoring a notification from pid {unrelated.pid}" in harness.read_stderr(),
+        "the warning is logged",
     )
     assert not (await client.list())[0].ready
-    (stand.state / "go").touch()
-    await told.until(SaidReady(service="web", start_id=held.start_id))
-    assert stand.said().count("ignoring a notification") == 1
+    (harness.state_dir / "go").touch()
+    await recorder.until(SaidReady(service="web", start_id=started.start_id))
+    assert harness.read_stderr().count("ignoring a notification") == 1
     await eventually(
-        (stand.state / "go.watched").exists, "the stranger keeps the service from being heard"
+        (harness.state_dir / "go.watched").exists,
+        "the service's notifications are read despite the flood",
     )
-    stranger.kill()
-    await stranger.wait()
-    await told.close()
+    unrelated.kill()
+    await unrelated.wait()
+    await recorder.close()
 
 
 @pytest.mark.skipif(shutil.which("systemd-notify") is None, reason="needs systemd-notify")
-@pytest.mark.parametrize("then", ["goes on", "after an upgrade", "after a kill"])
+@pytest.mark.parametrize("scenario", ["goes on", "after an upgrade", "after a kill"])
 async def test_systemd_notify_succeeds_before_and_after_the_service_is_ready(
-    stand: Stand, then: str
+    harness: HolderHarness, scenario: str
 ) -> None:
-    """It sends a second message behind READY=1 and fails when that is not taken; a script with `set
-    -e` ends with it.
-    """
-    go, done = stand.state / "go", stand.state / "done"
+    """systemd-notify sends a second message after READY=1 and fails unless that message is read."""
+    go, done_file = harness.state_dir / "go", harness.state_dir / "done"
     script = f"""set -e
         for _ in 1 2 3 4 5 6 7 8 9 10; do systemd-notify --ready; done
-        touch {done}
+        touch {done_file}
         while ! [ -e {go} ]; do sleep 0.01; done
         systemd-notify --status=working
         systemd-notify RELOADING=1
         systemd-notify STOPPING=1
-        touch {done}2
+        touch {done_file}2
         exec sleep 1000"""
-    stand.launch()
-    client = await stand.client()
-    held = await client.start("web", stand.shell(script, notify=str(stand.state / "n")))
-    await eventually(done.exists, "it was refused")
-    if then == "after an upgrade":
+    harness.launch()
+    client = await harness.client()
+    started = await client.start(
+        "web", harness.shell_request(script, notify=str(harness.state_dir / "n"))
+    )
+    await eventually(done_file.exists, "the first notifications succeed")
+    if scenario == "after an upgrade":
         await client.upgrade_holder(sys.executable)
-    elif then == "after a kill":
-        stand.kill_holder()
-        stand.launch()
-        await (await stand.client()).close()
+    elif scenario == "after a kill":
+        harness.kill_holder()
+        harness.launch()
+        await (await harness.client()).close()
     go.touch()
-    await eventually(Path(f"{done}2").exists, "it was refused later")
-    client = await stand.client()
-    assert [(now.pid, now.ready) for now in await client.list()] == [(held.pid, True)]
+    await eventually(Path(f"{done_file}2").exists, "the later notifications succeed")
+    client = await harness.client()
+    assert [(current.pid, current.ready) for current in await client.list()] == [
+        (started.pid, True)
+    ]
 
 
-async def test_a_service_that_an_earlier_version_has_shut_out_is_heard_again(stand: Stand) -> None:
-    """Earlier holders shut the socket once a service was ready, and removed its name. There is a
-    new one, and the old does not wake us.
-    """
-    stand.launch()
-    client = await stand.client()
-    held = await client.start("web", service(stand, "notify"))  # type: ignore[arg-type]
-    (stand.state / "go").touch()
-    await eventually((stand.state / "go.watched").exists, "it is not heard")
-    stand.kill_holder()
-    kept = next(number for number in numbers(held.pid) if number > 9)
-    end = socket.socket(fileno=pidfd_getfd(pidfd := pidfd_open(held.pid), kept))
-    end.shutdown(socket.SHUT_RD)
-    end.close()
+async def test_socket_shut_down_by_an_older_holder_is_recreated(harness: HolderHarness) -> None:
+    """Older holders shut down and unlinked the socket once the service was ready."""
+    harness.launch()
+    client = await harness.client()
+    started = await client.start("web", make_request(harness, "notify"))  # type: ignore[arg-type]
+    (harness.state_dir / "go").touch()
+    await eventually((harness.state_dir / "go.watched").exists, "all notifications are read")
+    harness.kill_holder()
+    spare_fd = next(number for number in list_fds(started.pid) if number > 9)
+    notify_socket = socket.socket(fileno=pidfd_getfd(pidfd := pidfd_open(started.pid), spare_fd))
+    notify_socket.shutdown(socket.SHUT_RD)
+    notify_socket.close()
     os.close(pidfd)
-    (stand.state / "n").unlink()
-    stand.launch()
-    client = await stand.client()
+    (harness.state_dir / "n").unlink()
+    harness.launch()
+    client = await harness.client()
     assert (await client.list())[0].ready
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
         sender.settimeout(DEADLINE_S)
         for _ in range(100):
-            sender.sendto(b"STATUS=working", str(stand.state / "n"))
-    assert "lost" not in stand.said()
+            sender.sendto(b"STATUS=working", str(harness.state_dir / "n"))
+    assert "lost" not in harness.read_stderr()
 
 
-async def test_an_end_and_a_new_start_leave_nothing_of_the_old_one(stand: Stand) -> None:
-    """Its name is removed with its process, and the next start has an end of its own."""
-    stand.launch()
-    client = await stand.client()
-    told = Told(client)
-    first = await client.start("web", service(stand, "notify"))  # type: ignore[arg-type]
+async def test_restarted_service_gets_a_new_readiness_channel(harness: HolderHarness) -> None:
+    """The old socket is removed when its process exits."""
+    harness.launch()
+    client = await harness.client()
+    recorder = EventRecorder(client)
+    first = await client.start("web", make_request(harness, "notify"))  # type: ignore[arg-type]
     assert await client.signal("web", first.start_id, signal.SIGKILL)
-    await told.until(
+    await recorder.until(
         Exited(service="web", start_id=first.start_id, code=None, signal=9, is_status_unknown=False)
     )
-    assert left(stand) == []
-    second = await client.start("web", service(stand, "fd"))  # type: ignore[arg-type]
-    (stand.state / "go").touch()
-    await told.until(SaidReady(service="web", start_id=second.start_id))
+    assert list_channel_paths(harness) == []
+    second = await client.start("web", make_request(harness, "fd"))  # type: ignore[arg-type]
+    (harness.state_dir / "go").touch()
+    await recorder.until(SaidReady(service="web", start_id=second.start_id))
     assert not any(
-        isinstance(event, SaidReady) and event.start_id == first.start_id for event in told.events
+        isinstance(event, SaidReady) and event.start_id == first.start_id
+        for event in recorder.events
     )
-    await told.close()
+    await recorder.close()
 
 
-async def test_a_child_of_the_service_may_say_it(stand: Stand) -> None:
-    """A shell script has no other way; the child has to be there until it is heard."""
+async def test_child_process_may_send_the_notification(harness: HolderHarness) -> None:
+    """Shell scripts depend on this. The child must stay alive until its message is read."""
     child = (
         "import os, socket, time; socket.socket(1, 2).sendto(b'READY=1', "
         "os.environ['NOTIFY_SOCKET']); time.sleep(1000)"
     )
-    stand.launch()
-    client = await stand.client()
-    told = Told(client)
-    held = await client.start(
+    harness.launch()
+    client = await harness.client()
+    recorder = EventRecorder(client)
+    started = await client.start(
         "web",
-        stand.shell(
-            f'{sys.executable} -c "{child}" & exec sleep 1000', notify=str(stand.state / "n")
+        harness.shell_request(
+            f'{sys.executable} -c "{child}" & exec sleep 1000', notify=str(harness.state_dir / "n")
         ),
     )
-    await told.until(SaidReady(service="web", start_id=held.start_id))
-    await told.close()
+    await recorder.until(SaidReady(service="web", start_id=started.start_id))
+    await recorder.close()
 
 
-async def test_a_path_that_no_socket_can_have_is_refused_with_the_reason(stand: Stand) -> None:
-    """Nothing is started."""
-    stand.launch()
-    client = await stand.client()
+async def test_overlong_socket_path_is_rejected_before_the_start(harness: HolderHarness) -> None:
+    harness.launch()
+    client = await harness.client()
     with pytest.raises(Exception, match="exceeds the limit of 107 bytes"):
         await client.start(
-            "web", stand.request("/bin/sleep", stand.number, notify=f"{stand.state}/{'n' * 108}")
+            "web",
+            harness.request(
+                "/bin/sleep", harness.sleep_arg, notify=f"{harness.state_dir}/{'n' * 108}"
+            ),
         )
-    assert stand.sleepers() == []
+    assert harness.list_sleeper_pids() == []
     assert await client.list() == []
 
 
-async def test_a_service_has_only_what_readiness_needs(stand: Stand) -> None:
-    """Descriptor 3 is what it writes to; a copy above 9 only keeps the pipe. Without readiness
-    there is nothing beside 0 to 2.
-    """
-    stand.launch()
-    client = await stand.client()
+async def test_service_inherits_only_the_descriptors_needed_for_readiness(
+    harness: HolderHarness,
+) -> None:
+    """The service writes to descriptor 3, and a duplicate above 9 keeps the channel open."""
+    harness.launch()
+    client = await harness.client()
     plain = await client.start(
-        "plain", stand.request("/bin/sleep", stand.number, log=str(stand.log("plain")))
+        "plain", harness.request("/bin/sleep", harness.sleep_arg, log=str(harness.log("plain")))
     )
-    told = await client.start("web", stand.request("/bin/sleep", stand.number, notify_fd=3))
-    socket_too = await client.start(
+    with_pipe = await client.start(
+        "web", harness.request("/bin/sleep", harness.sleep_arg, notify_fd=3)
+    )
+    with_socket = await client.start(
         "n",
-        stand.request(
-            "/bin/sleep", stand.number, notify=str(stand.state / "n"), log=str(stand.log("n"))
+        harness.request(
+            "/bin/sleep",
+            harness.sleep_arg,
+            notify=str(harness.state_dir / "n"),
+            log=str(harness.log("n")),
         ),
     )
-    for each in (plain, told, socket_too):  # until then it opens libraries
-        await eventually(lambda each=each: sleeps(each.pid), "it sleeps")
+    for item in (plain, with_pipe, with_socket):  # A starting process still has libraries open.
+        await eventually(lambda item=item: is_sleeping(item.pid), "the process is sleeping")
 
-    assert numbers(plain.pid) == [0, 1, 2]
-    *named, kept = numbers(told.pid)
-    assert (named, kept > 9) == ([0, 1, 2, 3], True)
-    assert behind(told.pid, 3) == behind(told.pid, kept)
-    *named, kept = numbers(socket_too.pid)
-    assert (named, kept > 9) == ([0, 1, 2], True)
-    assert f"NOTIFY_SOCKET={stand.state}/n" in environment(socket_too.pid)
-    assert not any(each.startswith("NOTIFY_SOCKET") for each in environment(plain.pid))
+    assert list_fds(plain.pid) == [0, 1, 2]
+    *low_fds, spare_fd = list_fds(with_pipe.pid)
+    assert (low_fds, spare_fd > 9) == ([0, 1, 2, 3], True)
+    assert read_fd_target(with_pipe.pid, 3) == read_fd_target(with_pipe.pid, spare_fd)
+    *low_fds, spare_fd = list_fds(with_socket.pid)
+    assert (low_fds, spare_fd > 9) == ([0, 1, 2], True)
+    assert f"NOTIFY_SOCKET={harness.state_dir}/n" in read_environment(with_socket.pid)
+    assert not any(item.startswith("NOTIFY_SOCKET") for item in read_environment(plain.pid))

@@ -1,5 +1,7 @@
-"""What ended processes leave behind: what is said of it, and what it costs to find it where there
-are no control groups.
+"""Tests for detecting processes that outlive their service, with and without cgroups.
+
+The holder, the parent process of all services, scans /proc if cgroups are unavailable. It kills
+leftover processes when the client calls `forget()`.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ import pytest
 
 from supervisor.holder.client.connection import Exited, HolderClient
 from supervisor.holder.process import BACKGROUND_MESSAGE, ChildProcess
-from tests.support.supervisor.real_holder import Stand, eventually
+from tests.support.supervisor.real_holder import HolderHarness, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
@@ -31,53 +33,53 @@ FILTER = (
 )
 
 
-async def ends(client: HolderClient, count: int) -> dict[str, Exited]:
-    """The next so many ends, by service."""
-    found: dict[str, Exited] = {}
+async def wait_for_exits(client: HolderClient, count: int) -> dict[str, Exited]:
+    """Wait for `count` exit events and return them by service name."""
+    exits: dict[str, Exited] = {}
     async with asyncio.timeout(60):
         async for event in client.events():
             if isinstance(event, Exited):
-                found[event.service] = event
-            if len(found) == count:
+                exits[event.service] = event
+            if len(exits) == count:
                 break
-    return found
+    return exits
 
 
-async def test_a_process_that_forks_and_ends_while_its_group_is_read_hides_nothing() -> None:
+async def test_fork_and_exit_during_a_cgroup_read_does_not_hide_the_child() -> None:
     ended = await asyncio.create_subprocess_exec("true")
     await ended.wait()
     group = SimpleNamespace(pids=iter([[ended.pid], [os.getpid()]]).__next__)
     assert ChildProcess.find_leftovers(SimpleNamespace(cgroup=group)) == [os.getpid()]
 
 
-@pytest.mark.parametrize("grouped", [True, False])
-async def test_a_program_that_daemonizes_is_told_apart_from_one_that_ends(
-    stand: Stand, grouped: bool
+@pytest.mark.parametrize("use_cgroups", [True, False])
+async def test_daemonizing_is_distinguished_from_exiting(
+    harness: HolderHarness, use_cgroups: bool
 ) -> None:
-    """It ended well and unasked, and what it had just started goes on. A crash with children that
-    it leaves is a crash.
-    """
-    stand.launch(grouped=grouped)
-    client = await stand.client()
+    """A program has daemonized if it exits with 0 on its own and leaves a new child running."""
+    harness.launch(use_cgroups=use_cgroups)
+    client = await harness.client()
     scripts = {
-        "setsid": f"setsid /bin/sleep {stand.number} & exit 0",
-        "shell": f"/bin/sleep {stand.number} & exit 0",
-        "crash": f"/bin/sleep {stand.number} & exit 1",
-        "killed": f"setsid /bin/sleep {stand.number} & kill -9 $$",
+        "setsid": f"setsid /bin/sleep {harness.sleep_arg} & exit 0",
+        "shell": f"/bin/sleep {harness.sleep_arg} & exit 0",
+        "crash": f"/bin/sleep {harness.sleep_arg} & exit 1",
+        "killed": f"setsid /bin/sleep {harness.sleep_arg} & kill -9 $$",
         "done": "exit 0",
     }
     programs = {"daemon": DAEMON, "filter": FILTER}
     for name, script in scripts.items():
-        await client.start(name, stand.shell(script, log=str(stand.log(name))))
+        await client.start(name, harness.shell_request(script, log=str(harness.log(name))))
     for name, program in programs.items():
         await client.start(
             name,
-            stand.request(sys.executable, "-c", program, stand.number, log=str(stand.log(name))),
+            harness.request(
+                sys.executable, "-c", program, harness.sleep_arg, log=str(harness.log(name))
+            ),
         )
-    told = await ends(client, len(scripts) + len(programs))
+    exits = await wait_for_exits(client, len(scripts) + len(programs))
     assert {
         name
-        for name, event in told.items()
+        for name, event in exits.items()
         if (event.cause, event.cause_code) == (BACKGROUND_MESSAGE, "background")
     } == {
         "setsid",
@@ -85,110 +87,123 @@ async def test_a_program_that_daemonizes_is_told_apart_from_one_that_ends(
         "daemon",
     }
     assert {
-        name: event.cause for name, event in told.items() if event.cause != BACKGROUND_MESSAGE
+        name: event.cause for name, event in exits.items() if event.cause != BACKGROUND_MESSAGE
     } == dict.fromkeys(("crash", "killed", "done", "filter"), "")
-    for event in told.values():
+    for event in exits.values():
         await client.forget(event.service, event.start_id)
-    assert stand.sleepers() == []
+    assert harness.list_sleeper_pids() == []
 
 
-@pytest.mark.parametrize("grouped", [True, False])
-async def test_a_program_that_was_asked_to_end_has_not_gone_to_the_background(
-    stand: Stand, grouped: bool
+@pytest.mark.parametrize("use_cgroups", [True, False])
+async def test_requested_exit_is_not_reported_as_daemonizing(
+    harness: HolderHarness, use_cgroups: bool
 ) -> None:
-    """Its children may need a moment longer."""
-    stand.launch(grouped=grouped)
-    client = await stand.client()
-    ready = stand.state / "ready"
+    """Child processes may take longer to stop than their parent."""
+    harness.launch(use_cgroups=use_cgroups)
+    client = await harness.client()
+    ready = harness.state_dir / "ready"
     script = (
-        f"trap 'exit 0' TERM; (trap '' TERM; touch {ready}; exec /bin/sleep {stand.number}) & wait"
+        f"trap 'exit 0' TERM; (trap '' TERM; touch {ready}; "
+        f"exec /bin/sleep {harness.sleep_arg}) & wait"
     )
-    held = await client.start("web", stand.shell(script))
-    await eventually(ready.exists, "it does not run")
-    assert await client.signal("web", held.start_id, signal.SIGTERM)
-    told = (await ends(client, 1))["web"]
-    assert (told.code, told.cause) == (0, "")
+    started = await client.start("web", harness.shell_request(script))
+    await eventually(ready.exists, "the service is running")
+    assert await client.signal("web", started.start_id, signal.SIGTERM)
+    event = (await wait_for_exits(client, 1))["web"]
+    assert (event.code, event.cause) == (0, "")
 
 
-def reads(stand: Stand) -> list[str]:
-    """The processes that the holder has read, in /proc."""
-    return (stand.state / "reads").read_text().split()
+def list_scanned_pids(harness: HolderHarness) -> list[str]:
+    """Return the PIDs that the holder has inspected in /proc."""
+    return (harness.state_dir / "reads").read_text().split()
 
 
 @pytest.mark.parametrize("leaves", ["nothing", "orphans"])
-async def test_many_ends_at_once_read_each_process_of_the_host_once(
-    stand: Stand, leaves: str
-) -> None:
-    """It happens in the thread that drains the logs, so it must not take longer for each service
-    that ends beside others.
+async def test_simultaneous_exits_share_one_proc_scan(harness: HolderHarness, leaves: str) -> None:
+    """The scan blocks log draining, so its cost must not grow with the number of exiting
+    services.
     """
-    stand.launch(grouped=False)
-    client = await stand.client()
-    child = f"setsid /bin/sleep {stand.number} & " if leaves == "orphans" else ""
+    harness.launch(use_cgroups=False)
+    client = await harness.client()
+    child = f"setsid /bin/sleep {harness.sleep_arg} & " if leaves == "orphans" else ""
     names = [f"web{number}" for number in range(25)]
-    held = [
+    started = [
         await client.start(
-            name, stand.shell(f"{child}exec /bin/sleep {stand.number}", log=str(stand.log(name)))
+            name,
+            harness.shell_request(
+                f"{child}exec /bin/sleep {harness.sleep_arg}", log=str(harness.log(name))
+            ),
         )
         for name in names
     ]
     await eventually(
-        lambda: len(stand.sleepers()) == len(names) * (2 if child else 1), "they do not run"
+        lambda: len(harness.list_sleeper_pids()) == len(names) * (2 if child else 1),
+        "all processes are running",
     )
-    for each in held:
-        assert await client.signal(each.service, each.start_id, signal.SIGKILL)
-    told = await ends(client, len(names))
-    assert len(stand.sleepers()) == (len(names) if child else 0), (
-        "what was left is not touched until it is forgotten"
+    for process in started:
+        assert await client.signal(process.service, process.start_id, signal.SIGKILL)
+    exits = await wait_for_exits(client, len(names))
+    assert len(harness.list_sleeper_pids()) == (len(names) if child else 0), (
+        "orphans must survive until forget()"
     )
-    for left, event in enumerate(told.values(), 1):
+    for forgotten_count, event in enumerate(exits.values(), 1):
         await client.forget(event.service, event.start_id)
-        assert len(stand.sleepers()) == (len(names) - left if child else 0), (
-            "only what this one left is killed"
+        assert len(harness.list_sleeper_pids()) == (len(names) - forgotten_count if child else 0), (
+            "only this service's orphan may be killed"
         )
-    found = reads(stand)
-    assert bool(found) == bool(child), "nothing is read where nothing was left"
-    assert len(found) <= 2 * len(set(found)), "again only those that were in the middle of an exec"
+    scanned_pids = list_scanned_pids(harness)
+    assert bool(scanned_pids) == bool(child), "/proc must be scanned only if there are orphans"
+    assert len(scanned_pids) <= 2 * len(set(scanned_pids)), (
+        "only processes in mid-exec may be reread"
+    )
 
 
-async def test_adopted_services_share_the_looks_as_well(stand: Stand) -> None:
-    """Their orphans went to init: nothing but a look at all processes finds them. And one that has
-    left something stays one start.
-    """
-    stand.launch(grouped=False)
-    client = await stand.client()
+async def test_adopted_services_share_one_proc_scan(harness: HolderHarness) -> None:
+    """Orphans of adopted services are reparented to init, so only a full scan finds them."""
+    harness.launch(use_cgroups=False)
+    client = await harness.client()
     names = [f"web{number}" for number in range(10)]
-    script = f"setsid /bin/sleep {stand.number} & exec /bin/sleep {stand.number}"
-    held = [
-        await client.start(name, stand.shell(script, log=str(stand.log(name)))) for name in names
+    script = f"setsid /bin/sleep {harness.sleep_arg} & exec /bin/sleep {harness.sleep_arg}"
+    started = [
+        await client.start(name, harness.shell_request(script, log=str(harness.log(name))))
+        for name in names
     ]
-    await eventually(lambda: len(stand.sleepers()) == 2 * len(names), "they do not run")
-    stand.kill_holder()
-    stand.launch(grouped=False)
-    client = await stand.client()
-    for each in held:
-        assert await client.signal(each.service, each.start_id, signal.SIGKILL)
-    await ends(client, len(names))
-    again = [
+    await eventually(
+        lambda: len(harness.list_sleeper_pids()) == 2 * len(names), "all processes are running"
+    )
+    harness.kill_holder()
+    harness.launch(use_cgroups=False)
+    client = await harness.client()
+    for process in started:
+        assert await client.signal(process.service, process.start_id, signal.SIGKILL)
+    await wait_for_exits(client, len(names))
+    restarted = [
         await client.start(
-            name, stand.shell(f"exec /bin/sleep {stand.number}", log=str(stand.log(name)))
+            name,
+            harness.shell_request(
+                f"exec /bin/sleep {harness.sleep_arg}", log=str(harness.log(name))
+            ),
         )
         for name in names
     ]
-    assert sorted(stand.sleepers()) == sorted(each.pid for each in again)
-    found = reads(stand)
-    assert len(found) <= 2 * len(set(found)), "again only those that were in the middle of an exec"
+    assert sorted(harness.list_sleeper_pids()) == sorted(process.pid for process in restarted)
+    scanned_pids = list_scanned_pids(harness)
+    assert len(scanned_pids) <= 2 * len(set(scanned_pids)), (
+        "only processes in mid-exec may be reread"
+    )
 
 
-async def test_a_daemon_is_found_at_every_stage_of_its_start_without_cgroups(stand: Stand) -> None:
+async def test_a_daemon_is_found_at_every_stage_of_its_start_without_cgroups(
+    harness: HolderHarness,
+) -> None:
     """The search of /proc races with the daemon's forks, exits and execs."""
-    stand.launch(grouped=False)
-    client = await stand.client()
+    harness.launch(use_cgroups=False)
+    client = await harness.client()
     causes = []
     for turn in range(150):
-        script = f"{'setsid --fork ' * (1 + turn % 3)}/bin/sleep {stand.number}"
-        await client.start("daemon", stand.shell(script))
-        (event,) = (await ends(client, 1)).values()
+        script = f"{'setsid --fork ' * (1 + turn % 3)}/bin/sleep {harness.sleep_arg}"
+        await client.start("daemon", harness.shell_request(script))
+        (event,) = (await wait_for_exits(client, 1)).values()
         causes.append(event.cause_code)
         await client.forget(event.service, event.start_id)
-    assert (causes.count("background"), stand.sleepers()) == (len(causes), [])
+    assert (causes.count("background"), harness.list_sleeper_pids()) == (len(causes), [])

@@ -1,5 +1,7 @@
-"""Two copies of a program that opens its port itself listen there at the same time, and no other
-program can.
+"""Tests for sharing a port between the old and new instance of a service that binds it itself.
+
+The holder, the parent process of all services, intercepts bind(2) to enable SO_REUSEPORT. Each test
+server responds with the value of $WORD, which identifies the instance.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ import pytest
 from supervisor.holder.client import holder_sockets
 from supervisor.holder.protocol import StartRequest
 from supervisor.service.run import reuseport_filter
-from tests.support.supervisor.real_holder import Stand, eventually
+from tests.support.supervisor.real_holder import HolderHarness, eventually
 from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
@@ -53,32 +55,41 @@ http.server.ThreadingHTTPServer(("", int(sys.argv[1])), Web).serve_forever()""",
 }
 
 
-def command(language: str, folder: Path) -> list[str]:
-    """The program, with its arguments but the last one, which is the port."""
+def build_command(language: str, directory: Path) -> list[str]:
+    """Return the command that runs the test server, without the final port argument."""
     program = shutil.which(language)
     if program is None:
         pytest.skip(f"needs {language}")
     match language:
         case "java":
-            (folder / "Web.java").write_text(PROGRAMS[language])
-            return [program, str(folder / "Web.java")]
+            (directory / "Web.java").write_text(PROGRAMS[language])
+            return [program, str(directory / "Web.java")]
         case "go":
-            (folder / "web.go").write_text(PROGRAMS[language])
-            subprocess.run([program, "build", "-o", folder / "web", folder / "web.go"], check=True)
-            return [str(folder / "web")]
+            (directory / "web.go").write_text(PROGRAMS[language])
+            subprocess.run(
+                [program, "build", "-o", directory / "web", directory / "web.go"], check=True
+            )
+            return [str(directory / "web")]
         case _:
             return [program, "-c" if language == "python3" else "-e", PROGRAMS[language]]
 
 
-def copy(
-    stand: Stand, language: str, folder: Path, port: int, word: str, **others: object
+def make_server_request(
+    harness: HolderHarness,
+    language: str,
+    directory: Path,
+    port: int,
+    word: str,
+    **overrides: object,
 ) -> StartRequest:
-    env = {**os.environ, "STAND": stand.token, "WORD": word, **reuseport_filter.PLAIN_TCP}
-    return stand.request(*command(language, folder), str(port), env=env, own_ports="web", **others)
+    env = {**os.environ, "STAND": harness.token, "WORD": word, **reuseport_filter.PLAIN_TCP}
+    return harness.request(
+        *build_command(language, directory), str(port), env=env, own_ports="web", **overrides
+    )
 
 
-async def answer(port: int, source: str = "") -> str:
-    """The word of the copy that answers; empty: none does."""
+async def fetch_body(port: int, source: str = "") -> str:
+    """Return the response body, or an empty string if the connection is refused."""
     try:
         reader, writer = await asyncio.open_connection(
             "127.0.0.1", port, local_addr=(source, 0) if source else None
@@ -87,17 +98,17 @@ async def answer(port: int, source: str = "") -> str:
         return ""
     writer.write(b"GET / HTTP/1.0\r\n\r\n")
     async with asyncio.timeout(20):
-        said = await reader.read()
+        response = await reader.read()
     writer.close()
-    return said.rpartition(b"\r\n")[2].decode()
+    return response.rpartition(b"\r\n")[2].decode()
 
 
-async def until_answered(port: int, word: str, source: str = "") -> None:
+async def wait_for_response(port: int, word: str, source: str = "") -> None:
     response = None
 
     async def has_expected_response() -> bool:
         nonlocal response
-        response = await answer(port, source)
+        response = await fetch_body(port, source)
         return response == word
 
     await until_async(
@@ -114,46 +125,50 @@ def free_port() -> int:
         return int(free.getsockname()[1])
 
 
-async def choose(stand: Stand, service: str, place: int) -> None:
+async def route_traffic(harness: HolderHarness, service: str, instance_index: int) -> None:
     with ExitStack() as closing:
         sockets = await asyncio.to_thread(
-            holder_sockets.fetch_sockets_by_address, stand.socket, service
+            holder_sockets.fetch_sockets_by_address, harness.socket, service
         )
         reuseport_filter.route_connections(
-            [closing.enter_context(each) for each in sockets.values()], place
+            [closing.enter_context(listener) for listener in sockets.values()], instance_index
         )
 
 
 @pytest.mark.parametrize("language", PROGRAMS)
-async def test_the_next_copy_opens_the_same_port(
-    stand: Stand, tmp_path: Path, language: str
+async def test_new_instance_binds_the_same_port(
+    harness: HolderHarness, tmp_path: Path, language: str
 ) -> None:
-    """It gets the requests when it was chosen, and probes before."""
-    stand.launch()
-    client, port = await stand.client(), free_port()
-    await client.start("web", copy(stand, language, tmp_path, port, "one"))
-    await until_answered(port, "one")
-    await choose(stand, "web", 0)
-    await client.start("web._next", copy(stand, language, tmp_path, port, "two"))
-    await until_answered(port, "two", reuseport_filter.PROBE_SOURCE_ADDRESS)
-    assert {await answer(port) for _ in range(20)} == {"one"}
-    await choose(stand, "web", 1)
-    assert {await answer(port) for _ in range(20)} == {"two"}
+    """The new instance receives only probes until traffic is routed to it."""
+    harness.launch()
+    client, port = await harness.client(), free_port()
+    await client.start("web", make_server_request(harness, language, tmp_path, port, "one"))
+    await wait_for_response(port, "one")
+    await route_traffic(harness, "web", 0)
+    await client.start("web._next", make_server_request(harness, language, tmp_path, port, "two"))
+    await wait_for_response(port, "two", reuseport_filter.PROBE_SOURCE_ADDRESS)
+    assert {await fetch_body(port) for _ in range(20)} == {"one"}
+    await route_traffic(harness, "web", 1)
+    assert {await fetch_body(port) for _ in range(20)} == {"two"}
 
 
-async def test_a_port_of_another_program_stays_in_use(stand: Stand, tmp_path: Path) -> None:
-    """Also if that is a service that shares its ports with its own copies."""
-    stand.launch()
-    client, port = await stand.client(), free_port()
-    await client.start("web", copy(stand, "python3", tmp_path, port, "one"))
-    await until_answered(port, "one")
+async def test_different_service_cannot_share_the_port(
+    harness: HolderHarness, tmp_path: Path
+) -> None:
+    """This applies even if both services share ports among their own instances."""
+    harness.launch()
+    client, port = await harness.client(), free_port()
+    await client.start("web", make_server_request(harness, "python3", tmp_path, port, "one"))
+    await wait_for_response(port, "one")
     await client.start(
-        "shop", replace(copy(stand, "python3", tmp_path, port, "two"), own_ports="shop")
+        "shop",
+        replace(make_server_request(harness, "python3", tmp_path, port, "two"), own_ports="shop"),
     )
     await eventually(
-        lambda: "Address already in use" in stand.log("web").read_text(), "it says why"
+        lambda: "Address already in use" in harness.log("web").read_text(),
+        "the bind error is logged",
     )
-    assert await answer(port) == "one"
+    assert await fetch_body(port) == "one"
 
 
 BINDS_THEN_LISTENS = """
@@ -175,33 +190,34 @@ time.sleep(600)
 """
 
 
-async def test_two_services_that_bind_before_either_listens_do_not_share_a_port(stand, tmp_path):
-    stand.launch()
-    client, port = await stand.client(), str(free_port())
+async def test_two_services_that_bind_before_either_listens_do_not_share_a_port(harness, tmp_path):
+    harness.launch()
+    client, port = await harness.client(), str(free_port())
     files = {name: tmp_path / f"{name}.result" for name in ("web", "shop")}
     for name, other in (("web", "shop"), ("shop", "web")):
         argv = [sys.executable, "-c", BINDS_THEN_LISTENS, port, str(files[name]), str(files[other])]
-        await client.start(name, stand.request(*argv, own_ports=name))
+        await client.start(name, harness.request(*argv, own_ports=name))
         await eventually(files[name].exists, f"{name} has bound the port")
     await eventually(lambda: all(file.read_text() for file in files.values()), "both have tried")
     assert sorted(file.read_text() for file in files.values()) == ["listening", "refused"]
 
 
-async def test_the_next_holder_shares_the_ports_too(stand: Stand, tmp_path: Path) -> None:
-    """After an upgrade, and after a crash."""
-    stand.launch()
-    client, port = await stand.client(), free_port()
-    await client.start("web", copy(stand, "python3", tmp_path, port, "one"))
-    await until_answered(port, "one")
+async def test_port_sharing_survives_holder_upgrade_and_crash(
+    harness: HolderHarness, tmp_path: Path
+) -> None:
+    harness.launch()
+    client, port = await harness.client(), free_port()
+    await client.start("web", make_server_request(harness, "python3", tmp_path, port, "one"))
+    await wait_for_response(port, "one")
     await client.upgrade_holder(sys.executable)
-    async for _ in client.events():  # until the connection ends with that image
+    async for _ in client.events():  # The upgrade closes the connection.
         pass
-    await stand.client()
-    await choose(stand, "web", 0)
-    stand.kill_holder()
-    stand.launch()
-    client = await stand.client()
-    await choose(stand, "web", 0)
-    await client.start("web._next", copy(stand, "python3", tmp_path, port, "two"))
-    await until_answered(port, "two", reuseport_filter.PROBE_SOURCE_ADDRESS)
-    assert await answer(port) == "one"
+    await harness.client()
+    await route_traffic(harness, "web", 0)
+    harness.kill_holder()
+    harness.launch()
+    client = await harness.client()
+    await route_traffic(harness, "web", 0)
+    await client.start("web._next", make_server_request(harness, "python3", tmp_path, port, "two"))
+    await wait_for_response(port, "two", reuseport_filter.PROBE_SOURCE_ADDRESS)
+    assert await fetch_body(port) == "one"

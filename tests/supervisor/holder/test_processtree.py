@@ -1,4 +1,4 @@
-"""Which processes are of one start: of real holders, with control groups and without."""
+"""Tests for listing the processes of one service instance, with and without cgroups."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from steadlib.linux import procfs
 from supervisor.holder import processtree
 from supervisor.holder.cgroup import ControlGroup
 from supervisor.holder.processtree import iter_instance_pids
-from tests.support.supervisor.real_holder import Stand, eventually
+from tests.support.supervisor.real_holder import HolderHarness, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
-# A child, a child of a child, and one that has left its session and its parent.
-FAMILY = """
+# This script starts a child, a grandchild and a daemonized process.
+PROCESS_TREE_SCRIPT = """
 import os, subprocess, sys, time
 subprocess.Popen(["/bin/sh", "-c", f"/bin/sleep {sys.argv[1]} & wait"])
 if not os.fork():
@@ -29,44 +29,50 @@ time.sleep(1000)
 """
 
 
-@pytest.mark.parametrize("grouped", [True, False])
-async def test_every_process_of_a_start_is_found_and_no_other(
-    stand: Stand, grouped: bool, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("use_cgroups", [True, False])
+async def test_exactly_the_processes_of_the_instance_are_listed(
+    harness: HolderHarness, use_cgroups: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Another service, and a stranger with the same command line, are not among them."""
-    if not grouped:
+    """Other services and unrelated processes with the same command line are excluded."""
+    if not use_cgroups:
         monkeypatch.setattr(processtree, "find_instance_cgroup", lambda *_: ControlGroup([]))
-    stand.launch()
-    client = await stand.client()
-    held = await client.start("web", stand.request(sys.executable, "-c", FAMILY, stand.number))
-    other = await client.start(
-        "other", stand.request("/bin/sleep", stand.number, log=str(stand.log("other")))
+    harness.launch()
+    client = await harness.client()
+    instance = await client.start(
+        "web", harness.request(sys.executable, "-c", PROCESS_TREE_SCRIPT, harness.sleep_arg)
     )
-    stranger = stand.stranger()
+    other = await client.start(
+        "other", harness.request("/bin/sleep", harness.sleep_arg, log=str(harness.log("other")))
+    )
+    unrelated = harness.start_unrelated_process()
 
-    def shells() -> list[int]:
-        return procfs.find_live_processes(lambda each: each.ppid == held.pid)
+    def list_children() -> list[int]:
+        return procfs.find_live_processes(lambda process: process.ppid == instance.pid)
 
     try:
         await eventually(
-            lambda: len(stand.sleepers()) == 4 and len(shells()) == 1, "they do not run"
+            lambda: len(harness.list_sleeper_pids()) == 4 and len(list_children()) == 1,
+            "all processes are running",
         )
-        found = await asyncio.to_thread(lambda: list(iter_instance_pids(held.pid, held.start_id)))
-        assert found[0] == held.pid
-        assert sorted(found) == sorted(
-            {held.pid, *shells(), *stand.sleepers()} - {other.pid, stranger.pid}
+        pids = await asyncio.to_thread(
+            lambda: list(iter_instance_pids(instance.pid, instance.start_id))
+        )
+        assert pids[0] == instance.pid
+        assert sorted(pids) == sorted(
+            {instance.pid, *list_children(), *harness.list_sleeper_pids()}
+            - {other.pid, unrelated.pid}
         )
         assert list(iter_instance_pids(other.pid, other.start_id)) == [other.pid]
     finally:
-        stranger.kill()
-        stranger.wait()
+        unrelated.kill()
+        unrelated.wait()
 
 
-async def test_an_ended_start_has_no_processes(stand: Stand) -> None:
-    """Its main process is a zombie until the holder forgets it."""
-    stand.launch()
-    client = await stand.client()
-    held = await client.start("web", stand.sleeper())
-    await client.signal("web", held.start_id, signal.SIGKILL)
-    await eventually(lambda: not procfs.is_alive(held.pid), "it lives")
-    assert list(iter_instance_pids(held.pid, held.start_id)) == []
+async def test_exited_instance_has_no_processes(harness: HolderHarness) -> None:
+    """The main process is still a zombie at this point and must not be listed."""
+    harness.launch()
+    client = await harness.client()
+    instance = await client.start("web", harness.sleeper_request())
+    await client.signal("web", instance.start_id, signal.SIGKILL)
+    await eventually(lambda: not procfs.is_alive(instance.pid), "the process has exited")
+    assert list(iter_instance_pids(instance.pid, instance.start_id)) == []

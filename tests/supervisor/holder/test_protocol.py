@@ -1,4 +1,4 @@
-"""Lines between supervisor and holder: what is accepted, and that nothing else is."""
+"""Tests for the JSON-lines protocol between the supervisor and its parent process, the holder."""
 
 from __future__ import annotations
 
@@ -28,17 +28,17 @@ JSON = st.recursive(
 
 
 @given(st.binary(max_size=200))
-def test_arbitrary_bytes_are_a_message_or_a_value_error(line: bytes) -> None:
-    """Nothing else may come out of a decoder: the holder lives by it."""
-    for read in (protocol.decode, protocol.decode_request):
+def test_decoding_arbitrary_bytes_raises_only_value_error(line: bytes) -> None:
+    """Any other exception would crash the holder."""
+    for parse in (protocol.decode, protocol.decode_request):
         try:
-            read(line)
+            parse(line)
         except ValueError:
             continue
 
 
-def test_a_message_nested_too_deep_is_a_value_error() -> None:
-    """The parser recurses; its limit is not ours to hit."""
+def test_deeply_nested_message_raises_value_error() -> None:
+    """The JSON parser's RecursionError must not escape."""
     with pytest.raises(ValueError, match="nested too deep"):
         protocol.decode(b"[" * 200_000)
 
@@ -48,14 +48,14 @@ def test_a_message_nested_too_deep_is_a_value_error() -> None:
         st.sampled_from([*protocol.to_dict(HELD), *protocol.to_dict(REQUEST), "x"]), JSON
     )
 )
-def test_arbitrary_objects_are_a_value_or_a_value_error(value: dict[str, Any]) -> None:
-    """A field of a wrong shape is refused with its name, never met later."""
-    for read, whole in (
+def test_parsing_arbitrary_objects_raises_only_value_error(value: dict[str, Any]) -> None:
+    """Invalid fields must be rejected during parsing rather than fail later."""
+    for parse, valid in (
         (protocol.parse_held_process, HELD),
         (protocol.parse_start_request, REQUEST),
     ):
         try:
-            read(protocol.to_dict(whole) | value)
+            parse(protocol.to_dict(valid) | value)
         except ValueError:
             continue
 
@@ -64,8 +64,7 @@ def test_arbitrary_objects_are_a_value_or_a_value_error(value: dict[str, Any]) -
     st.text(alphabet=st.characters(exclude_characters="\0", exclude_categories=["Cs"])),
     st.integers(0, 2**31),
 )
-def test_a_start_request_survives_the_wire(text: str, number: int) -> None:
-    """Encode then decode is the identity."""
+def test_start_request_round_trips(text: str, number: int) -> None:
     request = StartRequest(
         argv=["/x", text], env={"A": text}, cwd="/", log="/l", uid=number, gid=None, groups=[number]
     )
@@ -76,36 +75,36 @@ def test_a_start_request_survives_the_wire(text: str, number: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["д" * 100_000, "界" * 60_000, '"' * 100_000])
-def test_a_text_takes_about_the_room_that_its_sender_counted(text: str) -> None:
-    """What the kernel takes as an argument does not become too long by its alphabet."""
+def test_long_arguments_fit_in_a_message_after_encoding(text: str) -> None:
+    """Escaping must not push an argument that the kernel accepts over the message size limit."""
     line = protocol.encode_request(
         1, "start", {"start": protocol.to_dict(replace(REQUEST, argv=["/x", text]))}
     )
     assert protocol.parse_start_request(protocol.decode(line)["start"]).argv == ["/x", text]
 
 
-def test_a_list_always_fits_into_a_line() -> None:
-    """As many processes as are held, with names and texts as long as they come: all are there, and
-    still say what they are.
-    """
+def test_largest_process_list_fits_in_one_message() -> None:
+    """Descriptive fields are truncated if necessary, but every process is listed."""
     texts = {
         "cause": "out of memory " * 20,
         "containment": "session only: " + "/x" * 100,
         "less": ["no limit: " + "/группа" * 200] * 5,
     }
-    held = [
+    processes = [
         replace(HELD, service=f"{number:x<200}", start_id="a" * 32, boot_id="b" * 36, **texts)
         for number in range(HOLDER_SERVICES_MAX)
     ]
-    line = protocol.encode({"id": 2**40, "ok": True, "held": protocol.serialize_processes(held)})
-    found = [protocol.parse_held_process(each) for each in protocol.decode(line)["held"]]
-    assert [replace(each, cause="", containment="", less=[]) for each in found] == [
-        replace(each, cause="", containment="", less=[]) for each in held
+    line = protocol.encode(
+        {"id": 2**40, "ok": True, "held": protocol.serialize_processes(processes)}
+    )
+    decoded = [protocol.parse_held_process(process) for process in protocol.decode(line)["held"]]
+    assert [replace(process, cause="", containment="", less=[]) for process in decoded] == [
+        replace(process, cause="", containment="", less=[]) for process in processes
     ]
-    assert all(each.less for each in found), "that something could not be had is still said"
-    assert protocol.serialize_processes(held[:5]) == [
-        protocol.to_dict(each) for each in held[:5]
-    ], "nothing is cut without need"
+    assert all(process.less for process in decoded), "missing limits must still be reported"
+    assert protocol.serialize_processes(processes[:5]) == [
+        protocol.to_dict(process) for process in processes[:5]
+    ], "a short list must not be truncated"
 
 
 @pytest.mark.parametrize(
@@ -118,13 +117,13 @@ def test_a_list_always_fits_into_a_line() -> None:
         {"notify": "/n", "notify_fd": 3},
     ],
 )
-def test_a_way_to_say_ready_has_its_shape(bad: dict[str, object]) -> None:
+def test_invalid_notify_settings_are_rejected(bad: dict[str, object]) -> None:
     with pytest.raises(ValueError, match="notify"):
         protocol.parse_start_request(protocol.to_dict(REQUEST) | bad)
 
 
-def test_a_file_name_that_is_not_unicode_survives_the_wire() -> None:
-    """The file system's bytes travel as Python escapes them."""
+def test_non_utf8_file_name_round_trips() -> None:
+    """Undecodable bytes are sent as surrogate escapes."""
     request = StartRequest(argv=["/bin/\udcff"], env={}, cwd="/", log="/l")
     assert (
         protocol.parse_start_request(json.loads(json.dumps(protocol.to_dict(request)))) == request
@@ -153,19 +152,18 @@ def test_a_file_name_that_is_not_unicode_survives_the_wire() -> None:
         ("other", 1),
     ],
 )
-def test_a_start_request_that_exec_could_not_take_is_refused(field: str, value: object) -> None:
-    """What the kernel or the C library would choke on never gets as far as a fork."""
+def test_invalid_start_request_is_rejected(field: str, value: object) -> None:
+    """Values that the kernel or the C library cannot accept are rejected before forking."""
     with pytest.raises(ValueError, match=r"invalid value|field"):
         protocol.parse_start_request(protocol.to_dict(REQUEST) | {field: value})
 
 
-def test_a_held_of_a_newer_holder_is_read_without_its_news() -> None:
-    """A supervisor of today attaches to a holder of tomorrow."""
+def test_unknown_fields_from_a_newer_holder_are_ignored() -> None:
     assert protocol.parse_held_process(protocol.to_dict(HELD) | {"cgroup": "/x"}) == HELD
 
 
 @pytest.mark.parametrize("name", ["", ".", "..", "a/b", ".web", "-x", "web\n", "w" * 201])
-def test_a_service_name_that_is_no_file_name_is_refused(name: str) -> None:
+def test_service_name_must_be_a_valid_file_name(name: str) -> None:
     """The name becomes `<name>.json`."""
     with pytest.raises(ValueError, match="service"):
         protocol.parse_held_process(protocol.to_dict(HELD) | {"service": name})

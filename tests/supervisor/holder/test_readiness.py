@@ -1,4 +1,7 @@
-"""What services say of their readiness: which words count, whose, and what is bounded."""
+"""Tests for the channels on which services report readiness: sd_notify sockets and s6-style pipes.
+
+The holder, the parent process of all services, reads these channels.
+"""
 
 from __future__ import annotations
 
@@ -31,22 +34,22 @@ from supervisor.holder.readiness import (
 )
 
 
-def is_me(pid: int) -> bool:
+def is_own_pid(pid: int) -> bool:
     return pid == os.getpid()
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Iterator[tuple[NotifySocket, Callable[..., None]]]:
-    """A notify socket, and a function that sends to it."""
-    ear = create_notify_socket(str(tmp_path / "n"), os.geteuid(), None)
+def channel_and_sender(tmp_path: Path) -> Iterator[tuple[NotifySocket, Callable[..., None]]]:
+    """Provide a notify socket and a function that sends to it."""
+    channel = create_notify_socket(str(tmp_path / "n"), os.geteuid(), None)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as client:
         client.setblocking(False)
 
-        def send(data: bytes, *more: object) -> None:
-            client.sendmsg([data], list(more), 0, str(tmp_path / "n"))  # type: ignore[arg-type]
+        def send(data: bytes, *ancillary: object) -> None:
+            client.sendmsg([data], list(ancillary), 0, str(tmp_path / "n"))  # type: ignore[arg-type]
 
-        yield ear, send
-    ear.close()
+        yield channel, send
+    channel.close()
 
 
 def fill(connected: socket.socket) -> None:
@@ -55,11 +58,11 @@ def fill(connected: socket.socket) -> None:
             connected.send(b"WATCHDOG=1")
     except BlockingIOError:
         return
-    raise AssertionError("the queue has no end")
+    raise AssertionError("the socket queue never filled")
 
 
 @pytest.mark.parametrize(
-    ("datagram", "said"),
+    ("datagram", "report"),
     [
         (b"READY=1", ReadinessReport(True)),
         (b"STATUS=loading\nREADY=1\nMAINPID=7\n", ReadinessReport(True, "loading")),
@@ -73,87 +76,88 @@ def fill(connected: socket.socket) -> None:
         (b"", ReadinessReport()),
     ],
 )
-def test_ready_and_status_are_known_and_everything_else_is_ignored(
-    datagram: bytes, said: ReadinessReport
-) -> None:
-    """The text is shown on terminals: one line, printable, bounded."""
-    assert parse_notification(datagram) == said
+def test_only_ready_and_status_fields_are_parsed(datagram: bytes, report: ReadinessReport) -> None:
+    """The status is shown on terminals, so it is reduced to one short, printable line."""
+    assert parse_notification(datagram) == report
 
 
 @given(st.binary(max_size=300))
-def test_any_bytes_are_read(datagram: bytes) -> None:
-    said = parse_notification(datagram)
-    assert said.ready == (b"READY=1" in datagram.split(b"\n"))
-    assert len(said.status) <= NOTIFY_STATUS_MAX
-    assert said.status == "" or said.status.isprintable()
+def test_arbitrary_bytes_parse_without_error(datagram: bytes) -> None:
+    report = parse_notification(datagram)
+    assert report.ready == (b"READY=1" in datagram.split(b"\n"))
+    assert len(report.status) <= NOTIFY_STATUS_MAX
+    assert report.status == "" or report.status.isprintable()
 
 
-def test_what_says_ready_stays_until_the_end_is_shut(
-    place: tuple[NotifySocket, Callable[..., None]],
+def test_ready_message_stays_queued_after_it_is_received(
+    channel_and_sender: tuple[NotifySocket, Callable[..., None]],
 ) -> None:
-    """A holder that dies before that is on disk has taken nothing away from the next one."""
-    ear, send = place
+    """If the holder dies before saving the ready state, its successor can still read the
+    message.
+    """
+    channel, send = channel_and_sender
     send(b"STATUS=loading")
     send(b"READY=1")
-    assert ear.receive(is_me) == ReadinessReport(True, "loading")
-    assert ear.receive(is_me) == ReadinessReport(True)
+    assert channel.receive(is_own_pid) == ReadinessReport(True, "loading")
+    assert channel.receive(is_own_pid) == ReadinessReport(True)
 
 
-def test_who_says_more_afterwards_gets_an_error_and_does_not_wait(tmp_path: Path) -> None:
-    """A service may send WATCHDOG=1 for ever; nobody reads that, and its process holds the
-    receiving end too.
+def test_sending_to_a_closed_channel_fails_instead_of_blocking(tmp_path: Path) -> None:
+    """A service may keep sending WATCHDOG=1 while its own copy of the receiving socket stays
+    open.
     """
     path = str(tmp_path / "n")
-    ear = create_notify_socket(path, os.geteuid(), None)
-    carried = socket.socket(fileno=os.dup(ear.fileno()))  # the service's copy
+    channel = create_notify_socket(path, os.geteuid(), None)
+    inherited = socket.socket(fileno=os.dup(channel.fileno()))  # the service's copy
     with (
-        carried,
+        inherited,
         socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connected,
         socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as late,
     ):
         connected.setblocking(False)
         connected.connect(path)
-        fill(connected)  # who may block waits here
-        ear.close()
+        fill(connected)  # A blocking sender would hang here.
+        channel.close()
         with pytest.raises(BrokenPipeError):
             connected.send(b"WATCHDOG=1")
         with pytest.raises(FileNotFoundError):
             late.sendto(b"WATCHDOG=1", path)
 
 
-def test_a_strangers_word_does_not_count(place: tuple[NotifySocket, Callable[..., None]]) -> None:
-    """Not one of the service's processes, or another user."""
-    ear, send = place
-    send(b"STATUS=hacked\nREADY=1")
-    assert ear.receive(lambda _: False) == ReadinessReport(foreign_pid=os.getpid())
-    send(b"READY=1")
-    ear._uid = 12345
-    assert ear.receive(is_me) == (
-        ReadinessReport(True) if os.geteuid() == 0 else ReadinessReport(foreign_pid=os.getpid())
-    ), "root counts always"
-
-
-def test_a_sender_that_has_gone_could_be_anybody(
-    place: tuple[NotifySocket, Callable[..., None]], tmp_path: Path
+def test_message_from_another_process_or_user_is_ignored(
+    channel_and_sender: tuple[NotifySocket, Callable[..., None]],
 ) -> None:
-    """The kernel says its pid, and nothing can be said of that any more."""
-    ear, _ = place
+    channel, send = channel_and_sender
+    send(b"STATUS=hacked\nREADY=1")
+    assert channel.receive(lambda _: False) == ReadinessReport(foreign_pid=os.getpid())
+    send(b"READY=1")
+    channel._uid = 12345
+    assert channel.receive(is_own_pid) == (
+        ReadinessReport(True) if os.geteuid() == 0 else ReadinessReport(foreign_pid=os.getpid())
+    ), "root is always accepted"
+
+
+def test_message_from_an_exited_sender_is_ignored(
+    channel_and_sender: tuple[NotifySocket, Callable[..., None]], tmp_path: Path
+) -> None:
+    """The PID of an exited process cannot be attributed to a service."""
+    channel, _ = channel_and_sender
     program = (
         "import socket, sys; socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(b'READY=1', "
         "sys.argv[1])"
     )
     subprocess.run([sys.executable, "-c", program, str(tmp_path / "n")], check=True)
-    said = ear.receive(lambda pid: Path(f"/proc/{pid}").exists())
-    assert not said.ready
-    assert said.foreign_pid not in (None, os.getpid())
+    report = channel.receive(lambda pid: Path(f"/proc/{pid}").exists())
+    assert not report.ready
+    assert report.foreign_pid not in (None, os.getpid())
 
 
-def test_a_turn_is_bounded_and_too_long_a_datagram_is_nothing(
-    place: tuple[NotifySocket, Callable[..., None]],
+def test_batch_size_is_bounded_and_oversized_datagram_is_ignored(
+    channel_and_sender: tuple[NotifySocket, Callable[..., None]],
 ) -> None:
-    ear, send = place
+    channel, send = channel_and_sender
     send(b"READY=1\n" + b"x" * NOTIFY_DATAGRAM_MAX)
-    assert ear.receive(is_me) == ReadinessReport()
+    assert channel.receive(is_own_pid) == ReadinessReport()
     sent = 0
     try:
         while sent < NOTIFY_BATCH + 5:
@@ -161,25 +165,25 @@ def test_a_turn_is_bounded_and_too_long_a_datagram_is_nothing(
             sent += 1
     except BlockingIOError:  # the kernel's own bound is lower
         pass
-    assert ear.receive(is_me).status == f"{min(sent, NOTIFY_BATCH) - 1}"
+    assert channel.receive(is_own_pid).status == f"{min(sent, NOTIFY_BATCH) - 1}"
 
 
-def test_descriptors_that_come_along_are_closed(
-    place: tuple[NotifySocket, Callable[..., None]],
+def test_received_descriptors_are_closed(
+    channel_and_sender: tuple[NotifySocket, Callable[..., None]],
 ) -> None:
-    """BARRIER=1 of systemd-notify waits for just that; and nobody can fill our table."""
-    ear, send = place
+    """systemd-notify's BARRIER=1 waits for this, and senders must not fill the descriptor table."""
+    channel, send = channel_and_sender
     reader, writer = os.pipe()
     send(b"BARRIER=1", (socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [writer])))
     os.close(writer)
     before = set(Path("/proc/self/fd").iterdir())
-    assert ear.receive(is_me) == ReadinessReport()
+    assert channel.receive(is_own_pid) == ReadinessReport()
     assert set(Path("/proc/self/fd").iterdir()) == before
-    assert os.read(reader, 1) == b"", "the last writing end is gone"
+    assert os.read(reader, 1) == b"", "all write ends must be closed"
     os.close(reader)
 
 
-def test_the_socket_is_the_users_alone_and_an_old_one_gives_way(tmp_path: Path) -> None:
+def test_socket_is_private_and_replaces_only_a_stale_socket(tmp_path: Path) -> None:
     path = tmp_path / "n"
     first = create_notify_socket(str(path), os.geteuid(), None)
     second = create_notify_socket(str(path), os.geteuid(), None)
@@ -194,45 +198,48 @@ def test_the_socket_is_the_users_alone_and_an_old_one_gives_way(tmp_path: Path) 
         create_notify_socket(str(tmp_path / ("n" * 108)), os.geteuid(), None)
 
 
-def test_a_newline_says_ready_and_what_comes_before_it_does_not(tmp_path: Path) -> None:
-    """s6: everything before the newline is ignored. It stays in the pipe until the end is shut."""
+def test_newline_on_the_pipe_signals_readiness(tmp_path: Path) -> None:
+    """As in s6, earlier bytes are ignored.
+
+    The newline stays in the pipe until the channel is closed.
+    """
     path = str(tmp_path / "run.log.ready")
-    ear = open_channel(None, path, None, None)
-    assert isinstance(ear, ReadyPipe)
+    channel = open_channel(None, path, None, None)
+    assert isinstance(channel, ReadyPipe)
     service = os.open(path, os.O_RDWR)
-    kept = os.dup(service)
-    assert ear.receive(is_me) == ReadinessReport()
+    spare_fd = os.dup(service)
+    assert channel.receive(is_own_pid) == ReadinessReport()
     os.write(service, b"not yet")
-    assert ear.receive(is_me) == ReadinessReport()
+    assert channel.receive(is_own_pid) == ReadinessReport()
     os.write(service, b"now\n")
     os.close(service)
-    assert ear.receive(is_me) == ReadinessReport(True)
-    assert ear.receive(is_me) == ReadinessReport(True)
-    again, complaint = reopen_channel(None, path, None, os.getpid(), -1)
-    assert isinstance(again, ReadyPipe)
-    assert (again.receive(is_me), complaint) == (ReadinessReport(True), "")
-    again.close()
-    os.close(ear.fileno())
-    os.close(kept)
+    assert channel.receive(is_own_pid) == ReadinessReport(True)
+    assert channel.receive(is_own_pid) == ReadinessReport(True)
+    reopened, warning = reopen_channel(None, path, None, os.getpid(), -1)
+    assert isinstance(reopened, ReadyPipe)
+    assert (reopened.receive(is_own_pid), warning) == (ReadinessReport(True), "")
+    reopened.close()
+    os.close(channel.fileno())
+    os.close(spare_fd)
     assert not Path(path).exists()
 
 
-def test_a_flood_without_a_newline_is_read_away_in_bounded_turns(tmp_path: Path) -> None:
-    """The service must not block, and we must not grow."""
+def test_flood_without_a_newline_is_discarded_in_bounded_reads(tmp_path: Path) -> None:
+    """The service must not block, and the holder must not buffer the data."""
     path = str(tmp_path / "p")
-    ear = open_channel(None, path, None, None)
-    assert ear is not None
+    channel = open_channel(None, path, None, None)
+    assert channel is not None
     service = os.open(path, os.O_RDWR | os.O_NONBLOCK)
     written = os.write(service, b"x" * 65_536)
     for _ in range(-(-written // readiness.READY_BYTES)):
-        assert ear.receive(is_me) == ReadinessReport()
+        assert channel.receive(is_own_pid) == ReadinessReport()
     assert os.write(service, b"x" * written) == written
     os.close(service)
-    ear.close()
+    channel.close()
 
 
-def test_the_next_holder_takes_the_end_that_the_process_kept(tmp_path: Path) -> None:
-    """What was said while no holder was there is in its queue."""
+def test_new_holder_recovers_the_socket_from_the_service(tmp_path: Path) -> None:
+    """Messages sent while no holder was running are still queued on that socket."""
     path = str(tmp_path / "n")
     first = create_notify_socket(path, os.geteuid(), None)
     program = (
@@ -246,42 +253,42 @@ def test_the_next_holder_takes_the_end_that_the_process_kept(tmp_path: Path) -> 
         assert service.stdin is not None
         assert service.stdout is not None
         service.stdout.read(1)
-        first._connection.close()  # this holder dies, and cleans up nothing
+        first._connection.close()  # Simulate a holder crash without cleanup.
         service.stdin.write(b".")
         service.stdout.read(1)
         pidfd = pidfd_open(service.pid)
-        second, complaint = reopen_channel(path, None, None, service.pid, pidfd)
+        second, warning = reopen_channel(path, None, None, service.pid, pidfd)
         assert second is not None
-        assert (second.receive(lambda pid: pid == service.pid), complaint) == (
+        assert (second.receive(lambda pid: pid == service.pid), warning) == (
             ReadinessReport(True),
             "",
         )
         second.close()
-        third, complaint = reopen_channel(path, None, None, os.getpid(), pidfd)
+        third, warning = reopen_channel(path, None, None, os.getpid(), pidfd)
         assert third is not None
-        assert "was recreated" in complaint, "who keeps none has lost it, and that is said"
+        assert "was recreated" in warning, "an unrecoverable socket must be reported"
         third.close()
         os.close(pidfd)
 
 
-def test_the_end_of_a_process_that_opens_and_closes_files_is_found_all_the_same(
+def test_socket_is_found_while_the_process_opens_and_closes_files(
     tmp_path: Path,
 ) -> None:
-    """Descriptors come and go while they are looked at; the one that is looked for stays."""
+    """Other descriptors may disappear during the search."""
     path = str(tmp_path / "n")
-    ear = create_notify_socket(path, os.geteuid(), None)
+    channel = create_notify_socket(path, os.geteuid(), None)
     program = "import os\nwhile True:\n    os.close(os.open('/dev/null', os.O_RDONLY))"
-    inherited = os.dup2(ear.fileno(), 200)
+    inherited = os.dup2(channel.fileno(), 200)
     busy = subprocess.Popen([sys.executable, "-c", program], pass_fds=[inherited])
     pidfd = pidfd_open(busy.pid)
     try:
         for _ in range(300):
-            found = readiness._duplicate_inherited_socket(path, busy.pid, pidfd)
-            assert found is not None
-            os.close(found)
+            fd = readiness._duplicate_inherited_socket(path, busy.pid, pidfd)
+            assert fd is not None
+            os.close(fd)
     finally:
         busy.kill()
         busy.wait()
         os.close(pidfd)
         os.close(inherited)
-        ear.close()
+        channel.close()

@@ -1,4 +1,4 @@
-"""Records on disk: whole or old, never half; what cannot be read is kept aside."""
+"""Tests for the on-disk process records of the holder, the parent process of all services."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ RECORD = ProcessRecord(
 
 
 def test_a_saved_record_is_loaded_and_a_dropped_one_is_not(tmp_path: Path) -> None:
-    """Save, load, drop; dropping twice is no error."""
+    """Dropping a record twice is not an error."""
     registry = Registry(str(tmp_path))
     registry.save(RECORD)
     registry.save_supervisor(RECORD)
@@ -52,7 +52,7 @@ def test_a_saved_record_is_loaded_and_a_dropped_one_is_not(tmp_path: Path) -> No
 
 
 def test_fields_of_a_newer_holder_survive_a_rewrite(tmp_path: Path) -> None:
-    """An older holder in between loses nothing of a newer one's record."""
+    """A temporary downgrade must not lose data."""
     data = {**json.loads(encode_record(RECORD)), "colour": "blue"}
     record = decode_record(json.dumps(data).encode())
     registry = Registry(str(tmp_path))
@@ -61,43 +61,41 @@ def test_fields_of_a_newer_holder_survive_a_rewrite(tmp_path: Path) -> None:
     assert (saved["colour"], saved["held"]["code"], saved["held"]["running"]) == ("blue", 3, False)
 
 
-def test_an_end_is_written_over_the_record_of_the_start(tmp_path: Path) -> None:
-    """In the room that a flush has given it: a new file whose data was not flushed is empty after a
-    loss of power.
-    """
+def test_exit_overwrites_the_record_in_place(tmp_path: Path) -> None:
+    """A new file that has not been synced would be empty after a power failure."""
     registry = Registry(str(tmp_path))
     registry.save(RECORD)
     path = tmp_path / "held" / "web.json"
-    file = path.stat().st_ino
+    inode = path.stat().st_ino
     for cause in ("out of memory " * 20, ""):
         ended = as_exited(RECORD, code=1, cause=cause)
         registry.save(ended, durable=False)
-        assert (registry.load(), path.stat().st_ino) == (({"web": ended}, []), file)
+        assert (registry.load(), path.stat().st_ino) == (({"web": ended}, []), inode)
     registry.drop("web")
     registry.save(RECORD, durable=False)
     assert registry.load() == ({"web": RECORD}, [])
 
 
-def test_what_was_moved_aside_is_removed_after_a_month(
+def test_corrupt_records_are_deleted_after_the_retention_period(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And not a record of a service with such a name."""
+    """The record of a service whose name merely resembles a corrupt file is kept."""
     registry = Registry(str(tmp_path))
-    odd = replace(RECORD, process_info=replace(HELD, service="web.json.corrupt-1"))
-    registry.save(odd)
+    lookalike = replace(RECORD, process_info=replace(HELD, service="web.json.corrupt-1"))
+    registry.save(lookalike)
     for path in (tmp_path / "held" / "web.json", tmp_path / "supervisor.json"):
         path.write_bytes(b"{")
     assert len(registry.load()[1]) == 1
     assert "renamed to" in registry.load_supervisor()[1]
     assert len(list(tmp_path.rglob("*.corrupt-1"))) == 2
-    assert registry.load() == ({"web.json.corrupt-1": odd}, [])
+    assert registry.load() == ({"web.json.corrupt-1": lookalike}, [])
     assert len(list(tmp_path.rglob("*.corrupt-1"))) == 2
     monkeypatch.setattr("supervisor.holder.registry.CORRUPT_RECORD_RETENTION_S", -1.0)
-    assert registry.load() == ({"web.json.corrupt-1": odd}, [])
+    assert registry.load() == ({"web.json.corrupt-1": lookalike}, [])
     assert list(tmp_path.rglob("*.corrupt-1")) == []
 
 
-def test_a_write_that_fails_leaves_the_old_record_and_nothing_beside_it(tmp_path: Path) -> None:
+def test_failed_write_keeps_the_old_record_and_leaves_no_temporary_file(tmp_path: Path) -> None:
     registry = Registry(str(tmp_path))
     registry.save(RECORD)
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
@@ -111,8 +109,8 @@ def test_a_write_that_fails_leaves_the_old_record_and_nothing_beside_it(tmp_path
     assert [path.name for path in (tmp_path / "held").iterdir()] == ["web.json"]
 
 
-def test_readiness_is_kept_and_an_older_holders_record_has_none(tmp_path: Path) -> None:
-    """Where its end is, whose word counts, and that it was given."""
+def test_readiness_fields_round_trip_and_are_optional(tmp_path: Path) -> None:
+    """Records written by older holders lack these fields."""
     record = as_ready(replace(RECORD, notify_socket_path="/run/n", ready_pipe="/log.ready", uid=7))
     assert decode_record(encode_record(record)) == record
     old = json.loads(encode_record(RECORD))
@@ -126,7 +124,7 @@ def test_readiness_is_kept_and_an_older_holders_record_has_none(tmp_path: Path) 
 
 
 def test_a_record_of_a_newer_format_is_refused_with_its_path(tmp_path: Path) -> None:
-    """Dropping it could start a second copy of what it holds."""
+    """Dropping the record could start a duplicate of its process."""
     registry = Registry(str(tmp_path))
     (tmp_path / "held" / "web.json").write_text('{"format": 2}')
     with pytest.raises(NewerRecordError, match=r"web\.json: has format 2"):
@@ -138,14 +136,14 @@ def test_a_record_of_a_newer_format_is_refused_with_its_path(tmp_path: Path) -> 
     "content",
     [b"", b"\0" * 300, b"[]", b'{"format": 1}', b"[" * 200_000, encode_record(RECORD)[:-20]],
 )
-def test_a_corrupt_record_is_moved_aside_and_said(tmp_path: Path, content: bytes) -> None:
-    """Never a crash loop; the bytes stay for a person, also the second time."""
+def test_corrupt_record_is_moved_aside_and_reported(tmp_path: Path, content: bytes) -> None:
+    """Corruption must not cause a crash loop, and every corrupt file is kept for inspection."""
     registry = Registry(str(tmp_path))
     for number in (1, 2):
         (tmp_path / "held" / "web.json").write_bytes(content)
-        records, complaints = registry.load()
+        records, warnings = registry.load()
         assert records == {}
-        assert len(complaints) == 1
+        assert len(warnings) == 1
         assert (tmp_path / "held" / f"web.json.corrupt-{number}").read_bytes() == content
 
 
@@ -153,24 +151,31 @@ def test_a_record_under_another_services_name_is_corrupt(tmp_path: Path) -> None
     """A copied file must not make one process two services."""
     registry = Registry(str(tmp_path))
     (tmp_path / "held" / "api.json").write_bytes(encode_record(RECORD))
-    records, complaints = registry.load()
+    records, warnings = registry.load()
     assert records == {}
-    assert "belongs to another service" in complaints[0]
+    assert "belongs to another service" in warnings[0]
 
 
-@pytest.mark.parametrize("killed", ["", "rename", "link"])
-def test_two_records_change_their_names_without_room_on_the_disk(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, killed: str
+@pytest.mark.parametrize("interrupted_call", ["", "rename", "link"])
+def test_promote_renames_records_on_a_full_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, interrupted_call: str
 ) -> None:
-    """Also when the holder is killed before one of the steps: each process has one name."""
-    registry, later = Registry(str(tmp_path)), replace(HELD, service="web._next", start_id="cd")
-    old, new = RECORD, replace(RECORD, process_info=later)
+    """If the holder is killed before either step, each process still has exactly one name."""
+    registry, next_process = (
+        Registry(str(tmp_path)),
+        replace(HELD, service="web._next", start_id="cd"),
+    )
+    old, new = RECORD, replace(RECORD, process_info=next_process)
     registry.save(old)
     registry.save(new)
     for name in ("web", "web._next", "web._former"):
-        (tmp_path / "held" / f"{name}.json.tmp").mkdir()  # no new file can be made
-    if killed:
-        monkeypatch.setattr(os, killed, lambda *_: (_ for _ in ()).throw(InterruptedError(killed)))
+        (tmp_path / "held" / f"{name}.json.tmp").mkdir()  # Block the creation of new records.
+    if interrupted_call:
+        monkeypatch.setattr(
+            os,
+            interrupted_call,
+            lambda *_: (_ for _ in ()).throw(InterruptedError(interrupted_call)),
+        )
         with pytest.raises(InterruptedError):
             registry.promote("web", by="web._next", former="web._former")
         assert registry.load() == ({"web": old, "web._next": new}, [])
@@ -182,8 +187,7 @@ def test_two_records_change_their_names_without_room_on_the_disk(
     )
 
 
-def test_what_a_crash_leaves_of_a_write_is_no_record(tmp_path: Path) -> None:
-    """The temporary beside a record is neither read nor in the way."""
+def test_leftover_temporary_file_is_ignored(tmp_path: Path) -> None:
     registry = Registry(str(tmp_path))
     registry.save(RECORD)
     (tmp_path / "held" / "web.json.tmp").write_bytes(b'{"form')
@@ -192,12 +196,12 @@ def test_what_a_crash_leaves_of_a_write_is_no_record(tmp_path: Path) -> None:
     assert registry.load()[0]["web"].process_info.adopted
 
 
-def test_the_supervisors_record_needs_no_room_where_one_was_before(tmp_path: Path) -> None:
-    """On a full disk a new supervisor is started, and recorded in the place of the one before; the
-    first one has no place yet.
+def test_existing_supervisor_record_can_be_replaced_on_a_full_disk(tmp_path: Path) -> None:
+    """Only the first record needs free space, so the supervisor can restart when the disk is
+    full.
     """
     registry = Registry(str(tmp_path))
-    (tmp_path / "supervisor.json.tmp").mkdir()  # no new file can be made
+    (tmp_path / "supervisor.json.tmp").mkdir()  # Block the creation of new records.
     with pytest.raises(OSError, match="directory"):
         registry.save_supervisor(RECORD)
     (tmp_path / "supervisor.json.tmp").rmdir()
@@ -211,8 +215,7 @@ def test_the_supervisors_record_needs_no_room_where_one_was_before(tmp_path: Pat
     st.binary(max_size=100)
     | st.integers(0, len(encode_record(RECORD))).map(lambda cut: encode_record(RECORD)[:cut])
 )
-def test_arbitrary_bytes_are_a_record_or_one_of_two_errors(data: bytes) -> None:
-    """Nothing else may come out."""
+def test_decoding_arbitrary_bytes_raises_only_expected_errors(data: bytes) -> None:
     try:
         decode_record(data)
     except (ValueError, NewerRecordError):
@@ -231,7 +234,7 @@ def test_the_marker_of_a_locked_ring_is_accepted_and_a_newer_one_is_refused(tmp_
             read()
 
 
-def test_an_end_without_code_and_signal_is_unknown() -> None:
-    """An adopted process's status went to init."""
+def test_exit_without_code_or_signal_has_unknown_status() -> None:
+    """Init reaps adopted processes, so the holder never sees their exit status."""
     assert as_exited(RECORD).process_info.unknown
     assert not as_exited(RECORD, signal=9).process_info.unknown

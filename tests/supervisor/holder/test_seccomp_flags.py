@@ -1,4 +1,4 @@
-"""The flags of the seccomp filter that lets two instances share a port."""
+"""Tests for the flags of the seccomp filter that lets two service instances share a port."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ SECCOMP_FILTER_FLAG_SPEC_ALLOW = 1 << 2  # from linux/seccomp.h
 
 
 def test_the_filter_does_not_turn_on_the_speculative_store_bypass_mitigation() -> None:
-    """The kernels that would do so also refuse the first attempt, which needs Linux 5.19."""
+    """Kernels that enable it by default reject the first attempt's Linux 5.19 flag, so both
+    attempts must opt out.
+    """
     attempts: list[int] = []
 
     def syscall(_number: int, _operation: int, flags: ctypes.c_ulong, _program: object) -> int:

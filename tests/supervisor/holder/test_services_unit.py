@@ -1,4 +1,7 @@
-"""The second systemd unit for services. tests/machines runs it under a real systemd."""
+"""Tests for running services in a systemd unit separate from that of their parent, the holder.
+
+These tests mock systemd. tests/machines covers the real one.
+"""
 
 import os
 
@@ -26,7 +29,7 @@ def test_restrictions_are_the_properties_that_differ_from_their_defaults() -> No
         ("session-3.scope", 1, 0, UNRESTRICTED, False),
     ],
 )
-def test_services_leave_only_an_unrestricted_unit_of_the_holder(
+def test_separate_unit_starts_only_if_holder_is_an_unrestricted_root_service(
     tmp_path, monkeypatch, own_unit, parent_pid, uid, properties, is_started
 ) -> None:
     commands = []

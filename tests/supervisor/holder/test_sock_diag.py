@@ -1,4 +1,4 @@
-"""Listing sockets through netlink."""
+"""Tests for listing sockets through netlink's sock_diag interface."""
 
 import socket
 
@@ -7,7 +7,7 @@ import pytest
 from supervisor.holder import sock_diag
 
 
-def test_a_kernel_that_cannot_list_tcp_sockets_is_not_taken_to_have_none(monkeypatch) -> None:
+def test_missing_tcp_diag_raises_instead_of_returning_no_sockets(monkeypatch) -> None:
     """A protocol without a handler fails in the same way as TCP without the module tcp_diag."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         listeners = sock_diag.iter_sockets(socket.IPPROTO_TCP, sock_diag.LISTENING)

@@ -1,4 +1,8 @@
-"""A program whose `bind(2)` the holder answers can bind sockets whatever happens to the holder."""
+"""Tests for the standby process, which handles intercepted bind(2) calls while the holder is down.
+
+The holder, the parent process of all services, intercepts bind(2) so that instances can share
+ports.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +15,13 @@ import pytest
 
 from steadlib.linux import procfs
 from supervisor.holder.standby import PROCESS_NAME
-from tests.support.supervisor.real_holder import Stand, eventually
+from tests.support.supervisor.real_holder import HolderHarness, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
-# Closes all descriptors, as daemons do, and binds a socket for each byte that it adds to a file. An
-# error ends it.
-BINDS = """
+# This script closes all descriptors, as daemons do, and binds sockets in a loop. It appends one
+# byte to a file per bind and exits on any error.
+BIND_LOOP_SCRIPT = """
 import os, socket, sys, time
 os.closerange(3, 1000)
 while True:
@@ -26,7 +30,7 @@ while True:
         count.write(".")
     time.sleep(0.005)
 """
-# A holder that is killed after it has taken a call from the kernel, and before its answer.
+# This holder kills itself after receiving an intercepted call and before responding.
 DIES_IN_A_CALL = """
 import os
 from supervisor.holder import main, own_ports
@@ -36,91 +40,102 @@ main.main()
 """
 
 
-async def start(stand: Stand) -> None:
-    (stand.state / "count").touch()
-    client = await stand.client()
+async def start_bind_loop(harness: HolderHarness) -> None:
+    (harness.state_dir / "count").touch()
+    client = await harness.client()
     await client.start(
         "web",
-        stand.request(
-            sys.executable, "-S", "-c", BINDS, str(stand.state / "count"), own_ports="web"
+        harness.request(
+            sys.executable,
+            "-S",
+            "-c",
+            BIND_LOOP_SCRIPT,
+            str(harness.state_dir / "count"),
+            own_ports="web",
         ),
     )
 
 
-async def binds(stand: Stand) -> None:
-    count = stand.state / "count"
+async def wait_for_binds(harness: HolderHarness) -> None:
+    count = harness.state_dir / "count"
     before = count.stat().st_size
-    await eventually(lambda: count.stat().st_size > before + 3, "it binds sockets")
+    await eventually(lambda: count.stat().st_size > before + 3, "the service binds more sockets")
 
 
-def standbys(stand: Stand) -> list[int]:
-    def is_one(found: procfs.Stat) -> bool:
+def list_standby_pids(harness: HolderHarness) -> list[int]:
+    def is_standby(process: procfs.Stat) -> bool:
         return procfs.read_proc_file(
-            f"/proc/{found.pid}/comm"
-        ).strip() == PROCESS_NAME and stand.token.encode() in procfs.read_environment(found.pid)
+            f"/proc/{process.pid}/comm"
+        ).strip() == PROCESS_NAME and harness.token.encode() in procfs.read_environment(process.pid)
 
-    return procfs.find_live_processes(is_one)
+    return procfs.find_live_processes(is_standby)
 
 
-async def test_a_program_binds_without_a_holder_and_with_the_next_one(stand: Stand) -> None:
+async def test_bind_works_during_and_after_a_holder_restart(harness: HolderHarness) -> None:
     """One standby serves all holders, and is replaced when it is killed."""
-    stand.launch()
-    await start(stand)
-    (first,) = standbys(stand)
-    stand.kill_holder()
-    await binds(stand)
-    stand.launch()
-    await stand.client()
-    await binds(stand)
-    assert standbys(stand) == [first]
+    harness.launch()
+    await start_bind_loop(harness)
+    (first,) = list_standby_pids(harness)
+    harness.kill_holder()
+    await wait_for_binds(harness)
+    harness.launch()
+    await harness.client()
+    await wait_for_binds(harness)
+    assert list_standby_pids(harness) == [first]
     os.kill(first, signal.SIGKILL)
-    await eventually(lambda: standbys(stand) not in ([], [first]), "another standby runs")
-    await stand.client()  # the holder has given it the descriptors by now
-    stand.kill_holder()
-    await binds(stand)
+    await eventually(
+        lambda: list_standby_pids(harness) not in ([], [first]), "another standby runs"
+    )
+    await harness.client()  # The new standby has received the descriptors by now.
+    harness.kill_holder()
+    await wait_for_binds(harness)
 
 
-async def test_a_call_that_a_killed_holder_had_taken_is_answered(stand: Stand) -> None:
-    """The kernel gives each call out once."""
-    holder = stand.launch(script=DIES_IN_A_CALL)
-    await start(stand)
+async def test_call_received_by_a_killed_holder_still_completes(harness: HolderHarness) -> None:
+    """The kernel delivers each intercepted call only once."""
+    holder = harness.launch(script=DIES_IN_A_CALL)
+    await start_bind_loop(harness)
     assert await asyncio.to_thread(holder.wait, 20) == -signal.SIGKILL
-    await binds(stand)
+    await wait_for_binds(harness)
 
 
 @pytest.mark.parametrize("holder_lives", [True, False])
-async def test_the_standby_ends_with_the_last_program(stand: Stand, holder_lives: bool) -> None:
-    stand.launch()
-    client = await stand.client()
-    await client.start("other", stand.sleeper())
-    assert not standbys(stand)
-    held = await client.start("web", stand.request("/bin/sleep", stand.number, own_ports="web"))
-    assert standbys(stand)
+async def test_standby_exits_with_the_last_intercepted_service(
+    harness: HolderHarness, holder_lives: bool
+) -> None:
+    harness.launch()
+    client = await harness.client()
+    await client.start("other", harness.sleeper_request())
+    assert not list_standby_pids(harness)
+    held = await client.start(
+        "web", harness.request("/bin/sleep", harness.sleep_arg, own_ports="web")
+    )
+    assert list_standby_pids(harness)
     if not holder_lives:
-        stand.kill_holder()
+        harness.kill_holder()
     os.kill(held.pid, signal.SIGKILL)
     if holder_lives:
-        await eventually(lambda: not procfs.is_alive(held.pid), "it has ended")
-        await client.start("web", stand.sleeper())
-    await eventually(lambda: not standbys(stand), "the standby has ended")
+        await eventually(lambda: not procfs.is_alive(held.pid), "the service has exited")
+        await client.start("web", harness.sleeper_request())
+    await eventually(lambda: not list_standby_pids(harness), "the standby has ended")
 
 
-async def test_a_standby_that_hangs_is_killed_and_calls_fail(stand: Stand) -> None:
-    """They would wait for ever."""
-    stand.launch()
-    await start(stand)
-    await binds(stand)
-    (stopped,) = standbys(stand)
+async def test_hung_standby_is_killed_and_calls_fail(harness: HolderHarness) -> None:
+    """Otherwise, the calls would block forever."""
+    harness.launch()
+    await start_bind_loop(harness)
+    await wait_for_binds(harness)
+    (stopped,) = list_standby_pids(harness)
     os.kill(stopped, signal.SIGSTOP)
-    stand.kill_holder()
-    stand.launch(
+    harness.kill_holder()
+    harness.launch(
         script=(
             "from supervisor.holder import main, standby\nstandby.HOLDER_STANDBY_S = 0.2\n"
             "main.main()"
         )
     )
-    await stand.client()
+    await harness.client()
     await eventually(
-        lambda: "Function not implemented" in stand.log("web").read_text(), "its call fails"
+        lambda: "Function not implemented" in harness.log("web").read_text(), "bind() fails"
     )
-    assert "stead svc restart" in stand.said()
+    assert "stead svc restart" in harness.read_stderr()

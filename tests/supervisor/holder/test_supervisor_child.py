@@ -1,4 +1,7 @@
-"""How long a dead supervisor stays dead."""
+"""Tests for the backoff with which a crashed supervisor is restarted.
+
+A supervisor is "attached" once it has taken over the services.
+"""
 
 from __future__ import annotations
 
@@ -11,31 +14,31 @@ from supervisor.holder.supervisor_child import compute_restart_backoff
 
 @pytest.mark.parametrize("failures", [0, 1, 7])
 @pytest.mark.parametrize(
-    ("signum", "lived_s"),
+    ("signum", "uptime_s"),
     [
-        (signal.SIGKILL, 0.1),  # somebody's kill -9, or the kernel's for want of memory
+        (signal.SIGKILL, 0.1),  # A manual kill -9 or the OOM killer.
         (signal.SIGTERM, 0.1),
         (signal.SIGSEGV, 5.0),
         (None, 5.0),
     ],
 )
-def test_a_supervisor_that_did_its_work_is_started_again_at_once(
-    signum: int | None, lived_s: float, failures: int
+def test_working_supervisor_restarts_immediately(
+    signum: int | None, uptime_s: float, failures: int
 ) -> None:
-    """Whatever it died of, and as often as it happens."""
-    assert compute_restart_backoff(failures, attached=True, signum=signum, uptime_s=lived_s) == (
+    """The signal and the number of earlier failures do not matter."""
+    assert compute_restart_backoff(failures, attached=True, signum=signum, uptime_s=uptime_s) == (
         0,
         0.0,
     )
 
 
 @pytest.mark.parametrize(
-    ("attached", "signum", "lived_s"),
+    ("attached", "signum", "uptime_s"),
     [
         (False, None, 0.1),
-        (False, None, 100.0),  # its start hangs and fails
-        (False, signal.SIGKILL, 0.1),  # too large for its memory before it begins
-        (True, None, 4.9),  # an error as soon as it has taken over
+        (False, None, 100.0),  # Startup hangs and then fails.
+        (False, signal.SIGKILL, 0.1),  # Out of memory during startup.
+        (True, None, 4.9),  # An error shortly after attaching.
         (True, signal.SIGSEGV, 0.1),
     ],
 )
@@ -43,10 +46,10 @@ def test_a_supervisor_that_did_its_work_is_started_again_at_once(
     ("failures", "wait_s"),
     [(0, 0), (1, 0.5), (2, 1), (3, 2), (4, 4), (5, 8), (6, 16), (7, 30), (8, 30), (10_000, 30)],
 )
-def test_one_that_fails_again_and_again_is_waited_with(
-    attached: bool, signum: int | None, lived_s: float, failures: int, wait_s: float
+def test_repeated_startup_failures_back_off_exponentially(
+    attached: bool, signum: int | None, uptime_s: float, failures: int, wait_s: float
 ) -> None:
-    """A first failure is hardly noticed, and a crash loop costs little."""
+    """The first retry is immediate, and the delay is capped at 30 seconds."""
     assert compute_restart_backoff(
-        failures, attached=attached, signum=signum, uptime_s=lived_s
+        failures, attached=attached, signum=signum, uptime_s=uptime_s
     ) == (failures + 1, wait_s)

@@ -1,5 +1,6 @@
-"""The holder becomes its next version: what goes over, what is refused, and that no child
-notices.
+"""Tests for upgrading the holder, the parent process of all services, in place.
+
+The holder execs the new version and passes its handover state in an environment variable.
 """
 
 from __future__ import annotations
@@ -27,15 +28,17 @@ from supervisor.holder.upgrade import (
     replace_interpreter,
 )
 from tests.support.supervisor.other_version import other_version
-from tests.support.supervisor.real_holder import Stand, eventually
+from tests.support.supervisor.real_holder import HolderHarness, eventually
 from tests.support.waiting import until_async
 
-# --- pure
+# --- Unit tests
 
 
-def test_a_memo_survives_the_environment() -> None:
-    memo = HandoverState(python="/p", version="1.2", upgrade_count=3, fds={"lock": 7, "log web": 9})
-    assert parse_handover(memo.to_json()) == memo
+def test_handover_state_round_trips() -> None:
+    handover = HandoverState(
+        python="/p", version="1.2", upgrade_count=3, fds={"lock": 7, "log web": 9}
+    )
+    assert parse_handover(handover.to_json()) == handover
     assert parse_handover(
         json.dumps({"version": "9", "turn": 1, "fds": {}, "news": [1]})
     ) == HandoverState(version="9", upgrade_count=1)
@@ -50,13 +53,13 @@ def test_a_memo_survives_the_environment() -> None:
         ),
     )
 )
-def test_what_is_no_memo_is_an_empty_one(text: str) -> None:
-    memo = parse_handover(text)
-    assert memo.upgrade_count >= 0
-    assert all(fd > 2 for fd in memo.fds.values())
+def test_invalid_handover_state_parses_to_safe_values(text: str) -> None:
+    handover = parse_handover(text)
+    assert handover.upgrade_count >= 0
+    assert all(fd > 2 for fd in handover.fds.values())
 
 
-def test_a_memo_is_taken_out_of_the_environment_without_what_is_closed() -> None:
+def test_read_handover_clears_the_variable_and_drops_closed_descriptors() -> None:
     fd = os.open("/dev/null", os.O_RDONLY)
     os.set_inheritable(fd, True)
     try:
@@ -85,88 +88,89 @@ def test_only_our_own_interpreter_is_replaced_in_the_supervisors_command_line() 
     ]
 
 
-# --- a real holder
+# --- Tests with a real holder
 
 
-async def next_image(stand: Stand, client: HolderClient, program: str) -> HolderClient:
-    """Replace the holder, and connect to what it is then."""
-    turn = (await client.hello()).upgrade_count
+async def upgrade_and_reconnect(
+    harness: HolderHarness, client: HolderClient, program: str
+) -> HolderClient:
+    """Upgrade the holder and return a client connected to the new version."""
+    upgrade_count = (await client.hello()).upgrade_count
     await client.upgrade_holder(program)
     await client.close()
 
     async def connect() -> HolderClient | None:
-        new_client = await stand.client()
-        if (await new_client.hello()).upgrade_count == turn + 1:
+        new_client = await harness.client()
+        if (await new_client.hello()).upgrade_count == upgrade_count + 1:
             return new_client
         await new_client.close()
         return None
 
-    return await until_async("the holder is upgraded", connect, details=stand.said)
+    return await until_async("the holder is upgraded", connect, details=harness.read_stderr)
 
 
-def text_of(log: str) -> str:
+def read_log(log: str) -> str:
     path = Path(log)
     return path.read_text() if path.exists() else ""
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_services_and_every_line_of_theirs_survive_upgrades_and_the_way_back(
-    stand: Stand, tmp_path: Path
+async def test_services_and_logs_survive_upgrades_and_downgrades(
+    harness: HolderHarness, tmp_path: Path
 ) -> None:
-    """Same pid, same children, same lock; each line is in the log once; an end between two images
-    has its exit code.
-    """
-    holder = stand.launch()
-    client = await stand.client()
+    """PIDs and the lock are unchanged, each line is logged once, and no exit code is lost."""
+    holder = harness.launch()
+    client = await harness.client()
     web = await client.start(
-        "web", stand.shell("i=0; while :; do i=$((i+1)); echo line $i; sleep 0.001; done")
+        "web", harness.shell_request("i=0; while :; do i=$((i+1)); echo line $i; sleep 0.001; done")
     )
-    lock = (stand.state / "LOCK").stat().st_ino
+    lock = (harness.state_dir / "LOCK").stat().st_ino
     programs = [other_version(tmp_path, "9.1"), sys.executable]
     for number in range(6):
-        log = str(stand.log(f"short{number}"))
+        log = str(harness.log(f"short{number}"))
         script = (
             f"trap 'echo last words; exit {40 + number}' TERM; echo up; while :; do sleep 0.01; "
             "done"
         )
-        short = await client.start(f"short{number}", stand.shell(script, log=log))
-        await eventually(lambda: "up" in text_of(log), "not up")  # noqa: B023
-        # ends some time during the exec
+        short = await client.start(f"short{number}", harness.shell_request(script, log=log))
+        await eventually(lambda: "up" in read_log(log), "the service has started")  # noqa: B023
+        # The service exits at some point during the holder's exec.
         await client.signal(f"short{number}", short.start_id, signal.SIGTERM)
-        client = await next_image(stand, client, programs[number % 2])
+        client = await upgrade_and_reconnect(harness, client, programs[number % 2])
         info = await client.hello()
         assert (info.pid, info.upgrade_count) == (holder.pid, number + 1)
         assert info.stead_version == "9.1" if number % 2 == 0 else info.stead_version
 
-        async def ended() -> bool:
+        async def has_exited() -> bool:
             return any(
-                held.service == f"short{number}" and held.code == 40 + number  # noqa: B023
-                for held in await client.list()  # noqa: B023
+                process.service == f"short{number}" and process.code == 40 + number  # noqa: B023
+                for process in await client.list()  # noqa: B023
             )
 
-        await until_async("the exit code is reported", ended, details=stand.said)
-        assert "last words" in text_of(log)
+        await until_async("the exit code is reported", has_exited, details=harness.read_stderr)
+        assert "last words" in read_log(log)
         await client.forget(f"short{number}", short.start_id)
-    (held,) = await client.list()
-    assert (held.pid, held.start_id, held.running, held.adopted) == (
+    (process,) = await client.list()
+    assert (process.pid, process.start_id, process.running, process.adopted) == (
         web.pid,
         web.start_id,
         True,
         False,
     )
     assert holder.poll() is None
-    assert (stand.state / "LOCK").stat().st_ino == lock
-    assert (stand.state / "LOCK").read_text() == f"{holder.pid}\n"
+    assert (harness.state_dir / "LOCK").stat().st_ino == lock
+    assert (harness.state_dir / "LOCK").read_text() == f"{holder.pid}\n"
     assert HANDOVER_VARIABLE not in procfs.read_proc_file(f"/proc/{web.pid}/environ").decode()
     await client.signal("web", web.start_id, signal.SIGKILL)
     await eventually(
-        lambda: (found := procfs.read_stat(web.pid)) is None or found.is_dead, "it lives"
+        lambda: (proc_stat := procfs.read_stat(web.pid)) is None or proc_stat.is_dead,
+        "the service has exited",
     )
-    await client.list()  # answered after its last words were drained
+    await client.list()  # The holder responds after draining the final output.
     numbers = [
         int(line.rpartition(" ")[2])
-        for line in stand.log("web").read_text().splitlines()
+        for line in harness.log("web").read_text().splitlines()
         if " line " in line
     ]
     assert numbers == list(range(1, len(numbers) + 1))
@@ -174,68 +178,69 @@ async def test_services_and_every_line_of_theirs_survive_upgrades_and_the_way_ba
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_program_that_cannot_take_over_is_refused_and_nothing_happens(
-    stand: Stand, tmp_path: Path
+async def test_upgrade_to_a_broken_program_is_rejected_without_side_effects(
+    harness: HolderHarness, tmp_path: Path
 ) -> None:
-    stand.launch()
-    client = await stand.client()
-    held = await client.start("web", stand.sleeper())
+    harness.launch()
+    client = await harness.client()
+    process = await client.start("web", harness.sleeper_request())
     broken = tmp_path / "broken"
     broken.write_text("#!/bin/sh\necho SyntaxError: no >&2\nexit 1\n")
     broken.chmod(0o755)
-    for program, why in (
+    for program, message in (
         (str(broken), "SyntaxError: no"),
         (str(tmp_path / "none"), "No such file"),
         ("python", "path is not absolute"),
     ):
-        with pytest.raises(ServiceError, match=why):
+        with pytest.raises(ServiceError, match=message):
             await client.upgrade_holder(program)
     assert (await client.hello()).upgrade_count == 0
-    assert await client.list() == [held]
+    assert await client.list() == [process]
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_records_that_the_other_program_cannot_keep_are_a_refusal(
-    stand: Stand, tmp_path: Path
+async def test_downgrade_is_rejected_if_records_have_a_newer_format(
+    harness: HolderHarness, tmp_path: Path
 ) -> None:
-    """The way back from a newer format: said before anything is done."""
-    stand.launch()
-    client = await stand.client()
-    held = await client.start("web", stand.sleeper())
-    path = stand.state / "held" / "web.json"
+    harness.launch()
+    client = await harness.client()
+    process = await client.start("web", harness.sleeper_request())
+    path = harness.state_dir / "held" / "web.json"
     record = json.loads(path.read_text())
     path.write_text(json.dumps({**record, "format": 2}))
     with pytest.raises(ServiceError, match="has format 2"):
         await client.upgrade_holder(other_version(tmp_path, "0.1"))
-    assert (await client.list()) == [held]
+    assert (await client.list()) == [process]
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_term_between_two_images_stops_the_services_and_ends_the_holder(
-    stand: Stand, tmp_path: Path
+async def test_sigterm_during_upgrade_shuts_down_cleanly(
+    harness: HolderHarness, tmp_path: Path
 ) -> None:
-    """A signal that meets a Python that has no handler yet would kill it, and orphan everything."""
+    """A signal delivered before Python installs its handlers would kill the holder and orphan
+    services.
+    """
     program = other_version(tmp_path, "9.1")
     for delay in (0.0, 0.01, 0.03, 0.06, 0.1):
-        holder = stand.launch()
-        client = await stand.client()
-        await client.start("web", stand.sleeper())
+        holder = harness.launch()
+        client = await harness.client()
+        await client.start("web", harness.sleeper_request())
         await client.upgrade_holder(program)
         await asyncio.sleep(delay)
         holder.terminate()
-        for _ in range(100):  # there is no supervisor that would stop them, so it is asked again
+        for _ in range(100):  # No real supervisor stops the services, so repeat the signal.
             await asyncio.sleep(0.1)
             if holder.poll() is not None:
                 break
             holder.terminate()
         assert holder.returncode == 0
-        assert stand.sleepers() == []
+        assert harness.list_sleeper_pids() == []
         await client.close()
 
 
-def test_the_command_line_is_the_holders() -> None:
+def test_build_command_runs_the_holder_module() -> None:
     line = build_command("/p/python", "/s", ["/p/python", "-m", "supervisor.run", "--json-logs"])
     assert line[:4] == ["/p/python", "-P", "-m", "supervisor.holder.main"]
     assert "--json-logs" in line

@@ -1,4 +1,4 @@
-"""Replies about rollouts and secrets are understood whichever release has sent them."""
+"""Tests for decoding rollout and secret replies from both current and older Stead versions."""
 
 from steadlib.messages import to_plain
 from supervisor.model.messages.config import StoredSecret
@@ -35,7 +35,7 @@ def test_text_is_ignored_if_the_reply_has_the_fields() -> None:
     )
 
 
-def test_group_without_a_rollout_lacks_the_keys_of_one() -> None:
+def test_group_without_a_rollout_omits_the_rollout_keys() -> None:
     rollout = GetRollout.read_reply(
         {"group": "web.default", "result": "never changed", "open": False, "rows": []}
     )

@@ -1,4 +1,4 @@
-"""The division of a host's memory between applications and the system."""
+"""Tests for dividing a host's memory between applications and a reserve for the system."""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""The addresses at which a host reaches the members of a group."""
+"""Tests for routing traffic between hosts through the private network's tunnel.
+
+A network's "users" are the hosts whose traffic has been switched to the tunnel.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from supervisor.model.private_network import (
 from supervisor.service.firewall.core.peers import PeerIndex
 from tests.support.ring.census_cache import Ring, told
 from tests.support.ring.records import ME, PEER, THIRD, config, member
-from tests.support.supervisor.start_order import spec, stands
+from tests.support.supervisor.start_order import make_dependency_state, make_spec
 
 IDS = [key.id.hex() for key in (ME, PEER, THIRD)]
 ADDRESSES = ["10.213.0.1", "10.213.0.2", "10.213.0.3"]
@@ -48,10 +51,10 @@ def list_tunnel_addresses(*versions: dict[str, object]) -> list[str]:
         config(ring.records, dumps(table), group=GROUP)
         network = networks.refresh(ring.records, IDS[0])
         census = ring.cache.refresh([own], ME.id, ring.records, ring.healths.get, network=network)
-    return sorted({each.sys.ip for each in census.members("web.default")} & {*ADDRESSES})
+    return sorted({entry.sys.ip for entry in census.members("web.default")} & {*ADDRESSES})
 
 
-def test_only_users_reach_each_other_through_the_tunnel_and_only_for_the_listed_groups() -> None:
+def test_tunnel_is_used_only_between_users_and_for_listed_groups() -> None:
     assert list_tunnel_addresses(build_table(IDS)) == ADDRESSES
     assert list_tunnel_addresses(build_table(IDS[:2])) == ADDRESSES[:2]
     assert list_tunnel_addresses(build_table(IDS[1:])) == []
@@ -60,7 +63,7 @@ def test_only_users_reach_each_other_through_the_tunnel_and_only_for_the_listed_
 
 
 @pytest.mark.parametrize("mistake", [{"range": "10.9.0.0/24"}, {"range": ""}, {"hosts": 3}])
-def test_an_invalid_version_moves_no_traffic_out_of_the_tunnel(mistake: dict[str, object]) -> None:
+def test_invalid_config_version_keeps_traffic_in_the_tunnel(mistake: dict[str, object]) -> None:
     assert list_tunnel_addresses(build_table(IDS), build_table(IDS) | mistake) == ADDRESSES
 
 
@@ -74,13 +77,20 @@ def test_a_link_is_broken_only_if_traffic_needs_it_and_its_host_is_alive() -> No
 def test_the_tunnel_starts_before_its_users_and_stops_last() -> None:
     network = read_private_network(build_table(IDS), IDS[0])
     specs = {
-        each.name: each
-        for each in (spec("web"), spec("ui", "web"), spec("other"), spec(NETWORK_SERVICE))
+        service_spec.name: service_spec
+        for service_spec in (
+            make_spec("web"),
+            make_spec("ui", "web"),
+            make_spec("other"),
+            make_spec(NETWORK_SERVICE),
+        )
     }
     assert [name for name in specs if uses_tunnel(specs[name], network)] == ["web", "ui"]
     assert stop_order(specs)[-1] == [NETWORK_SERVICE]
     for state in (ServiceState.STARTING, ServiceState.READY, ServiceState.CRASH_LOOPING):
-        reason = describe_unmet_dependency(specs["web"], {NETWORK_SERVICE: stands(state)})
+        reason = describe_unmet_dependency(
+            specs["web"], {NETWORK_SERVICE: make_dependency_state(state)}
+        )
         assert bool(reason) == (state is ServiceState.STARTING)
 
 

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A pytest mark that skips tests on hosts where Stead cannot create cgroups."""
 
 from __future__ import annotations
 
@@ -9,22 +9,24 @@ import tempfile
 import pytest
 
 
-def usable() -> str:
-    """Why this host has no groups for us; empty when it has."""
-    # in a process of its own: it may move itself to a leaf
+def explain_missing_cgroups() -> str:
+    """Return the reason why cgroups are unavailable, or an empty string if they are available."""
+    # Probe in a subprocess, because find_site() may move its caller to a leaf cgroup.
     with tempfile.TemporaryDirectory() as state:
         code = (
             "import sys; from supervisor.holder.cgroup_site import find_site; "
             "s = find_site(sys.argv[1]); print(s.describe()); s.remove_if_empty()"
         )
-        said = subprocess.run(
+        description = subprocess.run(
             [sys.executable, "-P", "-c", code, state],
             capture_output=True,
             text=True,
             check=True,
             timeout=20,
         ).stdout
-    return said if said.startswith("session only") else ""
+    return description if description.startswith("session only") else ""
 
 
-needs_groups = pytest.mark.skipif(bool(why := usable()), reason=why or "-")
+needs_groups = pytest.mark.skipif(
+    bool(skip_reason := explain_missing_cgroups()), reason=skip_reason or "-"
+)

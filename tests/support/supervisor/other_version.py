@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A second Stead installation with a different version number, for upgrade tests."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ ROOT = PROJECT
 
 
 def other_version(directory: Path, version: str) -> str:
-    """Another installation: a copy of the code with another version, behind a program that stands
-    for its Python.
+    """Copy the source tree, set its version, and return the path of a Python wrapper that uses
+    it.
     """
     code = directory / version
     code.mkdir()
@@ -22,8 +22,8 @@ def other_version(directory: Path, version: str) -> str:
         (code / name).symlink_to(ROOT / name)
     for name in ("hart", "steadlib"):  # Tests edit these.
         shutil.copytree(ROOT / name, code / name)
-    about = code / "steadlib" / "version.py"
-    about.write_text(about.read_text().replace(VERSION, version))
+    version_file = code / "steadlib" / "version.py"
+    version_file.write_text(version_file.read_text().replace(VERSION, version))
     program = code / "python"
     program.write_text(f'#!/bin/sh\nPYTHONPATH="{code}" exec "{sys.executable}" "$@"\n')
     program.chmod(0o755)

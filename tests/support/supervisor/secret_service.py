@@ -21,9 +21,11 @@ FILES = {
 
 
 def password(root: Root) -> str:
-    found: str = json.loads((root.service("web") / "config/service.json").read_text())["password"]
-    return found
+    """Return the password in the service's rendered configuration."""
+    value: str = json.loads((root.service("web") / "config/service.json").read_text())["password"]
+    return value
 
 
-def mode(root: Root, name: str) -> str:
+def read_config_mode(root: Root, name: str) -> str:
+    """Return the octal permissions of a rendered configuration file."""
     return oct((root.service("web") / "config" / name).stat().st_mode & 0o777)

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Factories for tests of the order in which services start and stop."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from supervisor.model.lifecycle.order import (
 from supervisor.model.spec.spec import ServiceSpec
 
 
-def spec(
+def make_spec(
     name: str, *binds: str, after: tuple[str, ...] = (), requires_ready: tuple[str, ...] = ()
 ) -> ServiceSpec:
-    """A service called after its package."""
+    """Return the spec of a service with the given dependencies."""
     table = {
         "binds": [f"{bind}:{bind}.default" for bind in binds],
         "after": after,
@@ -24,14 +24,19 @@ def spec(
     return ServiceSpec.parse(f'ident = "t/{name}"\n{text}', thing=name)
 
 
-def stands(
+def make_dependency_state(
     state: ServiceState,
     *,
-    wanted: bool = True,
+    should_run: bool = True,
     serving: bool = False,
     job: bool = False,
-    done_well: bool = False,
+    last_run_succeeded: bool = False,
 ) -> DependencyState:
+    """Return the state of a service as its dependents see it."""
     return DependencyState(
-        state=state, should_run=wanted, serving=serving, is_job=job, last_run_succeeded=done_well
+        state=state,
+        should_run=should_run,
+        serving=serving,
+        is_job=job,
+        last_run_succeeded=last_run_succeeded,
     )

@@ -1,6 +1,4 @@
-"""The control socket: valid requests are answered, and a hostile client affects no other
-connection.
-"""
+"""Tests for the supervisor's control socket: requests, error reporting and misbehaving clients."""
 
 from __future__ import annotations
 
@@ -30,10 +28,10 @@ class StrangeError(ConflictError):
     """An error of a module that the client does not load."""
 
 
-async def answer(request: Mapping[str, Any], say: Callable[[str], None]) -> Any:
+async def handle_request(request: Mapping[str, Any], report_progress: Callable[[str], None]) -> Any:
     match request.get("command"):
         case "echo":
-            say("first")
+            report_progress("first")
             return {"said": request["text"]}
         case "much":
             return "x" * request["size"]
@@ -41,7 +39,7 @@ async def answer(request: Mapping[str, Any], say: Callable[[str], None]) -> Any:
             return float("nan")
         case "flood":
             for _ in range(1000):
-                say("x" * 10_000)
+                report_progress("x" * 10_000)
             return None
         case "refuse":
             raise StrangeError("thing", "cause", next="help", current=3)
@@ -50,8 +48,8 @@ async def answer(request: Mapping[str, Any], say: Callable[[str], None]) -> Any:
 
 
 @asynccontextmanager
-async def served(path: Path) -> AsyncIterator[Path]:
-    server = ControlServer(path, answer)
+async def run_server(path: Path) -> AsyncIterator[Path]:
+    server = ControlServer(path, handle_request)
     await server.start()
     try:
         yield path
@@ -64,21 +62,19 @@ def socket_path(tmp_path: Path, depth: int = 0) -> Path:
 
 
 @pytest.mark.parametrize("depth", [0, 4], ids=["short", "longer than a socket's address"])
-async def test_a_request_is_answered_with_progress_and_result(tmp_path: Path, depth: int) -> None:
-    said: list[str] = []
-    async with served(socket_path(tmp_path, depth)) as path:
+async def test_request_returns_progress_and_result(tmp_path: Path, depth: int) -> None:
+    messages: list[str] = []
+    async with run_server(socket_path(tmp_path, depth)) as path:
         assert path.stat().st_mode & 0o777 == 0o600
         result = await asyncio.to_thread(
-            send_raw, path, {"command": "echo", "text": "x"}, said.append
+            send_raw, path, {"command": "echo", "text": "x"}, messages.append
         )
-    assert (result, said) == ({"said": "x"}, ["first"])
+    assert (result, messages) == ({"said": "x"}, ["first"])
 
 
-async def test_a_long_answer_arrives_whole(tmp_path: Path) -> None:
-    """The status of 256 services is more than the kernel keeps for a socket: its end waits in the
-    supervisor until the rest is read.
-    """
-    async with served(socket_path(tmp_path)) as path:
+async def test_large_response_is_not_truncated(tmp_path: Path) -> None:
+    """The status of 256 services exceeds the socket buffer, so the server must buffer the rest."""
+    async with run_server(socket_path(tmp_path)) as path:
         for size in (*range(200_000, 300_000, 10_000), 1_000_000):
             assert (
                 len(
@@ -90,8 +86,8 @@ async def test_a_long_answer_arrives_whole(tmp_path: Path) -> None:
             )
 
 
-async def test_an_error_arrives_as_its_nearest_known_family(tmp_path: Path) -> None:
-    async with served(socket_path(tmp_path)) as path:
+async def test_unknown_error_class_becomes_its_nearest_known_base_class(tmp_path: Path) -> None:
+    async with run_server(socket_path(tmp_path)) as path:
         with pytest.raises(ConflictError, match="thing: cause") as caught:
             await asyncio.to_thread(send_raw, path, {"command": "refuse"}, print)
     assert (type(caught.value), caught.value.next, caught.value.data) == (
@@ -101,27 +97,27 @@ async def test_an_error_arrives_as_its_nearest_known_family(tmp_path: Path) -> N
     )
 
 
-async def test_a_bug_in_a_command_is_told_and_harms_nobody(
+async def test_handler_crash_is_reported_and_server_keeps_running(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async with served(socket_path(tmp_path)) as path:
+    async with run_server(socket_path(tmp_path)) as path:
         with pytest.raises(SteadError, match="bug: ZeroDivisionError"):
             await asyncio.to_thread(send_raw, path, {"command": "break"}, print)
         assert "ZeroDivisionError" in capsys.readouterr().err
         await asyncio.to_thread(send_raw, path, {"command": "echo", "text": ""}, print)
 
 
-async def test_a_result_that_no_frame_can_carry_is_an_error_for_its_asker(tmp_path: Path) -> None:
-    async with served(socket_path(tmp_path)) as path:
+async def test_unencodable_result_is_reported_to_the_client(tmp_path: Path) -> None:
+    async with run_server(socket_path(tmp_path)) as path:
         with pytest.raises(FormatError, match="contains a NaN value"):
             await asyncio.to_thread(send_raw, path, {"command": "unspeakable"}, print)
 
 
-async def test_a_client_that_does_not_read_is_cut_off(
+async def test_client_that_does_not_read_is_disconnected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(server, "IDLE_TIMEOUT_S", 0.1)
-    async with served(socket_path(tmp_path)) as path:
+    async with run_server(socket_path(tmp_path)) as path:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
             client.connect(str(path))
             client.sendall(encode_frame({"command": "flood"}))
@@ -129,7 +125,7 @@ async def test_a_client_that_does_not_read_is_cut_off(
             await until_async("the handler has finished", lambda: len(asyncio.all_tasks()) == 1)
 
 
-HOSTILE = {
+MALFORMED_FRAMES = {
     "a huge length": struct.pack(">I", 0xFFFFFFFF),
     "just over the cap": struct.pack(">I", CONTROL_FRAME_MAX + 1) + b"x",
     "no msgpack": struct.pack(">I", 3) + b"\xc1\xc1\xc1",
@@ -140,11 +136,11 @@ HOSTILE = {
 }
 
 
-@pytest.mark.parametrize("name", HOSTILE)
-async def test_a_hostile_frame_closes_its_connection_only(tmp_path: Path, name: str) -> None:
-    async with served(socket_path(tmp_path)) as path:
+@pytest.mark.parametrize("name", MALFORMED_FRAMES)
+async def test_malformed_frame_closes_only_its_own_connection(tmp_path: Path, name: str) -> None:
+    async with run_server(socket_path(tmp_path)) as path:
         reader, writer = await asyncio.open_unix_connection(path)
-        writer.write(HOSTILE[name])
+        writer.write(MALFORMED_FRAMES[name])
         writer.write_eof()
         async with asyncio.timeout(60):
             assert await reader.read() == b""
@@ -153,10 +149,8 @@ async def test_a_hostile_frame_closes_its_connection_only(tmp_path: Path, name: 
         await asyncio.to_thread(send_raw, path, {"command": "echo", "text": ""}, print)
 
 
-async def test_a_peer_of_another_user_is_not_heard(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with served(socket_path(tmp_path)) as path:
+async def test_untrusted_peer_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with run_server(socket_path(tmp_path)) as path:
         monkeypatch.setattr(server, "is_trusted_peer", lambda _: False)
         with pytest.raises(UnavailableError):
             await asyncio.to_thread(send_raw, path, {"command": "echo", "text": ""}, print)
@@ -167,16 +161,18 @@ async def test_without_a_supervisor_the_error_says_how_to_start_one(tmp_path: Pa
     with pytest.raises(UnavailableError, match="is not running") as caught:
         send_raw(path, {"command": "echo"}, print)
     assert caught.value.next == f"start it: stead sup run --root {tmp_path / 'root'}"
-    async with served(path):
+    async with run_server(path):
         pass
     with pytest.raises(UnavailableError, match="is not running"):
         send_raw(path, {"command": "echo"}, print)
 
 
-async def test_while_the_holder_starts_another_supervisor_nobody_is_told_to_start_one(
+async def test_error_suggests_waiting_while_the_holder_restarts_the_supervisor(
     tmp_path: Path,
 ) -> None:
-    """What is to be typed next must work."""
+    """Suggesting `stead sup run` would be wrong, because that command fails while the lock is
+    held.
+    """
     path = socket_path(tmp_path)
     path.parent.mkdir(parents=True, exist_ok=True)
     lock = acquire_lock(str(path.parent))
@@ -188,5 +184,5 @@ async def test_while_the_holder_starts_another_supervisor_nobody_is_told_to_star
         send_raw(path, {"command": "echo"}, print)
 
 
-async def test_an_error_that_is_no_map_is_an_error_too() -> None:
+async def test_malformed_error_payload_decodes_to_stead_error() -> None:
     assert isinstance(error_from_wire(7), SteadError)

@@ -1,4 +1,7 @@
-"""Why no supervisor answers (supervisor/base/control/not_running.py)."""
+"""Tests for the diagnosis that commands print when no supervisor responds.
+
+The holder, the supervisor's parent process, restarts the supervisor and counts its failures.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ from tests.support.ports import free_port
 from tests.support.supervisor.real_command import STEAD, stead
 from tests.support.waiting import DEADLINE_S, until
 
-LOST = {
+FAILED_SUPERVISOR = {
     "pid": None,
     "attached": False,
     "failures": 3,
@@ -42,7 +45,7 @@ LOST = {
 }
 
 
-def error(root: Root) -> UnavailableError:
+def make_error(root: Root) -> UnavailableError:
     return UnavailableError(
         f"supervisor of {root.path}",
         "is not running",
@@ -52,8 +55,8 @@ def error(root: Root) -> UnavailableError:
 
 
 @contextmanager
-def holder(root: Root, supervisor: dict[str, Any] | None) -> Iterator[None]:
-    """A lock that is held, and a socket that greets and answers one question as a holder does."""
+def fake_holder(root: Root, supervisor: dict[str, Any] | None) -> Iterator[None]:
+    """Fake a holder: take its lock and respond to one request with the given supervisor status."""
     root.sup.mkdir(parents=True)
     lock = acquire_lock(str(root.sup))
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listening:
@@ -81,101 +84,108 @@ def holder(root: Root, supervisor: dict[str, Any] | None) -> Iterator[None]:
 
 
 def test_a_supervisor_that_cannot_start_is_reported_with_its_reason(tmp_path: Path) -> None:
-    """Not as one that is just being started: that would be said for ever."""
+    """A crash-looping supervisor must not be reported as starting forever."""
     root = Root(tmp_path)
-    with holder(root, LOST):
+    with fake_holder(root, FAILED_SUPERVISOR):
         (root.sup / "failed-start").write_text(
             "ring at 127.0.0.1:9638: cannot listen: address already in use\x1b[2J\n"
         )
-        found = add_diagnosis(error(root), root, is_root_explicit=True)
+        diagnosis = add_diagnosis(make_error(root), root, is_root_explicit=True)
     assert (
         "cannot start: ring at 127.0.0.1:9638: cannot listen: address already in use\\x1b[2J (exit "
-        "code 1, 3 times in a row)" in found.cause
+        "code 1, 3 times in a row)" in diagnosis.cause
     )
-    assert "restarts in 4 s" in found.next
-    assert found.data == {"lost": True}
+    assert "restarts in 4 s" in diagnosis.next
+    assert diagnosis.data == {"lost": True}
 
 
 @pytest.mark.parametrize(
-    "known",
+    "status",
     [
         None,
-        {**LOST, "failures": 0},
-        {**LOST, "attached": True},
+        {**FAILED_SUPERVISOR, "failures": 0},
+        {**FAILED_SUPERVISOR, "attached": True},
         {"failures": "many"},
-        {**LOST, "ended": None},
+        {**FAILED_SUPERVISOR, "ended": None},
     ],
 )
-def test_one_that_is_being_started_or_an_older_holder_changes_nothing(
-    tmp_path: Path, known: dict[str, Any] | None
+def test_error_is_unchanged_if_holder_reports_no_usable_failure(
+    tmp_path: Path, status: dict[str, Any] | None
 ) -> None:
     root = Root(tmp_path)
-    with holder(root, known):
-        before = error(root)
+    with fake_holder(root, status):
+        before = make_error(root)
         assert add_diagnosis(before, root, is_root_explicit=True) is before
 
 
-def test_one_that_starts_for_the_first_time_is_waited_for(tmp_path: Path) -> None:
+def test_first_start_suggests_waiting(tmp_path: Path) -> None:
     root = Root(tmp_path)
-    with holder(
+    with fake_holder(
         root, {"pid": 7, "attached": False, "failures": 0, "ended": "", "starts_in_s": None}
     ):
-        found = add_diagnosis(error(root), root, is_root_explicit=True)
-    assert (found.cause.startswith("is starting"), found.next) == (
+        diagnosis = add_diagnosis(make_error(root), root, is_root_explicit=True)
+    assert (diagnosis.cause.startswith("is starting"), diagnosis.next) == (
         True,
         "stead sup status --wait 30",
     )
 
 
-def test_without_a_reason_on_disk_the_place_to_read_it_is_named() -> None:
-    """A supervisor that the kernel killed could write none."""
-    cause, following = describe_start_problem(
-        {**LOST, "ended": "signal 9", "failures": 1, "starts_in_s": None}, ""
+def test_missing_exit_reason_suggests_journalctl() -> None:
+    """A supervisor that the kernel killed cannot record a reason."""
+    cause, hint = describe_start_problem(
+        {**FAILED_SUPERVISOR, "ended": "signal 9", "failures": 1, "starts_in_s": None}, ""
     )
     assert cause.startswith("cannot start: it exited with signal 9;")
-    assert "journalctl" in following
+    assert "journalctl" in hint
 
 
-@pytest.mark.parametrize("known", [{"pid": 7, "attached": True}, {"pid": 7, "failures": 0}])
-def test_a_supervisor_that_fails_late_in_its_start_has_a_reason_too(known: dict[str, Any]) -> None:
-    """It had taken over the services, or had lived for a while, each time."""
-    cause, _ = describe_start_problem({**LOST, **known}, "control.sock: is a directory")
+@pytest.mark.parametrize("status", [{"pid": 7, "attached": True}, {"pid": 7, "failures": 0}])
+def test_late_startup_failure_includes_its_reason(status: dict[str, Any]) -> None:
+    """The reason is shown even if the supervisor had already attached to the holder or run for a
+    while.
+    """
+    cause, _ = describe_start_problem(
+        {**FAILED_SUPERVISOR, **status}, "control.sock: is a directory"
+    )
     assert "control.sock: is a directory" in cause
 
 
-def test_the_last_words_count_when_the_holder_is_gone_too(tmp_path: Path) -> None:
+def test_last_exit_reason_is_shown_without_a_holder(tmp_path: Path) -> None:
     root = Root(tmp_path)
     root.sup.mkdir(parents=True)
     (root.sup / "failed-start").write_text("the disk is full\n")
-    found = add_diagnosis(error(root), root, is_root_explicit=True)
-    assert (found.cause, found.next) == (
+    diagnosis = add_diagnosis(make_error(root), root, is_root_explicit=True)
+    assert (diagnosis.cause, diagnosis.next) == (
         "is not running: last exit: the disk is full",
-        error(root).next,
+        make_error(root).next,
     )
 
 
-def test_without_a_root_the_way_to_the_running_supervisor_is_shown(
+def test_unset_root_suggests_the_root_of_a_running_supervisor(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A shell without STEAD_ROOT: a second supervisor would be the last thing that is wanted."""
+    """A user who forgot to set STEAD_ROOT must not be told to start a second supervisor."""
     root = Root(tmp_path)
     monkeypatch.setattr(not_running, "find_running_roots", lambda: ["/srv/stead"])
-    found = add_diagnosis(error(root), root, is_root_explicit=False)
-    assert ("STEAD_ROOT is not set" in found.cause, found.next) == (
+    diagnosis = add_diagnosis(make_error(root), root, is_root_explicit=False)
+    assert ("STEAD_ROOT is not set" in diagnosis.cause, diagnosis.next) == (
         True,
         "export STEAD_ROOT=/srv/stead: a supervisor is running there",
     )
     monkeypatch.setattr(not_running, "find_running_roots", list)
-    found = add_diagnosis(error(root), root, is_root_explicit=False)
-    assert ("STEAD_ROOT is not set" in found.cause, "sup run" in found.next) == (True, False)
-    (root.sup / "specs").mkdir(parents=True)  # one ran here, and no other does
-    before = error(root)
+    diagnosis = add_diagnosis(make_error(root), root, is_root_explicit=False)
+    assert ("STEAD_ROOT is not set" in diagnosis.cause, "sup run" in diagnosis.next) == (
+        True,
+        False,
+    )
+    (root.sup / "specs").mkdir(parents=True)  # A supervisor has used this root before.
+    before = make_error(root)
     assert add_diagnosis(before, root, is_root_explicit=False) is before
     assert add_diagnosis(before, root, is_root_explicit=True) is before
 
 
 def test_supervisors_are_found_by_their_command_lines(tmp_path: Path) -> None:
-    """What is no supervisor, or has gone meanwhile, is passed over."""
+    """Unrelated processes and processes that have exited are skipped."""
     lines = {
         "10": ["/usr/bin/python3", "-P", "-m", "supervisor.run", "--root=/srv/b", "--zone="],
         "11": ["/usr/bin/python3", "-P", "-m", "supervisor.run", "--root=/srv/a"],
@@ -190,15 +200,15 @@ def test_supervisors_are_found_by_their_command_lines(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_every_command_says_why_the_supervisor_does_not_come_up(tmp_path: Path) -> None:
-    """The address of its ring is taken by another program."""
+def test_commands_report_why_the_supervisor_cannot_start(tmp_path: Path) -> None:
+    """The supervisor fails because its gossip port is already in use."""
     root, port = Root(tmp_path / "root"), free_port()
     with (
-        socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken,
-        socket.socket(socket.AF_INET, socket.SOCK_STREAM) as taken_too,
+        socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp_socket,
+        socket.socket(socket.AF_INET, socket.SOCK_STREAM) as tcp_socket,
     ):
-        for each in (taken, taken_too):
-            each.bind(("127.0.0.1", port))
+        for blocker in (udp_socket, tcp_socket):
+            blocker.bind(("127.0.0.1", port))
         command = [
             STEAD,
             "sup",
@@ -208,7 +218,7 @@ def test_every_command_says_why_the_supervisor_does_not_come_up(tmp_path: Path) 
             f"--listen-gossip=127.0.0.1:{port}",
             f"--root={root.path}",
         ]
-        clean = {
+        clean_env = {
             name: value
             for name, value in os.environ.items()
             if not name.startswith(("STEAD_", "HAB_"))
@@ -218,25 +228,27 @@ def test_every_command_says_why_the_supervisor_does_not_come_up(tmp_path: Path) 
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
             stdin=subprocess.DEVNULL,
-            env=clean,
+            env=clean_env,
         )
         try:
             assert process.stderr is not None
             next(line for line in process.stderr if b"restarting it" in line)
             for arguments in (["svc", "status"], ["sup", "status"], ["svc", "stop", "web"]):
-                done = stead(root, *arguments)
-                assert (done.returncode, "cannot start: " in done.stderr) == (7, True), done.stderr
+                result = stead(root, *arguments)
+                assert (result.returncode, "cannot start: " in result.stderr) == (7, True), (
+                    result.stderr
+                )
         finally:
             process.terminate()
             process.communicate(timeout=60)
 
 
 @pytest.mark.slow
-def test_a_disk_that_refuses_late_in_the_start_is_the_reason(tmp_path: Path) -> None:
-    """In its own words, without a traceback, also when the services have been taken over."""
+def test_late_disk_error_is_reported_without_a_traceback(tmp_path: Path) -> None:
+    """The error occurs after the supervisor has taken over the services."""
     root = Root(tmp_path / "root")
     (root.sup / "control.sock" / "in-the-way").mkdir(parents=True)
-    clean = {
+    clean_env = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
     command = [STEAD, "sup", "run", "--no-mdns", "--http-disable", f"--root={root.path}"]
@@ -245,19 +257,19 @@ def test_a_disk_that_refuses_late_in_the_start_is_the_reason(tmp_path: Path) -> 
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
         stdin=subprocess.DEVNULL,
-        env=clean,
+        env=clean_env,
     )
     try:
         assert process.stderr is not None
-        said = []
+        stderr_lines = []
         for line in process.stderr:
-            said.append(line.decode())
-            if "restarting it" in said[-1]:
+            stderr_lines.append(line.decode())
+            if "restarting it" in stderr_lines[-1]:
                 break
-        assert "Traceback" not in "".join(said)
-        done = stead(root, "svc", "status")
-        assert (done.returncode, "control.sock: is a directory" in done.stderr) == (7, True), (
-            done.stderr
+        assert "Traceback" not in "".join(stderr_lines)
+        result = stead(root, "svc", "status")
+        assert (result.returncode, "control.sock: is a directory" in result.stderr) == (7, True), (
+            result.stderr
         )
     finally:
         process.terminate()
@@ -265,10 +277,10 @@ def test_a_disk_that_refuses_late_in_the_start_is_the_reason(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("command", [why, logs], ids=["why", "svc logs"])
-def test_what_is_read_from_the_disk_says_that_the_root_was_not_chosen(
+def test_offline_commands_mention_that_stead_root_is_unset(
     command: click.Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No journal and no logs under the default root: most likely it is another one."""
+    """If the default root has no journal or logs, the user probably meant another root."""
     monkeypatch.delenv("STEAD_ROOT", raising=False)
     monkeypatch.setattr("hart.root.DEFAULT_ROOT", tmp_path)
     monkeypatch.setattr("supervisor.cli.options.find_running_roots", lambda: ["/srv/stead"])
@@ -280,23 +292,21 @@ def test_what_is_read_from_the_disk_says_that_the_root_was_not_chosen(
     assert "STEAD_ROOT" not in f"{caught.value} {caught.value.next}"
 
 
-def test_a_running_supervisor_of_habitat_is_named(tmp_path: Path) -> None:
-    """It has the same lock file. An old file, whose pid another program has now, changes
-    nothing.
-    """
+def test_running_habitat_supervisor_is_detected(tmp_path: Path) -> None:
+    """Habitat uses the same lock file. A stale lock file whose PID has been reused is ignored."""
     root, program = Root(tmp_path), tmp_path / "hab-launch"
     root.sup.mkdir(parents=True)
     shutil.copy(str(shutil.which("sleep")), program)
-    lost = error(root)
+    original_error = make_error(root)
     with subprocess.Popen([program, "60"]) as process:
-        # the system shows its name a moment after its start
+        # The process name appears in /proc shortly after the process starts.
         until("the process has its name", lambda: is_habitat(str(process.pid)), retry_on=())
         (root.sup / "LOCK").write_text(str(process.pid))
-        found = add_diagnosis(lost, root, is_root_explicit=True)
+        diagnosis = add_diagnosis(original_error, root, is_root_explicit=True)
         process.kill()
-    assert (found.cause, found.next) == (
+    assert (diagnosis.cause, diagnosis.next) == (
         f"is not running: a Habitat supervisor is running on this host (pid {process.pid})",
         "hab sup term, then stead sup run",
     )
     (root.sup / "LOCK").write_text(str(os.getpid()))
-    assert add_diagnosis(lost, root, is_root_explicit=True) is lost
+    assert add_diagnosis(original_error, root, is_root_explicit=True) is original_error

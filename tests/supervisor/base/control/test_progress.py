@@ -1,4 +1,4 @@
-"""Progress events reach the client, and old peers can still be understood."""
+"""Tests for progress events on the control socket, including plain text from older supervisors."""
 
 import asyncio
 from functools import partial
@@ -22,16 +22,16 @@ switching = partial(RolloutEvent, state="rolling", host="h1", step="switching")
 
 
 @pytest.mark.asyncio
-async def test_events_survive_quote_restoring_and_the_control_socket(tmp_path: Path) -> None:
-    quotes, received = Redactor(), list[str]()
-    hidden = quotes.redact("cannot reach db1", {"db1": "db.host"})
+async def test_events_survive_unredaction_and_the_control_socket(tmp_path: Path) -> None:
+    redactor, received = Redactor(), list[str]()
+    redacted = redactor.redact("cannot reach db1", {"db1": "db.host"})
 
     async def run(say: ProgressCallback) -> None:
-        say(Progress(hidden, switching(reason=hidden)))
+        say(Progress(redacted, switching(reason=redacted)))
         say("plain")
 
     control = ControlServer(
-        tmp_path / "control.sock", lambda _, say: quotes.run_unredacted(run, say)
+        tmp_path / "control.sock", lambda _, say: redactor.run_unredacted(run, say)
     )
     await control.start()
     try:
@@ -43,7 +43,7 @@ async def test_events_survive_quote_restoring_and_the_control_socket(tmp_path: P
 
 
 @pytest.mark.parametrize("event", [None, 5, {"type": "future"}, {"type": "rollout", "state": 1}])
-def test_unreadable_event_leaves_the_text(event: object) -> None:
+def test_invalid_event_falls_back_to_plain_text(event: object) -> None:
     message = decode_progress({"say": "text", "event": event})
     assert (message, get_event(message)) == ("text", None)
 

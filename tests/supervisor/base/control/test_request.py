@@ -1,6 +1,4 @@
-"""Names of services and groups as people and Habitat's scripts write them
-(supervisor/base/control/names.py).
-"""
+"""Tests for parsing service and group names, including the forms that Habitat scripts use."""
 
 from __future__ import annotations
 
@@ -24,7 +22,7 @@ from supervisor.cli.load_options import read_load_options
         ("core/web/1.2.0/20260101000000", "web", ""),
     ],
 )
-def test_a_service_is_named_in_many_ways(text: str, name: str, group: str) -> None:
+def test_supported_service_name_forms_are_parsed(text: str, name: str, group: str) -> None:
     assert parse_service_name(text) == (name, group)
 
 
@@ -32,7 +30,7 @@ def test_a_service_is_named_in_many_ways(text: str, name: str, group: str) -> No
     "text",
     ["", ".", ".default", "a b", "../x", "a/b/c/d/e", "/web", "core/", "web.de fault", "w\x1bb"],
 )
-def test_what_is_no_name_is_refused(text: str) -> None:
+def test_invalid_service_name_is_rejected(text: str) -> None:
     with pytest.raises(FormatError):
         parse_service_name(text)
 
@@ -48,12 +46,12 @@ def test_what_is_no_name_is_refused(text: str) -> None:
         ("core/web", "core/web"),
     ],
 )
-def test_a_group_loses_what_only_habitat_has(text: str, group: str) -> None:
+def test_group_name_drops_origin_and_organization(text: str, group: str) -> None:
     assert normalize_group_name(text) == group
 
 
-def test_options_that_name_services_take_groups_too() -> None:
-    found = read_load_options(
+def test_load_options_normalize_service_and_group_names() -> None:
+    options = read_load_options(
         {
             "after": ("db.default", "core/cache"),
             "requires_ready": ("",),
@@ -61,7 +59,7 @@ def test_options_that_name_services_take_groups_too() -> None:
             "channel": None,
         }
     )
-    assert to_plain(found) == {
+    assert to_plain(options) == {
         "after": ["db", "cache"],
         "requires_ready": [""],
         "binds": ["db:pg.default"],

@@ -1,4 +1,4 @@
-"""What the journal says of a service, and crash loops that are told once."""
+"""Tests for reading the journal, the log of supervisor decisions that `stead why` displays."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ from supervisor.model.settings import Settings
 NOON = 1_767_268_800.0  # 2026-01-01T12:00:00Z
 
 
-def entry(subject: str, because: str, second: int = 0, **data: object) -> JournalEntry:
+def entry(subject: str, message: str, second: int = 0, **data: object) -> JournalEntry:
     return JournalEntry(
         at=f"2026-01-01T12:{second // 60:02}:{second % 60:02}Z",
         kind="service",
         subject=subject,
-        message=because,
+        message=message,
         data=data,
     )
 
 
-def line(entry: JournalEntry) -> bytes:
+def encode_entry(entry: JournalEntry) -> bytes:
     return json.dumps(
         {
             "at": entry.at,
@@ -45,21 +45,21 @@ def line(entry: JournalEntry) -> bytes:
     ).encode()
 
 
-def test_what_was_written_is_read_again_and_what_is_no_line_is_counted() -> None:
-    """A power failure leaves half a line, and an editor anything."""
-    whole = entry("web", "so", state="ready")
+def test_parse_returns_valid_entries_and_counts_invalid_lines() -> None:
+    """A power failure can truncate a line, and manual edits can leave arbitrary content."""
+    valid_entry = entry("web", "so", state="ready")
     lines = [
-        line(whole),
+        encode_entry(valid_entry),
         b'{"at": "2026',
         b"[]",
         b"7",
         b'{"at": 1, "kind": "a", "subject": "b", "because": "c"}',
         b"[" * 100_000,
     ]
-    assert parse(lines) == ([whole], 5)
+    assert parse(lines) == ([valid_entry], 5)
 
 
-def test_a_service_has_its_own_lines_its_groups_and_those_of_the_supervisor() -> None:
+def test_service_filter_includes_group_and_supervisor_entries() -> None:
     entries = [
         entry("supervisor", "up", 0),
         entry("web", "its spec says up", 1),
@@ -67,17 +67,17 @@ def test_a_service_has_its_own_lines_its_groups_and_those_of_the_supervisor() ->
         entry("web.default", "version 2 is applied", 3),
         entry("supervisor", "stopping all services", 4),
     ]
-    assert [found.message for found in filter_entries(entries, "web")] == [
+    assert [item.message for item in filter_entries(entries, "web")] == [
         "its spec says up",
         "version 2 is applied",
         "stopping all services",
     ]
     assert filter_entries(entries, None) == entries
     assert filter_entries(entries, "nobody") == [], (
-        "the supervisor's own lines are about nobody in particular"
+        "supervisor entries alone must not match an unknown service"
     )
     assert [
-        found.message for found in filter_entries(entries, "web", since="2026-01-01T12:00:02Z")
+        item.message for item in filter_entries(entries, "web", since="2026-01-01T12:00:02Z")
     ] == [
         "version 2 is applied",
         "stopping all services",
@@ -97,30 +97,32 @@ def test_a_service_has_its_own_lines_its_groups_and_those_of_the_supervisor() ->
         ("99999999d", ""),
     ],
 )
-def test_since_takes_spans_and_times(text: str, expected: str) -> None:
+def test_since_accepts_durations_and_timestamps(text: str, expected: str) -> None:
     assert parse_since(text, NOON) == expected
 
 
 @pytest.mark.parametrize("text", ["", "10", "m", "yesterday", "10m ago", "-5m", "2026-13-01"])
-def test_since_refuses_what_is_neither(text: str) -> None:
+def test_since_rejects_invalid_values(text: str) -> None:
     with pytest.raises(UsageError):
         parse_since(text, NOON)
 
 
-def loop(turns: int, at: int = 0) -> list[JournalEntry]:
-    """A service that crashes, pid and waits different in each turn."""
+def make_crash_loop(cycles: int, at: int = 0) -> list[JournalEntry]:
+    """Return the entries of a crash loop, with a different PID and delay in each cycle."""
     states = ("waiting", "spawning", "starting", "backoff")
     return [
-        entry("web", f"{state}, process {turn}, in {turn}.5 s", at + 4 * turn + number, state=state)
-        for turn in range(turns)
+        entry(
+            "web", f"{state}, process {cycle}, in {cycle}.5 s", at + 4 * cycle + number, state=state
+        )
+        for cycle in range(cycles)
         for number, state in enumerate(states)
     ]
 
 
-def test_a_crash_loop_is_told_once() -> None:
+def test_crash_loop_is_collapsed_into_one_cycle() -> None:
     before, after = entry("web", "loaded", 0), entry("web", "unloaded", 900)
-    lines = collapse_cycles([before, *loop(100, 1), after])
-    assert [found.entry.state for found in lines] == [
+    lines = collapse_cycles([before, *make_crash_loop(100, 1), after])
+    assert [item.entry.state for item in lines] == [
         "",
         "waiting",
         "spawning",
@@ -134,70 +136,70 @@ def test_a_crash_loop_is_told_once() -> None:
         "2026-01-01T12:00:01Z",
     )
     assert lines[4].entry.message == "backoff, process 99, in 99.5 s", (
-        "the last turn, not the first"
+        "the last cycle must be shown"
     )
     assert (
-        sum(found.repetitions * found.cycle_length for found in lines if found.repetitions > 1)
-        == 400
+        sum(item.repetitions * item.cycle_length for item in lines if item.repetitions > 1) == 400
     )
 
 
-def test_one_decision_again_and_again_is_the_shortest_circle() -> None:
-    (one,) = collapse_cycles(
+def test_repeated_entry_is_a_cycle_of_length_one() -> None:
+    (collapsed,) = collapse_cycles(
         [entry("web", f"blocked for {second} s", second) for second in range(7)]
     )
-    assert (one.repetitions, one.cycle_length) == (7, 1)
+    assert (collapsed.repetitions, collapsed.cycle_length) == (7, 1)
 
 
-@pytest.mark.parametrize("turns", [1, 2])
-def test_what_comes_once_or_twice_is_shown_as_it_is(turns: int) -> None:
-    entries = loop(turns)
-    assert [found.entry for found in collapse_cycles(entries)] == entries
+@pytest.mark.parametrize("cycles", [1, 2])
+def test_one_or_two_repetitions_are_not_collapsed(cycles: int) -> None:
+    entries = make_crash_loop(cycles)
+    assert [item.entry for item in collapse_cycles(entries)] == entries
 
 
-def test_nothing_is_lost_when_lines_are_folded() -> None:
-    """Every entry is either shown or in a circle whose last turn is shown."""
+def test_collapsing_accounts_for_every_entry() -> None:
+    """Each entry is either shown or counted in a cycle whose last repetition is shown."""
     entries = [
-        *loop(5),
-        *loop(2, 100),
+        *make_crash_loop(5),
+        *make_crash_loop(2, 100),
         *(entry("web", word, 200) for word in "abcabcabcabd"),
-        *loop(3, 300),
+        *make_crash_loop(3, 300),
     ]
     lines = collapse_cycles(entries)
     assert sum(
-        found.repetitions * found.cycle_length - (found.cycle_length - 1) for found in lines
+        item.repetitions * item.cycle_length - (item.cycle_length - 1) for item in lines
     ) == len(entries)
-    assert all(found.cycle_length <= MAX_CYCLE_LENGTH for found in lines)
+    assert all(item.cycle_length <= MAX_CYCLE_LENGTH for item in lines)
 
 
-def test_why_reads_the_journal_and_the_one_before_while_no_supervisor_runs(
+def test_why_reads_current_and_rotated_journal_without_a_supervisor(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     root = Root(tmp_path_factory.mktemp("why"))
     path = Settings(root=root).journal
     path.parent.mkdir(parents=True)
     path.with_name(f"{path.name}.1").write_bytes(
-        line(entry("web", "its spec says up", 1, state="waiting")) + b"\n"
+        encode_entry(entry("web", "its spec says up", 1, state="waiting")) + b"\n"
     )
     path.write_bytes(
-        line(entry("web", "the ready \x1b[31mprobe passed", 2, state="ready")) + b'\n{"at": "20'
+        encode_entry(entry("web", "the ready \x1b[31mprobe passed", 2, state="ready"))
+        + b'\n{"at": "20'
     )
-    done = CliRunner().invoke(why, ["web", "--root", str(root.path)], catch_exceptions=False)
-    *lines, conclusion = done.stdout.splitlines()
+    result = CliRunner().invoke(why, ["web", "--root", str(root.path)], catch_exceptions=False)
+    *lines, conclusion = result.stdout.splitlines()
     assert lines == [
         "2026-01-01T12:00:01Z  waiting: its spec says up",
         "2026-01-01T12:00:02Z  ready: the ready \\x1b[31mprobe passed",
     ]
     assert "is not running" in conclusion
-    assert "skipped unreadable lines: 1" in done.stderr
+    assert "skipped unreadable lines: 1" in result.stderr
     rows = json.loads(
         CliRunner().invoke(why, ["web", "--json", "-n", "1", "--root", str(root.path)]).stdout
     )
     assert [(row["state"], row["subject"]) for row in rows] == [("ready", "web")]
 
 
-def test_the_last_release_that_got_ready_is_found() -> None:
-    """Also among lines that are none, and those of other services."""
+def test_last_ready_release_is_found() -> None:
+    """Invalid lines and the entries of other services are skipped."""
     lines = [
         (
             b'{"at": "1", "kind": "service", "subject": "web", "because": "", "state": '

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from supervisor.base.journal.json_stderr import JsonLines
 from supervisor.base.journal.writer import Journal, format_json_line
 
-PROCESS = """
+SCRIPT = """
 import asyncio, logging, sys, warnings
 from pathlib import Path
 from supervisor.base.journal.writer import Journal
@@ -33,16 +33,16 @@ raise RuntimeError("a bug\\nof two lines")
 """  # noqa: E501
 
 
-def test_everything_that_a_process_writes_is_json_lines(tmp_path: Path) -> None:
-    """Decisions, prints, the logs of libraries, and a traceback as one object."""
-    done = subprocess.run(
-        [sys.executable, "-W", "default", "-c", PROCESS, str(tmp_path / "journal")],
+def test_all_stderr_output_is_json_lines(tmp_path: Path) -> None:
+    """This covers journal entries, print() calls, library logs and tracebacks."""
+    result = subprocess.run(
+        [sys.executable, "-W", "default", "-c", SCRIPT, str(tmp_path / "journal")],
         capture_output=True,
         text=True,
         timeout=60,
         check=False,
     )
-    lines = [json.loads(line) for line in done.stderr.splitlines()]
+    lines = [json.loads(line) for line in result.stderr.splitlines()]
     assert all({"at", "level", "topic", "because"} <= set(line) for line in lines)
     assert (lines[0]["level"], lines[0]["topic"], lines[0]["because"]) == (
         "warning",
@@ -50,10 +50,14 @@ def test_everything_that_a_process_writes_is_json_lines(tmp_path: Path) -> None:
         "crashed\nbadly",
     )
     assert (lines[0]["kind"], lines[0]["state"], lines[0]["pid"]) == ("service", "backoff", 7)
-    said = [line["because"] for line in lines]
-    assert said[1:4] == ["the holder is lost", "half a line", "Task exception was never retrieved"]
-    assert any("DeprecationWarning" in each for each in said)
-    assert said[-1] == "bug: RuntimeError: a bug\nof two lines"
+    messages = [line["because"] for line in lines]
+    assert messages[1:4] == [
+        "the holder is lost",
+        "half a line",
+        "Task exception was never retrieved",
+    ]
+    assert any("DeprecationWarning" in message for message in messages)
+    assert messages[-1] == "bug: RuntimeError: a bug\nof two lines"
     assert "Traceback" in lines[-1]["traceback"]
 
 
@@ -62,27 +66,25 @@ def test_everything_that_a_process_writes_is_json_lines(tmp_path: Path) -> None:
     st.text(max_size=9000),
     st.dictionaries(st.sampled_from(["pid", "effects", "why"]), st.text(max_size=5000)),
 )
-def test_a_line_is_whole_json_that_a_pipe_takes_at_once(
-    topic: str, because: str, data: dict[str, str]
+def test_line_is_valid_json_and_fits_an_atomic_pipe_write(
+    topic: str, message: str, data: dict[str, str]
 ) -> None:
-    """A line that is cut in its middle breaks the reader of all others."""
-    made = format_json_line("2026-01-01T00:00:00Z", "info", topic, because, **data)
-    assert len(made.encode(errors="replace")) < select.PIPE_BUF
-    assert "\n" not in made
-    assert json.loads(made)["level"] == "info"
+    """A partially written line would break the log consumer's parser."""
+    line = format_json_line("2026-01-01T00:00:00Z", "info", topic, message, **data)
+    assert len(line.encode(errors="replace")) < select.PIPE_BUF
+    assert "\n" not in line
+    assert json.loads(line)["level"] == "info"
 
 
-def test_a_json_line_cannot_steer_the_terminal() -> None:
-    """A reason may quote what a stranger has sent to a service. Text in any language stays as it
-    is.
-    """
-    made = format_json_line("2026-01-01T00:00:00Z", "info", "web", "grün \x9b2J \x1b[2J \x7f")
-    assert made.isprintable()
-    assert "grün" in made
-    assert json.loads(made)["because"] == "grün \x9b2J \x1b[2J \x7f"
+def test_terminal_control_characters_are_escaped() -> None:
+    """A message may quote untrusted input. Printable non-ASCII text is preserved."""
+    line = format_json_line("2026-01-01T00:00:00Z", "info", "web", "grün \x9b2J \x1b[2J \x7f")
+    assert line.isprintable()
+    assert "grün" in line
+    assert json.loads(line)["because"] == "grün \x9b2J \x1b[2J \x7f"
 
 
-def test_the_journal_on_disk_is_the_same_with_json_lines_and_without(tmp_path: Path) -> None:
+def test_json_logs_do_not_change_the_journal_file(tmp_path: Path) -> None:
     read_end, write_end = os.pipe()
     with os.fdopen(read_end) as reader, os.fdopen(write_end, "w") as writer:
         for name, json_lines in (("plain", False), ("json", True)):
@@ -98,7 +100,7 @@ def test_the_journal_on_disk_is_the_same_with_json_lines_and_without(tmp_path: P
     assert set(plain) == {"at", "kind", "subject", "because"}
 
 
-def test_a_text_without_an_end_is_not_kept_for_ever() -> None:
+def test_long_unterminated_output_is_flushed() -> None:
     read_end, write_end = os.pipe()
     with os.fdopen(read_end) as reader, os.fdopen(write_end, "w") as writer:
         lines = JsonLines(writer)
@@ -109,23 +111,27 @@ def test_a_text_without_an_end_is_not_kept_for_ever() -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "topic", "because"),
+    ("line", "topic", "message"),
     [
         ("supervisor: gone", "supervisor", "gone"),
         ("Traceback (most recent): x", "supervisor", "Traceback (most recent): x"),
     ],
 )
-def test_a_topic_is_one_small_word(line: str, topic: str, because: str) -> None:
+def test_only_a_single_lowercase_prefix_becomes_the_topic(
+    line: str, topic: str, message: str
+) -> None:
     read_end, write_end = os.pipe()
     with os.fdopen(read_end) as reader, os.fdopen(write_end, "w") as writer:
         JsonLines(writer).write(f"{line}\n")
         writer.close()
-        told = json.loads(reader.read())
-    assert (told["topic"], told["because"]) == (topic, because)
+        record = json.loads(reader.read())
+    assert (record["topic"], record["because"]) == (topic, message)
 
 
-def test_the_holder_speaks_json_too_when_its_supervisor_does(tmp_path: Path) -> None:
-    """What it says before a supervisor is there must not break the reader either."""
+def test_holder_logs_json_if_the_supervisor_does(tmp_path: Path) -> None:
+    """Messages that the holder (the supervisor's parent process) logs at startup must also be
+    JSON.
+    """
     holder = [
         sys.executable,
         "-P",
@@ -136,15 +142,20 @@ def test_the_holder_speaks_json_too_when_its_supervisor_does(tmp_path: Path) -> 
         "--supervisor",
         sys.executable,
     ]
-    for more, is_json in ([], False), (["--json-logs"], True):
-        done = subprocess.run(
-            [*holder, *more], capture_output=True, text=True, timeout=60, check=False, cwd=tmp_path
+    for extra_args, is_json in ([], False), (["--json-logs"], True):
+        result = subprocess.run(
+            [*holder, *extra_args],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+            cwd=tmp_path,
         )
-        assert done.returncode == 9
-        (line,) = done.stderr.splitlines()
+        assert result.returncode == 9
+        (line,) = result.stderr.splitlines()
         if is_json:
-            told = json.loads(line)
-            assert (told["level"], told["topic"]) == ("warning", "holder")
-            assert "/dev/null" in told["because"]
+            record = json.loads(line)
+            assert (record["level"], record["topic"]) == ("warning", "holder")
+            assert "/dev/null" in record["because"]
         else:
             assert line.startswith("stead holder: ")

@@ -1,4 +1,4 @@
-"""The journal after a power cut."""
+"""Tests for the durability of the supervisor's journal and its detection of power failures."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.supervisor.simulated_supervisor import simulated
 LINE = b'{"at": "2026-01-01T00:00:00Z", "kind": "service", "subject": "web", "because": "up"}\n'
 
 
-def test_zero_bytes_that_an_earlier_version_has_left_cost_no_line_and_no_warning() -> None:
+def test_nul_bytes_left_by_older_versions_are_ignored() -> None:
     entries, broken = history.parse(
         [LINE, bytes(300) + LINE, LINE[:30] + bytes(9) + LINE, bytes(5)]
     )
@@ -42,7 +42,7 @@ def test_why_shows_that_the_host_went_down_during_a_rollout(tmp_path: Path, tail
         assert f"the rollout to {WEB_2}, which was interrupted" in why.stdout
 
 
-def test_a_restart_of_the_supervisor_is_not_taken_for_a_power_cut(tmp_path: Path) -> None:
+def test_supervisor_restart_is_not_reported_as_a_power_cut(tmp_path: Path) -> None:
     with simulated(Root(tmp_path)) as host:
         host.cut_power()
         host.kill_supervisor()

@@ -1,4 +1,7 @@
-"""What a service says is quoted with names in place of values that only administrators see."""
+"""Tests for redacting configuration values in quoted service output.
+
+Each value is replaced by a placeholder such as `{{cfg.db.host}}`, and restored for administrators.
+"""
 
 from __future__ import annotations
 
@@ -13,83 +16,86 @@ from supervisor.base.journal.redaction import MAX_REDACTED_VALUES, Redactor, res
 from supervisor.base.journal.writer import Journal
 
 SETTINGS = {"db.internal": "db.host", "db.internal.example": "db.name", "5432": "db.port"}
-SAID = "cannot reach db.internal:5432, nor db.internal.example"
-HIDDEN = "cannot reach {{cfg.db.host}}:{{cfg.db.port}}, nor {{cfg.db.name}}"
+ORIGINAL = "cannot reach db.internal:5432, nor db.internal.example"
+REDACTED = "cannot reach {{cfg.db.host}}:{{cfg.db.port}}, nor {{cfg.db.name}}"
 
 
-def test_names_stand_for_values_and_administrators_get_them_back() -> None:
-    quotes = Redactor()
-    assert quotes.redact(SAID, SETTINGS) == HIDDEN
-    assert quotes.restore([{"because": f"web: {HIDDEN}", "pid": 7}]) == [
-        {"because": f"web: {SAID}", "pid": 7}
+def test_values_are_replaced_by_placeholders_and_can_be_restored() -> None:
+    redactor = Redactor()
+    assert redactor.redact(ORIGINAL, SETTINGS) == REDACTED
+    assert redactor.restore([{"because": f"web: {REDACTED}", "pid": 7}]) == [
+        {"because": f"web: {ORIGINAL}", "pid": 7}
     ]
-    assert Redactor().restore(HIDDEN) == HIDDEN, "another host does not know them"
+    assert Redactor().restore(REDACTED) == REDACTED, "another host cannot restore the values"
     assert (
-        quotes.redact("nothing of it", SETTINGS)
-        == quotes.restore("nothing of it")
+        redactor.redact("nothing of it", SETTINGS)
+        == redactor.restore("nothing of it")
         == "nothing of it"
     )
 
 
-def test_a_name_keeps_its_value_when_the_setting_gets_another_one() -> None:
-    """Else an old reason would tell of the new value."""
-    quotes = Redactor()
+def test_changed_setting_gets_a_new_placeholder() -> None:
+    """Otherwise, an old message would be restored with the new value."""
+    redactor = Redactor()
     before, after = (
-        quotes.redact("no route to old", {"old": "host"}),
-        quotes.redact("no route to new", {"new": "host"}),
+        redactor.redact("no route to old", {"old": "host"}),
+        redactor.redact("no route to new", {"new": "host"}),
     )
     assert (before, after) == ("no route to {{cfg.host}}", "no route to {{cfg.host~2}}")
-    assert quotes.restore([before, after]) == ["no route to old", "no route to new"]
-    assert quotes.redact("no route to old", {"old": "host"}) == before
+    assert redactor.restore([before, after]) == ["no route to old", "no route to new"]
+    assert redactor.redact("no route to old", {"old": "host"}) == before
 
 
 def test_the_number_of_kept_values_is_limited() -> None:
-    quotes = Redactor()
-    names = [
-        quotes.redact(f"value-{number}", {f"value-{number}": "key"})
+    redactor = Redactor()
+    placeholders = [
+        redactor.redact(f"value-{number}", {f"value-{number}": "key"})
         for number in range(MAX_REDACTED_VALUES + 1)
     ]
-    assert quotes.restore(names[0]) == names[0]
-    assert quotes.restore(names[-1]) == f"value-{MAX_REDACTED_VALUES}"
+    assert redactor.restore(placeholders[0]) == placeholders[0]
+    assert redactor.restore(placeholders[-1]) == f"value-{MAX_REDACTED_VALUES}"
 
 
-def test_the_journal_has_values_for_administrators_and_a_log_file_only_names(
+def test_journal_can_restore_values_but_log_output_stays_redacted(
     tmp_path: Path,
 ) -> None:
     with (tmp_path / "log").open("w+") as log:
         journal = Journal(tmp_path / "journal.jsonl", echo=log)
-        journal.write("service", "web", journal.redactor.redact(SAID, SETTINGS))
+        journal.write("service", "web", journal.redactor.redact(ORIGINAL, SETTINGS))
         log.seek(0)
-        assert log.read() == f"web: {HIDDEN}\n"
+        assert log.read() == f"web: {REDACTED}\n"
     lines = list(journal.lines())
     assert [parse(lines, restore=restore)[0][0].message for restore in (True, False)] == [
-        SAID,
-        HIDDEN,
+        ORIGINAL,
+        REDACTED,
     ]
     assert parse(lines, restore=False)[0][0].data == {}
-    assert SAID not in json.loads(lines[0])["because"]
+    assert ORIGINAL not in json.loads(lines[0])["because"]
 
 
 @pytest.mark.asyncio
-async def test_answers_progress_and_errors_are_restored() -> None:
-    quotes, told = Redactor(), list[str]()
-    hidden = quotes.redact(SAID, SETTINGS)
+async def test_results_progress_and_errors_are_restored() -> None:
+    redactor, progress = Redactor(), list[str]()
+    redacted = redactor.redact(ORIGINAL, SETTINGS)
 
-    async def answer(say: object) -> str:
+    async def succeed(say: object) -> str:
         assert callable(say)
-        say(hidden)
-        return hidden
+        say(redacted)
+        return redacted
 
     async def fail(_: object) -> str:
-        raise ServiceError("service web", hidden, next=hidden)
+        raise ServiceError("service web", redacted, next=redacted)
 
-    assert (await quotes.run_unredacted(answer, told.append), told) == (SAID, [SAID])
+    assert (await redactor.run_unredacted(succeed, progress.append), progress) == (
+        ORIGINAL,
+        [ORIGINAL],
+    )
     with pytest.raises(ServiceError) as caught:
-        await quotes.run_unredacted(fail, told.append)
-    assert (caught.value.cause, caught.value.next) == (SAID, SAID)
+        await redactor.run_unredacted(fail, progress.append)
+    assert (caught.value.cause, caught.value.next) == (ORIGINAL, ORIGINAL)
 
 
-def test_text_that_only_looks_like_a_name_stays() -> None:
+def test_unknown_placeholders_are_left_unchanged() -> None:
     assert (
         restore_values("{{cfg.x}} {{cfg.}} {{pkg.path}}", {"{{cfg.y}}": "1"})
         == "{{cfg.x}} {{cfg.}} {{pkg.path}}"

@@ -1,4 +1,7 @@
-"""The supervisor's client of the holder, against a holder that says what the test wants."""
+"""Tests for HolderClient against a scripted server.
+
+The supervisor uses this client to control the holder, the parent process of all services.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,7 @@ pytestmark = pytest.mark.asyncio
 
 
 class ScriptedHolder:
-    """Collects requests; answers when told to."""
+    """A fake holder that queues requests and sends the responses that the test supplies."""
 
     def __init__(self) -> None:
         self.requests: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
@@ -57,10 +60,10 @@ class ScriptedHolder:
     async def next_request(self) -> dict[str, Any]:
         return await self.requests.get()
 
-    def say(self, *messages: dict[str, Any]) -> None:
-        self.say_bytes(b"".join(json.dumps(message).encode() + b"\n" for message in messages))
+    def send(self, *messages: dict[str, Any]) -> None:
+        self.send_bytes(b"".join(json.dumps(message).encode() + b"\n" for message in messages))
 
-    def say_bytes(self, data: bytes) -> None:
+    def send_bytes(self, data: bytes) -> None:
         assert self._writer is not None
         self._writer.write(data)
 
@@ -85,15 +88,15 @@ async def client(holder: ScriptedHolder, tmp_path: Path) -> AsyncIterator[Holder
     await connected.close()
 
 
-async def asked(holder: ScriptedHolder, question: Awaitable[Any], **reply: Any) -> Any:
-    """Ask, answer with `reply`, and return what came of it."""
-    task = asyncio.ensure_future(question)
+async def call_with_reply(holder: ScriptedHolder, call: Awaitable[Any], **reply: Any) -> Any:
+    """Run a client call, respond to it with `reply`, and return its result."""
+    task = asyncio.ensure_future(call)
     request = await holder.next_request()
-    holder.say({"id": request["id"], **reply})
+    holder.send({"id": request["id"], **reply})
     return await task
 
 
-async def test_each_reply_finds_its_request_in_any_order(
+async def test_out_of_order_replies_are_matched_to_their_requests(
     holder: ScriptedHolder, client: HolderClient
 ) -> None:
     """Requests do not wait for each other."""
@@ -116,7 +119,7 @@ async def test_each_reply_finds_its_request_in_any_order(
         "signal": 9,
         "group": False,
     }
-    holder.say(
+    holder.send(
         {"id": 99, "ok": True},
         {"id": two["id"], "ok": True, "sent": False},
         {"id": one["id"], "ok": True, "sent": True},
@@ -124,23 +127,30 @@ async def test_each_reply_finds_its_request_in_any_order(
     assert list(await asyncio.gather(first, second)) == [True, False]
 
 
-async def test_answers_become_values(holder: ScriptedHolder, client: HolderClient) -> None:
+async def test_replies_are_decoded(holder: ScriptedHolder, client: HolderClient) -> None:
     """Each method returns its documented type."""
-    assert (await asked(holder, client.hello(), ok=True, version=1, boot_id="b", pid=3)).pid == 3
     assert (
-        await asked(holder, client.start("web", REQUEST), ok=True, held=to_dict(HELD) | {"news": 1})
+        await call_with_reply(holder, client.hello(), ok=True, version=1, boot_id="b", pid=3)
+    ).pid == 3
+    assert (
+        await call_with_reply(
+            holder, client.start("web", REQUEST), ok=True, held=to_dict(HELD) | {"news": 1}
+        )
         == HELD
     )
-    assert await asked(holder, client.list(), ok=True, held=[to_dict(HELD)]) == [HELD]
-    for question in (client.forget("web", "ab"), client.shutdown()):
-        assert await asked(holder, question, ok=True) is None
-    assert await asked(holder, client.upgrade_holder("/python"), ok=True, version="9.1") == "9.1"
+    assert await call_with_reply(holder, client.list(), ok=True, held=[to_dict(HELD)]) == [HELD]
+    for call in (client.forget("web", "ab"), client.shutdown()):
+        assert await call_with_reply(holder, call, ok=True) is None
+    assert (
+        await call_with_reply(holder, client.upgrade_holder("/python"), ok=True, version="9.1")
+        == "9.1"
+    )
 
 
-async def test_an_older_holder_is_not_sent_what_it_does_not_know(
+async def test_unsupported_fields_are_not_sent_to_an_older_holder(
     holder: ScriptedHolder, client: HolderClient
 ) -> None:
-    await asked(
+    await call_with_reply(
         holder,
         client.hello(),
         ok=True,
@@ -155,13 +165,11 @@ async def test_an_older_holder_is_not_sent_what_it_does_not_know(
     task.cancel()
 
 
-async def test_what_an_older_holder_could_not_hear_is_not_started(
+async def test_start_fails_if_holder_lacks_readiness_notification(
     holder: ScriptedHolder, client: HolderClient
 ) -> None:
-    """A service that says itself when it is ready would be stopped at its deadline again and
-    again.
-    """
-    await asked(
+    """Otherwise, the service would miss its readiness deadline on every start."""
+    await call_with_reply(
         holder,
         client.hello(),
         ok=True,
@@ -170,18 +178,19 @@ async def test_what_an_older_holder_could_not_hear_is_not_started(
         pid=3,
         takes=["argv", "env", "cwd", "log"],
     )
-    for told in ({"notify": "/run/n"}, {"notify_fd": 3}):
+    for overrides in ({"notify": "/run/n"}, {"notify_fd": 3}):
         with pytest.raises(ServiceError, match="which this holder does not support") as caught:
-            await client.start("web", replace(REQUEST, **told))  # type: ignore[arg-type]
+            await client.start("web", replace(REQUEST, **overrides))  # type: ignore[arg-type]
         assert caught.value.next == "stead sup upgrade"
 
 
-async def test_a_refusal_is_a_service_error_with_the_holders_reason(
+async def test_rejected_request_raises_service_error_with_the_reason(
     holder: ScriptedHolder, client: HolderClient
 ) -> None:
-    """The service is the thing, the reason the cause."""
     with pytest.raises(ServiceError, match="web: exec: No such file") as caught:
-        await asked(holder, client.start("web", REQUEST), ok=False, error="exec: No such file")
+        await call_with_reply(
+            holder, client.start("web", REQUEST), ok=False, error="exec: No such file"
+        )
     assert caught.value.thing == "web"
 
 
@@ -189,34 +198,32 @@ async def test_a_refusal_is_a_service_error_with_the_holders_reason(
     "reply",
     [{}, {"held": None}, {"held": {"service": "web"}}, {"held": to_dict(HELD) | {"pid": "7"}}],
 )
-async def test_a_start_whose_answer_is_not_documented_ends_the_connection(
+async def test_invalid_start_response_closes_the_connection(
     holder: ScriptedHolder, client: HolderClient, reply: dict[str, Any]
 ) -> None:
-    """Neither a traceback nor a half value; and something may run, which only the next connection
-    can tell.
-    """
+    """The process may have started anyway, which only a new connection can determine."""
     with pytest.raises(UnavailableError, match="invalid response"):
-        await asked(holder, client.start("web", REQUEST), ok=True, **reply)
+        await call_with_reply(holder, client.start("web", REQUEST), ok=True, **reply)
     async with asyncio.timeout(60):
         assert [type(event) async for event in client.events()] == [Lost]
 
 
-async def test_a_holder_of_another_protocol_is_unavailable(
+async def test_incompatible_protocol_raises_unavailable_error(
     holder: ScriptedHolder, client: HolderClient
 ) -> None:
     with pytest.raises(UnavailableError, match="invalid response"):
-        await asked(holder, client.list(), ok=True, held=None)
+        await call_with_reply(holder, client.list(), ok=True, held=None)
     with pytest.raises(UnavailableError, match="uses protocol version 2"):
-        await asked(holder, client.hello(), ok=True, version=2, boot_id="b", pid=3)
+        await call_with_reply(holder, client.hello(), ok=True, version=2, boot_id="b", pid=3)
 
 
-async def test_events_come_in_order_and_end_with_lost(
+async def test_events_arrive_in_order_and_end_with_lost(
     holder: ScriptedHolder, client: HolderClient
 ) -> None:
-    """Events of kinds that only a newer holder knows are passed over."""
+    """Unknown event types from a newer holder are skipped."""
     task = asyncio.ensure_future(client.list())
     await holder.next_request()
-    holder.say(EXITED, {"event": "dance"}, {"event": "stop", "reason": "SIGTERM"})
+    holder.send(EXITED, {"event": "dance"}, {"event": "stop", "reason": "SIGTERM"})
     holder.hang_up()
     async with asyncio.timeout(60):
         events = [event async for event in client.events()]
@@ -228,7 +235,7 @@ async def test_events_come_in_order_and_end_with_lost(
         with pytest.raises(UnavailableError, match="closed the connection"):
             await task
         assert [event async for event in client.events()] == events[-1:], (
-            "who asks later hears of it too"
+            "a later subscriber must also receive Lost"
         )
     with pytest.raises(UnavailableError, match="closed the connection"):
         await client.list()
@@ -244,13 +251,13 @@ async def test_events_come_in_order_and_end_with_lost(
         b'{"event":"exited","service":1,"start_id":"","code":"x","signal":1,"unknown":1}\n',
     ],
 )
-async def test_a_holder_that_cannot_be_followed_is_lost(
+async def test_malformed_message_closes_the_connection(
     holder: ScriptedHolder, client: HolderClient, garbage: bytes
 ) -> None:
-    """A stream that was misread once says nothing any more."""
+    """The stream cannot be trusted after a parse error."""
     task = asyncio.ensure_future(client.list())
     await holder.next_request()
-    holder.say_bytes(garbage)
+    holder.send_bytes(garbage)
     async with asyncio.timeout(60):
         (event,) = [event async for event in client.events()]
         assert isinstance(event, Lost)
@@ -259,24 +266,25 @@ async def test_a_holder_that_cannot_be_followed_is_lost(
             await task
 
 
-async def test_a_line_without_end_is_cut_off(holder: ScriptedHolder, client: HolderClient) -> None:
-    """Nothing is buffered without bound."""
+async def test_oversized_message_closes_the_connection(
+    holder: ScriptedHolder, client: HolderClient
+) -> None:
     asyncio.ensure_future(client.list()).add_done_callback(lambda task: task.exception())
     await holder.next_request()
-    holder.say_bytes(b"x" * 300_000)
+    holder.send_bytes(b"x" * 300_000)
     async with asyncio.timeout(60):
         (event,) = [event async for event in client.events()]
     assert event == Lost(reason="the holder sent a message that exceeds the size limit")
 
 
-async def test_a_reader_that_does_not_read_is_cut_off(
+async def test_event_queue_overflow_closes_the_connection(
     holder: ScriptedHolder, client: HolderClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its next connection learns from `list` what it missed."""
+    """The next connection recovers the missed state with `list`."""
     monkeypatch.setattr(connection, "HOLDER_EVENTS_MAX", 3)
     task = asyncio.ensure_future(client.list())
     await holder.next_request()
-    holder.say(*[EXITED] * 4)
+    holder.send(*[EXITED] * 4)
     with pytest.raises(UnavailableError):
         await task
     async with asyncio.timeout(60):
@@ -285,21 +293,21 @@ async def test_a_reader_that_does_not_read_is_cut_off(
 
 
 class Clock:
-    """The loop's clock, put forward by hand."""
+    """An offset to the event loop's clock that tests advance manually."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         loop = asyncio.get_running_loop()
         real, self.ahead_s = loop.time, 0.0
         monkeypatch.setattr(loop, "time", lambda: real() + self.ahead_s)
 
-    async def forward(self, seconds: float) -> None:
-        """And let everything happen that is due."""
+    async def advance(self, seconds: float) -> None:
+        """Advance the clock and run the callbacks that become due."""
         self.ahead_s += seconds
         for _ in range(10):
             await asyncio.sleep(0)
 
 
-QUESTIONS: list[Callable[[HolderClient], Awaitable[Any]]] = [
+CLIENT_CALLS: list[Callable[[HolderClient], Awaitable[Any]]] = [
     lambda client: client.start("web", REQUEST),
     lambda client: client.signal("web", "ab", 15),
     lambda client: client.forget("web", "ab"),
@@ -307,20 +315,18 @@ QUESTIONS: list[Callable[[HolderClient], Awaitable[Any]]] = [
 ]
 
 
-@pytest.mark.parametrize("question", QUESTIONS)
-async def test_silence_ends_the_connection(
+@pytest.mark.parametrize("call", CLIENT_CALLS)
+async def test_response_timeout_closes_the_connection(
     holder: ScriptedHolder,
     client: HolderClient,
     monkeypatch: pytest.MonkeyPatch,
-    question: Callable[[HolderClient], Awaitable[Any]],
+    call: Callable[[HolderClient], Awaitable[Any]],
 ) -> None:
-    """The holder may still carry the request out: a supervisor that went on would not know the
-    process.
-    """
+    """The holder may still execute the request, so the supervisor's view could become stale."""
     clock = Clock(monkeypatch)
-    task = asyncio.ensure_future(question(client))
+    task = asyncio.ensure_future(call(client))
     kind = (await holder.next_request())["request"]
-    await clock.forward(connection.HOLDER_REPLY_S + 1)
+    await clock.advance(connection.HOLDER_REPLY_S + 1)
     async with asyncio.timeout(60):
         with pytest.raises(UnavailableError, match=f"no response to `{kind}`"):
             await task
@@ -329,39 +335,37 @@ async def test_silence_ends_the_connection(
         await client.list()
 
 
-async def test_a_holder_that_is_slow_but_answers_is_waited_for(
+async def test_slow_holder_does_not_time_out_while_it_keeps_responding(
     holder: ScriptedHolder, client: HolderClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Two hundred starts on a slow disk take minutes, one after the other."""
+    """Two hundred sequential starts can take minutes on a slow disk."""
     clock = Clock(monkeypatch)
     tasks = [asyncio.ensure_future(client.start("web", REQUEST)) for _ in range(5)]
     for task in tasks:
         request = await holder.next_request()
-        await clock.forward(connection.HOLDER_REPLY_S * 0.9)
-        holder.say({"id": request["id"], "ok": True, "held": to_dict(HELD)})
+        await clock.advance(connection.HOLDER_REPLY_S * 0.9)
+        holder.send({"id": request["id"], "ok": True, "held": to_dict(HELD)})
         assert await task == HELD
 
 
-async def test_a_request_that_is_too_long_is_an_error_of_its_service_only(
+async def test_oversized_request_fails_without_closing_the_connection(
     holder: ScriptedHolder, client: HolderClient
 ) -> None:
-    """As a start that the holder refuses; the connection and the other services do not notice."""
     with pytest.raises(ServiceError, match="too long") as caught:
         await client.start("web", replace(REQUEST, argv=["/bin/web", "\n" * 200_000]))
     assert (caught.value.thing, caught.value.next) == ("web", "pass long values in a file")
-    assert await asked(holder, client.list(), ok=True, held=[to_dict(HELD)]) == [HELD]
+    assert await call_with_reply(holder, client.list(), ok=True, held=[to_dict(HELD)]) == [HELD]
 
 
-async def test_no_holder_is_unavailable_and_says_how_to_start_one(tmp_path: Path) -> None:
-    """Also behind a path that no socket address could hold."""
+async def test_missing_holder_error_suggests_starting_the_supervisor(tmp_path: Path) -> None:
+    """The error is the same if the path exceeds the socket address limit."""
     for path in (tmp_path / "holder.sock", tmp_path / ("d" * 150) / "holder.sock"):
         with pytest.raises(UnavailableError) as caught:
             await HolderClient.connect(path)
         assert caught.value.next == "start the supervisor: stead sup run"
 
 
-async def test_closing_twice_is_closing(holder: ScriptedHolder, tmp_path: Path) -> None:
-    """And whoever still waits for events is told."""
+async def test_close_is_idempotent_and_emits_lost(holder: ScriptedHolder, tmp_path: Path) -> None:
     client = await HolderClient.connect(tmp_path / "holder.sock")
     await client.close()
     await client.close()
@@ -371,12 +375,11 @@ async def test_closing_twice_is_closing(holder: ScriptedHolder, tmp_path: Path) 
         ]
 
 
-async def test_every_documented_event_has_a_value() -> None:
-    """And an undocumented kind none."""
+async def test_known_events_are_decoded_and_unknown_events_ignored() -> None:
     assert to_event({"event": "stop", "reason": "SIGINT"}) == StopRequested(reason="SIGINT")
     assert to_event({"event": "?"}) is None
-    said = {"service": "web", "start_id": "ab"}
-    assert to_event({"event": "ready", **said}) == SaidReady(service="web", start_id="ab")
-    assert to_event({"event": "status", **said, "text": "loading"}) == SaidStatus(
+    fields = {"service": "web", "start_id": "ab"}
+    assert to_event({"event": "ready", **fields}) == SaidReady(service="web", start_id="ab")
+    assert to_event({"event": "status", **fields, "text": "loading"}) == SaidStatus(
         service="web", start_id="ab", text="loading"
     )

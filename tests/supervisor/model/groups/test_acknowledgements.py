@@ -1,4 +1,4 @@
-"""Who has taken a version: counted from what the members report."""
+"""Tests for tallying which members of a service group have applied a configuration version."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from supervisor.model.groups.census import ConfigReport, GroupMember, UpdateOutc
 from tests.support.ring.records import ME, PEER, THIRD, member
 
 
-def says(
+def make_reporting_member(
     revision: int,
     outcome: UpdateOutcome,
-    because: str = "",
+    reason: str = "",
     *,
     key: MemberKey = PEER,
     hostname: str = "h2",
@@ -25,7 +25,7 @@ def says(
     return member(
         key,
         hostname=hostname,
-        config_report=ConfigReport(revision=revision, outcome=outcome, failure_reason=because),
+        config_report=ConfigReport(revision=revision, outcome=outcome, failure_reason=reason),
     )
 
 
@@ -43,17 +43,21 @@ def says(
         (0, UpdateOutcome.RENDERED, Tally(pending=("h2",))),
     ],
 )
-def test_what_a_report_counts_as(revision: int, outcome: UpdateOutcome, tally: Tally) -> None:
-    assert tally_acknowledgements([says(revision, outcome, "why")], 7) == tally
+def test_report_is_classified_by_revision_and_outcome(
+    revision: int, outcome: UpdateOutcome, tally: Tally
+) -> None:
+    assert tally_acknowledgements([make_reporting_member(revision, outcome, "why")], 7) == tally
     assert tally.is_complete is (tally.pending == ())
 
 
-def test_the_tally_says_who_failed_and_why() -> None:
-    """The sentence that `config apply` ends with."""
+def test_summary_names_failed_hosts_and_reasons() -> None:
+    """`stead config apply` prints this summary when it finishes."""
     members = [
-        says(7, UpdateOutcome.RENDERED, key=ME, hostname="h1"),
-        says(7, UpdateOutcome.ACCEPTED, key=PEER, hostname="h2"),
-        says(7, UpdateOutcome.FAILED, "port: is not a number", key=THIRD, hostname="h3"),
+        make_reporting_member(7, UpdateOutcome.RENDERED, key=ME, hostname="h1"),
+        make_reporting_member(7, UpdateOutcome.ACCEPTED, key=PEER, hostname="h2"),
+        make_reporting_member(
+            7, UpdateOutcome.FAILED, "port: is not a number", key=THIRD, hostname="h3"
+        ),
     ]
     assert str(tally_acknowledgements(members, 7)) == (
         "applied on 1 of 3 hosts; takes effect at the next start on h2; failed on h3: port: "
@@ -65,7 +69,7 @@ def test_the_tally_says_who_failed_and_why() -> None:
     assert str(tally_acknowledgements([], 7)) == "applied on 0 of 0 hosts"
 
 
-def test_hosts_of_one_name_are_told_apart() -> None:
+def test_duplicate_host_names_get_an_id_suffix() -> None:
     assert format_member_names(
         [member(ME, hostname="a"), member(PEER, hostname="b"), member(THIRD, hostname="a")]
     ) == [

@@ -1,4 +1,4 @@
-"""Hosts that tell the ring that they may soon end."""
+"""Tests for the fact (gossiped record) by which a host announces that it may soon be terminated."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from supervisor.model.groups.at_risk import encode_risk_fact, hosts_at_risk, rea
 from tests.support.ring.records import ME, PEER, THIRD, fact, records_with
 
 
-def test_a_host_at_risk_says_why():
+def test_at_risk_host_publishes_its_reason():
     records = records_with(
         [
             fact(PEER, at_risk.FACT_NAME, encode_risk_fact("EC2 may take it back")),
@@ -20,7 +20,7 @@ def test_a_host_at_risk_says_why():
 
 
 @pytest.mark.parametrize("body", [b"", b"\xff", encode([1]), encode({}), encode({"because": 7})])
-def test_a_host_that_gives_no_readable_reason_is_at_risk_all_the_same(body):
+def test_host_with_unreadable_reason_is_still_at_risk(body):
     assert (
         read_risk_reason(records_with([fact(PEER, at_risk.FACT_NAME, body)]), PEER.id)
         == "no reason given"

@@ -1,4 +1,7 @@
-"""The census, binds, and what templates see of them."""
+"""Tests for resolving binds from the census and exposing them to templates.
+
+The census lists the members of each service group. A bind is a named dependency on another group.
+"""
 
 from __future__ import annotations
 
@@ -23,26 +26,26 @@ from supervisor.model.template_rendering.core.context import build_template_cont
 from tests.support.ring.census import METADATA, member, place
 
 SPEC = ServiceSpec(ident=METADATA.ident.family, binds=(Bind("redis", "redis.default"),))
-UP = build_census([member(port=6379)])
+REDIS_UP = build_census([member(port=6379)])
 
 
 @pytest.mark.parametrize(
-    ("census", "because"),
+    ("census", "expected"),
     [
         (Census(), "no host runs redis.default"),
         (build_census([member(serving=False, port=1)]), "no ready member of redis.default"),
         (build_census([member(serving=False, port=1), member("h2")]), "does not export port"),
-        (UP, None),
+        (REDIS_UP, None),
     ],
 )
-def test_a_bind_needs_a_serving_member_that_exports_what_is_asked_for(
-    census: Census, because: str | None
+def test_bind_requires_a_serving_member_with_the_required_exports(
+    census: Census, expected: str | None
 ) -> None:
-    found = explain_unsatisfied_bind(census, Bind("redis", "redis.default"), ["port"])
-    assert found is None if because is None else because in (found or "")
+    reason = explain_unsatisfied_bind(census, Bind("redis", "redis.default"), ["port"])
+    assert reason is None if expected is None else expected in (reason or "")
 
 
-def test_a_strict_bind_is_waited_for_and_a_relaxed_one_left_out() -> None:
+def test_unsatisfied_strict_bind_blocks_and_relaxed_bind_is_omitted() -> None:
     with pytest.raises(NotFedError, match=r"is waiting for bind redis: no host runs redis.default"):
         resolve_binds(SPEC, METADATA, Census(), {}, is_waiting_to_start=True)
     assert resolve_binds(
@@ -54,8 +57,8 @@ def test_a_strict_bind_is_waited_for_and_a_relaxed_one_left_out() -> None:
     ) == ({}, "")
 
 
-def test_a_relaxed_bind_whose_members_lack_an_export_is_named() -> None:
-    """A balancer would have no servers and answer 503, without a reason anywhere."""
+def test_missing_export_of_a_relaxed_bind_is_reported() -> None:
+    """Otherwise, a load balancer would have no backends and return 503 without any explanation."""
     relaxed = replace(SPEC, binding_mode=BindingMode.RELAXED)
     assert resolve_binds(
         relaxed, METADATA, build_census([member(http=80)]), {}, is_waiting_to_start=True
@@ -65,27 +68,27 @@ def test_a_relaxed_bind_whose_members_lack_an_export_is_named() -> None:
     )
 
 
-def test_a_bind_that_is_lost_keeps_its_last_members_and_says_so() -> None:
+def test_lost_bind_keeps_its_last_members_and_reports_degradation() -> None:
     """A producer that restarts must not restart its consumers."""
-    fed, degraded = resolve_binds(SPEC, METADATA, UP, {}, is_waiting_to_start=False)
+    binds, degraded = resolve_binds(SPEC, METADATA, REDIS_UP, {}, is_waiting_to_start=False)
     assert degraded == ""
-    again, degraded = resolve_binds(
+    binds_after_loss, degraded = resolve_binds(
         SPEC,
         METADATA,
         build_census([member(serving=False, port=6379)]),
-        fed,
+        binds,
         is_waiting_to_start=False,
     )
-    assert again == fed
+    assert binds_after_loss == binds
     assert degraded.startswith(
         "bind redis: no ready member of redis.default, so bind.redis.members is empty"
     )
 
 
-def test_a_context_has_what_habitat_templates_ask_for() -> None:
+def test_context_has_the_keys_that_habitat_templates_use() -> None:
     me = member("h1", "web", serving=False)
-    fed, _ = resolve_binds(SPEC, METADATA, UP, {}, is_waiting_to_start=True)
-    context = build_template_context(place(), {"word": "x"}, UP, me, fed)
+    binds, _ = resolve_binds(SPEC, METADATA, REDIS_UP, {}, is_waiting_to_start=True)
+    context = build_template_context(place(), {"word": "x"}, REDIS_UP, me, binds)
     assert set(context) == {"sys", "pkg", "cfg", "svc", "bind"}
     assert context["pkg"]["svc_config_path"] == "/hab/svc/web/config"
     assert context["bind"]["redis"]["first"]["cfg"] == {"port": 6379}
@@ -95,87 +98,99 @@ def test_a_context_has_what_habitat_templates_ask_for() -> None:
 
 
 def test_becoming_ready_changes_nothing_that_is_rendered() -> None:
-    """Else a service that lists its group's members would restart for being ready."""
+    """Otherwise, a service that lists its group's members would restart as soon as it became
+    ready.
+    """
     starting, ready = member("h1", "web", serving=False), member("h1", "web", serving=True)
     before = build_template_context(place(), {}, build_census([starting]), starting, {})
     after = build_template_context(place(), {}, build_census([ready]), starting, {})
     assert before == after
 
 
-def test_peers_that_do_not_serve_are_not_seen() -> None:
+def test_non_serving_peers_are_hidden_from_templates() -> None:
     me = member("h2", "web", serving=False)
     census = build_census([me, member("h1", "web"), member("h3", "web", serving=False)])
-    seen = build_template_context(place(), {}, census, me, {})["svc"]["members"]
-    assert [each["member_id"] for each in seen] == ["h1", "h2"]
+    visible = build_template_context(place(), {}, census, me, {})["svc"]["members"]
+    assert [entry["member_id"] for entry in visible] == ["h1", "h2"]
 
 
-def test_exports_are_values_by_dotted_key() -> None:
+def test_exports_are_looked_up_by_dotted_key() -> None:
     assert collect_exports(METADATA, {"http": {"port": 8080}}) == {"port": 8080}
 
 
 @given(st.permutations([member("h3"), member("h1"), member("h2"), member("h1", "web")]))
 def test_the_census_does_not_depend_on_the_order_of_facts(members: list[GroupMember]) -> None:
-    """Everybody sees the same first member."""
+    """All hosts must agree on the first member."""
     census = build_census(members)
-    assert [each.sys.member_id for each in census.members("redis.default")] == ["h1", "h2", "h3"]
+    assert [entry.sys.member_id for entry in census.members("redis.default")] == ["h1", "h2", "h3"]
 
 
-def test_members_of_hosts_that_are_gone_feed_nobody_and_stay_known() -> None:
-    """`all_members` tells them apart by Habitat's four flags; nothing else lists them."""
-    gone = replace(member("h1", port=1), host_health=MemberHealth.DEAD)
-    census = build_census([gone, replace(member("h2", port=2), host_health=MemberHealth.SUSPECT)])
-    fed, _ = resolve_binds(SPEC, METADATA, census, {}, is_waiting_to_start=True)
-    seen = build_template_context(place(), {}, census, member("h1", "web", serving=False), fed)[
-        "bind"
-    ]["redis"]
-    assert [each["member_id"] for each in seen["members"]] == ["h2"]
-    assert (seen["first"]["member_id"], seen["first"]["suspect"], seen["first"]["alive"]) == (
+def test_members_of_dead_hosts_appear_only_in_all_members() -> None:
+    """Habitat's four liveness flags distinguish the entries of `all_members`."""
+    dead_member = replace(member("h1", port=1), host_health=MemberHealth.DEAD)
+    census = build_census(
+        [dead_member, replace(member("h2", port=2), host_health=MemberHealth.SUSPECT)]
+    )
+    binds, _ = resolve_binds(SPEC, METADATA, census, {}, is_waiting_to_start=True)
+    visible = build_template_context(
+        place(), {}, census, member("h1", "web", serving=False), binds
+    )["bind"]["redis"]
+    assert [entry["member_id"] for entry in visible["members"]] == ["h2"]
+    assert (
+        visible["first"]["member_id"],
+        visible["first"]["suspect"],
+        visible["first"]["alive"],
+    ) == (
         "h2",
         True,
         False,
     )
     flags = ("alive", "suspect", "confirmed", "departed")
-    assert [[each[flag] for flag in flags] for each in seen["all_members"]] == [
+    assert [[entry[flag] for flag in flags] for entry in visible["all_members"]] == [
         [False, False, True, False],
         [False, True, False, False],
     ]
     assert (
-        explain_unsatisfied_bind(build_census([gone]), SPEC.binds[0], ["port"])
+        explain_unsatisfied_bind(build_census([dead_member]), SPEC.binds[0], ["port"])
         == "bind redis: no host runs redis.default"
     )
 
 
-def test_a_bind_that_is_lost_lists_nobody_and_keeps_its_first_address() -> None:
-    """A balancer sends nobody to a service that has stopped; a client of one address keeps it until
-    there is another.
+def test_lost_bind_has_no_members_but_keeps_first() -> None:
+    """A load balancer must drop stopped backends, while a single-address client keeps its last
+    address.
     """
     me = member("h1", "web", serving=False)
-    fed, _ = resolve_binds(SPEC, METADATA, UP, {}, is_waiting_to_start=False)
+    binds, _ = resolve_binds(SPEC, METADATA, REDIS_UP, {}, is_waiting_to_start=False)
     down = build_census([member(serving=False, port=6379)])
-    lost, degraded = resolve_binds(SPEC, METADATA, down, fed, is_waiting_to_start=False)
-    seen = build_template_context(place(), {}, down, me, lost)["bind"]["redis"]
-    assert (seen["members"], seen["first"]["cfg"], bool(degraded)) == ([], {"port": 6379}, True)
+    lost, degraded = resolve_binds(SPEC, METADATA, down, binds, is_waiting_to_start=False)
+    visible = build_template_context(place(), {}, down, me, lost)["bind"]["redis"]
+    assert (visible["members"], visible["first"]["cfg"], bool(degraded)) == (
+        [],
+        {"port": 6379},
+        True,
+    )
 
 
-def test_a_member_that_stops_leaves_a_bind_that_others_feed() -> None:
+def test_stopped_member_is_removed_from_a_bind_with_other_members() -> None:
     both = build_census([member("h1", port=1), member("h2", port=2)])
-    fed, _ = resolve_binds(SPEC, METADATA, both, {}, is_waiting_to_start=False)
-    fed, degraded = resolve_binds(
+    binds, _ = resolve_binds(SPEC, METADATA, both, {}, is_waiting_to_start=False)
+    binds, degraded = resolve_binds(
         SPEC,
         METADATA,
         build_census([member("h1", port=1, serving=False), member("h2", port=2)]),
-        fed,
+        binds,
         is_waiting_to_start=False,
     )
-    assert ([each.sys.member_id for each in fed["redis"]], degraded) == (["h2"], "")
+    assert ([entry.sys.member_id for entry in binds["redis"]], degraded) == (["h2"], "")
 
 
-def test_the_time_of_a_state_changes_only_with_what_is_published_anyway() -> None:
-    """Else each publication would differ from the one before, and go to all hosts."""
+def test_state_timestamp_changes_only_with_state_health_or_release() -> None:
+    """Otherwise, every publication would differ from the last and be gossiped to all hosts."""
     ready = replace(member(), state="ready", health="healthy")
     first = stamp_state_change(ready, None, entered_at=100.4, now=160.0)
     assert first.state_changed_at == 100, (
-        "a supervisor that finds the service running knows since when"
+        "the first timestamp must be the time at which the state was entered"
     )
     assert stamp_state_change(ready, first, entered_at=100.6, now=170.0) == first
     assert (

@@ -1,4 +1,7 @@
-"""The census as it follows the ring."""
+"""Tests for CensusCache, which incrementally builds the census (the members of each service group).
+
+Its inputs are facts, the records that hosts gossip about their own services.
+"""
 
 from __future__ import annotations
 
@@ -21,22 +24,22 @@ from tests.support.ring.census_cache import Ring, told
 from tests.support.ring.records import ME, PEER, RING, THIRD, fact, member
 
 
-def test_members_of_other_hosts_are_known_by_their_facts() -> None:
+def test_remote_members_are_read_from_their_facts() -> None:
     ring = Ring()
-    mine, theirs = member(ME), member(PEER, exports={"port": 80})
-    ring.records.merge(told(theirs, PEER))
-    census = ring.census(mine)
+    local, remote = member(ME), member(PEER, exports={"port": 80})
+    ring.records.merge(told(remote, PEER))
+    census = ring.census(local)
     assert census.members("web.default") == tuple(
-        sorted([mine, theirs], key=lambda each: each.sys.member_id)
+        sorted([local, remote], key=lambda entry: entry.sys.member_id)
     )
-    assert {each.sys.member_id for each in census.serving_members("web.default")} == {
+    assert {entry.sys.member_id for entry in census.serving_members("web.default")} == {
         ME.id.hex(),
         PEER.id.hex(),
     }
 
 
-def test_own_services_are_known_at_first_hand() -> None:
-    """What the ring has of this host may be older, or of an earlier life."""
+def test_local_services_override_gossiped_facts() -> None:
+    """Gossiped facts about this host may be stale or predate a restart."""
     ring = Ring()
     ring.records.merge(told(member(ME, exports={"port": 1}), ME))
     assert ring.census(member(ME, exports={"port": 2})).members("web.default")[0].exports == {
@@ -45,7 +48,7 @@ def test_own_services_are_known_at_first_hand() -> None:
     assert ring.census().members("web.default") == ()
 
 
-def test_a_withdrawn_fact_is_gone_at_once() -> None:
+def test_withdrawn_fact_removes_the_member_immediately() -> None:
     ring = Ring()
     ring.records.merge(told(member(PEER), PEER))
     assert ring.census().members("web.default") != ()
@@ -73,10 +76,8 @@ def test_a_withdrawn_member_is_kept_while_its_host_reboots(generation, is_kept):
     assert publish(generation, 3, body).rebooting == ()
 
 
-def test_only_hosts_that_are_there_feed_others_and_the_rest_stays_known() -> None:
-    """Suspected hosts still count; dead and departed ones are seen as such; forgotten ones are not
-    seen.
-    """
+def test_only_alive_and_suspect_hosts_are_serving() -> None:
+    """Members on dead or departed hosts stay listed, but those on forgotten hosts do not."""
     ring = Ring()
     ring.records.merge(told(member(PEER), PEER))
     for health, present in (
@@ -99,29 +100,27 @@ def test_only_hosts_that_are_there_feed_others_and_the_rest_stays_known() -> Non
     assert ring.census().members("web.default") == ()
 
 
-def test_a_host_that_comes_back_serves_when_it_says_so_again() -> None:
-    """After a loss of power its services are not up yet, though the ring has what it said
-    before.
-    """
+def test_rejoined_host_serves_only_after_republishing() -> None:
+    """After a power failure, the host's old facts still claim that its services are up."""
     ring = Ring()
     ring.records.merge(told(member(PEER), PEER))
     assert len(ring.census().serving_members("web.default")) == 1
-    # it was away, and is there in its second generation
+    # The host rejoins with a new generation number.
     ring.records.get_joined_generation = lambda _: 2
-    back = ring.census().members("web.default")[0]
-    assert (back.is_reachable, back.serving, back.state) == (True, False, "")
-    again = sign_record(
+    rejoined = ring.census().members("web.default")[0]
+    assert (rejoined.is_reachable, rejoined.serving, rejoined.state) == (True, False, "")
+    new_fact = sign_record(
         PEER,
         ring=RING,
         record_key=f"{fact_prefix(PEER.id)}service/web.default",
         version=RecordVersion(2, 1),
         body=facts.encode_service_fact(member(PEER)),
     )
-    ring.records.merge(again)
+    ring.records.merge(new_fact)
     assert len(ring.census().serving_members("web.default")) == 1
 
 
-def test_while_nothing_changes_the_census_is_the_same_object() -> None:
+def test_unchanged_census_is_the_same_object() -> None:
     ring = Ring()
     ring.records.merge(told(member(PEER), PEER))
     first = ring.census(member(ME, "api"))
@@ -130,41 +129,42 @@ def test_while_nothing_changes_the_census_is_the_same_object() -> None:
     second = ring.census(member(ME, "api"))
     assert second is not first
     assert second.groups["web.default"] is first.groups["web.default"], (
-        "a group that has not changed is the same"
+        "an unchanged group must be reused"
     )
 
 
-def test_a_fact_is_read_once(monkeypatch: object) -> None:
-    ring, read = Ring(), []
+def test_each_fact_is_parsed_once(monkeypatch: object) -> None:
+    ring, parsed_keys = Ring(), []
     before = facts.parse_service_fact
     try:
         facts.parse_service_fact = lambda record, *rest: (
-            read.append(record.key) or before(record, *rest)
+            parsed_keys.append(record.key) or before(record, *rest)
         )
         for number, key in enumerate((PEER, THIRD)):
             ring.records.merge(told(member(key), key))
             ring.census()
-            assert len(read) == number + 1
+            assert len(parsed_keys) == number + 1
     finally:
         facts.parse_service_fact = before
 
 
-def test_what_nobody_can_see_is_no_reason_to_look() -> None:
-    """State, health and the report of a peer are for people; a new address, or a peer that comes or
-    goes, is for templates.
+def test_visible_census_ignores_changes_that_templates_cannot_see() -> None:
+    """A peer's state, health and report are for display only.
+
+    Its exports and availability affect templates.
     """
     ring = Ring()
     spec = ServiceSpec(ident=member(ME).pkg.family, binds=(Bind("db", "db.default"),))
-    mine, peer, database = member(ME), member(PEER), member(THIRD, "db")
+    local, peer, database = member(ME), member(PEER), member(THIRD, "db")
     ring.records.merge(told(peer, PEER))
     ring.records.merge(told(database, THIRD))
 
-    def sight(own: GroupMember) -> object:
+    def get_visible(own: GroupMember) -> object:
         return get_visible_census(spec, ring.census(own), ME.id.hex())
 
-    before = sight(mine)
-    assert sight(replace(mine, serving=False, exports={"a": 1})) == before, (
-        "its own readiness changes nothing"
+    before = get_visible(local)
+    assert get_visible(replace(local, serving=False, exports={"a": 1})) == before, (
+        "the service's own readiness must be ignored"
     )
     ring.records.merge(
         told(
@@ -174,19 +174,21 @@ def test_what_nobody_can_see_is_no_reason_to_look() -> None:
         )
     )
     ring.records.merge(told(member(PEER, "other"), PEER, 3))
-    assert sight(mine) == before
+    assert get_visible(local) == before
     ring.records.merge(told(replace(database, exports={"port": 2}), THIRD, 2))
-    assert sight(mine) != before
-    before = sight(mine)
+    assert get_visible(local) != before
+    before = get_visible(local)
     ring.records.merge(told(replace(peer, serving=False), PEER, 4))
-    assert sight(mine) != before
+    assert get_visible(local) != before
 
 
-def test_a_fact_of_another_that_cannot_be_read_is_left_out_and_told_once() -> None:
+def test_invalid_fact_is_skipped_and_reported_once() -> None:
     ring = Ring()
     ring.records.merge(told(member(THIRD), THIRD))
     ring.records.merge(fact(PEER, "service/web.default", b"\xc1"))
-    assert [each.sys.member_id for each in ring.census().members("web.default")] == [THIRD.id.hex()]
+    assert [entry.sys.member_id for entry in ring.census().members("web.default")] == [
+        THIRD.id.hex()
+    ]
     assert len(ring.cache.take_errors()) == 1
     ring.records.merge(fact(PEER, "service/api.default", b"\xc1"))
     ring.census()
@@ -198,19 +200,19 @@ def test_a_fact_of_another_that_cannot_be_read_is_left_out_and_told_once() -> No
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_census_that_follows_each_change_is_the_one_that_is_built_anew(
+def test_incremental_census_matches_a_full_rebuild(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also when it has missed more changes than are kept."""
+    """The two must match even after the change log overflows."""
     monkeypatch.setattr(change_log, "MAX_ENTRIES", 3)
-    ring, chance, presence = Ring(), Random(seed), ChangeLog[MemberId]()
+    ring, rng, presence = Ring(), Random(seed), ChangeLog[MemberId]()
     for counter in range(1, 150):
-        key, service = chance.choice((PEER, THIRD)), chance.choice(("web", "db"))
-        match chance.choice(("told", "told", "withdrawn", "health", "dropped")):
+        key, service = rng.choice((PEER, THIRD)), rng.choice(("web", "db"))
+        match rng.choice(("told", "told", "withdrawn", "health", "dropped")):
             case "told":
                 ring.records.merge(
                     told(
-                        member(key, service, serving=chance.random() < 0.5, state=str(counter % 2)),
+                        member(key, service, serving=rng.random() < 0.5, state=str(counter % 2)),
                         key,
                         counter,
                     )
@@ -218,28 +220,28 @@ def test_a_census_that_follows_each_change_is_the_one_that_is_built_anew(
             case "withdrawn":
                 ring.records.merge(fact(key, f"service/{service}.default", None, counter))
             case "health":
-                ring.healths[key.id] = chance.choice((*MemberHealth, None))
+                ring.healths[key.id] = rng.choice((*MemberHealth, None))
                 presence.record(key.id)
             case _:
                 ring.records.drop_member(key.id)
-        if chance.random() < 0.4:
-            own = [member(ME, service)] * chance.randrange(2)
-            followed = ring.cache.refresh(own, ME.id, ring.records, ring.healths.get, presence)
-            anew = CensusCache().refresh(own, ME.id, ring.records, ring.healths.get)
-            assert (followed, [*followed.groups]) == (anew, sorted(anew.groups))
+        if rng.random() < 0.4:
+            own = [member(ME, service)] * rng.randrange(2)
+            incremental = ring.cache.refresh(own, ME.id, ring.records, ring.healths.get, presence)
+            rebuilt = CensusCache().refresh(own, ME.id, ring.records, ring.healths.get)
+            assert (incremental, [*incremental.groups]) == (rebuilt, sorted(rebuilt.groups))
 
 
-def test_only_the_host_of_a_change_is_looked_at() -> None:
-    ring, presence, asked = Ring(), ChangeLog[MemberId](), list[MemberId]()
+def test_refresh_examines_only_the_changed_host() -> None:
+    ring, presence, queried_hosts = Ring(), ChangeLog[MemberId](), list[MemberId]()
 
     def health_of(host: MemberId) -> MemberHealth:
-        asked.append(host)
+        queried_hosts.append(host)
         return MemberHealth.ALIVE
 
     for key in (PEER, THIRD):
         ring.records.merge(told(member(key), key))
     ring.cache.refresh([], ME.id, ring.records, health_of, presence)
-    asked.clear()
+    queried_hosts.clear()
     ring.records.merge(told(member(PEER, serving=False), PEER, 2))
     ring.cache.refresh([], ME.id, ring.records, health_of, presence)
-    assert asked == [PEER.id]
+    assert queried_hosts == [PEER.id]

@@ -1,4 +1,6 @@
-"""Configuration documents of groups, as the ring has them."""
+"""Tests for the versioned configuration documents of service groups, which hosts replicate by
+gossip.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ from supervisor.model.groups.config import (
 from tests.support.ring.records import PEER, WEB, config, put, records_with
 
 
-def test_the_newest_document_counts_and_the_last_ones_are_kept() -> None:
+def test_newest_document_is_current_and_recent_versions_are_kept() -> None:
     records = records_with()
     groups = GroupConfigs(records)
     assert (
@@ -45,7 +47,7 @@ def test_the_newest_document_counts_and_the_last_ones_are_kept() -> None:
         groups.get_document(WEB, 3)
 
 
-def test_a_document_survives_the_ring() -> None:
+def test_document_round_trips_through_a_record() -> None:
     records = records_with()
     put(
         records,
@@ -65,7 +67,7 @@ def test_the_largest_text_fits_a_record_with_its_envelope() -> None:
 @pytest.mark.parametrize(
     "body", [b"", b"\xc1", encode(7), encode({}), encode({"text": 7}), encode({"text": b"a = 1"})]
 )
-def test_a_body_of_another_kind_is_a_document_that_nobody_can_take(body: bytes) -> None:
+def test_malformed_body_yields_a_document_with_a_read_error(body: bytes) -> None:
     records = records_with()
     put(records, make_config_key(WEB), body)
     document = GroupConfigs(records).current(WEB)
@@ -76,14 +78,14 @@ def test_a_body_of_another_kind_is_a_document_that_nobody_can_take(body: bytes) 
 
 
 @given(st.binary(max_size=100))
-def test_any_body_is_read_without_an_error(body: bytes) -> None:
+def test_arbitrary_body_fails_only_when_its_table_is_parsed(body: bytes) -> None:
     records = records_with()
     document = parse_record(put(records, make_config_key(WEB), body))
     with pytest.raises(InputError):
         document.parse_table(WEB)
 
 
-def test_what_else_is_wrong_with_an_envelope_is_left_out() -> None:
+def test_invalid_metadata_fields_are_ignored() -> None:
     document = parse_record(
         put(
             records_with(),
@@ -94,7 +96,7 @@ def test_what_else_is_wrong_with_an_envelope_is_left_out() -> None:
     assert document == ConfigDocument(1, "")
 
 
-def test_a_withdrawn_document_leaves_a_number_behind() -> None:
+def test_withdrawn_document_keeps_its_version_number() -> None:
     records = records_with()
     config(records, "a = 1\n")
     put(records, make_config_key(WEB), None)
@@ -107,8 +109,8 @@ def test_a_withdrawn_document_leaves_a_number_behind() -> None:
     ) == (None, 2, [], [None])
 
 
-def test_of_two_documents_with_one_number_the_one_that_counts_is_the_version() -> None:
-    """Written on both sides of a partition."""
+def test_conflicting_documents_resolve_to_one_version() -> None:
+    """The documents are written on opposite sides of a network partition."""
     ours, theirs = records_with(), records_with()
     config(ours, "a = 1\n")
     record = put(
@@ -120,34 +122,33 @@ def test_of_two_documents_with_one_number_the_one_that_counts_is_the_version() -
     assert groups.get_document(WEB, 1) == groups.current(WEB)
 
 
-def numbers(groups: GroupConfigs, least: int = 0) -> list[int | None]:
+def list_candidate_versions(groups: GroupConfigs, minimum: int = 0) -> list[int | None]:
     return [
-        None if document is None else document.version for document in groups.candidates(WEB, least)
+        None if document is None else document.version
+        for document in groups.candidates(WEB, minimum)
     ]
 
 
-def test_no_older_version_stands_in_for_a_missing_pinned_version() -> None:
+def test_missing_pinned_version_does_not_fall_back() -> None:
     records = records_with()
     config(records, "a = 1\n")
     with pytest.raises(NotFoundError):
         GroupConfigs(records).candidates(WEB, pinned_version=4)
 
 
-def test_what_a_member_may_run_with() -> None:
-    """The kept ones, newest first; none at all only where nothing was before them; while one is in
-    force, none that is older.
-    """
+def test_candidates_are_newest_first_down_to_the_active_version() -> None:
+    """Running without a configuration (None) is a candidate only while the history is complete."""
     records = records_with()
     groups = GroupConfigs(records)
-    assert numbers(groups) == [None]
+    assert list_candidate_versions(groups) == [None]
     for number in (3, 4, 7):
         config(records, "", revision=number)
-    assert numbers(groups) == [7, 4, 3, None]
-    assert numbers(groups, 4) == [7, 4]
-    assert numbers(groups, 99) == [7]
+    assert list_candidate_versions(groups) == [7, 4, 3, None]
+    assert list_candidate_versions(groups, 4) == [7, 4]
+    assert list_candidate_versions(groups, 99) == [7]
     for _ in range(RING_CONFIG_KEPT):
         config(records, "")
-    assert numbers(groups) == list(range(18, 7, -1))
+    assert list_candidate_versions(groups) == list(range(18, 7, -1))
 
 
 @pytest.mark.parametrize(
@@ -160,18 +161,15 @@ def test_what_a_member_may_run_with() -> None:
         (1, b"#" * (GROUP_CONFIG_MAX + 1), LimitError),
     ],
 )
-def test_a_document_is_checked_before_it_is_one(
-    version: int, raw: bytes, error: type[Exception]
-) -> None:
+def test_invalid_document_is_rejected(version: int, raw: bytes, error: type[Exception]) -> None:
     with pytest.raises(error):
         parse_document(WEB, version, raw)
 
 
-def test_versions_that_went_out_in_turns_can_push_each_other_out_and_nobody_is_left_without_an_answer() -> (  # noqa: E501
-    None
-):
-    """Eleven changes of configuration are a week's work. Who has none pinned may start without; who
-    has lost its own is told so.
+def test_candidates_after_rollouts_overflow_the_history() -> None:
+    """A member without a pinned version may start unconfigured.
+
+    An evicted pinned version raises an error.
     """
     records = records_with()
     for number in range(1, RING_CONFIG_KEPT + 3):
@@ -181,9 +179,9 @@ def test_versions_that_went_out_in_turns_can_push_each_other_out_and_nobody_is_l
     assert groups.candidates(WEB) == [None]
     assert groups.candidates(WEB, pinned_version=0) == [None]
     assert [
-        found.version
-        for found in groups.candidates(WEB, pinned_version=newest)
-        if found is not None
+        document.version
+        for document in groups.candidates(WEB, pinned_version=newest)
+        if document is not None
     ] == [newest]
     with pytest.raises(NotFoundError, match="is not in the history"):
         groups.candidates(WEB, pinned_version=1)

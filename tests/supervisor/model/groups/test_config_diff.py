@@ -1,4 +1,4 @@
-"""What a reader sees of the difference of two configurations."""
+"""Tests for the key-by-key diff of two configurations."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from supervisor.model.groups.config_diff import diff_configs
 from supervisor.model.messages.config_view import KeyChange
 
 
-def test_values_that_only_python_takes_for_equal_are_a_change() -> None:
+def test_equal_values_of_different_types_are_a_change() -> None:
     """A template renders 1 and true differently."""
     before, after = (
         {"a": 1, "b": {"c": 1.0, "d": [1]}, "e": 2},
@@ -16,7 +16,7 @@ def test_values_that_only_python_takes_for_equal_are_a_change() -> None:
     assert [row.key for row in diff_configs(before, after, before, after)] == ["a", "b.c", "b.d"]
 
 
-def test_a_hidden_value_is_named_and_a_missing_one_is_none() -> None:
+def test_redacted_changes_are_listed_and_missing_values_are_none() -> None:
     before, after = {"password": "x", "users": {"ann": "y"}}, {"password": "z", "port": 1}
     assert diff_configs(
         {"password": REDACTED, "users": REDACTED}, {"password": REDACTED, "port": 1}, before, after
@@ -27,8 +27,8 @@ def test_a_hidden_value_is_named_and_a_missing_one_is_none() -> None:
     ]
 
 
-def test_the_first_key_of_a_table_is_the_whole_change() -> None:
-    """And the last one, but not a value whose place a table takes."""
+def test_filling_or_emptying_a_table_reports_only_its_key() -> None:
+    """A scalar that is replaced by a table is still reported separately."""
     empty, filled = {"env": {}, "a": 1}, {"env": {"NAME": "x"}, "a": {"b": 1}}
     for before, after in ((empty, filled), (filled, empty)):
         assert [row.key for row in diff_configs(before, after, before, after)] == [

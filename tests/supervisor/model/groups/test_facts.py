@@ -1,4 +1,6 @@
-"""What a member tells of its services, and what others take from it."""
+"""Tests for encoding and validating facts, the signed records that hosts gossip about
+themselves.
+"""
 
 from __future__ import annotations
 
@@ -41,10 +43,8 @@ REPORTS = st.builds(
 
 
 @given(st.dictionaries(st.text("ab", max_size=3), VALUES, max_size=4), REPORTS, st.booleans())
-def test_a_member_is_read_as_it_was_told(
-    exports: dict[str, Any], report: ConfigReport, serving: bool
-) -> None:
-    told = member(
+def test_member_round_trips(exports: dict[str, Any], report: ConfigReport, serving: bool) -> None:
+    original = member(
         PEER,
         serving=serving,
         exports=exports,
@@ -57,11 +57,13 @@ def test_a_member_is_read_as_it_was_told(
         state_changed_at=9,
         public_exports=frozenset(exports),
     )
-    assert facts.parse_service_fact(fact(PEER, NAME, facts.encode_service_fact(told))) == told
+    assert (
+        facts.parse_service_fact(fact(PEER, NAME, facts.encode_service_fact(original))) == original
+    )
 
 
-def test_a_fact_speaks_for_its_own_author_and_group_only() -> None:
-    """Whatever id or group its body claims: both come from the key, which the signature covers."""
+def test_author_and_group_come_from_the_signed_key() -> None:
+    """Any member ID or group in the body is ignored."""
     body = facts.encode_service_fact(
         replace(
             member(PEER),
@@ -69,15 +71,15 @@ def test_a_fact_speaks_for_its_own_author_and_group_only() -> None:
             group=ServiceGroup("other", "default"),
         )
     )
-    read = facts.parse_service_fact(fact(PEER, NAME, body), MemberHealth.SUSPECT)
-    assert (read.sys.member_id, str(read.group), read.host_health) == (
+    parsed = facts.parse_service_fact(fact(PEER, NAME, body), MemberHealth.SUSPECT)
+    assert (parsed.sys.member_id, str(parsed.group), parsed.host_health) == (
         PEER.id.hex(),
         "web.default",
         MemberHealth.SUSPECT,
     )
 
 
-GOOD = decode(facts.encode_service_fact(member(PEER)), thing="it")
+VALID_BODY = decode(facts.encode_service_fact(member(PEER)), thing="it")
 
 
 @pytest.mark.parametrize(
@@ -87,12 +89,12 @@ GOOD = decode(facts.encode_service_fact(member(PEER)), thing="it")
         {"pkg": "../../x/1/20260101000000"},
         {"pkg": 7},
         {"sys": None},
-        {"sys": {**GOOD["sys"], "ip": "evil; rm"}},
-        {"sys": {**GOOD["sys"], "hostname": "a\nb"}},
-        {"sys": {**GOOD["sys"], "hostname": "a" * 254}},
-        {"sys": {**GOOD["sys"], "gossip_port": 65536}},
-        {"sys": {**GOOD["sys"], "gossip_port": True}},
-        {"sys": {**GOOD["sys"], "permanent": 1}},
+        {"sys": {**VALID_BODY["sys"], "ip": "evil; rm"}},
+        {"sys": {**VALID_BODY["sys"], "hostname": "a\nb"}},
+        {"sys": {**VALID_BODY["sys"], "hostname": "a" * 254}},
+        {"sys": {**VALID_BODY["sys"], "gossip_port": 65536}},
+        {"sys": {**VALID_BODY["sys"], "gossip_port": True}},
+        {"sys": {**VALID_BODY["sys"], "permanent": 1}},
         {"exports": []},
         {"exports": {"port": None}},
         {"exports": {"port": b"raw"}},
@@ -111,9 +113,9 @@ GOOD = decode(facts.encode_service_fact(member(PEER)), thing="it")
         {"config": {"revision": 7, "in_force": 0, "because": "x" * 301}},
     ],
 )
-def test_a_fact_that_does_not_fit_is_refused_in_words(change: dict[str, Any]) -> None:
+def test_fact_with_an_invalid_field_is_rejected(change: dict[str, Any]) -> None:
     with pytest.raises(InputError):
-        facts.parse_service_fact(fact(PEER, NAME, encode({**GOOD, **change})))
+        facts.parse_service_fact(fact(PEER, NAME, encode({**VALID_BODY, **change})))
 
 
 @pytest.mark.parametrize(
@@ -129,35 +131,39 @@ def test_a_fact_that_does_not_fit_is_refused_in_words(change: dict[str, Any]) ->
         None,
     ],
 )
-def test_what_is_no_fact_is_refused_in_words(body: bytes | None) -> None:
+def test_malformed_body_is_rejected(body: bytes | None) -> None:
     with pytest.raises(InputError):
         facts.parse_service_fact(fact(PEER, NAME, body))
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_member_or_a_refusal(body: bytes) -> None:
+def test_arbitrary_bytes_raise_input_error(body: bytes) -> None:
     with pytest.raises(InputError):
         facts.parse_service_fact(fact(PEER, NAME, body))
 
 
 @pytest.mark.parametrize("head", ["t/web", "what is this", "t/web/1.0/20260101000000"])
-def test_what_names_no_release_is_no_head_of_a_channel(head: str) -> None:
-    """Nobody who reads it later has to expect an error."""
-    read = facts.parse_service_fact(fact(PEER, NAME, encode(GOOD | {"head": head})))
-    assert read.channel_head == (head if head.count("/") == 3 else "")
+def test_invalid_channel_head_is_dropped(head: str) -> None:
+    """Later code can then parse the channel head without handling errors."""
+    parsed = facts.parse_service_fact(fact(PEER, NAME, encode(VALID_BODY | {"head": head})))
+    assert parsed.channel_head == (head if head.count("/") == 3 else "")
 
 
-def test_a_later_release_may_tell_more() -> None:
-    read = facts.parse_service_fact(
+def test_unknown_fields_and_values_are_tolerated() -> None:
+    parsed = facts.parse_service_fact(
         fact(
             PEER,
             NAME,
             encode(
-                {**GOOD, "colour": "blue", "config": {**GOOD["config"], "outcome": "postponed"}}
+                {
+                    **VALID_BODY,
+                    "colour": "blue",
+                    "config": {**VALID_BODY["config"], "outcome": "postponed"},
+                }
             ),
         )
     )
-    assert (read.config_report.outcome, read.pkg) == (UpdateOutcome.PENDING, member(PEER).pkg)
+    assert (parsed.config_report.outcome, parsed.pkg) == (UpdateOutcome.PENDING, member(PEER).pkg)
 
 
 @pytest.mark.parametrize(
@@ -169,7 +175,7 @@ def test_a_later_release_may_tell_more() -> None:
         "",
     ],
 )
-def test_other_keys_tell_of_no_service(key: str) -> None:
+def test_non_service_keys_are_rejected(key: str) -> None:
     assert facts.parse_author(key) is None
     with pytest.raises(InputError):
         facts.parse_service_fact(
@@ -177,19 +183,19 @@ def test_other_keys_tell_of_no_service(key: str) -> None:
         )
 
 
-def host_of(*members: Any) -> Any:
+def make_host(*members: Any) -> Any:
     return SimpleNamespace(publish_errors={}, sys=sys_of(ME), own_members=members)
 
 
-def told(host: Any) -> dict[str, Record]:
+def publish_facts(host: Any) -> dict[str, Record]:
     sent, host.publish_errors = encode_facts(host.own_members, host.sys, {})
     return {name: fact(ME, name, body) for name, body in sent.items()}
 
 
-def test_a_host_tells_of_itself_and_of_each_service() -> None:
-    host = host_of(member(ME), member(ME, "api"))
-    assert sorted(told(host)) == ["host", "service/api.default", "service/web.default"]
-    assert decode(told(host)["host"].body or b"", thing="host") == asdict(sys_of(ME)) | {
+def test_host_publishes_a_host_fact_and_one_fact_per_service() -> None:
+    host = make_host(member(ME), member(ME, "api"))
+    assert sorted(publish_facts(host)) == ["host", "service/api.default", "service/web.default"]
+    assert decode(publish_facts(host)["host"].body or b"", thing="host") == asdict(sys_of(ME)) | {
         "services": 2,
         "knows": [
             "alarms",
@@ -206,10 +212,10 @@ def test_a_host_tells_of_itself_and_of_each_service() -> None:
     assert host.publish_errors == {}
 
 
-def test_exports_that_are_too_large_are_left_out_and_said() -> None:
-    """Better a member without exports than a fact that nobody takes."""
-    host = host_of(member(ME, exports={"list": ["x" * 100] * 100}), member(ME, "x" * 200))
-    sent = told(host)
+def test_oversized_exports_are_omitted_and_reported() -> None:
+    """Other hosts would reject an oversized fact entirely."""
+    host = make_host(member(ME, exports={"list": ["x" * 100] * 100}), member(ME, "x" * 200))
+    sent = publish_facts(host)
     assert facts.parse_service_fact(sent[NAME]).exports == {}
     assert all(len(record.body or b"") <= RING_FACT_MAX for record in sent.values())
     assert "exports are not visible to other hosts" in host.publish_errors["web.default"]
@@ -217,26 +223,24 @@ def test_exports_that_are_too_large_are_left_out_and_said() -> None:
 
 
 def test_reasons_become_one_short_line() -> None:
-    """What a hook has printed may be anything."""
+    """A failure reason may contain arbitrary hook output."""
     report = ConfigReport(revision=1, failure_reason="line 1\nline\x1b[2J 2 \udcff" + "ü" * 400)
-    read = facts.parse_service_fact(
+    parsed = facts.parse_service_fact(
         fact(PEER, NAME, facts.encode_service_fact(member(PEER, config_report=report)))
     )
-    assert read.config_report.failure_reason.startswith("line 1 line [2J 2  ü")
-    assert len(read.config_report.failure_reason.encode()) <= 300
+    assert parsed.config_report.failure_reason.startswith("line 1 line [2J 2  ü")
+    assert len(parsed.config_report.failure_reason.encode()) <= 300
 
 
 @pytest.mark.parametrize("body", [encode([]), encode({"services": -1}), b"", encode({})])
-def test_a_hosts_fact_is_checked_too(body: bytes) -> None:
+def test_invalid_host_fact_is_rejected(body: bytes) -> None:
     with pytest.raises(InputError):
         facts.read_service_count(fact(PEER, "host", body))
 
 
-def test_sys_is_known_field_by_field() -> None:
-    """A new field of Sys must be told and checked: the reader goes through the fields by their
-    names.
-    """
-    everything = Sys(
+def test_every_sys_field_round_trips() -> None:
+    """The parser lists the fields by name, so a new field of Sys must be added to it."""
+    full_sys = Sys(
         version="2",
         member_id=PEER.id.hex(),
         ip="fe80::1",
@@ -249,8 +253,8 @@ def test_sys_is_known_field_by_field() -> None:
         ctl_gateway_port=3,
         permanent=True,
     )
-    told = replace(member(PEER), sys=everything)
+    original = replace(member(PEER), sys=full_sys)
     assert (
-        facts.parse_service_fact(fact(PEER, NAME, facts.encode_service_fact(told))).sys
-        == everything
+        facts.parse_service_fact(fact(PEER, NAME, facts.encode_service_fact(original))).sys
+        == full_sys
     )

@@ -1,4 +1,7 @@
-"""Files of groups: names that come from the network, and what they may be."""
+"""Tests for the files that are replicated to a service group through the ring (cluster).
+
+File names arrive over the network, so both the sender and the receiver validate them.
+"""
 
 from __future__ import annotations
 
@@ -24,15 +27,15 @@ from supervisor.model.groups.files import (
 )
 from tests.support.ring.records import WEB, config, put, records_with
 
-ATTACKS = {
+UNSAFE_NAMES = {
     "the parent": "..",
-    "climbing": "../../etc/cron.d/x",
-    "climbing late": "a/../../b",
+    "path traversal": "../../etc/cron.d/x",
+    "nested path traversal": "a/../../b",
     "absolute": "/etc/passwd",
     "a directory": "a/b",
-    "a directory's end": "a/",
+    "trailing slash": "a/",
     "empty": "",
-    "here": ".",
+    "current directory": ".",
     "hidden": ".bashrc",
     "a NUL": "a\0b",
     "a NUL at the end": "tls.crt\0",
@@ -40,24 +43,23 @@ ATTACKS = {
     "a newline at the end": "a\n",
     "a control character": "a\x1b[2J",
     "a delete": "a\x7f",
-    "another system's separator": "a\\b",
+    "backslash": "a\\b",
     "a drive": "c:x",
-    "an option of a shell's tools": "-rf",
+    "leading dash": "-rf",
     "a blank": "a b",
-    "a shell's words": "$(reboot)",
+    "command substitution": "$(reboot)",
     "another alphabet's look-alike": "tls\u2024crt",
     "a fullwidth slash": "a\uff0fb",
-    "text that turns around": "a\u202eb",
-    "no text at all": "a\udcff",
+    "right-to-left override": "a\u202eb",
+    "lone surrogate": "a\udcff",
     "a home": "~/x",
     "longer than the ring's keys": "a" * (FILE_NAME_MAX + 1),
-    "longer than a disk takes": "a" * 256,
+    "longer than NAME_MAX": "a" * 256,
 }
 
 
-@pytest.mark.parametrize("name", ATTACKS.values(), ids=ATTACKS.keys())
-def test_a_name_that_is_more_than_a_name_is_refused(name: str) -> None:
-    """By whoever sends it."""
+@pytest.mark.parametrize("name", UNSAFE_NAMES.values(), ids=UNSAFE_NAMES.keys())
+def test_unsafe_file_name_is_rejected(name: str) -> None:
     with pytest.raises(InputError):
         validate_file_name(name)
 
@@ -66,26 +68,26 @@ def test_a_name_that_is_more_than_a_name_is_refused(name: str) -> None:
     "name",
     ["tls.crt", "a", "A-B_c+d@e~", "a..b", "x.", "~", "a" * FILE_NAME_MAX, "README", "readme"],
 )
-def test_plain_names_are_left_as_they_are(name: str) -> None:
+def test_plain_file_name_is_accepted_unchanged(name: str) -> None:
     """Names that differ in case are different files."""
     assert validate_file_name(name) == name
-    assert classify_key(make_file_key(WEB, name)) is not None, "the ring takes it"
+    assert classify_key(make_file_key(WEB, name)) is not None, "must be a valid record key"
 
 
 @given(st.text(max_size=12) | st.text("./\\-~ a\0", max_size=8))
-def test_a_name_that_is_taken_stays_in_its_directory(name: str) -> None:
+def test_accepted_name_cannot_escape_its_directory(name: str) -> None:
     try:
         validate_file_name(name)
     except InputError:
         return
-    below = PurePosixPath("/svc/web/files") / name
-    assert below.parent == PurePosixPath("/svc/web/files")
-    assert (below.name, name.isprintable(), name.isascii()) == (name, True, True)
+    path = PurePosixPath("/svc/web/files") / name
+    assert path.parent == PurePosixPath("/svc/web/files")
+    assert (path.name, name.isprintable(), name.isascii()) == (name, True, True)
 
 
-@pytest.mark.parametrize("name", ATTACKS.values(), ids=ATTACKS.keys())
-def test_a_name_from_the_ring_is_refused_again(name: str) -> None:
-    """By whoever writes the file, whatever was checked before."""
+@pytest.mark.parametrize("name", UNSAFE_NAMES.values(), ids=UNSAFE_NAMES.keys())
+def test_receiver_also_rejects_unsafe_names(name: str) -> None:
+    """The host that writes the file does not rely on the sender's validation."""
     record = put(
         records_with(),
         make_file_key(WEB, "x"),
@@ -107,7 +109,7 @@ def test_a_name_from_the_ring_is_refused_again(name: str) -> None:
         bytes(RING_FILE_MAX + 1),
     ],
 )
-def test_a_body_of_another_kind_is_refused(body: bytes) -> None:
+def test_malformed_body_is_rejected(body: bytes) -> None:
     record = put(records_with(), make_file_key(WEB, "x"), b"")
     with pytest.raises(InputError):
         read(record._replace(body=body))
@@ -126,7 +128,7 @@ def test_the_largest_file_fits_a_record_with_its_envelope() -> None:
         RingFile(name="x", revision=1, data=bytes(GROUP_FILE_MAX + 1)).encode_body()
 
 
-def test_a_groups_files_are_those_of_the_ring() -> None:
+def test_group_files_reflect_the_ring_records() -> None:
     records = records_with()
     files = RingFiles(records)
     assert (files.files(WEB), files.revision(WEB, "b"), dict(files.records(WEB))) == (
@@ -141,20 +143,20 @@ def test_a_groups_files_are_those_of_the_ring() -> None:
             RingFile(name=name, revision=1, data=name.encode(), by="ann", at=2.5).encode_body(),
         )
     config(records, "x = 1\n")
-    found, troubles = files.files(WEB)
-    assert [(file.name, file.data, file.revision, file.by, file.at) for file in found] == [
+    group_files, errors = files.files(WEB)
+    assert [(file.name, file.data, file.revision, file.by, file.at) for file in group_files] == [
         ("a", b"a", 1, "ann", 2.5),
         ("b", b"b", 1, "ann", 2.5),
     ]
-    assert troubles == []
+    assert errors == []
     before = files.records(WEB)
     config(records, "x = 2\n")
-    assert files.records(WEB) == before, "nothing of its files has changed"
+    assert files.records(WEB) == before, "configuration must not affect files"
     put(records, make_file_key(WEB, "b"), None)
     assert (list(files.records(WEB)), files.revision(WEB, "b")) == (["a"], 2)
 
 
-def test_one_bad_file_does_not_keep_the_others_away() -> None:
+def test_invalid_file_does_not_hide_valid_files() -> None:
     records = records_with()
     put(records, make_file_key(WEB, "bad"), b"\xc1")
     put(
@@ -162,15 +164,15 @@ def test_one_bad_file_does_not_keep_the_others_away() -> None:
         make_file_key(WEB, "good"),
         RingFile(name="good", revision=1, data=b"").encode_body(),
     )
-    found, troubles = RingFiles(records).files(WEB)
-    assert [file.name for file in found] == ["good"]
-    assert len(troubles) == 1
-    assert "file/bad" in troubles[0]
+    group_files, errors = RingFiles(records).files(WEB)
+    assert [file.name for file in group_files] == ["good"]
+    assert len(errors) == 1
+    assert "file/bad" in errors[0]
 
 
 @given(st.from_regex(FILE_NAME_PATTERN, fullmatch=True))
-def test_every_plain_name_of_a_fit_length_is_one_that_the_ring_takes(name: str) -> None:
-    """Both rules are written down once each; this holds them together."""
+def test_valid_file_names_are_valid_record_keys(name: str) -> None:
+    """The two rules are defined separately and must agree."""
     assert (classify_key(f"{make_file_prefix(WEB)}{name}") is not None) is (
         len(name) <= FILE_NAME_MAX
     )

@@ -1,4 +1,6 @@
-"""Whether a host knows its ring again, after a start."""
+"""Tests for deciding when a starting host has received all facts (gossiped records) of its
+peers.
+"""
 
 from __future__ import annotations
 
@@ -11,32 +13,31 @@ from supervisor.model.groups.first_sync import is_sync_complete
 from tests.support.ring.records import PEER, THIRD, fact, member, records_with, sys_of
 
 
-def told(key: MemberKey, *members: GroupMember) -> list[Record]:
+def make_facts(key: MemberKey, *members: GroupMember) -> list[Record]:
     return [
         fact(key, name, body) for name, body in encode_facts(members, sys_of(key), {})[0].items()
     ]
 
 
-def test_who_was_alone_waits_for_nobody() -> None:
+def test_sync_is_complete_if_no_peers_are_expected() -> None:
     assert is_sync_complete(records_with(), [], expects_peers=False)
 
 
-def test_who_had_company_waits_for_it() -> None:
+def test_sync_is_incomplete_until_expected_peers_appear() -> None:
     assert not is_sync_complete(records_with(), [], expects_peers=True)
 
 
-def test_every_living_member_is_to_have_told_everything() -> None:
-    """A sync that has brought half of it is not enough, in whatever order it comes."""
-    theirs = [*told(PEER, member(PEER), member(PEER, "api")), *told(THIRD)]
+def test_sync_requires_all_facts_of_every_live_peer() -> None:
+    peer_facts = [*make_facts(PEER, member(PEER), member(PEER, "api")), *make_facts(THIRD)]
     records = records_with()
-    for record in theirs:
+    for record in peer_facts:
         assert not is_sync_complete(records, [PEER.id, THIRD.id], expects_peers=True)
         records.merge(record)
     assert is_sync_complete(records, [PEER.id, THIRD.id], expects_peers=True)
     assert is_sync_complete(records, [THIRD.id], expects_peers=True)
 
 
-def test_who_tells_nonsense_is_not_waited_for() -> None:
+def test_peer_with_an_invalid_host_fact_does_not_block_sync() -> None:
     assert is_sync_complete(
         records_with([fact(PEER, "host", encode({"services": "many"}))]),
         [PEER.id],

@@ -1,4 +1,4 @@
-"""The jobs of a host, as it publishes them."""
+"""Tests for encoding the job reports that a host publishes to other hosts."""
 
 from __future__ import annotations
 
@@ -26,20 +26,20 @@ FAILED = replace(
 )
 
 
-def test_jobs_are_read_as_they_were_written_and_failed_ones_first() -> None:
+def test_jobs_round_trip_with_failed_jobs_first() -> None:
     report = replace(BACKUP, group=ServiceGroup.parse("a-report.default"))
     assert read(write([BACKUP, report])) == (report, BACKUP)
     assert read(write([report, FAILED])) == (FAILED, report)
 
 
-def test_a_job_among_the_processes_of_a_service_is_no_job_for_earlier_versions() -> None:
-    """They would show it in place of the service."""
+def test_job_process_of_a_service_is_hidden_from_older_versions() -> None:
+    """Older versions would display the job instead of its service."""
     nightly = replace(FAILED, process="nightly")
     assert read(write([BACKUP, nightly])) == (BACKUP, nightly)
     assert decode_map(write([nightly]), subject="jobs", limit=RING_FACT_MAX)["rows"] == []
 
 
-def test_a_failed_job_is_published_however_many_there_are() -> None:
+def test_failed_job_survives_truncation_of_the_list() -> None:
     many = [
         replace(BACKUP, group=ServiceGroup.parse(f"job{number}.default")) for number in range(500)
     ]
@@ -56,6 +56,6 @@ def test_a_failed_job_is_published_however_many_there_are() -> None:
         {"group": "x.y", "release": "a/b", "trouble": 1},
     ],
 )
-def test_what_is_no_job_is_refused(row: dict[str, object]) -> None:
+def test_invalid_row_is_rejected(row: dict[str, object]) -> None:
     with pytest.raises(InputError):
         read(encode({"rows": [row]}))

@@ -1,4 +1,4 @@
-"""Which member of a group runs a release hook."""
+"""Tests for choosing which member of a service group runs a once-per-release hook."""
 
 from __future__ import annotations
 
@@ -18,44 +18,44 @@ from supervisor.model.groups.release_hooks import (
 )
 from supervisor.model.spec.spec import ServiceGroup
 
-A, B, C = (bytes([each]) * 16 for each in range(1, 4))
-RUNS, WAITS = HookReport(HookState.RUNNING), HookReport(HookState.WAITING)
+A, B, C = (bytes([number]) * 16 for number in range(1, 4))
+RUNNING, WAITING = HookReport(HookState.RUNNING), HookReport(HookState.WAITING)
 RELEASE = Ident.parse_full("me/web/1.0/20260101000000")
 DONE = HookReport(HookState.DONE, hash_release(RELEASE))
 
 
 @pytest.mark.parametrize(
-    ("others", "first"),
+    ("others", "blocker"),
     [
         ({}, None),
-        ({C: WAITS}, None),
-        ({A: WAITS, C: WAITS}, A),
-        ({A: WAITS, C: RUNS}, C),
+        ({C: WAITING}, None),
+        ({A: WAITING, C: WAITING}, A),
+        ({A: WAITING, C: RUNNING}, C),
         ({A: DONE}, None),
     ],
 )
-def test_one_member_runs_at_a_time_and_the_others_follow_by_id(
-    others: dict[bytes, HookReport], first: bytes | None
+def test_members_run_one_at_a_time_in_id_order(
+    others: dict[bytes, HookReport], blocker: bytes | None
 ) -> None:
-    assert find_blocking_member(B, others) == first
+    assert find_blocking_member(B, others) == blocker
 
 
-def test_what_one_member_has_done_counts_for_its_release_only() -> None:
+def test_completed_hook_counts_only_for_its_release() -> None:
     assert is_done(RELEASE, {A: DONE})
-    assert not is_done(RELEASE, {A: RUNS, C: HookReport(HookState.DONE, "another")})
+    assert not is_done(RELEASE, {A: RUNNING, C: HookReport(HookState.DONE, "another")})
 
 
-def test_reports_are_read_as_they_were_written_and_those_that_run_in_any_case() -> None:
-    done = {ServiceGroup(f"service{number}", "default"): DONE for number in range(300)}
+def test_running_report_survives_truncation_of_the_list() -> None:
+    completed = {ServiceGroup(f"service{number}", "default"): DONE for number in range(300)}
     last = ServiceGroup("web", "default")
-    body = write({**done, last: RUNS})
+    body = write({**completed, last: RUNNING})
     assert len(body) <= RING_FACT_MAX
-    assert read(body)[str(last)] == RUNS
+    assert read(body)[str(last)] == RUNNING
 
 
 @pytest.mark.parametrize(
     "rows",
     [None, 1, [1], [["web.default", ["runs"], ""]], [["web.default", "of a later version", ""]]],
 )
-def test_what_is_no_report_is_left_out(rows: object) -> None:
+def test_invalid_rows_are_ignored(rows: object) -> None:
     assert read(encode({"rows": rows})) == {}

@@ -1,4 +1,8 @@
-"""Members restart within their group's `max-unavailable`, however late their reports arrive."""
+"""Tests for the protocol by which the members of a service group take turns to restart.
+
+A member requests a turn in a numbered round and waits for its peers to acknowledge that round. No
+more than `max-unavailable` members may be down at once, however late their reports arrive.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +58,7 @@ def decide(state, *members, now=0.0, policy=POLICY, **fields) -> TurnState:
         pytest.param([peer("h1", host_health=MemberHealth.DEPARTED)], None, id="departed"),
     ],
 )
-def test_a_waiting_member_begins_or_names_its_blocker(others, blocker) -> None:
+def test_waiting_member_starts_its_turn_or_names_its_blocker(others, blocker) -> None:
     state = decide(WAITING, *others, wants_turn=True)
     assert state.report.step is (TurnStep.WAITING if blocker else TurnStep.ACTIVE)
     assert state.wait_reason.partition(" ")[0] == (blocker or "")
@@ -157,8 +161,8 @@ def test_a_waiting_member_yields_to_a_rollout_until_it_pauses() -> None:
     assert resumed.report == TurnReport(2, TurnStep.WAITING)
 
 
-class Group:
-    """Members that see each other's reports late. A rollout updates one at a time."""
+class SimulatedGroup:
+    """A simulated group with delayed reports and a rollout that updates one member at a time."""
 
     def __init__(self, seed: int, size: int, limit: int) -> None:
         self.random = Random(seed)
@@ -167,7 +171,7 @@ class Group:
         self.states = dict.fromkeys(self.ids, TurnState())
         self.history = {name: [peer(name, round_number=0)] for name in self.ids}
         self.seen = {name: dict.fromkeys(self.ids, 0) for name in self.ids}
-        self.wanting: set[str] = set()
+        self.requesting: set[str] = set()
         self.down: set[str] = set()
         self.rollout: list[str] = []  # The members that the rollout has yet to update.
         self.is_switching = False
@@ -196,14 +200,14 @@ class Group:
                 members=members,
                 policy=self.policy,
                 now=self.now,
-                wants_turn=name in self.wanting,
+                wants_turn=name in self.requesting,
                 is_healthy=name not in self.down,
                 rollout=role,
             ),
         )
         begins_switch = role is RolloutRole.DUE and not state.wait_reason
-        if begins_switch or (name in self.wanting and state.report.step is TurnStep.ACTIVE):
-            self.wanting.discard(name)
+        if begins_switch or (name in self.requesting and state.report.step is TurnStep.ACTIVE):
+            self.requesting.discard(name)
             self.down.add(name)
             self.is_switching |= begins_switch
         if state.report != self.history[name][-1].turn:
@@ -213,31 +217,31 @@ class Group:
 @pytest.mark.parametrize("seed", range(12))
 def test_late_reports_never_exceed_the_limit_and_every_request_is_served(seed) -> None:
     limit = 1 + seed % 2
-    group = Group(seed, size=3 + seed % 3, limit=limit)
+    group = SimulatedGroup(seed, size=3 + seed % 3, limit=limit)
     for tick in range(5000):
         if tick < 600 and group.random.random() < 0.05:
-            group.wanting.add(group.random.choice(group.ids))
+            group.requesting.add(group.random.choice(group.ids))
         if tick == 50 * seed:
             group.rollout = [*group.ids]
         group.step()
         assert len(group.down) <= limit, tick
-        if tick >= 600 and not (group.wanting or group.rollout or group.down):
+        if tick >= 600 and not (group.requesting or group.rollout or group.down):
             return
-    pytest.fail(f"still waiting: {group.wanting or group.rollout}")
+    pytest.fail(f"still waiting: {group.requesting or group.rollout}")
 
 
 def test_restarting_a_whole_group_costs_each_member_few_writes() -> None:
-    group = Group(1, size=8, limit=1)
-    group.wanting.update(group.ids)
+    group = SimulatedGroup(1, size=8, limit=1)
+    group.requesting.update(group.ids)
     for _ in range(20_000):
-        if group.wanting or group.down:
+        if group.requesting or group.down:
             group.step()
-    assert not group.wanting
+    assert not group.requesting
     assert max(map(len, group.history.values())) <= 6
 
 
 def test_a_healthy_member_keeps_a_reserved_turn_beyond_the_deadline() -> None:
-    """Another service of its host may wait for a turn for longer than that."""
+    """Another service on the same host may wait longer than the deadline for its own turn."""
     active = TurnState(report=TurnReport(1, TurnStep.ACTIVE), began_at=0.0)
     inputs = {"now": 2 * POLICY.deadline_s, "wants_turn": True, "is_reserved": True}
     assert decide(active, peer("h1"), **inputs).report.step is TurnStep.ACTIVE

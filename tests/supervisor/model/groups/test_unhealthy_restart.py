@@ -1,4 +1,4 @@
-"""When a service that hangs is restarted: never a whole group at once."""
+"""Tests for deciding when an unhealthy member may restart without taking down its service group."""
 
 from __future__ import annotations
 
@@ -14,72 +14,72 @@ from tests.support.ring.census import member
 ME = "h5"
 
 
-def other(
+def make_member(
     host: str,
     state: str = "ready",
     *,
     health: str = "healthy",
-    presence: MemberHealth = MemberHealth.ALIVE,
+    host_health: MemberHealth = MemberHealth.ALIVE,
 ) -> GroupMember:
     return replace(
         member(host, "web", serving=health == "healthy"),
         state=state,
         health=health,
-        host_health=presence,
+        host_health=host_health,
     )
 
 
-def sick(host: str, presence: MemberHealth = MemberHealth.ALIVE) -> GroupMember:
-    return other(host, health="unhealthy", presence=presence)
+def make_unhealthy(host: str, host_health: MemberHealth = MemberHealth.ALIVE) -> GroupMember:
+    return make_member(host, health="unhealthy", host_health=host_health)
 
 
 @pytest.mark.parametrize(
-    ("others", "waits_for"),
+    ("others", "wait_reason"),
     [
         ([], ""),
-        ([other("h1")], ""),
+        ([make_member("h1")], ""),
         (
-            [sick("h9")],
+            [make_unhealthy("h9")],
             "only 0 of 1 other members of web.default are serving, and at least half are required",
         ),
-        ([other("h1"), sick("h9")], ""),
+        ([make_member("h1"), make_unhealthy("h9")], ""),
         (
-            [other("h1"), sick("h8"), sick("h9")],
+            [make_member("h1"), make_unhealthy("h8"), make_unhealthy("h9")],
             "only 1 of 3 other members of web.default are serving, and at least half are required",
         ),
         (
-            [other("h1"), other("h2", "stopping")],
+            [make_member("h1"), make_member("h2", "stopping")],
             "web.default on h2 is stopping, and members restart one at a time",
         ),
-        ([other("h1"), other("h2", "crash-looping", health="unknown")], ""),
+        ([make_member("h1"), make_member("h2", "crash-looping", health="unknown")], ""),
         (
-            [other("h1", presence=MemberHealth.DEAD)],
+            [make_member("h1", host_health=MemberHealth.DEAD)],
             "only 0 of 1 other members of web.default are serving, and at least half are required",
         ),
-        ([sick("h1", presence=MemberHealth.DEPARTED)], ""),
+        ([make_unhealthy("h1", host_health=MemberHealth.DEPARTED)], ""),
     ],
     ids=[
         "alone",
         "another serves",
-        "none does",
-        "half do",
+        "no peer serves",
+        "half of the peers serve",
         "too few",
-        "one moves",
-        "one is down by itself",
-        "not heard",
-        "left for good",
+        "peer is stopping",
+        "peer is crash-looping",
+        "peer is unreachable",
+        "peer has departed",
     ],
 )
-def test_a_member_restarts_while_enough_others_serve(
-    others: list[GroupMember], waits_for: str
+def test_member_restarts_only_if_enough_peers_are_serving(
+    others: list[GroupMember], wait_reason: str
 ) -> None:
-    """Two halves of a ring that do not hear each other must not both restart everything."""
-    assert decide([*others, sick(ME)], ME, overdue_s=0).wait_reason == waits_for
+    """The two sides of a network partition must not both restart all their members."""
+    assert decide([*others, make_unhealthy(ME)], ME, overdue_s=0).wait_reason == wait_reason
 
 
-def test_of_two_that_hang_at_once_one_goes_first() -> None:
-    """The other one hears of it before its own time comes."""
-    members = [sick("h1"), other("h2"), other("h3"), sick(ME)]
+def test_simultaneously_unhealthy_members_restart_in_sequence() -> None:
+    """The delay lets the second member learn of the first member's restart."""
+    members = [make_unhealthy("h1"), make_member("h2"), make_member("h3"), make_unhealthy(ME)]
     assert decide(members, "h1", overdue_s=0).wait_reason == ""
     assert (
         decide(members, ME, overdue_s=0).wait_reason
@@ -88,7 +88,7 @@ def test_of_two_that_hang_at_once_one_goes_first() -> None:
     assert decide(members, ME, overdue_s=STAGGER_S).wait_reason == ""
 
 
-def test_why_nothing_restarts_it_is_said() -> None:
+def test_reason_for_not_restarting_is_explained() -> None:
     assert (
         explain_no_restart(0, was_healthy=True, name="web")
         == "not restarted automatically: restart_after is not set; next: stead svc restart web"

@@ -1,4 +1,6 @@
-"""Which requests go to which members."""
+"""Tests for deriving the reverse proxy's routes from the census, the list of service group
+members.
+"""
 
 from __future__ import annotations
 
@@ -26,84 +28,87 @@ from supervisor.model.groups.web_routes import (
 from supervisor.model.groups.web_table import WebTable
 from tests.support.ring.records import ME, PEER, THIRD, member
 
-HERE = ME.id.hex()
+LOCAL_ID = ME.id.hex()
 SHOP = WebTable(("shop.example.org",), port=8080)
 
 
-def at(ip: str, found: GroupMember) -> GroupMember:
-    return dataclasses.replace(found, sys=dataclasses.replace(found.sys, ip=ip))
+def with_ip(ip: str, group_member: GroupMember) -> GroupMember:
+    return dataclasses.replace(group_member, sys=dataclasses.replace(group_member.sys, ip=ip))
 
 
-def served(*members: GroupMember) -> list[tuple[str, str, list[str]]]:
+def list_routes(*members: GroupMember) -> list[tuple[str, str, list[str]]]:
     return [
         (" ".join(route.domains), route.path, list(route.addresses))
-        for route in web_routes(build_census(members), HERE)
+        for route in web_routes(build_census(members), LOCAL_ID)
     ]
 
 
-def test_the_member_of_this_host_comes_first() -> None:
-    here, there = member(ME, web=SHOP), at("10.0.0.2", member(PEER, web=SHOP))
-    assert served(there, here) == [("shop.example.org", "/", ["127.0.0.1:8080", "10.0.0.2:8080"])]
-    (route,) = web_routes(build_census([there]), HERE)
+def test_local_member_is_listed_first() -> None:
+    local, remote = member(ME, web=SHOP), with_ip("10.0.0.2", member(PEER, web=SHOP))
+    assert list_routes(remote, local) == [
+        ("shop.example.org", "/", ["127.0.0.1:8080", "10.0.0.2:8080"])
+    ]
+    (route,) = web_routes(build_census([remote]), LOCAL_ID)
     assert (route.addresses, route.local) == (("10.0.0.2:8080",), False)
 
 
 def test_an_unhealthy_member_gets_requests_only_if_no_other_one_serves() -> None:
-    here, there = member(ME, web=SHOP, serving=False), at("fd00::2", member(PEER, web=SHOP))
-    assert served(here, there) == [("shop.example.org", "/", ["[fd00::2]:8080"])]
-    assert served(here, dataclasses.replace(there, serving=False)) == [
+    local, remote = member(ME, web=SHOP, serving=False), with_ip("fd00::2", member(PEER, web=SHOP))
+    assert list_routes(local, remote) == [("shop.example.org", "/", ["[fd00::2]:8080"])]
+    assert list_routes(local, dataclasses.replace(remote, serving=False)) == [
         ("shop.example.org", "/", ["127.0.0.1:8080", "[fd00::2]:8080"])
     ]
 
 
-def test_members_of_lost_hosts_are_kept_only_while_there_are_no_others() -> None:
-    """Requests wait for them, rather than meet an unknown domain."""
-    lost = at("10.0.0.3", member(THIRD, web=SHOP, host_health=MemberHealth.DEAD))
-    assert served(lost, member(ME, web=SHOP, serving=False)) == [
+def test_members_on_dead_hosts_are_used_only_as_a_last_resort() -> None:
+    """Requests then wait for the member instead of failing with an unknown domain."""
+    lost = with_ip("10.0.0.3", member(THIRD, web=SHOP, host_health=MemberHealth.DEAD))
+    assert list_routes(lost, member(ME, web=SHOP, serving=False)) == [
         ("shop.example.org", "/", ["127.0.0.1:8080"])
     ]
-    assert served(lost) == [("shop.example.org", "/", ["10.0.0.3:8080"])]
-    assert served(dataclasses.replace(lost, host_health=MemberHealth.DEPARTED)) == []
+    assert list_routes(lost) == [("shop.example.org", "/", ["10.0.0.3:8080"])]
+    assert list_routes(dataclasses.replace(lost, host_health=MemberHealth.DEPARTED)) == []
 
 
-def test_a_lost_host_keeps_no_domain_from_another_group() -> None:
+def test_dead_host_does_not_withhold_a_domain_from_another_group() -> None:
     """The domain has moved from `api` to `web` while that host was down."""
-    lost = at("10.0.0.3", member(THIRD, "api", web=SHOP, host_health=MemberHealth.DEAD))
+    lost = with_ip("10.0.0.3", member(THIRD, "api", web=SHOP, host_health=MemberHealth.DEAD))
     for former in (lost, dataclasses.replace(lost, host_health=MemberHealth.DEPARTED)):
-        assert served(former, member(ME, web=SHOP)) == [
+        assert list_routes(former, member(ME, web=SHOP)) == [
             ("shop.example.org", "/", ["127.0.0.1:8080"])
         ]
 
 
-def test_the_routes_of_a_group_are_made_again_only_when_a_destination_changes() -> None:
-    here, there = member(ME, web=SHOP), at("10.0.0.2", member(PEER, web=SHOP))
-    census = build_census([here, there, member(PEER, "db")])
-    (before,) = web_routes(census, HERE)
+def test_routes_are_rebuilt_only_when_a_backend_changes() -> None:
+    local, remote = member(ME, web=SHOP), with_ip("10.0.0.2", member(PEER, web=SHOP))
+    census = build_census([local, remote, member(PEER, "db")])
+    (before,) = web_routes(census, LOCAL_ID)
     census = update_census(
         census,
         index_members(
-            [dataclasses.replace(there, health="warning"), member(PEER, "db", serving=False)]
+            [dataclasses.replace(remote, health="warning"), member(PEER, "db", serving=False)]
         ),
     )
-    assert web_routes(census, HERE)[0].addresses is before.addresses
+    assert web_routes(census, LOCAL_ID)[0].addresses is before.addresses
     others = [
-        dataclasses.replace(there, serving=False),
-        at("10.0.0.9", there),
-        dataclasses.replace(there, host_health=MemberHealth.DEAD),
-        dataclasses.replace(there, web=None),
+        dataclasses.replace(remote, serving=False),
+        with_ip("10.0.0.9", remote),
+        dataclasses.replace(remote, host_health=MemberHealth.DEAD),
+        dataclasses.replace(remote, web=None),
     ]
     for other in (
         *others,
-        dataclasses.replace(there, web=replace(SHOP, port=1)),
-        dataclasses.replace(there, web=replace(SHOP, paths=("/", "/api"))),
+        dataclasses.replace(remote, web=replace(SHOP, port=1)),
+        dataclasses.replace(remote, web=replace(SHOP, paths=("/", "/api"))),
     ):
         assert (
-            web_routes(update_census(census, index_members([other])), HERE)
-            == web_routes(build_census([here, other]), HERE)
+            web_routes(update_census(census, index_members([other])), LOCAL_ID)
+            == web_routes(build_census([local, other]), LOCAL_ID)
             != [before]
         )
     assert (
-        web_routes(update_census(census, dict.fromkeys(index_members([here, there]))), HERE) == []
+        web_routes(update_census(census, dict.fromkeys(index_members([local, remote]))), LOCAL_ID)
+        == []
     )
 
 
@@ -117,29 +122,29 @@ CHANGES = st.tuples(
 
 
 @given(st.lists(CHANGES, max_size=12))
-def test_routes_that_follow_changes_are_those_of_a_new_census(
+def test_incremental_routes_match_a_full_rebuild(
     changes: list[tuple[Any, WebTable | None, bool, MemberHealth]],
 ) -> None:
-    """Also those of an earlier census, from which files may still be rendered."""
+    """Earlier snapshots must stay correct too, because files may still be rendered from them."""
     history = [Census()]
-    for key, table, serving, presence in changes:
-        changed = at(
-            f"10.0.0.{key.id[0]}", member(key, web=table, serving=serving, host_health=presence)
+    for key, table, serving, host_health in changes:
+        changed = with_ip(
+            f"10.0.0.{key.id[0]}", member(key, web=table, serving=serving, host_health=host_health)
         )
         history.append(update_census(history[-1], index_members([changed])))
-        web_routes(history[-1], HERE)
+        web_routes(history[-1], LOCAL_ID)
     for census in history:
-        assert web_routes(census, HERE) == web_routes(
-            build_census(chain(*census.groups.values())), HERE
+        assert web_routes(census, LOCAL_ID) == web_routes(
+            build_census(chain(*census.groups.values())), LOCAL_ID
         )
 
 
 def test_a_restart_of_the_only_member_changes_nothing() -> None:
-    """Otherwise each restart would reload the web server."""
-    assert served(member(ME, web=SHOP)) == served(member(ME, web=SHOP, serving=False))
+    """Otherwise, each restart would reload the reverse proxy."""
+    assert list_routes(member(ME, web=SHOP)) == list_routes(member(ME, web=SHOP, serving=False))
 
 
-def test_the_exact_domain_and_then_the_longest_path_decide() -> None:
+def test_routes_are_ordered_by_exact_domain_then_longest_path() -> None:
     members = [
         member(ME, "a-all", web=WebTable(("*",), ("/", "/long/path"), 1)),
         member(ME, "b-wild", web=WebTable(("*.example.org",), ("/", "/api/v1"), 2)),
@@ -148,7 +153,7 @@ def test_the_exact_domain_and_then_the_longest_path_decide() -> None:
     ]
     assert [
         (domains, path, addresses[0].rpartition(":")[2])
-        for domains, path, addresses in served(*members)
+        for domains, path, addresses in list_routes(*members)
     ] == [
         ("shop.example.org", "/api", "4"),
         ("shop.example.org www.example.org", "/", "3"),
@@ -159,26 +164,26 @@ def test_the_exact_domain_and_then_the_longest_path_decide() -> None:
     ]
 
 
-def test_a_domain_that_only_some_members_know_yet_goes_to_these() -> None:
+def test_new_domain_routes_only_to_members_that_declare_it() -> None:
     """A new configuration reaches a group in batches."""
-    new = at(
+    new = with_ip(
         "10.0.0.2", member(PEER, web=WebTable(("shop.example.org", "new.example.org"), port=8080))
     )
-    assert served(member(ME, web=SHOP), new) == [
+    assert list_routes(member(ME, web=SHOP), new) == [
         ("new.example.org", "/", ["10.0.0.2:8080"]),
         ("shop.example.org", "/", ["127.0.0.1:8080", "10.0.0.2:8080"]),
     ]
 
 
-def test_of_two_groups_with_the_same_domain_and_path_the_first_by_name_gets_the_requests() -> None:
-    """On all hosts the same one."""
-    found = served(
+def test_conflicting_claim_goes_to_the_alphabetically_first_group() -> None:
+    """All hosts must choose the same group."""
+    routes = list_routes(
         member(ME, "blog", web=replace(SHOP, port=1)), member(ME, "shop", web=replace(SHOP, port=2))
     )
-    assert found == [("shop.example.org", "/", ["127.0.0.1:1"])]
+    assert routes == [("shop.example.org", "/", ["127.0.0.1:1"])]
 
 
-def test_a_domain_of_two_groups_is_named_with_the_one_that_gets_the_requests() -> None:
+def test_conflicting_claim_warning_names_the_winning_group() -> None:
     census = build_census([member(ME, "blog", web=SHOP), member(PEER, "shop", web=SHOP)])
     assert describe_shared_claims(census, "shop.default", SHOP) == [
         "shop.example.org/ is also claimed by blog.default: requests go to blog.default"
@@ -190,11 +195,11 @@ def test_a_domain_of_two_groups_is_named_with_the_one_that_gets_the_requests() -
 
 
 def test_services_without_a_web_table_have_no_routes() -> None:
-    assert served(member(ME), member(PEER, "db")) == []
+    assert list_routes(member(ME), member(PEER, "db")) == []
     assert list_certifiable_domains(Census()) == []
 
 
-def test_certificates_are_for_all_domains_with_a_name() -> None:
+def test_certificates_exclude_ip_addresses_and_the_catch_all() -> None:
     census = build_census(
         [
             member(ME, web=WebTable(("b.org", "*.b.org", "*", "10.0.0.1"))),
@@ -206,9 +211,9 @@ def test_certificates_are_for_all_domains_with_a_name() -> None:
 
 def test_requests_wait_instead_of_going_to_a_member_that_is_being_stopped() -> None:
     stopping = dataclasses.replace(member(ME, web=SHOP, serving=False), state="stopping")
-    assert served(stopping) == [("shop.example.org", "/", [])]
-    assert served(dataclasses.replace(stopping, state="draining")) == [
+    assert list_routes(stopping) == [("shop.example.org", "/", [])]
+    assert list_routes(dataclasses.replace(stopping, state="draining")) == [
         ("shop.example.org", "/", [])
     ]
     draining = dataclasses.replace(stopping, state="draining", drain_s=10.0)
-    assert served(draining) == [("shop.example.org", "/", ["127.0.0.1:8080"])]
+    assert list_routes(draining) == [("shop.example.org", "/", ["127.0.0.1:8080"])]

@@ -1,4 +1,4 @@
-"""The table `[web]` in a group's configuration."""
+"""Tests for the `[web]` configuration table, which declares a service's domains and paths."""
 
 from __future__ import annotations
 
@@ -33,7 +33,9 @@ from supervisor.model.groups.web_table import (
         ),
     ],
 )
-def test_domains_and_paths_are_lists_or_words(table: dict[str, Any], expected: WebTable) -> None:
+def test_domains_and_paths_accept_lists_or_delimited_strings(
+    table: dict[str, Any], expected: WebTable
+) -> None:
     assert read_web_table(table, "configuration of shop.default") == expected
 
 
@@ -54,13 +56,13 @@ def test_domains_and_paths_are_lists_or_words(table: dict[str, Any], expected: W
         ({"domains": ["a.org"], "paths": ["/{http.request.host}"]}, "is not a valid path"),
     ],
 )
-def test_what_is_no_domain_or_path_is_refused_in_words(table: dict[str, Any], message: str) -> None:
+def test_invalid_table_is_rejected_with_an_explanation(table: dict[str, Any], message: str) -> None:
     with pytest.raises(FormatError) as error:
         read_web_table(table, "it")
     assert message in str(error.value)
 
 
-def test_a_table_fits_a_fact_of_the_ring() -> None:
+def test_table_too_large_to_gossip_is_rejected() -> None:
     with pytest.raises(LimitError, match="domains and paths exceed"):
         read_web_table(
             {"domains": [f"{'a' * 50}{number}.example.org" for number in range(100)]}, "it"
@@ -79,7 +81,7 @@ def test_a_table_fits_a_fact_of_the_ring() -> None:
     ],
 )
 def test_requests_go_to_the_exported_port(exports: dict[str, Any], port: int) -> None:
-    """The one that is called http, web or port, else the first one."""
+    """An export named http, web or port is preferred. Otherwise, the first port is used."""
     assert choose_web_port(exports) == port
 
 
@@ -94,11 +96,11 @@ def test_requests_go_to_the_exported_port(exports: dict[str, Any], port: int) ->
         ({}, False),
     ],
 )
-def test_another_table_of_that_name_is_the_package_s(cfg: dict[str, Any], expected: bool) -> None:
+def test_unrelated_table_named_web_is_ignored(cfg: dict[str, Any], expected: bool) -> None:
     assert has_web_table(cfg) is expected
 
 
-def test_a_table_from_the_ring_is_read_as_it_was_written() -> None:
+def test_wire_format_round_trips_and_is_validated() -> None:
     table = WebTable(("shop.example.org", "*"), ("/", "/api"), 8080)
     assert WebTable.from_wire(table.to_wire(), "a fact") == table
     with pytest.raises(InputError):

@@ -1,4 +1,4 @@
-"""What lies between leaving the census and the signal: steps, times, words."""
+"""Tests for planning a drain: the steps and timeouts that precede a service's stop signal."""
 
 from __future__ import annotations
 
@@ -16,58 +16,61 @@ from supervisor.model.lifecycle.drain import (
 )
 from supervisor.model.lifecycle.events import ServicePlan
 
-ALL = ServicePlan(balancer=True, pre_stop=True, drained=True, drain_s=2.0)
+FULL_PLAN = ServicePlan(balancer=True, pre_stop=True, drained=True, drain_s=2.0)
 
 
-def begun(plan: ServicePlan, *, was_ready: bool = True, propagation_s: float = 0.0) -> Drain:
+def start_drain(plan: ServicePlan, *, was_ready: bool = True, propagation_s: float = 0.0) -> Drain:
     drain = plan_drain(plan, was_ready=was_ready, propagation_s=propagation_s, now=10.0)
     assert drain is not None
     return drain
 
 
-def test_only_what_there_is_to_do_is_a_step() -> None:
-    assert begun(ALL).remaining_steps == tuple(DrainStep)
+def test_drain_includes_only_applicable_steps() -> None:
+    assert start_drain(FULL_PLAN).remaining_steps == tuple(DrainStep)
     assert plan_drain(ServicePlan(), was_ready=True, propagation_s=0.0, now=10.0) is None
-    assert begun(ALL, was_ready=False).remaining_steps == (DrainStep.PRE_STOP,)
-    assert begun(ServicePlan(), propagation_s=1.0).remaining_steps == (DrainStep.PROPAGATE,)
+    assert start_drain(FULL_PLAN, was_ready=False).remaining_steps == (DrainStep.PRE_STOP,)
+    assert start_drain(ServicePlan(), propagation_s=1.0).remaining_steps == (DrainStep.PROPAGATE,)
     assert plan_drain(ServicePlan(drain_s=0.0), was_ready=True, propagation_s=1.0, now=10.0) is None
 
 
-def test_the_wait_counts_from_the_beginning_and_the_timeout_bounds_all() -> None:
-    drain = begun(ALL)
+def test_delay_runs_from_the_start_and_timeout_bounds_all_steps() -> None:
+    drain = start_drain(FULL_PLAN)
     assert (drain.propagated_at, drain.timeout_at, drain.next_deadline) == (
         12.0,
         10.0 + DRAIN_TIMEOUT_S,
         10.0 + DRAIN_TIMEOUT_S,
     )
-    heard = drain.complete_step().complete_step()
-    assert (heard.remaining_steps[0], heard.next_deadline) == (DrainStep.PROPAGATE, 12.0)
-    asked = heard.complete_step().schedule_retry("3 left", 12.5)
-    assert (asked.next_deadline, asked.start_retry().next_deadline) == (
+    propagating = drain.complete_step().complete_step()
+    assert (propagating.remaining_steps[0], propagating.next_deadline) == (
+        DrainStep.PROPAGATE,
+        12.0,
+    )
+    retrying = propagating.complete_step().schedule_retry("3 left", 12.5)
+    assert (retrying.next_deadline, retrying.start_retry().next_deadline) == (
         12.5 + DRAIN_POLL_S,
         drain.timeout_at,
     )
-    assert asked.schedule_retry("3 left", drain.timeout_at).next_deadline == drain.timeout_at
+    assert retrying.schedule_retry("3 left", drain.timeout_at).next_deadline == drain.timeout_at
 
 
-def test_an_operators_wait_above_the_packages_timeout_is_meant_so() -> None:
-    assert begun(ServicePlan(drain_s=90.0, drain_timeout_s=60.0)).timeout_at == 100.0
+def test_longer_operator_delay_extends_the_package_timeout() -> None:
+    assert start_drain(ServicePlan(drain_s=90.0, drain_timeout_s=60.0)).timeout_at == 100.0
 
 
-def test_it_names_what_it_waits_for() -> None:
+def test_description_lists_the_remaining_steps() -> None:
     assert (
-        begun(ALL).remaining_description
+        start_drain(FULL_PLAN).remaining_description
         == "load balancer, pre-stop hook, 2 s for other hosts to be notified, drained hook"
     )
     assert (
-        begun(ServicePlan(drained=True))
+        start_drain(ServicePlan(drained=True))
         .schedule_retry("exited with code 1: 3 left", 11.0)
         .remaining_description
         == "drained hook (exited with code 1: 3 left)"
     )
 
 
-def test_a_package_says_its_wait_and_its_timeout() -> None:
+def test_drain_settings_are_parsed_with_defaults() -> None:
     assert parse_drain_settings({}, thing="it") == DrainSettings(
         wait_s=None, timeout_s=DRAIN_TIMEOUT_S
     )
@@ -77,7 +80,7 @@ def test_a_package_says_its_wait_and_its_timeout() -> None:
 
 
 @pytest.mark.parametrize(
-    ("table", "named"),
+    ("table", "message"),
     [
         (3, "not a table"),
         ({"wait": 3}, "unknown key 'wait'"),
@@ -87,6 +90,6 @@ def test_a_package_says_its_wait_and_its_timeout() -> None:
         ({"wait_s": 61}, "exceeds timeout_s 60"),
     ],
 )
-def test_what_is_wrong_with_it_is_named(table: object, named: str) -> None:
-    with pytest.raises(FormatError, match=named):
+def test_invalid_drain_settings_are_rejected(table: object, message: str) -> None:
+    with pytest.raises(FormatError, match=message):
         parse_drain_settings({"drain": table}, thing="service.toml of t/web")

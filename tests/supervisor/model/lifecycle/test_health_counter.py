@@ -1,4 +1,4 @@
-"""A row of health checks: what makes a service unhealthy, and healthy again."""
+"""Tests for how consecutive health check results determine a service's health."""
 
 from __future__ import annotations
 
@@ -10,31 +10,36 @@ from supervisor.model.lifecycle.events import Check, ServiceHealth
 from supervisor.model.lifecycle.health_counter import NO_CHECKS, PASSING_RESULTS, HealthCounters
 
 
-def row(*checks: Check, failures: int = 3, successes: int = 2) -> HealthCounters:
-    found = NO_CHECKS
+def apply_checks(*checks: Check, failures: int = 3, successes: int = 2) -> HealthCounters:
+    counters = NO_CHECKS
     for check in checks:
-        found = found.add_result(check, failures=failures, successes=successes)
-    return found
+        counters = counters.add_result(check, failures=failures, successes=successes)
+    return counters
 
 
-def test_the_first_good_one_is_enough_for_what_was_never_unhealthy() -> None:
-    assert row(Check.OK).health is ServiceHealth.HEALTHY
-    assert row(Check.CRITICAL, Check.CRITICAL, Check.WARNING).health is ServiceHealth.HEALTHY
-    assert row(Check.CRITICAL).health is ServiceHealth.UNKNOWN
+def test_one_pass_suffices_if_the_service_was_never_unhealthy() -> None:
+    assert apply_checks(Check.OK).health is ServiceHealth.HEALTHY
+    assert (
+        apply_checks(Check.CRITICAL, Check.CRITICAL, Check.WARNING).health is ServiceHealth.HEALTHY
+    )
+    assert apply_checks(Check.CRITICAL).health is ServiceHealth.UNKNOWN
 
 
-def test_so_many_bad_ones_in_a_row_make_it_unhealthy_and_unknown_is_one_of_them() -> None:
+def test_consecutive_critical_or_unknown_results_make_it_unhealthy() -> None:
     bad = (Check.CRITICAL, Check.UNKNOWN, Check.CRITICAL)
-    assert row(Check.OK, *bad[:2]).health is ServiceHealth.HEALTHY
-    assert row(Check.OK, *bad[:2], Check.OK, *bad[:2]).health is ServiceHealth.HEALTHY
-    assert row(Check.OK, *bad).health is ServiceHealth.UNHEALTHY
+    assert apply_checks(Check.OK, *bad[:2]).health is ServiceHealth.HEALTHY
+    assert apply_checks(Check.OK, *bad[:2], Check.OK, *bad[:2]).health is ServiceHealth.HEALTHY
+    assert apply_checks(Check.OK, *bad).health is ServiceHealth.UNHEALTHY
 
 
-def test_so_many_good_ones_in_a_row_make_it_healthy_again() -> None:
-    ill = (Check.UNKNOWN,) * 3
-    assert row(*ill, Check.OK).health is ServiceHealth.UNHEALTHY
-    assert row(*ill, Check.OK, Check.CRITICAL, Check.OK).health is ServiceHealth.UNHEALTHY
-    assert row(*ill, Check.OK, Check.WARNING) == HealthCounters(
+def test_consecutive_passes_restore_health() -> None:
+    failed_checks = (Check.UNKNOWN,) * 3
+    assert apply_checks(*failed_checks, Check.OK).health is ServiceHealth.UNHEALTHY
+    assert (
+        apply_checks(*failed_checks, Check.OK, Check.CRITICAL, Check.OK).health
+        is ServiceHealth.UNHEALTHY
+    )
+    assert apply_checks(*failed_checks, Check.OK, Check.WARNING) == HealthCounters(
         health=ServiceHealth.HEALTHY,
         last_result=Check.WARNING,
         consecutive_passes=2,
@@ -45,18 +50,20 @@ def test_so_many_good_ones_in_a_row_make_it_healthy_again() -> None:
 
 @given(st.lists(st.sampled_from(Check), max_size=30), st.integers(1, 4), st.integers(1, 4))
 @pytest.mark.slow
-def test_it_is_what_the_whole_row_says(checks: list[Check], failures: int, successes: int) -> None:
-    """The obviously right twin: look at the tails of the whole row, each time from its begin."""
+def test_counters_match_a_reference_implementation(
+    checks: list[Check], failures: int, successes: int
+) -> None:
+    """The reference re-examines the full history after each check."""
     health = ServiceHealth.UNKNOWN
     for count in range(1, len(checks) + 1):
-        seen = checks[:count]
-        if len(seen) >= failures and all(
-            check not in PASSING_RESULTS for check in seen[-failures:]
+        history = checks[:count]
+        if len(history) >= failures and all(
+            check not in PASSING_RESULTS for check in history[-failures:]
         ):
             health = ServiceHealth.UNHEALTHY
-        elif seen[-1] in PASSING_RESULTS and (
+        elif history[-1] in PASSING_RESULTS and (
             health is not ServiceHealth.UNHEALTHY
-            or (all(c in PASSING_RESULTS for c in seen[-successes:]) and count >= successes)
+            or (all(c in PASSING_RESULTS for c in history[-successes:]) and count >= successes)
         ):
             health = ServiceHealth.HEALTHY
-    assert row(*checks, failures=failures, successes=successes).health is health
+    assert apply_checks(*checks, failures=failures, successes=successes).health is health

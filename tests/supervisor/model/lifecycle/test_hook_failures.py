@@ -1,18 +1,19 @@
-"""Hooks that fail beside a service that runs."""
+"""Tests for reporting hooks that fail while their service keeps running."""
 
 from __future__ import annotations
 
 from supervisor.model.lifecycle.hook_failures import HookFailures
 
 
-def test_the_first_failure_is_told_then_only_another_reason_and_the_end() -> None:
-    """A post-run hook that is tried for hours must not fill the journal; times in its words are no
-    other reason.
+def test_only_first_failure_new_reasons_and_recovery_are_logged() -> None:
+    """Hours of retries must not fill the journal.
+
+    A different timestamp does not make a reason new.
     """
     failures = HookFailures()
-    told = [
-        failures.record_result("post-run", because, ok=because == "exited with code 0")
-        for because in (
+    messages = [
+        failures.record_result("post-run", reason, ok=reason == "exited with code 0")
+        for reason in (
             "exited with code 1: 12:00:01 no database",
             "exited with code 1: 12:00:02 no database",
             "exited with code 1: disk full",
@@ -20,7 +21,7 @@ def test_the_first_failure_is_told_then_only_another_reason_and_the_end() -> Non
             "exited with code 0",
         )
     ]
-    assert told == [
+    assert messages == [
         "the post-run hook exited with code 1: 12:00:01 no database; the hook will be retried",
         "",
         "the post-run hook exited with code 1: disk full; the hook will be retried",
@@ -29,7 +30,7 @@ def test_the_first_failure_is_told_then_only_another_reason_and_the_end() -> Non
     ]
 
 
-def test_what_fails_now_is_shown_with_how_often_until_its_process_is_gone() -> None:
+def test_summary_counts_current_failures_until_cleared() -> None:
     failures = HookFailures()
     for _ in range(2):
         failures.record_result("post-run", "exited with code 1", ok=False)
@@ -43,7 +44,7 @@ def test_what_fails_now_is_shown_with_how_often_until_its_process_is_gone() -> N
     assert failures.failure_summary == ""
 
 
-def test_hooks_whose_result_is_a_state_are_not_counted() -> None:
+def test_hooks_that_determine_the_service_state_are_not_counted() -> None:
     failures = HookFailures()
     for hook in ("init", "ready", "health-check", "drained"):
         assert failures.record_result(hook, "exited with code 1", ok=False) == ""

@@ -1,4 +1,4 @@
-"""What the ring says of the runs of a job in leader topology."""
+"""Tests for job claims, the replicated records in which a group's leader claims a scheduled run."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from supervisor.model.lifecycle.job_claim import JobClaim, claim_key, encode_cla
 from supervisor.model.spec.spec import ServiceGroup
 
 
-def record(content: bytes | None) -> Record:
+def make_record(content: bytes | None) -> Record:
     return Record(
         key="ring/job/web.default",
         version=RecordVersion(1, 0),
@@ -21,9 +21,9 @@ def record(content: bytes | None) -> Record:
     )
 
 
-def test_a_claim_is_read_as_it_was_written() -> None:
+def test_claim_round_trips() -> None:
     claim = JobClaim(due_at=1_767_225_600.0, member_id="a" * 32, host_name="h1")
-    assert read(record(encode_claim(claim))) == claim
+    assert read(make_record(encode_claim(claim))) == claim
 
 
 @pytest.mark.parametrize(
@@ -38,13 +38,12 @@ def test_a_claim_is_read_as_it_was_written() -> None:
         encode({"due": -1.0, "by": "", "host": ""}),
     ],
 )
-def test_what_is_no_claim_says_nothing(content: bytes | None) -> None:
-    """Any member of the ring may write it."""
-    assert read(record(content)) == read(None) == JobClaim()
+def test_invalid_claim_is_treated_as_empty(content: bytes | None) -> None:
+    """Any host in the cluster can write this record, so its content is untrusted."""
+    assert read(make_record(content)) == read(None) == JobClaim()
 
 
-def test_each_group_has_a_place_in_the_ring() -> None:
-    """However long its name is."""
+def test_claim_keys_are_valid_and_unique_even_for_long_group_names() -> None:
     groups = [
         ServiceGroup("web", "default"),
         ServiceGroup("w" * 128, "d" * 128),
@@ -55,8 +54,8 @@ def test_each_group_has_a_place_in_the_ring() -> None:
 
 
 def test_each_job_of_a_group_has_its_own_claims() -> None:
-    """Else two jobs that are due at the same time would count as one run."""
+    """Otherwise, two jobs that are due at the same time would count as one run."""
     group = ServiceGroup("shop", "default")
     keys = {claim_key(group, process) for process in ("", "nightly", "weekly", "x" * 200)}
     assert len(keys) == 4
-    assert all(classify_key(each) is not None for each in keys)
+    assert all(classify_key(key) is not None for key in keys)

@@ -1,4 +1,4 @@
-"""What is done about a job's next run, and what is remembered of the others."""
+"""Tests for scheduling the runs of a job and recording their history."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from supervisor.model.lifecycle.job_runs import (
     recover_unfinished_run,
 )
 
-EVERY = Schedule(every_s=60)
+EVERY_MINUTE = Schedule(every_s=60)
 TEXT = st.text(st.characters(codec="utf-8", exclude_categories=["Cs", "Cc"]), max_size=9)
 TIMES = st.floats(0, 1e10)
 RUNS = st.builds(
@@ -46,8 +46,8 @@ RUNS = st.builds(
         runs=st.lists(RUNS, max_size=3).map(tuple),
     )
 )
-def test_a_rendered_book_parses_to_itself(book: JobHistory) -> None:
-    assert JobHistory.parse(book.render(), thing="it") == book
+def test_history_round_trips(history: JobHistory) -> None:
+    assert JobHistory.parse(history.render(), thing="it") == history
 
 
 @pytest.mark.parametrize(
@@ -63,23 +63,23 @@ def test_a_rendered_book_parses_to_itself(book: JobHistory) -> None:
         "skipped = 0\n[[runs]]\nid = 'x'\noutcome = 'ok'\nended_at = -1e12",
     ],
 )
-def test_what_is_no_book_is_refused(text: str) -> None:
+def test_invalid_history_is_rejected(text: str) -> None:
     with pytest.raises(FormatError):
         JobHistory.parse(text, thing="it")
 
 
-def test_an_outcome_of_a_later_version_costs_no_other_run_and_no_place_in_the_schedule() -> None:
-    """After a downgrade; and a run whose outcome is not known here is not run again."""
-    book = JobHistory(
+def test_unknown_outcome_preserves_the_rest_of_the_history() -> None:
+    """This happens after a downgrade. A run with an unknown outcome is not repeated."""
+    history = JobHistory(
         anchor=5.0,
         runs=(Run(id="a", outcome=JobOutcome.OK), Run(id="b", outcome=JobOutcome.FAILED, code=3)),
     )
-    read = JobHistory.parse(book.render().replace('"failed"', '"postponed"'), thing="it")
-    assert read == book.update_run("b", outcome=JobOutcome.UNKNOWN)
+    parsed = JobHistory.parse(history.render().replace('"failed"', '"postponed"'), thing="it")
+    assert parsed == history.update_run("b", outcome=JobOutcome.UNKNOWN)
 
 
 @pytest.mark.parametrize(
-    ("overlap", "now", "busy", "queued", "jitter_s", "act", "at"),
+    ("overlap", "now", "busy", "queued", "jitter_s", "action", "at"),
     [
         (Overlap.SKIP, 159, False, 0, 0, JobAction.WAIT, 160),
         (Overlap.SKIP, 160, False, 0, 0, JobAction.RUN, 160),
@@ -94,65 +94,70 @@ def test_an_outcome_of_a_later_version_costs_no_other_run_and_no_place_in_the_sc
         (Overlap.SKIP, 90, False, 0, 0, JobAction.WAIT, 160),
     ],
 )
-def test_decide(
+def test_action_depends_on_due_time_overlap_policy_and_jitter(
     overlap: Overlap,
     now: float,
     busy: bool,
     queued: float,
     jitter_s: float,
-    act: JobAction,
+    action: JobAction,
     at: float,
 ) -> None:
-    book = JobHistory(anchor=100, queued_due_at=queued)
-    verdict = decide(replace(EVERY, overlap=overlap), book, busy=busy, now=now, jitter_s=jitter_s)
-    assert (verdict.action, verdict.at) == (act, at)
+    history = JobHistory(anchor=100, queued_due_at=queued)
+    verdict = decide(
+        replace(EVERY_MINUTE, overlap=overlap), history, busy=busy, now=now, jitter_s=jitter_s
+    )
+    assert (verdict.action, verdict.at) == (action, at)
     assert verdict.reason
 
 
-def test_many_missed_runs_are_one() -> None:
-    """A host that was down for a day runs what was due every minute once, and then in its beat
-    again.
-    """
-    now, book = 100_000.0, JobHistory(anchor=100)
-    verdict = decide(EVERY, book, busy=False, now=now, jitter_s=0)
+def test_missed_runs_are_caught_up_with_a_single_run() -> None:
+    """After a day of downtime, a job runs once and then resumes its normal schedule."""
+    now, history = 100_000.0, JobHistory(anchor=100)
+    verdict = decide(EVERY_MINUTE, history, busy=False, now=now, jitter_s=0)
     assert (verdict.action, "running once to catch up on missed runs" in verdict.reason) == (
         JobAction.RUN,
         True,
     )
-    book = apply_verdict(EVERY, book, verdict, now)
-    assert decide(EVERY, book, busy=False, now=now, jitter_s=0).action is JobAction.WAIT
-    assert decide(EVERY, book, busy=False, now=now + 60, jitter_s=0).action is JobAction.RUN
+    history = apply_verdict(EVERY_MINUTE, history, verdict, now)
+    assert decide(EVERY_MINUTE, history, busy=False, now=now, jitter_s=0).action is JobAction.WAIT
+    assert (
+        decide(EVERY_MINUTE, history, busy=False, now=now + 60, jitter_s=0).action is JobAction.RUN
+    )
 
 
 @given(
     st.sampled_from(Overlap),
     st.lists(st.tuples(st.floats(0, 200), st.booleans()), min_size=1, max_size=30),
 )
-def test_no_time_is_due_twice_and_every_decision_moves_on(
+def test_no_run_starts_twice_and_decisions_converge(
     overlap: Overlap, steps: list[tuple[float, bool]]
 ) -> None:
-    """Whatever the clock's steps and however long runs take: after what is decided has been seen
-    to, the same moment asks for nothing more, but for one run that was queued.
-    """
-    schedule, book, now, begun = replace(EVERY, overlap=overlap), JobHistory(anchor=100), 100.0, []
+    """For any clock steps and run durations, repeatedly applying the verdict soon leads to WAIT."""
+    schedule, history, now, start_times = (
+        replace(EVERY_MINUTE, overlap=overlap),
+        JobHistory(anchor=100),
+        100.0,
+        [],
+    )
     for step_s, busy in steps:
         now += step_s
         for _ in range(3):
-            verdict = decide(schedule, book, busy=busy, now=now, jitter_s=0)
+            verdict = decide(schedule, history, busy=busy, now=now, jitter_s=0)
             if verdict.action is JobAction.WAIT:
                 break
-            book = apply_verdict(schedule, book, verdict, now)
+            history = apply_verdict(schedule, history, verdict, now)
             if verdict.action in (JobAction.RUN, JobAction.REPLACE):
-                begun.append(verdict.at)
+                start_times.append(verdict.at)
                 busy = True
         else:
-            raise AssertionError("it does not come to rest")
-    assert len(begun) == len(set(begun))
-    assert begun == sorted(begun)
+            raise AssertionError("the scheduler did not converge")
+    assert len(start_times) == len(set(start_times))
+    assert start_times == sorted(start_times)
 
 
 @pytest.mark.parametrize(
-    ("code", "signal", "wanted", "timed_out", "outcome", "passed_on"),
+    ("code", "signal", "should_run", "timed_out", "outcome", "expected_code"),
     [
         (0, None, True, False, JobOutcome.OK, 0),
         (0, None, False, False, JobOutcome.OK, 0),
@@ -163,20 +168,20 @@ def test_no_time_is_due_twice_and_every_decision_moves_on(
         (None, None, True, False, JobOutcome.UNKNOWN, 125),
     ],
 )
-def test_how_a_run_ended(
+def test_exit_status_maps_to_outcome_and_exit_code(
     code: int | None,
     signal: int | None,
-    wanted: bool,
+    should_run: bool,
     timed_out: bool,
     outcome: JobOutcome,
-    passed_on: int,
+    expected_code: int,
 ) -> None:
-    assert classify_exit(code, signal, should_run=wanted, timed_out=timed_out) is outcome
+    assert classify_exit(code, signal, should_run=should_run, timed_out=timed_out) is outcome
     run = Run(id="x", outcome=outcome, code=-1 if code is None else code, signal=signal or 0)
-    assert exit_code(run) == passed_on
+    assert exit_code(run) == expected_code
 
 
-def test_what_never_began_has_its_own_exit_code() -> None:
+def test_run_that_never_started_has_exit_code_126() -> None:
     assert exit_code(Run(id="x", outcome=JobOutcome.NOT_RUN)) == 126
 
 
@@ -189,7 +194,7 @@ def test_what_never_began_has_its_own_exit_code() -> None:
         (Run(id="x", outcome=JobOutcome.BEGUN, holder="this", start_id="s"), JobOutcome.UNKNOWN),
     ],
 )
-def test_an_open_run_that_nobody_holds_is_begun_again_only_when_it_cannot_have_run(
+def test_unfinished_run_is_retried_only_if_it_cannot_have_started(
     run: Run, outcome: JobOutcome
 ) -> None:
     assert recover_unfinished_run(run, "this")[0] is outcome
@@ -197,100 +202,104 @@ def test_an_open_run_that_nobody_holds_is_begun_again_only_when_it_cannot_have_r
 
 DAILY = Schedule(cron="0 3 * * *")
 DAY = 86_400.0
-THREE = 20_000 * DAY + 3 * 3600  # 03:00 of some day
+THREE_AM = 20_000 * DAY + 3 * 3600  # 03:00 of some day
 
 
 class Host:
-    """Looks at a schedule at each moment that it is told, as job.py does."""
+    """A simulated host that polls a schedule at the given times, as job.py does."""
 
     def __init__(self, schedule: Schedule, anchor: float) -> None:
-        self.schedule, self.book, self.ran = schedule, JobHistory(anchor=anchor), list[float]()
+        self.schedule, self.history, self.run_times = (
+            schedule,
+            JobHistory(anchor=anchor),
+            list[float](),
+        )
         self.behind_s = 0.0
 
-    def look(self, now: float, share: JobLeadership | None = None) -> JobAction:
-        """At most one run for each look; it is over at once."""
+    def poll(self, now: float, leadership: JobLeadership | None = None) -> JobAction:
+        """Evaluate the schedule, starting at most one run, which finishes instantly."""
         for _ in range(3):
             verdict = decide(
                 self.schedule,
-                self.book,
+                self.history,
                 busy=False,
                 now=now,
                 jitter_s=0,
-                leadership=share,
+                leadership=leadership,
                 behind_s=self.behind_s,
             )
-            self.book = apply_verdict(self.schedule, self.book, verdict, now)
+            self.history = apply_verdict(self.schedule, self.history, verdict, now)
             if verdict.action is JobAction.RUN:
-                self.ran.append(now)
+                self.run_times.append(now)
             if verdict.action in (JobAction.WAIT, JobAction.RUN):
                 return verdict.action
-        raise AssertionError("it does not come to rest")
+        raise AssertionError("the scheduler did not converge")
 
 
 @pytest.mark.parametrize("set_after_s", [30.0, 3 * DAY])
-def test_a_clock_that_starts_in_1970_makes_nothing_due_again(set_after_s: float) -> None:
-    """It ran at 03:00; at 10:00 the host restarts without a clock, and a network sets it, soon or
-    much later.
+def test_clock_reset_to_1970_does_not_repeat_a_run(set_after_s: float) -> None:
+    """The job runs at 03:00.
+
+    The host then reboots with an unset clock, which is synchronized later.
     """
-    host = Host(DAILY, THREE - DAY)
-    assert host.look(THREE) is JobAction.RUN
+    host = Host(DAILY, THREE_AM - DAY)
+    assert host.poll(THREE_AM) is JobAction.RUN
     for second in (5.0, 20.0, 700.0, 2 * 3600.0):
         if second < set_after_s:
             host.behind_s = second
-            assert host.look(second) is JobAction.WAIT
-    assert host.look(THREE + 7 * 3600 + set_after_s % DAY) is JobAction.WAIT
-    assert host.look(THREE + DAY) is JobAction.RUN
-    assert host.ran == [THREE, THREE + DAY]
+            assert host.poll(second) is JobAction.WAIT
+    assert host.poll(THREE_AM + 7 * 3600 + set_after_s % DAY) is JobAction.WAIT
+    assert host.poll(THREE_AM + DAY) is JobAction.RUN
+    assert host.run_times == [THREE_AM, THREE_AM + DAY]
 
 
-def test_what_was_missed_while_the_host_was_down_is_still_caught_up_when_its_clock_is_set() -> None:
-    host = Host(DAILY, THREE)
-    assert host.look(9.0) is JobAction.WAIT
-    assert host.look(THREE + DAY + 60) is JobAction.RUN
+def test_missed_run_is_caught_up_once_the_clock_is_set() -> None:
+    host = Host(DAILY, THREE_AM)
+    assert host.poll(9.0) is JobAction.WAIT
+    assert host.poll(THREE_AM + DAY + 60) is JobAction.RUN
 
 
-def test_a_first_start_in_1970_is_no_missed_run() -> None:
-    """A host that is set up before its clock: what was loaded then is due at its next time."""
+def test_job_loaded_before_the_clock_is_set_has_no_missed_run() -> None:
     host = Host(DAILY, 12.0)
-    assert host.look(THREE + 3600) is JobAction.WAIT
-    assert host.look(THREE + DAY) is JobAction.RUN
+    assert host.poll(THREE_AM + 3600) is JobAction.WAIT
+    assert host.poll(THREE_AM + DAY) is JobAction.RUN
 
 
 @pytest.mark.parametrize("jump_s", [DAY + 3600, 300 * DAY, 3000 * DAY])
-def test_a_clock_that_jumps_forward_and_back_stops_no_schedule(jump_s: float) -> None:
-    """At most one run comes of the jump; after it the job is due each day as before."""
-    host = Host(DAILY, THREE)
-    host.look(THREE + 3600 + jump_s)
-    assert len(host.ran) <= 1
-    host.ran.clear()
+def test_schedule_survives_a_clock_jump_forward_and_back(jump_s: float) -> None:
+    """The jump causes at most one extra run."""
+    host = Host(DAILY, THREE_AM)
+    host.poll(THREE_AM + 3600 + jump_s)
+    assert len(host.run_times) <= 1
+    host.run_times.clear()
     for hour in range(1, 24 * 4):
         host.behind_s = (hour - 1) * 3600.0
-        host.look(THREE + hour * 3600)
-    assert host.ran[-2:] == [THREE + 2 * DAY, THREE + 3 * DAY]
-    assert len(host.ran) == len(set(host.ran)) <= 3
+        host.poll(THREE_AM + hour * 3600)
+    assert host.run_times[-2:] == [THREE_AM + 2 * DAY, THREE_AM + 3 * DAY]
+    assert len(host.run_times) == len(set(host.run_times)) <= 3
 
 
-def test_an_hour_that_is_set_back_brings_no_second_run() -> None:
-    host = Host(DAILY, THREE - DAY)
+def test_setting_the_clock_back_an_hour_does_not_repeat_a_run() -> None:
+    host = Host(DAILY, THREE_AM - DAY)
     for minute in range(10):
-        host.look(THREE + minute * 60)
+        host.poll(THREE_AM + minute * 60)
     for minute in range(120):
         host.behind_s = minute * 60.0
-        host.look(THREE - 3000 + minute * 60)
-    assert host.ran == [THREE]
+        host.poll(THREE_AM - 3000 + minute * 60)
+    assert host.run_times == [THREE_AM]
 
 
 @given(st.integers(-90, 60), st.integers(1, 45), st.integers(0, 2))
-def test_each_run_that_is_due_has_one_leader(lost_at: int, gap_s: int, spread_s: int) -> None:
-    """Whenever the leader is lost around the time of a run, and however long none leads: it is run
-    by the old leader or by the next one.
-    """
-    hosts, taken = (
-        [Host(Schedule(every_s=DAY), THREE - DAY) for _ in range(3)],
+def test_due_run_executes_once_across_a_leader_failover(
+    lost_at: int, gap_s: int, spread_s: int
+) -> None:
+    """Either the old or the new leader runs the job, regardless of when the failover happens."""
+    hosts, claims = (
+        [Host(Schedule(every_s=DAY), THREE_AM - DAY) for _ in range(3)],
         dict[int, tuple[float, float]](),
     )
     for second in range(-100, 300):
-        now = THREE + second
+        now = THREE_AM + second
         leader, since = (
             (0, -1000)
             if second < lost_at
@@ -302,9 +311,9 @@ def test_each_run_that_is_due_has_one_leader(lost_at: int, gap_s: int, spread_s:
             if number == 0 and second >= lost_at:
                 continue
             known = [
-                due for by, (due, known_at) in taken.items() if by != number and known_at <= now
+                due for by, (due, known_at) in claims.items() if by != number and known_at <= now
             ]
-            share = JobLeadership(
+            leadership = JobLeadership(
                 is_leader=leader == number,
                 claimed_due_at=max(known, default=0.0),
                 leader="" if leader is None else f"h{leader}",
@@ -312,32 +321,37 @@ def test_each_run_that_is_due_has_one_leader(lost_at: int, gap_s: int, spread_s:
             )
             if (
                 decide(
-                    host.schedule, host.book, busy=False, now=now, jitter_s=0, leadership=share
+                    host.schedule,
+                    host.history,
+                    busy=False,
+                    now=now,
+                    jitter_s=0,
+                    leadership=leadership,
                 ).action
                 is not JobAction.RUN
             ):
-                host.look(now, share)
-            elif number not in taken:
-                taken[number] = THREE, now + spread_s  # first the others are told
-            elif taken[number][1] <= now:
-                host.look(now, share)
-    runs = sum(len(host.ran) for host in hosts)
+                host.poll(now, leadership)
+            elif number not in claims:
+                claims[number] = THREE_AM, now + spread_s  # Publish the claim before running.
+            elif claims[number][1] <= now:
+                host.poll(now, leadership)
+    runs = sum(len(host.run_times) for host in hosts)
     assert runs == 1 or (runs == 0 and 0 < lost_at <= spread_s + 1), (
-        "lost only with a leader that had just taken it"
+        "a run may be lost only if the leader fails just after claiming it"
     )
 
 
 @pytest.mark.parametrize(
-    ("args", "why"),
+    ("args", "message"),
     [
         (["x" * 131_072], "an argument is 131072 bytes"),
         (["\u0436" * 40_000], "are 240004 bytes"),
         (['"' * 60_000] * 2, "are 240008 bytes"),
     ],
 )
-def test_arguments_that_no_process_can_have_are_refused(args: list[str], why: str) -> None:
-    """By what the kernel takes, and by what the holder is sent."""
-    with pytest.raises(LimitError, match=why) as caught:
+def test_oversized_arguments_are_rejected(args: list[str], message: str) -> None:
+    """Both the kernel's limit and the size limit of a start request apply."""
+    with pytest.raises(LimitError, match=message) as caught:
         check_arguments(args, "job x")
     assert caught.value.next
     check_arguments(["x" * 90_000, "y" * 90_000], "job x")

@@ -1,4 +1,4 @@
-"""The states to which a service can return, in the order in which they are tried."""
+"""Tests for choosing the last known good release and settings to which a service rolls back."""
 
 from __future__ import annotations
 
@@ -14,47 +14,47 @@ ONE, TWO, THREE = (Ident("t", "web", "1.0", f"2026010100000{number}") for number
 SPEC = ServiceSpec(ident=Ident("t", "web"))
 
 
-def state(release: Ident, spec: ServiceSpec = SPEC) -> GoodState:
+def make_state(release: Ident, spec: ServiceSpec = SPEC) -> GoodState:
     return GoodState(release, spec.render())
 
 
-STEADY = GoodStates(last_serving=state(ONE), last_stable=state(ONE))
+STABLE = GoodStates(last_serving=make_state(ONE), last_stable=make_state(ONE))
 
 
-def test_a_new_release_goes_back_to_the_one_that_served() -> None:
-    assert STEADY.get_rollback_target(state(TWO)) == state(ONE)
-    assert NO_GOOD_STATES.get_rollback_target(state(TWO)) is None, (
+def test_new_release_rolls_back_to_the_last_serving_release() -> None:
+    assert STABLE.get_rollback_target(make_state(TWO)) == make_state(ONE)
+    assert NO_GOOD_STATES.get_rollback_target(make_state(TWO)) is None, (
         "the first release has nothing to go back to"
     )
 
 
-def test_a_state_that_has_proved_itself_is_never_left() -> None:
-    """It fails for another reason, and a restart is the remedy."""
-    assert STEADY.get_rollback_target(state(ONE)) is None
+def test_stable_state_is_never_rolled_back() -> None:
+    """A state that has passed its health-check period is restarted instead."""
+    assert STABLE.get_rollback_target(make_state(ONE)) is None
 
 
-def test_after_two_steps_it_returns_to_what_served_for_a_whole_trial() -> None:
+def test_second_rollback_returns_to_the_last_stable_release() -> None:
     """The second release served for a moment, and was replaced by the third."""
-    after = STEADY.after_replacement(state(TWO), is_serving=True, is_failing=False)
-    assert after.get_rollback_target(state(THREE)) == state(TWO)
-    assert after.without(state(THREE)).get_rollback_target(state(TWO)) == state(ONE)
+    after = STABLE.after_replacement(make_state(TWO), is_serving=True, is_failing=False)
+    assert after.get_rollback_target(make_state(THREE)) == make_state(TWO)
+    assert after.without(make_state(THREE)).get_rollback_target(make_state(TWO)) == make_state(ONE)
 
 
-def test_a_release_that_fails_now_is_no_good_one() -> None:
-    """What is started to repair the service stays."""
+def test_failing_release_is_not_a_rollback_target() -> None:
+    """A release deployed as a fix must not be rolled back to the broken one."""
     assert (
-        STEADY.after_replacement(state(ONE), is_serving=False, is_failing=True).get_rollback_target(
-            state(TWO)
-        )
+        STABLE.after_replacement(
+            make_state(ONE), is_serving=False, is_failing=True
+        ).get_rollback_target(make_state(TWO))
         is None
     )
-    assert STEADY.after_replacement(
-        state(ONE), is_serving=False, is_failing=False
-    ).get_rollback_target(state(TWO)) == state(ONE), "a stopped one is"
+    assert STABLE.after_replacement(
+        make_state(ONE), is_serving=False, is_failing=False
+    ).get_rollback_target(make_state(TWO)) == make_state(ONE), "a stopped release is a valid target"
 
 
 @pytest.mark.parametrize(
-    ("spec", "same"),
+    ("spec", "is_equivalent"),
     [
         (replace(SPEC, binds=(Bind.parse("db:db.default"),)), False),
         (replace(SPEC, limits={"pids": 100.0}), False),
@@ -62,23 +62,26 @@ def test_a_release_that_fails_now_is_no_good_one() -> None:
         (replace(SPEC, ident=ONE), True),
     ],
 )
-def test_settings_count_when_they_decide_how_the_process_runs(
-    spec: ServiceSpec, same: bool
+def test_states_differ_only_by_settings_that_affect_the_process(
+    spec: ServiceSpec, is_equivalent: bool
 ) -> None:
-    assert state(ONE, spec).is_equivalent(state(ONE)) is same
-    assert (STEADY.get_rollback_target(state(ONE, spec)) is None) is same
+    assert make_state(ONE, spec).is_equivalent(make_state(ONE)) is is_equivalent
+    assert (STABLE.get_rollback_target(make_state(ONE, spec)) is None) is is_equivalent
 
 
-def test_a_state_of_an_earlier_version_has_no_settings() -> None:
-    assert GoodState(ONE).is_equivalent(state(ONE))
+def test_state_saved_by_an_older_version_has_no_settings() -> None:
+    assert GoodState(ONE).is_equivalent(make_state(ONE))
     assert restore_spec(replace(SPEC, ident=TWO, channel="dev"), GoodState(ONE)) == replace(
         SPEC, channel="dev"
     )
 
 
-def test_the_spec_gets_what_the_good_state_ran_with() -> None:
-    """And an ident that accepts its release; all else stays as it is now."""
-    good = state(ONE, replace(SPEC, limits={"pids": 100.0}, channel="old"))
+def test_restore_spec_applies_the_settings_of_the_good_state() -> None:
+    """The ident is adjusted to match the good release.
+
+    Unrelated settings keep their current values.
+    """
+    good = make_state(ONE, replace(SPEC, limits={"pids": 100.0}, channel="old"))
     assert restore_spec(replace(SPEC, ident=TWO, limits={"pids": 200.0}), good) == replace(
         SPEC, limits={"pids": 100.0}
     )

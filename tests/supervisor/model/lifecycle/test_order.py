@@ -1,4 +1,4 @@
-"""Who starts and stops before whom."""
+"""Tests for the order in which services start and stop, based on their dependencies."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from supervisor.model.lifecycle.order import (
     stop_order,
 )
 from supervisor.model.spec.spec import ServiceSpec
-from tests.support.supervisor.start_order import spec, stands
+from tests.support.supervisor.start_order import make_dependency_state, make_spec
 
 
-def test_consumers_are_stopped_before_what_feeds_them() -> None:
-    def spec(name: str, *binds: str) -> ServiceSpec:
+def test_consumers_stop_before_the_services_they_bind_to() -> None:
+    def make_spec(name: str, *binds: str) -> ServiceSpec:
         text = (
             f'ident = "t/{name}"\n'
             f"binds = {json.dumps([f'{bind}:{bind}.default' for bind in binds])}\n"
@@ -30,7 +30,7 @@ def test_consumers_are_stopped_before_what_feeds_them() -> None:
         return ServiceSpec.parse(text, thing=name)
 
     specs = {
-        name: spec(name, *binds)
+        name: make_spec(name, *binds)
         for name, binds in {
             "lb": ["web"],
             "web": ["db", "redis"],
@@ -39,80 +39,91 @@ def test_consumers_are_stopped_before_what_feeds_them() -> None:
         }.items()
     }
     assert stop_order(specs) == [["lb"], ["web"], ["redis"], ["db"]]
-    circle = {"a": spec("a", "b"), "b": spec("b", "a"), "c": spec("c", "a")}
-    assert stop_order(circle) == [["c"], ["a", "b"]]
+    cycle = {"a": make_spec("a", "b"), "b": make_spec("b", "a"), "c": make_spec("c", "a")}
+    assert stop_order(cycle) == [["c"], ["a", "b"]]
 
 
-def test_later_ones_are_stopped_first_and_started_last() -> None:
+def test_dependents_stop_first_and_start_last() -> None:
     specs = {
-        "web": spec("web", after=("db",)),
-        "db": spec("db", requires_ready=("disk",)),
-        "disk": spec("disk"),
-        "lb": spec("lb", "web"),
+        "web": make_spec("web", after=("db",)),
+        "db": make_spec("db", requires_ready=("disk",)),
+        "disk": make_spec("disk"),
+        "lb": make_spec("lb", "web"),
     }
     assert stop_order(specs) == [["lb"], ["web"], ["db"], ["disk"]]
     assert start_order(specs) == ["disk", "db", "web", "lb"]
 
 
 @pytest.mark.parametrize("state", ServiceState)
-def test_after_waits_for_what_is_on_its_way_up_and_for_nothing_else(state: ServiceState) -> None:
-    """One that has failed is waited for by those that need it, and not by those that only come
-    after it.
-    """
-    web = spec("web", after=("db",))
-    assert (describe_unmet_dependency(web, {"db": stands(state)}) is not None) == (
+def test_after_waits_only_for_a_dependency_that_is_starting(state: ServiceState) -> None:
+    """Unlike `requires_ready`, `after` does not wait for a dependency that has failed."""
+    web = make_spec("web", after=("db",))
+    assert (describe_unmet_dependency(web, {"db": make_dependency_state(state)}) is not None) == (
         state in NOT_STARTED
     )
-    assert describe_unmet_dependency(web, {"db": stands(state, wanted=False)}) is None
-    assert describe_unmet_dependency(web, {"db": stands(state, job=True)}) is None
+    assert (
+        describe_unmet_dependency(web, {"db": make_dependency_state(state, should_run=False)})
+        is None
+    )
+    assert describe_unmet_dependency(web, {"db": make_dependency_state(state, job=True)}) is None
     assert describe_unmet_dependency(web, {}) is None
 
 
 @pytest.mark.parametrize(
-    ("db", "why"),
+    ("db", "reason"),
     [
         (None, "db, which is not loaded"),
-        (stands(ServiceState.STARTING), "db to be ready: it is starting"),
-        (stands(ServiceState.READY), "db to be ready: it is ready, but not healthy"),
-        (stands(ServiceState.READY, serving=True), None),
-        (stands(ServiceState.DOWN, wanted=False), "db to be ready: it is down"),
-        (stands(ServiceState.DOWN, job=True), "a successful run of db"),
-        (stands(ServiceState.DOWN, job=True, done_well=True), None),
+        (make_dependency_state(ServiceState.STARTING), "db to be ready: it is starting"),
+        (make_dependency_state(ServiceState.READY), "db to be ready: it is ready, but not healthy"),
+        (make_dependency_state(ServiceState.READY, serving=True), None),
+        (make_dependency_state(ServiceState.DOWN, should_run=False), "db to be ready: it is down"),
+        (make_dependency_state(ServiceState.DOWN, job=True), "a successful run of db"),
+        (make_dependency_state(ServiceState.DOWN, job=True, last_run_succeeded=True), None),
     ],
 )
-def test_requires_ready_is_a_need(db: DependencyState | None, why: str | None) -> None:
+def test_requires_ready_waits_for_a_healthy_service_or_successful_job(
+    db: DependencyState | None, reason: str | None
+) -> None:
     assert (
         describe_unmet_dependency(
-            spec("web", requires_ready=("db",)), {"db": db} if db is not None else {}
+            make_spec("web", requires_ready=("db",)), {"db": db} if db is not None else {}
         )
-        == why
+        == reason
     )
 
 
-def test_a_circle_is_refused_and_named() -> None:
+def test_dependency_cycle_is_rejected_with_its_path() -> None:
     specs = {
-        "a": spec("a", after=("b", "x")),
-        "b": spec("b", requires_ready=("c",)),
-        "c": spec("c", after=("a",)),
-        "x": spec("x", after=("c",)),
+        "a": make_spec("a", after=("b", "x")),
+        "b": make_spec("b", requires_ready=("c",)),
+        "c": make_spec("c", after=("a",)),
+        "x": make_spec("x", after=("c",)),
     }
-    assert find_dependency_cycle({**specs, "c": spec("c")}, "a") == []
+    assert find_dependency_cycle({**specs, "c": make_spec("c")}, "a") == []
     with pytest.raises(
         ConflictError, match=r"service a: would wait for itself: a after (b after|x after) "
     ):
         check_no_cycle(specs, "a")
     with pytest.raises(ConflictError, match="itself: own after own"):
-        check_no_cycle({"own": spec("own", after=("own",))}, "own")
-    assert find_dependency_cycle({"d": spec("d", after=("a",)), **specs}, "d") == [], (
-        "it waits for a circle that it is not in"
+        check_no_cycle({"own": make_spec("own", after=("own",))}, "own")
+    assert find_dependency_cycle({"d": make_spec("d", after=("a",)), **specs}, "d") == [], (
+        "d depends on a cycle but is not part of it"
     )
 
 
 def test_a_reverse_proxy_stops_before_the_services_behind_it() -> None:
-    specs = {"proxy": spec("proxy"), "web": spec("web", after=("db",)), "db": spec("db")}
+    specs = {
+        "proxy": make_spec("proxy"),
+        "web": make_spec("web", after=("db",)),
+        "db": make_spec("db"),
+    }
     assert stop_order(specs, {"proxy": {"web", "proxy"}}) == [["proxy"], ["web"], ["db"]]
 
 
 def test_an_explicit_order_wins_over_a_route() -> None:
-    specs = {"proxy": spec("proxy"), "web": spec("web", after=("db", "proxy")), "db": spec("db")}
+    specs = {
+        "proxy": make_spec("proxy"),
+        "web": make_spec("web", after=("db", "proxy")),
+        "db": make_spec("db"),
+    }
     assert stop_order(specs, {"proxy": {"web"}}) == [["web"], ["db", "proxy"]]

@@ -1,4 +1,6 @@
-"""Whose answer a probe of a local port is: the tables are read right, and the decision is whole."""
+"""Tests for deciding whether the service or another process responded to a probe of a local
+port.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +18,12 @@ from supervisor.model.lifecycle.port_owner import (
 
 
 @pytest.mark.parametrize(
-    ("sockets", "host", "answers"),
+    ("sockets", "host", "inodes"),
     [
         ([("127.0.0.1", 1)], "127.0.0.1", {1}),
         ([("0.0.0.0", 1)], "127.0.0.1", {1}),
-        ([("::", 1)], "127.0.0.1", {1}),  # both families by one socket
-        ([("::", 1), ("0.0.0.0", 2)], "127.0.0.1", {2}),  # then the first takes IPv6 only
+        ([("::", 1)], "127.0.0.1", {1}),  # A dual-stack socket.
+        ([("::", 1), ("0.0.0.0", 2)], "127.0.0.1", {2}),  # The first socket is IPv6-only.
         ([("0.0.0.0", 1), ("127.0.0.1", 2)], "127.0.0.1", {2}),
         ([("0.0.0.0", 1), ("0.0.0.0", 2)], "127.0.0.1", {1, 2}),  # SO_REUSEPORT
         ([("0.0.0.0", 1), ("::", 2)], "::1", {2}),
@@ -32,41 +34,54 @@ from supervisor.model.lifecycle.port_owner import (
         ([], "127.0.0.1", set()),
     ],
 )
-def test_the_socket_that_answers_is_the_one_that_the_kernel_prefers(
-    sockets: list[tuple[str, int]], host: str, answers: set[int]
+def test_accepting_socket_follows_kernel_precedence(
+    sockets: list[tuple[str, int]], host: str, inodes: set[int]
 ) -> None:
     assert (
         find_accepting_sockets([Listener(bound, 8900, inode) for bound, inode in sockets], host)
-        == answers
+        == inodes
     )
 
 
-def holder(name: str = "node", *, started: int = 50, service: bool = False) -> ListeningProcess:
+def make_process(
+    name: str = "node", *, started: int = 50, service: bool = False
+) -> ListeningProcess:
     return ListeningProcess(pid=123, name=name, start_ticks=started, is_other_service=service)
 
 
 @pytest.mark.parametrize(
-    ("own", "found", "whose"),
+    ("is_own_socket", "other_process", "owner"),
     [
         (True, None, Owner.SERVICE),
-        (True, holder(service=True), Owner.SERVICE),  # a socket that both have
-        # not readable, or no socket of this host's: translated addresses
+        (True, make_process(service=True), Owner.SERVICE),  # Both processes share the socket.
+        # The owner cannot be inspected, or the port is forwarded by NAT.
         (False, None, Owner.UNKNOWN),
-        (False, holder(started=50), Owner.OTHER),
-        (False, holder(started=150), Owner.UNKNOWN),  # a helper that left the session
-        (False, holder(started=150, service=True), Owner.OTHER),  # two services that start together
-        (False, holder("docker-proxy", started=50), Owner.UNKNOWN),
-        # docker is a service here itself
-        (False, holder("docker-proxy", started=150, service=True), Owner.UNKNOWN),
+        (False, make_process(started=50), Owner.OTHER),
+        (False, make_process(started=150), Owner.UNKNOWN),  # a helper that left the session
+        (
+            False,
+            make_process(started=150, service=True),
+            Owner.OTHER,
+        ),  # two services that start together
+        (False, make_process("docker-proxy", started=50), Owner.UNKNOWN),
+        # Docker itself runs as a service.
+        (False, make_process("docker-proxy", started=150, service=True), Owner.UNKNOWN),
     ],
 )
-def test_whose_answer_it_is(own: bool, found: ListeningProcess | None, whose: Owner) -> None:
-    """The service's process has started at 100."""
-    assert classify_owner(is_own_socket=own, other_process=found, service_start_ticks=100) is whose
+def test_port_owner_is_classified(
+    is_own_socket: bool, other_process: ListeningProcess | None, owner: Owner
+) -> None:
+    """The service's process started at tick 100."""
+    assert (
+        classify_owner(
+            is_own_socket=is_own_socket, other_process=other_process, service_start_ticks=100
+        )
+        is owner
+    )
 
 
 @pytest.mark.parametrize(
-    ("whose", "up_s", "left_s"),
+    ("owner", "up_s", "remaining_s"),
     [
         (Owner.SERVICE, 0.0, 0.0),
         (Owner.UNKNOWN, 0.25, 0.75),
@@ -74,14 +89,14 @@ def test_whose_answer_it_is(own: bool, found: ListeningProcess | None, whose: Ow
         (Owner.UNKNOWN, 9.0, 0.0),
     ],
 )
-def test_what_cannot_be_told_counts_after_a_short_stable_time(
-    whose: Owner, up_s: float, left_s: float
+def test_unknown_owner_is_trusted_after_the_settle_time(
+    owner: Owner, up_s: float, remaining_s: float
 ) -> None:
-    assert seconds_until_trusted(whose, up_s=up_s, settle_s=1.0) == left_s
+    assert seconds_until_trusted(owner, up_s=up_s, settle_s=1.0) == remaining_s
 
 
 def test_a_conflict_names_port_and_process() -> None:
     assert (
-        describe_port_conflict(8900, holder())
+        describe_port_conflict(8900, make_process())
         == "port 8900 is in use by another process (node, pid 123)"
     )

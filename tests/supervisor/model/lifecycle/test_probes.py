@@ -1,4 +1,4 @@
-"""What packages say about readiness and health, and what answers mean."""
+"""Tests for parsing readiness and health probes and interpreting their results."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ from supervisor.model.lifecycle.probes import (
     parse_probes,
 )
 
-NOTHING: frozenset[str] = frozenset()
+NO_HOOKS: frozenset[str] = frozenset()
 
 
-def test_service_toml_goes_before_hooks() -> None:
+def test_service_toml_takes_precedence_over_hooks() -> None:
     text = (
         '[ready]\ntcp = "127.0.0.1:1"\ndeadline_s = 5\n[health]\nhttp = "http://x/"\nfailures = 2\n'
         "interval_s = 3\n"
@@ -42,16 +42,16 @@ def test_service_toml_goes_before_hooks() -> None:
     )
 
 
-def test_hooks_are_probes_too_and_the_operator_sets_the_interval() -> None:
+def test_hooks_act_as_probes_with_the_operator_interval() -> None:
     probes = parse_probes({}, frozenset({"ready", "health-check"}), interval_s=7, subject="it")
     assert probes.ready is not None
     assert probes.health is not None
     assert (probes.ready.kind, probes.health.kind, probes.health.interval_s) == (None, None, 7)
-    assert parse_probes({}, NOTHING, interval_s=7, subject="it").health is None
+    assert parse_probes({}, NO_HOOKS, interval_s=7, subject="it").health is None
 
 
-def test_a_table_without_a_way_to_ask_has_numbers_for_the_hook() -> None:
-    """So a health-check hook can ask for restarts too."""
+def test_table_without_a_probe_type_configures_the_hook() -> None:
+    """This lets a health-check hook use `restart_after`."""
     text = "[ready]\ndeadline_s = 5\n[health]\nrestart_after = 3\ninterval_s = 9\n"
     probes = parse_probes(
         loads(text, thing="it"), frozenset({"ready", "health-check"}), interval_s=None, subject="it"
@@ -63,43 +63,51 @@ def test_a_table_without_a_way_to_ask_has_numbers_for_the_hook() -> None:
 
 
 @pytest.mark.parametrize("value", ["-1", "1.5", "true", "'3'"])
-def test_restart_after_is_a_whole_number(value: str) -> None:
+def test_restart_after_must_be_a_non_negative_integer(value: str) -> None:
     with pytest.raises(FormatError, match="restart_after"):
         parse_probes(
             loads(f"[health]\ntcp = 'x:1'\nrestart_after = {value}\n", thing="it"),
-            NOTHING,
+            NO_HOOKS,
             interval_s=None,
             subject="it",
         )
 
 
-def test_a_service_may_say_itself_that_it_is_ready() -> None:
-    """Then nobody asks, and the ready hook is not run either."""
+def test_readiness_notification_replaces_the_ready_hook() -> None:
     hooks = frozenset({"ready"})
-    told = parse_probes(
+    sd_notify = parse_probes(
         loads("[ready]\nnotify = true\ndeadline_s = 5\n", thing="it"),
         hooks,
         interval_s=None,
         subject="it",
     )
-    assert (told.notifies_ready, told.uses_sd_notify, told.notify_fd, told.ready_deadline_s) == (
+    assert (
+        sd_notify.notifies_ready,
+        sd_notify.uses_sd_notify,
+        sd_notify.notify_fd,
+        sd_notify.ready_deadline_s,
+    ) == (
         True,
         True,
         None,
         5,
     )
-    assert told.awaited_notification == "no READY=1 received on its notify socket"
-    newline = parse_probes(
+    assert sd_notify.awaited_notification == "no READY=1 received on its notify socket"
+    fd_notify = parse_probes(
         loads("[ready]\nfd = 3\n", thing="it"), hooks, interval_s=None, subject="it"
     )
-    assert (newline.notifies_ready, newline.uses_sd_notify, newline.notify_fd) == (True, False, 3)
-    assert newline.awaited_notification == "no newline received on file descriptor 3"
-    asked = parse_probes({}, hooks, interval_s=None, subject="it")
+    assert (fd_notify.notifies_ready, fd_notify.uses_sd_notify, fd_notify.notify_fd) == (
+        True,
+        False,
+        3,
+    )
+    assert fd_notify.awaited_notification == "no newline received on file descriptor 3"
+    polled = parse_probes({}, hooks, interval_s=None, subject="it")
     assert (
-        asked.notifies_ready,
-        asked.uses_sd_notify,
-        asked.notify_fd,
-        asked.awaited_notification,
+        polled.notifies_ready,
+        polled.uses_sd_notify,
+        polled.notify_fd,
+        polled.awaited_notification,
     ) == (
         False,
         False,
@@ -122,27 +130,29 @@ def test_a_service_may_say_itself_that_it_is_ready() -> None:
         ("[health]\nnotify = true", "exactly one of http, tcp, exec$"),
     ],
 )
-def test_what_is_no_way_to_say_it_is_refused(table: str, cause: str) -> None:
+def test_invalid_notification_settings_are_rejected(table: str, cause: str) -> None:
     with pytest.raises(FormatError, match=cause):
-        parse_probes(loads(table, thing="it"), NOTHING, interval_s=None, subject="it")
+        parse_probes(loads(table, thing="it"), NO_HOOKS, interval_s=None, subject="it")
 
 
-def test_thresholds_and_splay_have_defaults_and_the_splay_is_a_part_of_the_interval() -> None:
-    """The operator's interval is the bound then, not the package's."""
+def test_threshold_and_splay_have_defaults_and_splay_is_capped() -> None:
+    """The splay (random delay) is capped by the operator's interval if that overrides the
+    package's.
+    """
     text = '[health]\ntcp = "127.0.0.1:1"\ninterval_s = 20\n'
-    plain = parse_probes(loads(text, thing="it"), NOTHING, interval_s=None, subject="it")
-    assert plain.health is not None
-    assert (plain.health_successes, plain.health.splay_s) == (1, 20)
-    said = parse_probes(
+    defaults = parse_probes(loads(text, thing="it"), NO_HOOKS, interval_s=None, subject="it")
+    assert defaults.health is not None
+    assert (defaults.health_successes, defaults.health.splay_s) == (1, 20)
+    explicit = parse_probes(
         loads(text + "successes = 2\nsplay_s = 15\n", thing="it"),
-        NOTHING,
+        NO_HOOKS,
         interval_s=None,
         subject="it",
     )
-    assert said.health is not None
-    assert (said.health_successes, said.health.splay_s) == (2, 15)
+    assert explicit.health is not None
+    assert (explicit.health_successes, explicit.health.splay_s) == (2, 15)
     shorter = parse_probes(
-        loads(text + "splay_s = 15\n", thing="it"), NOTHING, interval_s=4, subject="it"
+        loads(text + "splay_s = 15\n", thing="it"), NO_HOOKS, interval_s=4, subject="it"
     )
     assert shorter.health is not None
     assert (shorter.health.interval_s, shorter.health.splay_s) == (4, 4)
@@ -161,19 +171,19 @@ def test_thresholds_and_splay_have_defaults_and_the_splay_is_a_part_of_the_inter
         ("timeout_s = 0", "timeout_s must be greater than zero"),
     ],
 )
-def test_a_number_of_a_health_check_that_makes_no_sense_is_refused(keys: str, cause: str) -> None:
+def test_invalid_health_check_numbers_are_rejected(keys: str, cause: str) -> None:
     with pytest.raises(FormatError, match=cause):
         parse_probes(
             loads(f'[health]\ntcp = "127.0.0.1:1"\n{keys}\n', thing="it"),
-            NOTHING,
+            NO_HOOKS,
             interval_s=None,
             subject="it",
         )
 
 
 @given(st.floats(0, 1, exclude_max=True), st.floats(0, 1e5), st.floats(0.1, 1e5))
-def test_the_pause_after_the_first_good_check_is_a_random_part_of_the_splay(
-    chance: float, splay_s: float, interval_s: float
+def test_first_check_delay_is_randomized_within_the_interval(
+    random_fraction: float, splay_s: float, interval_s: float
 ) -> None:
     probe = ServiceProbe(
         kind=ProbeKind.TCP,
@@ -182,8 +192,8 @@ def test_the_pause_after_the_first_good_check_is_a_random_part_of_the_splay(
         timeout_s=1,
         splay_s=min(splay_s, interval_s),
     )
-    assert PROBE_INTERVAL_MIN_S <= get_first_check_delay(probe, chance) <= interval_s
-    assert get_first_check_delay(replace(probe, splay_s=0.0), chance) == interval_s
+    assert PROBE_INTERVAL_MIN_S <= get_first_check_delay(probe, random_fraction) <= interval_s
+    assert get_first_check_delay(replace(probe, splay_s=0.0), random_fraction) == interval_s
 
 
 @pytest.mark.parametrize(
@@ -196,9 +206,9 @@ def test_the_pause_after_the_first_good_check_is_a_random_part_of_the_splay(
         '[health]\nexec = "x"\ninterval_s = 0',
     ],
 )
-def test_a_table_has_exactly_one_way_to_ask(text: str) -> None:
+def test_table_requires_exactly_one_valid_probe(text: str) -> None:
     with pytest.raises(FormatError):
-        parse_probes(loads(text, thing="it"), NOTHING, interval_s=None, subject="it")
+        parse_probes(loads(text, thing="it"), NO_HOOKS, interval_s=None, subject="it")
 
 
 @pytest.mark.parametrize(
@@ -213,12 +223,12 @@ def test_a_table_has_exactly_one_way_to_ask(text: str) -> None:
         (b"HTTP/1.1 2000\r\n", Check.UNKNOWN),
     ],
 )
-def test_only_2xx_is_good_and_garbage_is_unknown(line: bytes, check: Check) -> None:
+def test_only_2xx_is_ok_and_malformed_status_is_unknown(line: bytes, check: Check) -> None:
     assert interpret_status_line(line)[0] is check
 
 
 @given(st.binary(max_size=60))
-def test_any_answer_is_good_only_with_a_2xx_status(line: bytes) -> None:
+def test_arbitrary_response_is_ok_only_with_a_2xx_status(line: bytes) -> None:
     check, _ = interpret_status_line(line)
     assert check is not Check.OK or line.split()[1].startswith(b"2")
 
@@ -234,19 +244,19 @@ def test_any_answer_is_good_only_with_a_2xx_status(line: bytes) -> None:
         (None, Check.UNKNOWN),
     ],
 )
-def test_exit_codes_of_a_health_check_are_habitats(code: int | None, check: Check) -> None:
+def test_health_check_exit_codes_follow_habitat(code: int | None, check: Check) -> None:
     assert interpret_hook_exit(code) is check
 
 
-def test_a_bad_result_is_looked_at_again_soon() -> None:
+def test_failed_check_is_retried_sooner() -> None:
     probe = ServiceProbe(kind=ProbeKind.TCP, target="x", interval_s=30, timeout_s=1)
     assert get_check_delay(probe, Check.OK, starting=False) == 30
     assert get_check_delay(probe, Check.CRITICAL, starting=False) == 5
     assert get_check_delay(probe, Check.UNKNOWN, starting=True) == 0.5
     assert get_check_delay(probe, Check.OK, starting=True) == 0.5, (
-        "good, but too soon after its start to count"
+        "a passing check is repeated quickly during startup"
     )
-    greedy = ServiceProbe(kind=ProbeKind.TCP, target="x", interval_s=1e-9, timeout_s=1)
+    rapid = ServiceProbe(kind=ProbeKind.TCP, target="x", interval_s=1e-9, timeout_s=1)
     assert all(
-        get_check_delay(greedy, check, starting=False) >= PROBE_INTERVAL_MIN_S for check in Check
-    ), "no package keeps a core busy"
+        get_check_delay(rapid, check, starting=False) >= PROBE_INTERVAL_MIN_S for check in Check
+    ), "a tiny interval must not cause busy polling"

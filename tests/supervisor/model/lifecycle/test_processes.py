@@ -1,4 +1,4 @@
-"""What the processes of a service do in each state of it."""
+"""Tests for how a service's additional processes (workers and jobs) follow its lifecycle."""
 
 from __future__ import annotations
 
@@ -15,14 +15,16 @@ from supervisor.model.lifecycle.processes import (
     select_process_files,
 )
 
-SAID = {"process": {"worker": {"instances": 2}, "nightly": {"cron": "0 3 * * *", "timeout_s": 60}}}
+SERVICE_TABLE = {
+    "process": {"worker": {"instances": 2}, "nightly": {"cron": "0 3 * * *", "timeout_s": 60}}
+}
 
 
-def test_each_process_has_as_many_instances_as_the_package_or_the_operator_says() -> None:
-    found = parse_processes(SAID, new_privileges=None, subject="service.toml")
-    assert list(iter_instance_names(found, {})) == ["worker", "worker.2", "nightly"]
-    assert list(iter_instance_names(found, {"worker": 0, "nightly": 5})) == ["nightly"]
-    assert found["nightly"].run_timeout_s == 60
+def test_instance_counts_come_from_the_package_unless_overridden() -> None:
+    processes = parse_processes(SERVICE_TABLE, new_privileges=None, subject="service.toml")
+    assert list(iter_instance_names(processes, {})) == ["worker", "worker.2", "nightly"]
+    assert list(iter_instance_names(processes, {"worker": 0, "nightly": 5})) == ["nightly"]
+    assert processes["nightly"].run_timeout_s == 60
 
 
 @pytest.mark.parametrize(
@@ -35,7 +37,7 @@ def test_each_process_has_as_many_instances_as_the_package_or_the_operator_says(
         {"worker": {"limits": {"x": 1}}},
     ],
 )
-def test_a_wrong_table_is_an_error(table: dict[str, object]) -> None:
+def test_invalid_process_table_is_rejected(table: dict[str, object]) -> None:
     with pytest.raises(FormatError):
         parse_processes({"process": table}, new_privileges=None, subject="service.toml")
 
@@ -55,30 +57,28 @@ def test_a_process_depends_on_its_own_command_and_on_the_configuration_files() -
 
 
 @pytest.mark.parametrize("state", ServiceState)
-def test_a_process_follows_its_service(state: ServiceState) -> None:
-    """It runs with the files that the service has. When the main process ends by itself, it runs
-    on.
-    """
-    same, other = (
-        decide_process_step(state, should_run=True, is_job=False, is_current=same)
-        for same in (True, False)
+def test_worker_follows_the_state_of_its_service(state: ServiceState) -> None:
+    """A worker uses the service's current files, and keeps running if the main process exits."""
+    current, outdated = (
+        decide_process_step(state, should_run=True, is_job=False, is_current=is_current)
+        for is_current in (True, False)
     )
     if state in UP_STATES:
-        assert (same, other) == (ProcessStep.RUN, ProcessStep.REPLACE)
+        assert (current, outdated) == (ProcessStep.RUN, ProcessStep.REPLACE)
     elif state in (ServiceState.DRAINING, ServiceState.STOPPING):
-        assert same is other is ProcessStep.STOP
+        assert current is outdated is ProcessStep.STOP
     elif state in (ServiceState.INITIALIZING, ServiceState.SPAWNING):
-        assert (same, other) == (ProcessStep.KEEP, ProcessStep.STOP)
+        assert (current, outdated) == (ProcessStep.KEEP, ProcessStep.STOP)
     else:
-        assert same is other is ProcessStep.KEEP
+        assert current is outdated is ProcessStep.KEEP
 
 
 @pytest.mark.parametrize("state", ServiceState)
-def test_a_running_job_ends_on_its_release(state: ServiceState) -> None:
-    """The next run waits until the service has its release."""
+def test_running_job_finishes_on_its_original_release(state: ServiceState) -> None:
+    """An update does not interrupt a run, but it delays the next one."""
     steps = {
-        decide_process_step(state, should_run=True, is_job=True, is_current=same)
-        for same in (True, False)
+        decide_process_step(state, should_run=True, is_job=True, is_current=is_current)
+        for is_current in (True, False)
     }
     assert steps == {ProcessStep.RUN if state in UP_STATES else ProcessStep.KEEP}
     assert may_start(state) is (state in UP_STATES | BACKOFF_STATES)

@@ -1,4 +1,8 @@
-"""The state machine of a service: its table is complete, and services go the documented ways."""
+"""Tests for the service lifecycle state machine.
+
+The machine does no I/O: it receives events and returns effects, such as starting a process or
+running a hook. A ServicePlan describes the service's hooks, probes and timeouts.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ from supervisor.model.lifecycle.events import (
 from supervisor.model.lifecycle.state import STABLE_UPTIME_S, TRANSITIONS, StateMachine
 from supervisor.model.spec.restart_backoff import RestartBackoff
 
-FULL = ServicePlan(
+FULL_PLAN = ServicePlan(
     init=True,
     post_run=True,
     pre_stop=True,
@@ -47,39 +51,39 @@ FULL = ServicePlan(
     health_check=True,
     stop_timeout_s=8,
 )
-PROBED = ServicePlan(ready_probe=True)
-GENTLE = ServicePlan(
+PROBED_PLAN = ServicePlan(ready_probe=True)
+DRAIN_PLAN = ServicePlan(
     ready_probe=True, balancer=True, pre_stop=True, drained=True, drain_s=3, drain_timeout_s=30
-)  # all that a drain can have
+)  # Enables every drain step.
 HAS_PROCESS = {
     ServiceState.SPAWNING,
     ServiceState.STARTING,
     ServiceState.READY,
     ServiceState.DRAINING,
     ServiceState.STOPPING,
-}  # the model: a process is there, or asked for
+}  # States in which a process exists or has been requested.
 
 
-def machine() -> StateMachine:
+def make_machine() -> StateMachine:
     return StateMachine(backoff=RestartBackoff(), random_source=Random(1), now=0.0)
 
 
-class Story:
-    """A state machine with a clock; effects without reports and watching."""
+class ServiceDriver:
+    """A state machine with a manual clock. Its methods return all effects except status reports."""
 
     def __init__(self, plan: ServicePlan) -> None:
-        self.machine, self.plan, self.now = machine(), plan, 0.0
+        self.machine, self.plan, self.now = make_machine(), plan, 0.0
 
     def handle(
         self,
         event: Event,
         check: Check | None = None,
-        because: str = "requested",
-        news_s: float = 0.0,
+        reason: str = "requested",
+        propagation_s: float = 0.0,
     ) -> list[Effect]:
         effects = self.machine.handle(
             ServiceEvent(
-                event=event, reason=because, plan=self.plan, check=check, propagation_s=news_s
+                event=event, reason=reason, plan=self.plan, check=check, propagation_s=propagation_s
             ),
             self.now,
         )
@@ -93,8 +97,8 @@ class Story:
             if not isinstance(effect, ServiceReport)
         ]
 
-    def up(self) -> Story:
-        """To ready."""
+    def make_ready(self) -> ServiceDriver:
+        """Drive the service to the ready state."""
         self.handle(Event.WANTED_UP)
         self.handle(Event.PREPARED)
         if self.plan.init:
@@ -111,73 +115,73 @@ class Story:
         return self
 
 
-def test_every_state_says_what_it_does_with_every_event() -> None:
-    """A pair that nobody thought of must be found here, not on a host."""
+def test_transition_table_covers_every_state_and_event() -> None:
     assert set(TRANSITIONS) == set(ServiceState)
     for state in ServiceState:
         assert set(TRANSITIONS[state]) == set(Event), state
 
 
-def test_a_gap_in_the_table_raises(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_transition_raises(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("supervisor.model.lifecycle.state.TRANSITIONS", {ServiceState.DOWN: {}})
     with pytest.raises(LookupError, match="no transition for wanted up in state down"):
-        machine().handle(ServiceEvent(event=Event.WANTED_UP), 0.0)
+        make_machine().handle(ServiceEvent(event=Event.WANTED_UP), 0.0)
 
 
-def test_a_start_goes_through_init_process_and_ready() -> None:
-    """Ready is the answer of the ready probe, not the start of the process."""
-    story = Story(FULL)
-    assert story.handle(Event.WANTED_UP) == [Prepare()]
-    assert story.handle(Event.PREPARED) == [RunHook("init")]
-    assert story.handle(Event.INIT_OK) == [StartProcess()]
-    assert story.machine.state is ServiceState.SPAWNING
-    assert story.handle(Event.STARTED) == [WatchReady(), RunHook("post-run")]
-    assert story.machine.state is ServiceState.STARTING
-    assert not story.machine.serving
-    assert story.handle(Event.READY_OK) == [BecameReady(), WatchHealth()]
-    assert story.machine.state is ServiceState.READY
-    assert not story.machine.serving, "unknown health never counts as good"
-    assert story.handle(Event.HEALTH, Check.OK) == []
-    assert story.machine.serving
+def test_start_runs_init_then_process_then_ready_probe() -> None:
+    """A service is ready when its probe passes, not when its process starts."""
+    service = ServiceDriver(FULL_PLAN)
+    assert service.handle(Event.WANTED_UP) == [Prepare()]
+    assert service.handle(Event.PREPARED) == [RunHook("init")]
+    assert service.handle(Event.INIT_OK) == [StartProcess()]
+    assert service.machine.state is ServiceState.SPAWNING
+    assert service.handle(Event.STARTED) == [WatchReady(), RunHook("post-run")]
+    assert service.machine.state is ServiceState.STARTING
+    assert not service.machine.serving
+    assert service.handle(Event.READY_OK) == [BecameReady(), WatchHealth()]
+    assert service.machine.state is ServiceState.READY
+    assert not service.machine.serving, "unknown health never counts as good"
+    assert service.handle(Event.HEALTH, Check.OK) == []
+    assert service.machine.serving
 
 
-def test_a_release_is_proved_when_it_has_served_for_a_while() -> None:
-    """Ready once is not good: what flaps, or is well and then is not, begins its time anew."""
-    story = Story(
+def test_trial_passes_after_an_uninterrupted_healthy_period() -> None:
+    """The trial is a new release's health-check period.
+
+    It restarts when the service becomes unhealthy.
+    """
+    service = ServiceDriver(
         ServicePlan(ready_probe=True, health_check=True, health_failures=1, trial_s=10)
-    ).up()
-    story.handle(Event.HEALTH, Check.OK)
-    assert story.wait(9.9) == []
-    assert story.handle(Event.HEALTH, Check.CRITICAL, because="HTTP 500") == [
+    ).make_ready()
+    service.handle(Event.HEALTH, Check.OK)
+    assert service.wait(9.9) == []
+    assert service.handle(Event.HEALTH, Check.CRITICAL, reason="HTTP 500") == [
         Failed("unhealthy: HTTP 500")
     ]
-    assert story.wait(20) == []
-    story.handle(Event.HEALTH, Check.OK)
-    assert story.wait(9.9) == []
-    assert story.wait(0.2) == [TrialPassed()]
-    assert story.wait(400) == []
-    assert not story.machine.consecutive_failures
-    flapping = Story(ServicePlan(ready_probe=True, trial_s=10)).up()
+    assert service.wait(20) == []
+    service.handle(Event.HEALTH, Check.OK)
+    assert service.wait(9.9) == []
+    assert service.wait(0.2) == [TrialPassed()]
+    assert service.wait(400) == []
+    assert not service.machine.consecutive_failures
+    flapping = ServiceDriver(ServicePlan(ready_probe=True, trial_s=10)).make_ready()
     flapping.wait(9.9)
     assert Failed("exited with code 1") in flapping.handle(
-        Event.EXITED, because="exited with code 1"
+        Event.EXITED, reason="exited with code 1"
     )
 
 
-def test_a_service_that_says_itself_when_it_is_ready_is_not_asked() -> None:
-    """Only its word makes it ready, or the deadline ends it: neither time nor a good health
-    check.
-    """
-    told = ServicePlan(notifies_ready=True, health_check=True, ready_deadline_s=20)
-    story = Story(told)
+def test_notifying_service_is_ready_only_after_its_notification() -> None:
+    """Neither uptime nor a passing health check makes it ready, and the deadline still applies."""
+    plan = ServicePlan(notifies_ready=True, health_check=True, ready_deadline_s=20)
+    service = ServiceDriver(plan)
     for event in (Event.WANTED_UP, Event.PREPARED):
-        story.handle(event)
-    assert story.handle(Event.STARTED) == []
-    assert story.wait(19) == []
-    assert story.machine.state is ServiceState.STARTING
-    assert story.handle(Event.READY_OK) == [BecameReady(), WatchHealth()]
-    assert story.handle(Event.READY_OK) == []
-    silent = Story(told)
+        service.handle(event)
+    assert service.handle(Event.STARTED) == []
+    assert service.wait(19) == []
+    assert service.machine.state is ServiceState.STARTING
+    assert service.handle(Event.READY_OK) == [BecameReady(), WatchHealth()]
+    assert service.handle(Event.READY_OK) == []
+    silent = ServiceDriver(plan)
     for event in (Event.WANTED_UP, Event.PREPARED, Event.STARTED):
         silent.handle(event)
     silent.handle(Event.HEALTH, Check.OK)
@@ -186,68 +190,69 @@ def test_a_service_that_says_itself_when_it_is_ready_is_not_asked() -> None:
     assert Failed("not ready within 20 s: HTTP 500", during_startup=True) in effects
 
 
-def test_what_was_unhealthy_must_be_well_for_a_while_before_others_are_sent_there_again() -> None:
-    """A service that flaps does not take the binds of others with it each time; while it starts the
-    first good check is enough.
+def test_recovery_requires_consecutive_passing_checks() -> None:
+    """This shields dependents from a flapping service.
+
+    During startup, one passing check is enough.
     """
     flapping = ServicePlan(health_check=True, health_failures=2, health_successes=3)
-    story = Story(flapping)
+    service = ServiceDriver(flapping)
     for event in (Event.WANTED_UP, Event.PREPARED, Event.STARTED):
-        story.handle(event)
+        service.handle(event)
     for _ in range(5):
-        story.handle(Event.HEALTH, Check.UNKNOWN)
-    story.wait(flapping.settle_s)
-    story.handle(Event.HEALTH, Check.OK)
-    assert story.machine.serving, "the grace of its start"
-    story.handle(Event.HEALTH, Check.CRITICAL)
-    assert story.machine.serving
-    assert story.handle(Event.HEALTH, Check.UNKNOWN, because="no answer") == [
+        service.handle(Event.HEALTH, Check.UNKNOWN)
+    service.wait(flapping.settle_s)
+    service.handle(Event.HEALTH, Check.OK)
+    assert service.machine.serving, "one passing check is enough during startup"
+    service.handle(Event.HEALTH, Check.CRITICAL)
+    assert service.machine.serving
+    assert service.handle(Event.HEALTH, Check.UNKNOWN, reason="no answer") == [
         Failed("unhealthy: no answer")
     ]
-    story.handle(Event.HEALTH, Check.OK)
-    story.handle(Event.HEALTH, Check.OK)
-    assert not story.machine.serving
-    story.handle(Event.HEALTH, Check.OK)
-    assert story.machine.serving
+    service.handle(Event.HEALTH, Check.OK)
+    service.handle(Event.HEALTH, Check.OK)
+    assert not service.machine.serving
+    service.handle(Event.HEALTH, Check.OK)
+    assert service.machine.serving
 
 
-def hanging(restart_after: int = 2, **more: Any) -> Story:
-    """A service that is to be restarted after so many failed checks."""
-    return Story(
+def start_with_restart_policy(restart_after: int = 2, **overrides: Any) -> ServiceDriver:
+    """Return a ready service that restarts after `restart_after` failed health checks."""
+    return ServiceDriver(
         ServicePlan(
             ready_probe=True,
             health_check=True,
             health_failures=3,
             restart_after=restart_after,
-            **more,
+            **overrides,
         )
-    ).up()
+    ).make_ready()
 
 
-def test_a_service_that_hangs_is_to_be_restarted_where_the_plan_asks_for_it() -> None:
-    """After so many bad checks in a row, whatever makes it unhealthy; the stop is that of a
+def test_consecutive_failed_checks_request_a_restart() -> None:
+    """`restart_after` is independent of the unhealthy threshold, and the restart counts as a
     failure.
     """
-    story = hanging()
-    story.handle(Event.HEALTH, Check.OK)
-    story.handle(Event.HEALTH, Check.UNKNOWN)
-    story.handle(Event.HEALTH, Check.WARNING)
-    assert story.handle(Event.HEALTH, Check.UNKNOWN) == []
+    service = start_with_restart_policy()
+    service.handle(Event.HEALTH, Check.OK)
+    service.handle(Event.HEALTH, Check.UNKNOWN)
+    service.handle(Event.HEALTH, Check.WARNING)
+    assert service.handle(Event.HEALTH, Check.UNKNOWN) == []
     due = RequestRestart("2 failed health checks in a row: no answer")
-    assert story.handle(Event.HEALTH, Check.UNKNOWN, because="no answer") == [due]
-    assert RequestRestart("3 failed health checks in a row: no answer") in story.handle(
-        Event.HEALTH, Check.CRITICAL, because="no answer"
+    assert service.handle(Event.HEALTH, Check.UNKNOWN, reason="no answer") == [due]
+    assert RequestRestart("3 failed health checks in a row: no answer") in service.handle(
+        Event.HEALTH, Check.CRITICAL, reason="no answer"
     )
-    assert story.handle(Event.UNRESPONSIVE, because="restart after 3 failed health checks") == [
+    assert service.handle(Event.UNRESPONSIVE, reason="restart after 3 failed health checks") == [
         Failed("restart after 3 failed health checks"),
         StopWatching(),
         SignalProcess(),
     ]
-    story.handle(Event.EXITED, because="ended by SIGKILL")
+    service.handle(Event.EXITED, reason="ended by SIGKILL")
     assert (
-        story.machine.state,
-        story.machine.consecutive_failures,
-        story.machine.restarts_after_failures,
+        service.machine.state,
+        service.machine.consecutive_failures,
+        service.machine.restarts_after_failures,
     ) == (
         ServiceState.BACKOFF,
         1,
@@ -255,464 +260,482 @@ def test_a_service_that_hangs_is_to_be_restarted_where_the_plan_asks_for_it() ->
     )
 
 
-def test_a_service_that_hangs_again_and_again_waits_longer_each_time() -> None:
-    """As every other failure."""
-    story = hanging()
+def test_repeated_hangs_count_toward_backoff() -> None:
+    service = start_with_restart_policy()
     for failures in (1, 2, 3):
-        story.handle(Event.HEALTH, Check.OK)
-        story.handle(Event.UNRESPONSIVE)
-        story.handle(Event.EXITED)
-        assert story.machine.consecutive_failures == failures
-        story.wait(60)
+        service.handle(Event.HEALTH, Check.OK)
+        service.handle(Event.UNRESPONSIVE)
+        service.handle(Event.EXITED)
+        assert service.machine.consecutive_failures == failures
+        service.wait(60)
         for event in (Event.PREPARED, Event.STARTED, Event.READY_OK):
-            story.handle(event)
-    assert story.machine.state is ServiceState.READY
+            service.handle(event)
+    assert service.machine.state is ServiceState.READY
 
 
 @pytest.mark.parametrize(
     ("restart_after", "before"),
     [(0, [Check.OK]), (2, [])],
-    ids=["nobody asks for it", "no check was ever good"],
+    ids=["disabled", "never healthy"],
 )
-def test_a_service_runs_on_unhealthy_where_nothing_shows_that_it_hangs(
-    restart_after: int, before: list[Check]
-) -> None:
-    story = hanging(restart_after)
+def test_no_restart_if_disabled_or_never_healthy(restart_after: int, before: list[Check]) -> None:
+    service = start_with_restart_policy(restart_after)
     for check in [*before, *[Check.CRITICAL] * 9]:
         assert not [
             effect
-            for effect in story.handle(Event.HEALTH, check)
+            for effect in service.handle(Event.HEALTH, check)
             if isinstance(effect, RequestRestart)
         ]
-    assert (story.machine.state, story.machine.health) == (
+    assert (service.machine.state, service.machine.health) == (
         ServiceState.READY,
         ServiceHealth.UNHEALTHY,
     )
 
 
-def test_a_found_process_hangs_if_an_earlier_supervisor_saw_it_well() -> None:
+def test_adopted_process_restarts_only_if_it_was_healthy_before() -> None:
     for was_healthy in (True, False):
-        found = machine()
+        adopted = make_machine()
         plan = ServicePlan(health_check=True, restart_after=1)
-        found.handle(
+        adopted.handle(
             ServiceEvent(event=Event.ATTACHED, plan=plan, was_ready=True, was_healthy=was_healthy),
             0.0,
         )
-        effects = found.handle(ServiceEvent(event=Event.HEALTH, check=Check.UNKNOWN), 1.0)
+        effects = adopted.handle(ServiceEvent(event=Event.HEALTH, check=Check.UNKNOWN), 1.0)
         assert any(isinstance(effect, RequestRestart) for effect in effects) is was_healthy
 
 
 def test_a_stop_drains_signals_waits_and_finishes() -> None:
     """post-stop runs only when the process is really gone."""
-    story = Story(FULL).up()
-    assert story.handle(Event.WANTED_DOWN) == [StopWatching(), RunHook("pre-stop")]
-    assert story.handle(Event.PRE_STOP_ENDED) == [SignalProcess()]
-    assert story.wait(7.9) == []
-    assert story.wait(0.2) == [KillProcess()]
-    assert story.machine.state is ServiceState.STOPPING
-    assert story.wait(5.0) == [KillProcess()], (
-        "a process that is still there is told again, never taken for gone"
-    )
-    assert RunHook("post-stop") in story.handle(Event.EXITED)
-    assert story.machine.state is ServiceState.FINISHING
-    assert story.handle(Event.POST_STOP_ENDED) == []
-    assert story.machine.state is ServiceState.DOWN
+    service = ServiceDriver(FULL_PLAN).make_ready()
+    assert service.handle(Event.WANTED_DOWN) == [StopWatching(), RunHook("pre-stop")]
+    assert service.handle(Event.PRE_STOP_ENDED) == [SignalProcess()]
+    assert service.wait(7.9) == []
+    assert service.wait(0.2) == [KillProcess()]
+    assert service.machine.state is ServiceState.STOPPING
+    assert service.wait(5.0) == [KillProcess()], "the kill must be repeated until the process exits"
+    assert RunHook("post-stop") in service.handle(Event.EXITED)
+    assert service.machine.state is ServiceState.FINISHING
+    assert service.handle(Event.POST_STOP_ENDED) == []
+    assert service.machine.state is ServiceState.DOWN
 
 
-def test_a_drain_goes_balancer_pre_stop_wait_question_signal() -> None:
-    """From the moment at which nobody is sent there any more: "nobody is connected" means nothing
-    before others know.
+def test_drain_steps_run_in_order() -> None:
+    """The drained hook runs last, because having no connections means nothing until traffic has
+    stopped.
     """
-    story = Story(GENTLE).up()
-    assert story.handle(Event.WANTED_DOWN, because="its spec says down") == [
+    service = ServiceDriver(DRAIN_PLAN).make_ready()
+    assert service.handle(Event.WANTED_DOWN, reason="its spec says down") == [
         StopWatching(),
         Deregister(),
     ]
-    assert not story.machine.serving
-    assert story.machine.reason == (
+    assert not service.machine.serving
+    assert service.machine.reason == (
         "its spec says down; waiting before the stop signal: load balancer, pre-stop hook, 3 s for "
         "other hosts to be notified, drained hook"
     )
-    story.wait(1)
-    assert story.handle(Event.DEREGISTERED, because="the lb-out hook exited with code 0") == [
+    service.wait(1)
+    assert service.handle(Event.DEREGISTERED, reason="the lb-out hook exited with code 0") == [
         RunHook("pre-stop")
     ]
-    assert story.handle(Event.PRE_STOP_ENDED) == []
-    assert story.wait(1.9) == []
-    assert story.machine.state is ServiceState.DRAINING
-    assert story.wait(0.2) == [RunHook("drained")]
+    assert service.handle(Event.PRE_STOP_ENDED) == []
+    assert service.wait(1.9) == []
+    assert service.machine.state is ServiceState.DRAINING
+    assert service.wait(0.2) == [RunHook("drained")]
     assert (
-        story.handle(Event.NOT_DRAINED, because="the drained hook exited with code 1: 2 left") == []
+        service.handle(Event.NOT_DRAINED, reason="the drained hook exited with code 1: 2 left")
+        == []
     )
-    assert story.machine.reason.endswith(
+    assert service.machine.reason.endswith(
         "waiting before the stop signal: drained hook (the drained hook exited with code 1: 2 left)"
     )
-    assert story.wait(0.9) == []
-    assert story.wait(0.1) == [RunHook("drained")]
-    assert story.handle(Event.DRAINED, because="the drained hook exited with code 0") == [
+    assert service.wait(0.9) == []
+    assert service.wait(0.1) == [RunHook("drained")]
+    assert service.handle(Event.DRAINED, reason="the drained hook exited with code 0") == [
         SignalProcess()
     ]
-    assert (story.machine.state, story.machine.drain) == (ServiceState.STOPPING, None)
+    assert (service.machine.state, service.machine.drain) == (ServiceState.STOPPING, None)
 
 
-def test_a_drain_that_does_not_end_is_ended_by_its_timeout_and_says_what_was_missing() -> None:
-    """Whatever is under way is called off: one number bounds all of it."""
-    asked = Story(GENTLE).up()
+def test_drain_timeout_cancels_and_reports_unfinished_steps() -> None:
+    """One timeout covers all steps."""
+    polling = ServiceDriver(DRAIN_PLAN).make_ready()
     for event in (Event.WANTED_DOWN, Event.DEREGISTERED, Event.PRE_STOP_ENDED):
-        asked.handle(event)
-    asked.wait(3)
-    asked.handle(Event.NOT_DRAINED, because="2 left")
-    while asked.machine.state is ServiceState.DRAINING:
-        effects = asked.wait(1)
+        polling.handle(event)
+    polling.wait(3)
+    polling.handle(Event.NOT_DRAINED, reason="2 left")
+    while polling.machine.state is ServiceState.DRAINING:
+        effects = polling.wait(1)
         if effects == [RunHook("drained")]:
-            asked.handle(Event.NOT_DRAINED, because="1 left")
+            polling.handle(Event.NOT_DRAINED, reason="1 left")
     assert effects == [Cancel(), SignalProcess()]
-    assert asked.now - asked.machine.state_since == 0
-    assert asked.machine.reason == (
+    assert polling.now - polling.machine.state_since == 0
+    assert polling.machine.reason == (
         "drain timed out after 30 s, sending the stop signal; unfinished steps: "
         "drained hook (1 left)"
     )
-    assert len(asked.machine.decisions) < 12, "what is asked each second is no decision each second"
-    hanging = Story(GENTLE).up()
-    hanging.handle(Event.WANTED_DOWN)
-    assert hanging.wait(30) == [Cancel(), SignalProcess()]
+    assert len(polling.machine.decisions) < 12, "polls must not be logged as decisions"
+    stuck = ServiceDriver(DRAIN_PLAN).make_ready()
+    stuck.handle(Event.WANTED_DOWN)
+    assert stuck.wait(30) == [Cancel(), SignalProcess()]
 
 
-def test_others_are_waited_for_as_long_as_the_ring_needs_unless_somebody_says_otherwise() -> None:
-    """No number of the plan: the ring's. A lone service stops at once."""
-    alone = Story(PROBED).up()
+def test_drain_waits_for_gossip_propagation_unless_overridden() -> None:
+    """A service without peers stops immediately."""
+    alone = ServiceDriver(PROBED_PLAN).make_ready()
     assert alone.handle(Event.WANTED_DOWN) == [StopWatching(), SignalProcess()]
-    member = Story(PROBED).up()
-    assert member.handle(Event.RESTART, news_s=1.0) == [StopWatching()]
+    member = ServiceDriver(PROBED_PLAN).make_ready()
+    assert member.handle(Event.RESTART, propagation_s=1.0) == [StopWatching()]
     assert member.machine.state is ServiceState.DRAINING
     assert member.wait(0.9) == []
     assert member.wait(0.1) == [SignalProcess()]
     assert member.machine.reason == "waited 1 s for other hosts to be notified"
-    told = Story(ServicePlan(ready_probe=True, drain_s=0)).up()
-    assert told.handle(Event.WANTED_DOWN, news_s=1.0) == [StopWatching(), SignalProcess()]
+    overridden = ServiceDriver(ServicePlan(ready_probe=True, drain_s=0)).make_ready()
+    assert overridden.handle(Event.WANTED_DOWN, propagation_s=1.0) == [
+        StopWatching(),
+        SignalProcess(),
+    ]
 
 
-def test_what_was_not_ready_and_a_job_have_nobody_to_drain() -> None:
-    """Only the pre-stop hook, as there always was."""
+def test_unready_service_and_job_skip_draining() -> None:
+    """Only the pre-stop hook runs."""
     for plan in (
-        GENTLE,
+        DRAIN_PLAN,
         ServicePlan(job=True, balancer=True, pre_stop=True, drained=True, drain_s=3),
     ):
-        story = Story(plan)
+        service = ServiceDriver(plan)
         for event in (Event.WANTED_UP, Event.PREPARED, Event.STARTED):
-            story.handle(event)
-        assert story.handle(Event.WANTED_DOWN, news_s=1.0) == [StopWatching(), RunHook("pre-stop")]
-        assert story.handle(Event.PRE_STOP_ENDED) == [SignalProcess()]
+            service.handle(event)
+        assert service.handle(Event.WANTED_DOWN, propagation_s=1.0) == [
+            StopWatching(),
+            RunHook("pre-stop"),
+        ]
+        assert service.handle(Event.PRE_STOP_ENDED) == [SignalProcess()]
 
 
-def test_a_process_that_ends_while_it_drains_needs_no_more_of_it() -> None:
-    """By itself, or killed by somebody: what is under way is called off, and no later answer
-    counts.
-    """
+def test_exit_during_drain_cancels_the_remaining_steps() -> None:
+    """Results that arrive after the exit are ignored."""
     for events in ((), (Event.DEREGISTERED,), (Event.DEREGISTERED, Event.PRE_STOP_ENDED)):
-        story = Story(GENTLE).up()
+        service = ServiceDriver(DRAIN_PLAN).make_ready()
         for event in (Event.WANTED_DOWN, *events):
-            story.handle(event)
-        assert story.handle(Event.EXITED, because="ended by SIGKILL") == [Cancel()]
-        assert (story.machine.state, story.machine.consecutive_failures, story.machine.drain) == (
+            service.handle(event)
+        assert service.handle(Event.EXITED, reason="ended by SIGKILL") == [Cancel()]
+        assert (
+            service.machine.state,
+            service.machine.consecutive_failures,
+            service.machine.drain,
+        ) == (
             ServiceState.DOWN,
             0,
             None,
         )
         for late in (Event.DEREGISTERED, Event.PRE_STOP_ENDED, Event.DRAINED, Event.NOT_DRAINED):
-            assert story.handle(late) == []
+            assert service.handle(late) == []
 
 
-def test_a_second_stop_during_a_drain_changes_nothing_and_a_start_comes_after_it() -> None:
-    story = Story(GENTLE).up()
-    story.handle(Event.RESTART, because="its spec has another group")
-    assert story.handle(Event.WANTED_DOWN) == []
-    assert story.handle(Event.WANTED_DOWN) == []
-    assert (story.machine.state, story.machine.should_run) == (ServiceState.DRAINING, False)
-    assert story.handle(Event.WANTED_UP) == []
-    story.wait(30)
-    assert Prepare() in story.handle(Event.EXITED)
+def test_stop_during_drain_is_ignored_and_start_is_deferred() -> None:
+    service = ServiceDriver(DRAIN_PLAN).make_ready()
+    service.handle(Event.RESTART, reason="its spec has another group")
+    assert service.handle(Event.WANTED_DOWN) == []
+    assert service.handle(Event.WANTED_DOWN) == []
+    assert (service.machine.state, service.machine.should_run) == (ServiceState.DRAINING, False)
+    assert service.handle(Event.WANTED_UP) == []
+    service.wait(30)
+    assert Prepare() in service.handle(Event.EXITED)
 
 
-def test_an_answer_to_another_step_of_a_drain_is_no_answer() -> None:
-    story = Story(GENTLE).up()
-    story.handle(Event.WANTED_DOWN)
+def test_result_of_a_different_drain_step_is_ignored() -> None:
+    service = ServiceDriver(DRAIN_PLAN).make_ready()
+    service.handle(Event.WANTED_DOWN)
     for event in (Event.PRE_STOP_ENDED, Event.DRAINED, Event.NOT_DRAINED):
-        assert story.handle(event) == []
-    assert story.handle(Event.DEREGISTERED) == [RunHook("pre-stop")]
-    assert story.handle(Event.DRAINED) == []
+        assert service.handle(event) == []
+    assert service.handle(Event.DEREGISTERED) == [RunHook("pre-stop")]
+    assert service.handle(Event.DRAINED) == []
 
 
-def test_a_load_balancer_is_told_when_it_is_ready_also_by_the_next_supervisor() -> None:
-    story = Story(ServicePlan(ready_probe=True, balancer=True))
+def test_ready_service_registers_with_balancer_also_after_adoption() -> None:
+    service = ServiceDriver(ServicePlan(ready_probe=True, balancer=True))
     for event in (Event.WANTED_UP, Event.PREPARED, Event.STARTED):
-        story.handle(event)
-    assert story.handle(Event.READY_OK) == [BecameReady(), Register()]
-    found = machine().handle(
-        ServiceEvent(event=Event.ATTACHED, plan=story.plan, was_ready=True), 5.0
+        service.handle(event)
+    assert service.handle(Event.READY_OK) == [BecameReady(), Register()]
+    effects = make_machine().handle(
+        ServiceEvent(event=Event.ATTACHED, plan=service.plan, was_ready=True), 5.0
     )
-    assert Register() in found
+    assert Register() in effects
 
 
-def test_without_a_probe_it_is_ready_when_it_has_stayed_up() -> None:
-    story = Story(ServicePlan(settle_s=1.0))
+def test_service_without_probes_is_ready_after_the_settle_time() -> None:
+    service = ServiceDriver(ServicePlan(settle_s=1.0))
     for event in (Event.WANTED_UP, Event.PREPARED, Event.STARTED):
-        story.handle(event)
-    story.wait(0.9)
-    assert story.machine.state is ServiceState.STARTING
-    assert story.wait(0.2) == [BecameReady()]
-    assert story.machine.state is ServiceState.READY
+        service.handle(event)
+    service.wait(0.9)
+    assert service.machine.state is ServiceState.STARTING
+    assert service.wait(0.2) == [BecameReady()]
+    assert service.machine.state is ServiceState.READY
 
 
-def test_without_a_ready_probe_the_first_good_health_check_makes_it_ready() -> None:
-    """An unknown or critical result does not, and the start deadline goes on."""
-    story = Story(ServicePlan(health_check=True, settle_s=1.0, ready_deadline_s=60))
+def test_first_passing_health_check_substitutes_for_a_ready_probe() -> None:
+    """An unknown or critical result does not make the service ready."""
+    service = ServiceDriver(ServicePlan(health_check=True, settle_s=1.0, ready_deadline_s=60))
     for event in (Event.WANTED_UP, Event.PREPARED, Event.STARTED):
-        story.handle(event)
-    story.handle(Event.HEALTH, Check.OK)
-    assert story.machine.state is ServiceState.STARTING, "it has not been up for the minimum yet"
-    story.wait(2.0)
-    story.handle(Event.HEALTH, Check.UNKNOWN)
-    assert story.machine.state is ServiceState.STARTING
-    story.handle(Event.HEALTH, Check.WARNING)
-    assert story.machine.state is ServiceState.READY
-    assert story.machine.serving
+        service.handle(event)
+    service.handle(Event.HEALTH, Check.OK)
+    assert service.machine.state is ServiceState.STARTING, "it has not been up for the minimum yet"
+    service.wait(2.0)
+    service.handle(Event.HEALTH, Check.UNKNOWN)
+    assert service.machine.state is ServiceState.STARTING
+    service.handle(Event.HEALTH, Check.WARNING)
+    assert service.machine.state is ServiceState.READY
+    assert service.machine.serving
 
 
-def test_a_start_that_is_not_ready_in_time_is_a_failure() -> None:
-    story = Story(ServicePlan(ready_probe=True, ready_deadline_s=60))
+def test_missed_ready_deadline_is_a_failure() -> None:
+    service = ServiceDriver(ServicePlan(ready_probe=True, ready_deadline_s=60))
     for event in (Event.WANTED_UP, Event.PREPARED, Event.STARTED):
-        story.handle(event)
-    assert story.wait(60) == [
+        service.handle(event)
+    assert service.wait(60) == [
         Failed("not ready within 60 s", during_startup=True),
         StopWatching(),
         SignalProcess(),
     ]
-    story.handle(Event.EXITED)
-    assert story.machine.state is ServiceState.BACKOFF
-    assert story.machine.consecutive_failures == 1
+    service.handle(Event.EXITED)
+    assert service.machine.state is ServiceState.BACKOFF
+    assert service.machine.consecutive_failures == 1
 
 
-def test_a_start_after_one_that_was_too_slow_has_twice_the_time() -> None:
-    """A busy host would stop the program at the same point each time."""
-    story = Story(ServicePlan(ready_probe=True, ready_deadline_s=60))
-    story.handle(Event.WANTED_UP)
+def test_ready_deadline_doubles_after_each_timeout() -> None:
+    """Otherwise, a slow host would abort the startup at the same point every time."""
+    service = ServiceDriver(ServicePlan(ready_probe=True, ready_deadline_s=60))
+    service.handle(Event.WANTED_UP)
     for deadline_s in (60, 120, 240, 480, 480):
         for event in (Event.PREPARED, Event.STARTED):
-            story.handle(event)
-        assert story.wait(deadline_s - 1) == []
-        assert Failed(f"not ready within {deadline_s} s", during_startup=True) in story.wait(1)
-        story.handle(Event.EXITED)
-        assert story.machine.deadline is not None
-        story.wait(story.machine.deadline - story.now)
+            service.handle(event)
+        assert service.wait(deadline_s - 1) == []
+        assert Failed(f"not ready within {deadline_s} s", during_startup=True) in service.wait(1)
+        service.handle(Event.EXITED)
+        assert service.machine.deadline is not None
+        service.wait(service.machine.deadline - service.now)
 
 
-def test_a_crash_backs_off_and_a_long_life_is_forgiven() -> None:
-    """The wait doubles from failure to failure; after the cooldown the next failure is a first
-    one.
-    """
-    story = Story(PROBED).up()
+def test_crashes_back_off_and_long_uptime_resets_the_count() -> None:
+    """The delay doubles with each failure until the service stays up for the cooldown period."""
+    service = ServiceDriver(PROBED_PLAN).make_ready()
     waits = []
     for state in (ServiceState.BACKOFF, ServiceState.BACKOFF, ServiceState.CRASH_LOOPING):
-        story.handle(Event.EXITED, because="exited with code 1")
-        assert story.machine.state is state
-        assert story.machine.deadline is not None
-        waits.append(story.machine.deadline - story.now)
-        assert story.wait(waits[-1]) == [Prepare()]
+        service.handle(Event.EXITED, reason="exited with code 1")
+        assert service.machine.state is state
+        assert service.machine.deadline is not None
+        waits.append(service.machine.deadline - service.now)
+        assert service.wait(waits[-1]) == [Prepare()]
         for event in (Event.PREPARED, Event.STARTED, Event.READY_OK):
-            story.handle(event)
+            service.handle(event)
     assert 0.5 <= waits[0] <= 1 < waits[1] <= 2 < waits[2] <= 4
-    assert story.machine.consecutive_failures == 3
+    assert service.machine.consecutive_failures == 3
     assert f"exited with code 1, 3 times in {sum(waits[:2]):.0f} s" in [
-        each.reason.split(";")[0] for each in story.machine.decisions
+        entry.reason.split(";")[0] for entry in service.machine.decisions
     ]
-    story.wait(300)
-    assert story.machine.consecutive_failures == 0
+    service.wait(300)
+    assert service.machine.consecutive_failures == 0
     assert "exited with code 1" in [
-        decision.reason.split(";")[0] for decision in story.machine.decisions
+        decision.reason.split(";")[0] for decision in service.machine.decisions
     ]
 
 
-def test_a_crash_loop_ends_with_a_restart_that_was_asked_for() -> None:
-    """Somebody has changed something: the next failure is a first one, of a new row."""
-    story = Story(PROBED).up()
+def test_requested_restart_resets_the_crash_loop() -> None:
+    """The operator has probably changed something, so the failure count starts again."""
+    service = ServiceDriver(PROBED_PLAN).make_ready()
     for _ in range(3):
-        story.handle(Event.EXITED, because="exited with code 1")
-        before = story.machine.state
-        story.handle(
-            Event.RESTART if story.machine.consecutive_failures == 3 else Event.DEADLINE,
-            because="asked for",
+        service.handle(Event.EXITED, reason="exited with code 1")
+        before = service.machine.state
+        service.handle(
+            Event.RESTART if service.machine.consecutive_failures == 3 else Event.DEADLINE,
+            reason="asked for",
         )
         for event in (Event.PREPARED, Event.STARTED, Event.READY_OK):
-            story.handle(event)
+            service.handle(event)
     assert before is ServiceState.CRASH_LOOPING
-    story.handle(Event.EXITED, because="exited with code 2")
-    assert (story.machine.state, story.machine.consecutive_failures) == (ServiceState.BACKOFF, 1)
-
-
-def test_a_service_that_crash_loops_can_be_stopped_and_begun_anew() -> None:
-    story = Story(PROBED).up()
-    for _ in range(3):
-        story.handle(Event.EXITED, because="exited with code 1")
-        story.handle(Event.DEADLINE)
-        for event in (Event.PREPARED, Event.STARTED):
-            story.handle(event)
-    story.handle(Event.EXITED, because="exited with code 1")
-    assert story.machine.state is ServiceState.CRASH_LOOPING
-    story.handle(Event.WANTED_DOWN, because="stop was asked for")
-    assert story.machine.state is ServiceState.DOWN
-    story.handle(Event.WANTED_UP, because="start was asked for")
-    assert (story.machine.state, story.machine.consecutive_failures) == (ServiceState.WAITING, 0), (
-        "a person has begun anew"
+    service.handle(Event.EXITED, reason="exited with code 2")
+    assert (service.machine.state, service.machine.consecutive_failures) == (
+        ServiceState.BACKOFF,
+        1,
     )
 
 
-def test_what_had_been_up_for_a_while_is_started_again_at_once_and_only_the_first_time() -> None:
-    """Its end was an accident, and a wait would be an outage for nothing; the second in a row
-    waits.
-    """
-    story = Story(PROBED).up()
-    story.wait(STABLE_UPTIME_S)
-    assert Prepare() in story.handle(Event.EXITED, because="exited with code 1")
-    assert (story.machine.state, story.machine.consecutive_failures) == (ServiceState.WAITING, 1)
+def test_crash_looping_service_can_be_stopped_and_started() -> None:
+    service = ServiceDriver(PROBED_PLAN).make_ready()
+    for _ in range(3):
+        service.handle(Event.EXITED, reason="exited with code 1")
+        service.handle(Event.DEADLINE)
+        for event in (Event.PREPARED, Event.STARTED):
+            service.handle(event)
+    service.handle(Event.EXITED, reason="exited with code 1")
+    assert service.machine.state is ServiceState.CRASH_LOOPING
+    service.handle(Event.WANTED_DOWN, reason="stop was asked for")
+    assert service.machine.state is ServiceState.DOWN
+    service.handle(Event.WANTED_UP, reason="start was asked for")
+    assert (service.machine.state, service.machine.consecutive_failures) == (
+        ServiceState.WAITING,
+        0,
+    ), "a manual start must reset the failure count"
+
+
+def test_first_crash_after_stable_uptime_restarts_immediately() -> None:
+    """A delay would only prolong the outage. A second consecutive crash backs off."""
+    service = ServiceDriver(PROBED_PLAN).make_ready()
+    service.wait(STABLE_UPTIME_S)
+    assert Prepare() in service.handle(Event.EXITED, reason="exited with code 1")
+    assert (service.machine.state, service.machine.consecutive_failures) == (
+        ServiceState.WAITING,
+        1,
+    )
     for event in (Event.PREPARED, Event.STARTED, Event.READY_OK):
-        story.handle(event)
-    story.wait(STABLE_UPTIME_S)
-    story.handle(Event.EXITED)
-    assert (story.machine.state, story.machine.consecutive_failures) == (ServiceState.BACKOFF, 2)
+        service.handle(event)
+    service.wait(STABLE_UPTIME_S)
+    service.handle(Event.EXITED)
+    assert (service.machine.state, service.machine.consecutive_failures) == (
+        ServiceState.BACKOFF,
+        2,
+    )
 
 
-def test_unhealthy_needs_several_bad_results_in_a_row_and_restarts_nothing() -> None:
-    """It is shown, and leaves the binds of others; a check that lies must not take down what
-    works.
-    """
-    story = Story(ServicePlan(ready_probe=True, health_check=True, health_failures=3)).up()
-    story.handle(Event.HEALTH, Check.OK)
-    assert story.handle(Event.HEALTH, Check.CRITICAL) == []
-    assert story.handle(Event.HEALTH, Check.UNKNOWN) == []
-    assert story.machine.health is ServiceHealth.HEALTHY
-    assert story.handle(Event.HEALTH, Check.CRITICAL, because="HTTP 500") == [
+def test_consecutive_failures_mark_unhealthy_without_a_restart() -> None:
+    """The service stops receiving traffic, but a faulty check must not kill a working process."""
+    service = ServiceDriver(
+        ServicePlan(ready_probe=True, health_check=True, health_failures=3)
+    ).make_ready()
+    service.handle(Event.HEALTH, Check.OK)
+    assert service.handle(Event.HEALTH, Check.CRITICAL) == []
+    assert service.handle(Event.HEALTH, Check.UNKNOWN) == []
+    assert service.machine.health is ServiceHealth.HEALTHY
+    assert service.handle(Event.HEALTH, Check.CRITICAL, reason="HTTP 500") == [
         Failed("unhealthy: HTTP 500")
     ]
-    assert (story.machine.state, story.machine.health, story.machine.serving) == (
+    assert (service.machine.state, service.machine.health, service.machine.serving) == (
         ServiceState.READY,
         ServiceHealth.UNHEALTHY,
         False,
     )
-    story.handle(Event.HEALTH, Check.OK)
-    assert story.machine.serving
+    service.handle(Event.HEALTH, Check.OK)
+    assert service.machine.serving
 
 
-def test_wanted_down_while_it_waits_or_backs_off() -> None:
-    """Nothing has been started: it is down at once."""
-    waiting = Story(FULL)
+def test_stop_while_waiting_or_backing_off_is_immediate() -> None:
+    waiting = ServiceDriver(FULL_PLAN)
     waiting.handle(Event.WANTED_UP)
     assert waiting.handle(Event.WANTED_DOWN) == [Cancel()]
     assert waiting.machine.state is ServiceState.DOWN
-    backing = Story(PROBED).up()
+    backing = ServiceDriver(PROBED_PLAN).make_ready()
     backing.handle(Event.EXITED)
     backing.handle(Event.WANTED_DOWN)
     assert backing.machine.state is ServiceState.DOWN
 
 
-def initializing() -> Story:
-    story = Story(FULL)
-    story.handle(Event.WANTED_UP)
-    story.handle(Event.PREPARED)
-    return story
+def start_init_hook() -> ServiceDriver:
+    service = ServiceDriver(FULL_PLAN)
+    service.handle(Event.WANTED_UP)
+    service.handle(Event.PREPARED)
+    return service
 
 
-def test_an_init_hook_is_told_to_end_and_has_time_for_it() -> None:
-    """It may be in the middle of a migration. The service is down when the hook has ended, however
-    it did.
+def test_stop_gives_the_init_hook_time_to_exit() -> None:
+    """The hook may be running a migration.
+
+    The service is down once the hook exits with any status.
     """
     for end in (Event.INIT_OK, Event.INIT_FAILED):
-        story = initializing()
-        assert story.handle(Event.WANTED_DOWN, because="stopped") == [StopInit()]
-        assert story.handle(Event.WANTED_DOWN, because="stopped again") == [], "it has its time"
-        assert story.machine.reason == "stopped again; waiting for the hook to exit"
-        assert story.wait(7.9) == []
-        assert story.handle(end, because="the init hook ended by SIGTERM") == [RunHook("post-stop")]
-        assert story.handle(Event.POST_STOP_ENDED) == []
-        assert (story.machine.state, story.machine.consecutive_failures) == (ServiceState.DOWN, 0)
+        service = start_init_hook()
+        assert service.handle(Event.WANTED_DOWN, reason="stopped") == [StopInit()]
+        assert service.handle(Event.WANTED_DOWN, reason="stopped again") == [], "no second signal"
+        assert service.machine.reason == "stopped again; waiting for the hook to exit"
+        assert service.wait(7.9) == []
+        assert service.handle(end, reason="the init hook ended by SIGTERM") == [
+            RunHook("post-stop")
+        ]
+        assert service.handle(Event.POST_STOP_ENDED) == []
+        assert (service.machine.state, service.machine.consecutive_failures) == (
+            ServiceState.DOWN,
+            0,
+        )
 
 
-def test_an_init_hook_that_does_not_end_is_killed() -> None:
-    story = initializing()
-    story.wait(3600)
-    assert story.machine.state is ServiceState.INITIALIZING, "it may take as long as it wants"
-    story.handle(Event.WANTED_DOWN)
-    assert story.wait(8) == [StopInit(kill=True)]
-    assert story.wait(5) == [StopInit(kill=True)]
+def test_init_hook_is_killed_after_the_stop_timeout() -> None:
+    service = start_init_hook()
+    service.wait(3600)
+    assert service.machine.state is ServiceState.INITIALIZING, "init itself has no timeout"
+    service.handle(Event.WANTED_DOWN)
+    assert service.wait(8) == [StopInit(kill=True)]
+    assert service.wait(5) == [StopInit(kill=True)]
 
 
-def test_a_restart_while_the_init_hook_runs_begins_anew_after_it() -> None:
-    """And so does a service that is wanted again before the hook has ended."""
+def test_restart_during_init_waits_for_the_hook_to_exit() -> None:
+    """The same applies to a stop followed by a start."""
     for events in ([Event.RESTART], [Event.WANTED_DOWN, Event.WANTED_UP]):
-        story = initializing()
+        service = start_init_hook()
         for event in events:
-            story.handle(event)
-        story.handle(Event.INIT_FAILED)
-        assert story.handle(Event.POST_STOP_ENDED) == [Prepare()]
-        story.handle(Event.PREPARED)
-        assert story.handle(Event.INIT_OK) == [StartProcess()]
+            service.handle(event)
+        service.handle(Event.INIT_FAILED)
+        assert service.handle(Event.POST_STOP_ENDED) == [Prepare()]
+        service.handle(Event.PREPARED)
+        assert service.handle(Event.INIT_OK) == [StartProcess()]
 
 
-def test_wanted_down_while_the_holder_starts_it_stops_it_when_it_is_there() -> None:
-    story = Story(PROBED)
+def test_stop_while_spawning_takes_effect_once_the_process_starts() -> None:
+    service = ServiceDriver(PROBED_PLAN)
     for event in (Event.WANTED_UP, Event.PREPARED):
-        story.handle(event)
-    assert story.handle(Event.WANTED_DOWN) == []
-    assert story.handle(Event.STARTED) == [StopWatching(), SignalProcess()]
-    story.handle(Event.EXITED)
-    assert story.machine.state is ServiceState.DOWN
+        service.handle(event)
+    assert service.handle(Event.WANTED_DOWN) == []
+    assert service.handle(Event.STARTED) == [StopWatching(), SignalProcess()]
+    service.handle(Event.EXITED)
+    assert service.machine.state is ServiceState.DOWN
 
 
-def test_wanted_up_again_during_a_stop_starts_it_afterwards() -> None:
-    story = Story(PROBED).up()
-    story.handle(Event.WANTED_DOWN)
-    story.handle(Event.WANTED_UP)
-    assert Prepare() in story.handle(Event.EXITED)
-    assert story.machine.state is ServiceState.WAITING
+def test_start_during_a_stop_runs_after_the_exit() -> None:
+    service = ServiceDriver(PROBED_PLAN).make_ready()
+    service.handle(Event.WANTED_DOWN)
+    service.handle(Event.WANTED_UP)
+    assert Prepare() in service.handle(Event.EXITED)
+    assert service.machine.state is ServiceState.WAITING
 
 
-def test_a_restart_comes_up_without_a_wait_and_forgets_failures() -> None:
-    story = Story(PROBED).up()
-    assert story.handle(Event.RESTART) == [StopWatching(), SignalProcess()]
-    assert Prepare() in story.handle(Event.EXITED)
-    assert (story.machine.state, story.machine.consecutive_failures) == (ServiceState.WAITING, 0)
-    assert (story.machine.restarts, story.machine.restarts_after_failures) == (1, 0)
+def test_requested_restart_has_no_backoff_and_is_not_a_failure() -> None:
+    service = ServiceDriver(PROBED_PLAN).make_ready()
+    assert service.handle(Event.RESTART) == [StopWatching(), SignalProcess()]
+    assert Prepare() in service.handle(Event.EXITED)
+    assert (service.machine.state, service.machine.consecutive_failures) == (
+        ServiceState.WAITING,
+        0,
+    )
+    assert (service.machine.restarts, service.machine.restarts_after_failures) == (1, 0)
 
 
 def test_a_restart_during_a_failing_stop_needs_no_backoff() -> None:
-    """An update that failed goes back at once."""
-    story = Story(PROBED)
+    """A failed update must roll back immediately."""
+    service = ServiceDriver(PROBED_PLAN)
     for event in (Event.WANTED_UP, Event.PREPARED, Event.STARTED):
-        story.handle(event)
-    story.wait(60)
-    story.handle(Event.RESTART, because="back to the release before")
-    story.handle(Event.EXITED)
-    assert story.machine.state is ServiceState.WAITING
+        service.handle(event)
+    service.wait(60)
+    service.handle(Event.RESTART, reason="back to the release before")
+    service.handle(Event.EXITED)
+    assert service.machine.state is ServiceState.WAITING
 
 
-def test_a_job_that_was_found_running_has_the_time_that_is_left() -> None:
-    found = machine()
-    found.handle(
+def test_adopted_job_keeps_its_remaining_timeout() -> None:
+    adopted = make_machine()
+    adopted.handle(
         ServiceEvent(
             event=Event.ATTACHED, plan=ServicePlan(job=True, run_timeout_s=60), uptime_s=50
         ),
         1000,
     )
-    assert (found.state, found.deadline) == (ServiceState.RUNNING, 1010)
+    assert (adopted.state, adopted.deadline) == (ServiceState.RUNNING, 1010)
 
 
-def test_a_process_that_was_found_running_is_not_touched() -> None:
-    """One that was known to be ready is ready; the others are asked again."""
+def test_adopted_process_is_not_disturbed() -> None:
+    """A process that was ready stays ready. Any other process is probed again."""
     for was_ready, state in ((True, ServiceState.READY), (False, ServiceState.STARTING)):
-        found = machine()
-        happened = ServiceEvent(event=Event.ATTACHED, plan=PROBED, was_ready=was_ready)
-        effects = found.handle(happened, 5.0)
-        assert found.state is state
+        adopted = make_machine()
+        event = ServiceEvent(event=Event.ATTACHED, plan=PROBED_PLAN, was_ready=was_ready)
+        effects = adopted.handle(event, 5.0)
+        assert adopted.state is state
         assert not {type(effect) for effect in effects} & {
             StartProcess,
             SignalProcess,
@@ -721,112 +744,124 @@ def test_a_process_that_was_found_running_is_not_touched() -> None:
         }
 
 
-def test_a_found_process_has_its_own_age_and_not_that_of_the_supervisor() -> None:
-    found = machine()
-    found.handle(
+def test_adopted_process_keeps_its_uptime() -> None:
+    adopted = make_machine()
+    adopted.handle(
         ServiceEvent(
-            event=Event.ATTACHED, plan=PROBED, was_ready=True, uptime_s=5000, time_in_state_s=4000
+            event=Event.ATTACHED,
+            plan=PROBED_PLAN,
+            was_ready=True,
+            uptime_s=5000,
+            time_in_state_s=4000,
         ),
         10_000,
     )
-    assert (found.state_since, found.get_uptime_s(10_000)) == (6000, 5000)
-    found.handle(ServiceEvent(event=Event.EXITED), 10_001)
-    assert (found.state, found.restarts) == (ServiceState.WAITING, 1), (
+    assert (adopted.state_since, adopted.get_uptime_s(10_000)) == (6000, 5000)
+    adopted.handle(ServiceEvent(event=Event.EXITED), 10_001)
+    assert (adopted.state, adopted.restarts) == (ServiceState.WAITING, 1), (
         "it had been up for a while, so it is started again at once"
     )
 
 
-def test_an_end_during_the_pre_stop_hook_calls_the_hook_off() -> None:
-    story = Story(FULL).up()
-    story.handle(Event.WANTED_DOWN)
-    assert story.handle(Event.EXITED) == [Cancel(), RunHook("post-stop")]
+def test_exit_during_pre_stop_cancels_the_hook() -> None:
+    service = ServiceDriver(FULL_PLAN).make_ready()
+    service.handle(Event.WANTED_DOWN)
+    assert service.handle(Event.EXITED) == [Cancel(), RunHook("post-stop")]
 
 
-def test_why_names_the_cause_of_a_stop_not_only_its_end() -> None:
-    story = Story(PROBED).up()
-    story.handle(Event.WANTED_DOWN, because="its spec says down")
-    story.handle(Event.EXITED, because="exited with code 0")
-    assert story.machine.reason == "its spec says down; exited with code 0"
+def test_reason_includes_the_stop_cause_and_exit_status() -> None:
+    service = ServiceDriver(PROBED_PLAN).make_ready()
+    service.handle(Event.WANTED_DOWN, reason="its spec says down")
+    service.handle(Event.EXITED, reason="exited with code 0")
+    assert service.machine.reason == "its spec says down; exited with code 0"
 
 
-# --- the table against a model of five lines: what is wanted, and whether there is a process
+# --- Property test against a minimal model: the desired state and whether a process exists
 
-DRAINS = [Event.DEREGISTERED, Event.PRE_STOP_ENDED, Event.DRAINED, Event.NOT_DRAINED]
-ANSWERS = [
+DRAIN_EVENTS = [Event.DEREGISTERED, Event.PRE_STOP_ENDED, Event.DRAINED, Event.NOT_DRAINED]
+RESULT_EVENTS = [
     Event.PREPARED,
     Event.INIT_OK,
     Event.INIT_FAILED,
-    *DRAINS,
+    *DRAIN_EVENTS,
     Event.POST_STOP_ENDED,
     Event.READY_OK,
 ]
-ASKED = st.sampled_from(
+EVENTS = st.sampled_from(
     [
         Event.WANTED_UP,
         Event.WANTED_DOWN,
         Event.RESTART,
         Event.RECONFIGURE,
         Event.BLOCKED,
-        *ANSWERS,
+        *RESULT_EVENTS,
         Event.DEADLINE,
     ]
 )
-HEARD = st.one_of(ASKED, st.sampled_from(["started", "refused", "exited", "healthy", "sick"]))
+INPUTS = st.one_of(EVENTS, st.sampled_from(["started", "refused", "exited", "healthy", "sick"]))
 
 
 @given(
-    st.lists(HEARD, max_size=60),
-    st.sampled_from([FULL, PROBED, GENTLE, ServicePlan(), ServicePlan(health_check=True)]),
+    st.lists(INPUTS, max_size=60),
+    st.sampled_from(
+        [FULL_PLAN, PROBED_PLAN, DRAIN_PLAN, ServicePlan(), ServicePlan(health_check=True)]
+    ),
 )
-# one case for each thing that can happen
-def test_there_is_never_a_second_process_and_what_is_wanted_is_what_comes(  # noqa: C901
-    heard: list[str], plan: ServicePlan
+def test_any_event_order_runs_one_process_at_most_and_converges(  # noqa: C901
+    inputs: list[str], plan: ServicePlan
 ) -> None:
-    """Whatever happens in whatever order: one process at most, signals only to a process, and at
-    the end what was wanted last.
+    """Signals go only to a live process, and the service finally reaches its last requested
+    state.
     """
-    story, wanted, alive, asked = Story(plan), False, False, False  # the model
-    for what in heard:
-        match what:
-            case "started" if asked:
-                asked, alive, effects = False, True, story.handle(Event.STARTED)
-            case "refused" if asked:
-                asked, effects = False, story.handle(Event.START_REFUSED)
-            case "exited" if alive:
-                alive, effects = False, story.handle(Event.EXITED)
+    service, should_run, is_alive, is_spawning = (
+        ServiceDriver(plan),
+        False,
+        False,
+        False,
+    )  # the model
+    for stimulus in inputs:
+        match stimulus:
+            case "started" if is_spawning:
+                is_spawning, is_alive, effects = False, True, service.handle(Event.STARTED)
+            case "refused" if is_spawning:
+                is_spawning, effects = False, service.handle(Event.START_REFUSED)
+            case "exited" if is_alive:
+                is_alive, effects = False, service.handle(Event.EXITED)
             case "healthy" | "sick":
-                effects = story.handle(
-                    Event.HEALTH, Check.OK if what == "healthy" else Check.CRITICAL
+                effects = service.handle(
+                    Event.HEALTH, Check.OK if stimulus == "healthy" else Check.CRITICAL
                 )
             case Event.DEADLINE:
-                effects = story.wait(1000.0)
+                effects = service.wait(1000.0)
             case Event():
-                wanted = {Event.WANTED_UP: True, Event.WANTED_DOWN: False}.get(what, wanted)
-                effects = story.handle(what)
+                should_run = {Event.WANTED_UP: True, Event.WANTED_DOWN: False}.get(
+                    stimulus, should_run
+                )
+                effects = service.handle(stimulus)
             case _:
                 continue
         for effect in effects:
             if isinstance(effect, StartProcess):
-                assert not asked, "started twice"
-                assert not alive, "started twice"
-                asked = True
+                assert not is_spawning, "started twice"
+                assert not is_alive, "started twice"
+                is_spawning = True
             if isinstance(effect, (SignalProcess, KillProcess)):
-                assert alive, "signalled what is not there"
-        assert (alive or asked) == (story.machine.state in HAS_PROCESS)
-        assert story.machine.should_run == wanted or not wanted
-        assert not story.machine.serving or alive
-    # from now on everything answers well: it gets to what is wanted
+                assert is_alive, "signalled a nonexistent process"
+        assert (is_alive or is_spawning) == (service.machine.state in HAS_PROCESS)
+        assert service.machine.should_run == should_run or not should_run
+        assert not service.machine.serving or is_alive
+    # From here on, every step succeeds, so the service must reach the desired state.
     for _ in range(40):
-        for event in (Event.PREPARED, Event.INIT_OK, *DRAINS, Event.POST_STOP_ENDED):
-            for effect in story.handle(event):
-                asked = asked or isinstance(effect, StartProcess)
-        if asked:
-            asked, alive = False, True
-            story.handle(Event.STARTED)
-        story.handle(Event.READY_OK)
-        story.wait(30)
-        story.handle(Event.HEALTH, Check.OK)
-        if alive and story.machine.state is ServiceState.STOPPING:
-            alive = False
-            story.handle(Event.EXITED)
-    assert story.machine.state is (ServiceState.READY if wanted else ServiceState.DOWN)
+        for event in (Event.PREPARED, Event.INIT_OK, *DRAIN_EVENTS, Event.POST_STOP_ENDED):
+            for effect in service.handle(event):
+                is_spawning = is_spawning or isinstance(effect, StartProcess)
+        if is_spawning:
+            is_spawning, is_alive = False, True
+            service.handle(Event.STARTED)
+        service.handle(Event.READY_OK)
+        service.wait(30)
+        service.handle(Event.HEALTH, Check.OK)
+        if is_alive and service.machine.state is ServiceState.STOPPING:
+            is_alive = False
+            service.handle(Event.EXITED)
+    assert service.machine.state is (ServiceState.READY if should_run else ServiceState.DOWN)

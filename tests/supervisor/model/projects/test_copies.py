@@ -1,4 +1,8 @@
-"""The hosts know what would be lost with the data host, and when a backup is late."""
+"""Tests for estimating a project's potential data loss and detecting overdue backups.
+
+The data host runs the project's databases. The copy host keeps a copy of its backups and of the
+PostgreSQL write-ahead log ("log").
+"""
 
 import pytest
 from msgspec.structs import replace
@@ -45,17 +49,17 @@ def estimate(copied=COPIED, log=LOG):
         (replace(LOCAL, place="s3://b"), LOG, [60, 0, 0]),
     ],
 )
-def test_each_kind_of_data_has_its_own_loss(copied, log, expected):
+def test_loss_is_estimated_separately_for_each_kind_of_data(copied, log, expected):
     assert [loss.loss_s for loss in estimate(copied, log)] == expected
 
 
-def test_an_arriving_log_causes_no_gossip():
+def test_log_progress_alone_causes_no_gossip():
     copies = [build_copy("c", 0, COPIED, LogState(until=at), at) for at in (NOW, NOW + 10)]
     assert len({copy.without_progress() for copy in copies}) == 1
 
 
 @pytest.mark.parametrize(("copied", "suffix"), [(COPIED, ""), (CopyState(), " --from DIR")])
-def test_the_remedy_restores_onto_the_copy_host(copied, suffix):
+def test_suggested_command_restores_onto_the_copy_host(copied, suffix):
     check = build_lost_host_check("shop", RECORD, "a", ["b", "c"], LOCAL, estimate(copied))
     assert check.command == f"stead restore --host c --host b{suffix}"
 
@@ -90,7 +94,7 @@ def test_a_dump_is_omitted_only_while_the_log_and_a_recent_dump_replace_it():
         assert not replace(LOCAL, **change).can_omit_dump(LOG, 0, NOW)
 
 
-def test_a_lasting_failure_does_not_make_every_scheduled_run_a_test():
+def test_failed_restore_test_is_not_repeated_on_every_backup():
     state = LOCAL.with_test("1", NOW, has_passed=False)
     assert not state.may_schedule_test(NOW + 3600)
     assert state.may_schedule_test(NOW + DAY_S)

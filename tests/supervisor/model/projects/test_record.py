@@ -1,4 +1,4 @@
-"""What the hosts know about a project."""
+"""Tests for the record in which hosts store a project's deployments and backup state."""
 
 import json
 
@@ -10,7 +10,7 @@ from supervisor.model.projects.backup_state import DAY_S, BackupState
 from supervisor.model.projects.record import Deployment, Member, Record, replaces_newer_commit
 
 
-def test_a_record_survives_the_wire_and_keys_of_later_versions() -> None:
+def test_record_round_trips_and_ignores_unknown_keys() -> None:
     record = Record(
         revision=3,
         hosts={"a": Member(login="web1")},
@@ -22,14 +22,20 @@ def test_a_record_survives_the_wire_and_keys_of_later_versions() -> None:
     assert Record.from_wire(value) == record
 
 
-def test_five_releases_stay_and_always_the_running_one_with_the_one_before() -> None:
+def test_history_keeps_last_five_plus_running_release_and_predecessor() -> None:
     record = Record()
     for number in range(200):
         record = record.with_deployment(Deployment(release=str(number)), {str(number - 1)})
-    assert [each.release for each in record.deployments] == ["195", "196", "197", "198", "199"]
+    assert [deployment.release for deployment in record.deployments] == [
+        "195",
+        "196",
+        "197",
+        "198",
+        "199",
+    ]
     for number in range(200, 220):
         record = record.with_deployment(Deployment(release=str(number)), {"199"})
-    assert [each.release for each in record.deployments] == [
+    assert [deployment.release for deployment in record.deployments] == [
         "198",
         "199",
         "215",
@@ -51,7 +57,7 @@ def test_five_releases_stay_and_always_the_running_one_with_the_one_before() -> 
         ("", 0, "apart", True),
     ],
 )
-def test_an_older_commit_is_known_by_ancestry_else_by_time(
+def test_older_commit_is_detected_by_ancestry_or_else_by_time(
     commit, committed, relation, older
 ) -> None:
     new = Deployment(release="new", commit=commit, committed_at=committed)
@@ -63,7 +69,7 @@ def test_an_older_commit_is_known_by_ancestry_else_by_time(
 
 
 @pytest.mark.parametrize(
-    ("days_ago", "said"),
+    ("days_ago", "expected"),
     [
         ({"since": 0.5}, ""),
         ({"since": 2}, "there is no backup"),
@@ -74,15 +80,15 @@ def test_an_older_commit_is_known_by_ancestry_else_by_time(
         ({"saved": 0.8, "tested": 15}, "no backup has had a restore test for 15 d"),
     ],
 )
-def test_an_old_or_untested_backup_is_a_warning(days_ago: dict[str, float], said: str) -> None:
+def test_old_or_untested_backup_causes_a_warning(days_ago: dict[str, float], expected: str) -> None:
     warning = BackupState(
         **{name: (100 - days) * DAY_S for name, days in days_ago.items()}
     ).get_warning(Schedule(cron="17 3 * * *"), 100 * DAY_S)
-    assert warning.startswith(said)
-    assert bool(warning) is bool(said)
+    assert warning.startswith(expected)
+    assert bool(warning) is bool(expected)
 
 
-def test_a_backup_is_old_only_when_its_schedule_has_another_one() -> None:
+def test_backup_is_overdue_only_after_its_next_scheduled_run() -> None:
     monthly, january = Schedule(cron="0 3 1 * *"), BackupState(saved=4 * 3600, tested=4 * 3600)
     assert january.get_warning(monthly, 31 * DAY_S + 4 * 3600) == ""
     assert january.get_warning(monthly, 31 * DAY_S + 6 * 3600).startswith("the last backup is 31 d")

@@ -1,4 +1,4 @@
-"""When a service of a project needs attention."""
+"""Tests for selecting the services of a project and checking their health."""
 
 from functools import partial
 

@@ -1,6 +1,4 @@
-"""supervisor/model/secrets/operator_path.py: links of the operator are followed, those of other
-users are not.
-"""
+"""Tests for resolving secret paths, which follows only symlinks that other users cannot change."""
 
 from __future__ import annotations
 
@@ -14,18 +12,18 @@ from supervisor.model.secrets.operator_path import resolve_trusted_path
 
 @pytest.fixture
 def secrets(tmp_path: Path) -> Path:
-    """As Kubernetes mounts a secret."""
+    """Create a directory with the layout of a Kubernetes secret mount."""
     mounted = tmp_path.resolve() / "secrets"
     (mounted / "..2026_01_01").mkdir(parents=True)
     (mounted / "..2026_01_01/password").write_text("hunter2")
     (mounted / "..data").symlink_to("..2026_01_01")
     (mounted / "password").symlink_to("..data/password")
-    for folder in (mounted, mounted.parent):
-        folder.chmod(0o755)
+    for directory in (mounted, mounted.parent):
+        directory.chmod(0o755)
     return mounted
 
 
-def test_links_of_the_operator_lead_to_the_present_file(secrets: Path) -> None:
+def test_trusted_symlinks_resolve_to_the_current_file(secrets: Path) -> None:
     assert resolve_trusted_path(str(secrets / "password")) == str(secrets / "..2026_01_01/password")
     (secrets / "..2026_02_02").mkdir()
     (secrets / "..2026_02_02/password").write_text("hunter3")
@@ -34,7 +32,7 @@ def test_links_of_the_operator_lead_to_the_present_file(secrets: Path) -> None:
     assert resolve_trusted_path(str(secrets / "password")) == str(secrets / "..2026_02_02/password")
 
 
-def test_a_directory_is_followed_too(secrets: Path) -> None:
+def test_symlink_to_a_directory_is_followed(secrets: Path) -> None:
     (secrets.parent / "run").symlink_to("secrets")
     assert resolve_trusted_path(f"{secrets.parent}/run/") == str(secrets)
 
@@ -45,7 +43,7 @@ def test_a_directory_is_followed_too(secrets: Path) -> None:
 def test_a_directory_in_which_others_can_replace_a_link_is_not_trusted(
     secrets: Path, mode: int, trusted: bool
 ) -> None:
-    """With the sticky bit only the owner of a link can replace it: mounts of Kubernetes have it."""
+    """With the sticky bit, which Kubernetes mounts have, only a link's owner can replace it."""
     secrets.chmod(mode)
     assert (resolve_trusted_path(str(secrets / "password")) is not None) == trusted
 
@@ -60,7 +58,7 @@ def test_a_link_of_another_user_is_not_followed(
     assert resolve_trusted_path(str(secrets / "password")) is None
 
 
-def test_a_path_that_leads_nowhere_or_in_a_circle(secrets: Path) -> None:
+def test_symlink_loop_or_missing_path_resolves_to_none(secrets: Path) -> None:
     (secrets / "one").symlink_to("two")
     (secrets / "two").symlink_to("one")
     assert resolve_trusted_path(str(secrets / "one")) is None

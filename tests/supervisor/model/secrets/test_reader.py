@@ -1,6 +1,4 @@
-"""supervisor/model/secrets/reader.py: one read for all, the last value after a failure, and nothing
-quoted.
-"""
+"""Tests for the cache that reads secrets from their sources and refreshes them periodically."""
 
 from __future__ import annotations
 
@@ -22,8 +20,8 @@ PASSWORD, USER = (
 )
 
 
-class Vault:
-    """A source. `text` None: it refuses."""
+class FakeVault:
+    """A fake secret source that denies access while `text` is None."""
 
     def __init__(self) -> None:
         self.text: str | None = '{"password": "first", "user": "web-user"}'
@@ -40,115 +38,121 @@ class Vault:
         return self.text
 
 
-class Bench:
+class Harness:
+    """A secrets cache with a fake source, which records log messages and change notifications."""
+
     def __init__(self, period_s: float) -> None:
-        self.vault, self.said, self.changed = Vault(), list[str](), list[str]()
+        self.vault, self.messages, self.changed = FakeVault(), list[str](), list[str]()
         self.secrets = Secrets(
             self.vault,
             period_s=period_s,
             rng=Random(1),
-            log=lambda name, because: self.said.append(f"{name}: {because}"),
+            log=lambda name, message: self.messages.append(f"{name}: {message}"),
             changed=self.changed.append,
         )
 
 
-def run(work: Callable[[Bench], Awaitable[None]], period_s: float = 0.02) -> None:
+def run(scenario: Callable[[Harness], Awaitable[None]], period_s: float = 0.02) -> None:
+    """Run a scenario in virtual time while the cache refreshes in the background."""
+
     async def main() -> None:
-        bench = Bench(period_s)
-        keeper = asyncio.ensure_future(bench.secrets.run())
+        harness = Harness(period_s)
+        refresh_task = asyncio.ensure_future(harness.secrets.run())
         try:
-            await work(bench)
+            await scenario(harness)
         finally:
-            keeper.cancel()
+            refresh_task.cancel()
 
     virtual_loop.run(main())
 
 
-def test_one_call_serves_all_keys_and_services() -> None:
-    async def work(bench: Bench) -> None:
-        await asyncio.gather(bench.secrets.read([PASSWORD, USER]), bench.secrets.read([PASSWORD]))
-        assert bench.vault.reads == 1
-        assert bench.secrets.values.values == {PASSWORD: "first", USER: "web-user"}
-
-    run(work, period_s=60.0)
-
-
-def test_a_changed_value_is_told_to_those_that_use_it_and_the_former_is_hidden_too() -> None:
-    async def work(bench: Bench) -> None:
-        bench.secrets.set_references("web", {PASSWORD})
-        bench.secrets.set_references("other", ())
-        await until_async("the secret is read", lambda: bench.secrets.values.values)
-        bench.vault.text = '{"password": "second"}'
-        await until_async(
-            "the new value is read", lambda: bench.secrets.values.values == {PASSWORD: "second"}
+def test_one_read_serves_all_keys_and_services() -> None:
+    async def scenario(harness: Harness) -> None:
+        await asyncio.gather(
+            harness.secrets.read([PASSWORD, USER]), harness.secrets.read([PASSWORD])
         )
-        assert set(bench.changed) == {"web"}
-        assert bench.secrets.texts_to_redact == {"first", "second"}
-        assert bench.said == ["aws-sm:db: has changed"]
+        assert harness.vault.reads == 1
+        assert harness.secrets.values.values == {PASSWORD: "first", USER: "web-user"}
 
-    run(work)
+    run(scenario, period_s=60.0)
 
 
-def test_a_secret_that_cannot_be_read_keeps_its_value_and_the_reason_is_told_once() -> None:
-    async def work(bench: Bench) -> None:
-        bench.secrets.set_references("web", {PASSWORD})
-        await until_async("the secret is read", lambda: bench.secrets.values.values)
-        before, bench.vault.text, reads = bench.vault.text, None, bench.vault.reads
-        await until_async("the secret is read again", lambda: bench.vault.reads > reads + 3)
-        assert bench.secrets.values.values == {PASSWORD: "first"}
-        assert bench.said == [
+def test_change_notifies_consumers_and_old_value_stays_redacted() -> None:
+    async def scenario(harness: Harness) -> None:
+        harness.secrets.set_references("web", {PASSWORD})
+        harness.secrets.set_references("other", ())
+        await until_async("the secret is read", lambda: harness.secrets.values.values)
+        harness.vault.text = '{"password": "second"}'
+        await until_async(
+            "the new value is read", lambda: harness.secrets.values.values == {PASSWORD: "second"}
+        )
+        assert set(harness.changed) == {"web"}
+        assert harness.secrets.texts_to_redact == {"first", "second"}
+        assert harness.messages == ["aws-sm:db: has changed"]
+
+    run(scenario)
+
+
+def test_read_failure_keeps_the_last_value_and_is_logged_once() -> None:
+    async def scenario(harness: Harness) -> None:
+        harness.secrets.set_references("web", {PASSWORD})
+        await until_async("the secret is read", lambda: harness.secrets.values.values)
+        before, harness.vault.text, reads = harness.vault.text, None, harness.vault.reads
+        await until_async("the secret is read again", lambda: harness.vault.reads > reads + 3)
+        assert harness.secrets.values.values == {PASSWORD: "first"}
+        assert harness.messages == [
             (
                 "aws-sm:db: AWS aws-sm db: this host's role may not call it (allow it); "
                 "using the last known value"
             ),
         ]
-        bench.vault.text = before
-        await until_async("two messages are logged", lambda: len(bench.said) == 2)
-        assert bench.said[1] == "aws-sm:db: is readable again"
+        harness.vault.text = before
+        await until_async("two messages are logged", lambda: len(harness.messages) == 2)
+        assert harness.messages[1] == "aws-sm:db: is readable again"
 
-    run(work)
+    run(scenario)
 
 
-def test_what_was_never_read_has_its_reason() -> None:
-    async def work(bench: Bench) -> None:
-        bench.vault.text = None
-        await bench.secrets.read([PASSWORD])
-        assert "may not call it (allow it)" in bench.secrets.values.errors[PASSWORD]
+def test_failed_first_read_records_the_error() -> None:
+    async def scenario(harness: Harness) -> None:
+        harness.vault.text = None
+        await harness.secrets.read([PASSWORD])
+        assert "may not call it (allow it)" in harness.secrets.values.errors[PASSWORD]
 
-    run(work)
+    run(scenario)
 
 
 @pytest.mark.parametrize("used", [True, False])
-def test_what_no_service_uses_is_forgotten(used: bool) -> None:
-    async def work(bench: Bench) -> None:
-        bench.secrets.set_references("web", {PASSWORD})
-        await bench.secrets.read([PASSWORD])
+def test_unused_secret_is_dropped_and_no_longer_read(used: bool) -> None:
+    async def scenario(harness: Harness) -> None:
+        harness.secrets.set_references("web", {PASSWORD})
+        await harness.secrets.read([PASSWORD])
         if not used:
-            bench.secrets.set_references("web", ())
-            await until_async("the values are dropped", lambda: not bench.secrets.values.values)
-            assert bench.secrets.texts_to_redact == frozenset()
-        reads = bench.vault.reads
+            harness.secrets.set_references("web", ())
+            await until_async("the values are dropped", lambda: not harness.secrets.values.values)
+            assert harness.secrets.texts_to_redact == frozenset()
+        reads = harness.vault.reads
         await asyncio.sleep(0.1)
-        assert (bench.vault.reads > reads) == used
+        assert (harness.vault.reads > reads) == used
 
-    run(work)
+    run(scenario)
 
 
 def test_many_secrets_that_are_read_together_notify_their_service_once() -> None:
     """Each notification renders the service's files again, with all its secrets."""
     references = {SecretReference("ring", f"web.default/key{number}") for number in range(300)}
 
-    async def work(bench: Bench) -> None:
-        bench.secrets.set_references("web", references)
+    async def scenario(harness: Harness) -> None:
+        harness.secrets.set_references("web", references)
         await until_async(
-            "all secrets are read", lambda: len(bench.secrets.values.values) == len(references)
+            "all secrets are read", lambda: len(harness.secrets.values.values) == len(references)
         )
-        assert bench.changed == ["web"]
-        bench.vault.text = "another value"
+        assert harness.changed == ["web"]
+        harness.vault.text = "another value"
         await until_async(
             "all new values are read",
-            lambda: set(bench.secrets.values.values.values()) == {"another value"},
+            lambda: set(harness.secrets.values.values.values()) == {"another value"},
         )
-        assert bench.changed == ["web", "web"]
+        assert harness.changed == ["web", "web"]
 
-    run(work)
+    run(scenario)

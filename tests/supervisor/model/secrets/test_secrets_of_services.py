@@ -1,6 +1,4 @@
-"""References to secrets in the configuration of services: read, refreshed, waited for, and in no
-other place.
-"""
+"""Tests for secret references in a service's configuration, using a simulated supervisor."""
 
 from __future__ import annotations
 
@@ -13,21 +11,21 @@ from hart.root import Root
 from steadlib.errors import ServiceError, SteadError
 from supervisor.service.preparation import Preparation
 from tests.support.supervisor.real_supervisor import RECONFIGURE, RUN, lay_package
-from tests.support.supervisor.secret_service import FILES, WEB, mode, password
+from tests.support.supervisor.secret_service import FILES, WEB, password, read_config_mode
 from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 
-def seen(host: Simulated) -> str:
-    """Everything that a person or another host may read of it."""
-    answers = [
+def collect_visible_output(host: Simulated) -> str:
+    """Return the status, configuration and log output, in which no secret value may appear."""
+    responses = [
         host.ask("status"),
         host.ask("config show", target="web", reveal=True),
         host.ask("config history", group="web.default"),
     ]
-    return f"{answers} {host.log()}"
+    return f"{responses} {host.log()}"
 
 
-def test_a_secret_of_a_file_is_read_and_a_changed_one_restarts_the_service(tmp_path: Path) -> None:
+def test_changed_file_secret_restarts_the_service(tmp_path: Path) -> None:
     root, file = Root(tmp_path / "root"), tmp_path / "db"
     file.write_text("first-secret\n")
     lay_package(root, WEB, files=FILES)
@@ -35,31 +33,34 @@ def test_a_secret_of_a_file_is_read_and_a_changed_one_restarts_the_service(tmp_p
         host.load("t/web")
         host.apply("web.default", 1, f'password = {{ secret = "file:{file}" }}', wait_s=20)
         assert password(root) == "first-secret"
-        assert (mode(root, "service.json"), mode(root, "public.json")) == ("0o600", "0o740")
+        assert (read_config_mode(root, "service.json"), read_config_mode(root, "public.json")) == (
+            "0o600",
+            "0o740",
+        )
         pid = host.row("web")["pid"]
         file.write_text("second-secret\n")
         host.until_again("web", pid)
         assert password(root) == "second-secret"
         pid = host.row("web")["pid"]
         file.unlink()
-        host.until("the reason is told", lambda: "using the last known value" in host.log())
+        host.until("the reason is told", lambda: "the failure is logged" in host.log())
         host.kill_supervisor()
         host.until(
-            "the next supervisor waits for it",
+            "the new supervisor waits for the secret",
             lambda: "is waiting for secret" in host.row("web")["degraded"],
         )
-        assert host.row("web")["pid"] == pid, "it runs on with its file"
+        assert host.row("web")["pid"] == pid, "the service must keep running"
         assert password(root) == "second-secret"
         file.write_text("second-secret")
-        host.until("all is well", lambda: not host.row("web")["degraded"])
+        host.until("all is well", lambda: not host.row("web")["the service has recovered"])
         assert host.row("web")["pid"] == pid
-        told = seen(host)
-        assert f"file:{file}" in told
-        assert "first-secret" not in told
-        assert "second-secret" not in told
+        output = collect_visible_output(host)
+        assert f"file:{file}" in output
+        assert "first-secret" not in output
+        assert "second-secret" not in output
 
 
-def test_a_start_waits_for_a_secret_and_says_what_to_do(
+def test_start_waits_for_a_disallowed_secret_and_suggests_a_fix(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     root = Root(tmp_path / "root")
@@ -76,13 +77,13 @@ def test_a_start_waits_for_a_secret_and_says_what_to_do(
         host.apply("web.default", 2, 'password = { secret = "env:DB_PASSWORD" }', wait_s=20)
         host.until_state("web", "ready")
         assert password(root) == "of-the-env"
-        assert "of-the-env" not in seen(host)
+        assert "of-the-env" not in collect_visible_output(host)
 
 
 def test_a_configuration_with_an_unreadable_secret_is_not_applied(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The service keeps the one that it has, and the command fails."""
+    """The command fails, and the service keeps its current configuration."""
     root = Root(tmp_path / "root")
     lay_package(root, WEB, files=FILES)
     for name, value in {"DB_PASSWORD": "of-the-env"}.items():
@@ -96,7 +97,7 @@ def test_a_configuration_with_an_unreadable_secret_is_not_applied(
         assert password(root) == "of-the-env"
 
 
-def test_a_value_that_the_schema_refuses_is_refused_without_being_quoted(
+def test_schema_violation_is_reported_without_the_secret_value(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     root = Root(tmp_path / "root")
@@ -111,20 +112,23 @@ def test_a_value_that_the_schema_refuses_is_refused_without_being_quoted(
         pid = host.row("web")["pid"]
         host.apply("web.default", 1, 'password = { secret = "env:RIGHT" }', wait_s=20)
         assert password(root) == "as-it-should-be"
-        assert host.row("web")["pid"] == pid, "its reconfigure hook was enough"
+        assert host.row("web")["pid"] == pid, "the reconfigure hook must avoid a restart"
 
 
-def test_a_new_value_is_awaited_also_while_the_service_is_tried_again(
+def test_apply_waits_for_the_result_while_the_service_is_retrying(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A failed service is waiting for a moment, each time before it starts: here for a second."""
-    make_ready = Preparation._prepare
+    """A failed service passes through `waiting` before each start.
 
-    async def slowly(preparation: Preparation) -> object:
+    The test extends this to one second.
+    """
+    original_prepare = Preparation._prepare
+
+    async def prepare_slowly(preparation: Preparation) -> object:
         await asyncio.sleep(1)
-        return await make_ready(preparation)
+        return await original_prepare(preparation)
 
-    monkeypatch.setattr(Preparation, "_prepare", slowly)
+    monkeypatch.setattr(Preparation, "_prepare", prepare_slowly)
     root = Root(tmp_path / "root")
     lay_package(
         root,
@@ -135,10 +139,10 @@ def test_a_new_value_is_awaited_also_while_the_service_is_tried_again(
     with simulated(root, in_ring=True) as host:
         host.load("t/web")
         member = host.ask("sup status")["member_id"]
-        told = host.stead(
+        result = host.stead(
             "config", "apply", "--secret", "web.default", "password", "--for", member, stdin="right"
         )
-        assert "is applied" in told.stdout + told.stderr
+        assert "is applied" in result.stdout + result.stderr
         assert (
             host.stead(
                 "config", "apply", "--secret", "web.default", "password", stdin="wrong"
@@ -146,6 +150,6 @@ def test_a_new_value_is_awaited_also_while_the_service_is_tried_again(
             == 11
         )
         host.until_state("web", "waiting")
-        told = host.stead("config", "apply", "--secret", "web.default", "password", stdin="right")
-        assert "in use by web" in told.stdout + told.stderr
+        result = host.stead("config", "apply", "--secret", "web.default", "password", stdin="right")
+        assert "in use by web" in result.stdout + result.stderr
         assert host.row("web")["state"] == "ready"

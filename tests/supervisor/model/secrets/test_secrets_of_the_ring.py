@@ -1,4 +1,6 @@
-"""`config apply --secret` and `config secret-readers` on two hosts of one ring."""
+"""Tests for `config apply --secret` and `config secret-readers` on a ring (cluster) of two
+hosts.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,7 @@ import pytest
 from tests.support.ring.pair import two_hosts
 from tests.support.ring.secret_hosts import member, stead
 from tests.support.supervisor.real_supervisor import RUN, Supervised, lay_package
-from tests.support.supervisor.secret_service import FILES, WEB, mode, password
+from tests.support.supervisor.secret_service import FILES, WEB, password, read_config_mode
 
 pytestmark = pytest.mark.slow
 
@@ -23,67 +25,79 @@ def hosts(tmp_path: Path) -> Iterator[tuple[Supervised, Supervised]]:
         yield hosts
 
 
-def test_a_host_reads_a_secret_from_when_it_is_permitted_until_it_is_removed(
+def test_host_can_read_a_secret_only_while_it_is_a_reader(
     hosts: tuple[Supervised, Supervised],
 ) -> None:
-    one, two = hosts
-    one.load("t/web")
-    told = stead(
-        one, "config", "apply", "--secret", "web.default", "password", given="first-value\n", code=2
+    host1, host2 = hosts
+    host1.load("t/web")
+    output = stead(
+        host1,
+        "config",
+        "apply",
+        "--secret",
+        "web.default",
+        "password",
+        given="first-value\n",
+        code=2,
     )
-    assert "specify which hosts can read it" in told
-    told = stead(
-        one,
+    assert "specify which hosts can read it" in output
+    output = stead(
+        host1,
         "config",
         "apply",
         "--secret",
         "web.default",
         "password",
         "--for",
-        member(one),
+        member(host1),
         given="first-value\n",
     )
-    assert "password is encrypted for" in told
-    assert (password(one.root), mode(one.root, "service.json")) == ("first-value", "0o600")
-
-    two.load("t/web", wait_s=0)
-    two.until(
-        "it runs there, and that gives no access",
-        lambda: "is not encrypted for this host" in two.row("web")["because"],
+    assert "password is encrypted for" in output
+    assert (password(host1.root), read_config_mode(host1.root, "service.json")) == (
+        "first-value",
+        "0o600",
     )
-    told = stead(two, "config", "secret-readers", "web.default", "--add", member(two), code=8)
-    assert "is not encrypted for this host" in told, "it cannot permit itself"
-    stead(one, "config", "secret-readers", "web.default", "--add", member(two))
-    two.until_state("web", "ready")
-    assert password(two.root) == "first-value"
 
-    told = stead(
-        two, "config", "apply", "--secret", "web.default", "password", given="second-value"
+    host2.load("t/web", wait_s=0)
+    host2.until(
+        "the second host reports that it cannot decrypt the secret",
+        lambda: "is not encrypted for this host" in host2.row("web")["because"],
     )
-    assert "updated password for web.default; in use by web" in told
-    assert "nothing to change" not in told
-    assert password(two.root) == "second-value", "the answer is true"
+    output = stead(host2, "config", "secret-readers", "web.default", "--add", member(host2), code=8)
+    assert "is not encrypted for this host" in output, "a host must not be able to add itself"
+    stead(host1, "config", "secret-readers", "web.default", "--add", member(host2))
+    host2.until_state("web", "ready")
+    assert password(host2.root) == "first-value"
+
+    output = stead(
+        host2, "config", "apply", "--secret", "web.default", "password", given="second-value"
+    )
+    assert "updated password for web.default; in use by web" in output
+    assert "nothing to change" not in output
+    assert password(host2.root) == "second-value", "the value must already be in use"
     for host in hosts:
         host.until(
             "both have the new value", lambda host=host: password(host.root) == "second-value"
         )
         host.until_state("web", "ready")
 
-    told = stead(one, "config", "secret-readers", "web.default", "--remove", member(two))
-    assert "a removed host had access to password: rotate the secret" in told
-    stead(one, "config", "apply", "--secret", "web.default", "password", given="third-value")
-    one.until("the other one has it", lambda: password(one.root) == "third-value")
-    two.until(
-        "the reason is told",
-        lambda: "is not encrypted for this host" in two.log().rpartition("has changed")[2],
+    output = stead(host1, "config", "secret-readers", "web.default", "--remove", member(host2))
+    assert "a removed host had access to password: rotate the secret" in output
+    stead(host1, "config", "apply", "--secret", "web.default", "password", given="third-value")
+    host1.until(
+        "the other one has it", lambda: password(host1.root) == "the first host has the new value"
     )
-    assert password(two.root) == "second-value"
-    assert two.row("web")["state"] == "ready"
-    rows = json.loads(stead(one, "config", "secret-readers", "web.default", "--json"))["rows"]
+    host2.until(
+        "the removed host logs the failure",
+        lambda: "is not encrypted for this host" in host2.log().rpartition("has changed")[2],
+    )
+    assert password(host2.root) == "second-value"
+    assert host2.row("web")["state"] == "ready"
+    rows = json.loads(stead(host1, "config", "secret-readers", "web.default", "--json"))["rows"]
     assert [(row["key"], len(row["hosts"])) for row in rows] == [("password", 1)]
-    stead(one, "config", "apply", "web.default", "--unset", "password")
+    stead(host1, "config", "apply", "web.default", "--unset", "password")
     assert "stores no secrets" in stead(
-        one, "config", "secret-readers", "web.default", "--forget", "password"
+        host1, "config", "secret-readers", "web.default", "--forget", "password"
     )
     for host in hosts:
         assert "-value" not in host.log() + host.settings.journal.read_text()
@@ -94,86 +108,91 @@ def test_a_configuration_waits_briefly_for_its_secret(
     hosts: tuple[Supervised, Supervised], arrives: bool, code: int
 ) -> None:
     """Gossip may deliver a configuration before the secret to which it refers."""
-    one, _ = hosts
-    one.load("t/web")
+    host1, _ = hosts
+    host1.load("t/web")
     document = 'password = { secret = "ring:web.default/password" }'
     with ThreadPoolExecutor() as pool:
         applied = pool.submit(
-            stead, one, "config", "apply", "web.default", "-", given=document, code=code
+            stead, host1, "config", "apply", "web.default", "-", given=document, code=code
         )
-        one.until("the secret is missed", lambda: one.row("web")["degraded"])
+        host1.until(
+            "the secret is missed", lambda: host1.row("web")["the secret is reported missing"]
+        )
         if arrives:
             stead(
-                one,
-                *("config", "apply", "--secret", "web.default", "password", "--for", member(one)),
+                host1,
+                *("config", "apply", "--secret", "web.default", "password", "--for", member(host1)),
                 given="late-value",
             )
         applied.result()
-    assert (password(one.root) == "late-value") == arrives
+    assert (password(host1.root) == "late-value") == arrives
 
 
-def test_a_password_that_does_not_work_is_answered_with_the_reason(
+def test_secret_that_breaks_the_service_is_reported_with_the_reason(
     hosts: tuple[Supervised, Supervised],
 ) -> None:
-    """11, as for any other configuration. The next one repairs it."""
-    one, _ = hosts
+    """The command exits with 11, as for any failed configuration.
+
+    A correct value repairs the service.
+    """
+    host1, _ = hosts
     lay_package(
-        one.root,
+        host1.root,
         WEB,
         files=FILES
         | {"hooks/run": RUN.replace("exec", 'test "{{cfg.password}}" != wrong || exit 7\nexec')},
     )
-    one.load("t/web")
-    for value, code, said in (
+    host1.load("t/web")
+    for value, code, expected in (
         ("right", 0, "is applied"),
         ("wrong", 11, "exited with code 7"),
         ("right", 0, "in use by web"),
     ):
-        given = ["--for", member(one)] if said == "is applied" else []
-        told = stead(
-            one,
+        reader_options = ["--for", member(host1)] if expected == "is applied" else []
+        output = stead(
+            host1,
             "config",
             "apply",
             "--secret",
             "web.default",
             "password",
-            *given,
+            *reader_options,
             given=value,
             code=code,
         )
-        assert said in told, told
+        assert expected in output, output
 
 
 def test_a_group_cannot_refer_to_the_secret_of_another_one(
     hosts: tuple[Supervised, Supervised],
 ) -> None:
-    one, _ = hosts
-    one.load("t/web")
-    told = stead(
-        one,
+    host1, _ = hosts
+    host1.load("t/web")
+    output = stead(
+        host1,
         "config",
         "apply",
         "web.default",
         given='password = { secret = "ring:api.default/password" }',
         code=3,
     )
-    assert "ring:api.default/password belongs to another service group" in told
+    assert "ring:api.default/password belongs to another service group" in output
 
 
 def test_a_multi_line_secret_keeps_its_final_newline(hosts: tuple[Supervised, Supervised]) -> None:
     """OpenSSH refuses a private key without it."""
-    one, _ = hosts
+    host1, _ = hosts
     key = "BEGIN KEY\nQUJD\nEND KEY\n"
-    one.load("t/web")
+    host1.load("t/web")
     stead(
-        one,
+        host1,
         "config",
         "apply",
         "--secret",
         "web.default",
         "password",
         "--for",
-        member(one),
+        member(host1),
         given=key,
     )
-    assert password(one.root) == key
+    assert password(host1.root) == key

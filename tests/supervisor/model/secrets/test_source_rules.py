@@ -1,6 +1,4 @@
-"""supervisor/model/secrets/source_rules.py: what a configuration may read on a host, keys of JSON
-secrets, and when a secret is read again.
-"""
+"""Tests for the rules of secret sources: the allowlist, JSON keys and the refresh schedule."""
 
 from __future__ import annotations
 
@@ -17,7 +15,7 @@ from supervisor.model.secrets.source_rules import (
 
 
 @pytest.mark.parametrize(
-    ("allowed", "reference", "may"),
+    ("allowed", "reference", "is_allowed"),
     [
         ([], "file:/etc/db", False),
         (["file:/etc/db"], "file:/etc/db", True),
@@ -30,11 +28,11 @@ from supervisor.model.secrets.source_rules import (
         ([], "aws-sm:any", True),
     ],
 )
-def test_the_hosts_operator_decides_which_files_and_variables_a_configuration_reads(
-    allowed: list[str], reference: str, may: bool
+def test_files_and_variables_must_be_on_the_allowlist(
+    allowed: list[str], reference: str, is_allowed: bool
 ) -> None:
     source, _, name = reference.partition(":")
-    if may:
+    if is_allowed:
         check_allowed(allowed, source, name)
         return
     with pytest.raises(DeniedError) as caught:
@@ -43,7 +41,7 @@ def test_the_hosts_operator_decides_which_files_and_variables_a_configuration_re
 
 
 @pytest.mark.parametrize("text", ["file:/a", "file:/a/", "file:/", "env:A", "env:A_*", "env:*"])
-def test_permissions(text: str) -> None:
+def test_valid_permission_is_accepted(text: str) -> None:
     assert validate_permission(text) == text
 
 
@@ -62,12 +60,12 @@ def test_permissions(text: str) -> None:
         "/etc",
     ],
 )
-def test_permissions_that_mean_nothing_are_refused(text: str) -> None:
+def test_invalid_permission_is_rejected(text: str) -> None:
     with pytest.raises(UsageError):
         validate_permission(text)
 
 
-def test_the_key_of_a_json_secret() -> None:
+def test_key_is_extracted_from_a_json_secret() -> None:
     text = '{"password": "hunter2", "port": 5432, "hosts": ["a"]}'
     assert extract_value(text, SecretReference("aws-sm", "db")) == text
     assert extract_value(text, SecretReference("aws-sm", "db", "password")) == "hunter2"
@@ -78,13 +76,13 @@ def test_the_key_of_a_json_secret() -> None:
     ("text", "key"),
     [("hunter2", "password"), ("[1]", "0"), ('{"a": "hunter2"}', "b"), ('{"a": ["hunter2"]}', "a")],
 )
-def test_a_missing_key_is_named_without_the_secret(text: str, key: str) -> None:
+def test_missing_key_error_does_not_leak_the_secret(text: str, key: str) -> None:
     with pytest.raises(NotFoundError) as caught:
         extract_value(text, SecretReference("aws-sm", "db", key))
     assert "hunter2" not in f"{caught.value} {caught.value.next}"
 
 
-def test_reads_are_spread_and_failures_repeated_more_slowly() -> None:
-    assert [next_read_s(300, 0, chance) for chance in (0.0, 0.5)] == [240, 300]
+def test_refresh_has_jitter_and_backs_off_after_failures() -> None:
+    assert [next_read_s(300, 0, random_fraction) for random_fraction in (0.0, 0.5)] == [240, 300]
     assert [next_read_s(300, failures, 0.0) for failures in (1, 2, 3, 20)] == [2, 4, 8, 300]
     assert next_read_s(1, 5, 0.0) == 1

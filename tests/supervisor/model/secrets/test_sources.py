@@ -1,6 +1,4 @@
-"""supervisor/model/secrets/sources.py: the text of a secret is the same from each source, however
-it was saved.
-"""
+"""Tests for reading secrets from files, environment variables and the ring (cluster)."""
 
 from __future__ import annotations
 
@@ -36,23 +34,24 @@ def read(
 
 
 @pytest.mark.parametrize("source", ["file", "env", "ring"])
-@pytest.mark.parametrize("saved", ["Geheim1", "Geheim1\n", "Geheim1\r\n", "\ufeffGeheim1\r\n"])
-def test_marks_and_line_ends_of_editors_are_no_part_of_a_secret(
-    tmp_path: Path, source: str, saved: str
-) -> None:
+@pytest.mark.parametrize("content", ["Geheim1", "Geheim1\n", "Geheim1\r\n", "\ufeffGeheim1\r\n"])
+def test_bom_and_trailing_newline_are_stripped(tmp_path: Path, source: str, content: str) -> None:
     file = tmp_path.resolve() / "db"
-    file.write_bytes(saved.encode())
-    assert read(f"{source}:{file if source == 'file' else 'DB'}", ring=saved, DB=saved) == "Geheim1"
+    file.write_bytes(content.encode())
+    assert (
+        read(f"{source}:{file if source == 'file' else 'DB'}", ring=content, DB=content)
+        == "Geheim1"
+    )
 
 
-def test_blanks_and_further_line_ends_stay(tmp_path: Path) -> None:
-    """They may be meant; one line end is what editors and `echo` add."""
+def test_spaces_and_additional_newlines_are_preserved(tmp_path: Path) -> None:
+    """Editors and `echo` add only one newline, so other whitespace may be intentional."""
     (file := tmp_path.resolve() / "db").write_text(" a b \n\n")
     assert read(f"file:{file}") == " a b \n"
 
 
 @pytest.mark.parametrize(
-    ("saved", "why"),
+    ("content", "message"),
     [
         (b"", "is empty"),
         (b"\n", "is empty"),
@@ -62,43 +61,43 @@ def test_blanks_and_further_line_ends_stay(tmp_path: Path) -> None:
         ("Geheim-ü".encode("latin-1"), "is not UTF-8 text"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_without_a_part_of_it(
-    tmp_path: Path, saved: bytes, why: str
+def test_empty_or_non_utf8_secret_is_rejected_without_leaking_it(
+    tmp_path: Path, content: bytes, message: str
 ) -> None:
-    (file := tmp_path.resolve() / "db").write_bytes(saved)
-    with pytest.raises(FormatError, match=why) as refused:
+    (file := tmp_path.resolve() / "db").write_bytes(content)
+    with pytest.raises(FormatError, match=message) as caught:
         read(f"file:{file}")
-    assert "Geheim" not in f"{refused.value}{refused.value.next}"
-    assert "0x" not in str(refused.value)
+    assert "Geheim" not in f"{caught.value}{caught.value.next}"
+    assert "0x" not in str(caught.value)
 
 
-def test_a_file_behind_links_of_the_operator_is_the_one_that_is_named(tmp_path: Path) -> None:
-    """The target has another name after each change of a secret that Kubernetes mounts."""
+def test_permission_covers_the_target_of_trusted_symlinks(tmp_path: Path) -> None:
+    """The target's path changes whenever Kubernetes updates a mounted secret."""
     mounted = tmp_path.resolve() / "secrets"
-    for folder in ("..1", "..2"):
-        (mounted / folder).mkdir(parents=True)
-        (mounted / folder / "db").write_text(f"password {folder}")
+    for directory in ("..1", "..2"):
+        (mounted / directory).mkdir(parents=True)
+        (mounted / directory / "db").write_text(f"password {directory}")
     mounted.chmod(0o1777)
     (mounted / "db").symlink_to("..data/db")
     (mounted.parent / "run").symlink_to("secrets")
-    for folder in ("..1", "..2"):
+    for directory in ("..1", "..2"):
         (mounted / "..data").unlink(missing_ok=True)
-        (mounted / "..data").symlink_to(folder)
-        for named, permission in (
+        (mounted / "..data").symlink_to(directory)
+        for path, permission in (
             (mounted / "db", mounted / "db"),
             (mounted.parent / "run/db", f"{mounted.parent}/run/"),
         ):
-            assert read(f"file:{named}", allowed=(f"file:{permission}",)) == f"password {folder}"
+            assert read(f"file:{path}", allowed=(f"file:{permission}",)) == f"password {directory}"
 
 
 def test_a_link_out_of_an_allowed_directory_is_refused_with_its_target(tmp_path: Path) -> None:
-    place = tmp_path.resolve()
-    (place / "allowed").mkdir()
-    (place / "other").write_text("of another one")
-    (place / "allowed/db").symlink_to(place / "other")
-    with pytest.raises(DeniedError, match="resolves through symlinks") as refused:
-        read(f"file:{place}/allowed/db", allowed=(f"file:{place}/allowed/",))
-    assert refused.value.next == f"stead sup run --allow-secret file:{place}/other"
+    base = tmp_path.resolve()
+    (base / "allowed").mkdir()
+    (base / "other").write_text("of another one")
+    (base / "allowed/db").symlink_to(base / "other")
+    with pytest.raises(DeniedError, match="resolves through symlinks") as caught:
+        read(f"file:{base}/allowed/db", allowed=(f"file:{base}/allowed/",))
+    assert caught.value.next == f"stead sup run --allow-secret file:{base}/other"
 
 
 def test_a_missing_secret_is_an_error(tmp_path: Path) -> None:

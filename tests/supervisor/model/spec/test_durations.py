@@ -1,5 +1,6 @@
-"""The forms of durations in spec files: Habitat's supervisor, earlier versions of Stead and people
-read and write the same files.
+"""Tests for the format of durations in service spec files.
+
+The files must stay compatible with Habitat, older versions of Stead and manual edits.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from supervisor.model.spec.spec import ServiceSpec
         ({"shutdown_timeout": 8.5}, {"shutdown_timeout": 9, "shutdown_timeout_exact": 8.5}),
     ],
 )
-def test_durations_are_stored_as_habitat_reads_them(
+def test_durations_are_stored_in_habitat_format(
     seconds: dict[str, Any], table: dict[str, Any]
 ) -> None:
     assert encode_durations(seconds) == table
@@ -38,7 +39,7 @@ def test_durations_are_stored_as_habitat_reads_them(
 @pytest.mark.parametrize(
     "value", [True, -1.0, float("nan"), float("inf"), "30", {"secs": "30"}, {"secs": 1.5}]
 )
-def test_an_invalid_duration_stays_as_it_is(value: object) -> None:
+def test_invalid_duration_is_left_unchanged(value: object) -> None:
     for key in ("health_check_interval", "shutdown_timeout"):
         assert (
             str(encode_durations({key: value}))
@@ -47,12 +48,14 @@ def test_an_invalid_duration_stays_as_it_is(value: object) -> None:
         )
 
 
-def test_an_exact_value_counts_until_another_program_changes_the_whole_one() -> None:
-    """An earlier version of Stead keeps the additional key, and writes its own number beside it."""
-    for timeout, read in ((9, 8.5), (12, 12), (12.5, 12.5)):
+def test_exact_value_is_ignored_once_the_rounded_value_changes() -> None:
+    """Older versions of Stead update `shutdown_timeout` but leave `shutdown_timeout_exact`
+    unchanged.
+    """
+    for timeout, expected in ((9, 8.5), (12, 12), (12.5, 12.5)):
         table = {"ident": "t/web", "shutdown_timeout": timeout, "shutdown_timeout_exact": 8.5}
         spec = ServiceSpec.parse(dumps(table), thing="it")
-        assert (spec.shutdown_timeout_s, spec.other) == (read, {})
+        assert (spec.shutdown_timeout_s, spec.other) == (expected, {})
     assert encode_durations({"shutdown_timeout": 12.5, "shutdown_timeout_exact": 8.5}) == {
         "shutdown_timeout": 13,
         "shutdown_timeout_exact": 12.5,

@@ -1,4 +1,4 @@
-"""Specs of a later version, and of a host that has lost a time zone."""
+"""Tests for reading service specs with values that this version or this host does not support."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from steadlib.errors import FormatError
 from supervisor.model.spec.format import read_spec, unknown_values, unreadable_reason
 from supervisor.model.spec.spec import Bind, Condition, ServiceSpec, Strategy, Topology
 
-REST = """ident = "core/web"
+BASE_SPEC = """ident = "core/web"
 group = "prod"
 binds = ["db:pg.prod"]
 desired_state = "down"
@@ -17,14 +17,14 @@ shutdown_timeout = 7
 """
 
 
-def test_a_spec_of_this_version_is_read_as_it_is() -> None:
-    spec = read_spec(REST, subject="it")
-    assert spec == ServiceSpec.parse(REST, thing="it")
+def test_current_spec_has_no_unknown_values() -> None:
+    spec = read_spec(BASE_SPEC, subject="it")
+    assert spec == ServiceSpec.parse(BASE_SPEC, thing="it")
     assert (unreadable_reason(spec), unknown_values(spec)) == ("", {})
 
 
 @pytest.mark.parametrize(
-    ("line", "field", "counts"),
+    ("line", "field", "expected"),
     [
         ('update_strategy = "blue-green"', "strategy", Strategy.NONE),
         ('topology = "quorum"', "topology", Topology.LEADER),
@@ -45,12 +45,12 @@ def test_a_spec_of_this_version_is_read_as_it_is() -> None:
         ('a_new_field = "x"\ntopology = "quorum"', "condition", Condition.LATEST),
     ],
 )
-def test_a_word_of_a_later_version_costs_nothing_else_and_stays_in_the_file(
-    line: str, field: str, counts: object
+def test_unknown_value_falls_back_and_is_preserved_in_the_file(
+    line: str, field: str, expected: object
 ) -> None:
-    """A stopped service stays stopped, and the later version finds its word again."""
-    spec = read_spec(f"{REST}{line}\n", subject="it")
-    assert getattr(spec, field) == counts
+    """Other settings still apply, and a newer version can use the value again after an upgrade."""
+    spec = read_spec(f"{BASE_SPEC}{line}\n", subject="it")
+    assert getattr(spec, field) == expected
     assert (spec.group, spec.binds, spec.should_run, spec.shutdown_timeout_s) == (
         "prod",
         (Bind("db", "pg.prod"),),
@@ -59,12 +59,15 @@ def test_a_word_of_a_later_version_costs_nothing_else_and_stays_in_the_file(
     )
     assert unreadable_reason(spec) == ""
     assert unknown_values(spec)
-    assert loads(f"{REST}{line}\n", thing="it").items() <= loads(spec.render(), thing="it").items()
+    assert (
+        loads(f"{BASE_SPEC}{line}\n", thing="it").items()
+        <= loads(spec.render(), thing="it").items()
+    )
     assert read_spec(spec.render(), subject="it") == spec
 
 
 @pytest.mark.parametrize(
-    ("line", "named"),
+    ("line", "message"),
     [
         ('cron = "@reboot"\ntime_zone = "UTC"\njitter = "5m"', "cron = '@reboot'"),
         ('limits = {memory = "half"}', "limits"),
@@ -72,18 +75,22 @@ def test_a_word_of_a_later_version_costs_nothing_else_and_stays_in_the_file(
         ("drain = 'soon'", "drain = 'soon'"),
     ],
 )
-def test_with_a_value_that_cannot_be_read_nothing_is_started(line: str, named: str) -> None:
-    """No default takes the place of what somebody has asked for."""
-    spec = read_spec(f"{REST}{line}\n", subject="it")
-    assert named in unreadable_reason(spec)
+def test_invalid_value_marks_the_spec_unreadable(line: str, message: str) -> None:
+    """The service must not start with a default in place of the requested value."""
+    spec = read_spec(f"{BASE_SPEC}{line}\n", subject="it")
+    assert message in unreadable_reason(spec)
     assert (spec.group, spec.should_run) == ("prod", False)
-    assert loads(f"{REST}{line}\n", thing="it").items() <= loads(spec.render(), thing="it").items()
+    assert (
+        loads(f"{BASE_SPEC}{line}\n", thing="it").items()
+        <= loads(spec.render(), thing="it").items()
+    )
 
 
-def test_a_time_zone_that_the_host_has_lost_is_no_reason() -> None:
-    """Whether it is known is asked when the job is due."""
+def test_unknown_time_zone_does_not_make_the_spec_unreadable() -> None:
+    """The time zone is checked only when the job is due."""
     spec = read_spec(
-        f'{REST}cron = "0 3 1 1 *"\ntime_zone = "Mars/Olympus"\noverlap = "queue"\n', subject="it"
+        f'{BASE_SPEC}cron = "0 3 1 1 *"\ntime_zone = "Mars/Olympus"\noverlap = "queue"\n',
+        subject="it",
     )
     assert spec.schedule is not None
     assert (
@@ -105,6 +112,6 @@ def test_a_time_zone_that_the_host_has_lost_is_no_reason() -> None:
         'ident = "t/web"\nevery = "1m"\ncron = "0 3 * * *"',
     ],
 )
-def test_what_does_not_say_whose_it_is_or_contradicts_itself_is_no_spec(text: str) -> None:
+def test_unidentifiable_or_contradictory_spec_is_rejected(text: str) -> None:
     with pytest.raises(FormatError):
         read_spec(text, subject="it")

@@ -1,4 +1,4 @@
-"""The text that names a load balancer."""
+"""Tests for parsing load balancer references of the form KIND:NAME[,OPTION=VALUE]."""
 
 import pytest
 
@@ -13,15 +13,19 @@ ARN = (
 )
 
 
-def test_a_name_or_an_arn_with_options():
-    found = LoadBalancer.parse(f"{ARN},port=http,drain=30")
-    assert str(found) == f"{ARN},drain=30,port=http"
-    assert (found.option("port"), found.option("role"), found.drain_s) == ("http", "", 30.0)
+def test_name_or_arn_is_parsed_with_options():
+    balancer = LoadBalancer.parse(f"{ARN},port=http,drain=30")
+    assert str(balancer) == f"{ARN},drain=30,port=http"
+    assert (balancer.option("port"), balancer.option("role"), balancer.drain_s) == (
+        "http",
+        "",
+        30.0,
+    )
     assert LoadBalancer.parse("aws-target-group:web").drain_s == 60.0
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("web", "unknown load balancer type"),
         ("aws-target-group:", "is not KIND:NAME"),
@@ -38,12 +42,12 @@ def test_a_name_or_an_arn_with_options():
         ("aws-route53:Z1/www.example.org,type=CNAME", "is not one of A, AAAA"),
     ],
 )
-def test_what_is_wrong_is_named(text, words):
-    with pytest.raises(FormatError, match=words):
+def test_invalid_reference_is_rejected_with_an_explanation(text, message):
+    with pytest.raises(FormatError, match=message):
         LoadBalancer.parse(text)
 
 
-def test_another_load_balancer_needs_no_restart():
+def test_changing_the_load_balancer_needs_no_restart():
     before, after = (
         ServiceSpec.parse(
             f'ident = "t/web"\nload_balancers = ["aws-target-group:{name}"]', thing="it"
@@ -53,11 +57,11 @@ def test_another_load_balancer_needs_no_restart():
     assert reconcile(before, after).action is ReconcileAction.ADOPT_SPEC
 
 
-def test_a_kind_of_a_later_version_does_not_keep_the_service_from_running():
-    """It stays in the file, for the version that knows it."""
+def test_unknown_balancer_type_does_not_block_the_service():
+    """The entry stays in the spec for a newer version that supports it."""
     text = 'ident = "t/web"\nload_balancers = ["aws-target-group:web", "later-kind:x"]\n'
     spec = read_spec(text, subject="it")
-    assert [str(each) for each in spec.load_balancers] == ["aws-target-group:web"]
+    assert [str(balancer) for balancer in spec.load_balancers] == ["aws-target-group:web"]
     assert unreadable_reason(spec) == ""
     assert "later-kind:x" in unknown_values_warning(spec)
     assert "later-kind:x" in spec.render()

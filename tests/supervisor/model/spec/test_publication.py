@@ -1,4 +1,4 @@
-"""The values of `--publish`."""
+"""Tests for `--publish`, which specifies who may connect to the ports of an isolated service."""
 
 from dataclasses import replace
 

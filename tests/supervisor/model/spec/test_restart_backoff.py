@@ -1,4 +1,4 @@
-"""The wait after failures."""
+"""Tests for the delay before restarting a failed service, and for failure summaries."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from supervisor.model.spec.restart_backoff import (
 )
 
 
-def test_the_wait_follows_the_policy() -> None:
+def test_delay_doubles_up_to_the_maximum_with_jitter() -> None:
     policy = RestartBackoff(min_s=2, max_s=7, cooldown_s=300)
     assert [get_restart_delay(policy, failures, 0.0) for failures in (1, 2, 3, 4)] == [2, 4, 7, 7]
     assert get_restart_delay(policy, 1, 0.5) == 1.5
@@ -22,21 +22,19 @@ def test_the_wait_follows_the_policy() -> None:
 @pytest.mark.parametrize(
     ("min_s", "max_s", "cooldown_s"), [(0, 60, 300), (5, 1, 300), (1, 60, 0), (-1, 2, 3)]
 )
-def test_a_policy_that_would_loop_hot_is_refused(
-    min_s: float, max_s: float, cooldown_s: float
-) -> None:
+def test_invalid_backoff_policy_is_rejected(min_s: float, max_s: float, cooldown_s: float) -> None:
     """A back-off of 0, Habitat's default, would restart a failing service in a hot loop."""
     with pytest.raises(UsageError):
         RestartBackoff(min_s=min_s, max_s=max_s, cooldown_s=cooldown_s)
 
 
-ONE = Failure(0, "exited with code 1")
+FIRST_FAILURE = Failure(0, "exited with code 1")
 
 
 @pytest.mark.parametrize(
-    ("count", "last", "told"),
+    ("count", "recent", "expected"),
     [
-        (1, [ONE], "exited with code 1"),
+        (1, [FIRST_FAILURE], "exited with code 1"),
         (
             5,
             [Failure(10.0 * number, "exited with code 1") for number in range(5)],
@@ -44,19 +42,23 @@ ONE = Failure(0, "exited with code 1")
         ),
         (
             3,
-            [ONE, ONE, Failure(6.4, "ended by SIGSEGV")],
+            [FIRST_FAILURE, FIRST_FAILURE, Failure(6.4, "ended by SIGSEGV")],
             "ended by SIGSEGV; 3 failures in a row in 6 s",
         ),
-        (40, [ONE, Failure(60, ONE.reason)], "exited with code 1, 40 times, the last 2 in 1 min"),
         (
             40,
-            [ONE, Failure(60, "ended by SIGSEGV")],
+            [FIRST_FAILURE, Failure(60, FIRST_FAILURE.reason)],
+            "exited with code 1, 40 times, the last 2 in 1 min",
+        ),
+        (
+            40,
+            [FIRST_FAILURE, Failure(60, "ended by SIGSEGV")],
             "ended by SIGSEGV; 40 failures in a row, the last 2 in 1 min",
         ),
     ],
 )
-def test_a_row_of_failures_is_told_in_one_sentence(
-    count: int, last: list[Failure], told: str
+def test_consecutive_failures_are_summarized_in_one_sentence(
+    count: int, recent: list[Failure], expected: str
 ) -> None:
-    """Since when is only said of those that are still remembered."""
-    assert summarize_failures(count, last) == told
+    """The time span covers only the failures that are still recorded."""
+    assert summarize_failures(count, recent) == expected

@@ -1,4 +1,7 @@
-"""Spec files, and what their differences ask for."""
+"""Tests for parsing service specs and choosing the action that a spec change requires.
+
+A spec is the file that tells a supervisor which package to run and with which settings.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ from supervisor.model.spec.spec import (
 SPEC = ServiceSpec(ident=Ident("core", "web"))
 NAMES = st.from_regex(r"[a-z][a-z0-9_-]{0,8}", fullmatch=True)
 SECONDS = st.none() | st.floats(0, 1e6, allow_nan=False)
-# the package's own name is no other name
+# An instance name that equals the package name is normalized to None.
 SPECS = st.builds(
     ServiceSpec,
     ident=st.builds(Ident, NAMES, NAMES),
@@ -66,7 +69,7 @@ SPECS = st.builds(
 
 
 @given(SPECS)
-def test_a_rendered_spec_parses_to_itself(spec: ServiceSpec) -> None:
+def test_spec_round_trips(spec: ServiceSpec) -> None:
     assert ServiceSpec.parse(spec.render(), thing="it") == spec
 
 
@@ -110,7 +113,7 @@ nanos = 500000000
 
 
 @pytest.mark.parametrize(
-    ("text", "named"),
+    ("text", "message"),
     [
         ("", "ident"),
         ('ident = "web"', "has no origin"),
@@ -124,10 +127,10 @@ nanos = 500000000
         ('ident = "core/web"\nchannel = 7', "channel"),
     ],
 )
-def test_a_wrong_spec_names_what_is_wrong(text: str, named: str) -> None:
+def test_invalid_spec_error_names_the_problem(text: str, message: str) -> None:
     with pytest.raises(FormatError) as caught:
         ServiceSpec.parse(text, thing="it")
-    assert named in str(caught.value) + caught.value.next
+    assert message in str(caught.value) + caught.value.next
 
 
 @pytest.mark.parametrize(
@@ -152,7 +155,7 @@ def test_a_wrong_spec_names_what_is_wrong(text: str, named: str) -> None:
         (SPEC, replace(SPEC, ident=Ident("core", "web", "2")), ReconcileAction.REPLACE),
     ],
 )
-def test_a_difference_asks_for_no_more_than_it_must(
+def test_reconcile_chooses_the_least_disruptive_action(
     running: ServiceSpec | None, on_disk: ServiceSpec | None, action: ReconcileAction
 ) -> None:
     assert reconcile(running, on_disk).action is action
@@ -184,13 +187,13 @@ def test_only_a_bind_that_the_release_declares_needs_a_restart(
 
 
 @given(st.text(max_size=30))
-def test_any_text_is_a_bind_or_our_error(text: str) -> None:
+def test_arbitrary_text_round_trips_or_raises_format_error(text: str) -> None:
     for parse in (Bind.parse, ServiceGroup.parse):
         with suppress(FormatError):
             assert str(parse(text)) == text
 
 
-def test_an_instance_has_its_own_name_group_and_no_other_name_than_a_directory_can_have() -> None:
+def test_instance_name_sets_the_group_and_must_be_a_valid_name() -> None:
     spec = ServiceSpec.parse('ident = "core/web"\nname = "web-a"\n', thing="it")
     assert (spec.name, str(spec.service_group), spec.instance) == (
         "web-a",
@@ -205,5 +208,5 @@ def test_an_instance_has_its_own_name_group_and_no_other_name_than_a_directory_c
         ServiceSpec.parse('ident = "core/web"\nafter = "db"\n', thing="it")
 
 
-def test_another_start_order_leaves_the_process_alone() -> None:
+def test_changing_the_start_order_needs_no_restart() -> None:
     assert reconcile(SPEC, replace(SPEC, after=("db",))).action is ReconcileAction.ADOPT_SPEC

@@ -1,4 +1,4 @@
-"""supervisor/model/storage/new_ring.py: whether this host has just created its ring."""
+"""Tests for the marker file that indicates that this host has just created its ring (cluster)."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ from steadlib.limits import FIRST_JOIN_WAIT_S
 from supervisor.model.storage.new_ring import consume_new_ring_marker, write_new_ring_marker
 
 
-def test_only_the_next_start_takes_the_note(tmp_path: Path) -> None:
+def test_marker_is_consumed_only_once(tmp_path: Path) -> None:
     write_new_ring_marker(tmp_path, 1000.0)
     assert [
         consume_new_ring_marker(tmp_path, 1010.0),
@@ -14,7 +14,7 @@ def test_only_the_next_start_takes_the_note(tmp_path: Path) -> None:
     ] == [True, False]
 
 
-def test_an_old_note_does_not_count(tmp_path: Path) -> None:
-    """Others may have had a rollout meanwhile."""
+def test_expired_marker_is_ignored(tmp_path: Path) -> None:
+    """Other hosts may have joined and completed a rollout in the meantime."""
     write_new_ring_marker(tmp_path, 1000.0)
     assert not consume_new_ring_marker(tmp_path, 1001.0 + FIRST_JOIN_WAIT_S)

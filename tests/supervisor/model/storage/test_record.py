@@ -1,4 +1,4 @@
-"""What is remembered of a service between the supervisor's lives."""
+"""Tests for the service record, which persists a service's state across supervisor restarts."""
 
 from __future__ import annotations
 
@@ -13,8 +13,7 @@ from supervisor.model.storage.record import RunRecord, ServiceRecord, read_recor
 ONE, TWO, THREE = (Ident("t", "web", "1.0", f"2026010100000{number}") for number in (1, 2, 3))
 
 
-def test_a_record_is_read_as_it_was_written(tmp_path: Path) -> None:
-    """With what a change has brought, where it came from, and what is to come."""
+def test_record_round_trips(tmp_path: Path) -> None:
     record = ServiceRecord(
         choice=ReleaseChoice(release=TWO),
         run=RunRecord(release=TWO, revision=4),
@@ -27,8 +26,8 @@ def test_a_record_is_read_as_it_was_written(tmp_path: Path) -> None:
     assert read_record(tmp_path, "other") == ServiceRecord()
 
 
-def test_what_a_change_needs_is_not_uninstalled(tmp_path: Path) -> None:
-    """The way back, and what everybody has prepared for."""
+def test_previous_and_upcoming_releases_are_protected_from_uninstall(tmp_path: Path) -> None:
+    """A rollout needs both its rollback target and the release that it has prepared."""
     root = Root(tmp_path)
     (root.sup / "specs").mkdir(parents=True)
     (root.sup / "specs" / "web.spec").write_text('ident = "t/web"\n')
@@ -45,7 +44,7 @@ def test_what_a_change_needs_is_not_uninstalled(tmp_path: Path) -> None:
     assert {ONE, TWO, THREE} <= supervisor_pins(root, [ONE, TWO, THREE])
 
 
-def test_a_service_that_served_under_an_older_supervisor_remains_a_state_to_return_to() -> None:
+def test_has_served_is_inferred_for_records_of_older_versions() -> None:
     older = (
         ServiceRecord(run=RunRecord(release=ONE, revision=4), proven=4)
         .render()

@@ -1,4 +1,4 @@
-"""The record of a service, and a disk that refuses it."""
+"""Tests for RecordStore, which persists a service's state despite write errors and corruption."""
 
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -14,47 +14,47 @@ from supervisor.model.storage.record import ChannelHead, RunRecord, ServiceRecor
 from supervisor.model.storage.record_store import RecordStore
 from tests.support.waiting import until_async
 
-TWO = Ident.parse_full("me/web/2.0.0/20260101000000")
+RELEASE_2 = Ident.parse_full("me/web/2.0.0/20260101000000")
 
 
 @dataclass
-class Lines:
-    """Of a journal."""
+class FakeJournal:
+    """A fake journal that collects messages."""
 
-    said: list[str] = field(default_factory=list)
+    messages: list[str] = field(default_factory=list)
 
-    def write(self, _kind: str, _subject: str, because: str, **_more: Any) -> None:
-        self.said.append(because)
+    def write(self, _kind: str, _subject: str, message: str, **_more: Any) -> None:
+        self.messages.append(message)
 
 
-def test_what_the_disk_refuses_has_not_happened_and_is_said_once(tmp_path: Path) -> None:
-    """Whoever asks is told, and asks again; when there is room it is so, and durable."""
-    lines = Lines()
+def test_failed_save_changes_nothing_and_is_logged_once(tmp_path: Path) -> None:
+    """The caller retries, and the save succeeds once the directory is writable."""
+    journal = FakeJournal()
     directory = tmp_path / "records"
-    records = RecordStore(directory, cast(Journal, lines), "web")
+    records = RecordStore(directory, cast(Journal, journal), "web")
     directory.write_text("in the way of the directory")
     for _ in range(3):
-        assert not records.try_save(choice=ReleaseChoice(release=TWO), pin=7)
+        assert not records.try_save(choice=ReleaseChoice(release=RELEASE_2), pin=7)
     assert records.current.choice is None
     assert records.current.pin is None
-    assert len(lines.said) == 1
+    assert len(journal.messages) == 1
     directory.unlink()
     directory.mkdir()
-    assert records.try_save(choice=ReleaseChoice(release=TWO), pin=7)
-    assert RecordStore(directory, cast(Journal, lines), "web").current.pin == 7
+    assert records.try_save(choice=ReleaseChoice(release=RELEASE_2), pin=7)
+    assert RecordStore(directory, cast(Journal, journal), "web").current.pin == 7
 
 
 @pytest.mark.asyncio
-async def test_what_a_crash_changes_is_written_with_the_next_change_or_in_a_moment(
+async def test_deferred_save_is_written_with_the_next_change_or_after_a_delay(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A restart waits for no write; what follows reads the present record."""
+    """A restart must not wait for the disk. Reads see the new values immediately."""
     written = list[ServiceRecord]()
     monkeypatch.setattr(
         "supervisor.model.storage.record_store.write_record",
         lambda _directory, _name, record, **_: written.append(record),
     )
-    records = RecordStore(tmp_path, cast(Journal, Lines()), "web")
+    records = RecordStore(tmp_path, cast(Journal, FakeJournal()), "web")
     records.save_later(restarts=1)
     records.save_later(serving=True)
     records.save(restarts=1)
@@ -68,79 +68,79 @@ async def test_what_a_crash_changes_is_written_with_the_next_change_or_in_a_mome
 
 
 @pytest.mark.parametrize("damage", ["empty", "zeros", "torn", "unreadable"])
-def test_a_damaged_record_is_not_the_same_as_none(tmp_path: Path, damage: str) -> None:
-    """The copy before it counts; without one it is known, also later, that something was lost,
-    until a release is chosen.
-    """
-    lines, file = cast(Journal, Lines()), tmp_path / "web.toml"
+def test_corrupt_record_falls_back_to_its_backup_or_is_marked_lost(
+    tmp_path: Path, damage: str
+) -> None:
+    """Without a backup, the record stays marked as lost until a release is chosen."""
+    journal, file = cast(Journal, FakeJournal()), tmp_path / "web.toml"
 
-    def break_it() -> None:
+    def corrupt_record() -> None:
         content = {"empty": b"", "zeros": bytes(300), "torn": file.read_bytes()[:40]}.get(damage)
         file.unlink()
-        # such a link cannot be read, as a bad block
+        # A symlink loop fails on read, like a bad disk block.
         file.symlink_to(file.name) if content is None else file.write_bytes(content)
 
-    records = RecordStore(tmp_path, lines, "web")
-    records.save(choice=ReleaseChoice(release=TWO), pin=7)
+    records = RecordStore(tmp_path, journal, "web")
+    records.save(choice=ReleaseChoice(release=RELEASE_2), pin=7)
     records.save(was_ready=True)
-    break_it()
-    assert RecordStore(tmp_path, lines, "web").current.choice == ReleaseChoice(release=TWO)
-    assert "using the previous version of the record" in cast(Lines, lines).said[-1]
+    corrupt_record()
+    assert RecordStore(tmp_path, journal, "web").current.choice == ReleaseChoice(release=RELEASE_2)
+    assert "using the previous version of the record" in cast(FakeJournal, journal).messages[-1]
     file.with_suffix(".previous").unlink()
-    break_it()
+    corrupt_record()
     for _ in range(2):
-        records = RecordStore(tmp_path, lines, "web")
+        records = RecordStore(tmp_path, journal, "web")
         assert records.current.choice is None
         assert f"cannot read the service record {tmp_path}/web.toml" in records.current.lost
-    records.save(choice=ReleaseChoice(release=TWO))
-    assert RecordStore(tmp_path, lines, "web").current == ServiceRecord(
-        choice=ReleaseChoice(release=TWO)
+    records.save(choice=ReleaseChoice(release=RELEASE_2))
+    assert RecordStore(tmp_path, journal, "web").current == ServiceRecord(
+        choice=ReleaseChoice(release=RELEASE_2)
     )
 
 
-def test_what_the_channel_has_is_written_when_it_is_new(tmp_path: Path) -> None:
-    """And ends the quarantine of another release."""
-    records = RecordStore(tmp_path, cast(Journal, Lines()), "web")
-    three = Ident.parse_full("me/web/3.0.0/20260101000000")
-    records.save(choice=ReleaseChoice(release=TWO, quarantined=three))
-    records.record_channel_head(three, "stable", 10.0)
+def test_channel_head_is_written_only_when_it_changes(tmp_path: Path) -> None:
+    """A new head (the channel's latest release) also lifts the quarantine of a failed release."""
+    records = RecordStore(tmp_path, cast(Journal, FakeJournal()), "web")
+    release_3 = Ident.parse_full("me/web/3.0.0/20260101000000")
+    records.save(choice=ReleaseChoice(release=RELEASE_2, quarantined=release_3))
+    records.record_channel_head(release_3, "stable", 10.0)
     written = (tmp_path / "web.toml").stat().st_ino
-    records.record_channel_head(three, "stable", 20.0)
+    records.record_channel_head(release_3, "stable", 20.0)
     assert (tmp_path / "web.toml").stat().st_ino == written
-    assert records.channel_head == ChannelHead(release=three, channel="stable", seen_at=20.0)
-    assert records.current.choice == ReleaseChoice(release=TWO, quarantined=three)
-    records.record_channel_head(TWO, "stable", 30.0)
-    again = RecordStore(tmp_path, cast(Journal, Lines()), "web")
-    assert again.channel_head == ChannelHead(release=TWO, channel="stable", seen_at=30.0)
-    assert again.current.choice == ReleaseChoice(release=TWO)
+    assert records.channel_head == ChannelHead(release=release_3, channel="stable", seen_at=20.0)
+    assert records.current.choice == ReleaseChoice(release=RELEASE_2, quarantined=release_3)
+    records.record_channel_head(RELEASE_2, "stable", 30.0)
+    reloaded = RecordStore(tmp_path, cast(Journal, FakeJournal()), "web")
+    assert reloaded.channel_head == ChannelHead(release=RELEASE_2, channel="stable", seen_at=30.0)
+    assert reloaded.current.choice == ReleaseChoice(release=RELEASE_2)
     records.record_channel_head(None, "stable", 40.0)
     assert records.channel_head is None
 
 
-def test_files_that_two_versions_render_differently_are_recorded_for_both(tmp_path: Path) -> None:
+def test_digests_are_recorded_for_both_old_and_new_stead_versions(tmp_path: Path) -> None:
     """An earlier version compares `applied`, and restarts the service for any difference."""
-    records = RecordStore(tmp_path, cast(Journal, Lines()), "web")
+    records = RecordStore(tmp_path, cast(Journal, FakeJournal()), "web")
     records.save(applied={"hooks/run": "old", "config/a": "a"})
     records.record_rerendered_digests({"hooks/run": "new", "config/a": "a"})
 
-    def on_disk() -> tuple[Any, Any]:
+    def read_digests() -> tuple[Any, Any]:
         return loads((tmp_path / "web.toml").read_text(), thing="it")["applied"], read_record(
             tmp_path, "web"
         ).run.applied
 
-    assert on_disk() == (
+    assert read_digests() == (
         {"hooks/run": "old", "config/a": "a"},
         {"hooks/run": "new", "config/a": "a"},
     )
     records.record_rerendered_digests({"hooks/run": "newer", "config/a": "a"})
-    assert on_disk() == (
+    assert read_digests() == (
         {"hooks/run": "old", "config/a": "a"},
         {"hooks/run": "newer", "config/a": "a"},
     )
     records.save(applied={"hooks/run": "newer", "config/a": "b"})
-    assert on_disk() == (
+    assert read_digests() == (
         {"hooks/run": "old", "config/a": "b"},
         {"hooks/run": "newer", "config/a": "b"},
     )
     records.save(applied={"hooks/run": "changed", "config/a": "b"})
-    assert on_disk() == ({"hooks/run": "changed", "config/a": "b"},) * 2
+    assert read_digests() == ({"hooks/run": "changed", "config/a": "b"},) * 2

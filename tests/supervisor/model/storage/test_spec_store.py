@@ -1,4 +1,4 @@
-"""The directory of specs: what is taken of it, and how many."""
+"""Tests for SpecDir, the directory of spec files that define which services a supervisor runs."""
 
 from __future__ import annotations
 
@@ -17,30 +17,31 @@ from supervisor.model.storage.spec_store import SpecDir
 SPEC = ServiceSpec(ident=Ident("t", "web"))
 
 
-def test_an_unknown_word_that_turns_up_later_is_a_typing_error(tmp_path: Path) -> None:
-    """What was wanted before counts; at first sight it is a later version's, and the rest of the
-    file counts.
+def test_unknown_value_in_an_edited_spec_is_treated_as_a_typo(tmp_path: Path) -> None:
+    """The previous spec stays in effect.
+
+    On a first read, the value is assumed to come from a newer version, and the rest of the file is
+    used.
     """
     specs = SpecDir(tmp_path / "specs")
     specs.write(SPEC)
     assert specs.read_changes().specs == {"web": SPEC}
     (tmp_path / "specs" / "web.spec").write_text('ident = "t/web"\nupdate_strategy = "at_once"\n')
-    seen = specs.read_changes()
-    assert (seen.specs, seen.ignored) == ({}, {"web"})
-    assert "'at_once' is not one of none, at-once, rolling" in seen.errors["web"]
+    changes = specs.read_changes()
+    assert (changes.specs, changes.ignored) == ({}, {"web"})
+    assert "'at_once' is not one of none, at-once, rolling" in changes.errors["web"]
     with pytest.raises(FormatError, match="is not one of") as caught:
         specs.require("web")
     assert "stead svc unload web" in caught.value.next
-    for fresh in (SpecDir(tmp_path / "specs"), specs):
-        if fresh is specs:
-            fresh.accept_unknown_values("web", SpecDir(tmp_path / "specs").require("web"))
-        seen = fresh.read_changes()
-        assert (seen.specs["web"].strategy, seen.ignored) == (Strategy.NONE, set())
-        assert "does not support update_strategy = 'at_once'" in seen.errors["web"]
+    for spec_dir in (SpecDir(tmp_path / "specs"), specs):
+        if spec_dir is specs:
+            spec_dir.accept_unknown_values("web", SpecDir(tmp_path / "specs").require("web"))
+        changes = spec_dir.read_changes()
+        assert (changes.specs["web"].strategy, changes.ignored) == (Strategy.NONE, set())
+        assert "does not support update_strategy = 'at_once'" in changes.errors["web"]
 
 
-def test_what_a_later_version_wrote_stays_until_it_is_changed(tmp_path: Path) -> None:
-    """Stopping and starting keeps it; another value takes its place."""
+def test_unknown_value_is_preserved_until_it_is_overwritten(tmp_path: Path) -> None:
     specs, file = SpecDir(tmp_path), tmp_path / "web.spec"
     file.write_text('ident = "t/web"\nupdate_strategy = "blue-green"\ntopology = "quorum"\n')
     specs.write(replace(specs.require("web"), desired=DesiredState.DOWN))
@@ -50,7 +51,7 @@ def test_what_a_later_version_wrote_stays_until_it_is_changed(tmp_path: Path) ->
     assert 'topology = "quorum"' in file.read_text()
 
 
-def test_what_cannot_be_read_is_not_written_to_run(tmp_path: Path) -> None:
+def test_unreadable_spec_can_be_saved_only_as_stopped(tmp_path: Path) -> None:
     (tmp_path / "web.spec").write_text('ident = "t/web"\ndrain = "soon"\n')
     specs = SpecDir(tmp_path)
     with pytest.raises(FormatError, match="cannot read drain = 'soon'"):
@@ -60,10 +61,8 @@ def test_what_cannot_be_read_is_not_written_to_run(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_one_service_too_many_is_refused_before_it_is_written(tmp_path: Path) -> None:
-    """Also where its name comes before the others'. What was put there by hand costs none that has
-    run before.
-    """
+def test_service_limit_is_enforced_before_writing(tmp_path: Path) -> None:
+    """A manually added spec never displaces a running service, even if its name sorts first."""
     specs = SpecDir(tmp_path / "specs")
     for number in range(SERVICES_MAX):
         specs.write(replace(SPEC, instance=f"s{number:03}"))
@@ -78,31 +77,27 @@ def test_one_service_too_many_is_refused_before_it_is_written(tmp_path: Path) ->
     for number in range(SERVICES_MAX):
         (tmp_path / "running" / f"s{number:03}.toml").touch()
     (tmp_path / "specs" / "aaa.spec").write_text('ident = "t/web"\nname = "aaa"\n')
-    for look in (specs, SpecDir(tmp_path / "specs")):
-        seen = look.read_changes()
-        assert (len(seen.specs), seen.errors.keys()) == (SERVICES_MAX, {"aaa"})
-    # an earlier version took it: it runs, and so do the others
+    for spec_dir in (specs, SpecDir(tmp_path / "specs")):
+        changes = spec_dir.read_changes()
+        assert (len(changes.specs), changes.errors.keys()) == (SERVICES_MAX, {"aaa"})
+    # A service that an older version started beyond the limit keeps running.
     (tmp_path / "running" / "aaa.toml").touch()
     assert len(specs.read_changes().specs) == SERVICES_MAX + 1
 
 
-def test_spec_files_have_the_durations_that_habitat_reads(tmp_path: Path) -> None:
-    """Also those of earlier versions, once a supervisor has started. What cannot be read stays as
-    it is.
-    """
+def test_durations_are_written_and_migrated_to_habitat_format(tmp_path: Path) -> None:
+    """The migration leaves invalid files unchanged."""
     specs = SpecDir(tmp_path)
-    wanted = replace(
-        SPEC, health_check_interval_s=30.0, shutdown_timeout_s=8.5, other={"later": [1]}
-    )
-    specs.write(wanted)
+    spec = replace(SPEC, health_check_interval_s=30.0, shutdown_timeout_s=8.5, other={"later": [1]})
+    specs.write(spec)
     written = (tmp_path / "web.spec").read_text()
     assert "[health_check_interval]\nsecs = 30\nnanos = 0\n" in written
     assert "shutdown_timeout = 9\n" in written
-    (tmp_path / "web.spec").write_text(wanted.render())
+    (tmp_path / "web.spec").write_text(spec.render())
     (tmp_path / "bad.spec").write_text('ident = "t/bad"\nhealth_check_interval = nan\n')
     (tmp_path / "worse.spec").write_text("health_check_interval = 3.0\n")
     specs.convert_durations()
     assert loads((tmp_path / "web.spec").read_text(), thing="it") == loads(written, thing="it")
     assert "= nan" in (tmp_path / "bad.spec").read_text()
     assert "= 3.0" in (tmp_path / "worse.spec").read_text()
-    assert specs.require("web") == wanted
+    assert specs.require("web") == spec

@@ -1,4 +1,4 @@
-"""The newest configuration document that a release can take."""
+"""Tests for falling back to the newest configuration version that a release accepts."""
 
 from __future__ import annotations
 
@@ -9,13 +9,15 @@ from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.template_rendering.config_fallback import apply_newest_valid
 
 DOCUMENTS = [ConfigDocument(7, "seven"), ConfigDocument(6, "six"), ConfigDocument(2, "two"), None]
-SAID = "configuration version 7 was not applied ({}): configuration of web.default: does not like 7"
+REJECTION = (
+    "configuration version 7 was not applied ({}): configuration of web.default: does not like 7"
+)
 
 
-def refusing(*bad: int | None) -> object:
+def reject_versions(*invalid_versions: int | None) -> object:
     def attempt(document: ConfigDocument | None) -> str:
         number = document.version if document is not None else None
-        if number in bad:
+        if number in invalid_versions:
             raise (TemplateError if number == 6 else ConfigError)(
                 "configuration of web.default", f"does not like {number}"
             )
@@ -25,52 +27,52 @@ def refusing(*bad: int | None) -> object:
 
 
 @pytest.mark.parametrize(
-    ("bad", "result", "in_force", "refused"),
+    ("invalid_versions", "result", "effective_version", "rejection"),
     [
         ((), "runs with 7", 7, ""),
         (
             (7,),
             "runs with 6",
             6,
-            SAID.format("using version 6"),
+            REJECTION.format("using version 6"),
         ),
         (
             (7, 6),
             "runs with 2",
             2,
-            SAID.format("using version 2"),
+            REJECTION.format("using version 2"),
         ),
         (
             (7, 6, 2),
             "runs with None",
             0,
-            SAID.format("using no group configuration"),
+            REJECTION.format("using no group configuration"),
         ),
     ],
 )
-def test_the_newest_that_fits_is_taken_and_why_no_newer_one(
-    bad: tuple[int, ...], result: str, in_force: int, refused: str
+def test_newest_valid_version_is_used_and_rejection_is_explained(
+    invalid_versions: tuple[int, ...], result: str, effective_version: int, rejection: str
 ) -> None:
-    taken = apply_newest_valid(DOCUMENTS, refusing(*bad))  # type: ignore[arg-type]
+    applied = apply_newest_valid(DOCUMENTS, reject_versions(*invalid_versions))  # type: ignore[arg-type]
     assert (
-        taken.result,
-        taken.effective_version,
-        taken.newest_version,
-        taken.rejection_reason,
+        applied.result,
+        applied.effective_version,
+        applied.newest_version,
+        applied.rejection_reason,
     ) == (
         result,
-        in_force,
+        effective_version,
         7,
-        refused,
+        rejection,
     )
 
 
-def test_where_none_fits_the_newest_ones_fault_is_told() -> None:
+def test_newest_error_is_raised_if_no_version_is_valid() -> None:
     with pytest.raises(ConfigError, match="does not like 7"):
-        apply_newest_valid(DOCUMENTS, refusing(7, 6, 2, None))  # type: ignore[arg-type]
+        apply_newest_valid(DOCUMENTS, reject_versions(7, 6, 2, None))  # type: ignore[arg-type]
 
 
-def test_what_is_nobodys_fault_here_ends_the_search() -> None:
+def test_unrelated_error_stops_the_fallback() -> None:
     """A bind that is missing is not a reason to run with an older configuration."""
     tried = []
 

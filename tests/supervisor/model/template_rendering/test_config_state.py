@@ -1,4 +1,6 @@
-"""What a service reports of its group's configuration."""
+"""Tests for the report in which a service states whether it has applied its group's
+configuration.
+"""
 
 from __future__ import annotations
 
@@ -11,48 +13,54 @@ from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.template_rendering.config_state import ConfigState, build_config_report
 
-SEVEN = ConfigState(newest_version=7, document=ConfigDocument(7, ""))
-REFUSED = ConfigState(
+VERSION_7 = ConfigState(newest_version=7, document=ConfigDocument(7, ""))
+REJECTED = ConfigState(
     newest_version=7, document=ConfigDocument(6, ""), rejection_reason="does not fit"
 )
-WAITS = ConfigState(newest_version=7, waiting_for="has lost bind redis")
-AS_IT_SHOULD_BE: dict[str, Any] = {"applied": 7, "acted_on": True, "blocked": "", "trouble": ""}
+WAITING = ConfigState(newest_version=7, waiting_for="has lost bind redis")
+DEFAULT_ARGS: dict[str, Any] = {"applied": 7, "acted_on": True, "blocked": "", "trouble": ""}
 
 
 @pytest.mark.parametrize(
-    ("standing", "state", "change", "outcome", "because"),
+    ("config_state", "state", "overrides", "outcome", "reason"),
     [
-        (SEVEN, ServiceState.READY, {}, UpdateOutcome.RENDERED, ""),
-        (SEVEN, ServiceState.READY, {"acted_on": False, "applied": 6}, UpdateOutcome.PENDING, ""),
+        (VERSION_7, ServiceState.READY, {}, UpdateOutcome.RENDERED, ""),
         (
-            SEVEN,
+            VERSION_7,
+            ServiceState.READY,
+            {"acted_on": False, "applied": 6},
+            UpdateOutcome.PENDING,
+            "",
+        ),
+        (
+            VERSION_7,
             ServiceState.READY,
             {"trouble": "the reconfigure hook failed"},
             UpdateOutcome.FAILED,
             "the reconfigure hook failed",
         ),
-        (SEVEN, ServiceState.STARTING, {}, UpdateOutcome.PENDING, ""),
-        (SEVEN, ServiceState.STOPPING, {"acted_on": False}, UpdateOutcome.PENDING, ""),
-        (SEVEN, ServiceState.WAITING, {}, UpdateOutcome.PENDING, ""),
+        (VERSION_7, ServiceState.STARTING, {}, UpdateOutcome.PENDING, ""),
+        (VERSION_7, ServiceState.STOPPING, {"acted_on": False}, UpdateOutcome.PENDING, ""),
+        (VERSION_7, ServiceState.WAITING, {}, UpdateOutcome.PENDING, ""),
         (
-            SEVEN,
+            VERSION_7,
             ServiceState.WAITING,
             {"blocked": "nobody runs redis.default"},
             UpdateOutcome.ACCEPTED,
             "nobody runs redis.default",
         ),
-        (SEVEN, ServiceState.BACKOFF, {}, UpdateOutcome.FAILED, "it is so"),
-        (SEVEN, ServiceState.CRASH_LOOPING, {}, UpdateOutcome.FAILED, "it is so"),
-        (REFUSED, ServiceState.READY, {"applied": 6}, UpdateOutcome.FAILED, "does not fit"),
+        (VERSION_7, ServiceState.BACKOFF, {}, UpdateOutcome.FAILED, "it is so"),
+        (VERSION_7, ServiceState.CRASH_LOOPING, {}, UpdateOutcome.FAILED, "it is so"),
+        (REJECTED, ServiceState.READY, {"applied": 6}, UpdateOutcome.FAILED, "does not fit"),
         (
-            REFUSED,
+            REJECTED,
             ServiceState.WAITING,
             {"applied": 6, "blocked": "x"},
             UpdateOutcome.FAILED,
             "does not fit",
         ),
         (
-            WAITS,
+            WAITING,
             ServiceState.READY,
             {"acted_on": False},
             UpdateOutcome.ACCEPTED,
@@ -60,23 +68,22 @@ AS_IT_SHOULD_BE: dict[str, Any] = {"applied": 7, "acted_on": True, "blocked": ""
         ),
     ],
 )
-def test_what_is_reported(
-    standing: ConfigState,
+def test_outcome_depends_on_config_state_and_service_state(
+    config_state: ConfigState,
     state: ServiceState,
-    change: dict[str, Any],
+    overrides: dict[str, Any],
     outcome: UpdateOutcome,
-    because: str,
+    reason: str,
 ) -> None:
-    """Rendered is said only of a service that serves with all that was rendered."""
-    facts = AS_IT_SHOULD_BE | change
-    assert build_config_report(standing, state, "it is so", **facts) == ConfigReport(
-        revision=7, active_revision=facts["applied"], outcome=outcome, failure_reason=because
+    """The outcome is RENDERED only if the service is ready and uses all the new files."""
+    arguments = DEFAULT_ARGS | overrides
+    assert build_config_report(config_state, state, "it is so", **arguments) == ConfigReport(
+        revision=7, active_revision=arguments["applied"], outcome=outcome, failure_reason=reason
     )
 
 
 @pytest.mark.parametrize("state", ServiceState)
-def test_every_state_has_a_report(state: ServiceState) -> None:
-    """Nothing but a service that is ready counts as rendered."""
+def test_only_a_ready_service_reports_rendered(state: ServiceState) -> None:
     assert (
-        build_config_report(SEVEN, state, "", **AS_IT_SHOULD_BE).outcome is UpdateOutcome.RENDERED
+        build_config_report(VERSION_7, state, "", **DEFAULT_ARGS).outcome is UpdateOutcome.RENDERED
     ) is (state is ServiceState.READY)

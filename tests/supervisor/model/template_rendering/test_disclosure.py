@@ -1,4 +1,8 @@
-"""What each kind of reader sees of a configuration."""
+"""Tests for redacting configuration values and exports at each disclosure level.
+
+ALL shows everything, and UNMARKED hides the values that the schema marks as secret. PUBLIC shows
+only ports and declared non-secret values.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,7 @@ EXPORTS = {"http": "srv.port", "password": "password", "word": "word", "db": "db
 SYS = Sys(version="1", member_id="ab" * 16, ip="192.0.2.1", hostname="h1")
 
 
-def prepared(
+def make_release(
     schema: dict[str, Any] | None,
     exports: dict[str, str] | None = None,
     exposes: tuple[int, ...] = (),
@@ -59,14 +63,14 @@ def prepared(
     )
 
 
-def test_each_reader_sees_what_it_has_a_right_to() -> None:
-    made = prepared(SCHEMA)
-    assert redact_config(made, CFG, Disclosure.ALL) == CFG
-    assert redact_config(made, CFG, Disclosure.UNMARKED) == CFG | {
+def test_each_disclosure_level_redacts_the_expected_values() -> None:
+    release = make_release(SCHEMA)
+    assert redact_config(release, CFG, Disclosure.ALL) == CFG
+    assert redact_config(release, CFG, Disclosure.UNMARKED) == CFG | {
         "password": "***",
         "db": {"host": "h", "token": "***"},
     }
-    assert redact_config(made, CFG, Disclosure.PUBLIC) == {
+    assert redact_config(release, CFG, Disclosure.PUBLIC) == {
         "word": "w",
         "password": "***",
         "note": "***",
@@ -75,9 +79,9 @@ def test_each_reader_sees_what_it_has_a_right_to() -> None:
     }
 
 
-@pytest.mark.parametrize("made", [None, prepared(None, exports={})])
-def test_of_an_undeclared_configuration_readers_see_the_keys_and_administrators_the_values(
-    made: PreparedRelease | None,
+@pytest.mark.parametrize("release", [None, make_release(None, exports={})])
+def test_values_without_a_schema_are_hidden_only_from_the_public(
+    release: PreparedRelease | None,
 ) -> None:
     hidden = {
         "word": "***",
@@ -86,20 +90,22 @@ def test_of_an_undeclared_configuration_readers_see_the_keys_and_administrators_
         "db": {"host": "***", "token": "***"},
         "srv": {"port": "***", "name": "***"},
     }
-    assert redact_config(made, CFG, Disclosure.PUBLIC) == hidden
-    assert redact_config(made, CFG, Disclosure.UNMARKED) == CFG
+    assert redact_config(release, CFG, Disclosure.PUBLIC) == hidden
+    assert redact_config(release, CFG, Disclosure.UNMARKED) == CFG
 
 
-def test_a_port_that_the_schema_marks_is_hidden_although_it_is_exported() -> None:
-    made = prepared({"properties": {"srv": {"properties": {"port": {"secret": True}}}}})
-    assert redact_config(made, {"srv": {"port": 80}}, Disclosure.PUBLIC) == {"srv": {"port": "***"}}
-    assert public_exports(made, {"http": 80}) == frozenset()
+def test_secret_port_is_hidden_even_if_exported() -> None:
+    release = make_release({"properties": {"srv": {"properties": {"port": {"secret": True}}}}})
+    assert redact_config(release, {"srv": {"port": 80}}, Disclosure.PUBLIC) == {
+        "srv": {"port": "***"}
+    }
+    assert public_exports(release, {"http": 80}) == frozenset()
 
 
-def test_a_port_is_known_by_its_name_or_because_the_package_exposes_it() -> None:
-    made = prepared(None, exports={"http": "web"}, exposes=(80,))
+def test_port_is_recognized_by_name_or_by_being_exposed() -> None:
+    release = make_release(None, exports={"http": "web"}, exposes=(80,))
     assert [
-        redact_config(made, {"web": value}, Disclosure.PUBLIC)["web"]
+        redact_config(release, {"web": value}, Disclosure.PUBLIC)["web"]
         for value in (80, 81, "80", True)
     ] == [80, "***", "80", "***"]
     assert [
@@ -122,8 +128,8 @@ def test_a_port_is_known_by_its_name_or_because_the_package_exposes_it() -> None
     ] * 7
 
 
-def test_an_export_is_public_if_all_of_it_is() -> None:
-    """A table with a secret is none; its consumers get it, readers do not."""
+def test_export_is_public_only_if_all_its_values_are() -> None:
+    """A table that contains a secret is passed to bound services but is not displayed."""
     exports = {
         "http": 80,
         "password": "p",
@@ -131,18 +137,21 @@ def test_an_export_is_public_if_all_of_it_is() -> None:
         "db": {"host": "h", "token": "t"},
         "note": "n",
     }
-    assert public_exports(prepared(SCHEMA), exports) == {"http", "word"}
-    assert public_exports(prepared(SCHEMA), {"db": {"host": "h"}}) == {"db"}
-    assert public_exports(prepared(None), exports) == {"http"}
+    assert public_exports(make_release(SCHEMA), exports) == {"http", "word"}
+    assert public_exports(make_release(SCHEMA), {"db": {"host": "h"}}) == {"db"}
+    assert public_exports(make_release(None), exports) == {"http"}
 
 
-def test_a_member_itself_says_which_exports_are_public() -> None:
-    """For one of an earlier version this host's service of the group counts, else only ports are
-    shown.
+def test_member_declares_its_own_public_exports() -> None:
+    """For a member on an older version, the local schema is used.
+
+    Without one, only ports are shown.
     """
     exports = {"port": 80, "password": "p", "word": "w"}
 
-    def shown(public: frozenset[str] | None, made: PreparedRelease | None) -> dict[str, Any]:
+    def get_visible_exports(
+        public: frozenset[str] | None, release: PreparedRelease | None
+    ) -> dict[str, Any]:
         member = GroupMember(
             group=ServiceGroup("web", "default"),
             pkg=IDENT,
@@ -150,16 +159,16 @@ def test_a_member_itself_says_which_exports_are_public() -> None:
             exports=exports,
             public_exports=public,
         )
-        return redact_exports(member, made)
+        return redact_exports(member, release)
 
-    assert shown(frozenset({"word"}), prepared(SCHEMA)) == {
+    assert get_visible_exports(frozenset({"word"}), make_release(SCHEMA)) == {
         "port": "***",
         "password": "***",
         "word": "w",
     }
-    assert shown(None, prepared(SCHEMA, EXPORTS | {"port": "port"})) == {
+    assert get_visible_exports(None, make_release(SCHEMA, EXPORTS | {"port": "port"})) == {
         "port": 80,
         "password": "***",
         "word": "w",
     }
-    assert shown(None, None) == {"port": 80, "password": "***", "word": "***"}
+    assert get_visible_exports(None, None) == {"port": 80, "password": "***", "word": "***"}

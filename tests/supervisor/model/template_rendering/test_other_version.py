@@ -1,6 +1,4 @@
-"""Which differences between the files of two versions of Stead are changes of what they are
-rendered from.
-"""
+"""Tests for telling real input changes from rendering differences between two Stead versions."""
 
 from __future__ import annotations
 
@@ -34,16 +32,17 @@ INPUTS = {"configuration": "c", "address": "a", "members": "m"}
         (RunRecord(by=FIRST_STEAD_RELEASE, revision=2), {"members"}),
     ],
 )
-def test_what_has_changed_since_another_version_rendered_the_files(
+def test_inputs_changed_since_another_version_rendered_are_found(
     record: RunRecord, differing: set[str]
 ) -> None:
-    """Without recorded digests the members may have changed. The first release did not record
-    whether a process leads.
+    """Without recorded digests, the members are assumed to have changed.
+
+    The first Stead release did not record leadership.
     """
     assert find_differing_inputs(record, 2, 7, INPUTS) == differing
 
 
-def test_files_of_only_one_version_are_no_difference() -> None:
+def test_files_rendered_by_only_one_version_are_ignored() -> None:
     assert find_differing_files(
         {"hooks/run": "1", "config/a": "1", "config/b": "1"},
         {"hooks/run": "2", "config/a": "1", "hooks/new": "1"},

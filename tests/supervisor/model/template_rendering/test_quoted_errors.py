@@ -1,4 +1,4 @@
-"""Why a configuration cannot be used is told to everybody, so its values are not."""
+"""Tests that configuration errors, which all users can see, do not reveal configuration values."""
 
 from __future__ import annotations
 
@@ -19,73 +19,73 @@ from tests.support.supervisor.real_supervisor import lay_package
 
 pytestmark = pytest.mark.asyncio
 WEB = "t/web/1.0/20260101000000"
-OPEN = {
+OPEN_SCHEMA = {
     "additionalProperties": {"type": "string", "maxLength": 9},
     "properties": {"python": {"type": "string"}},
 }
-LONG = (
+LONG_VALUE = (
     'planted in a long text with "quotes" and an ending that nobody shows, as certificates have it'
 )
 
 
-def rendered(found: FakeHost, values: str, **files: str) -> None:
+def render_package(fake: FakeHost, values: str, **files: str) -> None:
     """Render the files of a package with these values."""
-    lay_package(found.root, WEB, files={"default.toml": values, **files})
+    lay_package(fake.root, WEB, files={"default.toml": values, **files})
     spec = ServiceSpec.parse('ident = "t/web"\n', thing="spec")
-    prepared = prepare_release(found.host, spec, found.installed_packages.get(spec.ident))
-    merge_and_validate_config(found.host, spec, prepared, None)
+    prepared = prepare_release(fake.host, spec, fake.installed_packages.get(spec.ident))
+    merge_and_validate_config(fake.host, spec, prepared, None)
     binds, _ = resolve_binds(
-        spec, prepared.package.metadata, found.census, {}, is_waiting_to_start=True
+        spec, prepared.package.metadata, fake.census, {}, is_waiting_to_start=True
     )
     render_release(
-        found.host,
+        fake.host,
         spec,
         prepared,
         document=None,
-        census=found.census,
+        census=fake.census,
         binds=binds,
-        secrets=found.secrets.values,
+        secrets=fake.secrets.values,
     )
 
 
-@pytest.mark.parametrize("value", ["planted-value", LONG])
-async def test_a_value_that_the_schema_does_not_name_is_named_by_its_key(
+@pytest.mark.parametrize("value", ["planted-value", LONG_VALUE])
+async def test_schema_error_shows_the_key_instead_of_an_undeclared_value(
     tmp_path: Path, value: str
 ) -> None:
-    async with fake_host(tmp_path) as found:
+    async with fake_host(tmp_path) as fake:
         with (
             pytest.raises(ConfigError) as caught,
-            found.journal.redactor.restore_in_errors(privileged=False),
+            fake.journal.redactor.restore_in_errors(privileged=False),
         ):
-            rendered(
-                found, f"note = {json.dumps(value)}\n", **{"config.schema.json": json.dumps(OPEN)}
+            render_package(
+                fake,
+                f"note = {json.dumps(value)}\n",
+                **{"config.schema.json": json.dumps(OPEN_SCHEMA)},
             )
         assert "planted" not in str(caught.value)
         assert "{{cfg.note}}" in caught.value.cause
         assert "is longer than 9 characters" in caught.value.cause
-        with pytest.raises(ConfigError) as restored, found.journal.redactor.restore_in_errors():
+        with pytest.raises(ConfigError) as restored, fake.journal.redactor.restore_in_errors():
             raise caught.value
-        assert "planted" in restored.value.cause, "for an administrator"
+        assert "planted" in restored.value.cause, "administrators must see the value"
 
 
 @pytest.mark.parametrize(
     "schema", [None, {"properties": {"library": {"secret": True}, "python": {}}}]
 )
-async def test_a_value_that_a_template_cannot_use_is_not_quoted(
-    tmp_path: Path, schema: Any
-) -> None:
+async def test_template_error_does_not_quote_the_value(tmp_path: Path, schema: Any) -> None:
     files = {
         "hooks/run": "{{pkgPathFor cfg.library}}",
         "config/service.json": "",
         "config.schema.json": json.dumps(schema) if schema else "",
     }
-    async with fake_host(tmp_path) as found:
+    async with fake_host(tmp_path) as fake:
         with pytest.raises(TemplateError, match="does not depend on") as caught:
-            rendered(found, 'library = "planted/library"\n', **files)
+            render_package(fake, 'library = "planted/library"\n', **files)
         assert "planted" not in f"{caught.value} {caught.value.data}"
 
 
-async def test_values_are_known_in_the_forms_in_which_programs_write_them() -> None:
+async def test_quoted_forms_include_escaped_and_url_encoded_variants() -> None:
     assert {
         "a b/c'\\é",
         "a b/c'\\\\é",

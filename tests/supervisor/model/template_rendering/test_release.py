@@ -1,4 +1,4 @@
-"""When a service needs another prepared release."""
+"""Tests for the cache key that determines when a service's release must be prepared again."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from supervisor.model.template_rendering.release import compute_cache_key
 from tests.support.supervisor.real_supervisor import lay_package
 
 
-def test_a_kit_is_kept_only_while_nothing_that_it_was_made_of_is_another(tmp_path: Path) -> None:
+def test_cache_key_changes_with_the_spec_and_package_files(tmp_path: Path) -> None:
     root = Root(tmp_path)
     ident = lay_package(root, "t/web/1.0/20260101000000")
 
@@ -39,5 +39,5 @@ def test_a_kit_is_kept_only_while_nothing_that_it_was_made_of_is_another(tmp_pat
     (path / "hooks" / "init").write_text("#!/bin/sh\n")
     assert compute_cache_key(package().path, spec) != before
     assert compute_cache_key(package().path, spec, read_at=clock.wall() + 1) is not None
-    # what was read before may be another package
+    # Data read before the last modification may be stale, so it is not cached.
     assert compute_cache_key(package().path, spec, read_at=clock.wall() - 1) is None

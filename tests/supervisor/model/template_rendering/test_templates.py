@@ -1,4 +1,4 @@
-"""Rendered files: written whole, only what differs, never through a link of somebody else."""
+"""Tests for loading, rendering and writing the hook and configuration templates of a package."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from supervisor.model.template_rendering.templates import TEMPLATE_FILE_MAX, loa
 CONTEXT = {"cfg": {"word": "x"}}
 
 
-def package(path: Path, **files: str | bytes) -> Path:
+def write_package(path: Path, **files: str | bytes) -> Path:
+    """Write a package's files. In keyword names, `__` stands for `/` and `_DOT_` for a dot."""
     for name, content in files.items():
         file = path / name.replace("__", "/").replace("_DOT_", ".")
         file.parent.mkdir(parents=True, exist_ok=True)
@@ -24,14 +25,14 @@ def package(path: Path, **files: str | bytes) -> Path:
 
 
 @pytest.fixture
-def service(tmp_path: Path) -> Path:
-    made = tmp_path / "svc" / "web"
-    make_directories(made, get_current_account())
-    return made
+def service_dir(tmp_path: Path) -> Path:
+    directory = tmp_path / "svc" / "web"
+    make_directories(directory, get_current_account())
+    return directory
 
 
-def test_templates_are_found_rendered_and_put(tmp_path: Path, service: Path) -> None:
-    source = package(
+def test_templates_are_loaded_rendered_and_written(tmp_path: Path, service_dir: Path) -> None:
+    source = write_package(
         tmp_path / "p",
         hooks__run="run {{cfg.word}}",
         hooks__notes_DOT_txt="no hook",
@@ -41,69 +42,72 @@ def test_templates_are_found_rendered_and_put(tmp_path: Path, service: Path) -> 
     assert loaded.hooks == {"run"}
     rendered = loaded.render(CONTEXT)
     assert rendered == {"hooks/run": b"run x", "run": b"run x", "config/a/b": b"x"}
-    write_rendered_files(service, rendered, get_current_account(), previous_paths=[])
-    assert (service / "config/a/b").read_bytes() == b"x"
-    assert os.access(service / "run", os.X_OK)
-    assert (service / "config/a/b").stat().st_mode & 0o777 == 0o740
+    write_rendered_files(service_dir, rendered, get_current_account(), previous_paths=[])
+    assert (service_dir / "config/a/b").read_bytes() == b"x"
+    assert os.access(service_dir / "run", os.X_OK)
+    assert (service_dir / "config/a/b").stat().st_mode & 0o777 == 0o740
 
 
-def test_links_do_not_lead_out_of_a_package(tmp_path: Path) -> None:
-    source = package(tmp_path / "p", hooks__run="x")
+def test_symlink_out_of_the_package_is_ignored(tmp_path: Path) -> None:
+    source = write_package(tmp_path / "p", hooks__run="x")
     (source / "config").mkdir()
     (source / "config" / "shadow").symlink_to("/etc/shadow")
     assert "config/shadow" not in load_templates(source, config_from=None, strict=True).templates
 
 
-def test_a_template_that_fails_writes_nothing(tmp_path: Path) -> None:
-    source = package(tmp_path / "p", hooks__run="x", config__a="{{cfg.nothing}}")
+def test_undefined_value_fails_only_in_strict_mode(tmp_path: Path) -> None:
+    source = write_package(tmp_path / "p", hooks__run="x", config__a="{{cfg.nothing}}")
     with pytest.raises(TemplateError, match="nothing"):
         load_templates(source, config_from=None, strict=True).render(CONTEXT)
     assert load_templates(source, config_from=None, strict=False).render(CONTEXT)["config/a"] == b""
 
 
-def test_templates_are_bounded_text(tmp_path: Path) -> None:
+def test_template_must_be_utf8_and_within_the_size_limit(tmp_path: Path) -> None:
     with pytest.raises(TemplateError, match="UTF-8"):
-        load_templates(package(tmp_path / "a", config__a=b"\xff"), config_from=None, strict=True)
+        load_templates(
+            write_package(tmp_path / "a", config__a=b"\xff"), config_from=None, strict=True
+        )
     with pytest.raises(LimitError):
         load_templates(
-            package(tmp_path / "b", config__a=b"x" * (TEMPLATE_FILE_MAX + 1)),
+            write_package(tmp_path / "b", config__a=b"x" * (TEMPLATE_FILE_MAX + 1)),
             config_from=None,
             strict=True,
         )
 
 
-def test_a_plain_run_file_is_taken_and_without_any_run_it_is_no_service(tmp_path: Path) -> None:
+def test_package_needs_a_run_hook_or_a_plain_run_file(tmp_path: Path) -> None:
     assert load_templates(
-        package(tmp_path / "a", run="#!/bin/sh"), config_from=None, strict=True
+        write_package(tmp_path / "a", run="#!/bin/sh"), config_from=None, strict=True
     ).render(CONTEXT) == {"run": b"#!/bin/sh"}
     with pytest.raises(TemplateError, match="neither a run hook"):
-        load_templates(package(tmp_path / "b", config__a=""), config_from=None, strict=True).render(
-            CONTEXT
-        )
+        load_templates(
+            write_package(tmp_path / "b", config__a=""), config_from=None, strict=True
+        ).render(CONTEXT)
 
 
-def test_a_hook_loses_the_byte_order_mark_and_a_configuration_file_keeps_it(tmp_path: Path) -> None:
-    """Behind a mark the kernel does not find the interpreter; what the program reads is its
-    author's.
+def test_bom_is_stripped_from_hooks_but_not_config_files(tmp_path: Path) -> None:
+    """A byte order mark breaks a shebang line.
+
+    Configuration files are left as their author wrote them.
     """
-    source = package(
+    source = write_package(
         tmp_path / "p", hooks__run=b"\xef\xbb\xbf#!/bin/sh\n", config__a=b"\xef\xbb\xbfa"
     )
     rendered = load_templates(source, config_from=None, strict=True).render(CONTEXT)
     assert (rendered["hooks/run"], rendered["config/a"]) == (b"#!/bin/sh\n", b"\xef\xbb\xbfa")
 
 
-def test_templates_behind_a_dangling_link_are_not_left_out(tmp_path: Path) -> None:
-    """Else the service would start without its configuration while a disk is away."""
-    source = package(tmp_path / "p", hooks__run="run")
+def test_dangling_config_symlink_is_an_error(tmp_path: Path) -> None:
+    """Otherwise, the service would start without its configuration while a disk is unmounted."""
+    source = write_package(tmp_path / "p", hooks__run="run")
     (source / "config").symlink_to(tmp_path / "away")
     with pytest.raises(StorageError):
         load_templates(source, config_from=None, strict=True)
 
 
-def test_what_an_editor_leaves_in_the_folder_of_a_plan_is_not_read(tmp_path: Path) -> None:
-    """As the build leaves it out: a copy must not take the place of the hook."""
-    plan = package(tmp_path / "plan", config__a="new")
+def test_editor_files_in_a_plan_directory_are_ignored(tmp_path: Path) -> None:
+    """Builds ignore them too. A backup file must not replace the hook."""
+    plan = write_package(tmp_path / "plan", config__a="new")
     (plan / "hooks").mkdir(exist_ok=True)
     (plan / "hooks/run.sh").write_text("new")
     (plan / "hooks/run.sh~").write_text("old")
@@ -117,6 +121,6 @@ def test_what_an_editor_leaves_in_the_folder_of_a_plan_is_not_read(tmp_path: Pat
 
 def test_a_hook_with_its_current_name_wins_over_the_habitat_1_name(tmp_path: Path) -> None:
     files = {"hooks__post-run": "new", "hooks__post_run": "old", "hooks__post_stop": "old"}
-    source = package(tmp_path, hooks__run="", **files)
+    source = write_package(tmp_path, hooks__run="", **files)
     rendered = load_templates(source, config_from=None, strict=False).render(CONTEXT)
     assert (rendered["hooks/post-run"], rendered["hooks/post-stop"]) == (b"new", b"old")

@@ -1,1 +1,1 @@
-"""Tests of the list of events."""
+"""Tests for the event timeline that `stead events` displays."""

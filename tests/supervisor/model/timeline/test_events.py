@@ -1,4 +1,4 @@
-"""The list of events: what is in it, how it is shown, and that it is bounded and survives."""
+"""Tests for recording, grouping, filtering and storing the events that `stead events` displays."""
 
 from __future__ import annotations
 
@@ -46,14 +46,16 @@ STARTED = Entry(
     ],
 )
 def test_only_settled_states_of_reachable_members_are_events(states, texts):
-    first, *later = (census(*filter(None, [each])) for each in states)
+    first, *later = (census(*filter(None, [snapshot])) for snapshot in states)
     changes = ServiceChanges(first)
     assert [
-        entry.text for each in later for entry in changes.iter_events(each, 1000.0, lambda _: False)
+        entry.text
+        for snapshot in later
+        for entry in changes.iter_events(snapshot, 1000.0, lambda _: False)
     ] == texts
 
 
-def test_the_same_event_on_many_hosts_is_one_row_and_a_second_time_another():
+def test_event_is_grouped_across_hosts_but_not_across_repetitions():
     entries = [replace(STARTED, host=f"h{number}", at=100.0 + number) for number in range(200)]
     rows = folded(
         [*entries, replace(STARTED, at=301.0), *[replace(STARTED, host="", id="x", at=50.0)] * 2]
@@ -65,7 +67,7 @@ def test_the_same_event_on_many_hosts_is_one_row_and_a_second_time_another():
     ]
 
 
-def test_services_that_a_new_supervisor_takes_over_have_not_restarted():
+def test_supervisor_takeover_is_not_listed_as_a_service_restart():
     takeover = Entry(
         at=101.0, kind="membership", code=EntryCode.SUPERVISOR_START, text="any text", host="h1"
     )
@@ -76,7 +78,7 @@ def test_services_that_a_new_supervisor_takes_over_have_not_restarted():
 
 
 @pytest.mark.parametrize(
-    ("story", "hosts"),
+    ("events", "hosts"),
     [
         (
             [{"rollout": "a"}, {"host": "h2", "rollout": "b"}, {"rollout": "b"}],
@@ -91,8 +93,8 @@ def test_services_that_a_new_supervisor_takes_over_have_not_restarted():
     ],
     ids=["two rollouts", "without ids", "order on a host", "noticed after the end"],
 )
-def test_a_row_stays_within_one_rollout_and_keeps_the_order_on_each_host(story, hosts):
-    rows = folded(replace(STARTED, at=at, **fields) for at, fields in enumerate(story))
+def test_a_row_stays_within_one_rollout_and_keeps_the_order_on_each_host(events, hosts):
+    rows = folded(replace(STARTED, at=at, **fields) for at, fields in enumerate(events))
     assert [row["hosts"] for row in rows] == hosts
 
 
@@ -107,22 +109,22 @@ def test_a_restart_soon_after_a_takeover_is_listed_once_with_its_rollout(tmp_pat
         host.wait(15)
         host.stead("config", "apply", "web.default", "word=second")
         host.wait(30)
-        good = host.ask("deploy status", group="web.default")["change"]
+        good_rollout = host.ask("deploy status", group="web.default")["change"]
         host.stead("svc", "restart", "web")
         host.wait(30)
         assert [row["rollout"] for row in host.ask("events") if row["what"] == "restarted"] == [
-            good,
+            good_rollout,
             "",
         ]
         host.stead("config", "apply", "web.default", "crash=true")
         host.wait(30)
-        bad = host.ask("deploy status", group="web.default")["change"]
+        bad_rollout = host.ask("deploy status", group="web.default")["change"]
         assert [row["rollout"] for row in host.ask("events", kinds=["rollout", "crash"])] == [
-            good
-        ] * 2 + [bad] * 3
+            good_rollout
+        ] * 2 + [bad_rollout] * 3
 
 
-def test_a_group_has_the_events_of_its_hosts_and_a_host_those_of_its_groups():
+def test_filter_includes_events_of_related_hosts_and_groups():
     entries = [
         STARTED,
         replace(STARTED, group=""),
@@ -133,25 +135,25 @@ def test_a_group_has_the_events_of_its_hosts_and_a_host_those_of_its_groups():
         replace(STARTED, group="", host="h2"),
         replace(STARTED, group="db.default", host=""),
     ]
-    for wanted in (
+    for entry_filter in (
         EntryFilter(groups={"web.default"}, related_names={"h1"}),
         EntryFilter(hosts={"h1"}, related_names={"web.default"}),
     ):
-        assert [*filter(wanted.matches, entries)] == entries[:3]
+        assert [*filter(entry_filter.matches, entries)] == entries[:3]
 
 
-def test_the_file_is_bounded_and_a_cut_line_costs_only_itself(tmp_path, monkeypatch):
+def test_file_is_bounded_and_only_a_truncated_line_is_lost(tmp_path, monkeypatch):
     monkeypatch.setattr(entry_file, "EVENTS_MAX", 1000)
     path = tmp_path / "events.jsonl"
     for number in range(1, 100):
         entry_file.append(path, [replace(STARTED, at=float(number))])
     path.write_bytes(path.read_bytes()[:-9])
     entry_file.append(path, [STARTED])
-    assert [each.at for each in entry_file.read(path)][:3] == [100, 98, 97]
-    assert sum(each.stat().st_size for each in tmp_path.iterdir()) < 2200
+    assert [item.at for item in entry_file.read(path)][:3] == [100, 98, 97]
+    assert sum(item.stat().st_size for item in tmp_path.iterdir()) < 2200
 
 
-def test_a_host_publishes_its_last_events_in_a_small_fact():
+def test_published_recent_events_fit_the_size_limit():
     own = own_entries.OwnEntries()
     for number in range(1, 50):
         own.record(number, EntryKind.CRASH, "x" * 100, group="web.default", rollout="a")
@@ -160,7 +162,7 @@ def test_a_host_publishes_its_last_events_in_a_small_fact():
     assert own_entries.decode_entries(b"\xc1") == []
 
 
-def test_a_command_is_kept_without_its_values():
+def test_command_is_recorded_without_its_values():
     assert (
         format_cli_command(
             {"command": "config secret apply", "group": "web.default", "name": "key"}
@@ -181,20 +183,20 @@ def test_listing_the_readers_of_secrets_is_not_an_event():
     assert format_cli_command(request | {"remove": ["web2"]})
 
 
-def test_the_story_of_a_service_survives_its_supervisor_and_a_full_disk(tmp_path, monkeypatch):
+def test_events_survive_a_supervisor_restart_and_a_full_disk(tmp_path, monkeypatch):
     root = Root(tmp_path)
     lay_package(root, "t/web/1.0/20260101000000")
     monkeypatch.setenv("LOGNAME", "ann")
     monkeypatch.delenv("SUDO_USER", raising=False)
 
-    def story(*options):
+    def list_events(*options):
         host.wait(15)
         return [
             (row["kind"], row["what"], row["by"][:4])
             for row in json.loads(host.stead("events", "--json", *options).stdout)
         ]
 
-    def full(*_):
+    def fail_with_enospc(*_):
         raise OSError("No space left on device")
 
     with simulated(root, in_ring=True, parts=[lambda host: host.parts[Recorder]]) as host:
@@ -203,12 +205,12 @@ def test_the_story_of_a_service_survives_its_supervisor_and_a_full_disk(tmp_path
         host.exit("web", code=3)
         host.wait(15)
         with monkeypatch.context() as patch:
-            patch.setattr(entry_file, "append", full)
+            patch.setattr(entry_file, "append", fail_with_enospc)
             assert host.stead("svc", "stop", "other").returncode == 5
             host.stead("svc", "stop", "web")
-            assert story("--kind=stop") == [("stop", "stopped", "")]
+            assert list_events("--kind=stop") == [("stop", "stopped", "")]
         host.stead("config", "apply", "web.default", "-m", "louder", stdin='word = "b"')
-        before = story("web")
+        before = list_events("web")
         assert before == [
             ("command", "stead svc load t/web", "ann@"),
             ("start", "started with 1.0/20260101000000", ""),
@@ -219,8 +221,8 @@ def test_the_story_of_a_service_survives_its_supervisor_and_a_full_disk(tmp_path
             ("configuration", "version 1 applied: louder", "ann@"),
         ]
         host.kill_supervisor()
-        assert story("web") == before
-        assert [what[:22] for _, what, _ in story("--kind=membership")] == [
+        assert list_events("web") == before
+        assert [what[:22] for _, what, _ in list_events("--kind=membership")] == [
             "its supervisor started"
         ] * 2
 
@@ -244,7 +246,7 @@ def test_a_crash_loop_is_one_event_and_is_dated_by_its_first_failure(tmp_path):
         assert len(host.ask("events", kinds=["crash"])) == 4 < len(host.started("web"))
 
 
-def test_a_misspelt_name_is_reported_and_a_former_one_keeps_its_events(tmp_path):
+def test_misspelled_name_is_reported_and_unloaded_service_keeps_events(tmp_path):
     root = Root(tmp_path)
     lay_package(root, "t/payments/1.0/20260101000000")
     with simulated(root, in_ring=True, parts=[lambda host: host.parts[Recorder]]) as host:
@@ -275,7 +277,7 @@ def test_a_misspelt_name_is_reported_and_a_former_one_keeps_its_events(tmp_path)
         ("rollout", "to 2/1 began: aborted yesterday", EntryCode.INFO),
     ],
 )
-def test_the_text_decides_only_for_events_of_old_releases(kind, text, code):
+def test_event_code_is_inferred_from_text_only_for_old_releases(kind, text, code):
     assert parse(json.dumps({"at": 1, "kind": kind, "text": text}).encode()).code == code
     assert (
         own_entries.decode_entries(encode({"rows": [["id", 1, kind, "", text, ""]]}))[0].code

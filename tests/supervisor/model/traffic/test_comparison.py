@@ -1,4 +1,8 @@
-"""Responses are parsed, and compared with a control or a baseline."""
+"""Tests for detecting regressions in a new release's HTTP responses during a rollout.
+
+The candidate (new release) is compared with a control (the old release serving at the same time) or
+with a baseline (traffic before the update).
+"""
 
 import pytest
 
@@ -18,12 +22,12 @@ from supervisor.model.traffic.responses import (
 from tests.support.rollouts.traffic import from_one_client
 
 
-def finish(comparison, responses):
+def run_until_final(comparison, responses):
     verdicts = ((now, comparison.update(responses, now)) for now in range(1, 1000))
     return next((now, verdict) for now, verdict in verdicts if verdict.is_final)
 
 
-def test_the_counters_of_an_older_proxy_are_those_of_one_client():
+def test_counters_of_an_older_proxy_are_treated_as_one_client():
     counters = parse_group_counters({"requests": 7, "errors": 2, "waited_us": 5})
     assert (counters.total.requests, counters.total.errors, counters.split_id) == (7, 2, "")
 
@@ -43,7 +47,7 @@ def test_invalid_counters_are_ignored(entry):
     assert parse_group_counters(entry) is None
 
 
-def test_the_share_grows_in_steps_over_the_period():
+def test_candidate_traffic_share_grows_in_steps():
     comparison = SplitComparison(started_at=0, min_duration_s=100, patience_s=9)
     responses = SplitResponses(from_one_client(50), from_one_client(50))
     shares = [(comparison.update(responses, now), comparison.share)[1] for now in range(0, 90, 10)]
@@ -60,7 +64,9 @@ def test_a_comparison_ends_if_the_traffic_stops_after_an_error():
 
 def test_a_tiny_increase_of_the_error_rate_is_accepted():
     responses = SplitResponses(from_one_client(100_000, 50), from_one_client(900_000))
-    _, verdict = finish(SplitComparison(started_at=0, min_duration_s=3, patience_s=9), responses)
+    _, verdict = run_until_final(
+        SplitComparison(started_at=0, min_duration_s=3, patience_s=9), responses
+    )
     assert not verdict.failure
 
 
@@ -68,7 +74,7 @@ def test_a_tiny_increase_of_the_error_rate_is_accepted():
     ("checks_latency", "new_bucket", "old_bucket", "fails"),
     [(True, 10, 5, True), (False, 10, 5, False), (True, 10, 9, False), (True, 6, 1, False)],
 )
-def test_latency_counts_only_on_request_and_if_users_notice_it(
+def test_latency_fails_only_if_enabled_and_noticeably_worse(
     checks_latency, new_bucket, old_bucket, fails
 ):
     new, old = (from_one_client(50, latency_bucket=bucket) for bucket in (new_bucket, old_bucket))
@@ -77,7 +83,7 @@ def test_latency_counts_only_on_request_and_if_users_notice_it(
         SplitComparison(min_duration_s=3, patience_s=9, **options),
         BaselineComparison(duration_s=10, baseline=old, **options),
     ):
-        assert bool(finish(comparison, SplitResponses(new, old))[1].failure) is fails
+        assert bool(run_until_final(comparison, SplitResponses(new, old))[1].failure) is fails
 
 
 def test_errors_of_a_lone_client_count_only_if_it_was_served_before():
@@ -115,7 +121,7 @@ def test_a_counter_is_the_sum_of_its_matching_samples(text, value):
         ("Not found", False),
     ],
 )
-def test_another_kind_of_page_is_not_taken_for_metrics(text, is_valid):
+def test_non_metrics_page_is_not_accepted_as_metrics(text, is_valid):
     assert is_exposition(text) is is_valid
 
 
@@ -134,7 +140,7 @@ def test_a_counter_must_name_a_local_port(text):
 @pytest.mark.parametrize(
     ("after", "before", "fails"), [(40, 0, True), (3, 0, False), (50, 40, False)]
 )
-def test_a_counter_must_grow_clearly_faster(after, before, fails):
+def test_error_counter_regresses_only_if_it_grows_clearly_faster(after, before, fails):
     reason = describe_counter_regression("errors", Increase(after, 10), Increase(before, 10))
     assert bool(reason) is fails
 
@@ -150,5 +156,7 @@ def test_hanging_requests_extend_a_comparison_unless_both_sides_have_them(
     control_pending, is_extended
 ):
     responses = SplitResponses(from_one_client(50), from_one_client(450), 5, control_pending)
-    ended_at, _ = finish(SplitComparison(started_at=0, min_duration_s=3, patience_s=9), responses)
+    ended_at, _ = run_until_final(
+        SplitComparison(started_at=0, min_duration_s=3, patience_s=9), responses
+    )
     assert (ended_at > 30) is is_extended

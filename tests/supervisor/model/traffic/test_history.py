@@ -1,4 +1,4 @@
-"""The baseline is sized by requests, and tallies survive their way through the ring."""
+"""Tests for the baseline traffic with which a new release is compared, and for encoding tallies."""
 
 import pytest
 
@@ -16,7 +16,7 @@ def choose_baseline(errors_by_hour):
     return history.choose_baseline(len(errors_by_hour) * 3600)
 
 
-def test_a_quiet_site_keeps_a_limited_number_of_requests_however_old():
+def test_history_is_limited_by_request_count_not_age():
     assert choose_baseline([0] * 80).requests == HISTORY_REQUESTS
 
 

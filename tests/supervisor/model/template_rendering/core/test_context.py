@@ -1,4 +1,4 @@
-"""The data of templates where no member leads."""
+"""Tests for the leader and bind values that are available to a service's templates."""
 
 from __future__ import annotations
 
@@ -14,24 +14,28 @@ from supervisor.model.template_rendering.core.context import build_template_cont
 from supervisor.model.template_rendering.templates import compute_file_digests
 from tests.support.ring.census import member, place
 
-ASKS = "{{#if svc.leader}}replica of {{svc.leader.sys.ip}}{{else}}alone{{/if}}"
-NAMES = (
+GUARDED_TEMPLATE = "{{#if svc.leader}}replica of {{svc.leader.sys.ip}}{{else}}alone{{/if}}"
+UNGUARDED_TEMPLATE = (
     'leader = "{{svc.leader.sys.hostname}}:{{svc.leader.cfg.port}}", leads = {{toJson '
     "svc.me.leader}}, term = {{svc.leader_term}}"
 )
 
 
-def test_templates_can_always_say_that_no_member_leads() -> None:
-    """Also those that name values of the leader without a test: else the old file would go on
-    naming one.
+def test_templates_render_when_there_is_no_leader() -> None:
+    """Unguarded references must render too.
+
+    Otherwise, the old file would keep naming a former leader.
     """
     me = member("h1", "web", port=80)
-    seen = without_leader(build_template_context(place(), {}, build_census([me]), me, {}))
-    said = [compile_template(text, name="t", strict=True).render(seen) for text in (ASKS, NAMES)]
-    assert said == ["alone", 'leader = ":", leads = false, term = 0']
+    context = without_leader(build_template_context(place(), {}, build_census([me]), me, {}))
+    rendered = [
+        compile_template(text, name="t", strict=True).render(context)
+        for text in (GUARDED_TEMPLATE, UNGUARDED_TEMPLATE)
+    ]
+    assert rendered == ["alone", 'leader = ":", leads = false, term = 0']
 
 
-def test_a_run_hook_that_names_the_term_changes_with_it_and_no_other_file_does() -> None:
+def test_new_leader_term_changes_only_a_run_hook_that_uses_it() -> None:
     """A process keeps its environment, so only a restart gives it another LEADER_TERM."""
     files = {
         "hooks/run": b"exec db --term $LEADER_TERM",
@@ -46,15 +50,15 @@ def test_a_run_hook_that_names_the_term_changes_with_it_and_no_other_file_does()
     )
 
 
-def test_a_template_can_ask_whether_an_optional_bind_is_given() -> None:
-    """In strict templates, where undefined names are errors."""
-    me, given = member("h1", "web", port=80), place()
-    strict = structs.replace(given, metadata=replace(given.metadata, strict_templates=True))
-    seen = build_template_context(strict, {}, build_census([me]), me, {})
-    asks = (
+def test_strict_template_can_test_for_an_optional_bind() -> None:
+    """In a strict template, other uses of an undefined name are errors."""
+    me, base = member("h1", "web", port=80), place()
+    strict = structs.replace(base, metadata=replace(base.metadata, strict_templates=True))
+    context = build_template_context(strict, {}, build_census([me]), me, {})
+    template = (
         "{{#if bind.cache}}{{bind.cache.first.sys.ip}}{{else}}none{{/if}}{{#each "
         "bind.cache.members}}one{{/each}}"
     )
-    assert compile_template(asks, name="t", strict=True).render(seen) == "none"
+    assert compile_template(template, name="t", strict=True).render(context) == "none"
     with pytest.raises(TemplateError, match="cache"):
-        compile_template("{{bind.cache.first.sys.ip}}", name="t", strict=True).render(seen)
+        compile_template("{{bind.cache.first.sys.ip}}", name="t", strict=True).render(context)

@@ -1,4 +1,7 @@
-"""What a rendering was made from: digests of what is not marked, and nothing that could be read."""
+"""Tests for the digests that detect which inputs of a service's templates have changed.
+
+Keys that the schema marks as reloadable are excluded, because changing them needs no restart.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from supervisor.model.template_rendering.core.inputs import (
     find_changed_keys,
 )
 
-MARKS = frozenset({"log", "limits.rate", "users.*.quota"})
+RELOADABLE_KEYS = frozenset({"log", "limits.rate", "users.*.quota"})
 CONFIG: dict[str, Any] = {
     "port": 80,
     "since": dt.date(2026, 1, 1),
@@ -25,54 +28,56 @@ CONFIG: dict[str, Any] = {
 }
 
 
-def basis(config: dict[str, Any], others: object = ()) -> RenderInputs:
-    found = compute_render_inputs(config, MARKS, others)
-    assert found is not None
-    return found
+def compute_inputs(config: dict[str, Any], others: object = ()) -> RenderInputs:
+    inputs = compute_render_inputs(config, RELOADABLE_KEYS, others)
+    assert inputs is not None
+    return inputs
 
 
-def changed(**changes: Any) -> list[str]:
-    return find_changed_keys(basis(CONFIG), basis({**CONFIG, **changes}))
+def list_changed_keys(**changes: Any) -> list[str]:
+    return find_changed_keys(compute_inputs(CONFIG), compute_inputs({**CONFIG, **changes}))
 
 
-def test_a_mark_covers_all_below_it() -> None:
-    assert changed(log={"level": "debug"}) == []
-    assert changed(log={}) == []
-    assert changed(limits={"rate": 50, "size": 6}) == []
-    assert changed(users=[{"name": "ann", "quota": 9}]) == []
+def test_reloadable_key_covers_its_nested_keys() -> None:
+    assert list_changed_keys(log={"level": "debug"}) == []
+    assert list_changed_keys(log={}) == []
+    assert list_changed_keys(limits={"rate": 50, "size": 6}) == []
+    assert list_changed_keys(users=[{"name": "ann", "quota": 9}]) == []
 
 
-def test_what_is_not_marked_is_named() -> None:
-    assert changed(port=81, since=dt.date(2026, 1, 2)) == ["port", "since"]
-    assert changed(limits={"rate": 50, "size": 7}) == ["limits.size"]
-    assert changed(users=[*CONFIG["users"], {"name": "bob", "quota": 1}]) == ["users[1].name"]
-    assert changed(new=True) == ["new"]
-    assert changed(port="80") == ["port"]
+def test_changed_non_reloadable_keys_are_listed() -> None:
+    assert list_changed_keys(port=81, since=dt.date(2026, 1, 2)) == ["port", "since"]
+    assert list_changed_keys(limits={"rate": 50, "size": 7}) == ["limits.size"]
+    assert list_changed_keys(users=[*CONFIG["users"], {"name": "bob", "quota": 1}]) == [
+        "users[1].name"
+    ]
+    assert list_changed_keys(new=True) == ["new"]
+    assert list_changed_keys(port="80") == ["port"]
 
 
-def test_without_marks_nothing_is_kept() -> None:
+def test_no_digests_are_computed_without_reloadable_keys() -> None:
     assert compute_render_inputs(CONFIG, frozenset(), ()) is None
 
 
-def test_what_others_look_like_is_told_apart_from_configuration() -> None:
-    before, now = basis(CONFIG, ("db", 1)), basis(CONFIG, ("db", 2))
-    assert (before.others != now.others, find_changed_keys(before, now)) == (True, [])
+def test_peer_changes_are_tracked_separately_from_configuration() -> None:
+    before, after = compute_inputs(CONFIG, ("db", 1)), compute_inputs(CONFIG, ("db", 2))
+    assert (before.others != after.others, find_changed_keys(before, after)) == (True, [])
 
 
-def test_a_record_has_it_and_no_value_of_it() -> None:
-    kept = basis({**CONFIG, "password": "hunter2-the-secret", 'odd "key"': 1})
-    text = ServiceRecord(run=RunRecord(basis=kept, applied={"run": "1"})).render()
+def test_record_stores_digests_but_no_values() -> None:
+    inputs = compute_inputs({**CONFIG, "password": "hunter2-the-secret", 'odd "key"': 1})
+    text = ServiceRecord(run=RunRecord(basis=inputs, applied={"run": "1"})).render()
     assert "hunter2" not in text
-    assert ServiceRecord.parse(text, thing="it").run.basis == kept
+    assert ServiceRecord.parse(text, thing="it").run.basis == inputs
     assert ServiceRecord.parse(ServiceRecord().render(), thing="it").run.basis is None
 
 
-def test_more_keys_than_a_record_should_have_are_one_digest() -> None:
-    """The record stays readable, and a change is still a change."""
+def test_too_many_keys_are_combined_into_one_digest() -> None:
+    """The record stays within its size limit, and changes are still detected."""
     many = {f"key{number}": number for number in range(INPUTS_MAX_BYTES // 16)}
-    before, now = basis(many), basis({**many, "key7": 8})
-    assert find_changed_keys(before, now) == [COMBINED_KEY]
-    assert find_changed_keys(before, basis(many)) == []
+    before, after = compute_inputs(many), compute_inputs({**many, "key7": 8})
+    assert find_changed_keys(before, after) == [COMBINED_KEY]
+    assert find_changed_keys(before, compute_inputs(many)) == []
     text = ServiceRecord(run=RunRecord(basis=before)).render()
     assert ServiceRecord.parse(text, thing="it").run.basis == before
     assert loads(text, thing="it")

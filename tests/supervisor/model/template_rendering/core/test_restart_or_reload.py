@@ -1,4 +1,8 @@
-"""What a change of rendered files asks for."""
+"""Tests for deciding whether changed files require a restart, a reload or only a rewrite.
+
+The dictionaries map file paths or configuration keys to digests. A schema can mark keys as
+reloadable.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ WITH_HOOK = {**BASE, "hooks/reconfigure": "1"}
 
 
 @pytest.mark.parametrize(
-    ("applied", "changes", "act", "named"),
+    ("applied", "changes", "action", "reason"),
     [
         (BASE, {}, FileAction.NOTHING, "no rendered file has changed"),
         (BASE, {"config/app.json": "2"}, FileAction.RESTART, "config/app.json"),
@@ -30,29 +34,30 @@ WITH_HOOK = {**BASE, "hooks/reconfigure": "1"}
         (WITH_HOOK, {"config/new.json": "1"}, FileAction.RECONFIGURE, "config/new.json"),
     ],
 )
-def test_the_first_rule_that_fits_decides_and_names_the_files(
-    applied: dict[str, str], changes: dict[str, str], act: FileAction, named: str
+def test_first_matching_rule_decides_and_reason_names_the_files(
+    applied: dict[str, str], changes: dict[str, str], action: FileAction, reason: str
 ) -> None:
     verdict = choose_file_action(applied, {**applied, **changes})
-    assert verdict.action is act
-    assert named in verdict.reason
+    assert verdict.action is action
+    assert reason in verdict.reason
 
 
-def test_a_file_that_vanished_is_a_change() -> None:
+def test_removed_file_is_a_change() -> None:
     without = {path: digest for path, digest in WITH_HOOK.items() if path != "config/app.json"}
     assert choose_file_action(WITH_HOOK, without).action is FileAction.RECONFIGURE
 
 
-BEFORE = RenderInputs(keys={"port": "1", "name": "1"}, others="1")  # of a schema that marks others
-PORT = RenderInputs(keys={"port": "2", "name": "1"}, others="1")
-PEERS = RenderInputs(keys={"port": "1", "name": "1"}, others="2")
-BOTH = RenderInputs(keys={"port": "2", "name": "2"}, others="2")
+# Digests of the non-reloadable keys. `others` is the digest of the service's peers.
+BEFORE = RenderInputs(keys={"port": "1", "name": "1"}, others="1")
+PORT_CHANGED = RenderInputs(keys={"port": "2", "name": "1"}, others="1")
+PEERS_CHANGED = RenderInputs(keys={"port": "1", "name": "1"}, others="2")
+BOTH_CHANGED = RenderInputs(keys={"port": "2", "name": "2"}, others="2")
 
 
 @pytest.mark.parametrize(
-    ("applied", "changes", "now", "act", "named"),
+    ("applied", "changes", "new_inputs", "action", "reason"),
     [
-        # nothing but marked keys differs
+        # Only reloadable keys changed.
         (
             WITH_HOOK,
             {"config/app.json": "2"},
@@ -85,27 +90,33 @@ BOTH = RenderInputs(keys={"port": "2", "name": "2"}, others="2")
         (WITH_HOOK, {}, BEFORE, FileAction.NOTHING, "no rendered file has changed"),
         (BASE, {"config/app.json": "2"}, BEFORE, FileAction.RESTART, "no reconfigure hook"),
         (BASE, {"hooks/run": "2"}, BEFORE, FileAction.RESTART, "hooks/run"),
-        # a key without the mark differs
+        # A non-reloadable key changed.
         (
             WITH_HOOK,
             {"config/app.json": "2"},
-            PORT,
+            PORT_CHANGED,
             FileAction.RESTART,
             "config/app.json changed, and a change to port requires a restart",
         ),
-        (WITH_HOOK, {"hooks/run": "2"}, PORT, FileAction.RESTART, "hooks/run changed"),
-        (WITH_HOOK, {"hooks/health-check": "2"}, PORT, FileAction.REWRITE, "hooks/health-check"),
-        (WITH_HOOK, {"config/app.json": "2"}, BOTH, FileAction.RESTART, "name, port"),
-        # others differ, and no key without the mark
+        (WITH_HOOK, {"hooks/run": "2"}, PORT_CHANGED, FileAction.RESTART, "hooks/run changed"),
+        (
+            WITH_HOOK,
+            {"hooks/health-check": "2"},
+            PORT_CHANGED,
+            FileAction.REWRITE,
+            "hooks/health-check",
+        ),
+        (WITH_HOOK, {"config/app.json": "2"}, BOTH_CHANGED, FileAction.RESTART, "name, port"),
+        # The peers changed, but no non-reloadable key did.
         (
             WITH_HOOK,
             {"config/app.json": "2"},
-            PEERS,
+            PEERS_CHANGED,
             FileAction.RECONFIGURE,
             "config/app.json changed",
         ),
-        (WITH_HOOK, {"hooks/run": "2"}, PEERS, FileAction.RESTART, "hooks/run"),
-        # nothing is marked, or nothing is known of what the process has
+        (WITH_HOOK, {"hooks/run": "2"}, PEERS_CHANGED, FileAction.RESTART, "hooks/run"),
+        # No key is reloadable, or the inputs are unknown.
         (
             WITH_HOOK,
             {"config/app.json": "2"},
@@ -116,32 +127,37 @@ BOTH = RenderInputs(keys={"port": "2", "name": "2"}, others="2")
         (WITH_HOOK, {"hooks/run": "2"}, None, FileAction.RESTART, "hooks/run"),
     ],
 )
-def test_what_is_marked_reload_restarts_nothing_and_what_is_not_does(
+def test_reloadable_keys_reconfigure_and_other_keys_restart(
     applied: dict[str, str],
     changes: dict[str, str],
-    now: RenderInputs | None,
-    act: FileAction,
-    named: str,
+    new_inputs: RenderInputs | None,
+    action: FileAction,
+    reason: str,
 ) -> None:
-    verdict = choose_file_action(applied, {**applied, **changes}, BEFORE, now)
-    assert verdict.action is act
-    assert named in verdict.reason
+    verdict = choose_file_action(applied, {**applied, **changes}, BEFORE, new_inputs)
+    assert verdict.action is action
+    assert reason in verdict.reason
 
 
-def test_a_record_of_an_older_supervisor_leaves_the_rules_of_files() -> None:
+def test_file_rules_apply_if_previous_inputs_are_unknown() -> None:
     assert (
         choose_file_action(WITH_HOOK, {**WITH_HOOK, "hooks/run": "2"}, None, BEFORE).action
         is FileAction.RESTART
     )
     assert (
-        choose_file_action(WITH_HOOK, {**WITH_HOOK, "config/app.json": "2"}, None, PORT).action
+        choose_file_action(
+            WITH_HOOK, {**WITH_HOOK, "config/app.json": "2"}, None, PORT_CHANGED
+        ).action
         is FileAction.RECONFIGURE
     )
 
 
-def test_a_reason_names_a_few_keys() -> None:
-    now = RenderInputs(keys={f"key{number}": "2" for number in range(9)}, others="1")
+def test_reason_lists_at_most_five_keys() -> None:
+    new_inputs = RenderInputs(keys={f"key{number}": "2" for number in range(9)}, others="1")
     verdict = choose_file_action(
-        WITH_HOOK, {**WITH_HOOK, "config/app.json": "2"}, RenderInputs(keys={}, others="1"), now
+        WITH_HOOK,
+        {**WITH_HOOK, "config/app.json": "2"},
+        RenderInputs(keys={}, others="1"),
+        new_inputs,
     )
     assert "key0, key1, key2, key3, key4 and 4 more" in verdict.reason

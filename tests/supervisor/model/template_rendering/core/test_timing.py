@@ -1,4 +1,4 @@
-"""When a running service applies changed files."""
+"""Tests for deciding whether a running service applies changed files immediately or waits."""
 
 import pytest
 
