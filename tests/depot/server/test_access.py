@@ -1,4 +1,4 @@
-"""Tokens, scopes and roles."""
+"""Unit tests for access tokens, their scopes, and the roles of origin members."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from steadlib.errors import DeniedError, FormatError, UsageError
 TOKEN = access.build_token(bytes(range(10)), bytes(range(32)))
 
 
-def stored(*scopes: str, expires_us: int = 1000, revoked_us: int | None = None) -> StoredToken:
+def make_stored_token(
+    *scopes: str, expires_us: int = 1000, revoked_us: int | None = None
+) -> StoredToken:
     presented = access.parse_token(TOKEN)
     assert presented is not None
     return StoredToken(
@@ -28,17 +30,21 @@ def stored(*scopes: str, expires_us: int = 1000, revoked_us: int | None = None) 
     )
 
 
-def refusal(need: Scope, role: Role | None, *scopes: str, deny_with_401: bool = False) -> object:
+def get_denial_status(
+    required: Scope, role: Role | None, *scopes: str, deny_with_401: bool = False
+) -> object:
     with pytest.raises(DeniedError) as caught:
-        access.check_permission(stored(*scopes), need, role, deny_with_401=deny_with_401)
+        access.check_permission(
+            make_stored_token(*scopes), required, role, deny_with_401=deny_with_401
+        )
     return caught.value.data["status"]
 
 
 @given(st.binary(min_size=10, max_size=10), st.binary(min_size=32, max_size=32))
-def test_a_token_is_one_word_with_a_known_beginning(identity: bytes, secret: bytes) -> None:
-    """Secret scanners find it by `stead_`; its parts are found again; two secrets never share a
-    digest.
-    """
+def test_token_has_a_fixed_prefix_and_length_and_can_be_parsed(
+    identity: bytes, secret: bytes
+) -> None:
+    """Secret scanners recognize tokens by the `stead_` prefix."""
     token = access.build_token(identity, secret)
     assert token.startswith("stead_")
     assert token.isascii()
@@ -52,14 +58,13 @@ def test_a_token_is_one_word_with_a_known_beginning(identity: bytes, secret: byt
     st.integers(min_value=0, max_value=len(TOKEN) - 1),
     st.sampled_from("abcdefghijklmnopqrstuvwxyz234567"),
 )
-def test_a_mistyped_token_is_no_token(place: int, char: str) -> None:
-    """The check finds any one wrong character, without a question to the catalog."""
-    wrong = TOKEN[:place] + char + TOKEN[place + 1 :]
-    assert (access.parse_token(wrong) is None) is (wrong != TOKEN)
+def test_mistyped_token_is_rejected(index: int, char: str) -> None:
+    """The token's checksum detects any single wrong character without a database query."""
+    invalid = TOKEN[:index] + char + TOKEN[index + 1 :]
+    assert (access.parse_token(invalid) is None) is (invalid != TOKEN)
 
 
-def test_the_digest_does_not_hold_the_secret() -> None:
-    """What is stored cannot be turned into a token."""
+def test_digest_does_not_contain_the_secret() -> None:
     presented = access.parse_token(TOKEN)
     assert presented is not None
     assert presented.digest.hex() not in TOKEN
@@ -70,33 +75,29 @@ def test_the_digest_does_not_hold_the_secret() -> None:
     "header",
     ["", "Bearer", "Basic x", f"bearer {TOKEN}", f"Bearer  {TOKEN}", f"Bearer {TOKEN} x", TOKEN],
 )
-def test_only_bearer_and_one_token_is_accepted(header: str) -> None:
-    """Exactly two words, as the API has it."""
+def test_malformed_authorization_header_is_rejected(header: str) -> None:
     assert access.parse_bearer_token(header) is None
 
 
-def test_a_bearer_header_gives_its_token() -> None:
-    """The usual case."""
+def test_bearer_header_is_parsed() -> None:
     assert access.parse_bearer_token(f"Bearer {TOKEN}") == access.parse_token(TOKEN)
 
 
 def test_a_token_is_accepted_until_it_expires() -> None:
-    """At its last microsecond it is expired."""
     presented = access.parse_token(TOKEN)
     assert presented is not None
-    assert access.verify_token(presented, stored(), 999) is not None
-    assert access.verify_token(presented, stored(), 1000) is None
+    assert access.verify_token(presented, make_stored_token(), 999) is not None
+    assert access.verify_token(presented, make_stored_token(), 1000) is None
 
 
-def test_a_wrong_secret_an_unknown_id_and_a_revoked_token_are_all_the_same() -> None:
-    """Nothing tells them apart."""
+def test_wrong_unknown_and_revoked_tokens_are_indistinguishable() -> None:
     presented = access.parse_token(TOKEN)
     other = access.parse_token(access.build_token(bytes(range(10)), bytes(32)))
     assert presented is not None
     assert other is not None
-    assert access.verify_token(other, stored(), 1) is None
+    assert access.verify_token(other, make_stored_token(), 1) is None
     assert access.verify_token(presented, None, 1) is None
-    assert access.verify_token(presented, stored(revoked_us=5), 1) is None
+    assert access.verify_token(presented, make_stored_token(revoked_us=5), 1) is None
 
 
 @pytest.mark.parametrize(
@@ -111,8 +112,7 @@ def test_a_wrong_secret_an_unknown_id_and_a_revoked_token_are_all_the_same() -> 
         "promote:*/stable",
     ],
 )
-def test_a_scope_reads_as_it_is_written(text: str) -> None:
-    """Parsing and showing are inverse."""
+def test_scope_round_trips_through_a_string(text: str) -> None:
     assert str(Scope.parse(text)) == text
 
 
@@ -131,14 +131,14 @@ def test_a_scope_reads_as_it_is_written(text: str) -> None:
         "promote:",
     ],
 )
-def test_what_is_no_scope_is_refused(text: str) -> None:
-    """A scope that means nothing must not look as if it allowed something."""
+def test_invalid_scope_is_rejected(text: str) -> None:
+    """A meaningless scope must not appear to grant anything."""
     with pytest.raises(UsageError):
         Scope.parse(text)
 
 
 @pytest.mark.parametrize(
-    ("scope", "need", "covered"),
+    ("scope", "required", "covered"),
     [
         ("publish:acme", Scope(Verb.PUBLISH, "acme"), True),
         ("publish:acme", Scope(Verb.PUBLISH, "evil"), False),
@@ -154,35 +154,33 @@ def test_what_is_no_scope_is_refused(text: str) -> None:
         ("read", Scope(Verb.PUBLISH, "acme"), False),
     ],
 )
-def test_a_scope_covers_its_verb_origin_and_channel(
-    scope: str, need: Scope, *, covered: bool
+def test_scope_covers_only_its_verb_origin_and_channel(
+    scope: str, required: Scope, *, covered: bool
 ) -> None:
-    """Nothing wider than what it says."""
-    assert Scope.parse(scope).covers(need) is covered
+    assert Scope.parse(scope).covers(required) is covered
 
 
-def test_nobody_gets_401_and_somebody_else_403() -> None:
-    """The API tells "who are you" from "not you"; channel routes say 401 for both."""
-    need = Scope(Verb.PUBLISH, "acme")
+def test_anonymous_caller_gets_401_and_unauthorized_caller_gets_403() -> None:
+    """Channel routes use `deny_with_401` to return 401 in both cases."""
+    required = Scope(Verb.PUBLISH, "acme")
     with pytest.raises(DeniedError) as caught:
-        access.check_permission(None, need, None)
+        access.check_permission(None, required, None)
     assert caught.value.data["status"] == 401
-    assert refusal(need, Role.OWNER, "read") == 403
-    assert refusal(need, None, "publish:acme") == 403
-    assert refusal(need, None, "publish:acme", deny_with_401=True) == 401
+    assert get_denial_status(required, Role.OWNER, "read") == 403
+    assert get_denial_status(required, None, "publish:acme") == 403
+    assert get_denial_status(required, None, "publish:acme", deny_with_401=True) == 401
 
 
 def test_scope_and_role_are_both_needed() -> None:
-    """A token of a stranger to the origin is worth nothing there, whatever its scopes."""
-    need = Scope(Verb.PROMOTE, "acme", "stable")
-    assert access.check_permission(stored("promote:acme"), need, Role.MAINTAINER)
-    assert refusal(need, Role.MEMBER, "promote:acme") == 403
-    assert refusal(need, Role.OWNER, "promote:acme/rc") == 403
-    assert refusal(Scope(Verb.ADMIN, "acme"), Role.MAINTAINER, "admin") == 403
+    required = Scope(Verb.PROMOTE, "acme", "stable")
+    assert access.check_permission(make_stored_token("promote:acme"), required, Role.MAINTAINER)
+    assert get_denial_status(required, Role.MEMBER, "promote:acme") == 403
+    assert get_denial_status(required, Role.OWNER, "promote:acme/rc") == 403
+    assert get_denial_status(Scope(Verb.ADMIN, "acme"), Role.MAINTAINER, "admin") == 403
 
 
 @pytest.mark.parametrize(
-    ("scopes", "reads", "private_of"),
+    ("scopes", "can_read", "private_origins"),
     [
         (["read"], True, None),
         (["admin"], True, None),
@@ -192,43 +190,41 @@ def test_scope_and_role_are_both_needed() -> None:
         (["publish:acme", "read"], True, None),
     ],
 )
-def test_a_restricted_token_reads_private_packages_of_the_origins_that_it_names(
-    scopes: list[str], private_of: tuple[str, ...] | None, *, reads: bool
+def test_restricted_token_reads_private_packages_only_of_its_origins(
+    scopes: list[str], private_origins: tuple[str, ...] | None, *, can_read: bool
 ) -> None:
-    """What else only members see needs the scope `read`."""
-    token = stored(*scopes)
+    """All other members-only data requires the `read` scope."""
+    token = make_stored_token(*scopes)
     assert (token.allows(Scope(Verb.READ, "acme")), token.readable_private_origins) == (
-        reads,
-        private_of,
+        can_read,
+        private_origins,
     )
 
 
-def test_roles_are_a_ladder() -> None:
-    """Each role may do what those below it may."""
-    ladder = list(Role)
-    for low, role in enumerate(ladder):
-        assert [role.is_at_least(other) for other in ladder] == [
-            place <= low for place in range(len(ladder))
+def test_each_role_includes_the_lower_roles() -> None:
+    roles = list(Role)
+    for rank, role in enumerate(roles):
+        assert [role.is_at_least(other) for other in roles] == [
+            index <= rank for index in range(len(roles))
         ]
 
 
 @pytest.mark.parametrize(
     ("text", "seconds"), [("90d", 7_776_000), ("1s", 1), ("2h", 7200), ("10y", 315_360_000)]
 )
-def test_a_life_time_has_a_unit(text: str, seconds: int) -> None:
-    """Seconds to years."""
+def test_token_lifetime_is_parsed_with_its_unit(text: str, seconds: int) -> None:
     assert access.parse_expiry_s(text) == seconds
 
 
 @pytest.mark.parametrize("text", ["", "90", "0d", "-1d", "11y", "1.5d", "d", "1 d", "999999999y"])
-def test_a_token_that_lives_for_ever_is_refused(text: str) -> None:
-    """Every token expires, within ten years."""
+def test_invalid_or_excessive_lifetime_is_rejected(text: str) -> None:
+    """Every token must expire within ten years."""
     with pytest.raises(UsageError):
         access.parse_expiry_s(text)
 
 
 @pytest.mark.parametrize("name", ["", "a b", "-x", "a/b", "x" * 101, "a\n"])
-def test_what_is_no_account_name_is_refused(name: str) -> None:
-    """It goes into tables and logs."""
+def test_invalid_account_name_is_rejected(name: str) -> None:
+    """Account names appear in tables and logs."""
     with pytest.raises(FormatError):
         access.check_account(name)

@@ -1,4 +1,4 @@
-"""The HTTP server over a real socket: the rules that hold for every route."""
+"""Tests for the HTTP behavior that all of the depot's routes share, using real sockets."""
 
 from __future__ import annotations
 
@@ -23,10 +23,8 @@ from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 pytestmark = pytest.mark.asyncio
 
 
-async def raw(depot: RunningDepot, data: bytes, *, then_close: bool = False) -> bytes:
-    """Send bytes, read to the end of the answer's connection (or 2 s of silence after some
-    answer).
-    """
+async def send_raw(depot: RunningDepot, data: bytes, *, then_close: bool = False) -> bytes:
+    """Send raw bytes and return the first chunk of the response, or b"" after a reset."""
     reader, writer = await asyncio.open_connection("127.0.0.1", depot.port)
     try:
         writer.write(data)
@@ -43,8 +41,7 @@ async def raw(depot: RunningDepot, data: bytes, *, then_close: bool = False) -> 
             await writer.wait_closed()
 
 
-async def test_a_slow_body_is_given_up_only_after_its_grace() -> None:
-    """4 KiB a second on average from then on."""
+async def test_minimum_transfer_rate_applies_only_after_the_grace_period() -> None:
     check_transfer_rate(0, limits.UPLOAD_GRACE_S)
     check_transfer_rate(limits.UPLOAD_RATE_MIN, limits.UPLOAD_GRACE_S + 1)
     with pytest.raises(UnavailableError) as caught:
@@ -53,12 +50,10 @@ async def test_a_slow_body_is_given_up_only_after_its_grace() -> None:
 
 
 async def test_every_route_has_a_handler() -> None:
-    """No route is declared that nobody serves."""
     assert set(HANDLERS) == set(routes.ROUTES)
 
 
 async def test_an_unknown_path_is_404_and_a_wrong_method_405(tmp_path: Path) -> None:
-    """With a text that names what works."""
     async with running_depot(tmp_path) as depot:
         for method, path, status, text in (
             ("GET", "/nowhere", 404, "/v1/nowhere: does not exist"),
@@ -66,46 +61,47 @@ async def test_an_unknown_path_is_404_and_a_wrong_method_405(tmp_path: Path) -> 
             ("GET", "/depot/origins", 405, "/v1/depot/origins: does not support GET, only POST"),
             ("PROPFIND", "/status", 405, "/v1/status: does not support PROPFIND, only GET, HEAD"),
         ):
-            answer = await depot.ask(path, method=method)
-            assert (answer.status, answer.data.decode()) == (status, text), (method, path)
+            response = await depot.ask(path, method=method)
+            assert (response.status, response.data.decode()) == (status, text), (method, path)
         assert (await depot.ask(routes.STATUS, method="DELETE")).headers["Allow"] == "GET, HEAD"
         assert await depot.get("/v2/status") == 404
 
 
-async def test_head_works_where_the_api_has_it(tmp_path: Path) -> None:
-    """Status and downloads."""
+async def test_head_is_supported_for_status_and_downloads(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         assert (await depot.ask(routes.STATUS, method="HEAD")).status == 200
         assert routes.DOWNLOAD in HEAD_ROUTES
         assert (await depot.ask("/depot/origins/acme", method="HEAD")).status == 405
 
 
-async def test_a_wrong_token_is_401_on_public_routes_too(tmp_path: Path) -> None:
-    """Malformed, mistyped, unknown, expired, revoked: one answer."""
+async def test_invalid_token_returns_401_even_on_public_routes(tmp_path: Path) -> None:
+    """Malformed, mistyped and revoked tokens all get the same response."""
     async with running_depot(tmp_path) as depot:
         good, revoked = await depot.token(), await depot.token()
         await tokens.revoke(depot.store, revoked)
         unknown = await depot.token()
-        wrong = unknown[:-1] + ("a" if unknown[-1] != "a" else "b")
+        invalid = unknown[:-1] + ("a" if unknown[-1] != "a" else "b")
         for header in (
             "",
             "Bearer",
             "Bearer x",
             f"Basic {good}",
-            f"Bearer {wrong}",
+            f"Bearer {invalid}",
             f"Bearer {revoked}",
             f"Bearer {good} {good}",
         ):
-            answer = await depot.ask(routes.STATUS, headers={"Authorization": header})
-            assert (answer.status, answer.headers["WWW-Authenticate"]) == (401, "Bearer"), header
-            assert answer.data.startswith(
+            response = await depot.ask(routes.STATUS, headers={"Authorization": header})
+            assert (response.status, response.headers["WWW-Authenticate"]) == (401, "Bearer"), (
+                header
+            )
+            assert response.data.startswith(
                 b"access denied: the token is unknown, expired or revoked"
             ), header
         assert (await depot.ask(routes.STATUS, token=good)).status == 200
 
 
-async def test_a_wrong_token_is_401_before_there_is_a_path(tmp_path: Path) -> None:
-    """Who is asking is looked at before what is asked, as Builder does."""
+async def test_authentication_is_checked_before_routing(tmp_path: Path) -> None:
+    """This matches Habitat Builder."""
     async with running_depot(tmp_path) as depot:
         assert (await depot.ask("/nowhere", token="stead_wrong")).status == 401
         assert (await depot.ask(routes.STATUS, method="PATCH", token="stead_wrong")).status == 401
@@ -113,7 +109,6 @@ async def test_a_wrong_token_is_401_before_there_is_a_path(tmp_path: Path) -> No
 
 
 async def test_a_revoked_token_stops_working_at_once(tmp_path: Path) -> None:
-    """No cache holds it."""
     async with running_depot(tmp_path) as depot:
         token = await depot.token()
         assert (await depot.ask(routes.PROFILE, token=token)).status == 200
@@ -124,7 +119,7 @@ async def test_a_revoked_token_stops_working_at_once(tmp_path: Path) -> None:
 async def test_a_token_in_the_url_is_ignored_and_no_token_is_logged(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """URLs end in logs, headers do not."""
+    """URLs end up in logs, so tokens are accepted only in headers."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
         assert (
@@ -140,8 +135,8 @@ async def test_a_token_in_the_url_is_ignored_and_no_token_is_logged(
     assert token not in logged
 
 
-async def test_the_last_use_of_a_token_is_noted(tmp_path: Path) -> None:
-    """Once a minute at most, since each note is a commit."""
+async def test_last_use_of_a_token_is_recorded(tmp_path: Path) -> None:
+    """Each update costs a commit, so the depot records at most one per minute."""
     async with running_depot(tmp_path) as depot:
         token = await depot.token()
         for _ in range(3):
@@ -150,30 +145,29 @@ async def test_the_last_use_of_a_token_is_noted(tmp_path: Path) -> None:
         assert row.last_used_at is not None
 
 
-async def test_errors_have_a_text_or_a_problem_document(tmp_path: Path) -> None:
-    """A text for Habitat's client, which prints it, and a problem document for ours."""
+async def test_error_is_plain_text_or_problem_json_depending_on_accept(tmp_path: Path) -> None:
+    """Habitat's client prints the plain text, while Stead's client requests JSON."""
     async with running_depot(tmp_path) as depot:
         plain = await depot.ask(routes.ORIGIN_SHOW, origin="nobody")
         assert (plain.status, plain.data) == (404, b"origin nobody: does not exist")
-        told = await depot.ask(
+        response = await depot.ask(
             routes.ORIGIN_SHOW,
             origin="nobody",
             headers={"Accept": f"application/json, {routes.PROBLEM_JSON}"},
         )
-        assert told.status == 404
-        assert told.headers["Content-Type"] == routes.PROBLEM_JSON
-        assert routes.problem_text(told.json) == "origin nobody: does not exist"
+        assert response.status == 404
+        assert response.headers["Content-Type"] == routes.PROBLEM_JSON
+        assert routes.problem_text(response.json) == "origin nobody: does not exist"
 
 
 async def test_the_prefix_is_configurable(tmp_path: Path) -> None:
-    """Some sit behind a proxy below /bldr."""
+    """Some depots run behind a proxy under /bldr."""
     async with running_depot(tmp_path, prefix="/bldr/v1") as depot:
         assert (await depot.ask(routes.STATUS)).status == 200
         assert await depot.get("/v1/status") == 404
 
 
-async def test_a_body_that_is_too_long_or_compressed_or_no_json_is_refused(tmp_path: Path) -> None:
-    """413, 415, 400: nothing of it is stored."""
+async def test_oversized_compressed_or_malformed_body_is_rejected(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.token()
         for body, headers, status in (
@@ -185,63 +179,65 @@ async def test_a_body_that_is_too_long_or_compressed_or_no_json_is_refused(tmp_p
             (b"[]", {}, 400),
             (b'{"name": 1}', {}, 400),
         ):
-            answer = await depot.ask(routes.ORIGIN_CREATE, token=token, data=body, headers=headers)
-            assert answer.status == status, body[:20]
+            response = await depot.ask(
+                routes.ORIGIN_CREATE, token=token, data=body, headers=headers
+            )
+            assert response.status == status, body[:20]
 
 
-async def test_nobody_is_asked_for_a_body_that_would_be_refused(tmp_path: Path) -> None:
-    """Expect: 100-continue gets its refusal before the body is sent."""
+async def test_expect_100_continue_is_rejected_before_the_body_is_sent(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         path = depot.prefix + routes.UPLOAD.path(**parts(ident()))
         head = (
             f"POST {path}?checksum={'0' * 64} HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n"
             "Expect: 100-continue\r\n"
         )
-        answer = await raw(depot, f"{head}Connection: close\r\n\r\n".encode())
-        assert answer.startswith(b"HTTP/1.1 401 ")
+        response = await send_raw(depot, f"{head}Connection: close\r\n\r\n".encode())
+        assert response.startswith(b"HTTP/1.1 401 ")
         token = await depot.acme()
-        answer = await raw(depot, f"{head}Authorization: Bearer {token}\r\n\r\n".encode())
-        assert answer.startswith(b"HTTP/1.1 100 ")
+        response = await send_raw(depot, f"{head}Authorization: Bearer {token}\r\n\r\n".encode())
+        assert response.startswith(b"HTTP/1.1 100 ")
 
 
-async def test_a_body_that_is_cut_off_stores_nothing(tmp_path: Path) -> None:
-    """The connection ends before the length, or before the last chunk."""
+async def test_truncated_upload_stores_nothing(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
-        path = depot.prefix + routes.UPLOAD.path(**parts(made.ident))
+        token, package = await depot.acme(), artifact(tmp_path / "w")
+        path = depot.prefix + routes.UPLOAD.path(**parts(package.ident))
         head = (
-            f"POST {path}?checksum={made.checksum}&target={made.target} HTTP/1.1\r\nHost: x\r\n"
+            f"POST {path}?checksum={package.checksum}&target={package.target} HTTP/1.1\r\n"
+            "Host: x\r\n"
             f"Authorization: Bearer {token}\r\n"
         )
         for framing, body in (
-            (f"Content-Length: {len(made.data)}", made.data[:-1]),
+            (f"Content-Length: {len(package.data)}", package.data[:-1]),
             (
                 "Transfer-Encoding: chunked",
-                f"{len(made.data):x}\r\n".encode() + made.data + b"\r\n",
+                f"{len(package.data):x}\r\n".encode() + package.data + b"\r\n",
             ),
         ):
-            answer = await raw(depot, f"{head}{framing}\r\n\r\n".encode() + body, then_close=True)
-            assert b" 201 " not in answer
+            response = await send_raw(
+                depot, f"{head}{framing}\r\n\r\n".encode() + body, then_close=True
+            )
+            assert b" 201 " not in response
             await depot.idle()
             assert depot.blobs() == []
-        assert (await depot.upload(made, token)).status == 201
+        assert (await depot.upload(package, token)).status == 201
 
 
 async def test_an_absolute_url_is_served_as_its_path(tmp_path: Path) -> None:
-    """What a proxy sends; its host decides nothing."""
+    """Proxies send absolute URLs. The host part is ignored."""
     async with running_depot(tmp_path) as depot:
-        answer = await raw(
+        response = await send_raw(
             depot,
             b"GET http://elsewhere/v1/status HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n",
         )
-        assert answer.startswith(b"HTTP/1.1 200 ")
+        assert response.startswith(b"HTTP/1.1 200 ")
 
 
 @pytest.mark.parametrize("route", [routes.UPLOAD, routes.ORIGIN_CREATE])
-async def test_a_body_that_trickles_is_given_up(
+async def test_trickling_body_times_out_with_408(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, route: routes.Route
 ) -> None:
-    """One byte now and then is no silence, but too slow: 408, whatever the body is for."""
     monkeypatch.setattr(limits, "UPLOAD_GRACE_S", 0.2)
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
@@ -253,12 +249,12 @@ async def test_a_body_that_trickles_is_given_up(
                 "Content-Length: 60000\r\n\r\n"
             ).encode()
         )
-        answer = asyncio.ensure_future(reader.readuntil(b"\r\n"))
+        response = asyncio.ensure_future(reader.readuntil(b"\r\n"))
         async with asyncio.timeout(20):
-            while not answer.done():
+            while not response.done():
                 writer.write(b"x")
-                await asyncio.wait([answer], timeout=0.05)
-        assert (await answer).startswith(b"HTTP/1.1 408 ")
+                await asyncio.wait([response], timeout=0.05)
+        assert (await response).startswith(b"HTTP/1.1 408 ")
         writer.close()
         with suppress(ConnectionError):
             await writer.wait_closed()
@@ -268,7 +264,7 @@ async def test_a_body_that_trickles_is_given_up(
 async def test_a_connection_that_never_sends_a_request_is_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Slowloris: some bytes now and then keep nobody."""
+    """This protects against Slowloris attacks."""
     monkeypatch.setattr(limits, "HEADER_TIMEOUT_S", 0.1)
     async with running_depot(tmp_path) as depot:
         reader, writer = await asyncio.open_connection("127.0.0.1", depot.port)
@@ -281,16 +277,15 @@ async def test_a_connection_that_never_sends_a_request_is_closed(
             await writer.wait_closed()
 
 
-async def test_uploads_by_many_clients_at_once_all_arrive(tmp_path: Path) -> None:
-    """Different packages do not wait for each other's failures."""
+async def test_concurrent_uploads_of_different_packages_all_succeed(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        offered = [
+        packages = [
             artifact(tmp_path / "w", ident(f"app{number}"), content=bytes([number]) * 5000)
             for number in range(20)
         ]
-        answers = await asyncio.gather(*(depot.upload(made, token) for made in offered))
-        assert [answer.status for answer in answers] == [201] * 20
+        responses = await asyncio.gather(*(depot.upload(package, token) for package in packages))
+        assert [response.status for response in responses] == [201] * 20
         assert depot.blobs() == sorted(
-            hashlib.blake2b(made.data, digest_size=32).hexdigest() for made in offered
+            hashlib.blake2b(package.data, digest_size=32).hexdigest() for package in packages
         )

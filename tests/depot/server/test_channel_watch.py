@@ -1,4 +1,7 @@
-"""Requests that wait for a change of a channel, over real sockets."""
+"""Tests for long polling on the latest release in a channel.
+
+A request blocks for up to `wait` seconds while the latest release equals `known`.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ pytestmark = pytest.mark.asyncio
 LONG_S = 50.0
 
 
-async def waits(
+async def start_poll(
     depot: RunningDepot,
     known: object,
     *,
@@ -27,50 +30,53 @@ async def waits(
     name: str = "web",
     wait_s: float = LONG_S,
 ) -> asyncio.Future[Answer]:
-    """A request for the newest release that waits in the depot by now."""
+    """Start a long poll, and return its future once it is blocked in the depot."""
     query = {"wait": str(wait_s), "known": str(known)}
     before = len(depot.store.channel_watch)
-    asked = asyncio.ensure_future(
+    poll = asyncio.ensure_future(
         depot.ask(routes.CHANNEL_LATEST, query=query, origin="acme", channel=channel, name=name)
     )
     await until_async("the request is waiting", lambda: len(depot.store.channel_watch) > before)
-    return asked
+    return poll
 
 
-async def published(
+async def publish_versions(
     depot: RunningDepot, tmp_path: Path, token: str, *versions: str, name: str = "web"
 ) -> list[Artifact]:
-    made = [artifact(tmp_path / "w", ident(name, version)) for version in versions]
-    for each in made:
-        assert (await depot.upload(each, token)).status == 201
-    return made
+    packages = [artifact(tmp_path / "w", ident(name, version)) for version in versions]
+    for package in packages:
+        assert (await depot.upload(package, token)).status == 201
+    return packages
 
 
-async def test_every_change_of_the_newest_release_answers_a_waiting_request(tmp_path: Path) -> None:
-    """Promote, demote, both for a whole channel, notice, visibility, and the channel's deletion."""
+async def test_every_change_of_the_latest_release_wakes_a_long_poll(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        (one,) = await published(depot, tmp_path, token, "1.0")
+        (package,) = await publish_versions(depot, tmp_path, token, "1.0")
         assert (
             await depot.ask(routes.CHANNEL_CREATE, token=token, origin="acme", channel="rc")
         ).status == 201
-        one_in_rc = {"query": {"target": str(one.target)}, "channel": "rc", **parts(one.ident)}
-        everything = {"query": {"channel": "rc"}, "origin": "acme", "channel": "stable"}
+        package_params = {
+            "query": {"target": str(package.target)},
+            "channel": "rc",
+            **parts(package.ident),
+        }
+        bulk_params = {"query": {"channel": "rc"}, "origin": "acme", "channel": "stable"}
         changes: list[tuple[Callable[[], Awaitable[Answer]], bool]] = [
-            (lambda: depot.promote(one, "rc", token), True),
-            (lambda: depot.ask(routes.DEMOTE, token=token, **one_in_rc), False),
-            (lambda: depot.ask(routes.PROMOTE_ALL, token=token, **everything), True),
-            (lambda: depot.ask(routes.DEMOTE_ALL, token=token, **everything), False),
-            (lambda: depot.promote(one, "rc", token), True),
+            (lambda: depot.promote(package, "rc", token), True),
+            (lambda: depot.ask(routes.DEMOTE, token=token, **package_params), False),
+            (lambda: depot.ask(routes.PROMOTE_ALL, token=token, **bulk_params), True),
+            (lambda: depot.ask(routes.DEMOTE_ALL, token=token, **bulk_params), False),
+            (lambda: depot.promote(package, "rc", token), True),
             (
                 lambda: depot.ask(
-                    routes.VISIBILITY, token=token, visibility="private", **parts(one.ident)
+                    routes.VISIBILITY, token=token, visibility="private", **parts(package.ident)
                 ),
                 False,
             ),
             (
                 lambda: depot.ask(
-                    routes.VISIBILITY, token=token, visibility="public", **parts(one.ident)
+                    routes.VISIBILITY, token=token, visibility="public", **parts(package.ident)
                 ),
                 True,
             ),
@@ -79,12 +85,14 @@ async def test_every_change_of_the_newest_release_answers_a_waiting_request(tmp_
                     routes.RELEASE_NOTICE,
                     token=token,
                     json={"reason": "broken"},
-                    **parts(one.ident),
+                    **parts(package.ident),
                 ),
                 False,
             ),
             (
-                lambda: depot.ask(routes.RELEASE_NOTICE_REMOVE, token=token, **parts(one.ident)),
+                lambda: depot.ask(
+                    routes.RELEASE_NOTICE_REMOVE, token=token, **parts(package.ident)
+                ),
                 True,
             ),
             (
@@ -92,84 +100,85 @@ async def test_every_change_of_the_newest_release_answers_a_waiting_request(tmp_
                 False,
             ),
         ]
-        assert (await depot.promote(one, "stable", token)).status == 200
-        for change, there in changes:
-            asked = await waits(depot, "" if there else one.ident, channel="rc")
+        assert (await depot.promote(package, "stable", token)).status == 200
+        for change, is_available in changes:
+            poll = await start_poll(depot, "" if is_available else package.ident, channel="rc")
             assert (await change()).status in (200, 204)
             async with asyncio.timeout(60):
-                answer = await asked
-            assert answer.status == (200 if there else 404)
-            if there:
-                assert answer.json["ident"]["version"] == "1.0"
+                response = await poll
+            assert response.status == (200 if is_available else 404)
+            if is_available:
+                assert response.json["ident"]["version"] == "1.0"
 
 
-async def test_an_upload_answers_who_waits_for_unstable(tmp_path: Path) -> None:
-    """It is promoted there by itself."""
+async def test_upload_wakes_a_long_poll_on_unstable(tmp_path: Path) -> None:
+    """Every upload is added to `unstable` automatically."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        asked = await waits(depot, "", channel="unstable")
-        await published(depot, tmp_path, token, "1.0")
-        assert (await asked).status == 200
+        poll = await start_poll(depot, "", channel="unstable")
+        await publish_versions(depot, tmp_path, token, "1.0")
+        assert (await poll).status == 200
 
 
-async def test_a_release_that_the_client_does_not_know_is_answered_at_once(tmp_path: Path) -> None:
+async def test_poll_returns_immediately_if_the_client_is_out_of_date(tmp_path: Path) -> None:
     """The change may have come between two requests."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        old, new = await published(depot, tmp_path, token, "1.0", "2.0")
+        old, new = await publish_versions(depot, tmp_path, token, "1.0", "2.0")
         await depot.promote(new, "stable", token)
         for known in ("", str(old.ident)):
             query = {"wait": str(LONG_S), "known": known}
             async with asyncio.timeout(60):
-                answer = await depot.ask(
+                response = await depot.ask(
                     routes.CHANNEL_LATEST, query=query, origin="acme", channel="stable", name="web"
                 )
-            assert answer.json["ident"]["version"] == "2.0"
-            assert answer.headers["Cache-Control"] == routes.NO_CACHE
+            assert response.json["ident"]["version"] == "2.0"
+            assert response.headers["Cache-Control"] == routes.NO_CACHE
 
 
 @pytest.mark.slow
-async def test_other_changes_do_not_answer_and_time_does(tmp_path: Path) -> None:
-    """After the time the answer is the present state."""
+async def test_poll_ignores_unrelated_changes_and_returns_the_current_state_on_timeout(
+    tmp_path: Path,
+) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        old, new = await published(depot, tmp_path, token, "1.0", "2.0")
-        (other,) = await published(depot, tmp_path, token, "1.0", name="db")
+        old, new = await publish_versions(depot, tmp_path, token, "1.0", "2.0")
+        (other,) = await publish_versions(depot, tmp_path, token, "1.0", name="db")
         await depot.promote(new, "stable", token)
-        asked = await waits(depot, new.ident)
-        brief = await waits(depot, new.ident, wait_s=0.5)
+        poll = await start_poll(depot, new.ident)
+        short_poll = await start_poll(depot, new.ident, wait_s=0.5)
         await depot.promote(old, "stable", token)
         await depot.promote(other, "stable", token)
-        assert (await brief).json["ident"]["version"] == "2.0"
-        assert not asked.done()
-        asked.cancel()
+        assert (await short_poll).json["ident"]["version"] == "2.0"
+        assert not poll.done()
+        poll.cancel()
 
 
-async def test_a_wait_that_is_no_number_is_refused(tmp_path: Path) -> None:
+async def test_invalid_wait_parameter_is_rejected(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        for wrong in ("soon", "-1", "1e9", "nan", "9" * 40):
-            answer = await depot.ask(
+        for invalid in ("soon", "-1", "1e9", "nan", "9" * 40):
+            response = await depot.ask(
                 routes.CHANNEL_LATEST,
-                query={"wait": wrong},
+                query={"wait": invalid},
                 origin="acme",
                 channel="stable",
                 name="web",
             )
-            assert answer.status == 400
+            assert response.status == 400
 
 
-async def test_beyond_the_limit_a_request_is_answered_at_once(tmp_path: Path) -> None:
-    """A client that has gone leaves its place to the next one."""
+async def test_poll_returns_immediately_when_too_many_are_waiting(tmp_path: Path) -> None:
+    """A client that disconnects frees its slot."""
     async with running_depot(tmp_path) as depot:
         await depot.acme()
         depot.store.channel_watch.max_waiting = 2
-        first, second = await waits(depot, ""), await waits(depot, "")
+        first, second = await start_poll(depot, ""), await start_poll(depot, "")
         query = {"wait": str(LONG_S), "known": ""}
         async with asyncio.timeout(60):
-            answer = await depot.ask(
+            response = await depot.ask(
                 routes.CHANNEL_LATEST, query=query, origin="acme", channel="stable", name="web"
             )
-        assert answer.status == 404
+        assert response.status == 404
         first.cancel()
         # The deadline is shorter than LONG_S, after which the request would finish anyway.
         await until_async(
@@ -177,21 +186,21 @@ async def test_beyond_the_limit_a_request_is_answered_at_once(tmp_path: Path) ->
             lambda: len(depot.store.channel_watch) == 1,
             within_s=20,
         )
-        third = await waits(depot, "")
+        third = await start_poll(depot, "")
         assert not second.done()
         second.cancel()
         third.cancel()
 
 
-async def test_a_server_that_stops_answers_all_that_wait(tmp_path: Path) -> None:
-    """It does not wait for them, and they get the present state."""
-    async with asyncio.timeout(20), aiohttp.ClientSession() as patient:
+async def test_shutdown_completes_all_pending_polls(tmp_path: Path) -> None:
+    """The server responds with the current state instead of waiting for the polls to time out."""
+    async with asyncio.timeout(20), aiohttp.ClientSession() as session:
         async with running_depot(tmp_path) as depot:
             await depot.acme()
             path = routes.CHANNEL_LATEST.path(origin="acme", channel="stable", name="web")
             url = f"{depot.url}{depot.prefix}{path}?wait={LONG_S}"
-            asked = [asyncio.ensure_future(patient.get(url)) for _ in range(20)]
+            polls = [asyncio.ensure_future(session.get(url)) for _ in range(20)]
             await until_async(
-                "all requests are waiting", lambda: len(depot.store.channel_watch) == len(asked)
+                "all requests are waiting", lambda: len(depot.store.channel_watch) == len(polls)
             )
-        assert {(await each).status for each in asked} == {404}
+        assert {(await poll).status for poll in polls} == {404}

@@ -1,6 +1,4 @@
-"""The depot's log: one JSON object a line, readable by people, on a stderr that may fail for a
-while.
-"""
+"""Tests for the depot's log, which writes one JSON object per line to stderr."""
 
 from __future__ import annotations
 
@@ -13,8 +11,8 @@ import pytest
 from depot.server import log
 
 
-def test_a_line_is_json_with_text_as_it_is() -> None:
-    """A name is searched for as it is written; what could steer a terminal is escaped."""
+def test_line_keeps_unicode_and_escapes_control_characters() -> None:
+    """Names must be searchable as written, but must not be able to control a terminal."""
     written = log.format_line(
         0, "request", {"account": "Jürgen", "path": "/\x1b[2J\x9b\u2028\udc80"}
     )
@@ -28,10 +26,10 @@ def test_a_line_is_json_with_text_as_it_is() -> None:
     }
 
 
-def test_a_log_whose_disk_was_full_goes_on(
+def test_logging_resumes_after_a_write_error(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Nothing goes to standard output instead, and the next line is written."""
+    """Lost lines are not redirected to stdout."""
 
     class Disk(io.StringIO):
         full = True

@@ -1,4 +1,7 @@
-"""Names of private packages, by every route and page, for everybody who may not see them."""
+"""Tests that no API route or web page reveals private packages to unauthorized users.
+
+The private packages are acme/billing, corp/payroll and one version of acme/web.
+"""
 
 from __future__ import annotations
 
@@ -12,9 +15,9 @@ from tests.support.depot.artifacts import artifact, ident
 from tests.support.depot.private_packages import (
     PRIVATE_VERSION,
     QUERY,
-    Company,
-    table,
-    words,
+    PrivateOrigins,
+    dump_response,
+    iter_endpoints,
 )
 from tests.support.depot.running_depot import parts, running_depot
 
@@ -22,47 +25,46 @@ pytestmark = pytest.mark.asyncio
 
 
 @pytest.mark.slow
-async def test_no_route_names_a_private_package(tmp_path: Path) -> None:
-    """Not to visitors, to accounts of other origins, to a former member, or to an account that is
-    only invited.
-    """
+async def test_no_route_leaks_a_private_package_name(tmp_path: Path) -> None:
+    """The callers are anonymous, an invitee, a former member and the owner of another origin."""
     async with running_depot(tmp_path / "depot") as depot:
-        company = Company(depot, tmp_path / "w")
-        alice, carl = await company.found()
+        origins = PrivateOrigins(depot, tmp_path / "w")
+        alice, carl = await origins.create()
         invited = await depot.token("ivan")
         for origin, owner in (("acme", alice), ("corp", carl)):
             assert (
                 await depot.ask(routes.INVITE, token=owner, origin=origin, user="ivan")
             ).status == 201
-        every = ("billing", PRIVATE_VERSION, "payroll")
-        hidden = {
-            None: every,
-            invited: every,
-            await company.former(alice): every,
+        all_secrets = ("billing", PRIVATE_VERSION, "payroll")
+        secrets_by_token = {
+            None: all_secrets,
+            invited: all_secrets,
+            await origins.add_former_member(alice): all_secrets,
             alice: ("payroll",),
             carl: ("billing", PRIVATE_VERSION),
         }
-        told = list[str]()
-        for token, secrets in hidden.items():
-            for method, path, headers in table(depot.prefix):
-                if method != "GET" and token is not None:  # else ivan accepts his invitation
+        leaks = list[str]()
+        for token, secrets in secrets_by_token.items():
+            for method, path, headers in iter_endpoints(depot.prefix):
+                # Otherwise ivan would accept his invitation.
+                if method != "GET" and token is not None:
                     continue
                 for origin in ("acme", "corp"):
-                    answer = await company.ask(method, path, headers, token, origin=origin)
-                    told += [
+                    response = await origins.request(method, path, headers, token, origin=origin)
+                    leaks += [
                         f"{method} {path} {origin}: {secret}"
                         for secret in secrets
-                        if secret in words(answer)
+                        if secret in dump_response(response)
                     ]
-        assert not told, "\n".join(told)
+        assert not leaks, "\n".join(leaks)
 
 
 @pytest.mark.slow
-async def test_no_refusal_of_a_change_names_a_private_package(tmp_path: Path) -> None:
-    """An owner's changes of the own origin, which private packages of others need."""
+async def test_write_errors_do_not_leak_private_dependents(tmp_path: Path) -> None:
+    """alice modifies acme/lib, on which another origin's private package depends."""
     async with running_depot(tmp_path / "depot") as depot:
-        company = Company(depot, tmp_path / "w")
-        alice, _ = await company.found()
+        origins = PrivateOrigins(depot, tmp_path / "w")
+        alice, _ = await origins.create()
         await depot.ask(
             routes.DEMOTE,
             token=alice,
@@ -81,18 +83,18 @@ async def test_no_refusal_of_a_change_names_a_private_package(tmp_path: Path) ->
             b"acme/billing" in refused.data,
             b"1 private package" in refused.data,
         ) == (422, True, True)
-        for method, path, headers in table(depot.prefix):
+        for method, path, headers in iter_endpoints(depot.prefix):
             if method != "GET":
-                answer = await company.ask(method, path, headers, alice)
-                assert "payroll" not in words(answer), (method, path)
+                response = await origins.request(method, path, headers, alice)
+                assert "payroll" not in dump_response(response), (method, path)
 
 
 @pytest.mark.slow
-async def test_a_private_package_is_like_one_that_does_not_exist(tmp_path: Path) -> None:
-    """Also for requests that name it, and leave the target open."""
+async def test_private_package_is_indistinguishable_from_a_missing_one(tmp_path: Path) -> None:
+    """This must hold with and without a `target` parameter."""
     async with running_depot(tmp_path / "depot") as depot:
-        company = Company(depot, tmp_path / "w")
-        alice, _ = await company.found()
+        origins = PrivateOrigins(depot, tmp_path / "w")
+        alice, _ = await origins.create()
         arm = artifact(tmp_path / "w", ident("budget"), target=Target.AARCH64_LINUX)
         assert (await depot.upload(arm, alice)).status == 201
         assert (
@@ -100,25 +102,31 @@ async def test_a_private_package_is_like_one_that_does_not_exist(tmp_path: Path)
                 routes.VISIBILITY, token=alice, visibility="private", **parts(arm.ident)
             )
         ).status == 200
-        open_ = {name: text for name, text in QUERY.items() if name != "target"}
+        query_without_target = {name: text for name, text in QUERY.items() if name != "target"}
         stranger, differing = await depot.token("stranger"), list[str]()
         for token in (None, stranger):
-            for method, path, headers in table(depot.prefix):
+            for method, path, headers in iter_endpoints(depot.prefix):
                 if not any(word in path for word in ("{name}", "{query}", "/search")):
                     continue
                 for query, name, other in (
                     (QUERY, "billing", "bullion"),
-                    (open_, "budget", "bucket"),
+                    (query_without_target, "budget", "bucket"),
                 ):
-                    there, missing = [
-                        await company.ask(
-                            method, path, headers, token, query | {"q": each}, name=each, query=each
+                    private, missing = [
+                        await origins.request(
+                            method,
+                            path,
+                            headers,
+                            token,
+                            query | {"q": candidate},
+                            name=candidate,
+                            query=candidate,
                         )
-                        for each in (name, other)
+                        for candidate in (name, other)
                     ]
-                    if (there.status, words(there).replace(name, other)) != (
+                    if (private.status, dump_response(private).replace(name, other)) != (
                         missing.status,
-                        words(missing),
+                        dump_response(missing),
                     ):
                         differing.append(f"{method} {path}")
         assert not differing, "\n".join(differing)

@@ -1,4 +1,8 @@
-"""Publishing: the rules as functions, and the order with a real store."""
+"""Tests for validating and storing uploaded packages, with a real store but without HTTP.
+
+Codes such as `ds:up:3` come from Builder, Chef Habitat's package server. A release can be published
+in Habitat's tar format, in Stead's block format, or in both.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ from steadlib.errors import (
     UnavailableError,
 )
 from tests.support.depot.artifacts import KEY, OTHER, STRANGER, Artifact, artifact, ident
-from tests.support.depot.counter import counter
+from tests.support.depot.counter import open_uploader
 
 pytestmark = pytest.mark.usefixtures("storage")
 OBJECTS = True
@@ -46,12 +50,11 @@ ONLY_SQLITE = pytest.mark.parametrize("storage", ["sqlite"], indirect=True)
 LINUX = Target.X86_64_LINUX
 
 
-# --- rules
+# --- Metadata validation
 
 
 @ONLY_SQLITE
-def test_a_row_says_what_the_metafiles_say() -> None:
-    """Type in Builder's words, dependencies as texts."""
+def test_catalog_row_is_built_from_package_metadata() -> None:
     dep = Ident("core", "glibc", "2.36", "20260101000000")
     meta = Metadata(
         ident=ident(),
@@ -94,165 +97,172 @@ def test_a_row_says_what_the_metafiles_say() -> None:
         ),
     ],
 )
-def test_an_artifact_that_is_not_what_the_url_says_is_refused(
+def test_metadata_that_contradicts_the_upload_is_rejected(
     meta: Metadata, earlier: str | None, text: str
 ) -> None:
-    """With Builder's texts, which its client shows."""
-    wanted = UploadParameters(ident=ident(), target=LINUX, checksum="0" * 64)
+    """Habitat's client displays Builder's error codes."""
+    parameters = UploadParameters(ident=ident(), target=LINUX, checksum="0" * 64)
     with pytest.raises(InputError) as caught:
         publish.build_artifact_metadata(
-            wanted, KEY.key, meta, checksum="0" * 64, size=3, earlier_type=earlier
+            parameters, KEY.key, meta, checksum="0" * 64, size=3, earlier_type=earlier
         )
     assert caught.value.data["text"] == text
     assert status_of(caught.value) == 422
 
 
-# --- the order
+# --- Publishing to a store
 
 
 @pytest.mark.asyncio
-async def test_a_good_artifact_is_published_with_its_bytes(tmp_path: Path) -> None:
-    """Row, blob, unstable, audit."""
-    async with counter(tmp_path) as shop:
-        made = artifact(tmp_path, content=b"x" * 5000)
-        package = await shop.publish(made, announced=len(made.data))
+async def test_valid_artifact_is_stored_and_added_to_unstable(tmp_path: Path) -> None:
+    async with open_uploader(tmp_path) as uploader:
+        archive = artifact(tmp_path, content=b"x" * 5000)
+        package = await uploader.publish(archive, announced=len(archive.data))
         assert (package.artifact.checksum, package.artifact.size, package.channels) == (
-            made.checksum,
-            len(made.data),
+            archive.checksum,
+            len(archive.data),
             ("unstable",),
         )
-        with shop.store.blobs.open(made.checksum) as blob:
-            assert blob.read() == made.data
-        assert not list((shop.store.directory / "tmp").iterdir())
+        with uploader.store.blobs.open(archive.checksum) as blob:
+            assert blob.read() == archive.data
+        assert not list((uploader.store.directory / "tmp").iterdir())
 
 
 @pytest.mark.asyncio
-async def test_publish_refuses_an_artifact_whose_checksum_was_announced_wrong(
+async def test_publish_refuses_a_wrong_checksum(
     tmp_path: Path,
 ) -> None:
-    """422 ds:up:3."""
-    async with counter(tmp_path) as shop:
-        error = await shop.refusal(artifact(tmp_path), checksum="0" * 64)
+    async with open_uploader(tmp_path) as uploader:
+        error = await uploader.expect_rejection(artifact(tmp_path), checksum="0" * 64)
         assert (status_of(error), error.data["text"]) == (422, "ds:up:3")
 
 
 @pytest.mark.asyncio
 async def test_publish_refuses_a_key_that_was_not_uploaded_for_the_origin(tmp_path: Path) -> None:
-    """It is named for the origin, but nobody gave it to us."""
-    async with counter(tmp_path) as shop:
-        error = await shop.refusal(artifact(tmp_path, key=STRANGER))
+    async with open_uploader(tmp_path) as uploader:
+        error = await uploader.expect_rejection(artifact(tmp_path, key=STRANGER))
         assert isinstance(error, TrustError)
         assert "is not uploaded" in error.cause
 
 
 @pytest.mark.asyncio
 async def test_publish_refuses_a_key_of_another_origin(tmp_path: Path) -> None:
-    """Even when that origin exists here, with that key."""
-    async with counter(tmp_path) as shop:
-        await shop.store.write(
-            lambda writer: writer.add_origin("evil", shop.clerk.account_id), by="alice"
+    """The key is refused even if the depot knows it for the other origin."""
+    async with open_uploader(tmp_path) as uploader:
+        await uploader.store.write(
+            lambda writer: writer.add_origin("evil", uploader.token.account_id), by="alice"
         )
-        await shop.store.write(
+        await uploader.store.write(
             lambda writer: writer.add_key("evil", OTHER.key.revision, OTHER.public.text()),
             by="alice",
         )
-        assert isinstance(await shop.refusal(artifact(tmp_path, key=OTHER)), TrustError)
+        assert isinstance(
+            await uploader.expect_rejection(artifact(tmp_path, key=OTHER)), TrustError
+        )
 
 
 @pytest.mark.asyncio
 async def test_publish_refuses_any_flipped_byte(tmp_path: Path) -> None:
-    """Also when the uploader announces the checksum of the damaged file."""
-    async with counter(tmp_path) as shop:
-        made = artifact(tmp_path)
-        for place in range(0, len(made.data), 97):
-            flipped = bytearray(made.data)
-            flipped[place] ^= 1
-            bad = Artifact(made.ident, made.target, bytes(flipped))
-            assert status_of(await shop.refusal(bad)) == 422, place
-        assert await shop.publish(made)
+    """The declared checksum matches the corrupt file, so it cannot reveal the change."""
+    async with open_uploader(tmp_path) as uploader:
+        package = artifact(tmp_path)
+        for offset in range(0, len(package.data), 97):
+            flipped = bytearray(package.data)
+            flipped[offset] ^= 1
+            bad = Artifact(package.ident, package.target, bytes(flipped))
+            assert status_of(await uploader.expect_rejection(bad)) == 422, offset
+        assert await uploader.publish(package)
 
 
 @pytest.mark.asyncio
 async def test_publish_refuses_a_truncated_artifact(tmp_path: Path) -> None:
-    """Any shorter file, announced as it is."""
-    async with counter(tmp_path) as shop:
-        made = artifact(tmp_path)
-        for length in (0, 1, 50, 300, len(made.data) - 1):
+    async with open_uploader(tmp_path) as uploader:
+        package = artifact(tmp_path)
+        for length in (0, 1, 50, 300, len(package.data) - 1):
             assert (
-                status_of(await shop.refusal(Artifact(made.ident, made.target, made.data[:length])))
+                status_of(
+                    await uploader.expect_rejection(
+                        Artifact(package.ident, package.target, package.data[:length])
+                    )
+                )
                 == 422
             ), length
 
 
 @pytest.mark.asyncio
 async def test_publish_refuses_an_ident_or_target_other_than_in_the_url(tmp_path: Path) -> None:
-    """The overwrite bypass of Builder: a claimed target that is not the artifact's."""
-    async with counter(tmp_path) as shop:
-        made = artifact(tmp_path)
-        await shop.publish(made)
-        assert (await shop.refusal(made, target=Target.AARCH64_LINUX)).data["text"] == "ds:up:1"
-        assert (await shop.refusal(made, ident=ident("db"))).data["text"] == "ds:up:6"
-        assert isinstance(await shop.refusal(made, target=None), ConflictError)
+    """In Builder, declaring a false target bypassed the overwrite protection."""
+    async with open_uploader(tmp_path) as uploader:
+        package = artifact(tmp_path)
+        await uploader.publish(package)
+        assert (await uploader.expect_rejection(package, target=Target.AARCH64_LINUX)).data[
+            "text"
+        ] == "ds:up:1"
+        assert (await uploader.expect_rejection(package, ident=ident("db"))).data[
+            "text"
+        ] == "ds:up:6"
+        assert isinstance(await uploader.expect_rejection(package, target=None), ConflictError)
 
 
 @pytest.mark.asyncio
-async def test_publish_refuses_more_than_the_cap(tmp_path: Path) -> None:
-    """Announced or not."""
-    async with counter(tmp_path, 2000) as shop:
-        made = artifact(tmp_path, content=os.urandom(4000))
-        assert isinstance(await shop.refusal(made, announced=len(made.data)), LimitError)
-        assert status_of(await shop.refusal(made)) == 413
+async def test_publish_refuses_an_oversized_artifact(tmp_path: Path) -> None:
+    """The limit applies whether or not the size is declared in advance."""
+    async with open_uploader(tmp_path, 2000) as uploader:
+        package = artifact(tmp_path, content=os.urandom(4000))
+        assert isinstance(
+            await uploader.expect_rejection(package, announced=len(package.data)), LimitError
+        )
+        assert status_of(await uploader.expect_rejection(package)) == 413
 
 
 @pytest.mark.asyncio
-async def test_a_second_upload_is_409_and_says_what_is_there(tmp_path: Path) -> None:
-    """Whatever its bytes are: Habitat's client takes it for "already there", ours compares the
-    checksum.
-    """
-    async with counter(tmp_path) as shop:
+async def test_duplicate_upload_returns_409_with_the_existing_checksum(tmp_path: Path) -> None:
+    """Habitat's client treats 409 as "already published", while Stead's compares the checksum."""
+    async with open_uploader(tmp_path) as uploader:
         first, second = artifact(tmp_path), artifact(tmp_path, content=b"other")
-        await shop.publish(first)
-        for made in (first, second):
-            error = await shop.refusal(made)
+        await uploader.publish(first)
+        for package in (first, second):
+            error = await uploader.expect_rejection(package)
             assert status_of(error) == 409
             assert error.data["checksum"] == first.checksum
 
 
 @pytest.mark.asyncio
-async def test_fifty_uploads_of_one_ident_at_once_give_one_winner(tmp_path: Path) -> None:
-    """One is published, the stored bytes are its own, the others are 409 and leave no blob."""
-    async with counter(tmp_path) as shop:
-        offered = [artifact(tmp_path, content=f"variant {number}".encode()) for number in range(50)]
+async def test_exactly_one_of_fifty_concurrent_uploads_of_an_ident_wins(tmp_path: Path) -> None:
+    """The other uploads get 409 and leave no blob."""
+    async with open_uploader(tmp_path) as uploader:
+        packages = [
+            artifact(tmp_path, content=f"variant {number}".encode()) for number in range(50)
+        ]
         outcomes = await asyncio.gather(
-            *(shop.publish(made) for made in offered), return_exceptions=True
+            *(uploader.publish(package) for package in packages), return_exceptions=True
         )
-        won = [outcome for outcome in outcomes if isinstance(outcome, Package)]
-        assert len(won) == 1
+        winners = [outcome for outcome in outcomes if isinstance(outcome, Package)]
+        assert len(winners) == 1
         assert all(
             isinstance(outcome, Package)
             or (isinstance(outcome, SteadError) and status_of(outcome) == 409)
             for outcome in outcomes
         )
-        assert [found.checksum for found in shop.store.blobs.list_blobs(0.0)] == [
-            won[0].artifact.checksum
+        assert [blob.checksum for blob in uploader.store.blobs.list_blobs(0.0)] == [
+            winners[0].artifact.checksum
         ]
-        assert offered[outcomes.index(won[0])].checksum == won[0].artifact.checksum
+        assert packages[outcomes.index(winners[0])].checksum == winners[0].artifact.checksum
 
 
 @ONLY_SQLITE
 @pytest.mark.asyncio
-async def test_forced_puts_the_same_bytes_back_and_refuses_others(tmp_path: Path) -> None:
-    """Repair after bit rot; never a way to change what is published."""
-    async with counter(tmp_path) as shop:
-        made, other = artifact(tmp_path), artifact(tmp_path, content=b"other")
-        await shop.publish(made)
-        (path,) = (shop.store.directory / "blobs").glob("*/*")
-        path.write_bytes(b"x" * len(made.data))
-        assert (await shop.refusal(other, forced=True)).data["text"] == "ds:up:4"
-        assert (await shop.publish(made, forced=True)).artifact.checksum == made.checksum
-        assert path.read_bytes() == made.data
+async def test_forced_upload_repairs_a_blob_but_cannot_change_it(tmp_path: Path) -> None:
+    async with open_uploader(tmp_path) as uploader:
+        package, other = artifact(tmp_path), artifact(tmp_path, content=b"other")
+        await uploader.publish(package)
+        (path,) = (uploader.store.directory / "blobs").glob("*/*")
+        path.write_bytes(b"x" * len(package.data))
+        assert (await uploader.expect_rejection(other, forced=True)).data["text"] == "ds:up:4"
+        assert (await uploader.publish(package, forced=True)).artifact.checksum == package.checksum
+        assert path.read_bytes() == package.data
         (entry, _) = (
-            await shop.store.read(lambda reader: reader.list_audit_entries(after=0, count=100))
+            await uploader.store.read(lambda reader: reader.list_audit_entries(after=0, count=100))
         )[-1]
         assert entry.action == "package.repair"
 
@@ -261,17 +271,16 @@ async def test_forced_puts_the_same_bytes_back_and_refuses_others(tmp_path: Path
 async def test_a_full_disk_refuses_with_507_and_recovers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Without a restart."""
 
-    def full(_fd: int, _data: bytes) -> int:
+    def fail_write(_fd: int, _data: bytes) -> int:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    async with counter(tmp_path) as shop:
-        made = artifact(tmp_path)
+    async with open_uploader(tmp_path) as uploader:
+        package = artifact(tmp_path)
         with monkeypatch.context() as patched:
-            patched.setattr(blobs.os, "write", full)
-            assert status_of(await shop.refusal(made)) == 507
-        assert await shop.publish(made)
+            patched.setattr(blobs.os, "write", fail_write)
+            assert status_of(await uploader.expect_rejection(package)) == 507
+        assert await uploader.publish(package)
 
 
 @ONLY_SQLITE
@@ -279,50 +288,50 @@ async def test_a_full_disk_refuses_with_507_and_recovers(
 async def test_a_failed_fsync_makes_the_depot_read_only(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Never tried again in this process, also when the disk claims to be well."""
+    """The depot stays read-only until a restart, even if the disk appears to recover."""
 
     def fail(_fd: int) -> None:
         raise OSError(errno.EIO, "Input/output error")
 
-    async with counter(tmp_path) as shop:
-        made = artifact(tmp_path)
+    async with open_uploader(tmp_path) as uploader:
+        package = artifact(tmp_path)
         with monkeypatch.context() as patched:
             patched.setattr(blobs.os, "fsync", fail)
-            error = await shop.refusal(made)
+            error = await uploader.expect_rejection(package)
             assert isinstance(error, StorageError)
             assert status_of(error) == 503
-        assert shop.store.read_only
-        assert isinstance(await shop.refusal(made), UnavailableError)
-        assert await shop.store.read(lambda reader: reader.get_origin("acme")) is not None
+        assert uploader.store.read_only
+        assert isinstance(await uploader.expect_rejection(package), UnavailableError)
+        assert await uploader.store.read(lambda reader: reader.get_origin("acme")) is not None
 
 
 @pytest.mark.asyncio
-async def test_a_disk_that_cannot_remove_has_failed_too(
+async def test_failed_unlink_makes_the_depot_read_only(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """EIO of unlink is no bug of ours and no success: 503, nothing published, read-only."""
 
     def fail(_path: Path, *, missing_ok: bool = False) -> None:
         raise OSError(errno.EIO, "Input/output error")
 
-    async with counter(tmp_path) as shop:
-        made = artifact(tmp_path)
+    async with open_uploader(tmp_path) as uploader:
+        package = artifact(tmp_path)
         with monkeypatch.context() as patched:
             patched.setattr(blobs.Path, "unlink", fail)
             with pytest.raises(StorageError) as caught:
-                await shop.publish(made)
+                await uploader.publish(package)
             assert status_of(caught.value) == 503
-        assert shop.store.read_only
+        assert uploader.store.read_only
         assert (
-            await shop.store.read(lambda reader: reader.get_package(made.ident, str(made.target)))
+            await uploader.store.read(
+                lambda reader: reader.get_package(package.ident, str(package.target))
+            )
             is None
         )
 
 
 @pytest.mark.asyncio
-async def test_an_upload_that_is_abandoned_leaves_nothing(tmp_path: Path) -> None:
-    """Cancelled at any point while its body comes."""
-    async with counter(tmp_path) as shop:
+async def test_cancelled_upload_leaves_no_temporary_file(tmp_path: Path) -> None:
+    async with open_uploader(tmp_path) as uploader:
         started = asyncio.Event()
 
         async def endless() -> AsyncIterator[bytes]:
@@ -331,61 +340,59 @@ async def test_an_upload_that_is_abandoned_leaves_nothing(tmp_path: Path) -> Non
                 started.set()
                 await asyncio.sleep(0)
 
-        wanted = UploadParameters(ident=ident(), target=LINUX, checksum="0" * 64)
+        parameters = UploadParameters(ident=ident(), target=LINUX, checksum="0" * 64)
         upload = asyncio.ensure_future(
-            shop.publisher.publish(wanted, endless(), by=shop.clerk, announced=None)
+            uploader.publisher.publish(parameters, endless(), by=uploader.token, announced=None)
         )
         await started.wait()
         upload.cancel()
         with pytest.raises((asyncio.CancelledError, LimitError)):
             await upload
-        assert not list((shop.store.directory / "tmp").iterdir())
-        assert await shop.publish(artifact(tmp_path))
+        assert not list((uploader.store.directory / "tmp").iterdir())
+        assert await uploader.publish(artifact(tmp_path))
 
 
 @pytest.mark.asyncio
-async def test_only_so_many_uploads_are_under_way(
+async def test_upload_over_the_concurrency_limit_returns_503(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One more is 503, which clients try again."""
     monkeypatch.setattr(limits, "CONCURRENT_UPLOADS_MAX", 0)
-    async with counter(tmp_path) as shop:
-        assert status_of(await shop.refusal(artifact(tmp_path))) == 503
+    async with open_uploader(tmp_path) as uploader:
+        assert status_of(await uploader.expect_rejection(artifact(tmp_path))) == 503
 
 
 @ONLY_SQLITE
 @pytest.mark.asyncio
-async def test_orphans_go_after_a_day_and_packages_stay(tmp_path: Path) -> None:
-    """A crash between link and commit leaves a blob that nobody refers to."""
-    async with counter(tmp_path) as shop:
-        made = artifact(tmp_path)
-        await shop.publish(made)
+async def test_only_orphaned_blobs_older_than_a_day_are_collected(tmp_path: Path) -> None:
+    """A crash between link and commit leaves an unreferenced blob."""
+    async with open_uploader(tmp_path) as uploader:
+        package = artifact(tmp_path)
+        await uploader.publish(package)
         for content in (b"old orphan", b"young orphan"):
-            staged = shop.store.blobs.stage()
+            staged = uploader.store.blobs.stage()
             staged.write(content)
-            shop.store.blobs.store_staged(staged)
+            uploader.store.blobs.store_staged(staged)
         old, young, used = (
-            shop.store.directory / "blobs" / name[:2] / name
-            for name in _names(b"old orphan", b"young orphan", made.data)
+            uploader.store.directory / "blobs" / name[:2] / name
+            for name in _compute_checksums(b"old orphan", b"young orphan", package.data)
         )
         for path in (old, used):
             os.utime(path, (1000, 1000))
-        assert await collect_orphans(shop.store, now=now_us()) == 1
+        assert await collect_orphans(uploader.store, now=now_us()) == 1
         assert (old.exists(), young.exists(), used.exists()) == (False, True, True)
 
 
-def _names(*contents: bytes) -> list[str]:
+def _compute_checksums(*contents: bytes) -> list[str]:
     return [Artifact(ident(), LINUX, content).checksum for content in contents]
 
 
 @pytest.mark.asyncio
-async def test_a_package_whose_blob_is_gone_is_not_found(tmp_path: Path) -> None:
-    """A missing file is said to be missing, not read as empty."""
-    async with counter(tmp_path) as shop:
-        package = await shop.publish(artifact(tmp_path))
-        shop.store.blobs.remove(package.artifact.checksum)
+async def test_missing_blob_raises_not_found(tmp_path: Path) -> None:
+    async with open_uploader(tmp_path) as uploader:
+        package = await uploader.publish(artifact(tmp_path))
+        uploader.store.blobs.remove(package.artifact.checksum)
         with pytest.raises(NotFoundError):
-            shop.store.blobs.open(package.artifact.checksum)
+            uploader.store.blobs.open(package.artifact.checksum)
 
 
 # --- both package formats
@@ -396,42 +403,48 @@ async def test_a_package_whose_blob_is_gone_is_not_found(tmp_path: Path) -> None
 async def test_a_release_can_be_published_in_both_formats(
     tmp_path: Path, blocks_first: bool
 ) -> None:
-    """In any order. `new` has Habitat's file, and both are kept and verified."""
-    async with counter(tmp_path) as shop:
+    """In either order, `package.artifact` describes the file in Habitat's format."""
+    async with open_uploader(tmp_path) as uploader:
         tar, blocks = artifact(tmp_path), artifact(tmp_path, blocks=True)
-        for made in (blocks, tar) if blocks_first else (tar, blocks):
-            package = await shop.publish(made)
-            for again in (made, artifact(tmp_path, content=b"other", blocks=made is blocks)):
-                assert (await shop.refusal(again)).data["checksum"] == made.checksum
+        for archive in (blocks, tar) if blocks_first else (tar, blocks):
+            package = await uploader.publish(archive)
+            for duplicate in (
+                archive,
+                artifact(tmp_path, content=b"other", blocks=archive is blocks),
+            ):
+                assert (await uploader.expect_rejection(duplicate)).data[
+                    "checksum"
+                ] == archive.checksum
         assert package.artifact.checksum == tar.checksum
         assert [package.get_file(format_) for format_ in (FORMAT, BLOCK_FORMAT)] == [
-            PackageFile(made.checksum, len(made.data), str(KEY.key)) for made in (tar, blocks)
+            PackageFile(archive.checksum, len(archive.data), str(KEY.key))
+            for archive in (tar, blocks)
         ]
         actions = [
             entry.action
-            for entry, _ in await shop.store.read(
+            for entry, _ in await uploader.store.read(
                 lambda reader: reader.list_audit_entries(after=0, count=100)
             )
         ]
         assert actions.count("package.publish") == 2
-        report = await check_store(shop.store)
+        report = await check_store(uploader.store)
         assert (report.packages, report.findings) == (1, [])
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("blocks", [False, True])
-async def test_the_other_format_cannot_change_a_release(tmp_path: Path, blocks: bool) -> None:
+async def test_second_format_must_have_the_same_contents(tmp_path: Path, blocks: bool) -> None:
     """A stolen token that may only publish would otherwise reach the hosts of the stable
     channel.
     """
-    async with counter(tmp_path) as shop:
+    async with open_uploader(tmp_path) as uploader:
         first, other = (
             artifact(tmp_path, blocks=not blocks),
             artifact(tmp_path, content=b"other", blocks=blocks),
         )
-        await shop.publish(first)
+        await uploader.publish(first)
         for forced in (False, True):
-            error = await shop.refusal(other, forced=forced)
+            error = await uploader.expect_rejection(other, forced=forced)
             assert status_of(error) == 409
             assert error.data["checksum"] == first.checksum
             assert "with a different bin/it" in error.cause
@@ -439,81 +452,84 @@ async def test_the_other_format_cannot_change_a_release(tmp_path: Path, blocks: 
 
 @ONLY_SQLITE
 @pytest.mark.asyncio
-async def test_both_files_are_repaired_and_checked(tmp_path: Path) -> None:
-    """Each by its own bytes only."""
-    async with counter(tmp_path) as shop:
+async def test_each_format_is_verified_and_repaired_separately(tmp_path: Path) -> None:
+    async with open_uploader(tmp_path) as uploader:
         tar, blocks = artifact(tmp_path), artifact(tmp_path, blocks=True)
-        await shop.publish(tar)
-        await shop.publish(blocks, forced=True)  # a new file, not a repair
-        path = shop.store.directory / "blobs" / blocks.checksum[:2] / blocks.checksum
+        await uploader.publish(tar)
+        await uploader.publish(blocks, forced=True)  # a new file, not a repair
+        path = uploader.store.directory / "blobs" / blocks.checksum[:2] / blocks.checksum
         path.write_bytes(b"x" * len(blocks.data))
-        (finding,) = (await check_store(shop.store)).findings
+        (finding,) = (await check_store(uploader.store)).findings
         assert finding.thing == "acme/web/1.0/20260102030405 for x86_64-linux in Stead's format"
         assert (
-            await shop.refusal(artifact(tmp_path, content=b"other", blocks=True), forced=True)
+            await uploader.expect_rejection(
+                artifact(tmp_path, content=b"other", blocks=True), forced=True
+            )
         ).data["text"] == "ds:up:4"
-        await shop.publish(blocks, forced=True)
+        await uploader.publish(blocks, forced=True)
         assert path.read_bytes() == blocks.data
-        assert (await check_store(shop.store)).findings == []
+        assert (await check_store(uploader.store)).findings == []
 
 
 @ONLY_SQLITE
 @pytest.mark.asyncio
 @pytest.mark.parametrize("blocks_first", [False, True])
-async def test_an_earlier_release_of_the_depot_keeps_both_files(
+async def test_both_files_survive_garbage_collection_by_old_and_new_versions(
     tmp_path: Path, blocks_first: bool
 ) -> None:
-    """It removes blobs that are older than a day and not in the table `packages`. And this one
-    keeps what it refers to.
-    """
-    async with counter(tmp_path) as shop:
+    """Older depots delete blobs that are more than a day old and not in the `packages` table."""
+    async with open_uploader(tmp_path) as uploader:
         tar, blocks = artifact(tmp_path), artifact(tmp_path, blocks=True)
-        for made in (blocks, tar) if blocks_first else (tar, blocks):
-            await shop.publish(made)
-        named = {tar.checksum}
+        for package in (blocks, tar) if blocks_first else (tar, blocks):
+            await uploader.publish(package)
+        referenced = {tar.checksum}
         removed = [
             blob
-            for blob in shop.store.blobs.list_blobs(now_us() / 1e6 + 3e5)
-            if blob.age_s > limits.ORPHAN_AGE_S and blob.checksum not in named
+            for blob in uploader.store.blobs.list_blobs(now_us() / 1e6 + 3e5)
+            if blob.age_s > limits.ORPHAN_AGE_S and blob.checksum not in referenced
         ]
         assert removed == []
         os.utime(
-            shop.store.directory / "blobs" / blocks.checksum[:2] / blocks.checksum, (1000, 1000)
+            uploader.store.directory / "blobs" / blocks.checksum[:2] / blocks.checksum, (1000, 1000)
         )
-        assert await collect_orphans(shop.store, now=now_us()) == 0
+        assert await collect_orphans(uploader.store, now=now_us()) == 0
 
 
 @ONLY_SQLITE
 @pytest.mark.asyncio
-async def test_a_catalog_of_an_earlier_version_learns_which_packages_are_in_steads_format(
+async def test_upgrade_detects_which_packages_are_in_steads_format(
     tmp_path: Path,
 ) -> None:
-    """Once, when it is opened; until then a command beside the running depot takes every package
-    for Habitat's.
+    """Until the store is reopened, admin commands treat every package as being in Habitat's
+    format.
     """
-    async with counter(tmp_path) as shop:
+    async with open_uploader(tmp_path) as uploader:
         tar, blocks = artifact(tmp_path), artifact(tmp_path, ident("db"), blocks=True)
-        for made in (tar, blocks):
-            await shop.publish(made)
+        for archive in (tar, blocks):
+            await uploader.publish(archive)
     path = tmp_path / "data" / "depot.sqlite"
     with closing(sqlite3.connect(path)) as connection:
         connection.execute("DROP TABLE stead_files")
 
-    async def published(store: Store) -> list[bool]:
-        found = [
-            await store.read(lambda reader, each=made: reader.get_package(each.ident, str(LINUX)))
-            for made in (tar, blocks)
+    async def list_stead_format_flags(store: Store) -> list[bool]:
+        packages = [
+            await store.read(
+                lambda reader, item=archive: reader.get_package(item.ident, str(LINUX))
+            )
+            for archive in (tar, blocks)
         ]
-        return [package is not None and package.stead_file is not None for package in found]
+        return [package is not None and package.stead_file is not None for package in packages]
 
-    beside = Store(tmp_path / "data", SqliteCatalog(path), DirectoryBlobs(tmp_path / "data"), -1)
-    assert await published(beside) == [False, False]
-    assert (await check_store(beside)).findings == []
-    await beside.close()
+    unmigrated = Store(
+        tmp_path / "data", SqliteCatalog(path), DirectoryBlobs(tmp_path / "data"), -1
+    )
+    assert await list_stead_format_flags(unmigrated) == [False, False]
+    assert (await check_store(unmigrated)).findings == []
+    await unmigrated.close()
     for _ in range(2):
         store = await asyncio.to_thread(open_store, tmp_path / "data")
         try:
-            assert await published(store) == [False, True]
+            assert await list_stead_format_flags(store) == [False, True]
             assert (await check_store(store)).findings == []
         finally:
             await store.close()

@@ -1,4 +1,7 @@
-"""Which file of a release a client gets: Stead's format if it reads that, Habitat's otherwise."""
+"""Tests for package format negotiation.
+
+A client gets Stead's block format if it requests it, and Habitat's tar format otherwise.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 LINUX = {"target": "x86_64-linux"}
 READS_STEAD = LINUX | routes.READS_STEAD
-RECORDS = (
+METADATA_ROUTES = (
     routes.LATEST,
     routes.LATEST_OF_VERSION,
     routes.PACKAGE,
@@ -23,16 +26,18 @@ RECORDS = (
 )
 
 
-async def gets(it: RunningDepot, made: Artifact, query: Mapping[str, str]) -> bytes:
-    """The file for a client that asks with this query, after the same record from every route."""
+async def download(depot: RunningDepot, package: Artifact, query: Mapping[str, str]) -> bytes:
+    """Download a package with `query`, asserting that all metadata routes describe that file."""
     checksums = set()
-    for route in RECORDS:
-        record = await it.ask(route, query=dict(query), channel="unstable", **parts(made.ident))
+    for route in METADATA_ROUTES:
+        record = await depot.ask(
+            route, query=dict(query), channel="unstable", **parts(package.ident)
+        )
         assert record.status == 200
         checksums.add((record.json["checksum"], record.json["size"]))
     ((checksum, size),) = checksums
-    for asked in (dict(query), LINUX | {"checksum": checksum}):
-        file = await it.ask(routes.DOWNLOAD, query=asked, **parts(made.ident))
+    for download_query in (dict(query), LINUX | {"checksum": checksum}):
+        file = await depot.ask(routes.DOWNLOAD, query=download_query, **parts(package.ident))
         assert (file.status, file.headers[routes.X_CHECKSUM], file.headers["ETag"]) == (
             200,
             checksum,
@@ -42,51 +47,47 @@ async def gets(it: RunningDepot, made: Artifact, query: Mapping[str, str]) -> by
     return file.data
 
 
-def test_the_query_names_the_format_by_its_first_line() -> None:
+def test_format_parameter_matches_the_file_format_identifier() -> None:
     assert routes.READS_STEAD == {"format": BLOCK_FORMAT}
 
 
 @pytest.mark.asyncio
-async def test_each_client_gets_the_format_that_it_reads(tmp_path: Path) -> None:
-    """The answer comes from the query, so no cache in between mixes them up. The depot's own
-    responses change with a publish.
-    """
+async def test_each_client_gets_the_format_that_it_supports(tmp_path: Path) -> None:
+    """The format is part of the URL, so HTTP caches cannot confuse the two files."""
     tar, blocks = artifact(tmp_path), artifact(tmp_path, blocks=True)
-    async with running_depot(tmp_path / "data") as it:
-        token = await it.acme()
-        assert (await it.upload(tar, token)).status == 201
+    async with running_depot(tmp_path / "data") as depot:
+        token = await depot.acme()
+        assert (await depot.upload(tar, token)).status == 201
         for _ in range(2):
-            assert await gets(it, tar, LINUX) == tar.data
-        early = await it.ask(routes.DOWNLOAD, query=READS_STEAD, **parts(tar.ident))
-        # the other may follow
-        assert (early.data, early.headers["Cache-Control"]) == (tar.data, routes.NO_CACHE)
-        assert (await it.upload(blocks, token)).status == 201
+            assert await download(depot, tar, LINUX) == tar.data
+        fallback = await depot.ask(routes.DOWNLOAD, query=READS_STEAD, **parts(tar.ident))
+        # The fallback is not cacheable, because Stead's format may be uploaded later.
+        assert (fallback.data, fallback.headers["Cache-Control"]) == (tar.data, routes.NO_CACHE)
+        assert (await depot.upload(blocks, token)).status == 201
         for _ in range(2):
-            assert await gets(it, tar, LINUX) == tar.data
-            assert await gets(it, tar, READS_STEAD) == blocks.data
-        part = await it.ask(
+            assert await download(depot, tar, LINUX) == tar.data
+            assert await download(depot, tar, READS_STEAD) == blocks.data
+        part = await depot.ask(
             routes.DOWNLOAD, query=READS_STEAD, headers={"Range": "bytes=5-9"}, **parts(tar.ident)
         )
         assert (part.status, part.data) == (206, blocks.data[5:10])
-        missing = await it.ask(
+        missing = await depot.ask(
             routes.DOWNLOAD, query=READS_STEAD | {"checksum": "0" * 64}, **parts(tar.ident)
         )
         assert missing.status == 404
 
 
 @pytest.mark.asyncio
-async def test_a_client_that_cannot_read_a_package_says_what_to_do(tmp_path: Path) -> None:
-    """Habitat's client shows the text, an older stead the detail of the problem. No cache keeps it,
-    since the other format may follow.
-    """
+async def test_unsupported_format_returns_406_with_a_conversion_hint(tmp_path: Path) -> None:
+    """The error is not cacheable, because the other format may be uploaded later."""
     tar, blocks = artifact(tmp_path), artifact(tmp_path, blocks=True)
-    async with running_depot(tmp_path / "data") as it:
-        token = await it.acme()
-        assert (await it.upload(blocks, token)).status == 201
-        assert await gets(it, blocks, READS_STEAD) == blocks.data
-        for route in (*RECORDS, routes.DOWNLOAD):
+    async with running_depot(tmp_path / "data") as depot:
+        token = await depot.acme()
+        assert (await depot.upload(blocks, token)).status == 201
+        assert await download(depot, blocks, READS_STEAD) == blocks.data
+        for route in (*METADATA_ROUTES, routes.DOWNLOAD):
             for accept in ("*/*", routes.PROBLEM_JSON):
-                refused = await it.ask(
+                refused = await depot.ask(
                     route,
                     query=LINUX,
                     headers={"Accept": accept},
@@ -102,6 +103,6 @@ async def test_a_client_that_cannot_read_a_package_says_what_to_do(tmp_path: Pat
                 assert text.startswith(str(tar.ident))
                 assert "stead pkg convert FILE DIR --format habitat" in text
                 assert len(text) < 500  # older clients cut the rest
-        assert (await it.upload(tar, token)).status == 201
-        assert await gets(it, tar, LINUX) == tar.data
-        assert await gets(it, tar, READS_STEAD) == blocks.data
+        assert (await depot.upload(tar, token)).status == 201
+        assert await download(depot, tar, LINUX) == tar.data
+        assert await download(depot, tar, READS_STEAD) == blocks.data

@@ -1,4 +1,4 @@
-"""Responses that are sent again: the same bytes as the first, and none after a change."""
+"""Tests for the in-memory HTTP response cache, which any change to the catalog invalidates."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from tests.support.depot.running_depot import Answer, RunningDepot, parts, runni
 RESPONSE = b"HTTP/1.1 200 OK\r\nDate: Sun, 20 Dec 2026 12:00:00 GMT\r\nServer: stead\r\n\r\nbody"
 
 
-# --- the rule alone
+# --- Unit tests
 
 
-def test_a_response_is_found_until_something_changes() -> None:
-    """It gets the date of the day on which it is sent."""
+def test_response_is_cached_until_the_catalog_changes() -> None:
+    """A cached response gets a fresh Date header."""
     changes = [0]
     cache = ResponseCache(lambda: changes[0], lambda: 0)
     cache.add(b"head", RESPONSE, catalog_version=0)
@@ -42,16 +42,17 @@ def test_a_response_is_found_until_something_changes() -> None:
     assert cache.find(b"head") is not None
 
 
-def test_a_response_from_before_a_change_is_not_stored_after_it() -> None:
-    """A slow request may end later than the change that outdates what it has read."""
+def test_stale_response_is_not_cached() -> None:
+    """A slow request can finish after a change has invalidated the data that it read."""
     changes = [1]
     cache = ResponseCache(lambda: changes[0], lambda: 0)
     cache.add(b"head", RESPONSE, catalog_version=0)
     assert cache.find(b"head") is None
 
 
-def test_the_oldest_responses_make_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And one that is too large is not stored at all."""
+def test_oldest_responses_are_evicted_and_oversized_ones_are_skipped(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "RESPONSE_CACHE_BYTES", 3 * (ENTRY_OVERHEAD_BYTES + len(RESPONSE)))
     monkeypatch.setattr(limits, "CACHED_RESPONSE_MAX", ENTRY_OVERHEAD_BYTES + len(RESPONSE))
     cache = ResponseCache(lambda: 0, lambda: 0)
@@ -67,16 +68,16 @@ def test_the_oldest_responses_make_room(monkeypatch: pytest.MonkeyPatch) -> None
     ]
 
 
-def test_a_body_that_is_read_again_may_have_changed() -> None:
-    """Then the request takes the long way, which says what is wrong."""
+def test_unreadable_body_is_a_cache_miss() -> None:
+    """The regular handler then serves the request and reports the error."""
     data: list[bytes | None] = [b"one", None]
     cache = ResponseCache(lambda: 0, lambda: 0)
     cache.add(
         b"head", RESPONSE.removesuffix(b"body"), catalog_version=0, read_body=lambda: data.pop(0)
     )
-    found = cache.find(b"head")
-    assert found is not None
-    assert found[0].endswith(b"\r\n\r\none")
+    cached = cache.find(b"head")
+    assert cached is not None
+    assert cached[0].endswith(b"\r\n\r\none")
     assert cache.find(b"head") is None
 
 
@@ -84,26 +85,30 @@ def test_a_body_that_is_read_again_may_have_changed() -> None:
 
 
 class Client:
-    """One kept connection."""
+    """A raw HTTP client on one keep-alive connection."""
 
     def __init__(
         self, depot: RunningDepot, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         self._depot, self._reader, self.writer = depot, reader, writer
 
-    def head(self, route: Route, of: dict[str, str], *, query: str = "", more: str = "") -> bytes:
-        wanted = {name: text for name, text in of.items() if f"{{{name}}}" in route.pattern}
+    def build_request(
+        self, route: Route, params: dict[str, str], *, query: str = "", extra_headers: str = ""
+    ) -> bytes:
+        path_params = {
+            name: text for name, text in params.items() if f"{{{name}}}" in route.pattern
+        }
         return (
-            f"GET {self._depot.prefix}{route.path(**wanted)}{query} HTTP/1.1\r\nHost: x\r\n"
-            f"{more}\r\n"
+            f"GET {self._depot.prefix}{route.path(**path_params)}{query} HTTP/1.1\r\nHost: x\r\n"
+            f"{extra_headers}\r\n"
         ).encode()
 
-    async def ask(self, request: bytes) -> bytes:
+    async def send(self, request: bytes) -> bytes:
         self.writer.write(request)
         return await self.read()
 
     async def read(self) -> bytes:
-        """The next response with its date cut out."""
+        """Return the next response without its Date header."""
         async with asyncio.timeout(20):
             head = await self._reader.readuntil(b"\r\n\r\n")
             length = re.search(rb"Content-Length: (\d+)", head)
@@ -112,19 +117,21 @@ class Client:
 
 
 @asynccontextmanager
-async def serving(directory: Path) -> AsyncIterator[tuple[RunningDepot, Client, Artifact, str]]:
-    """A depot with one package in `unstable`, a connection, and its owner's token."""
+async def depot_with_client(
+    directory: Path,
+) -> AsyncIterator[tuple[RunningDepot, Client, Artifact, str]]:
+    """Yield a running depot, a client, a published package and the owner's token."""
     async with running_depot(directory / "data") as depot:
-        token, made = await depot.acme(), artifact(directory)
-        assert (await depot.upload(made, token)).status == 201
+        token, package = await depot.acme(), artifact(directory)
+        assert (await depot.upload(package, token)).status == 201
         reader, writer = await asyncio.open_connection("127.0.0.1", depot.port)
         try:
-            yield depot, Client(depot, reader, writer), made, token
+            yield depot, Client(depot, reader, writer), package, token
         finally:
             writer.close()
 
 
-STORED = [
+CACHED_ROUTES = [
     routes.PACKAGE,
     routes.LATEST,
     routes.CHANNEL_LATEST,
@@ -134,76 +141,73 @@ STORED = [
 
 
 @pytest.mark.asyncio
-@pytest.mark.parametrize("route", STORED, ids=lambda route: route.pattern)
-async def test_a_repeated_request_gets_the_same_bytes_without_the_catalog(
+@pytest.mark.parametrize("route", CACHED_ROUTES, ids=lambda route: route.pattern)
+async def test_repeated_request_is_served_without_the_catalog(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, route: Route
 ) -> None:
-    """All headers but the date, too; other requests about the same package do not profit."""
-    async with serving(tmp_path) as (depot, client, made, token):
-        of = {**parts(made.ident), "channel": "unstable"}
-        usual = client.head(route, of)
-        first = await client.ask(usual)
+    """Only byte-identical requests hit the cache."""
+    async with depot_with_client(tmp_path) as (depot, client, package, token):
+        params = {**parts(package.ident), "channel": "unstable"}
+        request = client.build_request(route, params)
+        first = await client.send(request)
         others = [
-            client.head(route, of, more=f"Authorization: Bearer {token}\r\n"),
-            client.head(route, of, more="Accept: text/plain\r\n"),
-            client.head(route, of, query="?target=x86_64-linux"),
+            client.build_request(route, params, extra_headers=f"Authorization: Bearer {token}\r\n"),
+            client.build_request(route, params, extra_headers="Accept: text/plain\r\n"),
+            client.build_request(route, params, query="?target=x86_64-linux"),
         ]
         assert first.startswith(b"HTTP/1.1 200 OK\r\n")
         monkeypatch.setattr(depot.store.catalog, "read_inline", lambda *_: 1 / 0)
-        assert await client.ask(usual) == first
+        assert await client.send(request) == first
         for other in others:
-            assert (await client.ask(other)).startswith(b"HTTP/1.1 500 ")
-        assert await client.ask(usual) == first
+            assert (await client.send(other)).startswith(b"HTTP/1.1 500 ")
+        assert await client.send(request) == first
 
 
 @pytest.mark.asyncio
-async def test_a_simple_request_gets_the_same_bytes_as_any_other(tmp_path: Path) -> None:
-    """With an unusual header the request takes aiohttp's way; without, its response has the same
-    headers and body.
-    """
-    async with serving(tmp_path) as (_depot, client, made, _token):
-        of = {**parts(made.ident), "channel": "unstable"}
-        for route in (*STORED, routes.LATEST_OF_VERSION, routes.CHANNEL_LATEST_OF_VERSION):
+async def test_fast_path_response_matches_the_aiohttp_response(tmp_path: Path) -> None:
+    """An unusual header forces a request through aiohttp."""
+    async with depot_with_client(tmp_path) as (_depot, client, package, _token):
+        params = {**parts(package.ident), "channel": "unstable"}
+        for route in (*CACHED_ROUTES, routes.LATEST_OF_VERSION, routes.CHANNEL_LATEST_OF_VERSION):
             for query in (
                 "",
                 "?target=x86_64-linux&format=HART-2",
                 "?target=aarch64-linux",
                 "?target=other",
-                f"?checksum={made.checksum}",
+                f"?checksum={package.checksum}",
             ):
-                long, short = (
-                    client.head(route, of, query=query, more=more)
-                    for more in ("X-Other: 1\r\n", "")
+                slow_path, fast_path = (
+                    client.build_request(route, params, query=query, extra_headers=extra_headers)
+                    for extra_headers in ("X-Other: 1\r\n", "")
                 )
-                assert await client.ask(short) == await client.ask(long), (route, query)
+                assert await client.send(fast_path) == await client.send(slow_path), (route, query)
 
 
 @pytest.mark.asyncio
-async def test_no_acknowledged_change_is_missed(tmp_path: Path) -> None:
-    """Publication, promotion, demotion and deletion, of one package and of a channel."""
-    async with serving(tmp_path) as (depot, client, made, token):
-        newer = artifact(tmp_path, Ident("acme", "web", "1.1", made.ident.release))
-        latest = client.head(
+async def test_every_committed_change_invalidates_the_cache(tmp_path: Path) -> None:
+    async with depot_with_client(tmp_path) as (depot, client, archive, token):
+        newer = artifact(tmp_path, Ident("acme", "web", "1.1", archive.ident.release))
+        latest = client.build_request(
             routes.CHANNEL_LATEST, {"origin": "acme", "name": "web", "channel": "test"}
         )
-        package = client.head(routes.PACKAGE, parts(made.ident))
-        every = {"origin": "acme", "channel": "unstable"}
+        package = client.build_request(routes.PACKAGE, parts(archive.ident))
+        bulk_params = {"origin": "acme", "channel": "unstable"}
 
-        async def seen() -> tuple[str, str]:
-            """The newest release in the channel `test`, and the channels of the first release."""
-            for _ in range(2):  # the second answers are the stored ones
-                answers = [await client.ask(head) for head in (latest, package)]
-            found = re.search(rb'"version":"([^"]+)"', answers[0])
-            channels = re.search(rb'"channels":\[([^]]*)\]', answers[1])
+        async def get_state() -> tuple[str, str]:
+            """Return the latest version in the channel `test`, and the first release's channels."""
+            for _ in range(2):  # The second round is served from the cache.
+                responses = [await client.send(head) for head in (latest, package)]
+            match = re.search(rb'"version":"([^"]+)"', responses[0])
+            channels = re.search(rb'"channels":\[([^]]*)\]', responses[1])
             assert channels is not None
-            return (found[1] if found else b"").decode(), channels[1].decode().replace('"', "")
+            return (match[1] if match else b"").decode(), channels[1].decode().replace('"', "")
 
-        assert await seen() == ("", "unstable")
+        assert await get_state() == ("", "unstable")
         assert (
             await depot.ask(routes.CHANNEL_CREATE, token=token, origin="acme", channel="test")
         ).status == 201
         steps: list[tuple[Callable[[], Awaitable[Answer]], tuple[str, str]]] = [
-            (lambda: depot.promote(made, "test", token), ("1.0", "test,unstable")),
+            (lambda: depot.promote(archive, "test", token), ("1.0", "test,unstable")),
             (lambda: depot.upload(newer, token), ("1.0", "test,unstable")),
             (lambda: depot.promote(newer, "test", token), ("1.1", "test,unstable")),
             (
@@ -212,7 +216,7 @@ async def test_no_acknowledged_change_is_missed(tmp_path: Path) -> None:
             ),
             (
                 lambda: depot.ask(
-                    routes.PROMOTE_ALL, token=token, query={"channel": "test"}, **every
+                    routes.PROMOTE_ALL, token=token, query={"channel": "test"}, **bulk_params
                 ),
                 ("1.1", "test,unstable"),
             ),
@@ -225,49 +229,49 @@ async def test_no_acknowledged_change_is_missed(tmp_path: Path) -> None:
         ]
         for change, expected in steps:
             assert (await change()).status in (200, 201)
-            assert await seen() == expected
+            assert await get_state() == expected
 
 
 @pytest.mark.asyncio
-async def test_the_last_use_of_a_token_outdates_nothing(tmp_path: Path) -> None:
-    """Every client with a token writes it once a minute."""
-    async with serving(tmp_path) as (depot, _client, _made, _token):
+async def test_recording_token_use_does_not_invalidate_the_cache(tmp_path: Path) -> None:
+    """Every authenticated client causes such a write once a minute."""
+    async with depot_with_client(tmp_path) as (depot, _client, _made, _token):
         before = depot.store.catalog.change_count
         await depot.store.write(lambda writer: writer.record_token_use("any"), by="alice")
         assert depot.store.catalog.change_count == before
 
 
 @pytest.mark.asyncio
-async def test_a_stored_response_keeps_the_order_of_requests(tmp_path: Path) -> None:
-    """Requests that arrive together, in pieces, with a body or behind one that waits are answered
-    one after the other.
-    """
-    async with serving(tmp_path) as (_depot, client, made, _token):
-        usual, status = (
-            client.head(routes.PACKAGE, parts(made.ident)),
-            client.head(routes.STATUS, {}),
+async def test_cached_responses_preserve_request_order(tmp_path: Path) -> None:
+    """Requests may be pipelined, fragmented, have a body, or queue behind a long poll."""
+    async with depot_with_client(tmp_path) as (_depot, client, package, _token):
+        request, status = (
+            client.build_request(routes.PACKAGE, parts(package.ident)),
+            client.build_request(routes.STATUS, {}),
         )
-        first = await client.ask(usual)
-        empty = await client.ask(status)
-        client.writer.write(usual + status + usual)
+        first = await client.send(request)
+        empty = await client.send(status)
+        client.writer.write(request + status + request)
         assert [await client.read() for _ in range(3)] == [first, empty, first]
-        client.writer.write(usual[:30])
+        client.writer.write(request[:30])
         await asyncio.sleep(0.05)
-        client.writer.write(usual[30:] + usual)
+        client.writer.write(request[30:] + request)
         assert [await client.read() for _ in range(2)] == [first, first]
-        waiting = client.head(
+        waiting = client.build_request(
             routes.CHANNEL_LATEST,
-            {**parts(made.ident), "channel": "unstable"},
-            query=f"?wait=0.3&known={made.ident}",
+            {**parts(package.ident), "channel": "unstable"},
+            query=f"?wait=0.3&known={package.ident}",
         )
         client.writer.write(waiting)
         await asyncio.sleep(0.05)
-        client.writer.write(usual)
+        client.writer.write(request)
         assert b'"manifest":"#' in await client.read()
         assert await client.read() == first
-        with_body = client.head(routes.PACKAGE, parts(made.ident), more="Content-Length: 5\r\n")
+        with_body = client.build_request(
+            routes.PACKAGE, parts(package.ident), extra_headers="Content-Length: 5\r\n"
+        )
         for _ in range(2):  # the second one must not take the body for a request
-            assert await client.ask(with_body + b"GET /") == first
+            assert await client.send(with_body + b"GET /") == first
             client.writer.write(with_body)
             await asyncio.sleep(0.05)
             client.writer.write(b"GET /")
@@ -276,55 +280,58 @@ async def test_a_stored_response_keeps_the_order_of_requests(tmp_path: Path) -> 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_request_that_waits_for_a_change_waits_each_time(tmp_path: Path) -> None:
-    """A stored answer would make its client ask without a pause."""
-    async with serving(tmp_path) as (_depot, client, made, _token):
-        of, clock = {**parts(made.ident), "channel": "unstable"}, asyncio.get_running_loop().time
+async def test_long_poll_is_never_cached(tmp_path: Path) -> None:
+    """A cached response would make the client poll in a tight loop."""
+    async with depot_with_client(tmp_path) as (_depot, client, package, _token):
+        params, clock = (
+            {**parts(package.ident), "channel": "unstable"},
+            asyncio.get_running_loop().time,
+        )
         for _ in range(3):
             began = clock()
-            await client.ask(
-                client.head(routes.CHANNEL_LATEST, of, query=f"?wait=0.2&known={made.ident}")
+            await client.send(
+                client.build_request(
+                    routes.CHANNEL_LATEST, params, query=f"?wait=0.2&known={package.ident}"
+                )
             )
             assert clock() - began > 0.1
 
 
 @pytest.mark.asyncio
-async def test_a_small_file_that_changes_on_disk_is_noticed(tmp_path: Path) -> None:
-    """As for large ones: its damage is never sent as a whole file, and what is missing is an
-    error.
-    """
-    async with serving(tmp_path) as (depot, client, made, _token):
-        download = client.head(routes.DOWNLOAD, parts(made.ident))
-        path = depot.store.directory / "blobs" / made.checksum[:2] / made.checksum
+async def test_change_to_a_cached_file_on_disk_is_detected(tmp_path: Path) -> None:
+    """A corrupt file is never sent completely, and a missing file returns an error."""
+    async with depot_with_client(tmp_path) as (depot, client, package, _token):
+        download = client.build_request(routes.DOWNLOAD, parts(package.ident))
+        path = depot.store.directory / "blobs" / package.checksum[:2] / package.checksum
         for _ in range(2):
-            assert (await client.ask(download)).endswith(b"\r\n\r\n" + made.data)
+            assert (await client.send(download)).endswith(b"\r\n\r\n" + package.data)
         path.write_bytes(b"short")
-        assert (await client.ask(download)).startswith(b"HTTP/1.1 500 ")
+        assert (await client.send(download)).startswith(b"HTTP/1.1 500 ")
         path.unlink()
-        assert (await client.ask(download)).startswith(b"HTTP/1.1 404 ")
-        path.write_bytes(bytes(len(made.data)))
+        assert (await client.send(download)).startswith(b"HTTP/1.1 404 ")
+        path.write_bytes(bytes(len(package.data)))
         with pytest.raises(asyncio.IncompleteReadError):
-            await client.ask(download)
+            await client.send(download)
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_larger_file_is_sent_whole_however_slowly_it_is_read(tmp_path: Path) -> None:
-    """Also when the client has sent its next request already."""
-    async with serving(tmp_path) as (depot, client, made, token):
+async def test_large_file_is_sent_completely_to_a_slow_client(tmp_path: Path) -> None:
+    """This also holds when the client has already pipelined its next request."""
+    async with depot_with_client(tmp_path) as (depot, client, archive, token):
         large = artifact(
             tmp_path,
-            Ident("acme", "large", "1.0", made.ident.release),
+            Ident("acme", "large", "1.0", archive.ident.release),
             content=random.Random(1).randbytes(1_900_000),
         )
         assert (await depot.upload(large, token)).status == 201
         download, package = (
-            client.head(routes.DOWNLOAD, parts(large.ident)),
-            client.head(routes.PACKAGE, parts(made.ident)),
+            client.build_request(routes.DOWNLOAD, parts(large.ident)),
+            client.build_request(routes.PACKAGE, parts(archive.ident)),
         )
         for _ in range(2):  # the second time from the stored response
-            assert (await client.ask(download)).endswith(b"\r\n\r\n" + large.data)
-        expected = await client.ask(package)
+            assert (await client.send(download)).endswith(b"\r\n\r\n" + large.data)
+        expected = await client.send(package)
         sock = socket.socket()
         # so that the depot cannot send all at once
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
@@ -341,5 +348,5 @@ async def test_a_larger_file_is_sent_whole_however_slowly_it_is_read(tmp_path: P
             assert await slow.read() == expected
         writer.write(download)
         await asyncio.sleep(0.1)
-        writer.transport.abort()  # its file is closed, and others go on
-        assert await client.ask(package) == expected
+        writer.transport.abort()  # Other clients must be unaffected.
+        assert await client.send(package) == expected

@@ -1,4 +1,4 @@
-"""Which requests are answered without aiohttp, and by which handler."""
+"""Tests for the fast path, which serves simple GET requests without aiohttp."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ PATH = "/v1/depot/pkgs/acme/web/1.0/20260102030405"
 HOST = "Host: depot:9636\r\n"
 
 
-def found(head: str) -> Any:
-    """The route and the request that its handler gets; None if it is not simple."""
+def parse_request(head: str) -> Any:
+    """Return the route and parsed request, or None if the fast path does not apply."""
     depot: Any = SimpleNamespace(prefix="/v1")
     app: Any = None
     handlers: Any = {route: route for route in FAST_PATH_HANDLERS}
-    simple = FastPathRouter(app, depot, ResponseCache(lambda: 0, lambda: 0), handlers)
-    return simple._parse_request(head.encode())
+    router = FastPathRouter(app, depot, ResponseCache(lambda: 0, lambda: 0), handlers)
+    return router._parse_request(head.encode())
 
 
 @pytest.mark.parametrize(
@@ -32,18 +32,18 @@ def found(head: str) -> Any:
     [route for route in routes.ROUTES if route.method == "GET"],
     ids=lambda route: route.pattern,
 )
-def test_a_path_leads_to_the_same_handler_as_in_the_server(route: routes.Route) -> None:
-    """Or to none: names such as `latest` and `versions` are no version."""
-    wanted = {
+def test_fast_path_routes_like_the_regular_router(route: routes.Route) -> None:
+    """Path segments such as `latest` and `versions` must not be parsed as a version."""
+    examples = {
         "origin": "acme",
         "name": "web",
         "version": "1.0",
         "release": "20260102030405",
         "channel": "test",
     }
-    parts = {name: wanted.get(name, "1") for name in re.findall(r"{(\w+)}", route.pattern)}
+    parts = {name: examples.get(name, "1") for name in re.findall(r"{(\w+)}", route.pattern)}
     path = route.path(**parts)
-    request = found(
+    request = parse_request(
         f"GET /v1{path}?target=aarch64-linux&format=HART-2 HTTP/1.1\r\nuser-agent: hab/1\r\n"
         f"{HOST}\r\n"
     )
@@ -78,6 +78,5 @@ def test_a_path_leads_to_the_same_handler_as_in_the_server(route: routes.Route) 
         f"GET {PATH} HTTP/1.1\r\n{HOST}Accept: {'a' * limits.HTTP_HEADER_LINE_MAX}\r\n\r\n",
     ],
 )
-def test_all_others_take_the_long_way(head: str) -> None:
-    """Conditions, ranges, tokens, bodies, other versions, and whatever is malformed."""
-    assert found(head) is None
+def test_unusual_or_malformed_request_bypasses_the_fast_path(head: str) -> None:
+    assert parse_request(head) is None

@@ -1,4 +1,4 @@
-"""The depot's own TLS."""
+"""Tests for the depot's built-in TLS support."""
 
 from __future__ import annotations
 
@@ -19,14 +19,15 @@ pytestmark = [pytest.mark.asyncio, needs_openssl]
 
 
 @pytest.mark.slow
-async def test_packages_come_over_tls(tmp_path: Path) -> None:
-    """Small files in one piece, large ones in parts; both more than once, when they come from
-    memory.
+async def test_packages_are_served_over_tls(tmp_path: Path) -> None:
+    """Small and large files take different code paths.
+
+    Repeated downloads use the response cache.
     """
     tls = self_signed(tmp_path, "depot")
     async with running_depot(tmp_path / "data", tls=tls) as depot:
-        trusted = ssl.create_default_context(cafile=tls.certificate)
-        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=trusted)) as session:
+        context = ssl.create_default_context(cafile=tls.certificate)
+        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context)) as session:
             over_tls = RunningDepot(depot.store, depot.url, depot.prefix, session)
             assert depot.url.startswith("https://")
             token = await over_tls.acme()
@@ -34,15 +35,15 @@ async def test_packages_come_over_tls(tmp_path: Path) -> None:
                 package = artifact(tmp_path / "w", ident(f"p{size}"), content=os.urandom(size))
                 assert (await over_tls.upload(package, token)).status == 201
                 for _ in range(3):
-                    answer = await over_tls.ask(f"/depot/pkgs/{package.ident}/download")
-                    assert (answer.status, answer.data == package.data) == (200, True)
+                    response = await over_tls.ask(f"/depot/pkgs/{package.ident}/download")
+                    assert (response.status, response.data == package.data) == (200, True)
 
 
 async def test_a_renewed_certificate_is_used_without_a_restart(tmp_path: Path) -> None:
     tls = self_signed(tmp_path, "first")
     async with running_depot(tmp_path / "data", tls=tls) as depot:
         replace_files(tls, self_signed(tmp_path, "second"))
-        shown = await asyncio.to_thread(
+        certificate = await asyncio.to_thread(
             ssl.get_server_certificate, (urlsplit(depot.url).hostname, depot.port)
         )
-        assert shown.strip() == tls.certificate.read_text().strip()
+        assert certificate.strip() == tls.certificate.read_text().strip()

@@ -9,8 +9,7 @@ from depot.server.verify import copy_hashing
 from steadlib.errors import LimitError
 
 
-def test_copying_gives_both_digests() -> None:
-    """Size, BLAKE2b-256 and SHA-256 of what went by."""
+def test_copy_returns_the_size_and_both_digests() -> None:
     data, sink = bytes(range(256)) * 4096, io.BytesIO()
     digested = copy_hashing(io.BytesIO(data), sink, limit=len(data), thing="stream")
     assert sink.getvalue() == data
@@ -20,8 +19,7 @@ def test_copying_gives_both_digests() -> None:
     assert copy_hashing(io.BytesIO(data), None, limit=len(data), thing="stream") == digested
 
 
-def test_a_stream_past_its_limit_is_cut_before_it_is_written() -> None:
-    """Not a byte of the block that passes the limit reaches the disk."""
+def test_block_that_exceeds_the_limit_is_not_written() -> None:
     sink = io.BytesIO()
     with pytest.raises(LimitError):
         copy_hashing(io.BytesIO(b"x" * 101), sink, limit=100, thing="stream")

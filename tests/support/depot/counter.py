@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A harness that publishes artifacts directly to a depot's store, without HTTP."""
 
 from __future__ import annotations
 
@@ -22,47 +22,48 @@ from tests.support.depot.artifacts import KEY, Artifact
 MAX_BYTES = 1 << 20
 
 
-def offer(made: Artifact, **changes: object) -> UploadParameters:
+def make_upload_parameters(package: Artifact, **changes: object) -> UploadParameters:
+    """Return the upload parameters for an artifact, with `changes` applied."""
     fields: dict[str, object] = {
-        "ident": made.ident,
-        "target": made.target,
-        "checksum": made.checksum,
+        "ident": package.ident,
+        "target": package.target,
+        "checksum": package.checksum,
     }
     return UploadParameters(**(fields | changes))  # type: ignore[arg-type]
 
 
-class Counter:
-    """A shop with a clerk: a store with the origin acme, and who may publish there."""
+class Uploader:
+    """A store with the origin acme, and a token that may publish to it."""
 
-    def __init__(self, store: Store, clerk: StoredToken, max_bytes: int) -> None:
+    def __init__(self, store: Store, stored_token: StoredToken, max_bytes: int) -> None:
         self.store = store
-        self.clerk = clerk
+        self.token = stored_token
         self.publisher = UploadReceiver(store, max_bytes)
 
     async def publish(
         self,
-        made: Artifact,
+        package: Artifact,
         *,
         data: bytes | None = None,
         announced: int | None = None,
         **changes: object,
     ) -> Package:
-        content = made.data if data is None else data
+        content = package.data if data is None else data
 
         async def body() -> AsyncIterator[bytes]:
-            for at in range(0, len(content), 1000):
-                yield content[at : at + 1000]
+            for offset in range(0, len(content), 1000):
+                yield content[offset : offset + 1000]
 
         return await self.publisher.publish(
-            offer(made, **changes), body(), by=self.clerk, announced=announced
+            make_upload_parameters(package, **changes), body(), by=self.token, announced=announced
         )
 
-    async def refusal(self, made: Artifact, **changes: object) -> SteadError:
-        """What it is refused with; and nothing is left of it."""
+    async def expect_rejection(self, package: Artifact, **changes: object) -> SteadError:
+        """Attempt an upload, assert that it fails without side effects, and return the error."""
         before = sorted((self.store.directory / "blobs").glob("*/*"))
         head = await self.store.read(lambda reader: reader.get_audit_head())
         with pytest.raises(SteadError) as caught:
-            await self.publish(made, **changes)  # type: ignore[arg-type]
+            await self.publish(package, **changes)  # type: ignore[arg-type]
         assert not list((self.store.directory / "tmp").iterdir())
         assert sorted((self.store.directory / "blobs").glob("*/*")) == before
         assert await self.store.read(lambda reader: reader.get_audit_head()) == head
@@ -70,18 +71,21 @@ class Counter:
 
 
 @asynccontextmanager
-async def counter(directory: Path, max_bytes: int = MAX_BYTES) -> AsyncIterator[Counter]:
+async def open_uploader(directory: Path, max_bytes: int = MAX_BYTES) -> AsyncIterator[Uploader]:
+    """Open a store in `directory` with the origin acme and its signing key."""
     store = await asyncio.to_thread(open_store, directory / "data")
     try:
         token = parse_token((await tokens.create(store, "alice", [], 60)).token)
         assert token is not None
-        clerk = await store.read(lambda reader: reader.get_token(token.public_id))
-        assert clerk is not None
-        await store.write(lambda writer: writer.add_origin("acme", clerk.account_id), by="alice")
+        stored_token = await store.read(lambda reader: reader.get_token(token.public_id))
+        assert stored_token is not None
+        await store.write(
+            lambda writer: writer.add_origin("acme", stored_token.account_id), by="alice"
+        )
         await store.write(
             lambda writer: writer.add_key("acme", KEY.key.revision, KEY.public.text()),
             by="alice",
         )
-        yield Counter(store, clerk, max_bytes)
+        yield Uploader(store, stored_token, max_bytes)
     finally:
         await store.close()

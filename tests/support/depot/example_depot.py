@@ -1,11 +1,12 @@
-"""A depot with realistic content, for tests of the web pages and for looking at them:
+"""A depot with realistic content, for tests of the web pages and for manual inspection.
 
-    python -m tests.support.depot.example_depot        # serves it, and prints the address and
-        the accounts
+To serve it and print its address and accounts, run:
+
+    python -m tests.support.depot.example_depot
 
 It has an origin with all roles, a package with 60 releases, private, yanked and deprecated ones, a
 release that waits for a second approval, a signed channel, tokens about to expire, and texts with
-markup, from right to left and with emoji.
+markup, right-to-left script and emoji.
 """
 
 from __future__ import annotations
@@ -28,7 +29,9 @@ from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 PASSWORD: Final = "only for looking"
 HOUR_US: Final = 3_600_000_000
 MARKUP: Final = "<img src=x onerror=alert(1)> <b>bold</b> & \"quotes\" 'too'"
-LONG: Final = "a-package-whose-name-is-as-long-as-somebody-could-make-it-without-thinking-of-phones"
+LONG_NAME: Final = (
+    "a-package-whose-name-is-as-long-as-somebody-could-make-it-without-thinking-of-phones"
+)
 ROLES: Final = {
     "bob": "maintainer",
     "carol": "administrator",
@@ -40,13 +43,13 @@ STABLE: Final = {"origin": "acme", "channel": "stable"}
 
 @dataclass(frozen=True, slots=True)
 class Example:
-    """Tokens by account; `releases` of acme/web, oldest first."""
+    """The token of each account, and the releases of acme/web, oldest first."""
 
     tokens: dict[str, str]
     releases: list[Ident]
 
 
-def manifest(name: str, description: str) -> str:
+def make_manifest(name: str, description: str) -> str:
     return (
         f"# {name}\n{description}\n\n* __Maintainer__: Ada <ada@example.org>\n* __Upstream URL__: https://example.org/{MARKUP}\n"
         "* __License__: MIT Apache-2.0\n"
@@ -63,31 +66,37 @@ class Publisher:
         self,
         name: str,
         version: str,
-        about: str,
+        description: str,
         *channels: str,
         release: str = RELEASE,
         **fields: Any,
     ) -> Ident:
-        of = Ident(self._key.key.name, name, version, release)
-        made = artifact(
+        release_ident = Ident(self._key.key.name, name, version, release)
+        package = artifact(
             self._folder,
-            of,
+            release_ident,
             key=self._key,
-            manifest=manifest(f"{of.origin} / {name}", about),
+            manifest=make_manifest(f"{release_ident.origin} / {name}", description),
             **fields,
         )
-        assert (await self._depot.upload(made, self._token)).status == 201
+        assert (await self._depot.upload(package, self._token)).status == 201
         for channel in channels:
-            assert (await self._depot.promote(made, channel, self._token)).status == 200
-        return of
+            assert (await self._depot.promote(package, channel, self._token)).status == 200
+        return release_ident
 
 
-async def fill(depot: RunningDepot, folder: Path, *, releases: int = 60) -> Example:
+async def populate_depot(depot: RunningDepot, folder: Path, *, releases: int = 60) -> Example:
+    """Populate a depot with the example accounts, origins and packages."""
     tokens = {"ada": await depot.acme("ada")}
     for account, role in ROLES.items():
         tokens[account] = await depot.token(account)
-        asked = {"token": tokens["ada"], "origin": "acme", "user": account, "query": {"role": role}}
-        invited = await depot.ask(routes.INVITE, **asked)
+        params = {
+            "token": tokens["ada"],
+            "origin": "acme",
+            "user": account,
+            "query": {"role": role},
+        }
+        invited = await depot.ask(routes.INVITE, **params)
         accepted = await depot.ask(
             routes.INVITATION_ACCEPT,
             token=tokens[account],
@@ -100,23 +109,27 @@ async def fill(depot: RunningDepot, folder: Path, *, releases: int = 60) -> Exam
         routes.INVITE, token=tokens["ada"], origin="acme", user="mallory", query={"role": "member"}
     )
     assert invitation.status == 201
-    made = await _acme(depot, Publisher(depot, folder, KEY, tokens["ada"]), tokens["ada"], releases)
-    await _others(depot, folder, tokens)
+    web_releases = await _populate_acme(
+        depot, Publisher(depot, folder, KEY, tokens["ada"]), tokens["ada"], releases
+    )
+    await _create_other_origins(depot, folder, tokens)
     await depot.token("ada", "publish:acme", "promote:acme/stable")
     hashed = passwords.hash_password(PASSWORD)
     await depot.store.write(
-        lambda writer: [passwords.store_hash(writer, each, hashed) for each in tokens],
+        lambda writer: [passwords.store_hash(writer, name, hashed) for name in tokens],
         by="(console)",
     )
-    await _let_time_pass(depot)
-    return Example(tokens, made)
+    await _adjust_timestamps(depot)
+    return Example(tokens, web_releases)
 
 
-async def _acme(depot: RunningDepot, acme: Publisher, token: str, releases: int) -> list[Ident]:
+async def _populate_acme(
+    depot: RunningDepot, acme: Publisher, token: str, releases: int
+) -> list[Ident]:
     lib = await acme.publish(
         "openssl", "3.0.1", "Cryptography and TLS", "stable", default_config='title = "<script>"\n'
     )
-    needs = {
+    service_fields = {
         "deps": (lib,),
         "tdeps": (lib,),
         "exposes": (8080, 8443),
@@ -129,7 +142,7 @@ async def _acme(depot: RunningDepot, acme: Publisher, token: str, releases: int)
     ).status == 201
     web = []
     for number in range(releases):
-        into = (
+        channels = (
             ("acceptance", "stable")
             if number < releases - 2
             else ("acceptance",)
@@ -138,11 +151,16 @@ async def _acme(depot: RunningDepot, acme: Publisher, token: str, releases: int)
         )
         web.append(
             await acme.publish(
-                "web", f"1.{number}.0", text, *into, release=str(int(RELEASE) + number), **needs
+                "web",
+                f"1.{number}.0",
+                text,
+                *channels,
+                release=str(int(RELEASE) + number),
+                **service_fields,
             )
         )
     await acme.publish(
-        LONG, "2026.12.21.1234567890", "A long name. " * 30, "stable", release="20260102030406"
+        LONG_NAME, "2026.12.21.1234567890", "A long name. " * 30, "stable", release="20260102030406"
     )
     await acme.publish(
         "shalom", "1.0", "שלום עולם: חבילה עם טקסט מימין לשמאל (עם סימני פיסוק)!", "stable"
@@ -178,26 +196,26 @@ async def _acme(depot: RunningDepot, acme: Publisher, token: str, releases: int)
         await depot.ask(
             routes.PROMOTE, token=token, query=target, channel="stable", **parts(web[-2])
         )
-    ).status == 409, "it waits"
+    ).status == 409, "the promotion should need a second approval"
     return web
 
 
-async def _others(depot: RunningDepot, folder: Path, tokens: dict[str, str]) -> None:
-    """An origin with a signed channel, one with a single package, and an empty one."""
+async def _create_other_origins(depot: RunningDepot, folder: Path, tokens: dict[str, str]) -> None:
+    """Create one origin with a signed channel, one with a single package, and an empty one."""
     for origin, account in (("harbor", "bob"), ("tools", "carol"), ("empty", "ada")):
         key = generate_signing_pair(origin, RELEASE, seed=origin.encode().ljust(32))
         token = tokens[account]
         assert (
             await depot.ask(routes.ORIGIN_CREATE, token=token, json={"name": origin})
         ).status == 201
-        place = {"origin": origin, "revision": key.key.revision}
+        params = {"origin": origin, "revision": key.key.revision}
         assert (
-            await depot.ask(routes.KEY_UPLOAD, token=token, data=key.public.text(), **place)
+            await depot.ask(routes.KEY_UPLOAD, token=token, data=key.public.text(), **params)
         ).status == 201
         if origin == "empty":
             continue
         publisher = Publisher(depot, folder, key, token)
-        made = await publisher.publish(
+        package = await publisher.publish(
             "redis",
             "7.2.4",
             "An in-memory database",
@@ -210,9 +228,11 @@ async def _others(depot: RunningDepot, folder: Path, tokens: dict[str, str]) -> 
             await publisher.publish(
                 "redis", "7.4.0", "An in-memory database", release="20260102030406"
             )
-            of = {"x86_64-linux": frozenset({made})}
-            lasts = {"expires_us": now_us() + 9 * 24 * HOUR_US, "lasts_days": 9}
-            state = ChannelState(origin=origin, channel="stable", version=1, releases=of, **lasts)
+            releases = {"x86_64-linux": frozenset({package})}
+            expiry = {"expires_us": now_us() + 9 * 24 * HOUR_US, "lasts_days": 9}
+            state = ChannelState(
+                origin=origin, channel="stable", version=1, releases=releases, **expiry
+            )
             signed = await depot.ask(
                 "/depot/channels/harbor/stable/state",
                 method="PUT",
@@ -222,10 +242,8 @@ async def _others(depot: RunningDepot, folder: Path, tokens: dict[str, str]) -> 
             assert signed.status == 201
 
 
-async def _let_time_pass(depot: RunningDepot) -> None:
-    """Publish each package earlier than the next, and let the newest token of ada expire
-    tomorrow.
-    """
+async def _adjust_timestamps(depot: RunningDepot) -> None:
+    """Spread out the publication times, and make ada's newest token expire tomorrow."""
     tomorrow_us = now_us() + 20 * HOUR_US
     await depot.store.write(
         lambda writer: (
@@ -242,11 +260,12 @@ async def _let_time_pass(depot: RunningDepot) -> None:
 
 
 async def main() -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        async with running_depot(Path(folder) / "depot") as depot:
-            made = await fill(depot, Path(folder) / "made")
+    with tempfile.TemporaryDirectory() as directory:
+        async with running_depot(Path(directory) / "depot") as depot:
+            example = await populate_depot(depot, Path(directory) / "made")
             print(
-                f"{depot.url}   accounts: {', '.join(made.tokens)}   password of each: {PASSWORD}"
+                f"{depot.url}   accounts: {', '.join(example.tokens)}   "
+                f"password of each: {PASSWORD}"
             )
             await asyncio.Event().wait()
 

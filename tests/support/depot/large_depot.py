@@ -1,6 +1,4 @@
-"""A catalog with many packages, written in one change: what pages and lists of a large origin
-cost.
-"""
+"""Bulk insertion of packages, for testing the cost of pages and lists in a large origin."""
 
 from __future__ import annotations
 
@@ -14,31 +12,36 @@ MANIFEST: Final = "# acme / {0}\nThe component {0} of a large system\n\n* __Lice
 TARGET: Final = "x86_64-linux"
 
 
-def name(number: int) -> str:
+def get_package_name(number: int) -> str:
     return f"{('web', 'db', 'queue', 'mail')[number % 4]}-{number:05}"
 
 
-def fill(writer: SqliteWriter, owner_id: int, count: int, *, first: int = 1) -> None:
-    """`count` packages of acme, each with an old release in `stable` and `unstable`, and for every
-    second one a new one in `unstable`. `first`: the id of the first row.
+def insert_packages(writer: SqliteWriter, owner_id: int, count: int, *, first: int = 1) -> None:
+    """Insert `count` packages into the origin acme, with row IDs starting at `first`.
+
+    Each package has an old release in `stable` and `unstable`. Every second package also has a new
+    release in `unstable`.
     """
-    channels = {each: writer.require_channel("acme", each).id for each in ("stable", "unstable")}
-    packages, places, known = (
+    channels = {
+        channel_name: writer.require_channel("acme", channel_name).id
+        for channel_name in ("stable", "unstable")
+    }
+    packages, channel_rows, word_rows = (
         list[tuple[Any, ...]](),
         list[tuple[Any, ...]](),
         list[tuple[Any, ...]](),
     )
     for number in range(count):
-        package = name(number)
-        known += [(word, "acme", package) for word in build_search_words("acme", package)]
-        for place, release in enumerate(RELEASES[: 1 + number % 2]):
-            version, row = f"{place + 1}.{number}", len(packages) + first
+        package = get_package_name(number)
+        word_rows += [(word, "acme", package) for word in build_search_words("acme", package)]
+        for index, release in enumerate(RELEASES[: 1 + number % 2]):
+            version, row = f"{index + 1}.{number}", len(packages) + first
             key = version_sort_key.sort_key(version, release)
-            of = f"acme/{package}/{version}/{release}"
+            release_ident = f"acme/{package}/{version}/{release}"
             packages.append(
                 (
                     row,
-                    of,
+                    release_ident,
                     TARGET,
                     "acme",
                     package,
@@ -63,9 +66,15 @@ def fill(writer: SqliteWriter, owner_id: int, count: int, *, first: int = 1) -> 
                     "",
                 )
             )
-            into = [channels["unstable"], *([channels["stable"]] if place == 0 else [])]
-            places += [(channel, package, TARGET, key, row, writer.at_us) for channel in into]
-    for table, rows in (("packages", packages), ("channel_packages", places), ("words", known)):
+            channel_ids = [channels["unstable"], *([channels["stable"]] if index == 0 else [])]
+            channel_rows += [
+                (channel, package, TARGET, key, row, writer.at_us) for channel in channel_ids
+            ]
+    for table, rows in (
+        ("packages", packages),
+        ("channel_packages", channel_rows),
+        ("words", word_rows),
+    ):
         writer._connection.executemany(
             f"INSERT INTO {table} VALUES ({', '.join('?' * len(rows[0]))})", rows
         )

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Helpers for testing a mirror: a depot that fetches packages from an upstream on demand."""
 
 from __future__ import annotations
 
@@ -12,25 +12,28 @@ from tests.support.depot.running_depot import RunningDepot, running_depot
 
 
 @asynccontextmanager
-async def two(tmp_path: Path) -> AsyncIterator[tuple[RunningDepot, str, RunningDepot]]:
-    """The upstream with its owner's token, and the depot that follows it."""
-    async with running_depot(tmp_path / "first") as first:
-        token = await first.acme()
-        async with running_depot(tmp_path / "second", upstream=first.url) as second:
-            yield first, token, second
+async def upstream_and_mirror(
+    tmp_path: Path,
+) -> AsyncIterator[tuple[RunningDepot, str, RunningDepot]]:
+    """Start two depots, and yield the upstream, its owner's token and the mirror."""
+    async with running_depot(tmp_path / "first") as upstream:
+        token = await upstream.acme()
+        async with running_depot(tmp_path / "second", upstream=upstream.url) as mirror:
+            yield upstream, token, mirror
 
 
 async def publish(
-    depot: RunningDepot, token: str, made: Artifact, *, stable: bool = True
+    depot: RunningDepot, token: str, package: Artifact, *, stable: bool = True
 ) -> Artifact:
-    assert (await depot.upload(made, token)).status == 201
+    assert (await depot.upload(package, token)).status == 201
     if stable:
-        assert (await depot.promote(made, "stable", token)).status == 200
-    return made
+        assert (await depot.promote(package, "stable", token)).status == 200
+    return package
 
 
 async def newest(depot: RunningDepot, channel: str = "stable", **query: str) -> str | None:
-    answer = await depot.ask(
+    """Return the latest version of acme/web in a channel, or None."""
+    response = await depot.ask(
         routes.CHANNEL_LATEST, origin="acme", channel=channel, name="web", query=query
     )
-    return answer.json["ident"]["version"] if answer.status == 200 else None
+    return response.json["ident"]["version"] if response.status == 200 else None

@@ -1,4 +1,4 @@
-"""A small OpenID Connect provider on loopback, which answers in the form that a test chooses."""
+"""A minimal, configurable OpenID Connect provider that listens on loopback."""
 
 from __future__ import annotations
 
@@ -12,55 +12,66 @@ from urllib.parse import parse_qs, unquote, urlsplit
 from aiohttp import web
 
 SUBJECT = "8f14e45f-ceea"
-SECRET = "s3cr%t"  # the header quotes one of the characters
+SECRET = "s3cr%t"  # "%" must be percent-encoded in the Authorization header.
 
 
 @cache
-def key() -> Any:
+def get_signing_key() -> Any:
     from joserfc.jwk import RSAKey
 
     return RSAKey.generate_key(2048, {"kid": "1"})
 
 
-def signed(claims: dict[str, Any]) -> str:
+def sign_claims(claims: dict[str, Any]) -> str:
     from joserfc import jwt
 
-    return jwt.encode({"alg": "RS256", "kid": "1"}, claims, key())
+    return jwt.encode({"alg": "RS256", "kid": "1"}, claims, get_signing_key())
 
 
 class LoopbackProvider:
-    """`takes`: how it wants the client's secret; `lists`: which ways it names. `in_token`,
-    `at_userinfo`: claims about the person.
+    """A fake OpenID Connect provider with a single user.
+
+    It accepts one client authentication method, but can advertise others. The user's claims are
+    configured separately for the ID token and the UserInfo endpoint.
     """
 
     def __init__(
         self,
         *,
-        takes: str = "client_secret_basic",
-        lists: list[str] | None = None,
-        in_token: dict[str, Any] | None = None,
-        at_userinfo: dict[str, Any] | None = None,
+        auth_method: str = "client_secret_basic",
+        advertised_methods: list[str] | None = None,
+        token_claims: dict[str, Any] | None = None,
+        userinfo_claims: dict[str, Any] | None = None,
         signs_userinfo: bool = False,
         keys: tuple[dict[str, Any], ...] = (),
     ) -> None:
-        self.takes, self.lists, self.keys, self.signs_userinfo = takes, lists, keys, signs_userinfo
-        self.in_token, self.at_userinfo = in_token or {}, at_userinfo
-        self.issuer, self.nonce, self.asked = "", "", list[str]()
+        self.auth_method, self.advertised_methods, self.keys, self.signs_userinfo = (
+            auth_method,
+            advertised_methods,
+            keys,
+            signs_userinfo,
+        )
+        self.token_claims, self.userinfo_claims = token_claims or {}, userinfo_claims
+        self.issuer, self.nonce, self.requests = "", "", list[str]()
 
     async def configuration(self, _: web.Request) -> web.Response:
         names = [
             "authorization_endpoint",
             "token_endpoint",
             "jwks_uri",
-            *(["userinfo_endpoint"] if self.at_userinfo is not None else []),
+            *(["userinfo_endpoint"] if self.userinfo_claims is not None else []),
         ]
-        said: dict[str, Any] = {
+        metadata: dict[str, Any] = {
             "issuer": self.issuer,
             **{name: f"{self.issuer}/{name}" for name in names},
         }
         return web.json_response(
-            said
-            | ({} if self.lists is None else {"token_endpoint_auth_methods_supported": self.lists})
+            metadata
+            | (
+                {}
+                if self.advertised_methods is None
+                else {"token_endpoint_auth_methods_supported": self.advertised_methods}
+            )
         )
 
     async def token(self, request: web.Request) -> web.Response:
@@ -72,38 +83,39 @@ class LoopbackProvider:
             "client_secret_basic": unquote(basic.partition(":")[2]),
             "client_secret_post": form.get("client_secret"),
         }
-        self.asked.append(", ".join(name for name, value in sent.items() if value))
-        if sent.get(self.takes) != SECRET:
+        self.requests.append(", ".join(name for name, value in sent.items() if value))
+        if sent.get(self.auth_method) != SECRET:
             return web.json_response({"error": "invalid_client"}, status=401)
-        claims = self.own | {"nonce": self.nonce, "exp": 4_000_000_000} | self.in_token
+        claims = self.base_claims | {"nonce": self.nonce, "exp": 4_000_000_000} | self.token_claims
         return web.json_response(
-            {"id_token": signed(claims), "access_token": "a", "token_type": "Bearer"}
+            {"id_token": sign_claims(claims), "access_token": "a", "token_type": "Bearer"}
         )
 
     async def userinfo(self, request: web.Request) -> web.Response:
-        self.asked.append("userinfo")
-        if self.at_userinfo is None or request.headers.get("Authorization") != "Bearer a":
+        self.requests.append("userinfo")
+        if self.userinfo_claims is None or request.headers.get("Authorization") != "Bearer a":
             return web.json_response({}, status=401)
         if self.signs_userinfo:
             return web.Response(
-                text=signed(self.own | self.at_userinfo), content_type="application/jwt"
+                text=sign_claims(self.base_claims | self.userinfo_claims),
+                content_type="application/jwt",
             )
-        return web.json_response({"sub": SUBJECT} | self.at_userinfo)
+        return web.json_response({"sub": SUBJECT} | self.userinfo_claims)
 
     async def key_set(self, _: web.Request) -> web.Response:
-        return web.json_response({"keys": [*self.keys, key().as_dict(private=False)]})
+        return web.json_response({"keys": [*self.keys, get_signing_key().as_dict(private=False)]})
 
     @property
-    def own(self) -> dict[str, Any]:
+    def base_claims(self) -> dict[str, Any]:
         return {"iss": self.issuer, "aud": "stead", "sub": SUBJECT}
 
     def sign_in(self, page: str) -> None:
-        """A person signs in at the page to which the depot has led the browser."""
+        """Simulate a sign-in at the authorization URL by recording its nonce."""
         self.nonce = parse_qs(urlsplit(page).query)["nonce"][0]
 
 
 @asynccontextmanager
-async def running(provider: LoopbackProvider) -> AsyncIterator[LoopbackProvider]:
+async def running_provider(provider: LoopbackProvider) -> AsyncIterator[LoopbackProvider]:
     app = web.Application()
     app.router.add_get("/.well-known/openid-configuration", provider.configuration)
     app.router.add_post("/token_endpoint", provider.token)

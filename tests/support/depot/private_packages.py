@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Test data and helpers for checking that no route leaks private packages."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from tests.support.depot.running_depot import Answer, RunningDepot, parts
 
 CORP: Final = generate_signing_pair("corp", RELEASE, seed=bytes([3]) * 32)
 HTML: Final = {"Accept": "text/html"}
-PRIVATE_VERSION: Final = "7.7-beta"  # no time has this text
-EXPLAINED: Final = {"Accept": routes.PROBLEM_JSON}
-PARTS: Final = {
+PRIVATE_VERSION: Final = "7.7-beta"  # This string cannot occur in a timestamp.
+PROBLEM_JSON: Final = {"Accept": routes.PROBLEM_JSON}
+PATH_PARAMS: Final = {
     "origin": "acme",
     "name": "lib",
     "version": "1.0",
@@ -49,13 +49,13 @@ QUERY: Final = {
     "q": "a",
     "role": "member",
 }
-Table = Iterator[tuple[str, str, dict[str, str]]]  # method, path, headers
+Endpoints = Iterator[tuple[str, str, dict[str, str]]]  # method, path, headers
 
 
-def table(prefix: str) -> Table:
-    """All routes of the API and all pages, with braces for the variable parts."""
+def iter_endpoints(prefix: str) -> Endpoints:
+    """Yield the method, path template and headers of every API route and web page."""
     for route in routes.ROUTES:
-        yield route.method, prefix + route.pattern, EXPLAINED
+        yield route.method, prefix + route.pattern, PROBLEM_JSON
         yield route.method, prefix + route.pattern, HTML
     for pattern in pages.PAGES:
         yield "GET", pattern, HTML
@@ -69,22 +69,23 @@ def table(prefix: str) -> Table:
         yield method, pattern, HTML
 
 
-class Company:
-    """alice owns acme: lib is public, billing is private, and so is one web. carl owns corp, where
-    all is private and needs acme/lib.
+class PrivateOrigins:
+    """A depot with two origins that contain private packages. alice owns acme, in which lib is
+    public, while billing and one release of web are private. carl owns corp, whose only package
+    is private and depends on acme/lib.
     """
 
     def __init__(self, depot: RunningDepot, folder: Path) -> None:
         self.depot, self.folder = depot, folder
 
     async def publish(self, of: Ident, token: str, **fields: object) -> Artifact:
-        made = artifact(self.folder, of, **fields)  # type: ignore[arg-type]
-        assert (await self.depot.upload(made, token)).status == 201
-        assert (await self.depot.promote(made, "stable", token)).status == 200
-        return made
+        created = artifact(self.folder, of, **fields)  # type: ignore[arg-type]
+        assert (await self.depot.upload(created, token)).status == 201
+        assert (await self.depot.promote(created, "stable", token)).status == 200
+        return created
 
-    async def found(self) -> tuple[str, str]:
-        """The tokens of alice and carl."""
+    async def create(self) -> tuple[str, str]:
+        """Create both origins and their packages, and return the tokens of alice and carl."""
         depot, alice, carl = self.depot, await self.depot.acme(), await self.depot.token("carl")
         await depot.ask(
             routes.ORIGIN_CREATE,
@@ -97,10 +98,10 @@ class Company:
         lib = await self.publish(ident("lib"), alice)
         await self.publish(ident("web"), alice)
         for of in (ident("web", PRIVATE_VERSION), ident("billing")):
-            made = await self.publish(of, alice, deps=(lib.ident,), tdeps=(lib.ident,))
+            created = await self.publish(of, alice, deps=(lib.ident,), tdeps=(lib.ident,))
             assert (
                 await depot.ask(
-                    routes.VISIBILITY, token=alice, visibility="private", **parts(made.ident)
+                    routes.VISIBILITY, token=alice, visibility="private", **parts(created.ident)
                 )
             ).status == 200
         secret = await self.publish(
@@ -118,17 +119,15 @@ class Company:
             assert put.status == 204
         return alice, carl
 
-    async def former(self, alice: str) -> str:
-        """The token of an account that has promoted a private package, and is no longer a
-        member.
-        """
+    async def add_former_member(self, alice: str) -> str:
+        """Return the token of a former member who once promoted a private package."""
         depot, mia = self.depot, await self.depot.token("mia")
-        made = await depot.ask(
+        created = await depot.ask(
             routes.INVITE, token=alice, origin="acme", user="mia", query={"role": "maintainer"}
         )
         assert (
             await depot.ask(
-                routes.INVITATION_ACCEPT, token=mia, origin="acme", invitation=made.json["id"]
+                routes.INVITATION_ACCEPT, token=mia, origin="acme", invitation=created.json["id"]
             )
         ).status == 204
         for route in (routes.DEMOTE, routes.PROMOTE):
@@ -145,26 +144,33 @@ class Company:
         ).status == 204
         return mia
 
-    async def ask(
+    async def request(
         self,
         method: str,
         path: str,
         headers: dict[str, str],
         token: str | None,
-        asked: dict[str, str] = QUERY,
+        base_query: dict[str, str] = QUERY,
         **more: str,
     ) -> Answer:
-        own = {"Authorization": f"Bearer {token}"} if token else {}
-        values = PARTS | more
-        query = asked | {"ident": f"{values['origin']}/{values['name']}"}
+        """Send a request, filling the path template with example values."""
+        auth_headers = {"Authorization": f"Bearer {token}"} if token else {}
+        values = PATH_PARAMS | more
+        query = base_query | {"ident": f"{values['origin']}/{values['name']}"}
         url = self.depot.url + path.format_map(values)
         body = {} if method != "GET" else None
         async with self.depot.session.request(
-            method, url, headers=headers | own, params=query, json=body, allow_redirects=False
+            method,
+            url,
+            headers=headers | auth_headers,
+            params=query,
+            json=body,
+            allow_redirects=False,
         ) as response:
             return Answer(response.status, response.headers, await response.read())
 
 
-def words(answer: Answer) -> str:
+def dump_response(answer: Answer) -> str:
+    """Return the headers (except Date) and body of a response as one searchable string."""
     headers = {name: text for name, text in answer.headers.items() if name != "Date"}
     return json.dumps(headers) + answer.data.decode(errors="replace")

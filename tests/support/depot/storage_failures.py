@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Populated depots for tests that inject storage failures."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ from tests.support.depot.running_depot import RunningDepot, running_depot
 
 
 @asynccontextmanager
-async def filled(tmp_path: Path) -> AsyncIterator[tuple[RunningDepot, str]]:
+async def populated_depot(tmp_path: Path) -> AsyncIterator[tuple[RunningDepot, str]]:
+    """Yield a running depot with one package and a secret key, and the owner's token."""
     async with running_depot(tmp_path / "data") as depot:
         owner = await depot.acme()
         assert (await depot.upload(artifact(tmp_path / "w"), owner)).status == 201
@@ -26,9 +27,10 @@ async def filled(tmp_path: Path) -> AsyncIterator[tuple[RunningDepot, str]]:
 
 
 @asynccontextmanager
-async def in_object_store(
+async def depot_with_object_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[tuple[FakeStore, RunningDepot, str]]:
+    """Yield a fake object store, a populated depot that uses it, and the owner's token."""
     pytest.importorskip("obstore", reason="obstore is not installed")
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
         monkeypatch.setenv(name, "test")
@@ -36,5 +38,5 @@ async def in_object_store(
         monkeypatch.setattr(
             locations, "load_locations", lambda _directory: StorageLocations(blobs=objects.url)
         )
-        async with filled(tmp_path) as (depot, owner):
+        async with populated_depot(tmp_path) as (depot, owner):
             yield objects, depot, owner

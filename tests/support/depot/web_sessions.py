@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Helpers that sign in to a depot and request pages with a session cookie."""
 
 from __future__ import annotations
 
@@ -8,36 +8,41 @@ from tests.support.depot.running_depot import Answer, RunningDepot
 PASSWORD = "correct horse battery"
 
 
-async def enter(depot: RunningDepot, name: str, password: str, **headers: str) -> Answer:
+async def sign_in_with_password(
+    depot: RunningDepot, name: str, password: str, **headers: str
+) -> Answer:
+    """Sign in with a password through the API."""
     return await depot.ask(
         routes.SIGN_IN, json={"account": name, "password": password}, headers=headers
     )
 
 
-async def form(
+async def post_form(
     depot: RunningDepot, path: str, values: dict[str, str], cookie: str = "", **headers: str
 ) -> Answer:
-    """A form as a browser sends it from a page of the depot."""
-    sent = {"Sec-Fetch-Site": "same-origin"} | ({"Cookie": cookie} if cookie else {}) | headers
+    """Submit a same-origin form as a browser would."""
+    request_headers = (
+        {"Sec-Fetch-Site": "same-origin"} | ({"Cookie": cookie} if cookie else {}) | headers
+    )
     async with depot.session.post(
-        depot.url + path, data=values, headers=sent, allow_redirects=False
+        depot.url + path, data=values, headers=request_headers, allow_redirects=False
     ) as response:
         return Answer(response.status, response.headers, await response.read())
 
 
-async def page(depot: RunningDepot, path: str, cookie: str = "") -> Answer:
+async def fetch_page(depot: RunningDepot, path: str, cookie: str = "") -> Answer:
     async with depot.session.get(
         depot.url + path, headers={"Cookie": cookie} if cookie else {}, allow_redirects=False
     ) as response:
         return Answer(response.status, response.headers, await response.read())
 
 
-async def browser(depot: RunningDepot, name: str = "alice") -> str:
-    """The cookie of somebody who signed in with the form."""
-    done = await form(
+async def start_web_session(depot: RunningDepot, name: str = "alice") -> str:
+    """Sign in through the web form and return the session cookie."""
+    response = await post_form(
         depot, "/sign-in", {"account": name, "password": PASSWORD, "next": "/search?q=web"}
     )
-    assert (done.status, done.headers["Location"]) == (303, "/search?q=web")
-    assert "HttpOnly" in done.headers["Set-Cookie"]
+    assert (response.status, response.headers["Location"]) == (303, "/search?q=web")
+    assert "HttpOnly" in response.headers["Set-Cookie"]
     depot.session.cookie_jar.clear()
-    return str(done.headers["Set-Cookie"]).partition(";")[0]
+    return str(response.headers["Set-Cookie"]).partition(";")[0]

@@ -1,4 +1,4 @@
-"""AWS on loopback, as for the supervisor."""
+"""Fixtures that provide a fake AWS on loopback."""
 
 from tests.support.aws.fixtures import aws, front
 

@@ -1,4 +1,4 @@
-"""A person leaves: one step ends all that the account can do."""
+"""Tests for account administration: disabling, listing and linking to OpenID identities."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ from tests.support.depot.artifacts import artifact
 from tests.support.depot.running_depot import RunningDepot, running_depot
 from tests.support.depot.web_sessions import (
     PASSWORD,
-    browser,
-    enter,
-    form,
-    page,
+    fetch_page,
+    post_form,
+    sign_in_with_password,
+    start_web_session,
 )
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.usefixtures("storage")]
 ISSUER, CLAIMS = "https://login.example.org", {"sub": "17", "preferred_username": "carla"}
 
 
-async def operate(depot: RunningDepot, do: str, **values: Any) -> dict[str, Any]:
+async def run_admin_command(depot: RunningDepot, command: str, **values: Any) -> dict[str, Any]:
     return dict(
         to_plain(
-            await admin.execute_request(depot.store, admin.parse_request({"do": do, **values}))
+            await admin.execute_request(depot.store, admin.parse_request({"do": command, **values}))
         )
     )
 
@@ -41,32 +41,36 @@ async def operate(depot: RunningDepot, do: str, **values: Any) -> dict[str, Any]
 async def disable(
     depot: RunningDepot, account: str = "carla", new_owner: str | None = None
 ) -> dict[str, Any]:
-    return await operate(depot, "disable account", account=account, heir=new_owner)
+    return await run_admin_command(depot, "disable account", account=account, heir=new_owner)
 
 
-async def test_no_way_to_sign_in_is_left(tmp_path: Path) -> None:
-    """Tokens, sessions, password, provider, a code that is confirmed but not collected, an AWS
-    role, and the operator's own commands.
+async def test_disabling_an_account_blocks_every_sign_in_method(tmp_path: Path) -> None:
+    """This covers tokens, sessions, passwords, OpenID, login codes, AWS roles and admin
+    commands.
     """
     async with running_depot(tmp_path) as depot, Depot(depot.url) as client:
         account = await depot.store.write(
             lambda writer: resolve_account(writer, ISSUER, CLAIMS, None), by=access.OPENID_ACCOUNT
         )
-        await operate(depot, "password", account=account, password=PASSWORD)
+        await run_admin_command(depot, "password", account=account, password=PASSWORD)
         token, cookie, login = (
             await depot.token(account),
-            await browser(depot, account),
+            await start_web_session(depot, account),
             await team.start_login(client),
         )
-        assert (await form(depot, "/sign-in/confirm", {"code": login.code}, cookie)).status == 200
+        assert (
+            await post_form(depot, "/sign-in/confirm", {"code": login.code}, cookie)
+        ).status == 200
         assert (await disable(depot))["tokens"] == 2
 
         assert (await depot.ask(routes.PROFILE, token=token)).status == 401
-        assert (await page(depot, "/account", cookie)).headers["Location"].startswith("/sign-in")
-        assert (await enter(depot, account, PASSWORD)).status == 401
+        assert (
+            (await fetch_page(depot, "/account", cookie)).headers["Location"].startswith("/sign-in")
+        )
+        assert (await sign_in_with_password(depot, account, PASSWORD)).status == 401
         with pytest.raises(NotFoundError):
             await team.poll_login(client, login)
-        # by the provider, and by an AWS role
+        # Sign-ins through OpenID and AWS roles are denied too.
         with pytest.raises(DeniedError, match="carla: is disabled") as caught:
             await create_session(
                 depot.store,
@@ -77,23 +81,23 @@ async def test_no_way_to_sign_in_is_left(tmp_path: Path) -> None:
                 60,
             )
         assert caught.value.next == "on the depot's host: stead depot account enable carla"
-        for work in (
+        for attempt in (
             depot.token(account),
-            operate(depot, "password", account=account, password=PASSWORD),
+            run_admin_command(depot, "password", account=account, password=PASSWORD),
         ):
             with pytest.raises(DeniedError, match="is disabled"):
-                await work
+                await attempt
 
-        await operate(depot, "enable account", account="carla")
+        await run_admin_command(depot, "enable account", account="carla")
         assert (await depot.ask(routes.PROFILE, token=token)).status == 401
-        assert (await enter(depot, account, PASSWORD)).status == 401
+        assert (await sign_in_with_password(depot, account, PASSWORD)).status == 401
         assert (await depot.ask(routes.PROFILE, token=await depot.token(account))).status == 200
 
 
-async def test_a_token_that_an_older_server_makes_meanwhile_is_worth_nothing(
+async def test_unrevoked_token_of_a_disabled_account_is_rejected(
     tmp_path: Path,
 ) -> None:
-    """Servers that share a catalog are upgraded one after the other."""
+    """An older server that shares the catalog can still issue one during a rolling upgrade."""
     async with running_depot(tmp_path) as depot:
         token = await depot.token("carla")
         await disable(depot)
@@ -103,10 +107,10 @@ async def test_a_token_that_an_older_server_makes_meanwhile_is_worth_nothing(
         assert (await depot.ask(routes.PROFILE, token=token)).status == 401
 
 
-async def test_approvals_and_invitations_end_with_the_account(tmp_path: Path) -> None:
-    """Those that it has given and received. Its role comes back, they do not."""
+async def test_disabling_an_account_cancels_its_approvals_and_invitations(tmp_path: Path) -> None:
+    """Enabling the account again restores its role, but not its approvals or invitations."""
     async with running_depot(tmp_path) as depot:
-        owner, made, stable = (
+        owner, package, stable = (
             await depot.acme(),
             artifact(tmp_path),
             {"origin": "acme", "channel": "stable"},
@@ -116,13 +120,13 @@ async def test_approvals_and_invitations_end_with_the_account(tmp_path: Path) ->
             await depot.member(owner, "ben", "maintainer"),
         )
         spare, other = await depot.token("spare"), await depot.token("other")
-        assert (await depot.upload(made, owner)).status == 201
+        assert (await depot.upload(package, owner)).status == 201
         assert (
             await depot.ask(
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **stable
             )
         ).status == 200
-        assert (await depot.promote(made, "stable", carla)).status == 409
+        assert (await depot.promote(package, "stable", carla)).status == 409
         assert (
             await depot.ask(
                 routes.INVITE,
@@ -140,7 +144,7 @@ async def test_approvals_and_invitations_end_with_the_account(tmp_path: Path) ->
         ).status == 201
         await disable(depot)
         for enabled in (False, True):
-            assert (await depot.promote(made, "stable", ben)).status == 409
+            assert (await depot.promote(package, "stable", ben)).status == 409
             assert (await depot.ask(routes.USER_INVITATIONS, token=spare)).json == []
             assert (await depot.ask(routes.INVITATIONS, token=other, origin="tools")).json[
                 "invitations"
@@ -156,11 +160,11 @@ async def test_approvals_and_invitations_end_with_the_account(tmp_path: Path) ->
                 assert (
                     await depot.ask(routes.INVITE, token=other, origin="tools", user="carla")
                 ).status == 403
-                await operate(depot, "enable account", account="carla")
+                await run_admin_command(depot, "enable account", account="carla")
 
 
-async def test_the_operator_learns_which_origins_have_no_other_owner(tmp_path: Path) -> None:
-    """And gives them away, also to an account that is no member."""
+async def test_disabling_an_owner_reports_or_transfers_its_origins(tmp_path: Path) -> None:
+    """The new owner does not have to be a member of the origin."""
     async with running_depot(tmp_path) as depot:
         await depot.acme("carla")
         ben = await depot.token("ben")
@@ -169,20 +173,20 @@ async def test_the_operator_learns_which_origins_have_no_other_owner(tmp_path: P
             await disable(depot, new_owner="carla")
         with pytest.raises(NotFoundError):
             await disable(depot, new_owner="nobody")
-        done = await disable(depot, new_owner="ben")
-        assert (done["owns"], done["given"]) == ([], ["acme"])
+        result = await disable(depot, new_owner="ben")
+        assert (result["owns"], result["given"]) == ([], ["acme"])
         assert (await depot.ask(routes.ORIGIN_SHOW, origin="acme")).json["owner_account"] == "ben"
         assert (
             await depot.ask(routes.USER_REMOVE, token=ben, origin="acme", user="carla")
         ).status == 204
 
 
-async def test_the_list_says_how_each_account_signs_in(tmp_path: Path) -> None:
+async def test_account_list_shows_state_tokens_and_sign_in_methods(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         await depot.acme("ada")
-        await operate(depot, "password", account="ben", password=PASSWORD)
+        await run_admin_command(depot, "password", account="ben", password=PASSWORD)
         await disable(depot, "ben")
-        ada, ben = (await operate(depot, "list accounts"))["accounts"]
+        ada, ben = (await run_admin_command(depot, "list accounts"))["accounts"]
         assert (ada["account"], ada["state"], ada["tokens"], ada["origins"]) == (
             "ada",
             "enabled",
@@ -197,9 +201,10 @@ async def test_the_list_says_how_each_account_signs_in(tmp_path: Path) -> None:
         )
 
 
-async def test_the_operator_connects_a_person_with_an_account(tmp_path: Path) -> None:
-    """By a confirmed address or the subject, once, and before the first sign-in: then it can be
-    invited already.
+async def test_operator_can_link_an_openid_identity_to_an_account(tmp_path: Path) -> None:
+    """The link matches the subject or, only once, a verified email address.
+
+    The account can be invited before its first sign-in.
     """
 
     async def sign_in(depot: RunningDepot, **claims: object) -> str:
@@ -214,7 +219,9 @@ async def test_the_operator_connects_a_person_with_an_account(tmp_path: Path) ->
             ("eve", "17"),
             ("eve", "dan@example.org"),
         ):
-            assert await operate(depot, "connect account", account=account, person=person) == {
+            assert await run_admin_command(
+                depot, "connect account", account=account, person=person
+            ) == {
                 "account": account,
                 "person": person,
             }
@@ -222,8 +229,8 @@ async def test_the_operator_connects_a_person_with_an_account(tmp_path: Path) ->
             await depot.ask(routes.INVITE, token=owner, origin="acme", user="eve")
         ).status == 201
         assert {
-            each["account"]: each["sign_in"]
-            for each in (await operate(depot, "list accounts"))["accounts"]
+            row["account"]: row["sign_in"]
+            for row in (await run_admin_command(depot, "list accounts"))["accounts"]
         }["eve"] == ["openid"]
         for stranger, person in (
             ({"sub": "ana@example.org"}, "ADDRESS"),
@@ -240,11 +247,11 @@ async def test_the_operator_connects_a_person_with_an_account(tmp_path: Path) ->
         }
         assert await sign_in(depot, **ana) == await sign_in(depot, sub="2") == "ana"
         assert await sign_in(depot, **ana | {"sub": "3"}) == "ana.b", (
-            "the address has belonged to one person"
+            "an email address links only one identity"
         )
         assert await sign_in(depot, sub="17", preferred_username="evelyn") == "eve"
-        await operate(depot, "connect account", account="ana", person="17")
+        await run_admin_command(depot, "connect account", account="ana", person="17")
         assert await sign_in(depot, sub="17") == "ana"
-        for wrong in ("", "a\nb", "x" * 400):
+        for invalid in ("", "a\nb", "x" * 400):
             with pytest.raises(UsageError):
-                await operate(depot, "connect account", account="ana", person=wrong)
+                await run_admin_command(depot, "connect account", account="ana", person=invalid)

@@ -1,4 +1,7 @@
-"""Members of an origin and invitations to it, over HTTP."""
+"""Tests for the HTTP routes for origin members and invitations.
+
+The API is compatible with Builder, Chef Habitat's package server.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from tests.support.depot.running_depot import RunningDepot, running_depot
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.usefixtures("storage")]
 
-INVITATION = {
+INVITATION_FIELDS = {
     "id",
     "origin",
     "account_id",
@@ -27,12 +30,12 @@ INVITATION = {
 }
 
 
-async def roles(depot: RunningDepot, token: str) -> dict[str, str]:
-    found = (await depot.ask(routes.MEMBERS, token=token, origin="acme")).json
-    return {each["account"]: each["role"] for each in found["members"]}
+async def get_roles(depot: RunningDepot, token: str) -> dict[str, str]:
+    body = (await depot.ask(routes.MEMBERS, token=token, origin="acme")).json
+    return {row["account"]: row["role"] for row in body["members"]}
 
 
-async def audited(store: Store) -> list[str]:
+async def list_audit_actions(store: Store) -> list[str]:
     return [
         entry.action
         for entry, _ in await store.read(
@@ -41,32 +44,33 @@ async def audited(store: Store) -> list[str]:
     ]
 
 
-async def test_an_invited_account_becomes_a_read_only_member(tmp_path: Path) -> None:
-    """The API's fields; the invitation is gone afterwards, and the origin is in the member's
-    list.
-    """
+async def test_accepting_an_invitation_adds_a_read_only_member(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         owner, bob = await depot.acme(), await depot.token("bob")
         assert (
             await depot.ask(routes.INVITE, token=owner, origin="acme", user="nobody")
         ).status == 404
-        made = await depot.ask(routes.INVITE, token=owner, origin="acme", user="bob")
-        assert set(made.json) == INVITATION
-        assert (made.status, made.json["account_name"], made.json["ignored"]) == (201, "bob", False)
+        created = await depot.ask(routes.INVITE, token=owner, origin="acme", user="bob")
+        assert set(created.json) == INVITATION_FIELDS
+        assert (created.status, created.json["account_name"], created.json["ignored"]) == (
+            201,
+            "bob",
+            False,
+        )
         assert (
             await depot.ask(routes.INVITE, token=owner, origin="acme", user="bob")
         ).status == 409
         assert (
             await depot.ask(routes.INVITE, token=owner, origin="acme", user="alice")
         ).status == 409
-        assert (await depot.ask(routes.USER_INVITATIONS, token=bob)).json == [made.json]
+        assert (await depot.ask(routes.USER_INVITATIONS, token=bob)).json == [created.json]
         assert (await depot.ask(routes.INVITATIONS, token=owner, origin="acme")).json == {
             "origin": "acme",
-            "invitations": [made.json],
+            "invitations": [created.json],
         }
         assert (
             await depot.ask(
-                routes.INVITATION_ACCEPT, token=bob, origin="acme", invitation=made.json["id"]
+                routes.INVITATION_ACCEPT, token=bob, origin="acme", invitation=created.json["id"]
             )
         ).status == 204
         assert (await depot.ask(routes.USER_INVITATIONS, token=bob)).json == []
@@ -74,17 +78,17 @@ async def test_an_invited_account_becomes_a_read_only_member(tmp_path: Path) -> 
             "origin": "acme",
             "members": ["alice", "bob"],
         }
-        assert await roles(depot, bob) == {"alice": "owner", "bob": "readonly_member"}
-        assert [
-            each["name"] for each in (await depot.ask(routes.USER_ORIGINS, token=bob)).json
-        ] == ["acme"]
-        assert (await audited(depot.store))[-2:] == ["member.invite", "member.add"]
+        assert await get_roles(depot, bob) == {"alice": "owner", "bob": "readonly_member"}
+        assert [row["name"] for row in (await depot.ask(routes.USER_ORIGINS, token=bob)).json] == [
+            "acme"
+        ]
+        assert (await list_audit_actions(depot.store))[-2:] == ["member.invite", "member.add"]
 
 
-async def test_only_the_invited_account_and_administrators_settle_an_invitation(
+async def test_only_invitee_and_administrators_can_act_on_an_invitation(
     tmp_path: Path,
 ) -> None:
-    """Builder lets every account do it, by a number that can be guessed."""
+    """Builder allows any account to do so, and invitation IDs are guessable."""
     async with running_depot(tmp_path) as depot:
         owner, stranger = await depot.acme(), await depot.token("mallory")
         maintainer = await depot.member(owner, "max", "maintainer")
@@ -95,47 +99,52 @@ async def test_only_the_invited_account_and_administrators_settle_an_invitation(
             routes.INVITATION_IGNORE,
             routes.INVITATION_RESCIND,
         ):
-            made = await depot.ask(routes.INVITE, token=maintainer, origin="acme", user="bob")
-            place = {"origin": "acme", "invitation": made.json["id"]}
-            for by, status in (
+            created = await depot.ask(routes.INVITE, token=maintainer, origin="acme", user="bob")
+            params = {"origin": "acme", "invitation": created.json["id"]}
+            for token, status in (
                 (None, 401),
                 (stranger, 403),
                 (maintainer, 403),
                 (administrator, 204),
             ):
-                assert (await depot.ask(route, token=by, **place)).status == status, (route, status)
+                assert (await depot.ask(route, token=token, **params)).status == status, (
+                    route,
+                    status,
+                )
             if route is routes.INVITATION_ACCEPT:
-                assert (await depot.ask(route, token=owner, **place)).status == 404
+                assert (await depot.ask(route, token=owner, **params)).status == 404
                 assert (
                     await depot.ask(routes.USER_REMOVE, token=owner, origin="acme", user="bob")
                 ).status == 204
             elif route is routes.INVITATION_IGNORE:
                 assert (
-                    await depot.ask(routes.INVITATION_RESCIND, token=owner, **place)
+                    await depot.ask(routes.INVITATION_RESCIND, token=owner, **params)
                 ).status == 204
-        answer = await depot.ask(
+        response = await depot.ask(
             routes.INVITATION_ACCEPT, token=owner, origin="acme", invitation="x1"
         )
-        assert (answer.status, answer.data) == (422, b"Invalid invitation id 'x1'")
+        assert (response.status, response.data) == (422, b"Invalid invitation id 'x1'")
 
 
 async def test_an_ignored_invitation_is_hidden_and_can_still_be_accepted(tmp_path: Path) -> None:
-    """As in Builder: it leaves the account's list, not the origin's."""
+    """As in Builder, the invitation leaves the account's list but stays in the origin's list."""
     async with running_depot(tmp_path) as depot:
         owner, bob = await depot.acme(), await depot.token("bob")
-        made = await depot.ask(routes.INVITE, token=owner, origin="acme", user="bob")
-        place = {"origin": "acme", "invitation": made.json["id"]}
-        assert (await depot.ask(routes.INVITATION_IGNORE, token=bob, **place)).status == 204
+        created = await depot.ask(routes.INVITE, token=owner, origin="acme", user="bob")
+        params = {"origin": "acme", "invitation": created.json["id"]}
+        assert (await depot.ask(routes.INVITATION_IGNORE, token=bob, **params)).status == 204
         assert (await depot.ask(routes.USER_INVITATIONS, token=bob)).json == []
-        (left,) = (await depot.ask(routes.INVITATIONS, token=owner, origin="acme")).json[
+        (invitation,) = (await depot.ask(routes.INVITATIONS, token=owner, origin="acme")).json[
             "invitations"
         ]
-        assert left["ignored"] is True
-        assert (await depot.ask(routes.INVITATION_ACCEPT, token=bob, **place)).status == 204
+        assert invitation["ignored"] is True
+        assert (await depot.ask(routes.INVITATION_ACCEPT, token=bob, **params)).status == 204
 
 
-async def test_administrators_change_roles_except_the_owner_s_and_their_own(tmp_path: Path) -> None:
-    """With Builder's statuses and texts."""
+async def test_administrators_can_change_any_role_except_the_owners_and_their_own(
+    tmp_path: Path,
+) -> None:
+    """Status codes and messages match Builder's."""
     async with running_depot(tmp_path) as depot:
         owner = await depot.acme()
         ada, bob = (
@@ -153,8 +162,8 @@ async def test_administrators_change_roles_except_the_owner_s_and_their_own(tmp_
             ).status
 
         async def show(token: str, user: str) -> tuple[int, bytes]:
-            answer = await depot.ask(routes.ROLE_SHOW, token=token, origin="acme", user=user)
-            return answer.status, answer.data
+            response = await depot.ask(routes.ROLE_SHOW, token=token, origin="acme", user=user)
+            return response.status, response.data
 
         assert (await show(bob, "bob"))[0] == 403
         for token, user, role, status in (
@@ -180,52 +189,57 @@ async def test_administrators_change_roles_except_the_owner_s_and_their_own(tmp_
 
 
 async def test_the_owner_cannot_leave_before_a_transfer(tmp_path: Path) -> None:
-    """Then the old owner is a maintainer, and may leave."""
+    """After the transfer, the previous owner is a maintainer and may leave."""
     async with running_depot(tmp_path) as depot:
         owner, bob = await depot.acme(), await depot.token("bob")
 
-        async def ask(route: routes.Route, token: str, user: str = "") -> tuple[int, bytes]:
-            answer = await depot.ask(route, token=token, origin="acme", user=user)
-            return answer.status, answer.data
+        async def send_request(
+            route: routes.Route, token: str, user: str = ""
+        ) -> tuple[int, bytes]:
+            response = await depot.ask(route, token=token, origin="acme", user=user)
+            return response.status, response.data
 
-        assert await ask(routes.ORIGIN_DEPART, owner) == (
+        assert await send_request(routes.ORIGIN_DEPART, owner) == (
             403,
             b"Departing the owner from the origin is not allowed",
         )
-        assert await ask(routes.ORIGIN_DEPART, bob) == (
+        assert await send_request(routes.ORIGIN_DEPART, bob) == (
             422,
             b"Do not have access to the origin 'acme'",
         )
-        assert await ask(routes.ORIGIN_TRANSFER, owner, "alice") == (
+        assert await send_request(routes.ORIGIN_TRANSFER, owner, "alice") == (
             422,
             b"Cannot transfer origin ownership to self",
         )
-        assert (await ask(routes.ORIGIN_TRANSFER, owner, "nobody"))[0] == 404
-        assert (await ask(routes.ORIGIN_TRANSFER, owner, "bob"))[0] == 403
+        assert (await send_request(routes.ORIGIN_TRANSFER, owner, "nobody"))[0] == 404
+        assert (await send_request(routes.ORIGIN_TRANSFER, owner, "bob"))[0] == 403
         await depot.member(owner, "bob")
-        assert (await ask(routes.ORIGIN_TRANSFER, bob, "bob"))[0] == 403
-        assert await ask(routes.ORIGIN_TRANSFER, owner, "bob") == (204, b"")
-        assert await roles(depot, bob) == {"alice": "maintainer", "bob": "owner"}
+        assert (await send_request(routes.ORIGIN_TRANSFER, bob, "bob"))[0] == 403
+        assert await send_request(routes.ORIGIN_TRANSFER, owner, "bob") == (204, b"")
+        assert await get_roles(depot, bob) == {"alice": "maintainer", "bob": "owner"}
         assert (await depot.ask(routes.ORIGIN_SHOW, origin="acme")).json["owner_account"] == "bob"
-        assert await ask(routes.ORIGIN_DEPART, owner) == (204, b"")
-        assert await roles(depot, bob) == {"bob": "owner"}
+        assert await send_request(routes.ORIGIN_DEPART, owner) == (204, b"")
+        assert await get_roles(depot, bob) == {"bob": "owner"}
 
 
-async def test_of_two_transfers_at_once_only_one_happens(tmp_path: Path) -> None:
-    """The second is refused, since its sender is the owner no more."""
+async def test_only_one_of_two_concurrent_transfers_succeeds(tmp_path: Path) -> None:
+    """The second transfer is denied because its sender is no longer the owner."""
     async with running_depot(tmp_path) as depot:
         owner = await depot.acme()
         bob, _ = await depot.member(owner, "bob"), await depot.member(owner, "carl")
-        asked = [
+        requests = [
             depot.ask(routes.ORIGIN_TRANSFER, token=owner, origin="acme", user=user)
             for user in ("bob", "carl")
         ]
-        assert sorted([answer.status for answer in await asyncio.gather(*asked)]) == [204, 403]
-        assert sorted((await roles(depot, bob)).values()).count("owner") == 1
+        assert sorted([response.status for response in await asyncio.gather(*requests)]) == [
+            204,
+            403,
+        ]
+        assert sorted((await get_roles(depot, bob)).values()).count("owner") == 1
 
 
-async def test_an_origin_is_deleted_when_it_is_empty(tmp_path: Path) -> None:
-    """409 says what remains; the name is free afterwards, and its keys are gone."""
+async def test_only_an_empty_origin_can_be_deleted(tmp_path: Path) -> None:
+    """The 409 response says what remains. Deletion removes the keys and frees the name."""
     async with running_depot(tmp_path) as depot:
         owner = await depot.acme()
         bob = await depot.member(owner, "bob", "administrator")
@@ -253,12 +267,12 @@ async def test_an_origin_is_deleted_when_it_is_empty(tmp_path: Path) -> None:
         assert refused.data == b"There are 1 packages remaining in origin acme. Must be zero."
 
 
-async def test_a_restricted_token_changes_no_member(tmp_path: Path) -> None:
+async def test_restricted_token_cannot_change_membership(tmp_path: Path) -> None:
     """A stolen publishing token of the owner must not give the origin away."""
     async with running_depot(tmp_path) as depot:
         owner = await depot.acme()
         await depot.member(owner, "bob")
-        robot = await depot.token("alice", "publish:acme", "promote:acme")
+        ci_token = await depot.token("alice", "publish:acme", "promote:acme")
         for route in (
             routes.ORIGIN_TRANSFER,
             routes.USER_REMOVE,
@@ -266,6 +280,6 @@ async def test_a_restricted_token_changes_no_member(tmp_path: Path) -> None:
             routes.INVITE,
             routes.ORIGIN_DEPART,
         ):
-            assert (await depot.ask(route, token=robot, origin="acme", user="bob")).status == 403, (
-                route
-            )
+            assert (
+                await depot.ask(route, token=ci_token, origin="acme", user="bob")
+            ).status == 403, route

@@ -1,6 +1,4 @@
-"""Signing in with an OpenID Connect provider: a mock of one, and a browser that follows its
-redirects.
-"""
+"""Tests for OpenID Connect sign-in, with a mock provider and an HTTP client as the browser."""
 
 from __future__ import annotations
 
@@ -18,10 +16,10 @@ from depot.server.accounts_and_login import admin, openid_routes
 from depot.server.admin_messages import SetPassword
 from depot.server.openid.provider import OpenIdProvider, SignInAttempt, create_provider
 from steadlib.errors import DeniedError, UsageError
-from tests.support.depot.openid_provider import SECRET, LoopbackProvider, running
+from tests.support.depot.openid_provider import SECRET, LoopbackProvider, running_provider
 from tests.support.depot.running_depot import Answer, RunningDepot, running_depot
 
-# of the mock's own libraries
+# The mock provider's dependencies emit deprecation warnings.
 pytestmark = [pytest.mark.asyncio, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
 
 
@@ -37,12 +35,12 @@ async def get(browser: aiohttp.ClientSession, url: str) -> Answer:
         return Answer(response.status, response.headers, await response.read())
 
 
-async def returned(
+async def sign_in_at_provider(
     depot: RunningDepot, browser: aiohttp.ClientSession, subject: str, **claims: str
 ) -> str:
-    """The URL that the provider leads back to after a person has signed in there."""
-    left = await get(browser, f"{depot.url}/sign-in/openid?next=/search")
-    page = left.headers["Location"]
+    """Sign in at the provider, and return the callback URL that it redirects to."""
+    redirect = await get(browser, f"{depot.url}/sign-in/openid?next=/search")
+    page = redirect.headers["Location"]
     parts = urlsplit(page)
     async with browser.put(
         f"{parts.scheme}://{parts.netloc}/users/{quote(subject)}", json=claims
@@ -54,10 +52,10 @@ async def returned(
 
 
 def cookie_jar() -> aiohttp.CookieJar:
-    return aiohttp.CookieJar(unsafe=True)  # it keeps cookies of IP addresses, too
+    return aiohttp.CookieJar(unsafe=True)  # Accept cookies from IP addresses.
 
 
-async def accounts(depot: RunningDepot) -> list[str]:
+async def list_accounts(depot: RunningDepot) -> list[str]:
     return [
         row["name"]
         for row in await depot.store.read(
@@ -67,160 +65,167 @@ async def accounts(depot: RunningDepot) -> list[str]:
 
 
 @pytest.mark.slow
-async def test_a_person_signs_in_and_keeps_the_account(tmp_path: Path, issuer: str) -> None:
-    """By the provider's subject, also when the name there has changed."""
+async def test_user_keeps_the_account_after_a_rename_at_the_provider(
+    tmp_path: Path, issuer: str
+) -> None:
+    """Accounts are identified by the `sub` claim."""
     async with running_depot(tmp_path, openid=create_provider(issuer, "stead", "secret")) as depot:
         for name in ("ada", "ada-lovelace"):
             async with aiohttp.ClientSession(cookie_jar=cookie_jar()) as browser:
-                back = await returned(depot, browser, "user-1", preferred_username=name)
-                assert back.startswith(f"{depot.url}/sign-in/openid/done?")
-                entered = await get(browser, back)
-                assert (entered.status, entered.headers["Location"]) == (303, "/search")
-                assert "stead_session=stead_" in str(entered.headers.getall("Set-Cookie"))
-        assert await accounts(depot) == ["ada"]
+                callback_url = await sign_in_at_provider(
+                    depot, browser, "user-1", preferred_username=name
+                )
+                assert callback_url.startswith(f"{depot.url}/sign-in/openid/done?")
+                response = await get(browser, callback_url)
+                assert (response.status, response.headers["Location"]) == (303, "/search")
+                assert "stead_session=stead_" in str(response.headers.getall("Set-Cookie"))
+        assert await list_accounts(depot) == ["ada"]
 
 
 @pytest.mark.slow
-async def test_an_existing_account_is_not_taken_over_by_its_name(
+async def test_matching_username_does_not_take_over_an_existing_account(
     tmp_path: Path, issuer: str
 ) -> None:
-    """At the provider everybody may be able to choose a name."""
+    """The provider may let anyone choose any username."""
     async with running_depot(tmp_path, openid=create_provider(issuer, "stead", "secret")) as depot:
         await depot.token("alice")
         async with aiohttp.ClientSession(cookie_jar=cookie_jar()) as browser:
             refused = await get(
-                browser, await returned(depot, browser, "user-2", preferred_username="alice")
+                browser,
+                await sign_in_at_provider(depot, browser, "user-2", preferred_username="alice"),
             )
             assert refused.status == 409
             assert "Set-Cookie" not in refused.headers
 
 
-async def test_the_provider_is_asked_for_groups_that_have_roles(tmp_path: Path) -> None:
-    """Not before, so that depots without such roles need no UserInfo endpoint."""
-    told = LoopbackProvider(in_token={"preferred_username": "ada"}, at_userinfo={"teams": ["/ops"]})
-    async with running(told):
+async def test_groups_are_fetched_only_if_a_group_has_a_role(tmp_path: Path) -> None:
+    """A depot without group roles must work without a UserInfo endpoint."""
+    provider = LoopbackProvider(
+        token_claims={"preferred_username": "ada"}, userinfo_claims={"teams": ["/ops"]}
+    )
+    async with running_provider(provider):
         openid = OpenIdProvider(
-            issuer=told.issuer, client_id="stead", client_secret=SECRET, groups_claim="teams"
+            issuer=provider.issuer, client_id="stead", client_secret=SECRET, groups_claim="teams"
         )
         async with running_depot(tmp_path, openid=openid) as depot:
             owner = await depot.acme()
-            for role in ({}, {"ada": "member"}):
+            for extra_members in ({}, {"ada": "member"}):
                 async with aiohttp.ClientSession(cookie_jar=cookie_jar()) as browser:
                     page = (await get(browser, f"{depot.url}/sign-in/openid")).headers["Location"]
-                    told.sign_in(page)
-                    back = (
+                    provider.sign_in(page)
+                    callback_url = (
                         f"{depot.url}/sign-in/openid/done?code=1&state="
                         f"{parse_qs(urlsplit(page).query)['state'][0]}"
                     )
-                    assert (await get(browser, back)).status == 303
-                found = (await depot.ask(routes.MEMBERS, token=owner, origin="acme")).json[
+                    assert (await get(browser, callback_url)).status == 303
+                members = (await depot.ask(routes.MEMBERS, token=owner, origin="acme")).json[
                     "members"
                 ]
-                assert {each["account"]: each["role"] for each in found} == {
+                assert {row["account"]: row["role"] for row in members} == {
                     "alice": "owner"
-                } | role
-                assert ("userinfo" in told.asked) == bool(role)
-                place = {"origin": "acme", "group": "ops", "query": {"role": "member"}}
-                assert (await depot.ask(routes.GROUP_ROLE, token=owner, **place)).status == 204
+                } | extra_members
+                assert ("userinfo" in provider.requests) == bool(extra_members)
+                params = {"origin": "acme", "group": "ops", "query": {"role": "member"}}
+                assert (await depot.ask(routes.GROUP_ROLE, token=owner, **params)).status == 204
 
 
-async def test_the_provider_is_asked_for_a_name_only_for_a_new_account(tmp_path: Path) -> None:
-    """Google's ID token has none. Its UserInfo endpoint is on another host, which may be out of
-    reach later.
-    """
-    told = LoopbackProvider(
-        in_token={"email": "ada@example.org", "email_verified": True},
-        at_userinfo={"preferred_username": "ada"},
+async def test_username_is_fetched_only_for_a_new_account(tmp_path: Path) -> None:
+    """Google's ID token has no username, and its UserInfo host may be unreachable later."""
+    provider = LoopbackProvider(
+        token_claims={"email": "ada@example.org", "email_verified": True},
+        userinfo_claims={"preferred_username": "ada"},
     )
-    async with running(told):
-        openid = OpenIdProvider(issuer=told.issuer, client_id="stead", client_secret=SECRET)
+    async with running_provider(provider):
+        openid = OpenIdProvider(issuer=provider.issuer, client_id="stead", client_secret=SECRET)
         async with running_depot(tmp_path, openid=openid) as depot:
             for _ in range(2):
                 async with aiohttp.ClientSession(cookie_jar=cookie_jar()) as browser:
                     page = (await get(browser, f"{depot.url}/sign-in/openid")).headers["Location"]
-                    told.sign_in(page)
-                    back = (
+                    provider.sign_in(page)
+                    callback_url = (
                         f"{depot.url}/sign-in/openid/done?code=1&state="
                         f"{parse_qs(urlsplit(page).query)['state'][0]}"
                     )
-                    assert (await get(browser, back)).status == 303
-            assert await accounts(depot) == ["ada"]
-            assert told.asked.count("userinfo") == 1
+                    assert (await get(browser, callback_url)).status == 303
+            assert await list_accounts(depot) == ["ada"]
+            assert provider.requests.count("userinfo") == 1
 
 
 @pytest.mark.slow
-async def test_an_account_with_a_password_is_connected_only_by_its_own_form(
+async def test_linking_a_password_account_requires_a_same_origin_form(
     tmp_path: Path, issuer: str
 ) -> None:
-    """A link of another site could bring somebody else's sign-in at the provider into the
-    account.
-    """
+    """Otherwise a cross-site link could attach an attacker's identity to the account."""
     async with running_depot(tmp_path, openid=create_provider(issuer, "stead", "secret")) as depot:
         await admin.execute_request(depot.store, SetPassword("alice", "correct horse"))
-        here = {"Sec-Fetch-Site": "same-origin"}
+        same_origin = {"Sec-Fetch-Site": "same-origin"}
         async with aiohttp.ClientSession(cookie_jar=cookie_jar()) as browser:
             entry = {"account": "alice", "password": "correct horse"}
             async with browser.post(
-                f"{depot.url}/sign-in", data=entry, headers=here, allow_redirects=False
+                f"{depot.url}/sign-in", data=entry, headers=same_origin, allow_redirects=False
             ) as response:
                 assert response.status == 303
             refused = await get(
-                browser, await returned(depot, browser, "user-4", preferred_username="alice")
+                browser,
+                await sign_in_at_provider(depot, browser, "user-4", preferred_username="alice"),
             )
             assert refused.status == 409
             async with browser.post(
                 f"{depot.url}/sign-in/openid", headers={"Sec-Fetch-Site": "cross-site"}
             ) as response:
                 assert response.status == 403
-            async with browser.post(f"{depot.url}/sign-in/openid", headers=here) as response:
-                found = re.search(r'href="(http://localhost[^"]+)"', await response.text())
-            assert found is not None
+            async with browser.post(f"{depot.url}/sign-in/openid", headers=same_origin) as response:
+                match = re.search(r'href="(http://localhost[^"]+)"', await response.text())
+            assert match is not None
             async with browser.post(
-                html.unescape(found[1]), data={"sub": "user-4"}, allow_redirects=False
+                html.unescape(match[1]), data={"sub": "user-4"}, allow_redirects=False
             ) as response:
-                back = str(response.headers["Location"])
-            assert (await get(browser, back)).status == 303
+                callback_url = str(response.headers["Location"])
+            assert (await get(browser, callback_url)).status == 303
         async with aiohttp.ClientSession(cookie_jar=cookie_jar()) as another:
             assert (
                 await get(
-                    another, await returned(depot, another, "user-4", preferred_username="alice")
+                    another,
+                    await sign_in_at_provider(depot, another, "user-4", preferred_username="alice"),
                 )
             ).status == 303
-        assert await accounts(depot) == ["alice"]
+        assert await list_accounts(depot) == ["alice"]
 
 
-async def test_a_return_that_this_browser_did_not_start_is_refused(
+async def test_callback_from_another_browser_session_is_rejected(
     tmp_path: Path, issuer: str
 ) -> None:
-    """Else somebody could be signed in as another person by a link."""
+    """Otherwise a link could sign the victim in as someone else (login CSRF)."""
     async with running_depot(tmp_path, openid=create_provider(issuer, "stead", "secret")) as depot:
         async with (
             aiohttp.ClientSession(cookie_jar=cookie_jar()) as attacker,
             aiohttp.ClientSession(cookie_jar=cookie_jar()) as victim,
         ):
-            back = await returned(depot, attacker, "user-3", preferred_username="mallory")
-            assert (await get(victim, back)).status == 401
+            callback_url = await sign_in_at_provider(
+                depot, attacker, "user-3", preferred_username="mallory"
+            )
+            assert (await get(victim, callback_url)).status == 401
             await get(victim, f"{depot.url}/sign-in/openid")
-            assert (await get(victim, back)).status == 401
-        assert await accounts(depot) == []
+            assert (await get(victim, callback_url)).status == 401
+        assert await list_accounts(depot) == []
 
 
-async def test_without_a_provider_there_is_no_such_page(tmp_path: Path) -> None:
+async def test_openid_page_returns_404_without_a_provider(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         assert (await depot.get("/sign-in/openid")) == 404
         assert (await depot.ask(routes.STATUS)).status == 200
 
 
-async def test_an_id_token_counts_only_for_this_client_and_attempt() -> None:
-    """Signature, issuer, audience, nonce and time."""
+async def test_id_token_and_email_domain_are_validated() -> None:
+    """The signature, issuer, audience, nonce and expiry must all be valid."""
     from joserfc import jwt
     from joserfc.jwk import KeySet, OctKey, RSAKey
 
     key, other = (RSAKey.generate_key(2048, {"kid": "1"}) for _ in range(2))
     keys = KeySet([key]).as_dict(private=False)
-    found = OpenIdProvider(issuer="https://login.example", client_id="stead", client_secret="s")
+    provider = OpenIdProvider(issuer="https://login.example", client_id="stead", client_secret="s")
     attempt = SignInAttempt("state", "nonce", "verifier")
-    good = {
+    valid_claims = {
         "iss": "https://login.example",
         "aud": "stead",
         "nonce": "nonce",
@@ -229,28 +234,30 @@ async def test_an_id_token_counts_only_for_this_client_and_attempt() -> None:
     }
 
     def token(signer: RSAKey | OctKey = key, algorithm: str = "RS256", **changed: object) -> str:
-        claims = {name: value for name, value in (good | changed).items() if value is not None}
+        claims = {
+            name: value for name, value in (valid_claims | changed).items() if value is not None
+        }
         return jwt.encode({"alg": algorithm, "kid": "1"}, claims, signer)
 
-    assert found.verify_id_token(token(), keys, attempt)["sub"] == "1"
-    inside = OpenIdProvider(
+    assert provider.verify_id_token(token(), keys, attempt)["sub"] == "1"
+    restricted_provider = OpenIdProvider(
         issuer="https://login.example",
         client_id="stead",
         client_secret="s",
         email_domain="example.org",
     )
     for name in ("email_verified", "xms_edov"):
-        inside.check_domain({"email": "ada@Example.org", name: True})
-    for outside in (
+        restricted_provider.check_domain({"email": "ada@Example.org", name: True})
+    for rejected_claims in (
         {},
         {"email": "ada@example.org"},
         {"email": "ada@evil-example.org", "email_verified": True},
         {"email": "ada@example.org", "email_verified": False, "xms_edov": True},
     ):
         with pytest.raises(DeniedError, match="verified email address"):
-            inside.check_domain(outside)
+            restricted_provider.check_domain(rejected_claims)
     shared = OctKey.import_key("the client's secret, which is not a key of the provider")
-    for wrong in (
+    for invalid in (
         token(other),
         token(iss="https://evil.example"),
         token(aud="other"),
@@ -264,22 +271,19 @@ async def test_an_id_token_counts_only_for_this_client_and_attempt() -> None:
         "",
     ):
         with pytest.raises(DeniedError):
-            found.verify_id_token(wrong, keys, attempt)
+            provider.verify_id_token(invalid, keys, attempt)
 
 
 @pytest.mark.parametrize(
     ("issuer_url", "client"),
     [("http://login.example.org", "stead"), ("login", "stead"), ("https://login.example.org", "")],
 )
-async def test_settings_that_cannot_be_right_are_refused_at_the_start(
-    issuer_url: str, client: str
-) -> None:
+async def test_invalid_provider_settings_are_rejected(issuer_url: str, client: str) -> None:
     with pytest.raises(UsageError):
         create_provider(issuer_url, client, "secret")
 
 
-async def test_a_new_account_has_a_valid_name() -> None:
-    """From what the provider sends."""
+async def test_valid_account_name_is_derived_from_claims() -> None:
     assert (
         openid_routes.choose_account_name({"preferred_username": "Ada Lovelace", "sub": "1"})
         == "Ada-Lovelace"

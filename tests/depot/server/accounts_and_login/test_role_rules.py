@@ -1,4 +1,7 @@
-"""Which AWS role gets a token, decided without AWS."""
+"""Unit tests for the rules that decide which AWS IAM roles may obtain a depot token.
+
+A proof is a signed STS request with which a host demonstrates its role.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +20,13 @@ from depot.server.accounts_and_login.role_rules import (
 from steadlib.clouds.cloud import Caller
 from steadlib.errors import DeniedError, UsageError
 
-ACCOUNT, OTHER = "123456789012", "210987654321"
+ACCOUNT, OTHER_ACCOUNT = "123456789012", "210987654321"
 DEPOT = "depot.example.org:443"
 NOW = datetime(2026, 1, 31, 12, 0, tzinfo=UTC).timestamp()
 PROOF = {"region": "eu-west-1", "date": "20260131T115900Z"}
 
 
-def rule(principal: str, number: int = 1) -> RoleRule:
+def make_rule(principal: str, number: int = 1) -> RoleRule:
     return RoleRule(
         id=number,
         principal=principal,
@@ -34,7 +37,7 @@ def rule(principal: str, number: int = 1) -> RoleRule:
     )
 
 
-def caller(
+def make_caller(
     role: str = "stead-host", account: str = ACCOUNT, session: str = "i-0123456789abcdef0"
 ) -> Caller:
     arn = (
@@ -55,18 +58,20 @@ def caller(
         (f"arn:aws:iam::{ACCOUNT}:role/fleet-HostRole-*", "fleet-HostRole-1X2Y", ACCOUNT, True),
         (ACCOUNT, "any", ACCOUNT, True),
         (f"arn:aws:iam::{ACCOUNT}:role/stead-host", "stead-host2", ACCOUNT, False),
-        (f"arn:aws:iam::{ACCOUNT}:role/stead-host", "stead-host", OTHER, False),
+        (f"arn:aws:iam::{ACCOUNT}:role/stead-host", "stead-host", OTHER_ACCOUNT, False),
         (f"arn:aws:iam::{ACCOUNT}:role/fleet-*", "my-fleet-1", ACCOUNT, False),
-        (ACCOUNT, "any", OTHER, False),
+        (ACCOUNT, "any", OTHER_ACCOUNT, False),
         (ACCOUNT, "", ACCOUNT, False),  # a user, not a role
     ],
 )
-def test_a_rule_names_a_role_or_an_account(
+def test_rule_matches_by_role_or_aws_account(
     principal: str, role: str, account: str, matches: bool
 ) -> None:
     check_rule(principal, ["eu-west-1"])
     if matches:
-        assert choose_rule([rule(principal)], caller(role, account)).principal == principal
+        assert (
+            choose_rule([make_rule(principal)], make_caller(role, account)).principal == principal
+        )
     else:
         with pytest.raises(
             DeniedError,
@@ -74,12 +79,12 @@ def test_a_rule_names_a_role_or_an_account(
             if role
             else "user/ada, which is not a role",
         ):
-            choose_rule([rule(principal)], caller(role, account))
+            choose_rule([make_rule(principal)], make_caller(role, account))
 
 
-def test_the_first_of_two_rules_counts() -> None:
-    both = [rule(f"arn:aws:iam::{ACCOUNT}:role/stead-*", 1), rule(ACCOUNT, 2)]
-    assert [choose_rule(both, caller(name)).id for name in ("stead-host", "web")] == [1, 2]
+def test_first_matching_rule_wins() -> None:
+    rules = [make_rule(f"arn:aws:iam::{ACCOUNT}:role/stead-*", 1), make_rule(ACCOUNT, 2)]
+    assert [choose_rule(rules, make_caller(name)).id for name in ("stead-host", "web")] == [1, 2]
 
 
 @pytest.mark.parametrize(
@@ -94,22 +99,22 @@ def test_the_first_of_two_rules_counts() -> None:
         (DEPOT, {"region": {}}, "signed for region"),
     ],
 )
-def test_aws_is_not_asked_about_other_requests(
+def test_proof_with_wrong_address_region_or_date_is_rejected_locally(
     address: str, change: dict[str, object], reason: str
 ) -> None:
-    rules = [rule(ACCOUNT)]
+    rules = [make_rule(ACCOUNT)]
     assert select_applicable(rules, DEPOT, PROOF, NOW) == rules
     with pytest.raises(DeniedError, match=reason):
         select_applicable(rules, address, PROOF | change, NOW)
 
 
-def test_without_a_rule() -> None:
+def test_access_is_denied_when_there_are_no_rules() -> None:
     with pytest.raises(DeniedError, match="no AWS role has access"):
         select_applicable([], DEPOT, PROOF, NOW)
 
 
 @pytest.mark.parametrize(
-    "wrong",
+    "invalid",
     [
         "stead-host",
         "12345",
@@ -118,29 +123,29 @@ def test_without_a_rule() -> None:
         "arn:aws:iam::*:role/stead-host",
     ],
 )
-def test_what_is_no_role(wrong: str) -> None:
+def test_invalid_principal_is_rejected(invalid: str) -> None:
     with pytest.raises(UsageError):
-        check_rule(wrong, ["eu-west-1"])
+        check_rule(invalid, ["eu-west-1"])
 
 
-@pytest.mark.parametrize("wrong", ["", "eu-west", "evil.example.org/eu-west-1", "*"])
-def test_what_is_no_region(wrong: str) -> None:
+@pytest.mark.parametrize("invalid", ["", "eu-west", "evil.example.org/eu-west-1", "*"])
+def test_invalid_region_is_rejected(invalid: str) -> None:
     with pytest.raises(UsageError, match="region"):
-        check_rule(ACCOUNT, [wrong])
+        check_rule(ACCOUNT, [invalid])
 
 
-def test_the_audit_trail_does_not_take_a_chosen_name_for_an_instance() -> None:
-    assert describe_host(caller()) == "i-0123456789abcdef0 with role stead-host"
-    assert describe_host(caller(session="ada")) == "session ada with role stead-host"
+def test_host_description_distinguishes_instance_ids_from_session_names() -> None:
+    assert describe_host(make_caller()) == "i-0123456789abcdef0 with role stead-host"
+    assert describe_host(make_caller(session="ada")) == "session ada with role stead-host"
 
 
-def test_the_address_is_the_same_however_the_url_is_written() -> None:
-    same = (
+def test_depot_address_is_normalized() -> None:
+    equivalent_urls = (
         "https://Depot.example.org",
         "https://depot.example.org:443/v1",
         "https://depot.example.org./v1",
     )
-    assert {extract_address(url) for url in same} == {DEPOT}
+    assert {extract_address(url) for url in equivalent_urls} == {DEPOT}
     assert extract_address("http://[::1]:9636") == "[::1]:9636"
     assert extract_address("http://depot.example.org") == "depot.example.org:80"
     assert compute_binding(DEPOT) != compute_binding("depot.example.org:80")

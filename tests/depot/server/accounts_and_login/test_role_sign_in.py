@@ -1,5 +1,7 @@
-"""A host gets a token by the identity of its AWS role, and a wrong request gets none, with the
-reason.
+"""Tests for signing in to a depot with an AWS IAM role.
+
+The host sends a proof, which is a signed STS GetCallerIdentity request. The depot forwards it to
+AWS (a fake on loopback) and issues a token if a rule allows the role.
 """
 
 from __future__ import annotations
@@ -31,11 +33,11 @@ from tests.support.depot.running_depot import RunningDepot, running_depot
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 INSTANCE, ROLE = "i-0123456789abcdef0", f"arn:aws:iam::{ACCOUNT}:role/stead-host"
-ONCE = ClientSettings(backoff=Backoff(tries=1, connect_tries=1))
+NO_RETRIES = ClientSettings(backoff=Backoff(tries=1, connect_tries=1))
 
 
-async def allow(depot: RunningDepot, role: str = ROLE, **changes: Any) -> dict[str, Any]:
-    wanted = {
+async def allow_role(depot: RunningDepot, role: str = ROLE, **changes: Any) -> dict[str, Any]:
+    defaults = {
         "principal": role,
         "account": "hosts",
         "regions": ["eu-west-1"],
@@ -45,45 +47,45 @@ async def allow(depot: RunningDepot, role: str = ROLE, **changes: Any) -> dict[s
     return dict(
         to_plain(
             await admin.execute_request(
-                depot.store, admin.parse_request({"do": "add role", **wanted, **changes})
+                depot.store, admin.parse_request({"do": "add role", **defaults, **changes})
             )
         )
     )
 
 
 @asynccontextmanager
-async def served(directory: Path) -> AsyncIterator[RunningDepot]:
-    """A depot with the private package acme/web."""
+async def private_depot(directory: Path) -> AsyncIterator[RunningDepot]:
+    """Run a depot that has the private package acme/web."""
     async with running_depot(directory) as depot:
         owner = await depot.acme()
-        made = await depot.ask(
+        created = await depot.ask(
             routes.ORIGIN_CHANGE,
             token=owner,
             json={"default_package_visibility": "private"},
             origin="acme",
         )
-        assert made.status == 204
+        assert created.status == 204
         assert (await depot.upload(artifact(directory / "w"), owner)).status == 201
         yield depot
 
 
-async def sees(depot: RunningDepot, tokens: RoleTokens, url: str = "") -> bool:
-    """Whether a host with these tokens finds the private package."""
+async def can_see_package(depot: RunningDepot, tokens: RoleTokens, url: str = "") -> bool:
+    """Return whether a host with these tokens can see the private package."""
     async with Depot(
-        url or depot.url, token=role_proof.AWS_STS, role_tokens=tokens, pace=ONCE
+        url or depot.url, token=role_proof.AWS_STS, role_tokens=tokens, pace=NO_RETRIES
     ) as client:
         return await client.package(ident(), target="x86_64-linux") is not None
 
 
 @pytest.fixture
 def host(aws: Front, monkeypatch: pytest.MonkeyPatch) -> RoleTokens:
-    """An instance with the role stead-host."""
+    """Provide the token cache of an EC2 instance with the role stead-host."""
     for name, value in aws.role("stead-host", INSTANCE).items():
         monkeypatch.setenv(name, value)
     return RoleTokens()
 
 
-async def audit(depot: RunningDepot) -> list[tuple[str, str, Any]]:
+async def read_audit_log(depot: RunningDepot) -> list[tuple[str, str, Any]]:
     rows = await depot.store.read(
         lambda reader: reader.fetch_all("SELECT account, action, detail FROM audit ORDER BY seq")
     )
@@ -93,30 +95,34 @@ async def audit(depot: RunningDepot) -> list[tuple[str, str, Any]]:
 async def test_a_host_reads_private_packages_until_its_rule_is_removed(
     aws: Front, host: RoleTokens, tmp_path: Path
 ) -> None:
-    async with served(tmp_path) as depot:
+    async with private_depot(tmp_path) as depot:
         with pytest.raises(DeniedError, match="no AWS role has access to this depot"):
-            await sees(depot, host)
+            await can_see_package(depot, host)
         assert not aws.calls["sts:GetCallerIdentity"]
-        rule = await allow(depot)
-        assert await sees(depot, host)
-        assert await sees(depot, host)
-        assert aws.calls["sts:GetCallerIdentity"] == 1  # the token is kept
-        assert ("hosts", "token.create", f"{INSTANCE} with role stead-host") in await audit(depot)
-        entries = len(await audit(depot))
-        assert await sees(depot, RoleTokens())  # another program of the host
-        assert len(await audit(depot)) == entries
+        rule = await allow_role(depot)
+        assert await can_see_package(depot, host)
+        assert await can_see_package(depot, host)
+        assert aws.calls["sts:GetCallerIdentity"] == 1  # The token is cached.
+        assert (
+            "hosts",
+            "token.create",
+            f"{INSTANCE} with role stead-host",
+        ) in await read_audit_log(depot)
+        entries = len(await read_audit_log(depot))
+        assert await can_see_package(depot, RoleTokens())  # Simulate a second process on the host.
+        assert len(await read_audit_log(depot)) == entries
         await admin.execute_request(depot.store, RemoveRole(rule["id"]))
         with pytest.raises(DeniedError, match="rejected the token for this host's role"):
-            await sees(depot, host)
+            await can_see_package(depot, host)
         with pytest.raises(DeniedError, match="no AWS role has access"):
-            await sees(depot, host)
+            await can_see_package(depot, host)
         assert (await admin.execute_request(depot.store, ListRoles())).roles == []
 
 
-async def test_such_a_token_only_reads(host: RoleTokens, tmp_path: Path) -> None:
-    async with served(tmp_path) as depot:
-        await allow(depot)
-        assert await sees(depot, host)
+async def test_role_token_is_read_only(host: RoleTokens, tmp_path: Path) -> None:
+    async with private_depot(tmp_path) as depot:
+        await allow_role(depot)
+        assert await can_see_package(depot, host)
         token = next(iter(host._tokens.values())).text
         assert (await depot.upload(artifact(tmp_path / "w", ident("other")), token)).status == 403
         assert (await depot.ask(routes.TOKEN_CREATE, token=token)).status == 403
@@ -125,12 +131,12 @@ async def test_such_a_token_only_reads(host: RoleTokens, tmp_path: Path) -> None
         ).status == 403
 
 
-async def test_a_request_for_another_depot_is_worthless(
+async def test_proof_signed_for_another_depot_is_rejected(
     aws: Front, host: RoleTokens, tmp_path: Path
 ) -> None:
-    """A depot that a host has asked cannot use the request here, whatever it says about it."""
-    async with served(tmp_path) as depot:
-        await allow(depot)
+    """A malicious depot must not be able to replay a proof that it received from a host."""
+    async with private_depot(tmp_path) as depot:
+        await allow_role(depot)
         with pytest.raises(
             DeniedError,
             match=(
@@ -138,18 +144,18 @@ async def test_a_request_for_another_depot_is_worthless(
                 r"address"
             ),
         ):
-            await sees(depot, host, depot.url.replace("127.0.0.1", "localhost"))
-        answer = await depot.ask(
-            routes.ROLE_SIGN_IN, json=await proof(depot, "evil.example.org:443")
+            await can_see_package(depot, host, depot.url.replace("127.0.0.1", "localhost"))
+        response = await depot.ask(
+            routes.ROLE_SIGN_IN, json=await make_proof(depot, "evil.example.org:443")
         )
-        assert (answer.status, aws.calls["sts:GetCallerIdentity"]) == (403, 1)
-        assert "SignatureDoesNotMatch" in await reason(
-            depot, await proof(depot, "evil.example.org:443")
+        assert (response.status, aws.calls["sts:GetCallerIdentity"]) == (403, 1)
+        assert "SignatureDoesNotMatch" in await get_denial_reason(
+            depot, await make_proof(depot, "evil.example.org:443")
         )
 
 
-async def proof(depot: RunningDepot, signed_for: str) -> dict[str, str]:
-    """What this host has signed for a depot, with the address of this one."""
+async def make_proof(depot: RunningDepot, signed_for: str) -> dict[str, str]:
+    """Return a proof that is signed for `signed_for` but claims to be for `depot`."""
     aws = Aws()
     try:
         return {
@@ -160,45 +166,49 @@ async def proof(depot: RunningDepot, signed_for: str) -> dict[str, str]:
         await aws.close()
 
 
-async def reason(depot: RunningDepot, body: Any) -> str:
-    answer = await depot.ask(
+async def get_denial_reason(depot: RunningDepot, body: Any) -> str:
+    response = await depot.ask(
         routes.ROLE_SIGN_IN, json=body, headers={"Accept": routes.PROBLEM_JSON}
     )
-    assert answer.status == 403, answer
-    return str(answer.json["detail"])
+    assert response.status == 403, response
+    return str(response.json["detail"])
 
 
-async def test_altered_requests(aws: Front, host: RoleTokens, tmp_path: Path) -> None:
-    async with served(tmp_path) as depot:
-        await allow(depot)
-        right = await proof(depot, role_proof.extract_address(depot.url))
-        assert "SignatureDoesNotMatch" in await reason(depot, right | {"signature": "0" * 64})
-        asked = aws.calls["sts:GetCallerIdentity"]
-        for change, words in {
+async def test_tampered_proof_is_rejected(aws: Front, host: RoleTokens, tmp_path: Path) -> None:
+    async with private_depot(tmp_path) as depot:
+        await allow_role(depot)
+        valid_proof = await make_proof(depot, role_proof.extract_address(depot.url))
+        assert "SignatureDoesNotMatch" in await get_denial_reason(
+            depot, valid_proof | {"signature": "0" * 64}
+        )
+        calls_before = aws.calls["sts:GetCallerIdentity"]
+        for change, message in {
             ("date", "20200101T000000Z"): "check the clocks",
             ("region", "us-east-1"): "which no rule allows",
             ("host", "evil.example.org"): "signed request: is for evil.example.org",
             ("token", "a\r\nHost: b"): "has no valid token",
         }.items():
-            assert words in await reason(depot, right | dict([change]))
-        assert aws.calls["sts:GetCallerIdentity"] == asked
-        assert (await depot.ask(routes.ROLE_SIGN_IN, json=right)).status == 200
+            assert message in await get_denial_reason(depot, valid_proof | dict([change]))
+        assert aws.calls["sts:GetCallerIdentity"] == calls_before
+        assert (await depot.ask(routes.ROLE_SIGN_IN, json=valid_proof)).status == 200
 
 
-async def test_another_role(aws: Front, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+async def test_role_without_a_matching_rule_is_denied(
+    aws: Front, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     for name, value in aws.role("web", INSTANCE).items():
         monkeypatch.setenv(name, value)
-    async with served(tmp_path) as depot:
-        await allow(depot)
+    async with private_depot(tmp_path) as depot:
+        await allow_role(depot)
         with pytest.raises(
             DeniedError, match=f"no rule matches role web of AWS account {ACCOUNT}"
         ) as caught:
-            await sees(depot, RoleTokens())
+            await can_see_package(depot, RoleTokens())
         assert caught.value.next == "on the depot's host: stead depot aws-role list"
 
 
-def missing(module: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As if AWS's client were not installed where it is loaded by this module."""
+def break_import(module: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the import function at the dotted path `module` raise ImportError."""
 
     async def load(name: str) -> Any:
         raise ImportError(name)
@@ -206,26 +216,26 @@ def missing(module: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, load)
 
 
-def no_client(_aws: Front, monkeypatch: pytest.MonkeyPatch) -> None:
+def remove_aws_library(_aws: Front, monkeypatch: pytest.MonkeyPatch) -> None:
     real = Aws._get_session
 
     async def load(self: Aws) -> Any:
         if self._signs:
             return await real(self)
         with monkeypatch.context() as patched:
-            missing("steadlib.clouds.aws.client.import_in_thread", patched)
+            break_import("steadlib.clouds.aws.client.import_in_thread", patched)
             return await real(self)
 
     monkeypatch.setattr(Aws, "_get_session", load)
 
 
-def no_answer(aws: Front, _monkeypatch: pytest.MonkeyPatch) -> None:
+def corrupt_aws_response(aws: Front, _monkeypatch: pytest.MonkeyPatch) -> None:
     aws.rules.insert(
         0, lambda call: (200, {}, b"<html>") if call.action == "GetCallerIdentity" else None
     )
 
 
-def clock_of_depot(aws: Front, _monkeypatch: pytest.MonkeyPatch) -> None:
+def expire_signature(aws: Front, _monkeypatch: pytest.MonkeyPatch) -> None:
     aws.rules.insert(
         0,
         lambda call: (
@@ -237,73 +247,75 @@ def clock_of_depot(aws: Front, _monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("cause", "family", "words"),
+    ("inject_fault", "error_type", "message"),
     [
         (
-            no_client,
+            remove_aws_library,
             InputError,
             "this depot cannot verify the role: AWS: the AWS client library is not installed",
         ),
-        (no_answer, UnavailableError, "this depot cannot reach AWS"),
-        (clock_of_depot, DeniedError, "Signature expired"),
+        (corrupt_aws_response, UnavailableError, "this depot cannot reach AWS"),
+        (expire_signature, DeniedError, "Signature expired"),
     ],
 )
-async def test_the_host_learns_what_the_depot_lacks(
-    cause: Callable[[Front, pytest.MonkeyPatch], None],
-    family: type[SteadError],
-    words: str,
+async def test_verification_failure_in_the_depot_is_reported_to_the_host(
+    inject_fault: Callable[[Front, pytest.MonkeyPatch], None],
+    error_type: type[SteadError],
+    message: str,
     aws: Front,
     host: RoleTokens,
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
 ) -> None:
-    async with served(tmp_path) as depot:
-        await allow(depot)
-        cause(aws, monkeypatch)
-        with pytest.raises(family, match=words):
-            await sees(depot, host)
+    async with private_depot(tmp_path) as depot:
+        await allow_role(depot)
+        inject_fault(aws, monkeypatch)
+        with pytest.raises(error_type, match=message):
+            await can_see_package(depot, host)
 
 
-async def test_a_host_without_aws_s_client(
+async def test_host_without_the_aws_library_gets_an_installation_hint(
     host: RoleTokens, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    async with served(tmp_path) as depot:
-        missing("steadlib.clouds.aws.client.import_in_thread", monkeypatch)
+    async with private_depot(tmp_path) as depot:
+        break_import("steadlib.clouds.aws.client.import_in_thread", monkeypatch)
         with pytest.raises(SteadError, match="client library is not installed") as caught:
-            await sees(depot, host)
+            await can_see_package(depot, host)
         assert "the `aws` extra" in caught.value.next
 
 
-async def test_a_token_is_renewed_before_it_ends(
+async def test_token_is_renewed_before_it_expires(
     aws: Front, host: RoleTokens, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """A failed renewal does not matter while the old token is valid."""
     now = [1000.0]
     monkeypatch.setattr(role_token, "_now_s", lambda: now[0])
-    async with served(tmp_path) as depot:
-        await allow(depot)
-        assert await sees(depot, host)
+    async with private_depot(tmp_path) as depot:
+        await allow_role(depot)
+        assert await can_see_package(depot, host)
         first = next(iter(host._tokens.values())).text
         aws.rules.insert(
             0, lambda call: query_error("Throttling", status=400) if call.service == "sts" else None
         )
         now[0] += 2800
-        assert await sees(depot, host)
+        assert await can_see_package(depot, host)
         assert next(iter(host._tokens.values())).text == first
         del aws.rules[0]
         now[0] += 61
-        assert await sees(depot, host)
+        assert await can_see_package(depot, host)
         assert next(iter(host._tokens.values())).text != first
 
 
-async def test_a_flood_of_wrong_requests_does_not_reach_aws(
+async def test_invalid_proofs_are_rate_limited_before_reaching_aws(
     aws: Front, host: RoleTokens, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(sign_in, "INVALID_TOKEN_LIMIT", RateLimit(free=3, period_s=100.0))
-    async with served(tmp_path) as depot:
-        await allow(depot)
-        wrong = await proof(depot, role_proof.extract_address(depot.url)) | {"signature": "0" * 64}
-        assert [(await depot.ask(routes.ROLE_SIGN_IN, json=wrong)).status for _ in range(5)] == [
+    async with private_depot(tmp_path) as depot:
+        await allow_role(depot)
+        invalid = await make_proof(depot, role_proof.extract_address(depot.url)) | {
+            "signature": "0" * 64
+        }
+        assert [(await depot.ask(routes.ROLE_SIGN_IN, json=invalid)).status for _ in range(5)] == [
             403,
             403,
             403,

@@ -1,4 +1,7 @@
-"""Signing in and out, over HTTP: with a password, in a browser, and for the command line."""
+"""Tests for signing in and out with a password, in a browser, and from the command line.
+
+The command line obtains a login code, which the user confirms in a browser.
+"""
 
 from __future__ import annotations
 
@@ -16,71 +19,83 @@ from depot.server.admin_messages import SetPassword
 from steadlib import limits
 from steadlib.errors import DeniedError, NotFoundError
 from tests.support.depot.running_depot import RunningDepot, running_depot
-from tests.support.depot.web_sessions import PASSWORD, browser, enter, form, page
+from tests.support.depot.web_sessions import (
+    PASSWORD,
+    fetch_page,
+    post_form,
+    sign_in_with_password,
+    start_web_session,
+)
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.usefixtures("storage")]
 
 
-async def account(depot: RunningDepot, name: str = "alice") -> None:
+async def create_account(depot: RunningDepot, name: str = "alice") -> None:
     await admin.execute_request(depot.store, SetPassword(name, PASSWORD))
 
 
-async def test_a_password_gives_a_token(tmp_path: Path) -> None:
-    """A wrong one and a name that does not exist get the same answer."""
+async def test_correct_password_returns_a_token(tmp_path: Path) -> None:
+    """A wrong password and an unknown account get identical responses."""
     async with running_depot(tmp_path) as depot:
-        await account(depot)
+        await create_account(depot)
         await depot.token("ci")  # an account without a password
-        made = await enter(depot, "alice", PASSWORD)
-        assert made.status == 200
-        assert (await depot.ask(routes.PROFILE, token=made.json["token"])).json["name"] == "alice"
+        created = await sign_in_with_password(depot, "alice", PASSWORD)
+        assert created.status == 200
+        assert (await depot.ask(routes.PROFILE, token=created.json["token"])).json[
+            "name"
+        ] == "alice"
         refused = [
-            await enter(depot, *pair)
+            await sign_in_with_password(depot, *pair)
             for pair in (("alice", "wrong"), ("nobody", PASSWORD), ("ci", PASSWORD), ("ci", ""))
         ]
-        assert {(each.status, each.data) for each in refused} == {
+        assert {(response.status, response.data) for response in refused} == {
             (401, b"incorrect account name or password")
         }
 
 
-async def test_too_many_failures_lock_the_account_for_a_while(
+async def test_repeated_failures_temporarily_lock_the_account(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also with the right password, and also an account that does not exist: nothing tells them
-    apart. Others get in.
-    """
+    """Unknown accounts are locked too, so the response does not reveal which accounts exist."""
     monkeypatch.setattr(sign_in, "ACCOUNT_LIMIT", RateLimit(free=3, period_s=100.0))
     async with running_depot(tmp_path) as depot:
-        await account(depot)
-        await account(depot, "bob")
+        await create_account(depot)
+        await create_account(depot, "bob")
         for name in ("alice", "nobody"):
             for _ in range(3):
-                assert (await enter(depot, name, "wrong")).status == 401
-            locked = await enter(depot, name, PASSWORD)
+                assert (await sign_in_with_password(depot, name, "wrong")).status == 401
+            locked = await sign_in_with_password(depot, name, PASSWORD)
             assert locked.status == 429
             assert 0 < int(locked.headers["Retry-After"]) <= 100
-        assert (await enter(depot, "bob", PASSWORD)).status == 200
+        assert (await sign_in_with_password(depot, "bob", PASSWORD)).status == 200
 
 
-async def test_too_many_failures_lock_the_address(
+async def test_repeated_failures_lock_the_client_address(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As a proxy on this host names it."""
+    """The address comes from the X-Forwarded-For header of a local proxy."""
     monkeypatch.setattr(sign_in, "ADDRESS_LIMIT", RateLimit(free=3, period_s=100.0))
     async with running_depot(tmp_path) as depot:
-        await account(depot)
+        await create_account(depot)
         for number in range(3):
             assert (
-                await enter(depot, f"guess-{number}", "wrong", **{"X-Forwarded-For": "192.0.2.1"})
+                await sign_in_with_password(
+                    depot, f"guess-{number}", "wrong", **{"X-Forwarded-For": "192.0.2.1"}
+                )
             ).status == 401
         assert (
-            await enter(depot, "alice", PASSWORD, **{"X-Forwarded-For": "192.0.2.1"})
+            await sign_in_with_password(
+                depot, "alice", PASSWORD, **{"X-Forwarded-For": "192.0.2.1"}
+            )
         ).status == 429
         assert (
-            await enter(depot, "alice", PASSWORD, **{"X-Forwarded-For": "192.0.2.2"})
+            await sign_in_with_password(
+                depot, "alice", PASSWORD, **{"X-Forwarded-For": "192.0.2.2"}
+            )
         ).status == 200
 
 
-async def test_invalid_tokens_are_slowed_down_and_valid_ones_are_not(
+async def test_only_invalid_tokens_are_rate_limited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A host with an expired token must not lock out its neighbours behind the same address."""
@@ -93,57 +108,59 @@ async def test_invalid_tokens_are_slowed_down_and_valid_ones_are_not(
         assert (await depot.ask(routes.PROFILE, token=good)).status == 200
 
 
-async def test_a_session_in_the_browser_ends_at_sign_out(tmp_path: Path) -> None:
-    """The cookie is worth nothing for the API, and nothing anywhere after the end."""
+async def test_signing_out_invalidates_the_browser_session(tmp_path: Path) -> None:
+    """The API never accepts the session cookie."""
     async with running_depot(tmp_path) as depot:
-        await account(depot)
-        cookie = await browser(depot)
+        await create_account(depot)
+        cookie = await start_web_session(depot)
         assert (await depot.ask(routes.PROFILE, headers={"Cookie": cookie})).status == 401
-        assert (await page(depot, "/", cookie)).status == 200
-        assert (await form(depot, "/sign-out", {}, cookie)).status == 303
-        assert (await page(depot, "/", cookie)).status == 200  # anonymous now
-        again = await form(depot, "/sign-in/confirm", {"code": "BCDF-GHJK"}, cookie)
+        assert (await fetch_page(depot, "/", cookie)).status == 200
+        assert (await post_form(depot, "/sign-out", {}, cookie)).status == 303
+        assert (await fetch_page(depot, "/", cookie)).status == 200  # anonymous now
+        again = await post_form(depot, "/sign-in/confirm", {"code": "BCDF-GHJK"}, cookie)
         assert again.status == 401
 
 
-async def test_people_change_their_own_password(tmp_path: Path) -> None:
-    """With the old one, and only to one that is long enough."""
+async def test_user_can_change_their_password(tmp_path: Path) -> None:
+    """The old password is required, and the new one must be long enough."""
     async with running_depot(tmp_path) as depot:
-        await account(depot)
-        assert (await page(depot, "/sign-in/password")).headers[
+        await create_account(depot)
+        assert (await fetch_page(depot, "/sign-in/password")).headers[
             "Location"
         ] == "/sign-in?next=%2Fsign-in%2Fpassword"
-        cookie, path = await browser(depot), "/sign-in/password"
-        assert (await page(depot, path, cookie)).status == 200
+        cookie, path = await start_web_session(depot), "/sign-in/password"
+        assert (await fetch_page(depot, path, cookie)).status == 200
         assert (
-            await form(depot, path, {"password": "wrong", "new": "another long one"}, cookie)
+            await post_form(depot, path, {"password": "wrong", "new": "another long one"}, cookie)
         ).status == 401
         assert (
-            await form(depot, path, {"password": PASSWORD, "new": "short"}, cookie)
+            await post_form(depot, path, {"password": PASSWORD, "new": "short"}, cookie)
         ).status == 400
         assert (
-            await form(depot, path, {"password": PASSWORD, "new": "another long one"}, cookie)
+            await post_form(depot, path, {"password": PASSWORD, "new": "another long one"}, cookie)
         ).status == 200
-        assert (await enter(depot, "alice", PASSWORD)).status == 401
-        assert (await enter(depot, "alice", "another long one")).status == 200
+        assert (await sign_in_with_password(depot, "alice", PASSWORD)).status == 401
+        assert (await sign_in_with_password(depot, "alice", "another long one")).status == 200
 
 
-async def test_a_form_of_another_site_changes_nothing(tmp_path: Path) -> None:
-    """Its browser says where it comes from; an old one at least names the page's origin."""
+async def test_cross_site_form_is_rejected(tmp_path: Path) -> None:
+    """The depot checks Sec-Fetch-Site, and falls back to Origin for old browsers."""
     async with running_depot(tmp_path) as depot:
-        await account(depot)
-        cookie = await browser(depot)
+        await create_account(depot)
+        cookie = await start_web_session(depot)
         for headers in (
             {"Sec-Fetch-Site": "cross-site"},
             {"Sec-Fetch-Site": "same-site"},
             {"Sec-Fetch-Site": "", "Origin": "https://evil.example"},
         ):
-            assert (await form(depot, "/sign-out", {}, cookie, **headers)).status == 403
+            assert (await post_form(depot, "/sign-out", {}, cookie, **headers)).status == 403
             assert (
-                await form(depot, "/sign-in", {"account": "alice", "password": PASSWORD}, **headers)
+                await post_form(
+                    depot, "/sign-in", {"account": "alice", "password": PASSWORD}, **headers
+                )
             ).status == 403
         assert (
-            await form(
+            await post_form(
                 depot, "/sign-out", {}, cookie, **{"Sec-Fetch-Site": "", "Origin": depot.url}
             )
         ).status == 303
@@ -160,90 +177,102 @@ async def test_a_form_of_another_site_changes_nothing(tmp_path: Path) -> None:
         "",
     ],
 )
-async def test_signing_in_never_leads_to_another_site(tmp_path: Path, target: str) -> None:
-    """The page to return to is part of a link that anybody can make."""
+async def test_sign_in_never_redirects_to_another_site(tmp_path: Path, target: str) -> None:
+    """An attacker can put any `next` value into a link."""
     async with running_depot(tmp_path) as depot:
-        await account(depot)
-        done = await form(
+        await create_account(depot)
+        response = await post_form(
             depot, "/sign-in", {"account": "alice", "password": PASSWORD, "next": target}
         )
-        assert (done.status, done.headers["Location"]) == (303, "/")
+        assert (response.status, response.headers["Location"]) == (303, "/")
 
 
-async def test_the_command_line_signs_in_by_a_code_that_is_confirmed(tmp_path: Path) -> None:
-    """Once; nobody else can collect the token."""
+async def test_confirmed_login_code_signs_in_the_command_line(tmp_path: Path) -> None:
+    """The token can be collected only once, and only with the login's secret."""
     async with running_depot(tmp_path) as depot, Depot(depot.url) as client:
-        await account(depot)
+        await create_account(depot)
         login = await team.start_login(client)
         assert await team.poll_login(client, login) is None
         path = login.confirmation_url.removeprefix(depot.url)
-        there = await page(depot, path)
-        assert there.headers["Location"].startswith("/sign-in?next=%2Fsign-in%2Fconfirm")
-        cookie = await browser(depot)
-        shown = (await page(depot, path, cookie)).data.decode()
-        assert login.code in shown
-        assert re.search(r"full access to the account\s+alice", shown)
+        redirect = await fetch_page(depot, path)
+        assert redirect.headers["Location"].startswith("/sign-in?next=%2Fsign-in%2Fconfirm")
+        cookie = await start_web_session(depot)
+        html = (await fetch_page(depot, path, cookie)).data.decode()
+        assert login.code in html
+        assert re.search(r"full access to the account\s+alice", html)
         assert (
-            await form(depot, "/sign-in/confirm", {"code": login.code.lower()}, cookie)
+            await post_form(depot, "/sign-in/confirm", {"code": login.code.lower()}, cookie)
         ).status == 200
         with pytest.raises(NotFoundError):
             await team.poll_login(
                 client, team.PendingLogin(login.code, "guessed", login.confirmation_url, 1.0)
             )
-        made = await team.poll_login(client, login)
-        assert made is not None
-        assert made.account == "alice"
-        assert (await depot.ask(routes.PROFILE, token=made.token)).json["name"] == "alice"
+        session = await team.poll_login(client, login)
+        assert session is not None
+        assert session.account == "alice"
+        assert (await depot.ask(routes.PROFILE, token=session.token)).json["name"] == "alice"
         with pytest.raises(NotFoundError):
             await team.poll_login(client, login)
 
 
-async def test_a_second_account_is_told_that_a_code_was_confirmed_already(tmp_path: Path) -> None:
-    """The command line belongs to the first one. Neither page says otherwise, and the first one may
-    look again.
-    """
+async def test_second_account_cannot_confirm_an_already_confirmed_code(tmp_path: Path) -> None:
+    """The first account keeps the login and can reload the confirmation page."""
     async with running_depot(tmp_path) as depot, Depot(depot.url) as client:
         for name in ("alice", "bob"):
-            await account(depot, name)
+            await create_account(depot, name)
         login, first, second = (
             await team.start_login(client),
-            await browser(depot),
-            await browser(depot, "bob"),
+            await start_web_session(depot),
+            await start_web_session(depot, "bob"),
         )
         path = login.confirmation_url.removeprefix(depot.url)
-        assert (await form(depot, "/sign-in/confirm", {"code": login.code}, first)).status == 200
+        assert (
+            await post_form(depot, "/sign-in/confirm", {"code": login.code}, first)
+        ).status == 200
         refused = [
-            await form(depot, "/sign-in/confirm", {"code": login.code}, second),
-            await page(depot, path, second),
+            await post_form(depot, "/sign-in/confirm", {"code": login.code}, second),
+            await fetch_page(depot, path, second),
         ]
-        assert [each.status for each in refused] == [409, 409]
-        assert all(b"was already confirmed by another account" in each.data for each in refused)
-        assert b"is now signed in as alice" in (await page(depot, path, first)).data
-        made = await team.poll_login(client, login)
-        assert made is not None
-        assert made.account == "alice"
+        assert [response.status for response in refused] == [409, 409]
+        assert all(
+            b"was already confirmed by another account" in response.data for response in refused
+        )
+        assert b"is now signed in as alice" in (await fetch_page(depot, path, first)).data
+        session = await team.poll_login(client, login)
+        assert session is not None
+        assert session.account == "alice"
 
 
-async def test_a_confirmed_login_is_exchanged_for_a_session_of_builder(tmp_path: Path) -> None:
-    """Once, and only by the secret, which is not in the browser."""
+async def test_confirmed_login_is_exchanged_for_a_habitat_builder_session(tmp_path: Path) -> None:
+    """The exchange works once and requires the secret, which the browser never sees."""
     async with running_depot(tmp_path) as depot:
-        await account(depot)
+        await create_account(depot)
         login = (await depot.ask(routes.LOGIN_START, json={})).json
         assert (await depot.ask(routes.AUTHENTICATE, code=login["secret"])).status == 401
         assert (
-            await form(depot, "/sign-in/confirm", {"code": login["code"]}, await browser(depot))
+            await post_form(
+                depot, "/sign-in/confirm", {"code": login["code"]}, await start_web_session(depot)
+            )
         ).status == 200
         assert (await depot.ask(routes.AUTHENTICATE, code=login["code"])).status == 401
-        made = await depot.ask(routes.AUTHENTICATE, code=login["secret"])
-        profile = (await depot.ask(routes.PROFILE, token=made.json["token"])).json
-        wanted = {"id": profile["id"], "name": "alice", "email": "", "flags": 0, "oauth_token": ""}
-        assert made.json == wanted | {"token": made.json["token"]}
-        assert made.headers["Cache-Control"] == "no-store"
+        created = await depot.ask(routes.AUTHENTICATE, code=login["secret"])
+        profile = (await depot.ask(routes.PROFILE, token=created.json["token"])).json
+        expected = {
+            "id": profile["id"],
+            "name": "alice",
+            "email": "",
+            "flags": 0,
+            "oauth_token": "",
+        }
+        assert created.json == expected | {"token": created.json["token"]}
+        assert created.headers["Cache-Control"] == "no-store"
         assert (await depot.ask(routes.AUTHENTICATE, code=login["secret"])).status == 401
 
 
-async def test_open_codes_are_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Everybody can ask for one, so they must not fill the catalog."""
+async def test_pending_login_codes_are_limited_per_address(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Anyone can request a code, so codes must not fill the database."""
     monkeypatch.setattr(limits, "LOGIN_CODES_PER_ADDRESS", 2)
     async with running_depot(tmp_path) as depot:
         assert [(await depot.ask(routes.LOGIN_START, json={})).status for _ in range(3)] == [
@@ -253,14 +282,14 @@ async def test_open_codes_are_limited(tmp_path: Path, monkeypatch: pytest.Monkey
         ]
 
 
-async def test_the_client_names_what_went_wrong(tmp_path: Path) -> None:
-    """A wrong password is no expired token."""
+async def test_client_reports_an_incorrect_password(tmp_path: Path) -> None:
+    """The 401 response must not be reported as an expired token."""
     async with running_depot(tmp_path) as depot, Depot(depot.url) as client:
-        await account(depot)
+        await create_account(depot)
         with pytest.raises(DeniedError, match="incorrect account name or password"):
             await team.sign_in(client, "alice", "wrong")
 
 
-async def test_a_typed_code_may_lack_its_hyphen() -> None:
-    """As people type it from another screen."""
+async def test_login_code_ignores_case_whitespace_and_hyphen() -> None:
+    """Users type the code by hand from another screen."""
     assert login_codes.normalize(" bcdfghjk ") == login_codes.normalize("BCDF-GHJK") == "BCDF-GHJK"

@@ -1,4 +1,7 @@
-"""Channels over HTTP."""
+"""Tests for the HTTP routes for channels, which are named sets of releases such as `stable`.
+
+Promoting a release adds it to a channel, and demoting removes it.
+"""
 
 from __future__ import annotations
 
@@ -14,23 +17,26 @@ from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 pytestmark = pytest.mark.asyncio
 
 
-async def heads(depot: RunningDepot, channel: str, target: str = "x86_64-linux") -> list[str]:
-    answer = await depot.ask(
+async def list_heads(depot: RunningDepot, channel: str, target: str = "x86_64-linux") -> list[str]:
+    """Return the ident of the latest release of each package in a channel."""
+    response = await depot.ask(
         routes.CHANNEL_HEADS, query={"target": target}, origin="acme", channel=channel
     )
-    assert answer.status == 200
-    assert (answer.json["channel"], answer.json["target"]) == (channel, target)
-    return ["/".join(row.values()) for row in answer.json["data"]]
+    assert response.status == 200
+    assert (response.json["channel"], response.json["target"]) == (channel, target)
+    return ["/".join(row.values()) for row in response.json["data"]]
 
 
 async def test_channels_are_listed_in_byte_order_without_sandboxes(tmp_path: Path) -> None:
-    """Also those of an origin that nobody knows: none."""
+    """Sandbox channels are named `bldr-*`. An unknown origin has an empty list."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
         for name in ("LTS-2024", "bar", "bldr-1"):
-            made = await depot.ask(routes.CHANNEL_CREATE, token=token, origin="acme", channel=name)
-            assert made.status == 201
-            assert set(made.json) == {
+            created = await depot.ask(
+                routes.CHANNEL_CREATE, token=token, origin="acme", channel=name
+            )
+            assert created.status == 201
+            assert set(created.json) == {
                 "id",
                 "owner_id",
                 "name",
@@ -45,15 +51,19 @@ async def test_channels_are_listed_in_byte_order_without_sandboxes(tmp_path: Pat
         assert (await depot.ask(routes.CHANNEL_LIST, origin="nobody")).json == []
 
 
-async def test_creating_and_deleting_a_channel_is_for_maintainers(tmp_path: Path) -> None:
-    """401 for nobody and for anybody else; stable and unstable stay."""
+async def test_only_maintainers_can_create_and_delete_channels(tmp_path: Path) -> None:
+    """Everyone else gets 401. The built-in channels cannot be deleted."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
         stranger = await depot.token("mallory")
         for route in (routes.CHANNEL_CREATE, routes.CHANNEL_DELETE):
-            for wrong in (None, stranger, await depot.token("alice", "promote:acme/other")):
+            for unauthorized_token in (
+                None,
+                stranger,
+                await depot.token("alice", "promote:acme/other"),
+            ):
                 assert (
-                    await depot.ask(route, token=wrong, origin="acme", channel="rc")
+                    await depot.ask(route, token=unauthorized_token, origin="acme", channel="rc")
                 ).status == 401
         assert (
             await depot.ask(routes.CHANNEL_CREATE, token=token, origin="acme", channel="rc")
@@ -78,17 +88,17 @@ async def test_creating_and_deleting_a_channel_is_for_maintainers(tmp_path: Path
         ).status == 404
 
 
-async def test_promote_and_demote_move_the_newest_of_a_channel(tmp_path: Path) -> None:
-    """Promoting twice is fine; demoting what is not there is 400."""
+async def test_promote_and_demote_change_the_latest_release(tmp_path: Path) -> None:
+    """Promotion is idempotent, but demoting an absent release returns 400."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
         old, new = (
             artifact(tmp_path / "w", ident(version="1.0")),
             artifact(tmp_path / "w", ident(version="2.0")),
         )
-        for made in (old, new):
-            assert (await depot.upload(made, token)).status == 201
-            assert (await depot.promote(made, "stable", token)).status == 200
+        for package in (old, new):
+            assert (await depot.upload(package, token)).status == 201
+            assert (await depot.promote(package, "stable", token)).status == 200
         assert (await depot.promote(new, "stable", token)).status == 200
         latest = await depot.ask(routes.CHANNEL_LATEST, origin="acme", channel="stable", name="web")
         assert latest.json["ident"]["version"] == "2.0"
@@ -112,99 +122,105 @@ async def test_promote_and_demote_move_the_newest_of_a_channel(tmp_path: Path) -
         ).status == 404
 
 
-async def test_promotion_is_refused_to_others_and_for_what_is_missing(tmp_path: Path) -> None:
-    """401 for both nobody and somebody else; 404 for a missing channel, package or target of it."""
+async def test_unauthorized_or_invalid_promotion_is_rejected(tmp_path: Path) -> None:
+    """Unauthorized callers get 401. A missing channel, package or target returns 404."""
     async with running_depot(tmp_path) as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
-        await depot.upload(made, token)
-        for wrong in (
+        token, package = await depot.acme(), artifact(tmp_path / "w")
+        await depot.upload(package, token)
+        for unauthorized_token in (
             None,
             await depot.token("mallory"),
             await depot.token("alice", "publish:acme", "promote:acme/rc"),
         ):
-            answer = await depot.ask(
-                routes.PROMOTE, token=wrong, channel="stable", **parts(made.ident)
+            response = await depot.ask(
+                routes.PROMOTE, token=unauthorized_token, channel="stable", **parts(package.ident)
             )
-            assert answer.status == 401
-        assert await heads(depot, "stable") == []
-        assert (await depot.promote(made, "nowhere", token)).status == 404
+            assert response.status == 401
+        assert await list_heads(depot, "stable") == []
+        assert (await depot.promote(package, "nowhere", token)).status == 404
         assert (
             await depot.promote(artifact(tmp_path / "w", ident("db")), "stable", token)
         ).status == 404
         on_arm = {"target": "aarch64-linux"}
         assert (
             await depot.ask(
-                routes.PROMOTE, token=token, query=on_arm, channel="stable", **parts(made.ident)
+                routes.PROMOTE, token=token, query=on_arm, channel="stable", **parts(package.ident)
             )
         ).status == 404
         vms = {"target": "vax-vms"}
         assert (
             await depot.ask(
-                routes.PROMOTE, token=token, query=vms, channel="stable", **parts(made.ident)
+                routes.PROMOTE, token=token, query=vms, channel="stable", **parts(package.ident)
             )
         ).status == 422
 
 
-async def test_nothing_is_demoted_from_unstable_whoever_asks(tmp_path: Path) -> None:
-    """403 before anything else is looked at."""
+async def test_demotion_from_unstable_is_always_forbidden(tmp_path: Path) -> None:
+    """The depot returns 403 before it checks anything else."""
     async with running_depot(tmp_path) as depot:
         assert (await depot.ask(routes.DEMOTE, channel="unstable", **parts(ident()))).status == 403
 
 
-async def test_a_scope_for_one_channel_promotes_there_only(tmp_path: Path) -> None:
-    """A build robot may promote to rc, never to stable."""
+async def test_channel_scope_allows_promotion_only_to_that_channel(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        owner, made = await depot.acme(), artifact(tmp_path / "w")
-        await depot.upload(made, owner)
+        owner, package = await depot.acme(), artifact(tmp_path / "w")
+        await depot.upload(package, owner)
         await depot.ask(routes.CHANNEL_CREATE, token=owner, origin="acme", channel="rc")
-        robot = await depot.token("alice", "promote:acme/rc")
-        assert (await depot.promote(made, "rc", robot)).status == 200
-        assert (await depot.promote(made, "stable", robot)).status == 401
+        ci_token = await depot.token("alice", "promote:acme/rc")
+        assert (await depot.promote(package, "rc", ci_token)).status == 200
+        assert (await depot.promote(package, "stable", ci_token)).status == 401
 
 
-async def test_the_heads_of_a_channel_are_the_newest_of_each_name(tmp_path: Path) -> None:
-    """For one target, which must be named."""
+async def test_channel_heads_are_the_latest_release_of_each_package(tmp_path: Path) -> None:
+    """The `target` parameter is required."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        for of, target in (
+        for release_ident, target in (
             (ident("web", "1.9"), Target.X86_64_LINUX),
             (ident("web", "1.10"), Target.X86_64_LINUX),
             (ident("db", "3"), Target.X86_64_LINUX),
             (ident("web", "5"), Target.AARCH64_LINUX),
         ):
-            await depot.upload(artifact(tmp_path / "w", of, target=target), token)
-        assert await heads(depot, "unstable") == [
+            await depot.upload(artifact(tmp_path / "w", release_ident, target=target), token)
+        assert await list_heads(depot, "unstable") == [
             f"acme/db/3/{RELEASE}",
             f"acme/web/1.10/{RELEASE}",
         ]
-        assert await heads(depot, "unstable", "aarch64-linux") == [f"acme/web/5/{RELEASE}"]
-        assert await heads(depot, "nowhere") == []
+        assert await list_heads(depot, "unstable", "aarch64-linux") == [f"acme/web/5/{RELEASE}"]
+        assert await list_heads(depot, "nowhere") == []
         assert (
             await depot.ask(routes.CHANNEL_HEADS, origin="acme", channel="stable")
         ).status == 400
 
 
 async def test_whole_channels_are_promoted_and_demoted(tmp_path: Path) -> None:
-    """The target is made when it is missing; unstable and the channel itself are refused."""
+    """A missing destination is created. It cannot be `unstable` or the source channel."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
         for name in ("web", "db"):
             await depot.upload(artifact(tmp_path / "w", ident(name)), token)
 
         async def move(
-            route: routes.Route, source: str, target: str, by: str | None = token
+            route: routes.Route, source: str, target: str, caller_token: str | None = token
         ) -> int:
             return (
                 await depot.ask(
-                    route, token=by, query={"channel": target}, origin="acme", channel=source
+                    route,
+                    token=caller_token,
+                    query={"channel": target},
+                    origin="acme",
+                    channel=source,
                 )
             ).status
 
         assert await move(routes.PROMOTE_ALL, "unstable", "rc") == 200
-        assert await heads(depot, "rc") == [f"acme/db/1.0/{RELEASE}", f"acme/web/1.0/{RELEASE}"]
+        assert await list_heads(depot, "rc") == [
+            f"acme/db/1.0/{RELEASE}",
+            f"acme/web/1.0/{RELEASE}",
+        ]
         assert await move(routes.PROMOTE_ALL, "rc", "stable") == 200
         assert await move(routes.DEMOTE_ALL, "rc", "stable") == 200
-        assert await heads(depot, "stable") == []
+        assert await list_heads(depot, "stable") == []
         assert await move(routes.PROMOTE_ALL, "rc", "rc") == 400
         assert await move(routes.PROMOTE_ALL, "rc", "unstable") == 400
         assert await move(routes.DEMOTE_ALL, "unstable", "rc") == 400
@@ -218,49 +234,46 @@ async def test_whole_channels_are_promoted_and_demoted(tmp_path: Path) -> None:
         for other in others:
             assert await move(routes.PROMOTE_ALL, "rc", "stable", other) == 401
             assert await move(routes.DEMOTE_ALL, "rc", "stable", other) == 401
-        assert await heads(depot, "stable") == []
+        assert await list_heads(depot, "stable") == []
         assert await move(routes.PROMOTE_ALL, "unstable", "rc", others[2]) == 200
         assert (
             await depot.ask(routes.PROMOTE_ALL, token=token, origin="acme", channel="rc")
         ).status == 400
 
 
-async def test_lists_of_a_channel_are_ascending(tmp_path: Path) -> None:
-    """Of a name and of a version too."""
+async def test_channel_packages_are_listed_in_ascending_order(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        for of in (ident("web", "2"), ident("web", "1"), ident("db", "1")):
-            await depot.upload(artifact(tmp_path / "w", of), token)
-        place = {"origin": "acme", "channel": "unstable"}
-        for route, more, wanted in (
+        for release_ident in (ident("web", "2"), ident("web", "1"), ident("db", "1")):
+            await depot.upload(artifact(tmp_path / "w", release_ident), token)
+        params = {"origin": "acme", "channel": "unstable"}
+        for route, extra, expected in (
             (routes.CHANNEL_PKGS, {}, ["db/1", "web/1", "web/2"]),
             (routes.CHANNEL_LIST_NAME, {"name": "web"}, ["web/1", "web/2"]),
             (routes.CHANNEL_LIST_VERSION, {"name": "web", "version": "2"}, ["web/2"]),
         ):
-            answer = await depot.ask(route, **place, **more)
-            assert [f"{row['name']}/{row['version']}" for row in answer.json["data"]] == wanted
+            response = await depot.ask(route, **params, **extra)
+            assert [f"{row['name']}/{row['version']}" for row in response.json["data"]] == expected
 
 
-async def test_a_missing_channel_base_answers_as_stable(tmp_path: Path) -> None:
-    """Habitat's client 2 installs from `base`; an origin that has such a channel decides itself
-    what is in it.
-    """
+async def test_missing_base_channel_falls_back_to_stable(tmp_path: Path) -> None:
+    """Habitat 2 installs from `base`. An origin can override the fallback by creating it."""
     async with running_depot(tmp_path) as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
-        await depot.upload(made, token)
+        token, package = await depot.acme(), artifact(tmp_path / "w")
+        await depot.upload(package, token)
         base = {"origin": "acme", "channel": "base"}
         assert (await depot.ask(routes.CHANNEL_LATEST, name="web", **base)).status == 404
-        await depot.promote(made, "stable", token)
+        await depot.promote(package, "stable", token)
         assert (await depot.ask(routes.CHANNEL_LATEST, name="web", **base)).json[
             "checksum"
-        ] == made.checksum
+        ] == package.checksum
         assert (
-            await depot.ask(routes.CHANNEL_PACKAGE, channel="base", **parts(made.ident))
+            await depot.ask(routes.CHANNEL_PACKAGE, channel="base", **parts(package.ident))
         ).status == 200
         assert (await depot.ask(routes.CHANNEL_PKGS, **base)).json["total_count"] == 1
-        heads = (
+        body = (
             await depot.ask(routes.CHANNEL_HEADS, query={"target": "x86_64-linux"}, **base)
         ).json
-        assert (heads["channel"], len(heads["data"])) == ("base", 1)
+        assert (body["channel"], len(body["data"])) == ("base", 1)
         assert (await depot.ask(routes.CHANNEL_CREATE, token=token, **base)).status == 201
         assert (await depot.ask(routes.CHANNEL_LATEST, name="web", **base)).status == 404

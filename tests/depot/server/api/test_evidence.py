@@ -1,4 +1,8 @@
-"""Evidence in a depot: only what the package's origin has signed about exactly this package."""
+"""Tests for attestations: signed statements about a package, such as an SBOM or test results.
+
+The API calls them "evidence". The depot accepts only attestations that the package's origin signed
+for exactly that package.
+"""
 
 from __future__ import annotations
 
@@ -23,84 +27,95 @@ from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 pytestmark = pytest.mark.asyncio
 
 
-def evidence(made: Artifact, key: SecretSigningKey = KEY, kind: Kind = Kind.SBOM) -> bytes:
+def make_attestation(
+    package: Artifact, key: SecretSigningKey = KEY, kind: Kind = Kind.SBOM
+) -> bytes:
     return sign(
         kind,
-        (Subject(name="web.hart", digests={BLAKE2B: made.checksum}),),
+        (Subject(name="web.hart", digests={BLAKE2B: package.checksum}),),
         {"bomFormat": "CycloneDX"},
         key,
     )
 
 
-async def send(depot: RunningDepot, made: Artifact, data: bytes, token: str | None) -> int:
+async def upload_attestation(
+    depot: RunningDepot, package: Artifact, data: bytes, token: str | None
+) -> int:
     return (
-        await depot.ask(routes.EVIDENCE_UPLOAD, token=token, data=data, **parts(made.ident))
+        await depot.ask(routes.EVIDENCE_UPLOAD, token=token, data=data, **parts(package.ident))
     ).status
 
 
-async def fetch(depot: RunningDepot, made: Artifact) -> tuple[int, bytes]:
-    answer = await depot.ask(routes.EVIDENCE, **parts(made.ident))
-    return answer.status, answer.data
+async def fetch_attestations(depot: RunningDepot, package: Artifact) -> tuple[int, bytes]:
+    response = await depot.ask(routes.EVIDENCE, **parts(package.ident))
+    return response.status, response.data
 
 
-async def test_documents_about_a_package_are_added_and_none_is_removed(tmp_path: Path) -> None:
+async def test_attestations_are_append_only(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "d") as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
-        first, second = evidence(made), evidence(made, kind=Kind.TESTS)
-        assert await send(depot, made, first, token) == 404  # the package is not published yet
-        assert (await depot.upload(made, token)).status == 201
-        assert (await fetch(depot, made))[0] == 404
-        assert [await send(depot, made, data, token) for data in (first, first, second)] == [
+        token, package = await depot.acme(), artifact(tmp_path / "w")
+        first, second = make_attestation(package), make_attestation(package, kind=Kind.TESTS)
+        assert (
+            await upload_attestation(depot, package, first, token) == 404
+        )  # the package is not published yet
+        assert (await depot.upload(package, token)).status == 201
+        assert (await fetch_attestations(depot, package))[0] == 404
+        assert [
+            await upload_attestation(depot, package, data, token) for data in (first, first, second)
+        ] == [
             201,
             200,
             201,
         ]
-        assert await fetch(depot, made) == (200, first + second)
+        assert await fetch_attestations(depot, package) == (200, first + second)
         report = await check_store(depot.store)
         assert (report.evidence, report.findings) == (1, [])
 
 
-async def test_evidence_that_proves_nothing_is_refused(tmp_path: Path) -> None:
-    """A key of another origin, a key that is not published, another package, a changed document, no
-    document, no token.
-    """
+async def test_invalid_or_unauthorized_attestation_is_rejected(tmp_path: Path) -> None:
+    """The cases include foreign and unknown keys, another package, and a tampered document."""
     async with running_depot(tmp_path / "d") as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
+        token, package = await depot.acme(), artifact(tmp_path / "w")
         other = artifact(tmp_path / "w", content=b"another")
-        assert (await depot.upload(made, token)).status == 201
-        changed = bytearray(evidence(made))
+        assert (await depot.upload(package, token)).status == 201
+        changed = bytearray(make_attestation(package))
         changed[changed.index(b'"payload":"') + 40] ^= 1
         for data in (
-            evidence(made, OTHER),
-            evidence(made, STRANGER),
-            evidence(other),
+            make_attestation(package, OTHER),
+            make_attestation(package, STRANGER),
+            make_attestation(other),
             bytes(changed),
             b"",
             b"[]\n{}\n\xff",
         ):
-            assert await send(depot, made, data, token) == 422, data
-        assert await send(depot, made, evidence(made), None) == 401
-        assert await send(depot, made, evidence(made), await depot.token("mallory")) == 403
-        assert (await fetch(depot, made))[0] == 404
+            assert await upload_attestation(depot, package, data, token) == 422, data
+        assert await upload_attestation(depot, package, make_attestation(package), None) == 401
+        assert (
+            await upload_attestation(
+                depot, package, make_attestation(package), await depot.token("mallory")
+            )
+            == 403
+        )
+        assert (await fetch_attestations(depot, package))[0] == 404
 
 
-async def test_verify_names_damaged_evidence(tmp_path: Path) -> None:
+async def test_store_check_reports_a_corrupt_attestation(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "d") as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
-        assert (await depot.upload(made, token)).status == 201
-        assert await send(depot, made, evidence(made), token) == 201
+        token, package = await depot.acme(), artifact(tmp_path / "w")
+        assert (await depot.upload(package, token)).status == 201
+        assert await upload_attestation(depot, package, make_attestation(package), token) == 201
         (file,) = (tmp_path / "d/evidence").glob(f"*/*{SUFFIX}")
         file.write_bytes(file.read_bytes().replace(b'"sig":"', b'"sig":"AAAA', 1))
         report = await check_store(depot.store)
-        assert [each.thing for each in report.findings] == [
-            f"attestations of {made.ident} for {made.target}"
+        assert [finding.thing for finding in report.findings] == [
+            f"attestations of {package.ident} for {package.target}"
         ]
 
 
-async def published(
+async def publish_file(
     depot: RunningDepot, token: str | None, keys: KeyCache, file: Path
 ) -> list[object]:
-    """What an upload reports, without its progress."""
+    """Publish a file and return the EvidenceSkipped events."""
     events: list[object] = []
     async with Depot(depot.url, token=token) as client:
         publisher = Publisher(client, keys, [], channel=None, force=False, watch=events.append)
@@ -108,60 +123,75 @@ async def published(
     return [event for event in events if isinstance(event, EvidenceSkipped)]
 
 
-async def test_a_package_is_uploaded_with_the_evidence_beside_it(
+async def test_publisher_uploads_the_attestation_file_next_to_the_package(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    keys, made = KeyCache(tmp_path / "keys"), artifact(tmp_path / "w")
+    keys, package = KeyCache(tmp_path / "keys"), artifact(tmp_path / "w")
     keys.store(KEY.public)
-    file = tmp_path / made.ident.archive_name(made.target)
-    file.write_bytes(made.data)
-    beside(file).write_bytes(evidence(made))
+    file = tmp_path / package.ident.archive_name(package.target)
+    file.write_bytes(package.data)
+    beside(file).write_bytes(make_attestation(package))
     async with running_depot(tmp_path / "d") as depot:
         token = await depot.acme()
-        assert await published(depot, token, keys, file) == []
-        assert await fetch(depot, made) == (200, evidence(made))
-        beside(file).write_bytes(evidence(made, kind=Kind.TESTS))  # results of later tests
-        assert await published(depot, token, keys, file) == []
-        assert await fetch(depot, made) == (200, evidence(made) + evidence(made, kind=Kind.TESTS))
-    older = tuple(
+        assert await publish_file(depot, token, keys, file) == []
+        assert await fetch_attestations(depot, package) == (200, make_attestation(package))
+        beside(file).write_bytes(
+            make_attestation(package, kind=Kind.TESTS)
+        )  # results of later tests
+        assert await publish_file(depot, token, keys, file) == []
+        assert await fetch_attestations(depot, package) == (
+            200,
+            make_attestation(package) + make_attestation(package, kind=Kind.TESTS),
+        )
+    legacy_routes = tuple(
         route for route in routes.ROUTES if route not in (routes.EVIDENCE, routes.EVIDENCE_UPLOAD)
     )
-    monkeypatch.setattr(routes, "ROUTES", older)
+    monkeypatch.setattr(routes, "ROUTES", legacy_routes)
     async with running_depot(tmp_path / "older") as depot:
-        assert await published(depot, await depot.acme(), keys, file) == [
-            EvidenceSkipped(ident=made.ident)
+        assert await publish_file(depot, await depot.acme(), keys, file) == [
+            EvidenceSkipped(ident=package.ident)
         ]
 
 
-async def test_data_of_an_earlier_release_opens_and_takes_evidence(tmp_path: Path) -> None:
-    """Such a depot has no folder for it, and an earlier release ignores the folder."""
+async def test_data_directory_of_an_older_version_accepts_attestations(tmp_path: Path) -> None:
+    """Older versions of Stead neither create nor read the `evidence` directory."""
     async with running_depot(tmp_path / "d") as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
-        assert (await depot.upload(made, token)).status == 201
+        token, package = await depot.acme(), artifact(tmp_path / "w")
+        assert (await depot.upload(package, token)).status == 201
         assert not (tmp_path / "d/evidence").exists()
     async with running_depot(tmp_path / "d") as depot:
         assert (await check_store(depot.store)).findings == []
-        assert await send(depot, made, evidence(made), await depot.token("alice")) == 201
+        assert (
+            await upload_attestation(
+                depot, package, make_attestation(package), await depot.token("alice")
+            )
+            == 201
+        )
 
 
-async def test_the_evidence_of_an_installed_package_is_downloaded_on_request(
+async def test_attestations_of_an_installed_package_can_be_downloaded(
     tmp_path: Path,
 ) -> None:
-    keys, made = KeyCache(tmp_path / "keys"), artifact(tmp_path / "w", relocatable=True)
+    keys, archive = KeyCache(tmp_path / "keys"), artifact(tmp_path / "w", relocatable=True)
     keys.store(KEY.public)
     tree = InstalledTree(Root(tmp_path / "root"))
     async with running_depot(tmp_path / "d") as depot:
         token = await depot.acme()
-        assert (await depot.upload(made, token)).status == 201
+        assert (await depot.upload(archive, token)).status == 201
         async with Depot(depot.url) as client:
             package = (
                 await install(
-                    client, tree, keys, made.ident, channel="unstable", target=str(made.target)
+                    client,
+                    tree,
+                    keys,
+                    archive.ident,
+                    channel="unstable",
+                    target=str(archive.target),
                 )
             ).package
-            assert await download_attestations(client, tree, package) == [made.ident]
-            assert await send(depot, made, evidence(made), token) == 201
+            assert await download_attestations(client, tree, package) == [archive.ident]
+            assert await upload_attestation(depot, archive, make_attestation(archive), token) == 201
             assert await download_attestations(client, tree, package) == []
     assert beside(
-        tree.root.artifacts / made.ident.archive_name(made.target)
-    ).read_bytes() == evidence(made)
+        tree.root.artifacts / archive.ident.archive_name(archive.target)
+    ).read_bytes() == make_attestation(archive)

@@ -1,4 +1,4 @@
-"""Origins, their keys, and who I am, over HTTP."""
+"""Tests for the HTTP routes for origins (publisher namespaces), their keys and the profile."""
 
 from __future__ import annotations
 
@@ -14,37 +14,35 @@ from tests.support.depot.running_depot import running_depot
 pytestmark = pytest.mark.asyncio
 
 
-async def test_creating_an_origin_makes_its_owner(tmp_path: Path) -> None:
-    """201 with the API's fields; then it is shown, and in the owner's list."""
+async def test_creator_of_an_origin_becomes_its_owner(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.token()
-        made = await depot.ask(routes.ORIGIN_CREATE, token=token, json={"name": "acme"})
-        assert made.status == 201
-        assert set(made.json) == {
+        created = await depot.ask(routes.ORIGIN_CREATE, token=token, json={"name": "acme"})
+        assert created.status == 201
+        assert set(created.json) == {
             "owner_id",
             "name",
             "created_at",
             "updated_at",
             "default_package_visibility",
         }
-        shown = await depot.ask(routes.ORIGIN_SHOW, origin="acme")
-        assert shown.json == {
-            "owner_id": made.json["owner_id"],
+        response = await depot.ask(routes.ORIGIN_SHOW, origin="acme")
+        assert response.json == {
+            "owner_id": created.json["owner_id"],
             "name": "acme",
             "private_key_name": None,
             "default_package_visibility": "public",
             "owner_account": "alice",
         }
-        (mine,) = (await depot.ask(routes.USER_ORIGINS, token=token)).json
-        assert (mine["name"], mine["package_count"]) == ("acme", "0")
+        (origin,) = (await depot.ask(routes.USER_ORIGINS, token=token)).json
+        assert (origin["name"], origin["package_count"]) == ("acme", "0")
         assert (await depot.ask(routes.USER_ORIGINS, token=await depot.token("bob"))).json == []
 
 
-async def test_creating_an_origin_wants_an_admin_token_and_a_name(tmp_path: Path) -> None:
-    """401, 403, 417, 409, 400."""
+async def test_creating_an_origin_requires_an_admin_token_and_a_valid_name(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.token()
-        for by, body, status in (
+        for caller_token, body, status in (
             (None, {"name": "acme"}, 401),
             (await depot.token("bob", "publish:*", "promote:*"), {"name": "acme"}, 403),
             (token, {"name": "Acme"}, 417),
@@ -56,30 +54,31 @@ async def test_creating_an_origin_wants_an_admin_token_and_a_name(tmp_path: Path
             (token, {"name": "other", "default_package_visibility": None}, 201),
             (token, {"name": "acme"}, 409),
         ):
-            assert (await depot.ask(routes.ORIGIN_CREATE, token=by, json=body)).status == status, (
-                body
-            )
+            assert (
+                await depot.ask(routes.ORIGIN_CREATE, token=caller_token, json=body)
+            ).status == status, body
         assert (await depot.ask(routes.ORIGIN_SHOW, origin="a")).status == 404
 
 
-async def test_the_profile_names_the_account(tmp_path: Path) -> None:
-    """Any token will do; none is 401."""
+async def test_profile_returns_the_account_of_any_valid_token(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        shown = await depot.ask(routes.PROFILE, token=await depot.token("alice", "read"))
-        assert (shown.json["name"], shown.json["id"]) == ("alice", "1")
+        response = await depot.ask(routes.PROFILE, token=await depot.token("alice", "read"))
+        assert (response.json["name"], response.json["id"]) == ("alice", "1")
         assert (await depot.ask(routes.PROFILE)).status == 401
         assert (await depot.ask(routes.USER_ORIGINS)).status == 401
 
 
-async def test_a_key_is_uploaded_once_and_downloaded_as_it_is(tmp_path: Path) -> None:
-    """Listed newest first; X-Filename as the client's cache names it."""
+async def test_uploaded_key_is_listed_and_downloaded_unchanged(tmp_path: Path) -> None:
+    """Keys are listed newest first. X-Filename is the name used in the client's key cache."""
     newer = generate_signing_pair("acme", "20270101000000", seed=bytes([7]) * 32)
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        place = {"origin": "acme", "revision": newer.key.revision}
-        made = await depot.ask(routes.KEY_UPLOAD, token=token, data=newer.public.text(), **place)
-        assert (made.status, made.data) == (201, b"/origins/acme/keys/20270101000000")
-        assert made.headers["Location"] == "/v1/depot/origins/acme/keys/20270101000000"
+        params = {"origin": "acme", "revision": newer.key.revision}
+        created = await depot.ask(
+            routes.KEY_UPLOAD, token=token, data=newer.public.text(), **params
+        )
+        assert (created.status, created.data) == (201, b"/origins/acme/keys/20270101000000")
+        assert created.headers["Location"] == "/v1/depot/origins/acme/keys/20270101000000"
         listed = (await depot.ask(routes.KEY_LIST, origin="acme")).json
         assert listed == [
             {
@@ -89,14 +88,14 @@ async def test_a_key_is_uploaded_once_and_downloaded_as_it_is(tmp_path: Path) ->
             }
             for key in (newer, KEY)
         ]
-        for route, more in (
+        for route, extra in (
             (routes.KEY_LATEST, {}),
             (routes.KEY_DOWNLOAD, {"revision": newer.key.revision}),
         ):
-            got = await depot.ask(route, origin="acme", **more)
-            assert got.data.decode() == newer.public.text()
-            assert got.headers[routes.X_FILENAME] == "acme-20270101000000.pub"
-            assert got.headers["Cache-Control"] == routes.NO_CACHE
+            response = await depot.ask(route, origin="acme", **extra)
+            assert response.data.decode() == newer.public.text()
+            assert response.headers[routes.X_FILENAME] == "acme-20270101000000.pub"
+            assert response.headers["Cache-Control"] == routes.NO_CACHE
         assert (
             await depot.ask(routes.KEY_DOWNLOAD, origin="acme", revision="20000101000000")
         ).status == 404
@@ -104,15 +103,15 @@ async def test_a_key_is_uploaded_once_and_downloaded_as_it_is(tmp_path: Path) ->
         assert (await depot.ask(routes.KEY_LIST, origin="nobody")).json == []
 
 
-async def test_a_publisher_gets_409_for_a_known_key_but_cannot_bring_a_new_one(
+async def test_publish_token_gets_409_for_a_known_key_and_cannot_add_a_new_one(
     tmp_path: Path,
 ) -> None:
-    """Habitat's client uploads the key before each package; a stolen publishing token must not add
-    its own.
+    """Habitat's client uploads the key before each package, but a stolen token must not add
+    keys.
     """
     async with running_depot(tmp_path) as depot:
         await depot.acme()
-        robot = await depot.token("alice", "publish:acme")
+        ci_token = await depot.token("alice", "publish:acme")
 
         async def upload(token: str | None, text: str, revision: str) -> int:
             return (
@@ -121,8 +120,8 @@ async def test_a_publisher_gets_409_for_a_known_key_but_cannot_bring_a_new_one(
                 )
             ).status
 
-        assert await upload(robot, KEY.public.text(), KEY.key.revision) == 409
-        assert await upload(robot, STRANGER.public.text(), STRANGER.key.revision) == 403
+        assert await upload(ci_token, KEY.public.text(), KEY.key.revision) == 409
+        assert await upload(ci_token, STRANGER.public.text(), STRANGER.key.revision) == 403
         assert await upload(None, KEY.public.text(), KEY.key.revision) == 401
         assert (
             await upload(await depot.token("mallory"), KEY.public.text(), KEY.key.revision) == 403
@@ -135,8 +134,8 @@ async def test_a_publisher_gets_409_for_a_known_key_but_cannot_bring_a_new_one(
         )
 
 
-async def test_what_is_not_this_public_signing_key_is_refused(tmp_path: Path) -> None:
-    """A secret key, another origin's, another revision's, junk: 422, and nothing is stored."""
+async def test_invalid_or_mismatched_public_key_is_rejected(tmp_path: Path) -> None:
+    """The cases include a secret key and keys of another origin or revision."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
         for text in (
@@ -147,12 +146,12 @@ async def test_what_is_not_this_public_signing_key_is_refused(tmp_path: Path) ->
             "",
             "x" * 10_000,
         ):
-            answer = await depot.ask(
+            response = await depot.ask(
                 routes.KEY_UPLOAD,
                 token=token,
                 data=text,
                 origin="acme",
                 revision=STRANGER.key.revision,
             )
-            assert answer.status in (413, 422), text[:20]
+            assert response.status in (413, 422), text[:20]
         assert len((await depot.ask(routes.KEY_LIST, origin="acme")).json) == 1

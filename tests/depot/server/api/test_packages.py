@@ -1,4 +1,7 @@
-"""Packages over HTTP: publish, describe, list, search."""
+"""Tests for the HTTP routes that upload, describe, list and search packages.
+
+The API is compatible with Builder, Chef Habitat's package server.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ from tests.support.paths import VECTORS
 pytestmark = pytest.mark.asyncio
 
 HAB = {"User-Agent": "hab/1.6.1/20260101000000 (aarch64-linux; 6.1.0)"}
-# What Habitat's client or its tools read from a package.
+# The package fields that Habitat's client and tools read.
 FIELDS = {
     "id", "owner_id", "name", "ident", "ident_array", "checksum", "manifest", "config", "target",
     "deps", "tdeps", "build_deps", "build_tdeps", "exposes", "visibility", "created_at",
@@ -27,69 +30,69 @@ FIELDS = {
 }  # fmt: skip
 
 
-async def publish(depot: RunningDepot, token: str, made: Artifact) -> Artifact:
-    answer = await depot.upload(made, token)
-    assert answer.status == 201, answer
-    return made
+async def publish(depot: RunningDepot, token: str, package: Artifact) -> Artifact:
+    response = await depot.upload(package, token)
+    assert response.status == 201, response
+    return package
 
 
-async def test_an_upload_answers_201_with_the_place_of_the_package(tmp_path: Path) -> None:
-    """Location and body as the API has them."""
+async def test_upload_returns_201_with_the_download_location(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
-        answer = await depot.upload(made, token)
-        assert answer.status == 201
-        assert answer.data == f"/pkgs/{made.ident}/download".encode()
+        token, package = await depot.acme(), artifact(tmp_path / "w")
+        response = await depot.upload(package, token)
+        assert response.status == 201
+        assert response.data == f"/pkgs/{package.ident}/download".encode()
         assert (
-            answer.headers["Location"]
-            == f"/v1/depot/pkgs/{made.ident}/download?target=x86_64-linux"
+            response.headers["Location"]
+            == f"/v1/depot/pkgs/{package.ident}/download?target=x86_64-linux"
         )
-        assert await depot.get(answer.headers["Location"]) == 200
+        assert await depot.get(response.headers["Location"]) == 200
 
 
 async def test_an_upload_may_be_chunked(tmp_path: Path) -> None:
     """Habitat's client never sends a length."""
 
-    async def pieces(data: bytes) -> object:
-        for at in range(0, len(data), 700):
-            yield data[at : at + 700]
+    async def iter_chunks(data: bytes) -> object:
+        for offset in range(0, len(data), 700):
+            yield data[offset : offset + 700]
 
     async with running_depot(tmp_path) as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w", content=b"x" * 10_000)
-        assert (await depot.upload(made, token, data=pieces(made.data))).status == 201
+        token, package = await depot.acme(), artifact(tmp_path / "w", content=b"x" * 10_000)
+        assert (await depot.upload(package, token, data=iter_chunks(package.data))).status == 201
 
 
-async def test_an_upload_that_is_refused_for_load_says_when_to_come_back(
+async def test_overloaded_depot_rejects_uploads_with_retry_after(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """503 with Retry-After; a refusal for another reason has none."""
+    """Other errors have no Retry-After header."""
     async with running_depot(tmp_path) as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
+        token, package = await depot.acme(), artifact(tmp_path / "w")
         with monkeypatch.context() as patched:
             patched.setattr(limits, "CONCURRENT_UPLOADS_MAX", 0)
-            refused = await depot.upload(made, token)
+            refused = await depot.upload(package, token)
         assert (refused.status, refused.headers["Retry-After"]) == (503, "10")
-        assert "Retry-After" not in (await depot.upload(made, None)).headers
+        assert "Retry-After" not in (await depot.upload(package, None)).headers
 
 
-async def test_an_upload_is_for_members_with_the_scope(tmp_path: Path) -> None:
-    """401 for nobody, 403 for anybody else; nothing is stored."""
+async def test_upload_requires_membership_and_the_publish_scope(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         await depot.acme()
-        made = artifact(tmp_path / "w")
-        assert (await depot.upload(made, None)).status == 401
+        package = artifact(tmp_path / "w")
+        assert (await depot.upload(package, None)).status == 401
         for account, scope in (
             ("mallory", "admin"),
             ("alice", "read"),
             ("alice", "publish:other"),
             ("alice", "promote:*"),
         ):
-            assert (await depot.upload(made, await depot.token(account, scope))).status == 403, (
+            assert (await depot.upload(package, await depot.token(account, scope))).status == 403, (
                 account,
                 scope,
             )
         assert depot.blobs() == []
-        assert (await depot.upload(made, await depot.token("alice", "publish:acme"))).status == 201
+        assert (
+            await depot.upload(package, await depot.token("alice", "publish:acme"))
+        ).status == 201
 
 
 @pytest.mark.parametrize(
@@ -103,65 +106,66 @@ async def test_an_upload_is_for_members_with_the_scope(tmp_path: Path) -> None:
         ({"forced": "perhaps"}, 400),
     ],
 )
-async def test_an_upload_with_a_wrong_query_is_refused(
+async def test_upload_with_invalid_parameters_is_rejected(
     tmp_path: Path, query: dict[str, str], status: int
 ) -> None:
-    """And nothing is stored."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
         assert (await depot.upload(artifact(tmp_path / "w"), token, **query)).status == status
         assert depot.blobs() == []
 
 
-async def test_refusals_carry_builders_texts(tmp_path: Path) -> None:
-    """Habitat's client shows them."""
+async def test_upload_errors_use_builders_error_codes(tmp_path: Path) -> None:
+    """Habitat's client displays these codes."""
     async with running_depot(tmp_path) as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
-        assert (await depot.upload(made, token, checksum="0" * 64)).data == b"ds:up:3"
-        assert (await depot.upload(made, token, at=ident("other"))).data == b"ds:up:6"
+        token, package = await depot.acme(), artifact(tmp_path / "w")
+        assert (await depot.upload(package, token, checksum="0" * 64)).data == b"ds:up:3"
+        assert (await depot.upload(package, token, at=ident("other"))).data == b"ds:up:6"
         explained = await depot.ask(
             routes.UPLOAD,
             token=token,
             data=b"junk",
-            query={"checksum": made.checksum},
+            query={"checksum": package.checksum},
             headers={"Accept": routes.PROBLEM_JSON},
-            **parts(made.ident),
+            **parts(package.ident),
         )
         assert explained.status == 422
         assert "has checksum" in routes.problem_text(explained.json)
 
 
-async def test_a_second_upload_is_409_with_the_checksum_of_the_first(tmp_path: Path) -> None:
-    """Same bytes or others."""
+async def test_duplicate_upload_returns_409_with_the_existing_checksum(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
         first = await publish(depot, token, artifact(tmp_path / "w"))
-        for made in (first, artifact(tmp_path / "w", content=b"other")):
-            answer = await depot.upload(made, token)
-            assert (answer.status, answer.headers[routes.X_CHECKSUM]) == (409, first.checksum)
-            assert b"is already published" in answer.data
+        for package in (first, artifact(tmp_path / "w", content=b"other")):
+            response = await depot.upload(package, token)
+            assert (response.status, response.headers[routes.X_CHECKSUM]) == (409, first.checksum)
+            assert b"is already published" in response.data
 
 
-async def test_a_body_over_the_cap_is_413_and_leaves_nothing(tmp_path: Path) -> None:
-    """With and without a length."""
+async def test_oversized_upload_returns_413_and_stores_nothing(tmp_path: Path) -> None:
+    """The limit applies with and without Content-Length."""
 
-    async def pieces(data: bytes) -> object:
+    async def iter_chunks(data: bytes) -> object:
         yield data
 
     async with running_depot(tmp_path, max_upload=1000) as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w", content=os.urandom(5000))
-        assert (await depot.upload(made, token)).status == 413
-        assert (await depot.upload(made, token, data=pieces(made.data))).status == 413
+        token, package = await depot.acme(), artifact(tmp_path / "w", content=os.urandom(5000))
+        assert (await depot.upload(package, token)).status == 413
+        assert (await depot.upload(package, token, data=iter_chunks(package.data))).status == 413
         await depot.idle()
         assert depot.blobs() == []
 
 
 async def test_a_package_has_every_field_that_clients_read(tmp_path: Path) -> None:
-    """Ids are strings, times naive, dependencies idents; long texts only in channels."""
+    """IDs are strings and times have no zone.
+
+    Only channel routes return the manifest and config.
+    """
     dep = Ident("core", "glibc", "2.36", RELEASE)
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        of = {
+        metadata = {
             "deps": (dep,),
             "tdeps": (dep,),
             "exposes": (80,),
@@ -169,10 +173,10 @@ async def test_a_package_has_every_field_that_clients_read(tmp_path: Path) -> No
             "svc_user": "root",
             "is_service": True,
         }
-        made = await publish(depot, token, artifact(tmp_path / "w", **of))
-        shown = await depot.ask(routes.PACKAGE, **parts(made.ident))
-        assert shown.status == 200
-        body = shown.json
+        package = await publish(depot, token, artifact(tmp_path / "w", **metadata))
+        response = await depot.ask(routes.PACKAGE, **parts(package.ident))
+        assert response.status == 200
+        body = response.json
         assert FIELDS | {"size", "c_library"} == set(body)
         assert isinstance(body["id"], str)
         assert isinstance(body["owner_id"], str)
@@ -195,32 +199,35 @@ async def test_a_package_has_every_field_that_clients_read(tmp_path: Path) -> No
             True,
         )
         assert (body["checksum"], body["size"], body["channels"]) == (
-            made.checksum,
-            len(made.data),
+            package.checksum,
+            len(package.data),
             ["unstable"],
         )
         assert (body["manifest"], body["config"]) == ("", "")
         assert len(body["created_at"]) == len("2026-01-01T00:00:00.000000")
-        inside = (
-            await depot.ask(routes.CHANNEL_PACKAGE, channel="unstable", **parts(made.ident))
+        channel_record = (
+            await depot.ask(routes.CHANNEL_PACKAGE, channel="unstable", **parts(package.ident))
         ).json
-        assert (inside["manifest"], inside["config"]) == ("# made for a test\n", "port = 80\n")
+        assert (channel_record["manifest"], channel_record["config"]) == (
+            "# made for a test\n",
+            "port = 80\n",
+        )
 
 
-async def test_a_cache_in_front_of_the_depot_learns_that_a_release_is_yanked(
+async def test_yanking_a_release_changes_its_etag(
     tmp_path: Path,
 ) -> None:
-    """It may keep the record, and has to ask whether it is still right. The file never changes."""
+    """HTTP caches must revalidate the metadata, but may keep the immutable package file."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        made = await publish(depot, token, artifact(tmp_path / "w"))
-        first = await depot.ask(routes.PACKAGE, **parts(made.ident))
+        package = await publish(depot, token, artifact(tmp_path / "w"))
+        first = await depot.ask(routes.PACKAGE, **parts(package.ident))
         assert (first.headers["Cache-Control"], first.headers["Vary"]) == (
             routes.REVALIDATED,
             "User-Agent",
         )
-        known = {"If-None-Match": first.headers["ETag"]}
-        again = await depot.ask(routes.PACKAGE, headers=known, **parts(made.ident))
+        conditional_headers = {"If-None-Match": first.headers["ETag"]}
+        again = await depot.ask(routes.PACKAGE, headers=conditional_headers, **parts(package.ident))
         assert (again.status, again.data, again.headers["ETag"]) == (
             304,
             b"",
@@ -231,39 +238,41 @@ async def test_a_cache_in_front_of_the_depot_learns_that_a_release_is_yanked(
                 routes.RELEASE_NOTICE,
                 token=token,
                 json={"reason": "loses data"},
-                **parts(made.ident),
+                **parts(package.ident),
             )
         ).status == 204
-        changed = await depot.ask(routes.PACKAGE, headers=known, **parts(made.ident))
+        changed = await depot.ask(
+            routes.PACKAGE, headers=conditional_headers, **parts(package.ident)
+        )
         assert (changed.status, changed.json["yanked"]) == (200, "loses data")
-        assert (await depot.ask(routes.DOWNLOAD, **parts(made.ident))).headers[
+        assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).headers[
             "Cache-Control"
         ] == routes.CACHE_YEAR
 
 
-async def test_the_latest_is_by_version_then_release_and_by_target(tmp_path: Path) -> None:
-    """Query first, then the User-Agent, then x86_64-linux."""
+async def test_latest_release_is_selected_by_target_version_and_release(tmp_path: Path) -> None:
+    """The target comes from the query, then the User-Agent, and defaults to x86_64-linux."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        for of, target in (
+        for release_ident, target in (
             (ident(version="1.9"), Target.X86_64_LINUX),
             (ident(version="1.10", release="20260101000000"), Target.X86_64_LINUX),
             (ident(version="1.10", release="20260101000001"), Target.X86_64_LINUX),
             (ident(version="1.10-rc1"), Target.X86_64_LINUX),
             (ident(version="2.0"), Target.AARCH64_LINUX),
         ):
-            await publish(depot, token, artifact(tmp_path / "w", of, target=target))
+            await publish(depot, token, artifact(tmp_path / "w", release_ident, target=target))
 
         async def latest(
-            query: dict[str, str] | None = None, headers: dict[str, str] | None = None, **more: str
+            query: dict[str, str] | None = None, headers: dict[str, str] | None = None, **extra: str
         ) -> str:
-            route = routes.LATEST_OF_VERSION if more else routes.LATEST
-            answer = await depot.ask(
-                route, query=query, headers=headers, origin="acme", name="web", **more
+            route = routes.LATEST_OF_VERSION if extra else routes.LATEST
+            response = await depot.ask(
+                route, query=query, headers=headers, origin="acme", name="web", **extra
             )
-            assert answer.status == 200
-            assert answer.headers["Cache-Control"] == routes.NO_CACHE
-            return "/".join(answer.json["ident_array"])
+            assert response.status == 200
+            assert response.headers["Cache-Control"] == routes.NO_CACHE
+            return "/".join(response.json["ident_array"])
 
         assert await latest() == "acme/web/1.10/20260101000001"
         assert await latest({"target": "aarch64-linux"}) == f"acme/web/2.0/{RELEASE}"
@@ -272,8 +281,8 @@ async def test_the_latest_is_by_version_then_release_and_by_target(tmp_path: Pat
         assert await latest(version="1.9") == f"acme/web/1.9/{RELEASE}"
 
 
-async def test_what_is_not_there_is_404_with_a_text(tmp_path: Path) -> None:
-    """Names that cannot exist too; lists are empty instead."""
+async def test_missing_package_returns_404_and_lists_are_empty(tmp_path: Path) -> None:
+    """Invalid names are treated as missing."""
     async with running_depot(tmp_path) as depot:
         for path in (
             "/depot/pkgs/acme/web/latest",
@@ -282,16 +291,16 @@ async def test_what_is_not_there_is_404_with_a_text(tmp_path: Path) -> None:
             "/depot/pkgs/acme/web/1/x",
             f"/depot/pkgs/acme/web/1/{RELEASE}/download",
         ):
-            answer = await depot.ask(path)
-            assert (answer.status, bool(answer.data)) == (404, True), path
+            response = await depot.ask(path)
+            assert (response.status, bool(response.data)) == (404, True), path
         for path in (
             "/depot/pkgs/acme",
             "/depot/pkgs/ACME/x",
             "/depot/pkgs/acme/web/1",
             "/depot/pkgs/search/x",
         ):
-            answer = await depot.ask(path)
-            assert (answer.status, answer.json) == (
+            response = await depot.ask(path)
+            assert (response.status, response.json) == (
                 200,
                 {"range_start": 0, "range_end": 0, "total_count": 0, "data": []},
             ), path
@@ -302,31 +311,31 @@ async def test_what_is_not_there_is_404_with_a_text(tmp_path: Path) -> None:
         ).status == 422
 
 
-async def test_one_package_is_described_for_its_own_target(tmp_path: Path) -> None:
-    """An explicit target is obeyed; without one the client's own is preferred, then any."""
+async def test_package_lookup_filters_by_target_only_when_one_is_given(tmp_path: Path) -> None:
+    """Without a target, the depot prefers the client's platform and falls back to any other."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        made = await publish(depot, token, artifact(tmp_path / "w", target=Target.AARCH64_LINUX))
+        package = await publish(depot, token, artifact(tmp_path / "w", target=Target.AARCH64_LINUX))
         for query, status in (
             ({"target": "aarch64-linux"}, 200),
             ({"target": "x86_64-linux"}, 404),
             (None, 200),
         ):
             assert (
-                await depot.ask(routes.PACKAGE, query=query, **parts(made.ident))
+                await depot.ask(routes.PACKAGE, query=query, **parts(package.ident))
             ).status == status
 
 
 @pytest.mark.slow
-async def test_lists_are_paged_by_fifty_with_206_while_more_follows(tmp_path: Path) -> None:
-    """Newest text first; `range` is an exact offset; a negative one is everything."""
+async def test_lists_return_pages_of_fifty_with_206_until_the_last(tmp_path: Path) -> None:
+    """`range` is an exact offset, and a negative value requests all rows."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        offered = [
+        packages = [
             artifact(tmp_path / "w", ident(release=f"{20260101000000 + number}"))
             for number in range(52)
         ]
-        await asyncio.gather(*(publish(depot, token, made) for made in offered))
+        await asyncio.gather(*(publish(depot, token, package) for package in packages))
         first = await depot.ask(routes.LIST_NAME, origin="acme", name="web")
         assert (
             first.status,
@@ -350,10 +359,10 @@ async def test_lists_are_paged_by_fifty_with_206_while_more_follows(tmp_path: Pa
         assert [(row["name"], row["version"], row["release"]) for row in names.json["data"]] == [
             ("web", None, None)
         ]
-        # whole pages: what is said of their start is true of the rows
-        for asked in ("50", "51", "70"):
+        # Channel lists round the offset down to a page boundary and report the actual start.
+        for offset in ("50", "51", "70"):
             channel = await depot.ask(
-                routes.CHANNEL_PKGS, query={"range": asked}, origin="acme", channel="unstable"
+                routes.CHANNEL_PKGS, query={"range": offset}, origin="acme", channel="unstable"
             )
             assert [row["release"] for row in channel.json["data"]] == [
                 "20260101000050",
@@ -364,14 +373,13 @@ async def test_lists_are_paged_by_fifty_with_206_while_more_follows(tmp_path: Pa
                 50,
                 51,
             )
-        for wrong in ("abc", "1.5", "9" * 20):
+        for invalid in ("abc", "1.5", "9" * 20):
             assert (
-                await depot.ask(routes.LIST_ORIGIN, query={"range": wrong}, origin="acme")
+                await depot.ask(routes.LIST_ORIGIN, query={"range": invalid}, origin="acme")
             ).status == 400
 
 
-async def test_a_search_finds_names_by_words_and_beginnings(tmp_path: Path) -> None:
-    """Distinct names, as Habitat's client asks."""
+async def test_search_matches_words_and_prefixes(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
         for name in ("web", "web-admin", "db"):
@@ -382,26 +390,27 @@ async def test_a_search_finds_names_by_words_and_beginnings(tmp_path: Path) -> N
             ("WEB", ["web", "web-admin"]),
             ("x'--", []),
         ):
-            found = await depot.ask(routes.SEARCH.path(query=text), query={"distinct": "true"})
-            assert [row["name"] for row in found.json["data"]] == names, text
-        assert await depot.get("/v1/depot/pkgs/search/w%FF") == 422  # no text at all
+            response = await depot.ask(routes.SEARCH.path(query=text), query={"distinct": "true"})
+            assert [row["name"] for row in response.json["data"]] == names, text
+        assert await depot.get("/v1/depot/pkgs/search/w%FF") == 422  # invalid UTF-8
 
 
-async def test_the_newest_release_of_a_version_is_one_that_hosts_can_get(tmp_path: Path) -> None:
-    """If there is one."""
+async def test_latest_release_of_a_version_skips_yanked_ones_unless_all_are_yanked(
+    tmp_path: Path,
+) -> None:
     async with running_depot(tmp_path) as depot:
         token, releases = await depot.acme(), ("20260101000000", "20260102000000")
-        made = [
-            await publish(depot, token, artifact(tmp_path / "w", ident(release=each)))
-            for each in releases
+        packages = [
+            await publish(depot, token, artifact(tmp_path / "w", ident(release=release)))
+            for release in releases
         ]
-        for each, newest in zip(reversed(made), (releases[0], releases[1]), strict=True):
+        for package, newest in zip(reversed(packages), (releases[0], releases[1]), strict=True):
             assert (
                 await depot.ask(
                     routes.RELEASE_NOTICE,
                     token=token,
                     json={"reason": "broken"},
-                    **parts(each.ident),
+                    **parts(package.ident),
                 )
             ).status == 204
             assert [
@@ -410,14 +419,12 @@ async def test_the_newest_release_of_a_version_is_one_that_hosts_can_get(tmp_pat
             ] == [newest]
 
 
-async def test_versions_and_channels_of_a_package(tmp_path: Path) -> None:
-    """Counts are strings, the newest release stands beside its version, channels in descending
-    order.
-    """
+async def test_versions_and_channels_of_a_package_are_listed(tmp_path: Path) -> None:
+    """Counts are strings, and channels are in descending order."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        made = await publish(depot, token, artifact(tmp_path / "w"))
-        assert (await depot.promote(made, "stable", token)).status == 200
+        package = await publish(depot, token, artifact(tmp_path / "w"))
+        assert (await depot.promote(package, "stable", token)).status == 200
         (row,) = (await depot.ask(routes.VERSIONS, origin="acme", name="web")).json
         assert (row["version"], row["release_count"], row["latest"], row["platforms"]) == (
             "1.0",
@@ -425,19 +432,19 @@ async def test_versions_and_channels_of_a_package(tmp_path: Path) -> None:
             RELEASE,
             ["x86_64-linux"],
         )
-        places = (await depot.ask(routes.PACKAGE_CHANNELS, **parts(made.ident))).json
-        assert [place["name"] for place in places] == ["unstable", "stable"]
-        assert set(places[0]) == {"name", "created_at", "promoted_at"}
+        channels = (await depot.ask(routes.PACKAGE_CHANNELS, **parts(package.ident))).json
+        assert [channel["name"] for channel in channels] == ["unstable", "stable"]
+        assert set(channels[0]) == {"name", "created_at", "promoted_at"}
 
 
-async def test_a_package_of_habitat_itself_is_taken(tmp_path: Path) -> None:
-    """The vectors of Habitat's own fixtures, with their key and their kernel of metafiles."""
+async def test_package_built_by_habitat_is_accepted(tmp_path: Path) -> None:
+    """The package and its key come from Habitat's own test fixtures."""
     from hart.keys.cache import parse_key
 
     vectors = VECTORS
     file = vectors / "hart" / "neurosis-testapp3-0.1.0-20190327162559-x86_64-linux.hart"
     key = (vectors / "keys" / "neurosis-20171211220037.pub").read_text()
-    made = Artifact(
+    package = Artifact(
         Ident.parse_full("neurosis/testapp3/0.1.0/20190327162559"),
         Target.X86_64_LINUX,
         file.read_bytes(),
@@ -450,11 +457,11 @@ async def test_a_package_of_habitat_itself_is_taken(tmp_path: Path) -> None:
             routes.KEY_UPLOAD, token=token, data=key, origin="neurosis", revision="20171211220037"
         )
         assert uploaded.status == 201
-        answer = await depot.upload(made, token)
-        assert answer.status == 201, answer
-        found = await depot.ask(
+        response = await depot.upload(package, token)
+        assert response.status == 201, response
+        fetched = await depot.ask(
             routes.CHANNEL_LATEST, channel="unstable", origin="neurosis", name="testapp3"
         )
-        assert found.json["checksum"] == made.checksum
-        downloaded = await depot.ask(routes.DOWNLOAD, **parts(made.ident))
-        assert downloaded.data == made.data
+        assert fetched.json["checksum"] == package.checksum
+        downloaded = await depot.ask(routes.DOWNLOAD, **parts(package.ident))
+        assert downloaded.data == package.data

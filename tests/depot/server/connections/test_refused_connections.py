@@ -1,4 +1,4 @@
-"""What the depot says about connections that it refuses."""
+"""Tests for logging and counting the connections that the depot refuses."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from depot.server.connections.refused_connections import LOG_INTERVAL_S, Refused
 from steadlib.server.connection_slots import Refusal
 
 
-def test_a_limit_that_is_reached_is_logged_once_a_minute() -> None:
+def test_connection_limit_is_logged_at_most_once_a_minute() -> None:
     lines, times = (
         list[dict[str, Any]](),
         [0.0, 1.0, LOG_INTERVAL_S - 1, LOG_INTERVAL_S, LOG_INTERVAL_S + 1],
     )
-    clock = iter([each for each in times for _ in range(2)])
+    clock = iter([timestamp for timestamp in times for _ in range(2)])
     refused = RefusedConnections(
         lambda: next(clock), lambda event, **fields: lines.append({"event": event, **fields})
     )

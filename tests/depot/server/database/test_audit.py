@@ -1,4 +1,4 @@
-"""The chained audit trail."""
+"""Tests for tamper detection in the hash-chained audit log."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from depot.server.database import audit
 from depot.server.database.audit import AuditEntry
 
 
-def trail(count: int) -> list[tuple[AuditEntry, bytes]]:
+def build_log(count: int) -> list[tuple[AuditEntry, bytes]]:
     rows, previous = [], audit.GENESIS
     for seq in range(1, count + 1):
         entry = AuditEntry(
@@ -27,22 +27,20 @@ def trail(count: int) -> list[tuple[AuditEntry, bytes]]:
     return rows
 
 
-def head(rows: list[tuple[AuditEntry, bytes]]) -> tuple[int, bytes]:
+def get_head(rows: list[tuple[AuditEntry, bytes]]) -> tuple[int, bytes]:
     return (rows[-1][0].seq, rows[-1][1]) if rows else (0, audit.GENESIS)
 
 
 @given(st.integers(0, 8))
-def test_an_untouched_trail_is_whole(count: int) -> None:
-    """The empty one too."""
-    rows = trail(count)
-    assert audit.find_first_break(rows, head(rows)) is None
+def test_unmodified_log_is_valid(count: int) -> None:
+    rows = build_log(count)
+    assert audit.find_first_break(rows, get_head(rows)) is None
 
 
 @given(st.integers(1, 8), st.data())
-def test_an_edited_entry_is_named(count: int, data: st.DataObject) -> None:
-    """Whatever field was edited."""
-    rows = trail(count)
-    place = data.draw(st.integers(0, count - 1))
+def test_modified_entry_is_identified(count: int, data: st.DataObject) -> None:
+    rows = build_log(count)
+    index = data.draw(st.integers(0, count - 1))
     edit = data.draw(
         st.sampled_from(
             [
@@ -55,25 +53,24 @@ def test_an_edited_entry_is_named(count: int, data: st.DataObject) -> None:
         )
     )
     edited = [*rows]
-    edited[place] = (replace(rows[place][0], **edit), rows[place][1])  # type: ignore[arg-type]
-    found = audit.find_first_break(edited, head(rows))
-    assert found is not None
-    assert f"entry {place + 1} " in found
+    edited[index] = (replace(rows[index][0], **edit), rows[index][1])  # type: ignore[arg-type]
+    problem = audit.find_first_break(edited, get_head(rows))
+    assert problem is not None
+    assert f"entry {index + 1} " in problem
 
 
 @given(st.integers(1, 8), st.data())
-def test_a_missing_entry_is_found(count: int, data: st.DataObject) -> None:
-    """In the middle by its number, at the end by the head."""
-    rows = trail(count)
-    place = data.draw(st.integers(0, count - 1))
-    assert audit.find_first_break(rows[:place] + rows[place + 1 :], head(rows)) is not None
+def test_missing_entry_is_detected(count: int, data: st.DataObject) -> None:
+    """A gap shows in the sequence numbers, and a missing last entry shows in the stored head."""
+    rows = build_log(count)
+    index = data.draw(st.integers(0, count - 1))
+    assert audit.find_first_break(rows[:index] + rows[index + 1 :], get_head(rows)) is not None
 
 
-def test_an_entry_that_was_rehashed_breaks_the_next_one() -> None:
-    """Editing one entry with its hash moves the break, it does not hide it."""
-    rows = trail(3)
+def test_rehashing_a_modified_entry_invalidates_the_next_entry() -> None:
+    rows = build_log(3)
     changed = replace(rows[1][0], account="eve")
     edited = [rows[0], (changed, audit.hash_entry(rows[0][1], changed)), rows[2]]
-    found = audit.find_first_break(edited, head(rows))
-    assert found is not None
-    assert "entry 3 " in found
+    problem = audit.find_first_break(edited, get_head(rows))
+    assert problem is not None
+    assert "entry 3 " in problem

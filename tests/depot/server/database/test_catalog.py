@@ -1,4 +1,7 @@
-"""What every catalog must do, in SQLite and in PostgreSQL; and what SQLite in particular must."""
+"""Tests for the catalog, the depot's metadata database.
+
+The `storage` fixture runs each test on SQLite and PostgreSQL, unless it is marked ONLY_SQLITE.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ from depot.server.storage.sqlite import open_catalog
 from hart.ident import VERSION, Ident
 from hart.version import compare_versions
 from steadlib.errors import ConflictError, StorageError, UnavailableError
-from tests.support.depot.catalog import ARM, LINUX, Story, new, open_postgres
+from tests.support.depot.catalog import ARM, LINUX, CatalogDriver, make_metadata, open_postgres
 
 pytestmark = pytest.mark.usefixtures("storage")
 ONLY_SQLITE = pytest.mark.parametrize("storage", ["sqlite"], indirect=True)
@@ -38,7 +41,7 @@ T = TypeVar("T")
 
 
 @asynccontextmanager
-async def catalog(directory: Path) -> AsyncIterator[Catalog]:
+async def open_test_catalog(directory: Path) -> AsyncIterator[Catalog]:
     url = locations.load_locations(directory).catalog
     opened: Catalog = await (
         asyncio.to_thread(open_postgres, url)
@@ -56,55 +59,59 @@ def release(number: int) -> str:
 
 
 @asynccontextmanager
-async def story(directory: Path) -> AsyncIterator[Story]:
-    async with catalog(directory) as kept:
-        told = Story(kept)
-        await told.start()
-        yield told
+async def open_driver(directory: Path) -> AsyncIterator[CatalogDriver]:
+    async with open_test_catalog(directory) as catalog:
+        driver = CatalogDriver(catalog)
+        await driver.start()
+        yield driver
 
 
 @pytest.mark.asyncio
-async def test_an_origin_begins_with_its_owner_and_two_channels(tmp_path: Path) -> None:
-    """And there is only one of it."""
-    async with story(tmp_path) as told:
-        found = await told.kept.read(lambda reader: reader.get_origin("acme"))
-        assert found is not None
-        assert (found.owner, found.visibility, found.package_count) == ("alice", "public", 0)
+async def test_new_origin_has_an_owner_and_two_channels_and_is_unique(tmp_path: Path) -> None:
+    async with open_driver(tmp_path) as driver:
+        origin = await driver.catalog.read(lambda reader: reader.get_origin("acme"))
+        assert origin is not None
+        assert (origin.owner, origin.visibility, origin.package_count) == ("alice", "public", 0)
         assert (
-            await told.kept.read(lambda reader: reader.get_role(told.alice.id, "acme"))
+            await driver.catalog.read(lambda reader: reader.get_role(driver.alice.id, "acme"))
             is Role.OWNER
         )
-        assert await told.kept.read(lambda reader: reader.get_role(told.alice.id, "evil")) is None
-        assert await told.kept.read(lambda reader: reader.list_channel_names("acme")) == [
+        assert (
+            await driver.catalog.read(lambda reader: reader.get_role(driver.alice.id, "evil"))
+            is None
+        )
+        assert await driver.catalog.read(lambda reader: reader.list_channel_names("acme")) == [
             "stable",
             "unstable",
         ]
         with pytest.raises(ConflictError):
-            await told.change(lambda writer: writer.add_origin("acme", told.alice.id))
+            await driver.change(lambda writer: writer.add_origin("acme", driver.alice.id))
 
 
 @pytest.mark.asyncio
-async def test_a_package_comes_back_as_it_went_in(tmp_path: Path) -> None:
-    """Every field; it is in unstable."""
-    async with story(tmp_path) as told:
-        made = await told.publish("acme/web/1.0/20260101000000", exposes=(80, 443), manifest="é\n")
-        again = await told.kept.read(lambda reader: reader.get_package(made.ident, LINUX))
-        assert again == made
-        assert made.artifact == new(
+async def test_package_metadata_round_trips(tmp_path: Path) -> None:
+    async with open_driver(tmp_path) as driver:
+        package = await driver.publish(
             "acme/web/1.0/20260101000000", exposes=(80, 443), manifest="é\n"
         )
-        assert made.channels == ("unstable",)
+        reloaded = await driver.catalog.read(
+            lambda reader: reader.get_package(package.ident, LINUX)
+        )
+        assert reloaded == package
+        assert package.artifact == make_metadata(
+            "acme/web/1.0/20260101000000", exposes=(80, 443), manifest="é\n"
+        )
+        assert package.channels == ("unstable",)
 
 
 @pytest.mark.asyncio
-async def test_a_published_ident_is_never_published_again(tmp_path: Path) -> None:
-    """For one target; another target of the same ident is another package."""
-    async with story(tmp_path) as told:
-        await told.publish("acme/web/1.0/20260101000000")
+async def test_ident_can_be_published_only_once_per_target(tmp_path: Path) -> None:
+    async with open_driver(tmp_path) as driver:
+        await driver.publish("acme/web/1.0/20260101000000")
         with pytest.raises(ConflictError):
-            await told.publish("acme/web/1.0/20260101000000", checksum="11" * 32)
-        await told.publish("acme/web/1.0/20260101000000", ARM)
-        page = await told.kept.read(
+            await driver.publish("acme/web/1.0/20260101000000", checksum="11" * 32)
+        await driver.publish("acme/web/1.0/20260101000000", ARM)
+        page = await driver.catalog.read(
             lambda reader: reader.list_packages(PackageQuery(origin="acme"), start=0, count=50)
         )
         assert [(row.platforms, row.channels) for row in page.rows] == [
@@ -113,19 +120,18 @@ async def test_a_published_ident_is_never_published_again(tmp_path: Path) -> Non
 
 
 @pytest.mark.asyncio
-async def test_a_change_that_fails_leaves_nothing(tmp_path: Path) -> None:
-    """Neither a row nor an audit entry."""
-    async with story(tmp_path) as told:
-        before = await told.kept.read(lambda reader: reader.get_audit_head())
+async def test_failed_transaction_leaves_no_row_or_audit_entry(tmp_path: Path) -> None:
+    async with open_driver(tmp_path) as driver:
+        before = await driver.catalog.read(lambda reader: reader.get_audit_head())
 
         def fail(writer: SqliteWriter) -> None:
-            writer.add_package(new("acme/web/1.0/20260101000000"), told.alice.id)
+            writer.add_package(make_metadata("acme/web/1.0/20260101000000"), driver.alice.id)
             raise ConflictError("it", "fails after its first half")
 
         with pytest.raises(ConflictError):
-            await told.change(fail)
-        assert await told.latest("acme/web") is None
-        assert await told.kept.read(lambda reader: reader.get_audit_head()) == before
+            await driver.change(fail)
+        assert await driver.latest("acme/web") is None
+        assert await driver.catalog.read(lambda reader: reader.get_audit_head()) == before
 
 
 @pytest.mark.slow
@@ -136,19 +142,19 @@ async def test_a_change_that_fails_leaves_nothing(tmp_path: Path) -> None:
         max_size=8,
     )
 )
-async def test_the_newest_is_the_greatest_version_then_the_greatest_release(
+async def test_latest_is_ordered_by_version_then_release(
     tmp_path_factory: pytest.TempPathFactory, versions: list[str]
 ) -> None:
-    """As `hart.version` orders them, for any texts."""
-    async with story(tmp_path_factory.mktemp("catalog")) as told:
+    """The order must agree with `hart.version` for any version string."""
+    async with open_driver(tmp_path_factory.mktemp("catalog")) as driver:
         for number, version in enumerate(versions):
-            await told.publish(f"acme/web/{version}/{release(number)}")
-        found = await told.latest("acme/web")
+            await driver.publish(f"acme/web/{version}/{release(number)}")
+        latest = await driver.latest("acme/web")
         if not versions:
-            assert found is None
+            assert latest is None
             return
-        assert found is not None
-        chosen = Ident.parse(found)
+        assert latest is not None
+        chosen = Ident.parse(latest)
         assert chosen.version is not None
         assert all(compare_versions(chosen.version, version) >= 0 for version in versions)
         equals = [
@@ -157,7 +163,7 @@ async def test_the_newest_is_the_greatest_version_then_the_greatest_release(
             if compare_versions(version, chosen.version) == 0
         ]
         assert chosen.release == release(max(equals))
-        of_version = await told.latest(f"acme/web/{versions[0]}")
+        of_version = await driver.latest(f"acme/web/{versions[0]}")
         assert of_version == (
             f"acme/web/{versions[0]}/"
             f"{release(max(n for n, version in enumerate(versions) if version == versions[0]))}"
@@ -165,31 +171,32 @@ async def test_the_newest_is_the_greatest_version_then_the_greatest_release(
 
 
 @pytest.mark.asyncio
-async def test_the_newest_of_a_channel_is_among_those_that_were_promoted(tmp_path: Path) -> None:
-    """And of the asked target only."""
-    async with story(tmp_path) as told:
-        old = await told.publish("acme/web/1.0/20260101000000")
-        await told.publish("acme/web/2.0/20260101000000")
-        arm = await told.publish("acme/web/3.0/20260101000000", ARM)
+async def test_latest_in_a_channel_considers_only_promoted_releases_of_the_target(
+    tmp_path: Path,
+) -> None:
+    async with open_driver(tmp_path) as driver:
+        old = await driver.publish("acme/web/1.0/20260101000000")
+        await driver.publish("acme/web/2.0/20260101000000")
+        arm = await driver.publish("acme/web/3.0/20260101000000", ARM)
         for package in (old, arm):
-            assert await told.promote(package, "stable")
-        assert await told.latest("acme/web", "unstable") == "acme/web/2.0/20260101000000"
-        assert await told.latest("acme/web", "stable") == "acme/web/1.0/20260101000000"
-        assert await told.latest("acme/web", "stable", ARM) == "acme/web/3.0/20260101000000"
-        assert await told.latest("acme/web", "nowhere") is None
-        assert await told.latest("acme/other", "stable") is None
+            assert await driver.promote(package, "stable")
+        assert await driver.latest("acme/web", "unstable") == "acme/web/2.0/20260101000000"
+        assert await driver.latest("acme/web", "stable") == "acme/web/1.0/20260101000000"
+        assert await driver.latest("acme/web", "stable", ARM) == "acme/web/3.0/20260101000000"
+        assert await driver.latest("acme/web", "nowhere") is None
+        assert await driver.latest("acme/other", "stable") is None
 
 
 @ONLY_SQLITE
 @pytest.mark.asyncio
 async def test_latest_is_one_index_lookup(tmp_path: Path) -> None:
-    """Whatever the number of packages: SQLite must not sort or scan for it."""
-    async with story(tmp_path) as told:
-        await told.publish("acme/web/1.0/20260101000000")
-        asked: list[str] = []
+    """SQLite must not sort or scan, so that the query stays fast with many packages."""
+    async with open_driver(tmp_path) as driver:
+        await driver.publish("acme/web/1.0/20260101000000")
+        statements: list[str] = []
 
-        def ask(reader: SqliteReader) -> None:
-            reader._connection.set_trace_callback(asked.append)  # type: ignore[attr-defined]
+        def run_lookups(reader: SqliteReader) -> None:
+            reader._connection.set_trace_callback(statements.append)  # type: ignore[attr-defined]
             for text in ("acme/web", "acme/web/1.0"):
                 for channel in (None, "unstable"):
                     assert (
@@ -197,50 +204,50 @@ async def test_latest_is_one_index_lookup(tmp_path: Path) -> None:
                         is not None
                     )
 
-        await told.kept.read(ask)
-        plans = [question for question in asked if "sort_key DESC" in question]
+        await driver.catalog.read(run_lookups)
+        plans = [statement for statement in statements if "sort_key DESC" in statement]
         assert len(plans) == 4
         with sqlite3.connect(tmp_path / "depot.sqlite") as connection:
-            for question in plans:
-                steps = [row[3] for row in connection.execute(f"EXPLAIN QUERY PLAN {question}")]
+            for statement in plans:
+                steps = [row[3] for row in connection.execute(f"EXPLAIN QUERY PLAN {statement}")]
                 assert not any("SCAN" in step or "TEMP B-TREE" in step for step in steps), steps
         connection.close()
 
 
 @pytest.mark.asyncio
-async def test_promoting_twice_and_demoting_twice_change_nothing_the_second_time(
+async def test_promote_and_demote_are_idempotent(
     tmp_path: Path,
 ) -> None:
-    """And are not audited then."""
-    async with story(tmp_path) as told:
-        made = await told.publish("acme/web/1.0/20260101000000")
-        assert await told.promote(made, "rc")
-        head = await told.kept.read(lambda reader: reader.get_audit_head())
-        assert not await told.promote(made, "rc")
-        assert await told.kept.read(lambda reader: reader.get_audit_head()) == head
+    """A repeated operation adds no audit entry."""
+    async with open_driver(tmp_path) as driver:
+        package = await driver.publish("acme/web/1.0/20260101000000")
+        assert await driver.promote(package, "rc")
+        head = await driver.catalog.read(lambda reader: reader.get_audit_head())
+        assert not await driver.promote(package, "rc")
+        assert await driver.catalog.read(lambda reader: reader.get_audit_head()) == head
 
         def demote(writer: SqliteWriter) -> bool:
             channel = writer.reader.get_channel("acme", "rc")
             assert channel is not None
-            return writer.demote(channel, made)
+            return writer.demote(channel, package)
 
-        assert await told.change(demote)
-        assert not await told.change(demote)
-        assert await told.latest("acme/web", "rc") is None
-        assert await told.latest("acme/web", "unstable") is not None
+        assert await driver.change(demote)
+        assert not await driver.change(demote)
+        assert await driver.latest("acme/web", "rc") is None
+        assert await driver.latest("acme/web", "unstable") is not None
 
 
 @pytest.mark.asyncio
 async def test_whole_channels_move_in_one_transaction(tmp_path: Path) -> None:
-    """Promote all adds what is missing; demote all takes out exactly what is in the source."""
-    async with story(tmp_path) as told:
+    """`promote_all` adds the missing releases, and `demote_all` removes those of the source."""
+    async with open_driver(tmp_path) as driver:
         one, two = (
-            await told.publish("acme/web/1.0/20260101000000"),
-            await told.publish("acme/db/1.0/20260101000000"),
+            await driver.publish("acme/web/1.0/20260101000000"),
+            await driver.publish("acme/db/1.0/20260101000000"),
         )
         for package in (one, two):
-            await told.promote(package, "rc")
-        await told.promote(one, "stable")
+            await driver.promote(package, "rc")
+        await driver.promote(one, "stable")
 
         def move(verb: str) -> int:
             def act(writer: SqliteWriter) -> int:
@@ -254,8 +261,8 @@ async def test_whole_channels_move_in_one_transaction(tmp_path: Path) -> None:
 
             return act  # type: ignore[return-value]
 
-        assert await told.change(move("promote_all")) == 1
-        assert await told.kept.read(
+        assert await driver.change(move("promote_all")) == 1
+        assert await driver.catalog.read(
             lambda reader: [
                 str(ident) for ident in reader.list_latest_idents("acme", "stable", LINUX)
             ]
@@ -263,9 +270,9 @@ async def test_whole_channels_move_in_one_transaction(tmp_path: Path) -> None:
             "acme/db/1.0/20260101000000",
             "acme/web/1.0/20260101000000",
         ]
-        assert await told.change(move("demote_all")) == 2
+        assert await driver.change(move("demote_all")) == 2
         assert (
-            await told.kept.read(
+            await driver.catalog.read(
                 lambda reader: list(reader.list_latest_idents("acme", "stable", LINUX))
             )
             == []
@@ -274,21 +281,21 @@ async def test_whole_channels_move_in_one_transaction(tmp_path: Path) -> None:
 
 @ONLY_SQLITE
 @pytest.mark.asyncio
-async def test_a_list_of_everything_is_few_questions(tmp_path: Path) -> None:
-    """Anybody may ask for it, and token checks wait for the same threads."""
-    async with story(tmp_path) as told:
+async def test_listing_all_packages_takes_at_most_two_queries(tmp_path: Path) -> None:
+    """Anyone can request the list, and token checks share the same threads."""
+    async with open_driver(tmp_path) as driver:
         for number in range(20):
-            await told.promote(await told.publish(f"acme/web/1.0/{release(number)}"), "rc")
-        await told.publish(f"acme/web/1.0/{release(3)}", ARM)
+            await driver.promote(await driver.publish(f"acme/web/1.0/{release(number)}"), "rc")
+        await driver.publish(f"acme/web/1.0/{release(3)}", ARM)
 
-        def everything(reader: SqliteReader) -> tuple[list[ListingEntry], int]:
-            asked: list[str] = []
-            reader._connection.set_trace_callback(asked.append)  # type: ignore[attr-defined]
+        def list_all(reader: SqliteReader) -> tuple[list[ListingEntry], int]:
+            statements: list[str] = []
+            reader._connection.set_trace_callback(statements.append)  # type: ignore[attr-defined]
             page = reader.list_packages(PackageQuery(origin="acme"), start=0, count=10_000)
             reader._connection.set_trace_callback(None)  # type: ignore[attr-defined]
-            return page.rows, len(asked)
+            return page.rows, len(statements)
 
-        rows, count = await told.kept.read(everything)
+        rows, count = await driver.catalog.read(list_all)
         assert [row.release for row in rows] == [release(number) for number in range(20)]
         assert (rows[3].platforms, rows[3].channels) == ((ARM, LINUX), ("rc", "unstable"))
         assert count <= 2
@@ -296,40 +303,40 @@ async def test_a_list_of_everything_is_few_questions(tmp_path: Path) -> None:
 
 @pytest.mark.asyncio
 async def test_deleting_a_channel_keeps_its_packages(tmp_path: Path) -> None:
-    """Only their places in it go."""
-    async with story(tmp_path) as told:
-        made = await told.publish("acme/web/1.0/20260101000000")
-        await told.promote(made, "rc")
+    async with open_driver(tmp_path) as driver:
+        package = await driver.publish("acme/web/1.0/20260101000000")
+        await driver.promote(package, "rc")
 
         def delete(writer: SqliteWriter) -> None:
             channel = writer.reader.get_channel("acme", "rc")
             assert channel is not None
             writer.delete_channel(channel)
 
-        await told.change(delete)
-        again = await told.kept.read(lambda reader: reader.get_package(made.ident, LINUX))
-        assert again is not None
-        assert again.channels == ("unstable",)
+        await driver.change(delete)
+        reloaded = await driver.catalog.read(
+            lambda reader: reader.get_package(package.ident, LINUX)
+        )
+        assert reloaded is not None
+        assert reloaded.channels == ("unstable",)
 
 
 @pytest.mark.asyncio
 async def test_lists_are_in_byte_order_and_paged_without_gaps(tmp_path: Path) -> None:
-    """Of an origin, a name, a version, a channel; names once when asked for distinct ones."""
-    async with story(tmp_path) as told:
+    async with open_driver(tmp_path) as driver:
         texts = [
             f"acme/{name}/{version}/{release(0)}"
             for name in ("Db", "web", "web-admin")
             for version in ("1.0", "1.9", "1.10")
         ]
         for text in texts:
-            await told.promote(await told.publish(text), "rc")
+            await driver.promote(await driver.publish(text), "rc")
 
-        async def listed(wanted: PackageQuery, count: int = 2) -> list[str]:
+        async def list_all_pages(query: PackageQuery, count: int = 2) -> list[str]:
             rows: list[str] = []
             while True:
                 start = len(rows)
-                page = await told.kept.read(
-                    lambda reader, at=start: reader.list_packages(wanted, start=at, count=count)
+                page = await driver.catalog.read(
+                    lambda reader, at=start: reader.list_packages(query, start=at, count=count)
                 )
                 rows += [
                     "/".join(filter(None, (row.origin, row.name, row.version, row.release)))
@@ -339,31 +346,31 @@ async def test_lists_are_in_byte_order_and_paged_without_gaps(tmp_path: Path) ->
                     assert page.total == len(rows)
                     return rows
 
-        assert await listed(PackageQuery(origin="acme", newest_first=True)) == texts[::-1]
-        assert await listed(PackageQuery(origin="acme", name="web")) == [
+        assert await list_all_pages(PackageQuery(origin="acme", newest_first=True)) == texts[::-1]
+        assert await list_all_pages(PackageQuery(origin="acme", name="web")) == [
             text for text in texts if text.startswith("acme/web/")
         ]
-        assert await listed(PackageQuery(origin="acme", name="web", version="1.1")) == []
-        assert await listed(PackageQuery(origin="acme", name="web", version="1.10")) == [
+        assert await list_all_pages(PackageQuery(origin="acme", name="web", version="1.1")) == []
+        assert await list_all_pages(PackageQuery(origin="acme", name="web", version="1.10")) == [
             f"acme/web/1.10/{release(0)}"
         ]
-        assert await listed(PackageQuery(origin="acme", channel="rc", name="Db")) == [
+        assert await list_all_pages(PackageQuery(origin="acme", channel="rc", name="Db")) == [
             text for text in texts if "Db" in text
         ]
-        assert await listed(PackageQuery(origin="acme", channel="stable")) == []
-        assert await listed(PackageQuery(origin="acme", distinct=True)) == [
+        assert await list_all_pages(PackageQuery(origin="acme", channel="stable")) == []
+        assert await list_all_pages(PackageQuery(origin="acme", distinct=True)) == [
             "acme/Db",
             "acme/web",
             "acme/web-admin",
         ]
-        assert await listed(PackageQuery(search_terms=("admin",), distinct=True)) == [
+        assert await list_all_pages(PackageQuery(search_terms=("admin",), distinct=True)) == [
             "acme/web-admin"
         ]
 
 
 @ONLY_SQLITE
-def test_a_package_is_found_by_origin_name_and_their_parts() -> None:
-    """As Builder's text search splits hyphenated words."""
+def test_search_words_include_origin_name_and_their_parts() -> None:
+    """Hyphenated words are split as in Habitat Builder's search."""
     assert build_search_words("acme-corp", "Web-admin") == [
         "acme",
         "acme-corp",
@@ -387,14 +394,14 @@ def test_a_package_is_found_by_origin_name_and_their_parts() -> None:
         (("eb",), []),
     ],
 )
-async def test_a_search_takes_whole_words_and_the_last_ones_beginning(
+async def test_search_matches_whole_words_and_a_prefix_for_the_last_term(
     tmp_path: Path, terms: tuple[str, ...], names: list[str]
 ) -> None:
-    """Signs of LIKE mean nothing."""
-    async with story(tmp_path) as told:
+    """SQL LIKE wildcards have no special meaning."""
+    async with open_driver(tmp_path) as driver:
         for name in ("web", "web-admin", "db"):
-            await told.publish(f"acme/{name}/1.0/{release(0)}")
-        page = await told.kept.read(
+            await driver.publish(f"acme/{name}/1.0/{release(0)}")
+        page = await driver.catalog.read(
             lambda reader: reader.list_packages(
                 PackageQuery(search_terms=terms, distinct=True), start=0, count=50
             )
@@ -403,13 +410,12 @@ async def test_a_search_takes_whole_words_and_the_last_ones_beginning(
 
 
 @pytest.mark.asyncio
-async def test_versions_count_releases_and_name_the_newest(tmp_path: Path) -> None:
-    """The newest version first."""
-    async with story(tmp_path) as told:
+async def test_version_list_has_release_counts_and_the_latest_release(tmp_path: Path) -> None:
+    async with open_driver(tmp_path) as driver:
         for text, target in (("1.0", LINUX), ("1.0", ARM), ("1.9", LINUX), ("1.10", LINUX)):
-            await told.publish(f"acme/web/{text}/{release(0)}", target)
-        await told.publish(f"acme/web/1.0/{release(1)}")
-        rows = await told.kept.read(lambda reader: reader.list_versions("acme", "web"))
+            await driver.publish(f"acme/web/{text}/{release(0)}", target)
+        await driver.publish(f"acme/web/1.0/{release(1)}")
+        rows = await driver.catalog.read(lambda reader: reader.list_versions("acme", "web"))
         assert [(row.version, row.release_count, row.latest, row.platforms) for row in rows] == [
             ("1.10", 1, release(0), (LINUX,)),
             ("1.9", 1, release(0), (LINUX,)),
@@ -419,22 +425,27 @@ async def test_versions_count_releases_and_name_the_newest(tmp_path: Path) -> No
 
 @pytest.mark.asyncio
 async def test_keys_are_kept_by_revision_and_never_replaced(tmp_path: Path) -> None:
-    """The newest is first."""
-    async with story(tmp_path) as told:
+    async with open_driver(tmp_path) as driver:
         for revision in ("20260101000000", "20260201000000"):
-            await told.change(lambda writer, at=revision: writer.add_key("acme", at, f"text {at}"))
+            await driver.change(
+                lambda writer, at=revision: writer.add_key("acme", at, f"text {at}")
+            )
         with pytest.raises(ConflictError):
-            await told.change(lambda writer: writer.add_key("acme", "20260101000000", "other"))
-        assert await told.kept.read(lambda reader: reader.list_key_revisions("acme")) == [
+            await driver.change(lambda writer: writer.add_key("acme", "20260101000000", "other"))
+        assert await driver.catalog.read(lambda reader: reader.list_key_revisions("acme")) == [
             "20260201000000",
             "20260101000000",
         ]
         assert (
-            await told.kept.read(lambda reader: reader.get_public_key("acme", "20260101000000"))
+            await driver.catalog.read(
+                lambda reader: reader.get_public_key("acme", "20260101000000")
+            )
             == "text 20260101000000"
         )
         assert (
-            await told.kept.read(lambda reader: reader.get_public_key("evil", "20260101000000"))
+            await driver.catalog.read(
+                lambda reader: reader.get_public_key("evil", "20260101000000")
+            )
             is None
         )
 
@@ -442,34 +453,35 @@ async def test_keys_are_kept_by_revision_and_never_replaced(tmp_path: Path) -> N
 @ONLY_SQLITE
 @pytest.mark.asyncio
 async def test_a_token_is_found_by_its_public_id_until_it_is_revoked(tmp_path: Path) -> None:
-    """Only its digest is in the file."""
-    async with story(tmp_path) as told:
+    """The database stores only the token's digest."""
+    async with open_driver(tmp_path) as driver:
         token = access.build_token(b"0123456789", bytes(range(32)))
         presented = access.parse_token(token)
         assert presented is not None
         scopes = (Scope.parse("publish:acme"), Scope.parse("read"))
-        await told.change(
-            lambda writer: writer.add_token(told.alice, presented, scopes, expires_us=5_000_000)
+        await driver.change(
+            lambda writer: writer.add_token(driver.alice, presented, scopes, expires_us=5_000_000)
         )
-        found = await told.kept.read(lambda reader: reader.get_token(presented.public_id))
-        assert found is not None
-        assert (found.account, found.scopes, found.digest) == ("alice", scopes, presented.digest)
-        assert await told.change(lambda writer: writer.revoke_token(presented.public_id)) is True
-        assert await told.change(lambda writer: writer.revoke_token("nobody")) is False
-        gone = await told.kept.read(lambda reader: reader.get_token(presented.public_id))
-        assert gone is not None
-        assert gone.revoked_us is not None
+        stored = await driver.catalog.read(lambda reader: reader.get_token(presented.public_id))
+        assert stored is not None
+        assert (stored.account, stored.scopes, stored.digest) == ("alice", scopes, presented.digest)
+        assert await driver.change(lambda writer: writer.revoke_token(presented.public_id)) is True
+        assert await driver.change(lambda writer: writer.revoke_token("nobody")) is False
+        revoked = await driver.catalog.read(lambda reader: reader.get_token(presented.public_id))
+        assert revoked is not None
+        assert revoked.revoked_us is not None
     secret = token.removeprefix("stead_")[16:].encode()
     assert secret not in await asyncio.to_thread((tmp_path / "depot.sqlite").read_bytes)
 
 
 @pytest.mark.asyncio
-async def test_every_change_is_in_the_chained_trail(tmp_path: Path) -> None:
-    """In order, by whom, and whole."""
-    async with story(tmp_path) as told:
-        made = await told.publish("acme/web/1.0/20260101000000")
-        await told.promote(made, "stable")
-        rows = await told.kept.read(lambda reader: reader.list_audit_entries(after=0, count=100))
+async def test_every_change_is_recorded_in_the_audit_log(tmp_path: Path) -> None:
+    async with open_driver(tmp_path) as driver:
+        package = await driver.publish("acme/web/1.0/20260101000000")
+        await driver.promote(package, "stable")
+        rows = await driver.catalog.read(
+            lambda reader: reader.list_audit_entries(after=0, count=100)
+        )
         assert [entry.action for entry, _ in rows] == [
             "account.create",
             "origin.create",
@@ -479,67 +491,68 @@ async def test_every_change_is_in_the_chained_trail(tmp_path: Path) -> None:
             "package.promote",
         ]
         assert {entry.account for entry, _ in rows} == {"alice"}
-        head = await told.kept.read(lambda reader: reader.get_audit_head())
+        head = await driver.catalog.read(lambda reader: reader.get_audit_head())
         assert audit.find_first_break(rows, head) is None
 
 
 @ONLY_SQLITE
 @pytest.mark.asyncio
-async def test_what_was_committed_is_there_after_opening_again(tmp_path: Path) -> None:
-    """And no log is left behind by a clean end."""
-    async with story(tmp_path) as told:
-        await told.publish("acme/web/1.0/20260101000000")
+async def test_committed_data_survives_reopening(tmp_path: Path) -> None:
+    """A clean shutdown leaves no write-ahead log."""
+    async with open_driver(tmp_path) as driver:
+        await driver.publish("acme/web/1.0/20260101000000")
     assert await asyncio.to_thread(os.listdir, tmp_path) == ["depot.sqlite"]
-    async with catalog(tmp_path) as kept:
-        assert await Story(kept).latest("acme/web") == "acme/web/1.0/20260101000000"
+    async with open_test_catalog(tmp_path) as catalog:
+        assert await CatalogDriver(catalog).latest("acme/web") == "acme/web/1.0/20260101000000"
 
 
 @ONLY_SQLITE
 @pytest.mark.asyncio
 async def test_the_file_is_written_with_full_durability(tmp_path: Path) -> None:
-    """WAL, an fsync at every commit, references enforced; readers cannot write."""
-    async with story(tmp_path) as told:
+    """SQLite uses WAL, syncs every commit and enforces foreign keys. Readers cannot write."""
+    async with open_driver(tmp_path) as driver:
 
-        def asked(name: str, of: object) -> object:
-            return of._connection.execute(f"PRAGMA {name}").fetchone()[0]  # type: ignore[attr-defined]
+        def read_pragma(name: str, session: object) -> object:
+            return session._connection.execute(f"PRAGMA {name}").fetchone()[0]  # type: ignore[attr-defined]
 
         pragmas = ("journal_mode", "synchronous", "foreign_keys", "trusted_schema")
-        found = await told.change(lambda writer: [asked(name, writer) for name in pragmas])
-        assert found == ["wal", 2, 1, 0]
-        assert await told.kept.read(lambda reader: asked("wal_autocheckpoint", reader)) == 0
+        values = await driver.change(lambda writer: [read_pragma(name, writer) for name in pragmas])
+        assert values == ["wal", 2, 1, 0]
+        assert (
+            await driver.catalog.read(lambda reader: read_pragma("wal_autocheckpoint", reader)) == 0
+        )
         with pytest.raises(StorageError):
-            await told.kept.read(lambda reader: reader._connection.execute("DELETE FROM audit"))  # type: ignore[attr-defined]
+            await driver.catalog.read(
+                lambda reader: reader._connection.execute("DELETE FROM audit")
+            )  # type: ignore[attr-defined]
 
 
 @pytest.mark.asyncio
-async def test_readers_go_on_while_a_change_is_under_way(tmp_path: Path) -> None:
-    """A long transaction blocks nobody who reads, and is invisible until it commits."""
+async def test_open_transaction_is_invisible_and_does_not_block_readers(tmp_path: Path) -> None:
     import threading
 
-    async with story(tmp_path) as told:
-        begun, go = threading.Event(), threading.Event()
+    async with open_driver(tmp_path) as driver:
+        begun, resume = threading.Event(), threading.Event()
 
         def slow(writer: SqliteWriter) -> None:
-            writer.add_package(new("acme/web/1.0/20260101000000"), told.alice.id)
+            writer.add_package(make_metadata("acme/web/1.0/20260101000000"), driver.alice.id)
             begun.set()
-            assert go.wait(20)
+            assert resume.wait(20)
 
-        change = asyncio.ensure_future(told.change(slow))
+        change = asyncio.ensure_future(driver.change(slow))
         assert await asyncio.to_thread(begun.wait, 20)
-        assert await told.latest("acme/web") is None
-        go.set()
+        assert await driver.latest("acme/web") is None
+        resume.set()
         await change
-        assert await told.latest("acme/web") is not None
+        assert await driver.latest("acme/web") is not None
 
 
 @ONLY_SQLITE
 @pytest.mark.asyncio
 async def test_a_damaged_catalog_is_refused_after_a_crash(tmp_path: Path) -> None:
-    """A log that was left behind means an unclean stop, and then the whole file is looked at before
-    anything is served.
-    """
+    """A leftover write-ahead log indicates a crash and triggers a full integrity check."""
     path = tmp_path / "depot.sqlite"
-    async with catalog(tmp_path) as opened:
+    async with open_test_catalog(tmp_path) as opened:
         for number in range(60):
             await opened.write(
                 lambda writer, number=number: writer.ensure_account(f"{number:090}"),
@@ -547,9 +560,9 @@ async def test_a_damaged_catalog_is_refused_after_a_crash(tmp_path: Path) -> Non
                 at_us=1,
             )
     with path.open("r+b") as file:
-        at = file.seek(-4096, os.SEEK_END)
+        offset = file.seek(-4096, os.SEEK_END)
         file.write(b"\xff" * 4096)
-    assert at > 4096
+    assert offset > 4096
     (tmp_path / "depot.sqlite-wal").touch()
     with pytest.raises(StorageError, match="is damaged"):
         await asyncio.to_thread(open_catalog, path)
@@ -558,8 +571,7 @@ async def test_a_damaged_catalog_is_refused_after_a_crash(tmp_path: Path) -> Non
 @ONLY_SQLITE
 @pytest.mark.asyncio
 async def test_a_newer_schema_is_refused(tmp_path: Path) -> None:
-    """An older program must not touch it."""
-    async with catalog(tmp_path):
+    async with open_test_catalog(tmp_path):
         pass
     with sqlite3.connect(tmp_path / "depot.sqlite") as connection:
         connection.execute("UPDATE schema_version SET version = 99")
@@ -570,10 +582,7 @@ async def test_a_newer_schema_is_refused(tmp_path: Path) -> None:
 
 @ONLY_SQLITE
 @pytest.mark.parametrize("content", [b"this is no database" * 100, b""])
-def test_a_file_of_something_else_is_refused_or_taken_when_empty(
-    tmp_path: Path, content: bytes
-) -> None:
-    """Never overwritten."""
+def test_non_database_file_is_rejected_unless_empty(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "depot.sqlite"
     path.write_bytes(content)
     if content:
@@ -586,7 +595,6 @@ def test_a_file_of_something_else_is_refused_or_taken_when_empty(
 
 @ONLY_SQLITE
 def test_a_database_of_another_program_is_refused(tmp_path: Path) -> None:
-    """It has tables, but not ours."""
     with sqlite3.connect(tmp_path / "depot.sqlite") as connection:
         connection.execute("CREATE TABLE theirs (x)")
     connection.close()
@@ -596,18 +604,19 @@ def test_a_database_of_another_program_is_refused(tmp_path: Path) -> None:
 
 @ONLY_SQLITE
 @pytest.mark.parametrize("table", re.findall(r"CREATE TABLE (\w+)", schema.TABLES))
-def test_a_column_holds_values_of_its_type_only(table: str) -> None:
-    """As in a STRICT table, which SQLite has since 3.37 only: distributions with long support have
-    older ones.
+def test_columns_reject_values_of_the_wrong_type(table: str) -> None:
+    """This emulates STRICT tables, which need SQLite 3.37.
+
+    LTS distributions have older versions.
     """
     value = {"TEXT": "a", "INTEGER": 1, "BLOB": b"a"}
     with closing(sqlite3.connect(":memory:")) as connection:
         connection.executescript(schema.TABLES)
         columns = {row[1]: row[2] for row in connection.execute(f"PRAGMA table_info({table})")}
         insert = f"INSERT INTO {table} VALUES ({', '.join('?' * len(columns))})"
-        for wrong in columns:
+        for invalid in columns:
             row = [
-                value[kind] if name != wrong else "a" if kind == "BLOB" else b"a"
+                value[kind] if name != invalid else "a" if kind == "BLOB" else b"a"
                 for name, kind in columns.items()
             ]
             with pytest.raises(
@@ -619,9 +628,11 @@ def test_a_column_holds_values_of_its_type_only(table: str) -> None:
 
 @ONLY_SQLITE
 @pytest.mark.asyncio
-async def test_a_catalog_that_this_sqlite_cannot_read_names_sqlite(tmp_path: Path) -> None:
-    """The first release made STRICT tables; a backup may come to a host with an older library."""
-    async with catalog(tmp_path):
+async def test_unsupported_schema_reports_the_required_sqlite_version(tmp_path: Path) -> None:
+    """Stead's first release created STRICT tables, and a backup may be restored on an older
+    host.
+    """
+    async with open_test_catalog(tmp_path):
         pass
     path = tmp_path / "depot.sqlite"
     with closing(sqlite3.connect(path)) as connection:
@@ -639,10 +650,10 @@ async def test_a_catalog_that_this_sqlite_cannot_read_names_sqlite(tmp_path: Pat
 
 
 @ONLY_SQLITE
-def test_a_library_that_is_too_old_is_named_before_anything_is_made(
+def test_old_sqlite_is_reported_before_any_file_is_created(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Not as the syntax error of a statement."""
+    """The user should not see an SQL syntax error instead."""
     monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 7, 17))
     with pytest.raises(StorageError, match=r"requires SQLite 3.24 or newer"):
         open_catalog(tmp_path / "depot.sqlite")
@@ -651,9 +662,9 @@ def test_a_library_that_is_too_old_is_named_before_anything_is_made(
 
 @ONLY_SQLITE
 @pytest.mark.asyncio
-async def test_a_failed_disk_stops_all_later_changes(tmp_path: Path) -> None:
-    """After an I/O error nobody knows what is on disk: never try again."""
-    async with story(tmp_path) as told:
+async def test_disk_failure_makes_the_catalog_read_only(tmp_path: Path) -> None:
+    """After an I/O error the state on disk is unknown, so retrying is unsafe."""
+    async with open_driver(tmp_path) as driver:
         failure = sqlite3.OperationalError("disk I/O error")
         failure.sqlite_errorcode = sqlite3.SQLITE_IOERR_FSYNC
 
@@ -661,8 +672,8 @@ async def test_a_failed_disk_stops_all_later_changes(tmp_path: Path) -> None:
             raise failure
 
         with pytest.raises(StorageError) as caught:
-            await told.change(fail)
+            await driver.change(fail)
         assert caught.value.data["disk_failed"] is True
         with pytest.raises(UnavailableError, match="read-only"):
-            await told.publish("acme/web/1.0/20260101000000")
-        assert await told.kept.read(lambda reader: reader.get_origin("acme")) is not None
+            await driver.publish("acme/web/1.0/20260101000000")
+        assert await driver.catalog.read(lambda reader: reader.get_origin("acme")) is not None

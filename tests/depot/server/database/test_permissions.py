@@ -1,4 +1,4 @@
-"""A right counts when a change takes effect, not when it was asked for."""
+"""Tests that permissions are checked when a change is committed, not only when it is requested."""
 
 from __future__ import annotations
 
@@ -21,67 +21,67 @@ LINUX = {"target": "x86_64-linux"}
 STABLE = {"origin": "acme", "channel": "stable"}
 
 
-async def remove(depot: RunningDepot, account: str) -> None:
+async def remove_member(depot: RunningDepot, account: str) -> None:
     def change(writer: SqliteWriter) -> None:
         membership.remove_member(writer, "acme", membership.get_account(writer.reader, account))
 
     await depot.store.write(change, by="alice")
 
 
-async def test_an_upload_of_a_member_who_is_removed_meanwhile_is_refused(tmp_path: Path) -> None:
-    """A large one takes minutes."""
+async def test_upload_is_rejected_if_the_member_is_removed_during_it(tmp_path: Path) -> None:
+    """A large upload can take minutes."""
     async with running_depot(tmp_path / "depot") as depot:
-        bob, made = await depot.member(await depot.acme(), "bob", "member"), artifact(tmp_path)
+        bob, package = await depot.member(await depot.acme(), "bob", "member"), artifact(tmp_path)
 
         async def body() -> AsyncIterator[bytes]:
-            yield made.data[:100]
+            yield package.data[:100]
             await until_async(
                 "the upload has started", lambda: list((depot.store.directory / "tmp").iterdir())
             )
-            await remove(depot, "bob")
-            yield made.data[100:]
+            await remove_member(depot, "bob")
+            yield package.data[100:]
 
-        assert (await depot.upload(made, bob, data=body())).status == 403
-        assert (await depot.ask(routes.PACKAGE, **parts(made.ident))).status == 404
+        assert (await depot.upload(package, bob, data=body())).status == 403
+        assert (await depot.ask(routes.PACKAGE, **parts(package.ident))).status == 404
 
 
 Change = Callable[[RunningDepot, str, Artifact], Awaitable[Answer]]
 CHANGES: dict[str, Change] = {
-    "promote": lambda depot, token, made: depot.promote(made, "stable", token),
-    "delete": lambda depot, token, made: depot.ask(
-        routes.PACKAGE_DELETE, token=token, query=LINUX, **parts(made.ident)
+    "promote": lambda depot, token, package: depot.promote(package, "stable", token),
+    "delete": lambda depot, token, package: depot.ask(
+        routes.PACKAGE_DELETE, token=token, query=LINUX, **parts(package.ident)
     ),
-    "yank": lambda depot, token, made: depot.ask(
-        routes.RELEASE_NOTICE, token=token, json={"reason": ""}, **parts(made.ident)
+    "yank": lambda depot, token, package: depot.ask(
+        routes.RELEASE_NOTICE, token=token, json={"reason": ""}, **parts(package.ident)
     ),
-    "rules": lambda depot, token, made: depot.ask(
+    "rules": lambda depot, token, package: depot.ask(
         routes.CHANNEL_RULES_CHANGE, token=token, json={"approvals": 2}, **STABLE
     ),
-    "token": lambda depot, token, made: depot.ask(routes.TOKEN_CREATE, token=token),
+    "token": lambda depot, token, package: depot.ask(routes.TOKEN_CREATE, token=token),
 }
 
 
 @pytest.mark.parametrize(
-    ("ended", "change"),
+    ("revoked", "change"),
     [
-        *(("token", each) for each in CHANGES),
-        *(("membership", each) for each in CHANGES if each != "token"),
+        *(("token", name) for name in CHANGES),
+        *(("membership", name) for name in CHANGES if name != "token"),
     ],
 )
-async def test_a_change_is_refused_when_its_right_ends_at_this_moment(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str, ended: str
+async def test_change_is_rejected_if_access_is_revoked_just_before_the_write(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str, revoked: str
 ) -> None:
-    """Between the look at the right and the change."""
     async with running_depot(tmp_path / "depot") as depot:
-        owner, made, write = await depot.acme(), artifact(tmp_path), depot.store.write
-        assert (await depot.upload(made, owner)).status == 201
+        owner, package, write = await depot.acme(), artifact(tmp_path), depot.store.write
+        assert (await depot.upload(package, owner)).status == 201
         bob = await depot.member(owner, "bob", "administrator")
-        assert (await depot.ask(routes.PROFILE, token=bob)).status == 200  # its last use is stored
+        # Record the token's last use now, so that the next write is the change under test.
+        assert (await depot.ask(routes.PROFILE, token=bob)).status == 200
 
-        async def later(work: Callable[[SqliteWriter], Any], *, by: str) -> Any:
+        async def revoke_then_write(work: Callable[[SqliteWriter], Any], *, by: str) -> Any:
             monkeypatch.undo()
-            if ended == "membership":
-                await remove(depot, "bob")
+            if revoked == "membership":
+                await remove_member(depot, "bob")
             else:
                 await write(
                     lambda writer: writer.execute(
@@ -92,13 +92,13 @@ async def test_a_change_is_refused_when_its_right_ends_at_this_moment(
             return await write(work, by=by)
 
         monkeypatch.setattr(
-            type(depot.store), "write", lambda _store, work, *, by: later(work, by=by)
+            type(depot.store), "write", lambda _store, work, *, by: revoke_then_write(work, by=by)
         )
-        assert (await CHANGES[change](depot, bob, made)).status in (401, 403)
+        assert (await CHANGES[change](depot, bob, package)).status in (401, 403)
         monkeypatch.undo()
         assert (await depot.ask(routes.CHANNEL_RULES, **STABLE)).json["approvals"] == 1
-        found = await depot.ask(routes.PACKAGE, **parts(made.ident))
-        assert (found.status, found.json["channels"], "yanked" in found.json) == (
+        response = await depot.ask(routes.PACKAGE, **parts(package.ident))
+        assert (response.status, response.json["channels"], "yanked" in response.json) == (
             200,
             ["unstable"],
             False,
@@ -106,50 +106,52 @@ async def test_a_change_is_refused_when_its_right_ends_at_this_moment(
         assert len(await depot.store.read(lambda reader: reader.list_account_tokens(2))) == 1
 
 
-async def test_the_approval_of_an_account_counts_as_long_as_it_may_promote(tmp_path: Path) -> None:
-    """Neither after its removal, nor when it comes back."""
+async def test_approval_is_discarded_when_the_approver_loses_the_role(tmp_path: Path) -> None:
+    """Restoring the role does not restore the approval."""
     async with running_depot(tmp_path / "depot") as depot:
-        owner, made = await depot.acme(), artifact(tmp_path)
+        owner, package = await depot.acme(), artifact(tmp_path)
         bob, carl = (
             await depot.member(owner, "bob", "maintainer"),
             await depot.member(owner, "carl", "maintainer"),
         )
-        assert (await depot.upload(made, owner)).status == 201
+        assert (await depot.upload(package, owner)).status == 201
         assert (
             await depot.ask(
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **STABLE
             )
         ).status == 200
 
-        async def approvals() -> list[str]:
-            (found,) = (await depot.ask(routes.PIPELINE, origin="acme", name="web")).json[
+        async def list_approvers() -> list[str]:
+            (release,) = (await depot.ask(routes.PIPELINE, origin="acme", name="web")).json[
                 "releases"
             ]
-            return [account for place in found["channels"] for account in place["approved_by"]]
+            return [
+                account for channel in release["channels"] for account in channel["approved_by"]
+            ]
 
-        assert (await depot.promote(made, "stable", bob)).status == 409
-        assert await approvals() == ["bob"]
-        lower = {"origin": "acme", "user": "bob", "query": {"role": "member"}}
-        assert (await depot.ask(routes.ROLE_CHANGE, token=owner, **lower)).status == 204
-        assert await approvals() == []
-        higher = {**lower, "query": {"role": "maintainer"}}
-        assert (await depot.ask(routes.ROLE_CHANGE, token=owner, **higher)).status == 204
-        assert (await depot.promote(made, "stable", carl)).status == 409
-        assert (await depot.promote(made, "stable", bob)).status == 200
+        assert (await depot.promote(package, "stable", bob)).status == 409
+        assert await list_approvers() == ["bob"]
+        downgrade = {"origin": "acme", "user": "bob", "query": {"role": "member"}}
+        assert (await depot.ask(routes.ROLE_CHANGE, token=owner, **downgrade)).status == 204
+        assert await list_approvers() == []
+        upgrade = {**downgrade, "query": {"role": "maintainer"}}
+        assert (await depot.ask(routes.ROLE_CHANGE, token=owner, **upgrade)).status == 204
+        assert (await depot.promote(package, "stable", carl)).status == 409
+        assert (await depot.promote(package, "stable", bob)).status == 200
 
 
-async def test_an_approval_that_an_earlier_release_has_kept_does_not_count(tmp_path: Path) -> None:
-    """It has removed the member only."""
+async def test_stale_approval_of_a_removed_member_is_ignored(tmp_path: Path) -> None:
+    """Older versions of Stead kept the approvals when they removed a member."""
     async with running_depot(tmp_path / "depot") as depot:
-        owner, made = await depot.acme(), artifact(tmp_path)
-        assert (await depot.upload(made, owner)).status == 201
+        owner, package = await depot.acme(), artifact(tmp_path)
+        assert (await depot.upload(package, owner)).status == 201
         assert (
             await depot.ask(
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **STABLE
             )
         ).status == 200
         await depot.member(owner, "bob", "maintainer")
-        row = ("acme", "stable", str(made.ident), "x86_64-linux", "bob", 1)
+        row = ("acme", "stable", str(package.ident), "x86_64-linux", "bob", 1)
         await depot.store.write(
             lambda writer: writer.execute(
                 "INSERT INTO channel_approvals VALUES (?, ?, ?, ?, ?, ?)", *row
@@ -160,40 +162,40 @@ async def test_an_approval_that_an_earlier_release_has_kept_does_not_count(tmp_p
             lambda writer: writer.execute("DELETE FROM members WHERE role = 'maintainer'"),
             by="alice",
         )
-        assert (await depot.promote(made, "stable", owner)).status == 409
+        assert (await depot.promote(package, "stable", owner)).status == 409
 
 
-async def test_approvals_end_when_the_release_comes_into_the_channel_or_leaves_it(
+async def test_promotion_and_demotion_clear_approvals(
     tmp_path: Path,
 ) -> None:
-    """Also while the channel had no rules."""
+    """This also applies while the channel has no rules."""
     async with running_depot(tmp_path / "depot") as depot:
-        owner, made = await depot.acme(), artifact(tmp_path)
+        owner, package = await depot.acme(), artifact(tmp_path)
         bob = await depot.member(owner, "bob", "maintainer")
-        assert (await depot.upload(made, owner)).status == 201
+        assert (await depot.upload(package, owner)).status == 201
 
-        async def demand(count: int) -> None:
+        async def require_approvals(count: int) -> None:
             assert (
                 await depot.ask(
                     routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": count}, **STABLE
                 )
             ).status == 200
 
-        await demand(2)
-        assert (await depot.promote(made, "stable", owner)).status == 409
-        await demand(1)
-        assert (await depot.promote(made, "stable", owner)).status == 200
+        await require_approvals(2)
+        assert (await depot.promote(package, "stable", owner)).status == 409
+        await require_approvals(1)
+        assert (await depot.promote(package, "stable", owner)).status == 200
         assert (
             await depot.ask(
-                routes.DEMOTE, token=owner, query=LINUX, channel="stable", **parts(made.ident)
+                routes.DEMOTE, token=owner, query=LINUX, channel="stable", **parts(package.ident)
             )
         ).status == 200
-        await demand(2)
-        assert (await depot.promote(made, "stable", bob)).status == 409
+        await require_approvals(2)
+        assert (await depot.promote(package, "stable", bob)).status == 409
 
 
-async def test_an_invitation_counts_as_long_as_its_sender_may_give_the_role(tmp_path: Path) -> None:
-    """An administrator invites a second account of its own, and is removed."""
+async def test_invitation_is_valid_only_while_its_sender_can_grant_the_role(tmp_path: Path) -> None:
+    """Otherwise a demoted administrator could return through an invited second account."""
     async with running_depot(tmp_path / "depot") as depot:
         owner, spare, guest = (
             await depot.acme(),
@@ -211,8 +213,8 @@ async def test_an_invitation_counts_as_long_as_its_sender_may_give_the_role(tmp_
             user: (await depot.ask(routes.USER_INVITATIONS, token=user)).json[0]["id"]
             for user in (spare, guest)
         }
-        lower = {"origin": "acme", "user": "ada", "query": {"role": "maintainer"}}
-        assert (await depot.ask(routes.ROLE_CHANGE, token=owner, **lower)).status == 204
+        downgrade = {"origin": "acme", "user": "ada", "query": {"role": "maintainer"}}
+        assert (await depot.ask(routes.ROLE_CHANGE, token=owner, **downgrade)).status == 204
 
         async def accept(token: str) -> int:
             return (
@@ -232,26 +234,27 @@ async def test_an_invitation_counts_as_long_as_its_sender_may_give_the_role(tmp_
         ).status == 201
 
 
-async def test_of_two_changes_at_once_the_second_needs_its_role_still(tmp_path: Path) -> None:
+async def test_administrators_cannot_demote_each_other_concurrently(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "depot") as depot:
         owner = await depot.acme()
         ada, bob = (
             await depot.member(owner, "ada", "administrator"),
             await depot.member(owner, "bob", "administrator"),
         )
-        asked = [
+        requests = [
             depot.ask(
                 routes.ROLE_CHANGE, token=token, origin="acme", user=user, query={"role": "member"}
             )
             for token, user in ((ada, "bob"), (bob, "ada"))
         ]
-        assert sorted([answer.status for answer in await asyncio.gather(*asked)]) == [204, 403]
+        assert sorted([response.status for response in await asyncio.gather(*requests)]) == [
+            204,
+            403,
+        ]
 
 
-async def test_a_misspelt_origin_does_not_exist(tmp_path: Path) -> None:
-    """Whatever is asked for: the names of origins are no secret. Without a token, that is what is
-    missing first.
-    """
+async def test_unknown_origin_returns_404_on_every_route(tmp_path: Path) -> None:
+    """Origin names are not secret. A request without a token still gets 401 first."""
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.acme()
         body = {"approvals": 2, "default_package_visibility": "private"}
@@ -266,7 +269,7 @@ async def test_a_misspelt_origin_does_not_exist(tmp_path: Path) -> None:
             ),
             *(routes.CHANNEL_CREATE, routes.PROMOTE, routes.PRUNE, routes.SECRET_LIST),
         ):
-            place = {
+            params = {
                 "origin": "acne",
                 "user": "bob",
                 "channel": "stable",
@@ -282,8 +285,8 @@ async def test_a_misspelt_origin_does_not_exist(tmp_path: Path) -> None:
                 else None
             )
             for by, status in ((token, 404), (None, 401)):
-                answer = await depot.ask(route, token=by, json=body, query=query, **place)
-                assert (answer.status, b"origin acne: does not exist" in answer.data) == (
+                response = await depot.ask(route, token=by, json=body, query=query, **params)
+                assert (response.status, b"origin acne: does not exist" in response.data) == (
                     status,
                     status == 404,
                 ), route

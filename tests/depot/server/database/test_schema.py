@@ -1,5 +1,6 @@
-"""Which rows go with their origin, channel or release: the next one of the same name inherits
-nothing.
+"""Tests that deleting an origin, channel or release also deletes its dependent rows.
+
+A new object with the same name must inherit nothing.
 """
 
 from __future__ import annotations
@@ -18,15 +19,15 @@ from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 LINUX = {"target": "x86_64-linux"}
 STABLE = {"origin": "acme", "channel": "stable"}
-OTHERWISE: Final = {
+EXEMPT_TABLES: Final = {
     "packages": "an origin with packages is not deleted",
-    "channel_packages": "go with their channel",
-    "stead_files": "go with their package",
+    "channel_packages": "deleted with their channel",
+    "stead_files": "deleted with their package",
     "deleted_packages": "hosts trust that a release never changes",
     "package_notices": "have no column for their origin",
     "origins": "",
     "audit": "never changes",
-    **dict.fromkeys(("schema_version", "audit_head"), "of the whole depot"),
+    **dict.fromkeys(("schema_version", "audit_head"), "belongs to the whole depot"),
     **dict.fromkeys(
         (
             "accounts",
@@ -37,25 +38,25 @@ OTHERWISE: Final = {
             "identities",
             "disabled_accounts",
         ),
-        "of an account",
+        "belongs to an account",
     ),
-    **dict.fromkeys(("expected_people", "role_rules", "role_tokens"), "of an account"),
+    **dict.fromkeys(("expected_people", "role_rules", "role_tokens"), "belongs to an account"),
 }
 
 
-def tables() -> dict[str, str]:
-    """All tables of the schema with their columns."""
+def parse_tables() -> dict[str, str]:
+    """Return the column definitions of each table, by table name."""
     text = schema.TABLES + "".join(schema.ADDED_TABLES.values())
     return dict(re.findall(r"CREATE TABLE (\w+) \((.*?)\)(?: WITHOUT ROWID)?;", text, re.DOTALL))
 
 
-def test_every_table_says_what_its_rows_go_with() -> None:
-    """A new table belongs to an origin, or has a reason not to."""
-    assert set(tables()) == {*schema.ORIGIN_TABLES, *OTHERWISE}
-    of_channels = {
-        name for name, columns in tables().items() if re.search(r"\bchannel TEXT", columns)
+def test_every_table_is_deleted_with_its_origin_or_exempt() -> None:
+    """Add a new table either to `schema.ORIGIN_TABLES` or, with a reason, to EXEMPT_TABLES."""
+    assert set(parse_tables()) == {*schema.ORIGIN_TABLES, *EXEMPT_TABLES}
+    channel_tables = {
+        name for name, columns in parse_tables().items() if re.search(r"\bchannel TEXT", columns)
     }
-    assert of_channels == {
+    assert channel_tables == {
         *schema.CHANNEL_TABLES,
         "channel_changes",
         "channel_states",
@@ -63,7 +64,7 @@ def test_every_table_says_what_its_rows_go_with() -> None:
     }
 
 
-KNOWN_TO_0_1: Final = {  # it deletes their rows with the origin
+KNOWN_TO_0_1: Final = {  # Stead 0.1 handles these tables when it deletes an origin.
     *(
         "channel_states",
         "channels",
@@ -79,21 +80,21 @@ KNOWN_TO_0_1: Final = {  # it deletes their rows with the origin
 }
 
 
-def test_the_release_before_can_delete_an_origin() -> None:
-    """It knows nothing of later tables: their rows go by themselves."""
-    refer = {
+def test_previous_stead_version_can_still_delete_an_origin() -> None:
+    """That version does not know newer tables, so they must use ON DELETE CASCADE."""
+    non_cascading = {
         name
-        for name, columns in tables().items()
+        for name, columns in parse_tables().items()
         if re.search(r"REFERENCES origins\b(?! ON DELETE CASCADE)", columns)
     }
-    assert refer == KNOWN_TO_0_1
+    assert non_cascading == KNOWN_TO_0_1
 
 
-async def remade(depot: RunningDepot, owner: str, folder: Path) -> str:
+async def recreate_origin(depot: RunningDepot, owner: str, directory: Path) -> str:
     """Delete the origin acme with its package, and let bob create it again."""
-    made = artifact(folder)
+    package = artifact(directory)
     assert (
-        await depot.ask(routes.PACKAGE_DELETE, token=owner, query=LINUX, **parts(made.ident))
+        await depot.ask(routes.PACKAGE_DELETE, token=owner, query=LINUX, **parts(package.ident))
     ).status == 204
     assert (
         await depot.ask(routes.SETTINGS_DELETE, token=owner, origin="acme", name="web")
@@ -104,8 +105,8 @@ async def remade(depot: RunningDepot, owner: str, folder: Path) -> str:
 
 @pytest.mark.asyncio
 @pytest.mark.usefixtures("storage")
-async def test_a_new_origin_inherits_nothing(tmp_path: Path) -> None:
-    """Neither rules, approvals, changes and notices, nor the sight of the audit trail."""
+async def test_recreated_origin_inherits_nothing(tmp_path: Path) -> None:
+    """This covers rules, approvals, channel history, notices and access to old audit entries."""
     async with running_depot(tmp_path / "depot") as depot:
         alice = await depot.acme("alice")
         assert (await depot.upload(artifact(tmp_path), alice)).status == 201
@@ -127,19 +128,19 @@ async def test_a_new_origin_inherits_nothing(tmp_path: Path) -> None:
                 routes.PACKAGE_NOTICE, token=alice, json=notice, origin="acme", name="web"
             )
         ).status == 204
-        bob = await remade(depot, alice, tmp_path)
+        bob = await recreate_origin(depot, alice, tmp_path)
         assert (await depot.upload(artifact(tmp_path), bob)).status == 201
         assert (await depot.ask(routes.CHANNEL_HISTORY, **STABLE)).json["data"] == []
         assert (await depot.promote(artifact(tmp_path), "stable", bob)).status == 200
         assert "deprecated" not in (await depot.ask(routes.PACKAGE, **parts(ident()))).json
-        seen = await depot.store.read(
+        accounts = await depot.store.read(
             lambda reader: {entry.account for entry in list_history(reader, "acme", 0)}
         )
-        assert seen == {"bob"}
+        assert accounts == {"bob"}
 
 
 @pytest.mark.asyncio
-async def test_what_an_earlier_release_has_left_is_not_inherited_either(tmp_path: Path) -> None:
+async def test_new_origin_ignores_rows_orphaned_by_an_older_version(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "depot") as depot:
         await depot.store.write(
             lambda writer: writer.execute(
@@ -153,13 +154,13 @@ async def test_what_an_earlier_release_has_left_is_not_inherited_either(tmp_path
 
 
 @pytest.mark.asyncio
-async def test_a_new_channel_and_a_release_that_comes_back_have_no_approvals(
+async def test_deleting_a_channel_or_release_deletes_its_approvals(
     tmp_path: Path,
 ) -> None:
     async with running_depot(tmp_path / "depot") as depot:
         alice, beta = await depot.acme("alice"), {"origin": "acme", "channel": "beta"}
 
-        async def waiting() -> int:
+        async def count_approvals() -> int:
             return len(
                 await depot.store.read(
                     lambda reader: reader.fetch_all("SELECT 1 FROM channel_approvals")
@@ -177,10 +178,10 @@ async def test_a_new_channel_and_a_release_that_comes_back_have_no_approvals(
         assert (await depot.upload(artifact(tmp_path), alice)).status == 201
         for channel in ("beta", "stable"):
             assert (await depot.promote(artifact(tmp_path), channel, alice)).status == 409
-        assert await waiting() == 2
+        assert await count_approvals() == 2
         assert (await depot.ask(routes.CHANNEL_DELETE, token=alice, **beta)).status == 200
-        assert await waiting() == 1
+        assert await count_approvals() == 1
         assert (
             await depot.ask(routes.PACKAGE_DELETE, token=alice, query=LINUX, **parts(ident()))
         ).status == 204
-        assert await waiting() == 0
+        assert await count_approvals() == 0

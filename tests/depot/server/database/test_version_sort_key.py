@@ -1,4 +1,4 @@
-"""The order of versions as bytes."""
+"""Tests for encoding versions as byte strings that a database index can sort."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ from hypothesis import strategies as st
 from depot.server.database import version_sort_key
 from hart.version import compare_versions
 
-# Versions that meet each other's edges often: few characters, dots and digits above all, and some
-# that only bytes could get wrong.
+# A small alphabet makes near-equal versions likely. It includes characters that are easy to encode
+# incorrectly.
 VERSIONS = st.text(st.sampled_from("0019.-ab~v\x00\x01ÿ€\U0001f600\ud800"), max_size=8) | st.text(
     max_size=12
 )
 
 
-def sign(a: bytes, b: bytes) -> int:
+def compare_bytes(a: bytes, b: bytes) -> int:
     return (a > b) - (a < b)
 
 
 @given(VERSIONS, VERSIONS)
-def test_bytes_compare_as_the_versions_do(a: str, b: str) -> None:
+def test_byte_order_matches_version_order(a: str, b: str) -> None:
     """The index must agree with `hart.version`, for every text."""
-    assert sign(
+    assert compare_bytes(
         version_sort_key.encode_version(a), version_sort_key.encode_version(b)
     ) == compare_versions(a, b)
 
@@ -31,18 +31,26 @@ def test_bytes_compare_as_the_versions_do(a: str, b: str) -> None:
 def test_a_sort_key_orders_by_version_then_release_then_text(
     a: str, first: int, b: str, second: int
 ) -> None:
-    """Two texts of one version (1 and 1.0) are told apart, by their releases first."""
-    one, two = f"{first:014}", f"{second:014}"
-    keys = sign(version_sort_key.sort_key(a, one), version_sort_key.sort_key(b, two))
-    texts = sign(a.encode("utf-8", "surrogatepass"), b.encode("utf-8", "surrogatepass"))
-    assert keys == (compare_versions(a, b) or sign(one.encode(), two.encode()) or texts)
+    """Equivalent versions, such as 1 and 1.0, are ordered by release first."""
+    release_a, release_b = f"{first:014}", f"{second:014}"
+    key_order = compare_bytes(
+        version_sort_key.sort_key(a, release_a), version_sort_key.sort_key(b, release_b)
+    )
+    text_order = compare_bytes(
+        a.encode("utf-8", "surrogatepass"), b.encode("utf-8", "surrogatepass")
+    )
+    assert key_order == (
+        compare_versions(a, b)
+        or compare_bytes(release_a.encode(), release_b.encode())
+        or text_order
+    )
 
 
 @given(VERSIONS, VERSIONS)
-def test_the_range_of_a_version_holds_its_keys_and_no_others(a: str, b: str) -> None:
-    """The newest of one version is found between `version_bytes` and `after_version`."""
+def test_key_range_of_a_version_contains_exactly_its_keys(a: str, b: str) -> None:
+    """The catalog searches this range for the latest release of a version."""
     key = version_sort_key.sort_key(b, "20260101000000")
-    inside = (
+    is_in_range = (
         version_sort_key.encode_version(a) < key < version_sort_key.encode_version_upper_bound(a)
     )
-    assert inside is (compare_versions(a, b) == 0)
+    assert is_in_range is (compare_versions(a, b) == 0)

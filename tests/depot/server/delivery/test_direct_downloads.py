@@ -1,4 +1,4 @@
-"""Downloads that a real object store or a real nginx sends."""
+"""Tests for offloading package downloads to a real object store or nginx."""
 
 from __future__ import annotations
 
@@ -27,103 +27,108 @@ REDIRECT = {"target": "x86_64-linux", **routes.REDIRECT}
 
 
 async def publish(depot: RunningDepot, directory: Path, size: int) -> Artifact:
-    made = artifact(directory, content=os.urandom(size))
-    assert (await depot.upload(made, await depot.acme())).status == 201
-    return made
+    package = artifact(directory, content=os.urandom(size))
+    assert (await depot.upload(package, await depot.acme())).status == 201
+    return package
 
 
-async def test_an_object_store_sends_packages(
+async def test_download_redirects_to_the_object_store(
     tmp_path: Path, bucket_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """To clients that follow a redirect, and only what they may see. Others get the bytes from the
-    depot.
-    """
+    """Only authorized clients that opt in are redirected. The depot serves other clients itself."""
     monkeypatch.setattr(
         locations, "load_locations", lambda _directory: StorageLocations(blobs=bucket_url)
     )
     async with running_depot(tmp_path / "depot", direct_downloads=True) as depot:
-        token, made = await depot.acme(), artifact(tmp_path, content=os.urandom(3_000_000))
-        assert (await depot.upload(made, token)).status == 201
+        token, package = await depot.acme(), artifact(tmp_path, content=os.urandom(3_000_000))
+        assert (await depot.upload(package, token)).status == 201
 
-        async def ask(
+        async def request_download(
             query: dict[str, str], method: str = "GET", token: str | None = None
         ) -> Answer:
-            url = f"{depot.url}{depot.prefix}{routes.DOWNLOAD.path(**parts(made.ident))}"
+            url = f"{depot.url}{depot.prefix}{routes.DOWNLOAD.path(**parts(package.ident))}"
             headers = {"Authorization": f"Bearer {token}"} if token else {}
             async with depot.session.request(
                 method, url, params=query, headers=headers, allow_redirects=False
             ) as response:
                 return Answer(response.status, response.headers, await response.read())
 
-        found = await ask(REDIRECT)
-        assert (found.status, found.data, found.headers["Cache-Control"]) == (
+        fetched = await request_download(REDIRECT)
+        assert (fetched.status, fetched.data, fetched.headers["Cache-Control"]) == (
             307,
             b"",
             routes.NO_CACHE,
         )
-        location = found.headers["Location"]
+        location = fetched.headers["Location"]
         assert parse_qs(urlsplit(location).query)["X-Amz-Expires"] == [
             str(int(limits.DOWNLOAD_URL_S))
         ]
         # Habitat's client needs the name of the file in the last response
-        assert (await ask({})).data == made.data
+        assert (await request_download({})).data == package.data
         assert (
-            (await ask(REDIRECT, "HEAD")).status,
-            (await ask(REDIRECT, "HEAD")).headers["Content-Length"],
-        ) == (200, str(len(made.data)))
+            (await request_download(REDIRECT, "HEAD")).status,
+            (await request_download(REDIRECT, "HEAD")).headers["Content-Length"],
+        ) == (200, str(len(package.data)))
 
         async with Depot(depot.url, token=token) as client:
-            path = await client.download(made.ident, target="x86_64-linux", into=tmp_path / "cache")
-            assert path.read_bytes() == made.data
-            assert client._transport.store_from == 0  # the store has answered
+            path = await client.download(
+                package.ident, target="x86_64-linux", into=tmp_path / "cache"
+            )
+            assert path.read_bytes() == package.data
+            assert client._transport.store_from == 0  # The object store responded.
 
         private = {"target": "x86_64-linux"}
         hidden = await depot.ask(
-            routes.VISIBILITY, token=token, query=private, **parts(made.ident), visibility="private"
+            routes.VISIBILITY,
+            token=token,
+            query=private,
+            **parts(package.ident),
+            visibility="private",
         )
         assert hidden.status == 200, hidden
-        assert (await ask(REDIRECT)).status == 404
-        assert (await ask(REDIRECT, token=token)).status == 307
+        assert (await request_download(REDIRECT)).status == 404
+        assert (await request_download(REDIRECT, token=token)).status == 307
 
 
 @pytest.fixture
-def reachable() -> Iterator[Path]:
-    """A folder that another user can reach, as /var/lib."""
-    folder = Path(mkdtemp(prefix="stead-depot-"))
-    folder.chmod(0o711)
-    yield folder
-    shutil.rmtree(folder)
+def shared_directory() -> Iterator[Path]:
+    """Provide a directory that other users can traverse, like /var/lib."""
+    directory = Path(mkdtemp(prefix="stead-depot-"))
+    directory.chmod(0o711)
+    yield directory
+    shutil.rmtree(directory)
 
 
-async def test_nginx_sends_packages(reachable: Path, tmp_path: Path) -> None:
-    """With all headers of the depot, in ranges, too; and it can read nothing else."""
-    data = reachable / "depot"
+async def test_nginx_serves_package_files(shared_directory: Path, tmp_path: Path) -> None:
+    """nginx preserves the depot's headers, supports ranges, and can read no other data."""
+    data = shared_directory / "depot"
     async with running_depot(data, direct_downloads=True) as depot:
-        made = await publish(depot, tmp_path, 600_000)
+        package = await publish(depot, tmp_path, 600_000)
         grant_group_access(data)
-        place = data / "blobs" / made.checksum[:2] / made.checksum
+        blob_path = data / "blobs" / package.checksum[:2] / package.checksum
         with nginx(depot.port, data) as url:
 
             async def download(method: str = "GET", **headers: str) -> Answer:
                 path = (
-                    f"{depot.prefix}{routes.DOWNLOAD.path(**parts(made.ident))}?target=x86_64-linux"
+                    f"{depot.prefix}{routes.DOWNLOAD.path(**parts(package.ident))}"
+                    "?target=x86_64-linux"
                 )
                 async with depot.session.request(method, url + path, headers=headers) as response:
                     return Answer(response.status, response.headers, await response.read())
 
-            hashed = await download()
-            assert (hashed.status, hashed.data, stat.S_IMODE(place.stat().st_mode)) == (
+            from_depot = await download()
+            assert (from_depot.status, from_depot.data, stat.S_IMODE(blob_path.stat().st_mode)) == (
                 200,
-                made.data,
+                package.data,
                 0o600,
             )
-            sent = await download()
-            assert (sent.status, sent.data, stat.S_IMODE(place.stat().st_mode)) == (
+            from_nginx = await download()
+            assert (from_nginx.status, from_nginx.data, stat.S_IMODE(blob_path.stat().st_mode)) == (
                 200,
-                made.data,
+                package.data,
                 0o640,
             )
-            assert "Last-Modified" in sent.headers  # nginx's own
+            assert "Last-Modified" in from_nginx.headers  # added by nginx
             for name in (
                 routes.X_FILENAME,
                 routes.X_CHECKSUM,
@@ -133,24 +138,24 @@ async def test_nginx_sends_packages(reachable: Path, tmp_path: Path) -> None:
                 "Cache-Control",
                 "Content-Disposition",
             ):
-                assert sent.headers.getall(name) == hashed.headers.getall(name), name
-            tag, size = routes.etag(made.checksum), len(made.data)
+                assert from_nginx.headers.getall(name) == from_depot.headers.getall(name), name
+            tag, size = routes.etag(package.checksum), len(package.data)
             part = await download(Range="bytes=1000-", **{"If-Range": tag})
             assert (part.status, part.data, part.headers["Content-Range"]) == (
                 206,
-                made.data[1000:],
+                package.data[1000:],
                 f"bytes 1000-{size - 1}/{size}",
             )
             assert (
                 await download(Range="bytes=1000-", **{"If-Range": '"other"'})
-            ).data == made.data
+            ).data == package.data
             assert (await download(Range=f"bytes={size}-")).status == 416
             assert (await download(**{"If-None-Match": tag})).status == 304
             head = await download("HEAD")
             assert (head.status, head.headers["Content-Length"]) == (200, str(size))
-            inside = f"/stead-packages/{made.checksum[:2]}/{made.checksum}"
-            async with depot.session.get(url + inside) as response:
-                assert response.status == 404  # only the depot leads there
-        assert (await depot.ask(routes.DOWNLOAD, **parts(made.ident))).data == made.data
+            internal_path = f"/stead-packages/{package.checksum[:2]}/{package.checksum}"
+            async with depot.session.get(url + internal_path) as response:
+                assert response.status == 404  # The location is internal.
+        assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).data == package.data
         readable = [path.name for path in data.iterdir() if path.stat().st_mode & 0o077]
         assert readable == ["blobs"]

@@ -1,4 +1,4 @@
-"""The bytes of a download: ranges, caching, and damaged files."""
+"""Tests for package downloads: ranges, caching and corrupt blobs (stored package files)."""
 
 from __future__ import annotations
 
@@ -24,24 +24,24 @@ from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 
 @asynccontextmanager
-async def published(
+async def depot_with_package(
     directory: Path, size: int = 600_000
 ) -> AsyncIterator[tuple[RunningDepot, Artifact]]:
     async with running_depot(directory / "data") as depot:
-        token, made = (
+        token, package = (
             await depot.acme(),
             artifact(directory, content=random.Random(size).randbytes(size)),
         )
-        assert (await depot.upload(made, token)).status == 201
-        yield depot, made
+        assert (await depot.upload(package, token)).status == 201
+        yield depot, package
 
 
-def blob_of(depot: RunningDepot, made: Artifact) -> Path:
-    return depot.store.directory / "blobs" / made.checksum[:2] / made.checksum
+def get_blob_path(depot: RunningDepot, package: Artifact) -> Path:
+    return depot.store.directory / "blobs" / package.checksum[:2] / package.checksum
 
 
 @pytest.mark.parametrize(
-    ("header", "wanted"),
+    ("header", "expected"),
     [
         (None, None),
         ("bytes=0-", range(10)),
@@ -59,42 +59,41 @@ def blob_of(depot: RunningDepot, made: Artifact) -> Path:
         ("bytes=" + "9" * 30 + "-", None),
     ],
 )
-def test_a_range_is_read_as_the_rfc_says(header: str | None, wanted: range | None) -> None:
-    """What is malformed or in several parts is ignored; what lies behind the end cannot be
-    satisfied.
-    """
-    assert parse_range(header, 10) == wanted
+def test_range_header_is_parsed_according_to_the_rfc(
+    header: str | None, expected: range | None
+) -> None:
+    """Malformed and multipart ranges are ignored. A range past the end is unsatisfiable."""
+    assert parse_range(header, 10) == expected
 
 
 @given(st.text(max_size=30), st.integers(0, 100))
-def test_a_range_never_leaves_the_file(header: str, size: int) -> None:
-    """Whatever is sent."""
-    wanted = parse_range(header, size) or parse_range(f"bytes={header}", size)
-    assert wanted is None or (wanted.start >= 0 and wanted.stop <= size)
+def test_parsed_range_is_always_within_the_file(header: str, size: int) -> None:
+    byte_range = parse_range(header, size) or parse_range(f"bytes={header}", size)
+    assert byte_range is None or (byte_range.start >= 0 and byte_range.stop <= size)
 
 
-def test_a_blob_is_trusted_for_an_hour_and_only_as_the_same_file(tmp_path: Path) -> None:
-    """Then it is hashed again; another file under the name never profits."""
+def test_blob_verification_expires_and_applies_only_to_the_same_file(tmp_path: Path) -> None:
     now = [0.0]
-    proven = VerifiedBlobs(lambda: now[0])
+    verified = VerifiedBlobs(lambda: now[0])
     one, two = tmp_path / "one", tmp_path / "two"
     one.write_bytes(b"x")
     two.write_bytes(b"xy")
-    proven.add("name", one.stat())
-    assert proven.is_verified("name", one.stat())
-    assert not proven.is_verified("name", two.stat())
-    assert not proven.is_verified("other", one.stat())
+    verified.add("name", one.stat())
+    assert verified.is_verified("name", one.stat())
+    assert not verified.is_verified("name", two.stat())
+    assert not verified.is_verified("other", one.stat())
     now[0] = limits.BLOB_REVERIFY_S
-    assert not proven.is_verified("name", one.stat())
+    assert not verified.is_verified("name", one.stat())
 
 
-def test_what_is_trusted_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The oldest goes."""
+def test_verified_blob_cache_evicts_the_oldest_entry(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "VERIFIED_BLOBS_MAX", 2)
-    proven = VerifiedBlobs(lambda: 0.0)
+    verified = VerifiedBlobs(lambda: 0.0)
     for name in ("a", "b", "c"):
-        proven.add(name, tmp_path.stat())
-    assert [proven.is_verified(name, tmp_path.stat()) for name in ("a", "b", "c")] == [
+        verified.add(name, tmp_path.stat())
+    assert [verified.is_verified(name, tmp_path.stat()) for name in ("a", "b", "c")] == [
         False,
         True,
         True,
@@ -102,194 +101,194 @@ def test_what_is_trusted_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.asyncio
-async def test_a_download_has_its_name_length_checksum_and_tag(tmp_path: Path) -> None:
-    """First hashed on the way, then by sendfile: the same bytes and headers."""
-    async with published(tmp_path) as (depot, made):
+async def test_download_has_filename_length_checksum_and_etag_headers(tmp_path: Path) -> None:
+    """The first download is hashed while it is sent. The second uses sendfile and must match."""
+    async with depot_with_package(tmp_path) as (depot, package):
         for _ in range(2):
-            got = await depot.ask(
-                routes.DOWNLOAD, query={"target": str(made.target)}, **parts(made.ident)
+            response = await depot.ask(
+                routes.DOWNLOAD, query={"target": str(package.target)}, **parts(package.ident)
             )
-            assert got.status == 200
-            assert got.data == made.data
-            assert got.headers["Content-Length"] == str(len(made.data))
-            assert got.headers["Content-Type"] == "application/octet-stream"
-            assert got.headers[routes.X_FILENAME] == made.ident.archive_name("x86_64-linux")
-            assert got.headers[routes.X_CHECKSUM] == made.checksum
-            assert got.headers["ETag"] == routes.etag(made.checksum)
+            assert response.status == 200
+            assert response.data == package.data
+            assert response.headers["Content-Length"] == str(len(package.data))
+            assert response.headers["Content-Type"] == "application/octet-stream"
+            assert response.headers[routes.X_FILENAME] == package.ident.archive_name("x86_64-linux")
+            assert response.headers[routes.X_CHECKSUM] == package.checksum
+            assert response.headers["ETag"] == routes.etag(package.checksum)
             assert (
-                got.headers["Content-Disposition"]
-                == f'attachment; filename="{got.headers[routes.X_FILENAME]}"'
+                response.headers["Content-Disposition"]
+                == f'attachment; filename="{response.headers[routes.X_FILENAME]}"'
             )
-            assert got.headers["Cache-Control"] == routes.CACHE_YEAR
+            assert response.headers["Cache-Control"] == routes.CACHE_YEAR
 
 
 @pytest.mark.asyncio
-async def test_a_head_request_has_the_headers_alone(tmp_path: Path) -> None:
-    """To learn length and tag without the bytes."""
-    async with published(tmp_path) as (depot, made):
-        got = await depot.ask(routes.DOWNLOAD, method="HEAD", **parts(made.ident))
-        assert (got.status, got.data, got.headers["Content-Length"]) == (
+async def test_head_request_returns_only_headers(tmp_path: Path) -> None:
+    async with depot_with_package(tmp_path) as (depot, package):
+        response = await depot.ask(routes.DOWNLOAD, method="HEAD", **parts(package.ident))
+        assert (response.status, response.data, response.headers["Content-Length"]) == (
             200,
             b"",
-            str(len(made.data)),
+            str(len(package.data)),
         )
 
 
 @pytest.mark.asyncio
-@pytest.mark.parametrize("wanted", ["bytes=0-9", "bytes=99999999-"])
-async def test_a_head_request_knows_no_ranges(tmp_path: Path, wanted: str) -> None:
-    """RFC 9110, 14.2: Range is for GET, and ignored elsewhere."""
-    async with published(tmp_path) as (depot, made):
-        got = await depot.ask(
-            routes.DOWNLOAD, method="HEAD", headers={"Range": wanted}, **parts(made.ident)
+@pytest.mark.parametrize("range_header", ["bytes=0-9", "bytes=99999999-"])
+async def test_head_request_ignores_range(tmp_path: Path, range_header: str) -> None:
+    """RFC 9110, section 14.2, defines Range only for GET."""
+    async with depot_with_package(tmp_path) as (depot, package):
+        response = await depot.ask(
+            routes.DOWNLOAD, method="HEAD", headers={"Range": range_header}, **parts(package.ident)
         )
-        assert (got.status, got.headers["Content-Length"]) == (200, str(len(made.data)))
-        assert "Content-Range" not in got.headers
+        assert (response.status, response.headers["Content-Length"]) == (
+            200,
+            str(len(package.data)),
+        )
+        assert "Content-Range" not in response.headers
 
 
 @pytest.mark.asyncio
-async def test_a_shared_cache_gives_no_machine_another_ones_package(tmp_path: Path) -> None:
-    """Where the User-Agent decides the target, the answer says so; where the URL does, it is the
-    same for all.
-    """
-    async with published(tmp_path) as (depot, made):
+async def test_response_varies_by_user_agent_unless_the_url_has_a_target(tmp_path: Path) -> None:
+    """Otherwise a shared cache could serve a package for the wrong platform."""
+    async with depot_with_package(tmp_path) as (depot, package):
         for route in (routes.DOWNLOAD, routes.PACKAGE, routes.LATEST):
-            of = {
+            params = {
                 name: text
-                for name, text in parts(made.ident).items()
+                for name, text in parts(package.ident).items()
                 if f"{{{name}}}" in route.pattern
             }
-            assert (await depot.ask(route, **of)).headers["Vary"] == "User-Agent"
+            assert (await depot.ask(route, **params)).headers["Vary"] == "User-Agent"
             assert (
                 "Vary"
-                not in (await depot.ask(route, query={"target": str(made.target)}, **of)).headers
+                not in (
+                    await depot.ask(route, query={"target": str(package.target)}, **params)
+                ).headers
             )
         unchanged = await depot.ask(
-            routes.DOWNLOAD, headers={"If-None-Match": "*"}, **parts(made.ident)
+            routes.DOWNLOAD, headers={"If-None-Match": "*"}, **parts(package.ident)
         )
         assert (unchanged.status, unchanged.headers["Vary"]) == (304, "User-Agent")
 
 
 @pytest.mark.asyncio
-async def test_no_cache_keeps_what_was_not_there(tmp_path: Path) -> None:
-    """A cache may keep a 404 that says nothing: other machines, and this one after the upload,
-    would get it too.
-    """
-    async with published(tmp_path) as (depot, made):
+async def test_404_response_is_not_cacheable(tmp_path: Path) -> None:
+    """A cached 404 would reach other platforms and would outlive a later upload."""
+    async with depot_with_package(tmp_path) as (depot, package):
         for query in ({"target": "aarch64-linux"}, None):
             for accept in ("*/*", routes.PROBLEM_JSON):
-                absent = {**parts(made.ident), "name": "absent"}
-                got = await depot.ask(
+                absent = {**parts(package.ident), "name": "absent"}
+                response = await depot.ask(
                     routes.DOWNLOAD, query=query, headers={"Accept": accept}, **absent
                 )
-                assert (got.status, got.headers["Cache-Control"]) == (404, routes.NO_CACHE)
+                assert (response.status, response.headers["Cache-Control"]) == (
+                    404,
+                    routes.NO_CACHE,
+                )
 
 
 @pytest.mark.asyncio
-async def test_a_download_is_resumed_where_it_stopped(tmp_path: Path) -> None:
-    """206 with the part, bound to the content by If-Range."""
-    async with published(tmp_path) as (depot, made):
-        half = len(made.data) // 2
+async def test_download_can_be_resumed_with_if_range(tmp_path: Path) -> None:
+    async with depot_with_package(tmp_path) as (depot, package):
+        half = len(package.data) // 2
         for tag, status, data in (
-            (routes.etag(made.checksum), 206, made.data[half:]),
-            (routes.etag("0" * 64), 200, made.data),
+            (routes.etag(package.checksum), 206, package.data[half:]),
+            (routes.etag("0" * 64), 200, package.data),
         ):
             headers = {"Range": f"bytes={half}-", "If-Range": tag}
-            got = await depot.ask(routes.DOWNLOAD, headers=headers, **parts(made.ident))
-            assert (got.status, got.data) == (status, data)
+            response = await depot.ask(routes.DOWNLOAD, headers=headers, **parts(package.ident))
+            assert (response.status, response.data) == (status, data)
             if status == 206:
                 assert (
-                    got.headers["Content-Range"]
-                    == f"bytes {half}-{len(made.data) - 1}/{len(made.data)}"
+                    response.headers["Content-Range"]
+                    == f"bytes {half}-{len(package.data) - 1}/{len(package.data)}"
                 )
-        got = await depot.ask(
-            routes.DOWNLOAD, headers={"Range": f"bytes={len(made.data)}-"}, **parts(made.ident)
+        response = await depot.ask(
+            routes.DOWNLOAD,
+            headers={"Range": f"bytes={len(package.data)}-"},
+            **parts(package.ident),
         )
-        assert (got.status, got.headers["Content-Range"]) == (416, f"bytes */{len(made.data)}")
+        assert (response.status, response.headers["Content-Range"]) == (
+            416,
+            f"bytes */{len(package.data)}",
+        )
 
 
 @pytest.mark.asyncio
-async def test_who_has_it_already_gets_304(tmp_path: Path) -> None:
-    """By the tag, in any of its spellings."""
-    async with published(tmp_path) as (depot, made):
-        for tag in (routes.etag(made.checksum), f'W/{routes.etag(made.checksum)}, "x"', "*"):
-            got = await depot.ask(
-                routes.DOWNLOAD, headers={"If-None-Match": tag}, **parts(made.ident)
+async def test_matching_etag_returns_304(tmp_path: Path) -> None:
+    async with depot_with_package(tmp_path) as (depot, package):
+        for tag in (routes.etag(package.checksum), f'W/{routes.etag(package.checksum)}, "x"', "*"):
+            response = await depot.ask(
+                routes.DOWNLOAD, headers={"If-None-Match": tag}, **parts(package.ident)
             )
-            assert (got.status, got.data) == (304, b"")
-        got = await depot.ask(
-            routes.DOWNLOAD, headers={"If-None-Match": '"other"'}, **parts(made.ident)
+            assert (response.status, response.data) == (304, b"")
+        response = await depot.ask(
+            routes.DOWNLOAD, headers={"If-None-Match": '"other"'}, **parts(package.ident)
         )
-        assert got.status == 200
+        assert response.status == 200
 
 
 @pytest.mark.asyncio
-@pytest.mark.parametrize("place", [0, -1])
-async def test_bit_rot_is_never_served_as_a_whole_file(
-    tmp_path: Path, place: int, capfd: pytest.CaptureFixture[str]
+@pytest.mark.parametrize("offset", [0, -1])
+async def test_corrupt_blob_is_never_served_completely(
+    tmp_path: Path, offset: int, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """The connection is cut before the last block, each time, and the log says which blob it
-    was.
-    """
-    async with published(tmp_path) as (depot, made):
-        path = blob_of(depot, made)
-        rotten = bytearray(path.read_bytes())
-        rotten[place] ^= 1
-        path.write_bytes(rotten)
+    """The depot closes the connection before the last block and logs the blob's checksum."""
+    async with depot_with_package(tmp_path) as (depot, package):
+        path = get_blob_path(depot, package)
+        corrupted = bytearray(path.read_bytes())
+        corrupted[offset] ^= 1
+        path.write_bytes(corrupted)
         for _ in range(2):
             with pytest.raises(aiohttp.ClientPayloadError):
-                await depot.ask(routes.DOWNLOAD, **parts(made.ident))
-    assert made.checksum in capfd.readouterr().err
+                await depot.ask(routes.DOWNLOAD, **parts(package.ident))
+    assert package.checksum in capfd.readouterr().err
 
 
 @pytest.mark.asyncio
-async def test_a_blob_that_is_gone_or_cut_short_is_an_error_at_once(tmp_path: Path) -> None:
-    """500 or 404, not a promise of bytes that are not there."""
-    async with published(tmp_path) as (depot, made):
-        path = blob_of(depot, made)
+async def test_truncated_or_missing_blob_returns_an_error_status(tmp_path: Path) -> None:
+    async with depot_with_package(tmp_path) as (depot, package):
+        path = get_blob_path(depot, package)
         path.write_bytes(b"short")
-        assert (await depot.ask(routes.DOWNLOAD, **parts(made.ident))).status == 500
+        assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).status == 500
         path.unlink()
-        assert (await depot.ask(routes.DOWNLOAD, **parts(made.ident))).status == 404
+        assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).status == 404
 
 
 @pytest.mark.asyncio
-async def test_a_download_that_times_out_waits_for_the_thread_that_reads_its_file() -> None:
-    """Closed under it, its descriptor could be that of another download, which would be called
-    damaged.
-    """
-    reading, go = threading.Event(), threading.Event()
+async def test_cancelled_download_waits_for_its_reader_thread() -> None:
+    """If the file were closed early, the thread could read another download's reused descriptor."""
+    reading, resume = threading.Event(), threading.Event()
 
     class SlowDisk(io.BytesIO):
         def read(self, size: int | None = -1, /) -> bytes:
             reading.set()
-            assert go.wait(20)
+            assert resume.wait(20)
             return super().read(size)
 
     blob = SlowDisk(b"x")
     sending = asyncio.ensure_future(_send_and_verify(web.StreamResponse(), blob, ""))
     assert await asyncio.to_thread(reading.wait, 20)
     sending.cancel()
-    done, _ = await asyncio.wait([sending], timeout=0.1)
-    go.set()
-    assert not done
+    finished, _ = await asyncio.wait([sending], timeout=0.1)
+    resume.set()
+    assert not finished
     with pytest.raises(asyncio.CancelledError):
         await sending
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_client_that_leaves_harms_nobody(
+async def test_client_disconnect_does_not_affect_later_downloads(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Its file is closed; the next one gets everything."""
-    async with published(tmp_path, 6_000_000) as (depot, made):
+    async with depot_with_package(tmp_path, 6_000_000) as (depot, package):
         for _ in range(3):
             reader, writer = await asyncio.open_connection("127.0.0.1", depot.port)
-            path = depot.prefix + routes.DOWNLOAD.path(**parts(made.ident))
+            path = depot.prefix + routes.DOWNLOAD.path(**parts(package.ident))
             writer.write(f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
             await reader.read(1000)
             writer.transport.abort()
-        got = await depot.ask(routes.DOWNLOAD, **parts(made.ident))
-        assert got.data == made.data
+        result = await depot.ask(routes.DOWNLOAD, **parts(package.ident))
+        assert result.data == package.data
     assert "request.bug" not in capfd.readouterr().err

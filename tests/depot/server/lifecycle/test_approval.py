@@ -1,4 +1,4 @@
-"""Channels that need the approval of several accounts, or passing tests."""
+"""Tests for protected channels, which require several approvals or passing tests for promotion."""
 
 from __future__ import annotations
 
@@ -16,8 +16,7 @@ from tests.support.depot.running_depot import parts, running_depot
 STABLE = {"origin": "acme", "channel": "stable"}
 
 
-def test_what_is_missing_is_named() -> None:
-    """Without rules nothing is."""
+def test_unmet_rules_are_described() -> None:
     assert describe_unmet_rules(ChannelRules(), {"ann"}, tested=False) == ""
     assert describe_unmet_rules(ChannelRules(2), {"ann", "bob"}, tested=False) == ""
     assert describe_unmet_rules(ChannelRules(2), {"ann"}, tested=False).startswith(
@@ -31,16 +30,14 @@ def test_what_is_missing_is_named() -> None:
 
 
 @pytest.mark.asyncio
-async def test_two_accounts_must_promote_to_a_protected_channel(tmp_path: Path) -> None:
-    """One at a time or everything at once. The same account does not count twice; after a demotion
-    it takes two again.
-    """
+async def test_protected_channel_requires_two_distinct_approvers(tmp_path: Path) -> None:
+    """This applies to single and bulk promotions. A demotion resets the approvals."""
     async with running_depot(tmp_path / "depot") as depot:
         owner = await depot.acme()
         bob = await depot.member(owner, "bob", "maintainer")
         web, lib = artifact(tmp_path / "w"), artifact(tmp_path / "w", ident("lib"))
-        for made in (web, lib):
-            assert (await depot.upload(made, owner)).status == 201
+        for package in (web, lib):
+            assert (await depot.upload(package, owner)).status == 201
         assert (
             await depot.ask(
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **STABLE
@@ -51,26 +48,28 @@ async def test_two_accounts_must_promote_to_a_protected_channel(tmp_path: Path) 
             assert (refused.status, b"has 1 of 2 approvals (alice)" in refused.data) == (409, True)
         assert (await depot.promote(web, "stable", bob)).status == 200
         assert (await depot.promote(web, "stable", bob)).status == 200
-        everything = {"query": {"channel": "stable"}, "origin": "acme", "channel": "unstable"}
-        assert (await depot.ask(routes.PROMOTE_ALL, token=bob, **everything)).status == 409
+        bulk_params = {"query": {"channel": "stable"}, "origin": "acme", "channel": "unstable"}
+        assert (await depot.ask(routes.PROMOTE_ALL, token=bob, **bulk_params)).status == 409
         assert (await depot.ask(routes.CHANNEL_PKGS, **STABLE)).json["total_count"] == 1
-        assert (await depot.ask(routes.PROMOTE_ALL, token=owner, **everything)).status == 200
-        place = {"query": {"target": "x86_64-linux"}, "channel": "stable", **parts(web.ident)}
-        assert (await depot.ask(routes.DEMOTE, token=bob, **place)).status == 200
+        assert (await depot.ask(routes.PROMOTE_ALL, token=owner, **bulk_params)).status == 200
+        params = {"query": {"target": "x86_64-linux"}, "channel": "stable", **parts(web.ident)}
+        assert (await depot.ask(routes.DEMOTE, token=bob, **params)).status == 200
         assert (await depot.promote(web, "stable", bob)).status == 409
 
 
 @pytest.mark.asyncio
-async def test_passing_tests_are_signed_results_without_a_failure(tmp_path: Path) -> None:
+async def test_promotion_requires_signed_test_results_without_failures(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "depot") as depot:
         owner = await depot.acme()
         good, bad = artifact(tmp_path / "w"), artifact(tmp_path / "w", ident("lib"))
 
-        async def tested(made: Artifact, result: str) -> None:
-            about = (Subject(name="x.hart", digests={BLAKE2B: made.checksum}),)
-            data = sign(Kind.TESTS, about, {"result": result}, KEY)
+        async def upload_test_result(package: Artifact, result: str) -> None:
+            subjects = (Subject(name="x.hart", digests={BLAKE2B: package.checksum}),)
+            data = sign(Kind.TESTS, subjects, {"result": result}, KEY)
             assert (
-                await depot.ask(routes.EVIDENCE_UPLOAD, token=owner, data=data, **parts(made.ident))
+                await depot.ask(
+                    routes.EVIDENCE_UPLOAD, token=owner, data=data, **parts(package.ident)
+                )
             ).status == 201
 
         assert (
@@ -78,12 +77,14 @@ async def test_passing_tests_are_signed_results_without_a_failure(tmp_path: Path
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"tested": True}, **STABLE
             )
         ).status == 200
-        for made in (good, bad):
-            assert (await depot.upload(made, owner)).status == 201
-            assert (await depot.promote(made, "stable", owner)).status == 409
-            await tested(made, "PASSED")
-        await tested(bad, "FAILED")
-        assert [(await depot.promote(made, "stable", owner)).status for made in (good, bad)] == [
+        for package in (good, bad):
+            assert (await depot.upload(package, owner)).status == 201
+            assert (await depot.promote(package, "stable", owner)).status == 409
+            await upload_test_result(package, "PASSED")
+        await upload_test_result(bad, "FAILED")
+        assert [
+            (await depot.promote(package, "stable", owner)).status for package in (good, bad)
+        ] == [
             200,
             409,
         ]

@@ -1,4 +1,4 @@
-"""Deleting releases, their dependants, and events."""
+"""Tests for deleting releases and channels, reverse dependencies (rdeps) and the event list."""
 
 from __future__ import annotations
 
@@ -28,33 +28,35 @@ async def delete(
     )
 
 
-async def test_a_deleted_release_is_gone_and_its_ident_stays_taken(tmp_path: Path) -> None:
-    """Only the same file can come back: hosts trust that a release never changes."""
+async def test_deleted_release_can_be_republished_only_with_identical_content(
+    tmp_path: Path,
+) -> None:
+    """Hosts rely on releases being immutable."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
-        assert (await depot.upload(made, token)).status == 201
+        token, package = await depot.acme(), artifact(tmp_path / "w")
+        assert (await depot.upload(package, token)).status == 201
         assert (await delete(depot, token)).status == 204
         assert (await delete(depot, token)).status == 404
-        assert (await depot.ask(routes.PACKAGE, **parts(made.ident))).status == 404
+        assert (await depot.ask(routes.PACKAGE, **parts(package.ident))).status == 404
         assert (await depot.ask("/depot/pkgs/search/web")).json["total_count"] == 0
         other = await depot.upload(artifact(tmp_path / "w", content=b"other"), token)
         assert (other.status, b"with different contents and then deleted" in other.data) == (
             409,
             True,
         )
-        assert (await depot.upload(made, token)).status == 201
+        assert (await depot.upload(package, token)).status == 201
 
 
-async def test_stable_and_needed_packages_are_not_deleted(tmp_path: Path) -> None:
-    """With Builder's texts; `exact` asks for the dependants of this release only."""
+async def test_stable_releases_and_dependencies_cannot_be_deleted(tmp_path: Path) -> None:
+    """The messages match Habitat Builder's. `exact` considers only this release's dependents."""
     old, new = (ident("lib", release=f"2026010{day}000000") for day in (1, 2))
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.acme()
         web = artifact(tmp_path / "w", deps=(new,), tdeps=(new,))
-        for made in (artifact(tmp_path / "w", old), artifact(tmp_path / "w", new), web):
-            assert (await depot.upload(made, token)).status == 201
-        answer = await depot.ask(routes.RDEPS, origin="acme", name="lib")
-        assert answer.json == {"origin": "acme", "name": "lib", "rdeps": ["acme/web"]}
+        for package in (artifact(tmp_path / "w", old), artifact(tmp_path / "w", new), web):
+            assert (await depot.upload(package, token)).status == 201
+        response = await depot.ask(routes.RDEPS, origin="acme", name="lib")
+        assert response.json == {"origin": "acme", "name": "lib", "rdeps": ["acme/web"]}
         refused = await delete(depot, token, old.release or "", "lib")
         assert (
             refused.status,
@@ -76,27 +78,27 @@ async def test_stable_and_needed_packages_are_not_deleted(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("pruned", [False, True])
-async def test_a_package_published_meanwhile_keeps_what_it_needs(
+async def test_concurrent_upload_prevents_deletion_of_its_dependency(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, pruned: bool
 ) -> None:
-    """After the look for dependants, and before the change."""
+    """The upload arrives between the check for dependents and the write."""
     old, new = (ident("lib", release=f"2026010{day}000000") for day in (1, 2))
     async with running_depot(tmp_path / "depot") as depot:
         token, write = await depot.acme(), depot.store.write
-        for made in (artifact(tmp_path / "w", old), artifact(tmp_path / "w", new)):
-            assert (await depot.upload(made, token)).status == 201
+        for package in (artifact(tmp_path / "w", old), artifact(tmp_path / "w", new)):
+            assert (await depot.upload(package, token)).status == 201
 
-        async def later(change: Any, *, by: str) -> Any:
+        async def upload_then_write(change: Any, *, by: str) -> Any:
             monkeypatch.setattr(depot.store, "write", write)
             assert (await depot.upload(artifact(tmp_path / "w", tdeps=(old,)), token)).status == 201
             return await write(change, by=by)
 
-        monkeypatch.setattr(depot.store, "write", later)
+        monkeypatch.setattr(depot.store, "write", upload_then_write)
         if pruned:
-            answer = await depot.ask(
+            response = await depot.ask(
                 routes.PRUNE, token=token, origin="acme", query={"keep": "1", "age": "0"}
             )
-            assert answer.json["releases"] == []
+            assert response.json["releases"] == []
         else:
             assert (
                 await delete(depot, token, old.release or "", "lib", exact="true")
@@ -104,12 +106,12 @@ async def test_a_package_published_meanwhile_keeps_what_it_needs(
         assert (await depot.ask(routes.PACKAGE, **parts(old))).status == 200
 
 
-async def test_a_private_dependant_counts_but_is_not_named_to_others(tmp_path: Path) -> None:
+async def test_private_dependent_is_hidden_from_anonymous_users(tmp_path: Path) -> None:
     lib = ident("lib")
     async with running_depot(tmp_path / "depot") as depot:
         token, web = await depot.acme(), artifact(tmp_path / "w", tdeps=(lib,))
-        for made in (artifact(tmp_path / "w", lib), web):
-            assert (await depot.upload(made, token)).status == 201
+        for package in (artifact(tmp_path / "w", lib), web):
+            assert (await depot.upload(package, token)).status == 201
         assert (
             await depot.ask(
                 routes.VISIBILITY, token=token, visibility="private", **parts(web.ident)
@@ -121,36 +123,34 @@ async def test_a_private_dependant_counts_but_is_not_named_to_others(tmp_path: P
         ] == ["acme/web"]
 
 
-async def test_events_are_promotions_of_packages_that_one_may_see(tmp_path: Path) -> None:
-    """Newest first, by day, channel and words; a deleted package's are left to the account that
-    made them.
-    """
+async def test_events_list_promotions_and_demotions_of_visible_packages(tmp_path: Path) -> None:
+    """Events of a deleted package remain visible only to the account that caused them."""
     async with running_depot(tmp_path / "depot") as depot:
         token, stranger = await depot.acme(), await depot.token("stranger")
         web, db = artifact(tmp_path / "w"), artifact(tmp_path / "w", ident("db"))
         await depot.ask(routes.CHANNEL_CREATE, token=token, origin="acme", channel="rc")
-        for made in (web, db):
-            assert (await depot.upload(made, token)).status == 201
-            assert (await depot.promote(made, "rc", token)).status == 200
-        place = {"channel": "rc", **parts(web.ident)}
+        for package in (web, db):
+            assert (await depot.upload(package, token)).status == 201
+            assert (await depot.promote(package, "rc", token)).status == 200
+        params = {"channel": "rc", **parts(web.ident)}
         assert (
-            await depot.ask(routes.DEMOTE, token=token, query={"target": "x86_64-linux"}, **place)
+            await depot.ask(routes.DEMOTE, token=token, query={"target": "x86_64-linux"}, **params)
         ).status == 200
 
-        async def events(by: str | None = None, **query: str) -> list[str]:
-            answer = await depot.ask(routes.EVENTS, token=by, query=DAYS | query)
-            assert answer.status == 200
+        async def list_events(by: str | None = None, **query: str) -> list[str]:
+            response = await depot.ask(routes.EVENTS, token=by, query=DAYS | query)
+            assert response.status == 200
             return [
                 f"{row['operation']} {row['package_ident']['name']} {row['channel']}"
-                for row in answer.json["data"]
+                for row in response.json["data"]
             ]
 
-        assert await events() == ["Demote web rc", "Promote db rc", "Promote web rc"]
-        assert await events(query="acme/db") == ["Promote db rc"]
-        assert await events(channel="stable") == await events(to_date="2026-01-01") == []
+        assert await list_events() == ["Demote web rc", "Promote db rc", "Promote web rc"]
+        assert await list_events(query="acme/db") == ["Promote db rc"]
+        assert await list_events(channel="stable") == await list_events(to_date="2026-01-01") == []
         assert (await delete(depot, token, name="db")).status == 204
-        assert await events(stranger) == ["Demote web rc", "Promote web rc"]
-        assert await events(token) == [
+        assert await list_events(stranger) == ["Demote web rc", "Promote web rc"]
+        assert await list_events(token) == [
             "Demote db rc",
             "Demote web rc",
             "Promote db rc",
@@ -162,53 +162,59 @@ async def test_events_are_promotions_of_packages_that_one_may_see(tmp_path: Path
 
 
 @pytest.mark.parametrize(
-    ("place", "rules", "member", "maintainer"),
+    ("channel_name", "rules", "member_status", "maintainer_status"),
     [
         ("unstable", {}, 204, 204),
-        ("beta", {}, 403, 204),  # hosts that follow it would go back, as after a demotion
+        ("beta", {}, 403, 204),  # Hosts on this channel would be downgraded.
         ("beta", {"approvals": 2}, 422, 422),
         ("beta", {"tested": True}, 422, 422),
         ("stable", {}, 422, 422),
     ],
 )
-async def test_to_delete_a_release_takes_it_out_of_its_channels(
-    tmp_path: Path, place: str, rules: dict[str, Any], member: int, maintainer: int
+async def test_deleting_a_release_requires_permission_to_demote_it(
+    tmp_path: Path,
+    channel_name: str,
+    rules: dict[str, Any],
+    member_status: int,
+    maintainer_status: int,
 ) -> None:
-    """So it needs the right to demote it, and is impossible in a channel with rules."""
+    """Deletion removes the release from its channels, so protected channels forbid it."""
     async with running_depot(tmp_path / "depot") as depot:
-        owner, made, channel = (
+        owner, package, channel = (
             await depot.acme(),
             artifact(tmp_path / "w"),
-            {"origin": "acme", "channel": place},
+            {"origin": "acme", "channel": channel_name},
         )
-        assert (await depot.upload(made, owner)).status == 201
+        assert (await depot.upload(package, owner)).status == 201
         await depot.ask(routes.CHANNEL_CREATE, token=owner, **channel)
-        if place != "unstable":
-            assert (await depot.promote(made, place, owner)).status == 200
+        if channel_name != "unstable":
+            assert (await depot.promote(package, channel_name, owner)).status == 200
         assert (
             await depot.ask(routes.CHANNEL_RULES_CHANGE, token=owner, json=rules, **channel)
         ).status == 200
-        for role, status in (("member", member), ("maintainer", maintainer)):
+        for role, status in (("member", member_status), ("maintainer", maintainer_status)):
             token = await depot.member(owner, role, role)
             assert (await delete(depot, token)).status == status, role
-            there = (await depot.ask(routes.CHANNEL_PKGS, **channel)).json["total_count"]
-            assert there == int(status != 204)
-            await depot.upload(made, owner)
+            remaining = (await depot.ask(routes.CHANNEL_PKGS, **channel)).json["total_count"]
+            assert remaining == int(status != 204)
+            await depot.upload(package, owner)
 
 
-async def test_a_channel_with_rules_is_deleted_by_those_who_may_change_them(tmp_path: Path) -> None:
-    """Else a maintainer could create it again without them."""
+async def test_deleting_a_protected_channel_requires_permission_to_change_its_rules(
+    tmp_path: Path,
+) -> None:
+    """Otherwise a maintainer could recreate the channel without its rules."""
     async with running_depot(tmp_path / "depot") as depot:
         owner, beta = await depot.acme(), {"origin": "acme", "channel": "beta"}
         bob = await depot.member(owner, "bob", "maintainer")
-        robot = await depot.token("alice", "promote:acme/beta")
+        ci_token = await depot.token("alice", "promote:acme/beta")
         assert (await depot.ask(routes.CHANNEL_CREATE, token=bob, **beta)).status == 201
         assert (
             await depot.ask(routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **beta)
         ).status == 200
         assert [
-            (await depot.ask(routes.CHANNEL_DELETE, token=each, **beta)).status
-            for each in (bob, robot, owner)
+            (await depot.ask(routes.CHANNEL_DELETE, token=token, **beta)).status
+            for token in (bob, ci_token, owner)
         ] == [403, 403, 200]
         assert (await depot.ask(routes.CHANNEL_CREATE, token=bob, **beta)).status == 201
         assert (await depot.ask(routes.CHANNEL_RULES, **beta)).json["approvals"] == 1

@@ -1,4 +1,4 @@
-"""The history of channels and the way back; yanked releases and deprecated packages."""
+"""Tests for channel history and reverts, yanked (withdrawn) releases and deprecated packages."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ LINUX = {"target": "x86_64-linux"}
 STABLE = {"origin": "acme", "channel": "stable"}
 
 
-def test_the_first_of_several_changes_says_how_it_was_before() -> None:
-    """Came and left: not there. Left and came: there."""
+def test_earlier_membership_is_derived_from_the_first_change() -> None:
+    """A release that was first added was absent before, and one first removed was present."""
 
     def change(ident: str, *, added: bool) -> ChannelChange:
         return ChannelChange(1, 0, "alice", added, ident, "x86_64-linux")
@@ -35,32 +35,32 @@ def test_the_first_of_several_changes_says_how_it_was_before() -> None:
     }
 
 
-async def published(
+async def publish_versions(
     depot: RunningDepot, token: str, workspace: Path, *versions: str
 ) -> list[Artifact]:
-    made = [artifact(workspace, ident(version=version)) for version in versions]
-    for each in made:
-        assert (await depot.upload(each, token)).status == 201
-    return made
+    packages = [artifact(workspace, ident(version=version)) for version in versions]
+    for package in packages:
+        assert (await depot.upload(package, token)).status == 201
+    return packages
 
 
-async def stable(depot: RunningDepot) -> list[str]:
+async def list_stable_versions(depot: RunningDepot) -> list[str]:
     return [row["version"] for row in (await depot.ask(routes.CHANNEL_PKGS, **STABLE)).json["data"]]
 
 
 @pytest.mark.asyncio
-async def test_a_channel_goes_back_one_step_or_to_a_number(tmp_path: Path) -> None:
-    """A step may have many packages. A revert can be reverted, and deleted packages are named."""
+async def test_channel_reverts_the_last_change_or_to_a_numbered_change(tmp_path: Path) -> None:
+    """A revert can itself be reverted. Deleted releases are reported instead of restored."""
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.acme()
-        one, two, three = await published(depot, token, tmp_path / "w", "1", "2", "3")
+        one, two, three = await publish_versions(depot, token, tmp_path / "w", "1", "2", "3")
 
         async def revert(**query: str) -> dict[str, list[str]]:
-            answer = await depot.ask(routes.CHANNEL_REVERT, token=token, query=query, **STABLE)
-            assert answer.status == 200, answer
+            response = await depot.ask(routes.CHANNEL_REVERT, token=token, query=query, **STABLE)
+            assert response.status == 200, response
             return {
                 word: [text.split("/")[2] for text in idents]
-                for word, idents in answer.json.items()
+                for word, idents in response.json.items()
                 if idents
             }
 
@@ -75,14 +75,20 @@ async def test_a_channel_goes_back_one_step_or_to_a_number(tmp_path: Path) -> No
                 channel="unstable",
             )
         ).status == 200
-        assert await stable(depot) == ["1", "2", "3"]
+        assert await list_stable_versions(depot) == ["1", "2", "3"]
         steps = (await depot.ask(routes.CHANNEL_HISTORY, **STABLE)).json["data"]
         assert [[len(step["added"]), step["account"]] for step in steps] == [
             [2, "alice"],
             [1, "alice"],
         ]
-        assert (await revert(), await stable(depot)) == ({"removed": ["2", "3"]}, ["1"])
-        assert (await revert(), await stable(depot)) == ({"added": ["2", "3"]}, ["1", "2", "3"])
+        assert (await revert(), await list_stable_versions(depot)) == (
+            {"removed": ["2", "3"]},
+            ["1"],
+        )
+        assert (await revert(), await list_stable_versions(depot)) == (
+            {"added": ["2", "3"]},
+            ["1", "2", "3"],
+        )
         await depot.ask(
             routes.DEMOTE, token=token, query=LINUX, channel="stable", **parts(three.ident)
         )
@@ -98,17 +104,18 @@ async def test_a_channel_goes_back_one_step_or_to_a_number(tmp_path: Path) -> No
 
 
 @pytest.mark.asyncio
-async def test_a_yanked_release_is_not_chosen_and_still_there(tmp_path: Path) -> None:
-    """Neither as the newest of all, nor of a channel; by its full name it is."""
+async def test_yanked_release_is_never_latest_but_is_available_by_full_ident(
+    tmp_path: Path,
+) -> None:
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.acme()
-        _, new = await published(depot, token, tmp_path / "w", "1", "2")
-        place = {"origin": "acme", "name": "web"}
+        _, new = await publish_versions(depot, token, tmp_path / "w", "1", "2")
+        params = {"origin": "acme", "name": "web"}
 
-        async def newest() -> list[str]:
-            found = [
-                await depot.ask(routes.LATEST, **place),
-                await depot.ask(routes.CHANNEL_LATEST, channel="unstable", **place),
+        async def get_latest_versions() -> list[str]:
+            responses = [
+                await depot.ask(routes.LATEST, **params),
+                await depot.ask(routes.CHANNEL_LATEST, channel="unstable", **params),
             ]
             heads = (
                 await depot.ask(
@@ -116,51 +123,50 @@ async def test_a_yanked_release_is_not_chosen_and_still_there(tmp_path: Path) ->
                 )
             ).json["data"]
             return [
-                *(answer.json["ident"]["version"] for answer in found),
+                *(response.json["ident"]["version"] for response in responses),
                 *(row["version"] for row in heads),
             ]
 
-        assert await newest() == ["2", "2", "2"]
+        assert await get_latest_versions() == ["2", "2", "2"]
         yank = {"reason": "loses data"}
         assert (
             await depot.ask(routes.RELEASE_NOTICE, token=token, json=yank, **parts(new.ident))
         ).status == 204
-        assert await newest() == ["1", "1", "1"]
+        assert await get_latest_versions() == ["1", "1", "1"]
         assert (await depot.ask(routes.PACKAGE, **parts(new.ident))).json["yanked"] == "loses data"
         assert [
-            row.get("yanked") for row in (await depot.ask(routes.LIST_NAME, **place)).json["data"]
+            row.get("yanked") for row in (await depot.ask(routes.LIST_NAME, **params)).json["data"]
         ] == [True, None]
         assert (
             await depot.ask(routes.RELEASE_NOTICE_REMOVE, token=token, **parts(new.ident))
         ).status == 204
-        assert await newest() == ["2", "2", "2"]
+        assert await get_latest_versions() == ["2", "2", "2"]
 
 
 @pytest.mark.asyncio
 async def test_a_deprecated_package_names_its_successor(tmp_path: Path) -> None:
-    """In the record of each release. It works as before."""
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.acme()
-        await published(depot, token, tmp_path / "w", "1")
-        place = {"origin": "acme", "name": "web"}
+        await publish_versions(depot, token, tmp_path / "w", "1")
+        params = {"origin": "acme", "name": "web"}
         body = {"reason": "renamed", "successor": "acme/site"}
         assert (
-            await depot.ask(routes.PACKAGE_NOTICE, token=token, json=body, **place)
+            await depot.ask(routes.PACKAGE_NOTICE, token=token, json=body, **params)
         ).status == 204
-        assert (await depot.ask(routes.LATEST, **place)).json["deprecated"] == body
-        for wrong in (
+        assert (await depot.ask(routes.LATEST, **params)).json["deprecated"] == body
+        for invalid in (
             {"successor": "acme/web"},
             {"successor": "acme/site/1"},
             {"successor": "x"},
             {"reason": "a\nb"},
         ):
             assert (
-                await depot.ask(routes.PACKAGE_NOTICE, token=token, json=wrong, **place)
-            ).status == 400, wrong
+                await depot.ask(routes.PACKAGE_NOTICE, token=token, json=invalid, **params)
+            ).status == 400, invalid
         assert (
             await depot.ask(
                 routes.PACKAGE_NOTICE, token=token, json=body, origin="acme", name="none"
             )
         ).status == 404
-        assert (await depot.ask(routes.PACKAGE_NOTICE_REMOVE, token=token, **place)).status == 204
-        assert "deprecated" not in (await depot.ask(routes.LATEST, **place)).json
+        assert (await depot.ask(routes.PACKAGE_NOTICE_REMOVE, token=token, **params)).status == 204
+        assert "deprecated" not in (await depot.ask(routes.LATEST, **params)).json

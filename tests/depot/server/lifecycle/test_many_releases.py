@@ -1,4 +1,4 @@
-"""Changes of many releases at once: while one is made, the depot makes no other."""
+"""Tests that bulk channel operations scale linearly, because they block all other writes."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from depot.server.lifecycle import approval, history
 from depot.server.lifecycle.approval import ChannelRules
 from depot.server.storage.locations import StorageLocations
 from depot.server.store import open_store
-from tests.support.depot.large_depot import fill
+from tests.support.depot.large_depot import insert_packages
 
 Change = Callable[[SqliteWriter], object]
-STEPS = 100  # of SQLite's machine, between two calls
+PROGRESS_INTERVAL = 100  # SQLite VM instructions between progress callbacks
 
 
 def promote_all(writer: SqliteWriter) -> object:
@@ -25,9 +25,9 @@ def promote_all(writer: SqliteWriter) -> object:
 
 
 def approve_all(writer: SqliteWriter) -> object:
-    stable, following = (writer.require_channel("acme", name) for name in ("stable", "next"))
+    stable, next_channel = (writer.require_channel("acme", name) for name in ("stable", "next"))
     return approval.approve(
-        writer, following, writer.reader.list_channel_packages(stable), lambda _package: True
+        writer, next_channel, writer.reader.list_channel_packages(stable), lambda _package: True
     )
 
 
@@ -35,12 +35,12 @@ def revert(writer: SqliteWriter) -> object:
     return history.revert(writer, "acme", "next", None)
 
 
-async def steps(directory: Path, count: int, before: Change, change: Change) -> int:
-    """What a change of so many releases costs the catalog."""
-    store, seen = open_store(directory / str(count), StorageLocations()), []
+async def measure_cost(directory: Path, count: int, setup: Change, change: Change) -> int:
+    """Return the number of SQLite progress callbacks for a change to `count` packages."""
+    store, ticks = open_store(directory / str(count), StorageLocations()), []
 
-    def counted(writer: SqliteWriter) -> None:
-        writer._connection.set_progress_handler(lambda: seen.append(1), STEPS)
+    def run_measured(writer: SqliteWriter) -> None:
+        writer._connection.set_progress_handler(lambda: ticks.append(1), PROGRESS_INTERVAL)
         try:
             change(writer)
         finally:
@@ -50,29 +50,30 @@ async def steps(directory: Path, count: int, before: Change, change: Change) -> 
         owner = writer.ensure_account("ada").id
         writer.add_origin("acme", owner)
         writer.add_channel("acme", "next", owner)
-        fill(writer, owner, count)
-        before(writer)
+        insert_packages(writer, owner, count)
+        setup(writer)
 
     try:
         await store.write(prepare, by="ada")
-        await store.write(counted, by="ada")
+        await store.write(run_measured, by="ada")
     finally:
         await store.close()
-    return len(seen)
+    return len(ticks)
 
 
-def demand_two(writer: SqliteWriter) -> None:
+def require_two_approvals(writer: SqliteWriter) -> None:
     approval.set_rules(writer, "acme", "next", ChannelRules(required_approvals=2))
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize(
-    ("before", "change"),
-    [(lambda _: None, promote_all), (demand_two, approve_all), (promote_all, revert)],
+    ("setup", "change"),
+    [(lambda _: None, promote_all), (require_two_approvals, approve_all), (promote_all, revert)],
 )
-async def test_four_times_the_releases_cost_four_times_as_much(
-    tmp_path: Path, before: Change, change: Change
+async def test_bulk_operation_cost_grows_linearly(
+    tmp_path: Path, setup: Change, change: Change
 ) -> None:
-    """Not sixteen times."""
-    few, many = [await steps(tmp_path, count, before, change) for count in (100, 400)]
-    assert many < 5 * few
+    small_cost, large_cost = [
+        await measure_cost(tmp_path, count, setup, change) for count in (100, 400)
+    ]
+    assert large_cost < 5 * small_cost

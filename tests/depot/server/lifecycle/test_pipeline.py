@@ -1,4 +1,4 @@
-"""The way of a package's releases: published, tested, approved, promoted."""
+"""Tests for the pipeline view, which shows the tests, approvals and promotions of each release."""
 
 from __future__ import annotations
 
@@ -22,21 +22,25 @@ from tests.support.depot.artifacts import KEY, artifact, ident
 from tests.support.depot.running_depot import parts, running_depot
 
 
-def step(number: int, kind: str, account: str = "ann", channel: str = "stable") -> ChannelEvent:
+def make_event(
+    number: int, kind: str, account: str = "ann", channel: str = "stable"
+) -> ChannelEvent:
     return ChannelEvent(
         number=number, at_us=number * 10, account=account, channel=channel, kind=kind
     )
 
 
 def test_approvals_count_until_the_release_leaves_the_channel() -> None:
-    way = [step(1, APPROVED), step(2, ADDED, "bob")]
+    events = [make_event(1, APPROVED), make_event(2, ADDED, "bob")]
     in_stable = ChannelStatus(
         channel="stable", promoted=True, at_us=20, account="bob", approved_by=("ann", "bob")
     )
-    assert compute_channel_statuses(way, {"stable"}) == [in_stable]
-    assert compute_channel_statuses([*way, step(3, REMOVED)], set()) == []
-    again = compute_channel_statuses([*way, step(3, REMOVED), step(4, APPROVED, "cid")], set())
-    assert again == [
+    assert compute_channel_statuses(events, {"stable"}) == [in_stable]
+    assert compute_channel_statuses([*events, make_event(3, REMOVED)], set()) == []
+    statuses = compute_channel_statuses(
+        [*events, make_event(3, REMOVED), make_event(4, APPROVED, "cid")], set()
+    )
+    assert statuses == [
         ChannelStatus(
             channel="stable", promoted=False, at_us=40, account="cid", approved_by=("cid",)
         )
@@ -47,12 +51,12 @@ def test_a_channel_without_a_history_is_shown_without_a_time() -> None:
     assert compute_channel_statuses([], {"stable"}) == [
         ChannelStatus(channel="stable", promoted=True)
     ]
-    assert compute_channel_statuses([step(5, ADDED, channel="dev")], {"dev", "stable"})[
+    assert compute_channel_statuses([make_event(5, ADDED, channel="dev")], {"dev", "stable"})[
         0
     ] == ChannelStatus(channel="dev", promoted=True, at_us=50, account="ann")
 
 
-def test_one_failed_result_is_a_failure() -> None:
+def test_any_result_other_than_passed_is_a_failure() -> None:
     assert [
         summarize_results(set()),
         summarize_results({"PASSED"}),
@@ -68,12 +72,14 @@ def test_one_failed_result_is_a_failure() -> None:
 
 @pytest.mark.asyncio
 @pytest.mark.usefixtures("storage")
-async def test_the_newest_releases_with_all_that_happened(tmp_path: Path) -> None:
+async def test_pipeline_lists_tests_approvals_and_promotions_of_recent_releases(
+    tmp_path: Path,
+) -> None:
     async with running_depot(tmp_path / "depot") as depot:
         owner, bob = await depot.acme(), await depot.token("bob")
-        made = [artifact(tmp_path / "w", ident(version=version)) for version in ("1", "2", "3")]
-        for each in made:
-            assert (await depot.upload(each, owner)).status == 201
+        packages = [artifact(tmp_path / "w", ident(version=version)) for version in ("1", "2", "3")]
+        for package in packages:
+            assert (await depot.upload(package, owner)).status == 201
         invited = await depot.ask(
             routes.INVITE, token=owner, origin="acme", user="bob", query={"role": "maintainer"}
         )
@@ -82,7 +88,7 @@ async def test_the_newest_releases_with_all_that_happened(tmp_path: Path) -> Non
                 routes.INVITATION_ACCEPT, token=bob, origin="acme", invitation=invited.json["id"]
             )
         ).status == 204
-        assert (await depot.promote(made[0], "stable", owner)).status == 200
+        assert (await depot.promote(packages[0], "stable", owner)).status == 200
         rules = {"approvals": 2}
         assert (
             await depot.ask(
@@ -93,31 +99,33 @@ async def test_the_newest_releases_with_all_that_happened(tmp_path: Path) -> Non
                 channel="stable",
             )
         ).status == 200
-        assert (await depot.promote(made[1], "stable", owner)).status == 409
-        assert (await depot.promote(made[1], "stable", bob)).status == 200
-        assert (await depot.promote(made[2], "stable", bob)).status == 409
-        about = (Subject(name="x.hart", digests={BLAKE2B: made[1].checksum}),)
-        results = sign(Kind.TESTS, about, {"result": "PASSED"}, KEY)
+        assert (await depot.promote(packages[1], "stable", owner)).status == 409
+        assert (await depot.promote(packages[1], "stable", bob)).status == 200
+        assert (await depot.promote(packages[2], "stable", bob)).status == 409
+        subjects = (Subject(name="x.hart", digests={BLAKE2B: packages[1].checksum}),)
+        results = sign(Kind.TESTS, subjects, {"result": "PASSED"}, KEY)
         assert (
             await depot.ask(
-                routes.EVIDENCE_UPLOAD, token=owner, data=results, **parts(made[1].ident)
+                routes.EVIDENCE_UPLOAD, token=owner, data=results, **parts(packages[1].ident)
             )
         ).status == 201
 
-        found = (await depot.ask(routes.PIPELINE, origin="acme", name=made[0].ident.name)).json[
-            "releases"
+        releases = (
+            await depot.ask(routes.PIPELINE, origin="acme", name=packages[0].ident.name)
+        ).json["releases"]
+        assert [row["package"] for row in releases] == [
+            str(package.ident) for package in reversed(packages)
         ]
-        assert [row["package"] for row in found] == [str(each.ident) for each in reversed(made)]
-        assert [row["tests"] for row in found] == ["none", "passed", "none"]
-        assert {row["account"] for row in found} == {"alice"}
-        stable = [row["channels"][0] for row in found]
-        assert [(each["promoted"], each["account"], each["approved_by"]) for each in stable] == [
+        assert [row["tests"] for row in releases] == ["none", "passed", "none"]
+        assert {row["account"] for row in releases} == {"alice"}
+        stable = [row["channels"][0] for row in releases]
+        assert [(row["promoted"], row["account"], row["approved_by"]) for row in stable] == [
             (False, "bob", ["bob"]), (True, "bob", ["alice", "bob"]), (True, "alice", []),
         ]  # fmt: skip
-        one = await depot.ask(
-            routes.PIPELINE, origin="acme", name=made[0].ident.name, query={"count": "1"}
+        limited = await depot.ask(
+            routes.PIPELINE, origin="acme", name=packages[0].ident.name, query={"count": "1"}
         )
-        assert len(one.json["releases"]) == 1
+        assert len(limited.json["releases"]) == 1
         for count in ("0", "21", "x"):
             assert (
                 await depot.ask(routes.PIPELINE, origin="acme", name="web", query={"count": count})

@@ -1,4 +1,4 @@
-"""What old releases go, and when their files follow."""
+"""Tests for pruning old releases and for the later garbage collection of their files."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.depot.running_depot import Answer, RunningDepot, parts, runni
 DAY_US = 86_400_000_000
 
 
-def release(
+def make_release(
     version: int, name: str = "web", *, used: bool = False, created_us: int = 0, **fields: Any
 ) -> Candidate:
     text = f"acme/{name}/{version}/20260101000000"
@@ -31,107 +31,127 @@ def release(
     )
 
 
-def left(*releases: Candidate, needed: tuple[str, ...] = (), keep: int = 1) -> list[str]:
+def list_prunable(*releases: Candidate, needed: tuple[str, ...] = (), keep: int = 1) -> list[str]:
     return [
-        each.ident.rsplit("/", 1)[0]
-        for each in select_prunable(releases, needed, keep=keep, before_us=100)
+        package.ident.rsplit("/", 1)[0]
+        for package in select_prunable(releases, needed, keep=keep, before_us=100)
     ]
 
 
-def test_new_used_and_needed_releases_stay() -> None:
-    """Of each package and target the newest; what a release needs that itself goes, goes too."""
-    assert left(release(3), release(2), release(1)) == ["acme/web/2", "acme/web/1"]
-    assert left(release(3), release(2), release(1), keep=2) == ["acme/web/1"]
-    assert left(release(3), release(2, used=True), release(1, created_us=100)) == []
-    lib = [release(2, "lib"), release(1, "lib")]
-    assert left(*lib) == ["acme/lib/1"]
-    assert left(*lib, needed=(lib[1].ident,)) == []
-    assert left(*lib, release(2, tdeps=(lib[1].ident,))) == []
-    assert left(*lib, release(2), release(1, tdeps=(lib[1].ident,))) == ["acme/lib/1", "acme/web/1"]
-
-
-def test_the_newest_are_those_that_hosts_can_get() -> None:
-    """A yanked release, or a private one, does not take the place of the one that hosts get
-    instead.
-    """
-    assert left(release(3, is_installable=False), release(2), release(1)) == [
-        "acme/web/3",
+def test_recent_used_and_depended_on_releases_are_kept() -> None:
+    """A dependency is pruned if all releases that depend on it are pruned."""
+    assert list_prunable(make_release(3), make_release(2), make_release(1)) == [
+        "acme/web/2",
         "acme/web/1",
     ]
-    assert left(release(3, is_installable=False, created_us=100), release(2), release(1)) == [
+    assert list_prunable(make_release(3), make_release(2), make_release(1), keep=2) == [
         "acme/web/1"
     ]
-    assert left(
-        release(4, is_public=False), release(3, is_public=False), release(2), release(1)
+    assert (
+        list_prunable(make_release(3), make_release(2, used=True), make_release(1, created_us=100))
+        == []
+    )
+    lib = [make_release(2, "lib"), make_release(1, "lib")]
+    assert list_prunable(*lib) == ["acme/lib/1"]
+    assert list_prunable(*lib, needed=(lib[1].ident,)) == []
+    assert list_prunable(*lib, make_release(2, tdeps=(lib[1].ident,))) == []
+    assert list_prunable(*lib, make_release(2), make_release(1, tdeps=(lib[1].ident,))) == [
+        "acme/lib/1",
+        "acme/web/1",
+    ]
+
+
+def test_yanked_and_private_releases_do_not_displace_the_latest_public_one() -> None:
+    assert list_prunable(
+        make_release(3, is_installable=False), make_release(2), make_release(1)
     ) == [
         "acme/web/3",
         "acme/web/1",
     ]
-    assert left(release(3), release(2, is_public=False), release(1)) == ["acme/web/2", "acme/web/1"]
+    assert list_prunable(
+        make_release(3, is_installable=False, created_us=100), make_release(2), make_release(1)
+    ) == ["acme/web/1"]
+    assert list_prunable(
+        make_release(4, is_public=False),
+        make_release(3, is_public=False),
+        make_release(2),
+        make_release(1),
+    ) == [
+        "acme/web/3",
+        "acme/web/1",
+    ]
+    assert list_prunable(make_release(3), make_release(2, is_public=False), make_release(1)) == [
+        "acme/web/2",
+        "acme/web/1",
+    ]
 
 
 async def prune(depot: RunningDepot, token: str, **query: str) -> list[str]:
-    answer = await depot.ask(
+    response = await depot.ask(
         routes.PRUNE, token=token, origin="acme", query={"keep": "1", "age": "0"} | query
     )
-    assert answer.status == 200
-    return [row["package"].split("/")[2] for row in answer.json["releases"]]
+    assert response.status == 200
+    return [row["package"].split("/")[2] for row in response.json["releases"]]
 
 
 @pytest.mark.asyncio
-async def test_old_releases_go_and_their_files_a_day_later(tmp_path: Path) -> None:
-    """A dry run changes nothing. A file that another release has stays."""
+async def test_files_of_pruned_releases_are_collected_after_a_day(tmp_path: Path) -> None:
+    """A dry run changes nothing. A file that is referenced again is kept."""
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.acme()
-        made = [
+        packages = [
             artifact(tmp_path / "w", ident(version=version)) for version in ("1", "2", "3", "4")
         ]
-        for each in made:
-            assert (await depot.upload(each, token)).status == 201
-        await depot.promote(made[1], "stable", token)
+        for package in packages:
+            assert (await depot.upload(package, token)).status == 201
+        await depot.promote(packages[1], "stable", token)
         assert await prune(depot, token, dry_run="true") == ["3", "1"]
         assert await prune(depot, token) == ["3", "1"]
         assert await prune(depot, token) == []
-        assert [(await depot.ask(routes.PACKAGE, **parts(each.ident))).status for each in made] == [
+        assert [
+            (await depot.ask(routes.PACKAGE, **parts(package.ident))).status for package in packages
+        ] == [
             404,
             200,
             404,
             200,
         ]
-        assert (await depot.upload(made[0], token)).status == 201
+        assert (await depot.upload(packages[0], token)).status == 201
         assert await collect(depot.store, now=now_us()) == 0
         assert await collect(depot.store, now=now_us() + 2 * DAY_US) == 1
-        assert depot.blobs() == sorted(each.checksum for each in made if each is not made[2])
+        assert depot.blobs() == sorted(
+            package.checksum for package in packages if package is not packages[2]
+        )
         assert (await depot.ask(routes.PRUNE, token=token, origin="acme")).status == 400
 
 
-async def published(
+async def publish_versions(
     depot: RunningDepot, token: str, tmp_path: Path, *versions: str
 ) -> list[Artifact]:
-    made = [artifact(tmp_path / "w", ident(version=version)) for version in versions]
-    for each in made:
-        assert (await depot.upload(each, token)).status == 201
-    return made
+    packages = [artifact(tmp_path / "w", ident(version=version)) for version in versions]
+    for package in packages:
+        assert (await depot.upload(package, token)).status == 201
+    return packages
 
 
 @pytest.mark.asyncio
-async def test_the_release_that_hosts_get_stays(tmp_path: Path) -> None:
-    """With and without a token: the newest one is yanked, and the one before it is private."""
+async def test_latest_public_and_private_releases_are_kept(tmp_path: Path) -> None:
+    """Version 5 is yanked, and versions 3 and 4 are private."""
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.acme()
-        made = await published(depot, token, tmp_path, "1", "2", "3", "4", "5")
+        packages = await publish_versions(depot, token, tmp_path, "1", "2", "3", "4", "5")
         assert (
             await depot.ask(
                 routes.RELEASE_NOTICE,
                 token=token,
                 json={"reason": "broken"},
-                **parts(made[4].ident),
+                **parts(packages[4].ident),
             )
         ).status == 204
-        for each in made[2:4]:
+        for package in packages[2:4]:
             assert (
                 await depot.ask(
-                    routes.VISIBILITY, token=token, visibility="private", **parts(each.ident)
+                    routes.VISIBILITY, token=token, visibility="private", **parts(package.ident)
                 )
             ).status == 200
         assert await prune(depot, token) == ["5", "3", "1"]
@@ -143,36 +163,36 @@ async def test_the_release_that_hosts_get_stays(tmp_path: Path) -> None:
 
 
 @pytest.mark.asyncio
-async def test_a_release_that_waits_for_an_approval_stays(tmp_path: Path) -> None:
-    """Until its channel has a newer one, or no rules any more."""
+async def test_release_awaiting_approval_is_kept(tmp_path: Path) -> None:
+    """The protection lasts until the channel has a newer release or its rules are removed."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, place = await depot.acme(), {"origin": "acme", "channel": "stable"}
-        made = await published(depot, token, tmp_path, "1", "2", "3")
+        token, params = await depot.acme(), {"origin": "acme", "channel": "stable"}
+        packages = await publish_versions(depot, token, tmp_path, "1", "2", "3")
         assert (
             await depot.ask(
-                routes.CHANNEL_RULES_CHANGE, token=token, json={"approvals": 2}, **place
+                routes.CHANNEL_RULES_CHANGE, token=token, json={"approvals": 2}, **params
             )
         ).status == 200
-        await depot.promote(made[1], "stable", token)
+        await depot.promote(packages[1], "stable", token)
         assert await prune(depot, token, dry_run="true") == ["1"]
         assert (
-            await depot.ask(routes.CHANNEL_RULES_CHANGE, token=token, json={}, **place)
+            await depot.ask(routes.CHANNEL_RULES_CHANGE, token=token, json={}, **params)
         ).status == 200
         assert await prune(depot, token, dry_run="true") == ["2", "1"]
-        await depot.promote(made[2], "stable", token)
+        await depot.promote(packages[2], "stable", token)
         assert (
             await depot.ask(
-                routes.CHANNEL_RULES_CHANGE, token=token, json={"approvals": 2}, **place
+                routes.CHANNEL_RULES_CHANGE, token=token, json={"approvals": 2}, **params
             )
         ).status == 200
         assert await prune(depot, token) == ["2", "1"]
 
 
 @pytest.mark.asyncio
-async def test_a_release_of_a_revoked_key_does_not_count(tmp_path: Path) -> None:
-    """Hosts refuse it, so the one before it is what they can install."""
+async def test_release_signed_with_a_revoked_key_does_not_count_as_latest(tmp_path: Path) -> None:
+    """Hosts reject that release, so they need the previous one."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, place = await depot.acme(), {"origin": "acme", "channel": "stable"}
+        token, params = await depot.acme(), {"origin": "acme", "channel": "stable"}
         text, stolen = (
             STRANGER.public.text(),
             artifact(tmp_path / "w", ident(version="3"), key=STRANGER),
@@ -186,74 +206,74 @@ async def test_a_release_of_a_revoked_key_does_not_count(tmp_path: Path) -> None
                 revision=STRANGER.key.revision,
             )
         ).status == 201
-        await published(depot, token, tmp_path, "1", "2")
+        await publish_versions(depot, token, tmp_path, "1", "2")
         assert (await depot.upload(stolen, token)).status == 201
         state = ChannelState(
             origin="acme", channel="stable", version=1, expires_us=1, lasts_days=1, releases={}
         )
         revoked = sign(replace(state, revoked=frozenset({STRANGER.key})), KEY)
         assert (
-            await depot.ask(routes.CHANNEL_SIGN, token=token, data=revoked, **place)
+            await depot.ask(routes.CHANNEL_SIGN, token=token, data=revoked, **params)
         ).status == 201
         assert await prune(depot, token) == ["3", "1"]
 
 
 @pytest.mark.asyncio
-async def test_a_file_is_not_published_while_it_is_removed(
+async def test_upload_is_rejected_while_the_same_file_is_being_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The removal, or the server that does it, may take its time: then the package would lose its
-    file.
-    """
+    """Otherwise a slow removal would delete the file of the newly published package."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
-        assert (await depot.upload(made, token)).status == 201
+        token, package = await depot.acme(), artifact(tmp_path / "w")
+        assert (await depot.upload(package, token)).status == 201
         assert (
-            await depot.ask(routes.PACKAGE_DELETE, token=token, **parts(made.ident))
+            await depot.ask(routes.PACKAGE_DELETE, token=token, **parts(package.ident))
         ).status == 204
         later, remove, loop = (
             now_us() + 2 * DAY_US,
             depot.store.blobs.remove,
             asyncio.get_running_loop(),
         )
-        answers = list[Answer]()
+        responses = list[Answer]()
 
-        def slowly(checksum: str) -> None:
-            answers.append(
-                asyncio.run_coroutine_threadsafe(depot.upload(made, token), loop).result(60)
+        def upload_then_remove(checksum: str) -> None:
+            responses.append(
+                asyncio.run_coroutine_threadsafe(depot.upload(package, token), loop).result(60)
             )
-            answers.append(
+            responses.append(
                 asyncio.run_coroutine_threadsafe(
                     depot.upload(artifact(tmp_path / "w", ident("db")), token), loop
                 ).result(60)
             )
             remove(checksum)
 
-        monkeypatch.setattr(depot.store.blobs, "remove", slowly)
+        monkeypatch.setattr(depot.store.blobs, "remove", upload_then_remove)
         assert await collect(depot.store, now=later) == 1
-        assert [answer.status for answer in answers] == [503, 201], "other changes do not wait"
-        assert answers[0].headers["Retry-After"]
-        assert (await depot.upload(made, token)).status == 201
-        assert (await depot.ask(routes.DOWNLOAD, **parts(made.ident))).data == made.data
+        assert [response.status for response in responses] == [503, 201], (
+            "other changes do not wait"
+        )
+        assert responses[0].headers["Retry-After"]
+        assert (await depot.upload(package, token)).status == 201
+        assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).data == package.data
 
 
 @pytest.mark.asyncio
-async def test_a_removal_that_was_interrupted_is_repeated(
+async def test_interrupted_removal_is_retried_after_a_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By any server, as soon as nothing of the first attempt can be on its way."""
+    """Any server may retry once the first attempt can no longer be in flight."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, made, later = await depot.acme(), artifact(tmp_path / "w"), now_us() + 2 * DAY_US
-        assert (await depot.upload(made, token)).status == 201
+        token, package, later = await depot.acme(), artifact(tmp_path / "w"), now_us() + 2 * DAY_US
+        assert (await depot.upload(package, token)).status == 201
         assert (
-            await depot.ask(routes.PACKAGE_DELETE, token=token, **parts(made.ident))
+            await depot.ask(routes.PACKAGE_DELETE, token=token, **parts(package.ident))
         ).status == 204
 
-        def away(checksum: str) -> None:
+        def fail_removal(checksum: str) -> None:
             raise UnavailableError(checksum, "cannot be removed")
 
         with monkeypatch.context() as patched:
-            patched.setattr(depot.store.blobs, "remove", away)
+            patched.setattr(depot.store.blobs, "remove", fail_removal)
             with pytest.raises(UnavailableError):
                 await collect(depot.store, now=later)
         assert await collect(depot.store, now=later) == 0
@@ -265,21 +285,19 @@ async def test_a_removal_that_was_interrupted_is_repeated(
 
 
 @pytest.mark.asyncio
-async def test_an_upload_notices_that_its_file_was_just_removed(
+async def test_upload_detects_that_its_file_was_just_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The file was there when the upload looked, and went with the deleted release before the
-    commit.
-    """
+    """The file existed when the upload checked, but was collected before the commit."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, made = await depot.acme(), artifact(tmp_path / "w")
-        assert (await depot.upload(made, token)).status == 201
+        token, package = await depot.acme(), artifact(tmp_path / "w")
+        assert (await depot.upload(package, token)).status == 201
         assert (
-            await depot.ask(routes.PACKAGE_DELETE, token=token, **parts(made.ident))
+            await depot.ask(routes.PACKAGE_DELETE, token=token, **parts(package.ident))
         ).status == 204
         assert await collect(depot.store, now=now_us() + 2 * DAY_US) == 1
         with monkeypatch.context() as patched:
             patched.setattr(depot.store.blobs, "store_staged", lambda _staged, *, repair: None)
-            assert (await depot.upload(made, token)).status == 503
-        assert (await depot.upload(made, token)).status == 201
-        assert (await depot.ask(routes.DOWNLOAD, **parts(made.ident))).data == made.data
+            assert (await depot.upload(package, token)).status == 503
+        assert (await depot.upload(package, token)).status == 201
+        assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).data == package.data

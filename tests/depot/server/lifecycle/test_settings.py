@@ -1,4 +1,4 @@
-"""Private packages: members see them, and for all others they do not exist."""
+"""Tests for package visibility: only members of an origin can see its private packages."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ pytestmark = pytest.mark.asyncio
 FIELDS = {"id", "origin", "name", "visibility", "owner_id", "hidden", "created_at", "updated_at"}
 
 
-async def listed(depot: RunningDepot, token: str | None, path: str) -> list[str]:
-    answer = await depot.ask(path, token=token)
-    assert answer.status == 200
-    rows = answer.json if isinstance(answer.json, list) else answer.json["data"]
+async def list_releases(depot: RunningDepot, token: str | None, path: str) -> list[str]:
+    response = await depot.ask(path, token=token)
+    assert response.status == 200
+    rows = response.json if isinstance(response.json, list) else response.json["data"]
     return [row.get("release") or row.get("latest") or row["name"] for row in rows]
 
 
-async def test_lists_leave_private_releases_out(tmp_path: Path) -> None:
-    """Of an origin, a name, a channel, a search; the newest that one may see counts as the
-    newest.
-    """
+async def test_lists_omit_private_releases_for_non_members(tmp_path: Path) -> None:
+    """The latest release is the latest one that the caller can see."""
     old, new = ident(release="20260101000000"), ident(release="20260102000000")
     async with running_depot(tmp_path / "depot") as depot:
         owner, stranger = await depot.acme(), await depot.token("stranger")
-        for of in (old, new):
-            assert (await depot.upload(artifact(tmp_path / "w", of), owner)).status == 201
+        for release_ident in (old, new):
+            assert (
+                await depot.upload(artifact(tmp_path / "w", release_ident), owner)
+            ).status == 201
         assert (
             await depot.ask(routes.VISIBILITY, token=owner, visibility="private", **parts(new))
         ).status == 200
@@ -43,10 +43,13 @@ async def test_lists_leave_private_releases_out(tmp_path: Path) -> None:
             "/depot/channels/acme/unstable/pkgs/_latest?target=x86_64-linux",
         ):
             for token in (None, stranger):
-                assert await listed(depot, token, path) == [old.release], path
-            assert new.release in await listed(depot, owner, path), path
+                assert await list_releases(depot, token, path) == [old.release], path
+            assert new.release in await list_releases(depot, owner, path), path
         versions = "/depot/pkgs/acme/web/versions"
-        assert (await listed(depot, None, versions), await listed(depot, owner, versions)) == (
+        assert (
+            await list_releases(depot, None, versions),
+            await list_releases(depot, owner, versions),
+        ) == (
             [old.release],
             [new.release],
         )
@@ -58,13 +61,13 @@ async def test_lists_leave_private_releases_out(tmp_path: Path) -> None:
             assert (await depot.ask(path, token=owner)).json["ident"]["release"] == new.release
 
 
-async def test_no_cache_keeps_what_is_private(tmp_path: Path) -> None:
-    """Neither the depot's own, nor one in front of it."""
+async def test_private_responses_are_not_cached(tmp_path: Path) -> None:
+    """This applies to the depot's response cache and to HTTP proxies."""
     async with running_depot(tmp_path / "depot") as depot:
-        owner, made = await depot.acme(), artifact(tmp_path / "w")
-        assert (await depot.upload(made, owner)).status == 201
+        owner, package = await depot.acme(), artifact(tmp_path / "w")
+        assert (await depot.upload(package, owner)).status == 201
         for _ in range(2):
-            assert (await depot.ask(routes.DOWNLOAD, **parts(made.ident))).headers[
+            assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).headers[
                 "Cache-Control"
             ] == routes.CACHE_YEAR
         assert (await depot.ask(routes.LIST_ORIGIN, token=owner, origin="acme")).headers[
@@ -72,17 +75,17 @@ async def test_no_cache_keeps_what_is_private(tmp_path: Path) -> None:
         ] == routes.NO_CACHE
         assert (
             await depot.ask(
-                routes.VISIBILITY, token=owner, visibility="private", **parts(made.ident)
+                routes.VISIBILITY, token=owner, visibility="private", **parts(package.ident)
             )
         ).status == 200
         for route in (routes.DOWNLOAD, routes.PACKAGE):
-            mine = await depot.ask(route, token=owner, **parts(made.ident))
-            assert (mine.status, mine.headers["Cache-Control"]) == (200, routes.NO_CACHE)
-            assert (await depot.ask(route, **parts(made.ident))).status == 404
+            response = await depot.ask(route, token=owner, **parts(package.ident))
+            assert (response.status, response.headers["Cache-Control"]) == (200, routes.NO_CACHE)
+            assert (await depot.ask(route, **parts(package.ident))).status == 404
 
 
-async def test_new_releases_are_as_their_package_and_first_as_their_origin(tmp_path: Path) -> None:
-    """A change of the settings leaves the releases before as they are."""
+async def test_new_release_inherits_visibility_from_its_package_or_origin(tmp_path: Path) -> None:
+    """Changing the setting does not affect existing releases."""
     async with running_depot(tmp_path / "depot") as depot:
         owner = await depot.acme()
         await depot.ask(
@@ -96,16 +99,16 @@ async def test_new_releases_are_as_their_package_and_first_as_their_origin(tmp_p
             artifact(tmp_path / "w", ident(version="2")),
         )
         assert (await depot.upload(first, owner)).status == 201
-        place = {"origin": "acme", "name": "web"}
-        shown = await depot.ask(routes.SETTINGS_SHOW, token=owner, **place)
-        assert (set(shown.json), shown.json["visibility"]) == (FIELDS, "private")
+        params = {"origin": "acme", "name": "web"}
+        response = await depot.ask(routes.SETTINGS_SHOW, token=owner, **params)
+        assert (set(response.json), response.json["visibility"]) == (FIELDS, "private")
         changed = await depot.ask(
-            routes.SETTINGS_UPDATE, token=owner, json={"visibility": "public"}, **place
+            routes.SETTINGS_UPDATE, token=owner, json={"visibility": "public"}, **params
         )
         assert changed.json["visibility"] == "public"
         assert (await depot.upload(second, owner)).status == 201
-        assert await listed(depot, None, "/depot/acme/pkgs") == ["web"]
+        assert await list_releases(depot, None, "/depot/acme/pkgs") == ["web"]
         assert [
-            (await depot.ask(routes.PACKAGE, **parts(each.ident))).status
-            for each in (first, second)
+            (await depot.ask(routes.PACKAGE, **parts(package.ident))).status
+            for package in (first, second)
         ] == [404, 200]

@@ -1,4 +1,4 @@
-"""A mirror whose upstream stops responding."""
+"""Tests for a mirror (a caching depot) whose upstream depot is slow or unresponsive."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from aiohttp import test_utils, web
 from depot import routes
 from depot.server.mirror import upstream
 from tests.support.depot.artifacts import artifact, ident
-from tests.support.depot.mirrors import newest, publish, two
+from tests.support.depot.mirrors import newest, publish, upstream_and_mirror
 from tests.support.depot.running_depot import parts, running_depot
 from tests.support.depot.tcp_relay import Line
 
@@ -22,26 +22,26 @@ from tests.support.depot.tcp_relay import Line
     [{}, {"wait": "50"}, {"wait": "0.01", "known": str(ident())}],
     ids=["lookup", "poll of a new host", "poll of a current host"],
 )
-async def test_a_mirror_serves_what_it_has_and_refreshes_in_the_background(
+async def test_mirror_serves_cached_data_and_refreshes_in_the_background(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, query: dict[str, str]
 ) -> None:
-    """Only the first request waits for the deadline. One for a missing release keeps waiting."""
+    """Only the first request waits for the deadline. A request for an uncached release blocks."""
     monkeypatch.setattr(upstream, "RECHECK_INTERVAL_S", 0.0)
     monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.05)
-    async with running_depot(tmp_path / "first") as first:
-        token = await first.acme()
-        old = await publish(first, token, artifact(tmp_path / "w"))
-        line = Line(int(first.url.rpartition(":")[2]))
-        await line.connect()
+    async with running_depot(tmp_path / "first") as source:
+        token = await source.acme()
+        old = await publish(source, token, artifact(tmp_path / "w"))
+        relay = Line(int(source.url.rpartition(":")[2]))
+        await relay.connect()
         async with (
-            running_depot(tmp_path / "second", upstream=f"http://127.0.0.1:{line.port}") as mirror,
+            running_depot(tmp_path / "second", upstream=f"http://127.0.0.1:{relay.port}") as mirror,
             asyncio.timeout(15),
             asyncio.TaskGroup() as group,
         ):
             assert await newest(mirror) == "1.0"
-            new = await publish(first, token, artifact(tmp_path / "w", ident(version="2.0")))
-            other = await publish(first, token, artifact(tmp_path / "w", ident("other")))
-            async with line.silent():
+            new = await publish(source, token, artifact(tmp_path / "w", ident(version="2.0")))
+            other = await publish(source, token, artifact(tmp_path / "w", ident("other")))
+            async with relay.silent():
                 download = group.create_task(mirror.ask(routes.DOWNLOAD, **parts(other.ident)))
                 assert await newest(mirror, **query) == "1.0"
                 monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 1000.0)
@@ -52,7 +52,7 @@ async def test_a_mirror_serves_what_it_has_and_refreshes_in_the_background(
                 lambda reader: reader.get_package(new.ident, new.target, channel="stable")
             ):
                 await asyncio.sleep(0.01)
-        await line.cut()
+        await relay.cut()
 
 
 @pytest.mark.asyncio
@@ -63,8 +63,8 @@ async def test_a_mirror_does_not_make_hosts_wait_while_it_is_throttled(
         return web.Response(status=429, headers={"Retry-After": "60"})
 
     monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.05)
-    async with two(tmp_path) as (first, token, mirror):
-        await publish(first, token, artifact(tmp_path / "w"))
+    async with upstream_and_mirror(tmp_path) as (source, token, mirror):
+        await publish(source, token, artifact(tmp_path / "w"))
         assert await newest(mirror) == "1.0"
     async with (
         asyncio.timeout(15),

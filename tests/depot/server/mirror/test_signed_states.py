@@ -1,4 +1,8 @@
-"""A mirror can serve the releases that its signed states make hosts select."""
+"""Tests that a mirror can serve the releases listed in the signed channel states that it serves.
+
+A channel state is a signed list of the channel's releases, from which hosts choose what to install.
+A mirror is a depot that caches an upstream depot.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 
 
 @asynccontextmanager
-async def mirrored(
+async def running_mirror(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[tuple[Company, Company, Line]]:
     """Yield an upstream, a mirror that has web 1.0 of a signed channel, and their connection."""
@@ -33,17 +37,17 @@ async def mirrored(
     async with company(tmp_path) as acme:
         await acme.laptop.run("origin sign", "acme", "stable")
         await acme.publish("1.0")
-        line = Line(int(acme.depot.url.rpartition(":")[2]))
-        await line.connect()
+        relay = Line(int(acme.depot.url.rpartition(":")[2]))
+        await relay.connect()
         try:
-            url = f"http://127.0.0.1:{line.port}"
+            url = f"http://127.0.0.1:{relay.port}"
             async with running_depot(tmp_path / "mirror", upstream=url) as depot:
                 mirror = Company(tmp_path / "site", depot, "")
                 assert await mirror.computer("first").newest() == "1.0"
                 async with asyncio.timeout(15):
-                    yield acme, mirror, line
+                    yield acme, mirror, relay
         finally:
-            await line.cut()
+            await relay.cut()
 
 
 def break_downloads(monkeypatch: pytest.MonkeyPatch, *, hangs: bool) -> asyncio.Event:
@@ -62,24 +66,23 @@ def break_downloads(monkeypatch: pytest.MonkeyPatch, *, hangs: bool) -> asyncio.
     return attempted
 
 
-async def test_a_state_arrives_with_the_releases_of_other_packages(
+async def test_refreshing_a_state_prefetches_new_releases_and_their_dependencies(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Their dependencies arrive too."""
-    async with mirrored(tmp_path, monkeypatch) as (acme, mirror, line):
+    async with running_mirror(tmp_path, monkeypatch) as (acme, mirror, relay):
         library = (await acme.publish("1.0", name="library", channel=None)).ident
         await acme.publish("2.0", deps=(library,), tdeps=(library,))
         await acme.publish("1.0", name="other")
         await mirror.computer("first").run("pkg install", "acme/other")
         monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.05)
-        async with line.silent():
+        async with relay.silent():
             assert await mirror.computer("new").newest() == "2.0"
 
 
 async def test_a_hanging_download_delays_a_release_but_not_a_revocation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with mirrored(tmp_path, monkeypatch) as (acme, mirror, _):
+    async with running_mirror(tmp_path, monkeypatch) as (acme, mirror, _):
         await acme.publish("2.0", key=NEW)
         break_downloads(monkeypatch, hangs=True)
         monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.2)
@@ -95,7 +98,7 @@ async def test_a_hanging_download_delays_a_release_but_not_a_revocation(
 async def test_a_release_that_cannot_be_downloaded_does_not_freeze_the_channel(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with mirrored(tmp_path, monkeypatch) as (acme, mirror, _):
+    async with running_mirror(tmp_path, monkeypatch) as (acme, mirror, _):
         await acme.publish("2.0")
         await acme.publish("1.0", name="other")
         attempted = break_downloads(monkeypatch, hangs=False)

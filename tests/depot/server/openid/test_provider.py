@@ -1,4 +1,4 @@
-"""Providers in the forms that OpenID Connect permits."""
+"""Tests that the OpenID Connect client handles the variations among providers."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ pytest.importorskip("joserfc")
 from depot.server.openid.claims import get_verified_email, merge_claims
 from depot.server.openid.provider import OpenIdProvider, SignInAttempt
 from steadlib.errors import DeniedError, SteadError, UnavailableError
-from tests.support.depot.openid_provider import SECRET, SUBJECT, LoopbackProvider, running
+from tests.support.depot.openid_provider import SECRET, SUBJECT, LoopbackProvider, running_provider
 
 pytestmark = pytest.mark.asyncio
 ADA: dict[str, Any] = {
@@ -21,71 +21,87 @@ ADA: dict[str, Any] = {
 }
 
 
-async def told(
+async def sign_in(
     provider: LoopbackProvider, *needed: str, domain: str = "", secret: str = SECRET
 ) -> dict[str, Any]:
-    """What the depot learns about a person who signs in there."""
-    async with running(provider):
+    """Sign in at the provider and return the claims that the depot obtains."""
+    async with running_provider(provider):
         client = OpenIdProvider(
             issuer=provider.issuer, client_id="stead", client_secret=secret, email_domain=domain
         )
         attempt = SignInAttempt("state", "nonce", "verifier")
         provider.sign_in(await client.build_authorization_url(attempt, "http://localhost/done"))
 
-        async def asked(_: str) -> list[str]:
+        async def list_required_claims(_: str) -> list[str]:
             return ["preferred_username", *needed]
 
-        return dict(await client.fetch_claims("code", attempt, "http://localhost/done", asked))
-
-
-@pytest.mark.parametrize("signs", [False, True])
-async def test_what_the_id_token_lacks_is_asked_for(signs: bool) -> None:
-    """As Authelia and ZITADEL answer; some sign this answer too."""
-    provider = LoopbackProvider(at_userinfo=ADA | {"groups": ["ops"]}, signs_userinfo=signs)
-    found = await told(provider, domain="example.org")
-    assert (found["sub"], found["preferred_username"], found["groups"]) == (SUBJECT, "ada", ["ops"])
-
-
-async def test_a_complete_id_token_needs_no_further_question() -> None:
-    """A provider whose UserInfo endpoint cannot be reached from the depot keeps working."""
-    provider = LoopbackProvider(in_token=ADA, at_userinfo={})
-    assert (await told(provider, domain="example.org"))["preferred_username"] == "ada"
-    assert "userinfo" not in provider.asked
-    assert (await told(LoopbackProvider(in_token=ADA, at_userinfo={"groups": ["ops"]}), "groups"))[
-        "groups"
-    ] == ["ops"]
-
-
-async def test_userinfo_about_another_person_does_not_count() -> None:
-    found = await told(LoopbackProvider(at_userinfo=ADA | {"sub": "somebody-else"}))
-    assert "preferred_username" not in found
-    with pytest.raises(DeniedError, match="verified email address"):
-        await told(
-            LoopbackProvider(at_userinfo=ADA | {"sub": "somebody-else"}), domain="example.org"
+        return dict(
+            await client.fetch_claims(
+                "code", attempt, "http://localhost/done", list_required_claims
+            )
         )
 
 
-@pytest.mark.parametrize("takes", ["client_secret_basic", "client_secret_post"])
-@pytest.mark.parametrize("names_it", [False, True])
-async def test_the_secret_is_sent_as_the_provider_takes_it(takes: str, names_it: bool) -> None:
-    """Many providers fix one way for each client, and list all."""
-    lists = (
-        [takes] if names_it else ["client_secret_post", "private_key_jwt", "client_secret_basic"]
+@pytest.mark.parametrize("signs", [False, True])
+async def test_missing_claims_are_fetched_from_userinfo(signs: bool) -> None:
+    """Authelia and ZITADEL require this. Some providers also sign the UserInfo response."""
+    provider = LoopbackProvider(userinfo_claims=ADA | {"groups": ["ops"]}, signs_userinfo=signs)
+    claims = await sign_in(provider, domain="example.org")
+    assert (claims["sub"], claims["preferred_username"], claims["groups"]) == (
+        SUBJECT,
+        "ada",
+        ["ops"],
     )
-    provider = LoopbackProvider(takes=takes, lists=lists, in_token=ADA)
-    assert (await told(provider))["preferred_username"] == "ada"
-    assert provider.asked[-1] == takes
-    assert len(provider.asked) == 1 or not names_it
 
 
-async def test_a_refused_client_is_told_what_to_check() -> None:
-    with pytest.raises(UnavailableError, match="returned HTTP 401 'invalid_client'") as refused:
-        await told(LoopbackProvider(in_token=ADA), secret="wrong")
-    assert "client_secret_post" in refused.value.next
+async def test_userinfo_is_skipped_when_the_id_token_is_complete() -> None:
+    """A provider whose UserInfo endpoint cannot be reached from the depot keeps working."""
+    provider = LoopbackProvider(token_claims=ADA, userinfo_claims={})
+    assert (await sign_in(provider, domain="example.org"))["preferred_username"] == "ada"
+    assert "userinfo" not in provider.requests
+    assert (
+        await sign_in(
+            LoopbackProvider(token_claims=ADA, userinfo_claims={"groups": ["ops"]}), "groups"
+        )
+    )["groups"] == ["ops"]
 
 
-async def test_unusual_keys_beside_the_right_one_are_ignored() -> None:
-    """A provider may add some at any time."""
+async def test_userinfo_for_another_subject_is_ignored() -> None:
+    claims = await sign_in(LoopbackProvider(userinfo_claims=ADA | {"sub": "somebody-else"}))
+    assert "preferred_username" not in claims
+    with pytest.raises(DeniedError, match="verified email address"):
+        await sign_in(
+            LoopbackProvider(userinfo_claims=ADA | {"sub": "somebody-else"}), domain="example.org"
+        )
+
+
+@pytest.mark.parametrize("auth_method", ["client_secret_basic", "client_secret_post"])
+@pytest.mark.parametrize("advertises_only_it", [False, True])
+async def test_client_secret_is_sent_with_the_method_that_the_provider_accepts(
+    auth_method: str, advertises_only_it: bool
+) -> None:
+    """Many providers advertise all methods but accept only one per client."""
+    advertised = (
+        [auth_method]
+        if advertises_only_it
+        else ["client_secret_post", "private_key_jwt", "client_secret_basic"]
+    )
+    provider = LoopbackProvider(
+        auth_method=auth_method, advertised_methods=advertised, token_claims=ADA
+    )
+    assert (await sign_in(provider))["preferred_username"] == "ada"
+    assert provider.requests[-1] == auth_method
+    assert len(provider.requests) == 1 or not advertises_only_it
+
+
+async def test_invalid_client_error_includes_a_hint() -> None:
+    with pytest.raises(UnavailableError, match="returned HTTP 401 'invalid_client'") as caught:
+        await sign_in(LoopbackProvider(token_claims=ADA), secret="wrong")
+    assert "client_secret_post" in caught.value.next
+
+
+async def test_unsupported_keys_in_the_key_set_are_ignored() -> None:
+    """A provider may add such keys at any time."""
     unusual = (
         {"kty": "EC", "crv": "P-999", "x": "AA", "y": "AA", "kid": "2"},
         {"kty": "RSA", "e": "AQAB", "kid": "3"},
@@ -96,11 +112,12 @@ async def test_unusual_keys_beside_the_right_one_are_ignored() -> None:
         "text",
         None,
     )
-    assert (await told(LoopbackProvider(in_token=ADA, keys=unusual)))["preferred_username"] == "ada"  # type: ignore[arg-type]
+    assert (await sign_in(LoopbackProvider(token_claims=ADA, keys=unusual)))[
+        "preferred_username"
+    ] == "ada"  # type: ignore[arg-type]
 
 
-async def test_without_any_usable_key_nobody_signs_in() -> None:
-    """An answer whose keys are no list is as good as none."""
+async def test_id_token_is_rejected_without_a_usable_key() -> None:
     client = OpenIdProvider(issuer="https://login.example", client_id="stead", client_secret="s")
     for keys in ({}, {"keys": None}, {"keys": []}, {"keys": {"kty": "RSA"}}):
         with pytest.raises(SteadError, match="is invalid"):
@@ -108,7 +125,7 @@ async def test_without_any_usable_key_nobody_signs_in() -> None:
 
 
 @pytest.mark.parametrize(
-    ("claims", "more", "address"),
+    ("claims", "userinfo", "address"),
     [
         ({"email": "a@x.org"}, {"email": "a@x.org", "email_verified": True}, "a@x.org"),
         ({"email": "a@x.org"}, {"email": "b@y.org", "email_verified": True}, "b@y.org"),
@@ -123,8 +140,10 @@ async def test_without_any_usable_key_nobody_signs_in() -> None:
         ({"email": ["a@x.org"], "email_verified": True}, {}, ""),
     ],
 )
-async def test_an_address_counts_if_the_same_source_confirms_it(
-    claims: dict[str, Any], more: dict[str, Any], address: str
+async def test_email_must_be_verified_by_the_source_that_supplied_it(
+    claims: dict[str, Any], userinfo: dict[str, Any], address: str
 ) -> None:
-    """Else a confirmed address would lend its mark to another one."""
-    assert get_verified_email(merge_claims({"sub": "1"} | claims, {"sub": "1"} | more)) == address
+    """Otherwise the verification flag of one address could be applied to another."""
+    assert (
+        get_verified_email(merge_claims({"sub": "1"} | claims, {"sub": "1"} | userinfo)) == address
+    )

@@ -1,4 +1,7 @@
-"""Secret keys, secrets and integrations: encrypted in the catalog, with a key outside it."""
+"""Tests for the HTTP routes for secret keys, origin secrets and integration credentials.
+
+The depot encrypts them in its database, with a key that is stored in a separate file.
+"""
 
 from __future__ import annotations
 
@@ -18,31 +21,31 @@ pytestmark = pytest.mark.asyncio
 HAB = {"User-Agent": "hab/2.1.78/20260101000000 (x86_64-linux; 6.1.0)"}
 
 
-def check_files(data: Path) -> None:
+def assert_encrypted_at_rest(data: Path) -> None:
     secret = KEY.text().splitlines()[-1].encode()
     assert not any(secret in path.read_bytes() for path in data.glob("depot.sqlite*"))
     (key,) = (data / "secrets").iterdir()
     assert key.stat().st_mode & 0o777 == 0o600
 
 
-async def test_a_secret_key_comes_back_and_is_not_in_the_catalog(tmp_path: Path) -> None:
-    """Habitat's client accepts only 200, and names the key instead of its revision."""
+async def test_secret_key_round_trips_and_is_not_stored_in_plaintext(tmp_path: Path) -> None:
+    """Habitat's client accepts only 200, and sends the key's full name as the revision."""
     async with running_depot(tmp_path) as depot:
         owner = await depot.acme()
-        place = {"origin": "acme", "revision": str(KEY.key)}
+        params = {"origin": "acme", "revision": str(KEY.key)}
         assert (
             await depot.ask(
-                routes.SECRET_KEY_UPLOAD, token=owner, data=KEY.text(), headers=HAB, **place
+                routes.SECRET_KEY_UPLOAD, token=owner, data=KEY.text(), headers=HAB, **params
             )
         ).status == 200
         assert (
-            await depot.ask(routes.SECRET_KEY_UPLOAD, token=owner, data=KEY.text(), **place)
+            await depot.ask(routes.SECRET_KEY_UPLOAD, token=owner, data=KEY.text(), **params)
         ).status == 409
         assert (
-            await depot.ask(routes.SECRET_KEY_UPLOAD, token=owner, data=STRANGER.text(), **place)
+            await depot.ask(routes.SECRET_KEY_UPLOAD, token=owner, data=STRANGER.text(), **params)
         ).status == 201
-        got = await depot.ask(routes.SECRET_KEY_LATEST, token=owner, origin="acme")
-        assert (got.data.decode(), got.headers[routes.X_FILENAME]) == (
+        response = await depot.ask(routes.SECRET_KEY_LATEST, token=owner, origin="acme")
+        assert (response.data.decode(), response.headers[routes.X_FILENAME]) == (
             STRANGER.text(),
             f"{STRANGER.key}.sig.key",
         )
@@ -53,38 +56,38 @@ async def test_a_secret_key_comes_back_and_is_not_in_the_catalog(tmp_path: Path)
         assert (
             await depot.ask(routes.SECRET_KEY_LATEST, token=restricted, origin="acme")
         ).status == 403
-    check_files(tmp_path)
+    assert_encrypted_at_rest(tmp_path)
 
 
-async def test_without_its_key_file_the_depot_says_what_is_missing(
+async def test_missing_encryption_key_is_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """To its operator where it was. It makes no other key, with which a second server could not
-    read the secrets of the first.
-    """
+    """The depot must not generate a new key, or servers could not read each other's secrets."""
     async with running_depot(tmp_path) as depot:
         owner = await depot.acme()
         assert (await depot.ask(routes.KEY_GENERATE, token=owner, origin="acme")).status == 201
         shutil.rmtree(tmp_path / "secrets")
         for route in (routes.SECRET_KEY_LATEST, routes.ENCRYPTION_KEY):
-            answer = await depot.ask(route, token=owner, origin="acme")
+            response = await depot.ask(route, token=owner, origin="acme")
             assert (
-                answer.status,
-                b"is missing the encryption key for its stored secrets" in answer.data,
+                response.status,
+                b"is missing the encryption key for its stored secrets" in response.data,
             ) == (500, True)
-        assert f"{tmp_path}/secrets: does not contain" in (said := capsys.readouterr().err)
-        assert "copy this directory from a backup" in said
+        assert f"{tmp_path}/secrets: does not contain" in (stderr := capsys.readouterr().err)
+        assert "copy this directory from a backup" in stderr
 
 
-async def test_secrets_are_sealed_for_the_origin(tmp_path: Path) -> None:
-    """What the origin's key does not open is refused, with Builder's texts."""
+async def test_secret_must_be_encrypted_with_the_origins_key(tmp_path: Path) -> None:
+    """The error messages match Habitat Builder's."""
     async with running_depot(tmp_path) as depot:
         owner = await depot.acme()
-        got = await depot.ask(routes.ENCRYPTION_KEY, token=owner, origin="acme")
-        key = parse_key(got.data)
+        fetched = await depot.ask(routes.ENCRYPTION_KEY, token=owner, origin="acme")
+        key = parse_key(fetched.data)
         assert isinstance(key, PublicBoxKey)
-        assert got.headers[routes.X_FILENAME] == f"{key.key}.pub"
-        assert (await depot.ask(routes.ENCRYPTION_KEY, token=owner, origin="acme")).data == got.data
+        assert fetched.headers[routes.X_FILENAME] == f"{key.key}.pub"
+        assert (
+            await depot.ask(routes.ENCRYPTION_KEY, token=owner, origin="acme")
+        ).data == fetched.data
         value = seal(b"s3cret", key).text()
         other = seal(b"s3cret", generate_box_pair("acme", key.key.revision).public).text()
         for body, status, text in (
@@ -95,8 +98,10 @@ async def test_secrets_are_sealed_for_the_origin(tmp_path: Path) -> None:
             ({"name": "TOKEN", "value": value}, 201, ""),
             ({"name": "TOKEN", "value": value}, 409, "secret TOKEN of acme: already exists"),
         ):
-            answer = await depot.ask(routes.SECRET_ADD, token=owner, origin="acme", json=body)
-            assert (answer.status, answer.data.decode().startswith(text)) == (status, True), answer
+            response = await depot.ask(routes.SECRET_ADD, token=owner, origin="acme", json=body)
+            assert (response.status, response.data.decode().startswith(text)) == (status, True), (
+                response
+            )
         (row,) = (await depot.ask(routes.SECRET_LIST, token=owner, origin="acme")).json
         assert (row["name"], row["value"], row["origin_id"]) == ("TOKEN", value, "0")
         assert (
@@ -107,16 +112,16 @@ async def test_secrets_are_sealed_for_the_origin(tmp_path: Path) -> None:
 async def test_an_integration_is_shown_without_its_password(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         owner = await depot.acme()
-        place = {"origin": "acme", "integration": "docker", "name": "hub"}
+        params = {"origin": "acme", "integration": "docker", "name": "hub"}
         body = {"username": "acme", "password": "s3cret"}
         assert (
-            await depot.ask(routes.INTEGRATION_ADD, token=owner, json=body, **place)
+            await depot.ask(routes.INTEGRATION_ADD, token=owner, json=body, **params)
         ).status == 201
         assert (
-            await depot.ask(routes.INTEGRATION_ADD, token=owner, json=body, **place)
+            await depot.ask(routes.INTEGRATION_ADD, token=owner, json=body, **params)
         ).status == 409
-        shown = await depot.ask(routes.INTEGRATION_SHOW, token=owner, **place)
-        assert shown.json == {**place, "body": {"username": "acme"}}
+        response = await depot.ask(routes.INTEGRATION_SHOW, token=owner, **params)
+        assert response.json == {**params, "body": {"username": "acme"}}
         assert (await depot.ask(routes.INTEGRATION_LIST, token=owner, origin="acme")).json == {
             "docker": ["hub"]
         }

@@ -1,4 +1,4 @@
-"""A place in PostgreSQL for a test."""
+"""A fixture that gives each test its own PostgreSQL schema."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ _numbers = itertools.count()
 
 
 @pytest.fixture
-def place(postgres: Database) -> Iterator[str]:
-    """The URL of a new catalog."""
+def catalog_url(postgres: Database) -> Iterator[str]:
+    """Provide the URL of an empty catalog database."""
     name = f"shared_{os.getpid()}_{next(_numbers)}"
     yield postgres.place(name)
     postgres.remove(name)

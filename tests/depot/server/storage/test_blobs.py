@@ -1,4 +1,7 @@
-"""Artifacts by content, in a directory."""
+"""Tests for the content-addressed blob store, which keeps package files in a directory.
+
+An upload is first staged in `tmp/`, and then linked into `blobs/` under its checksum.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ def checksum(data: bytes) -> str:
     return hashlib.blake2b(data, digest_size=32).hexdigest()
 
 
-def keep(store: DirectoryBlobs, data: bytes, *, repair: bool = False) -> str:
+def store_blob(store: DirectoryBlobs, data: bytes, *, repair: bool = False) -> str:
     staged = store.stage()
     try:
         staged.write(data)
@@ -30,73 +33,70 @@ def keep(store: DirectoryBlobs, data: bytes, *, repair: bool = False) -> str:
         staged.discard()
 
 
-def read(store: DirectoryBlobs, name: str) -> bytes:
+def read_blob(store: DirectoryBlobs, name: str) -> bytes:
     with store.open(name) as blob:
         return blob.read()
 
 
-def test_a_blob_is_named_by_its_content(tmp_path: Path) -> None:
-    """And nothing is left in the place for uploads."""
+def test_blob_is_stored_under_its_checksum(tmp_path: Path) -> None:
     store = DirectoryBlobs(tmp_path)
-    name = keep(store, b"hello")
+    name = store_blob(store, b"hello")
     assert name == checksum(b"hello")
-    assert read(store, name) == b"hello"
+    assert read_blob(store, name) == b"hello"
     assert (tmp_path / "blobs" / name[:2] / name).is_file()
     assert not list((tmp_path / "tmp").iterdir())
 
 
-def test_the_same_content_is_kept_once(tmp_path: Path) -> None:
-    """Keeping it again is fine."""
+def test_identical_content_is_stored_once(tmp_path: Path) -> None:
     store = DirectoryBlobs(tmp_path)
-    assert keep(store, b"hello") == keep(store, b"hello")
-    assert [found.size for found in store.list_blobs(0.0)] == [5]
+    assert store_blob(store, b"hello") == store_blob(store, b"hello")
+    assert [blob.size for blob in store.list_blobs(0.0)] == [5]
 
 
-def test_a_blob_is_on_disk_before_it_has_a_name_and_its_name_before_keep_returns(
+def test_store_syncs_the_file_then_links_it_then_syncs_the_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Fsync of the file, link, fsync of the directory, also when the name is there already."""
-    store, seen = DirectoryBlobs(tmp_path), []
+    """The order is the same when the blob already exists."""
+    store, calls = DirectoryBlobs(tmp_path), []
     fsync, link = os.fsync, os.link
 
-    def told_fsync(fd: int) -> None:
+    def record_fsync(fd: int) -> None:
         path = Path(f"/proc/self/fd/{fd}").readlink()
-        seen.append(f"fsync {path.parent.name if path.is_file() else path.name}")
+        calls.append(f"fsync {path.parent.name if path.is_file() else path.name}")
         fsync(fd)
 
-    def told_link(source: Path, target: Path) -> None:
-        seen.append("link")
+    def record_link(source: Path, target: Path) -> None:
+        calls.append("link")
         link(source, target)
 
-    monkeypatch.setattr(blobs.os, "fsync", told_fsync)
-    monkeypatch.setattr(blobs.os, "link", told_link)
-    keep(store, b"hello")
-    aa = checksum(b"hello")[:2]
-    assert seen == ["fsync tmp", "fsync blobs", "link", f"fsync {aa}"]
-    seen.clear()
-    keep(store, b"hello")
-    assert seen == ["fsync tmp", "link", f"fsync {aa}"]
+    monkeypatch.setattr(blobs.os, "fsync", record_fsync)
+    monkeypatch.setattr(blobs.os, "link", record_link)
+    store_blob(store, b"hello")
+    prefix = checksum(b"hello")[:2]
+    assert calls == ["fsync tmp", "fsync blobs", "link", f"fsync {prefix}"]
+    calls.clear()
+    store_blob(store, b"hello")
+    assert calls == ["fsync tmp", "link", f"fsync {prefix}"]
 
 
-def test_a_directory_that_another_upload_has_just_made_is_on_disk_before_its_blobs_are(
+def test_directory_created_by_a_concurrent_upload_is_synced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """That upload may still be at its fsync."""
+    """The other upload may not have finished its own fsync."""
     store, synced = DirectoryBlobs(tmp_path), list[str]()
     (tmp_path / "blobs" / checksum(b"hello")[:2]).mkdir()
     fsync = os.fsync
 
-    def told_fsync(fd: int) -> None:
+    def record_fsync(fd: int) -> None:
         synced.append(Path(f"/proc/self/fd/{fd}").readlink().name)
         fsync(fd)
 
-    monkeypatch.setattr(blobs.os, "fsync", told_fsync)
-    keep(store, b"hello")
+    monkeypatch.setattr(blobs.os, "fsync", record_fsync)
+    store_blob(store, b"hello")
     assert synced[1:] == ["blobs", checksum(b"hello")[:2]]
 
 
-def test_nothing_has_the_name_before_it_is_kept(tmp_path: Path) -> None:
-    """Staged bytes are nobody's blob, and discarding them leaves nothing."""
+def test_staged_data_is_invisible_and_can_be_discarded(tmp_path: Path) -> None:
     store = DirectoryBlobs(tmp_path)
     staged = store.stage()
     staged.write(b"hello")
@@ -108,39 +108,38 @@ def test_nothing_has_the_name_before_it_is_kept(tmp_path: Path) -> None:
     assert not list((tmp_path / "tmp").iterdir())
 
 
-def test_a_blob_that_was_cut_short_is_put_right_by_the_same_content(tmp_path: Path) -> None:
-    """Something other than us truncated it."""
+def test_storing_again_replaces_a_truncated_blob(tmp_path: Path) -> None:
     store = DirectoryBlobs(tmp_path)
-    name = keep(store, b"hello")
+    name = store_blob(store, b"hello")
     (tmp_path / "blobs" / name[:2] / name).write_bytes(b"he")
-    keep(store, b"hello")
-    assert read(store, name) == b"hello"
+    store_blob(store, b"hello")
+    assert read_blob(store, name) == b"hello"
 
 
-def test_repair_replaces_what_has_the_name(tmp_path: Path) -> None:
-    """Bit rot does not change the size, so only a repair gets rid of it."""
+def test_repair_replaces_a_corrupt_blob(tmp_path: Path) -> None:
+    """Bit rot does not change the size, so only an explicit repair fixes it."""
     store = DirectoryBlobs(tmp_path)
-    name = keep(store, b"hello")
+    name = store_blob(store, b"hello")
     (tmp_path / "blobs" / name[:2] / name).write_bytes(b"jello")
-    keep(store, b"hello")
-    assert read(store, name) == b"jello"
-    keep(store, b"hello", repair=True)
-    assert read(store, name) == b"hello"
+    store_blob(store, b"hello")
+    assert read_blob(store, name) == b"jello"
+    store_blob(store, b"hello", repair=True)
+    assert read_blob(store, name) == b"hello"
 
 
 @pytest.mark.parametrize(
     "name", ["", "../../etc/passwd", "A" * 64, "0" * 63, "0" * 64 + "\n", "/" + "0" * 63]
 )
-def test_only_a_hash_becomes_a_path(tmp_path: Path, name: str) -> None:
-    """Names come from the catalog; anything else there is our own bug."""
+def test_name_that_is_not_a_checksum_is_rejected(tmp_path: Path, name: str) -> None:
+    """Names come from the database, so an invalid one is a bug."""
     with pytest.raises(AssertionError):
         DirectoryBlobs(tmp_path).open(name)
 
 
-def test_a_link_in_the_place_of_a_blob_is_not_followed(tmp_path: Path) -> None:
-    """Nobody reads other files of the host through the store."""
+def test_symlink_is_not_followed(tmp_path: Path) -> None:
+    """The store must not expose other files on the host."""
     store = DirectoryBlobs(tmp_path)
-    name = keep(store, b"hello")
+    name = store_blob(store, b"hello")
     path = tmp_path / "blobs" / name[:2] / name
     path.unlink()
     path.symlink_to("/etc/hostname")
@@ -148,55 +147,53 @@ def test_a_link_in_the_place_of_a_blob_is_not_followed(tmp_path: Path) -> None:
         store.open(name)
 
 
-def test_what_a_dead_process_staged_is_swept(tmp_path: Path) -> None:
-    """Blobs are not touched."""
+def test_staged_files_of_a_dead_process_are_removed(tmp_path: Path) -> None:
     store = DirectoryBlobs(tmp_path)
-    name = keep(store, b"hello")
-    left = store.stage()
-    left.write(b"half")
-    os.close(left._fd)  # as the end of its process does
+    name = store_blob(store, b"hello")
+    abandoned = store.stage()
+    abandoned.write(b"half")
+    os.close(abandoned._fd)  # Simulate the process exiting.
     assert DirectoryBlobs(tmp_path).remove_staged_files() == 1
     assert not list((tmp_path / "tmp").iterdir())
-    assert read(store, name) == b"hello"
+    assert read_blob(store, name) == b"hello"
 
 
-def test_the_age_of_a_blob_counts_from_its_writing(tmp_path: Path) -> None:
-    """It decides when an orphan may go; strangers' files in the store are nobody's blobs."""
+def test_listing_reports_age_by_mtime_and_ignores_unrelated_files(tmp_path: Path) -> None:
+    """The age determines when an orphaned blob may be deleted."""
     store = DirectoryBlobs(tmp_path)
-    name = keep(store, b"hello")
+    name = store_blob(store, b"hello")
     os.utime(tmp_path / "blobs" / name[:2] / name, (1000, 1000))
     (tmp_path / "blobs" / "README").write_text("a stranger")
     (tmp_path / "blobs" / name[:2] / "notes").write_text("a stranger")
-    assert [(found.checksum, found.age_s) for found in store.list_blobs(4600.0)] == [(name, 3600.0)]
+    assert [(blob.checksum, blob.age_s) for blob in store.list_blobs(4600.0)] == [(name, 3600.0)]
     store.remove(name)
     store.remove(name)
     assert not list(store.list_blobs(0.0))
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT, errno.EFBIG])
-def test_a_full_disk_is_507_and_no_failed_disk(
+def test_full_disk_is_a_recoverable_507(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
-    """It works again when there is space."""
     store = DirectoryBlobs(tmp_path)
     staged = store.stage()
 
-    def full(_fd: int, _data: bytes) -> int:
+    def fail_write(_fd: int, _data: bytes) -> int:
         raise OSError(code, os.strerror(code))
 
     with monkeypatch.context() as patched:
-        patched.setattr(blobs.os, "write", full)
+        patched.setattr(blobs.os, "write", fail_write)
         with pytest.raises(StorageError) as caught:
             staged.write(b"x")
     assert caught.value.data == {"status": 507}
     staged.discard()
-    assert keep(store, b"hello")
+    assert store_blob(store, b"hello")
 
 
-def test_the_last_of_the_disk_is_left_for_the_catalog(
+def test_disk_space_is_reserved_for_the_catalog(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Uploads stop before the disk is full, at their start and every MiB."""
+    """Uploads check the free space at the start and after every MiB."""
     store = DirectoryBlobs(tmp_path)
     staged = store.stage()
     monkeypatch.setattr(limits, "DISK_RESERVE", 1 << 60)
@@ -212,8 +209,8 @@ def test_the_last_of_the_disk_is_left_for_the_catalog(
     assert not list((tmp_path / "tmp").iterdir())
 
 
-def test_a_disk_without_inodes_is_told_as_such(tmp_path: Path) -> None:
-    """`df -h` shows free space there."""
+def test_inode_exhaustion_is_reported(tmp_path: Path) -> None:
+    """`df -h` shows free space in this case, so the hint suggests `df -i`."""
     with small_disk(tmp_path / "disk", "1m,nr_inodes=3") as disk:
         store = DirectoryBlobs(disk)
         with pytest.raises(StorageError, match="no free inodes") as caught:
@@ -222,11 +219,12 @@ def test_a_disk_without_inodes_is_told_as_such(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT])
-def test_an_fsync_without_room_is_no_failed_disk(
+def test_out_of_space_during_fsync_is_recoverable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
-    """Some file systems find out that late. What was staged is dropped, and the next try writes new
-    pages.
+    """Some file systems report a full disk only at fsync.
+
+    A retry writes new pages, so it is safe.
     """
     store = DirectoryBlobs(tmp_path)
     staged = store.stage()
@@ -240,29 +238,28 @@ def test_an_fsync_without_room_is_no_failed_disk(
             store.store_staged(staged)
     assert caught.value.data == {"status": 507}
     staged.discard()
-    assert keep(store, b"hello")
+    assert store_blob(store, b"hello")
 
 
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.EACCES])
-def test_what_is_no_fault_of_the_disk_does_not_stop_the_depot(
+def test_descriptor_and_permission_errors_are_recoverable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
-    """Too many open files for a moment, or a directory of another owner."""
     store = DirectoryBlobs(tmp_path)
 
-    def refused(*_: object) -> int:
+    def fail_open(*_: object) -> int:
         raise OSError(code, os.strerror(code))
 
     with monkeypatch.context() as patched:
-        patched.setattr(blobs.os, "open", refused)
+        patched.setattr(blobs.os, "open", fail_open)
         with pytest.raises(StorageError) as caught:
             store.stage()
     assert (caught.value.data, bool(caught.value.next)) == ({"status": 503}, True)
     store.stage().discard()
 
 
-def test_a_failed_fsync_is_a_failed_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The kernel may have dropped the pages; a second fsync would lie."""
+def test_fsync_io_error_is_a_disk_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The kernel may have dropped the pages, so a second fsync could falsely succeed."""
     store = DirectoryBlobs(tmp_path)
     staged = store.stage()
     staged.write(b"hello")
@@ -279,7 +276,6 @@ def test_a_failed_fsync_is_a_failed_disk(tmp_path: Path, monkeypatch: pytest.Mon
 
 
 def test_a_short_write_is_continued(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The kernel may take less than it was given."""
     store = DirectoryBlobs(tmp_path)
     real = os.write
     staged = store.stage()
@@ -287,4 +283,4 @@ def test_a_short_write_is_continued(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         patched.setattr(blobs.os, "write", lambda fd, data: real(fd, bytes(data[:3])))
         staged.write(b"hello world")
     store.store_staged(staged)
-    assert read(store, checksum(b"hello world")) == b"hello world"
+    assert read_blob(store, checksum(b"hello world")) == b"hello world"

@@ -1,4 +1,4 @@
-"""A whole depot in other places: complete, continued, never over other data."""
+"""Tests for copying a depot's catalog (database) and package files to other storage."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from depot.server.store import Store, open_store
 from depot.server.verify import check_store
 from steadlib.errors import ConflictError, StorageError
 from tests.support.depot.artifacts import artifact, ident
-from tests.support.depot.counter import Counter, counter
+from tests.support.depot.counter import Uploader, open_uploader
 from tests.support.depot.postgres import Database
 
 pytestmark = pytest.mark.asyncio
 TABLES = list(dialect.table_names(schema.TABLES + "".join(schema.ADDED_TABLES.values())))
 
 
-async def contents(store: Store) -> dict[str, list[tuple[Any, ...]]]:
-    """All rows of all tables."""
+async def dump_tables(store: Store) -> dict[str, list[tuple[Any, ...]]]:
+    """Return all rows of all tables."""
     return await store.read(
         lambda reader: {
             name: sorted(tuple(row) for row in reader.fetch_all(f"SELECT * FROM {name}"))
@@ -44,82 +44,80 @@ async def copy(source: Store, target: Store) -> CopyReport:
     )
 
 
-async def fill(shop: Counter, tmp_path: Path) -> None:
-    """Both package formats, channels, evidence."""
+async def populate(uploader: Uploader, tmp_path: Path) -> None:
+    """Publish releases in both package formats, with a promotion and an attestation."""
     for number in range(3):
-        await shop.publish(artifact(tmp_path, ident(version=f"1.{number}"), blocks=number == 1))
-    made = await shop.publish(artifact(tmp_path, ident(version="1.0"), blocks=True))
-    await shop.store.write(
-        lambda writer: writer.promote(writer.require_channel("acme", "stable"), made), by="alice"
+        await uploader.publish(artifact(tmp_path, ident(version=f"1.{number}"), blocks=number == 1))
+    package = await uploader.publish(artifact(tmp_path, ident(version="1.0"), blocks=True))
+    await uploader.store.write(
+        lambda writer: writer.promote(writer.require_channel("acme", "stable"), package), by="alice"
     )
-    shop.store.blobs.write_document(get_attestation_path(made.artifact.checksum), b"{}\n")
-    await shop.store.write(lambda writer: writer.record_attestations(made, "00"), by="alice")
+    uploader.store.blobs.write_document(get_attestation_path(package.artifact.checksum), b"{}\n")
+    await uploader.store.write(lambda writer: writer.record_attestations(package, "00"), by="alice")
 
 
-async def opened(directory: Path, where: StorageLocations | None = None) -> Store:
-    return await asyncio.to_thread(open_store, directory, where or StorageLocations())
+async def open_target(directory: Path, storage_locations: StorageLocations | None = None) -> Store:
+    return await asyncio.to_thread(open_store, directory, storage_locations or StorageLocations())
 
 
-async def test_a_copy_has_everything_and_a_second_one_what_is_new(tmp_path: Path) -> None:
-    """And new rows get new ids."""
-    async with counter(tmp_path) as shop:
-        await fill(shop, tmp_path)
-        copied = await opened(tmp_path / "copy")
+async def test_copy_is_complete_incremental_and_rejects_a_diverged_target(tmp_path: Path) -> None:
+    async with open_uploader(tmp_path) as uploader:
+        await populate(uploader, tmp_path)
+        target = await open_target(tmp_path / "copy")
         try:
-            report = await copy(shop.store, copied)
+            report = await copy(uploader.store, target)
             assert (report.files, report.copied, report.problems) == (4, 4, [])
-            assert await contents(copied) == await contents(shop.store)
-            await shop.publish(artifact(tmp_path, ident("db")))
-            assert (await copy(shop.store, copied)).copied == 1
-            assert await contents(copied) == await contents(shop.store)
-            await copied.write(lambda writer: writer.ensure_account("bob"), by="bob")
+            assert await dump_tables(target) == await dump_tables(uploader.store)
+            await uploader.publish(artifact(tmp_path, ident("db")))
+            assert (await copy(uploader.store, target)).copied == 1
+            assert await dump_tables(target) == await dump_tables(uploader.store)
+            await target.write(lambda writer: writer.ensure_account("bob"), by="bob")
             with pytest.raises(ConflictError, match="has changes that the source does not have"):
-                await copy(shop.store, copied)
+                await copy(uploader.store, target)
         finally:
-            await copied.close()
+            await target.close()
 
 
-async def test_an_interrupted_copy_has_no_catalog_and_continues(
+async def test_interrupted_copy_leaves_the_catalog_empty_and_can_resume(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A package that is listed is there."""
-    async with counter(tmp_path) as shop:
-        await fill(shop, tmp_path)
-        keep, kept = DirectoryBlobs.store_staged, []
+    """The catalog is copied last, so it never lists a package whose file is missing."""
+    async with open_uploader(tmp_path) as uploader:
+        await populate(uploader, tmp_path)
+        store_staged, stored = DirectoryBlobs.store_staged, []
 
         def fail(blobs: DirectoryBlobs, staged: Any, *, repair: bool = False) -> None:
-            if len(kept) == 2:
+            if len(stored) == 2:
                 raise StorageError("disk", "no space left", status=507)
-            kept.append(staged.checksum())
-            keep(blobs, staged, repair=repair)
+            stored.append(staged.checksum())
+            store_staged(blobs, staged, repair=repair)
 
-        copied = await opened(tmp_path / "copy")
+        target = await open_target(tmp_path / "copy")
         try:
             with monkeypatch.context() as patched:
                 patched.setattr(DirectoryBlobs, "store_staged", fail)
                 with pytest.raises(StorageError):
-                    await copy(shop.store, copied)
-            assert await copied.read(lambda reader: reader.get_audit_head()[0]) == 0
-            report = await copy(shop.store, copied)
+                    await copy(uploader.store, target)
+            assert await target.read(lambda reader: reader.get_audit_head()[0]) == 0
+            report = await copy(uploader.store, target)
             assert (report.files, report.copied) == (4, 2)
-            assert await contents(copied) == await contents(shop.store)
+            assert await dump_tables(target) == await dump_tables(uploader.store)
         finally:
-            await copied.close()
+            await target.close()
 
 
-async def test_a_package_published_meanwhile_is_copied_whole(
+async def test_package_published_during_the_copy_is_copied_with_its_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With its file."""
-    async with counter(tmp_path) as shop:
-        await fill(shop, tmp_path)
-        copied = await opened(tmp_path / "copy")
+    async with open_uploader(tmp_path) as uploader:
+        await populate(uploader, tmp_path)
+        target = await open_target(tmp_path / "copy")
         late, read = artifact(tmp_path, ident("late")), DirectoryBlobs.read_document
 
         def publish_then_read(blobs: DirectoryBlobs, name: str) -> bytes | None:
-            if blobs is shop.store.blobs and not published:
+            if blobs is uploader.store.blobs and not published:
                 published.append(
-                    asyncio.run_coroutine_threadsafe(shop.publish(late), loop).result(20)
+                    asyncio.run_coroutine_threadsafe(uploader.publish(late), loop).result(20)
                 )
             return read(blobs, name)
 
@@ -127,60 +125,60 @@ async def test_a_package_published_meanwhile_is_copied_whole(
         loop = asyncio.get_running_loop()
         monkeypatch.setattr(DirectoryBlobs, "read_document", publish_then_read)
         try:
-            assert (await copy(shop.store, copied)).files == 5
-            with copied.blobs.open(late.checksum) as blob:
+            assert (await copy(uploader.store, target)).files == 5
+            with target.blobs.open(late.checksum) as blob:
                 assert blob.read() == late.data
-            assert await contents(copied) == await contents(shop.store)
+            assert await dump_tables(target) == await dump_tables(uploader.store)
         finally:
-            await copied.close()
+            await target.close()
 
 
-async def test_damaged_and_missing_files_are_named(tmp_path: Path) -> None:
-    """All others are copied."""
-    async with counter(tmp_path) as shop:
+async def test_corrupt_and_missing_files_are_reported_and_the_rest_is_copied(
+    tmp_path: Path,
+) -> None:
+    async with open_uploader(tmp_path) as uploader:
         first, second, third = [
-            await shop.publish(artifact(tmp_path, ident(version=f"1.{number}")))
+            await uploader.publish(artifact(tmp_path, ident(version=f"1.{number}")))
             for number in range(3)
         ]
-        shop.store.blobs.remove(first.artifact.checksum)
+        uploader.store.blobs.remove(first.artifact.checksum)
         (
             tmp_path / "data/blobs" / second.artifact.checksum[:2] / second.artifact.checksum
         ).write_bytes(b"x")
-        copied = await opened(tmp_path / "copy")
+        target = await open_target(tmp_path / "copy")
         try:
-            report = await copy(shop.store, copied)
+            report = await copy(uploader.store, target)
             assert (report.copied, len(report.problems)) == (1, 2)
-            with copied.blobs.open(third.artifact.checksum):
+            with target.blobs.open(third.artifact.checksum):
                 pass
         finally:
-            await copied.close()
+            await target.close()
 
 
 @pytest.mark.slow
-async def test_a_depot_moves_to_postgresql_and_an_object_store_and_back(
+async def test_depot_migrates_to_postgresql_and_an_object_store_and_back(
     tmp_path: Path, postgres: Database, bucket_url: str
 ) -> None:
-    """Nothing is lost on the way, and both go on."""
     name = f"moved_{os.getpid()}"
-    async with counter(tmp_path) as shop:
-        await fill(shop, tmp_path)
-        shared = await opened(
+    async with open_uploader(tmp_path) as uploader:
+        await populate(uploader, tmp_path)
+        shared = await open_target(
             tmp_path / "shared", StorageLocations(postgres.place(name), bucket_url)
         )
-        back = await opened(tmp_path / "back")
+        local = await open_target(tmp_path / "back")
         try:
-            assert (await copy(shop.store, shared)).problems == []
-            assert await contents(shared) == await contents(shop.store)
+            assert (await copy(uploader.store, shared)).problems == []
+            assert await dump_tables(shared) == await dump_tables(uploader.store)
             assert [
                 problem.problem
                 for problem in (await check_store(shared)).findings
                 if "attestations" not in problem.thing
             ] == []
-            await Counter(shared, shop.clerk, 1 << 20).publish(artifact(tmp_path, ident("db")))
-            assert (await copy(shared, back)).problems == []
-            assert await contents(back) == await contents(shared)
+            await Uploader(shared, uploader.token, 1 << 20).publish(artifact(tmp_path, ident("db")))
+            assert (await copy(shared, local)).problems == []
+            assert await dump_tables(local) == await dump_tables(shared)
             assert len(list((tmp_path / "back").glob("evidence/*/*"))) == 1
         finally:
             await shared.close()
-            await back.close()
+            await local.close()
             await asyncio.to_thread(postgres.remove, name)

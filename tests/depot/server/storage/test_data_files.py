@@ -1,4 +1,6 @@
-"""The files of a data directory that are neither packages nor in the catalog."""
+"""Tests for backing up the extra files in a depot's data directory, such as certificates and
+keys.
+"""
 
 from __future__ import annotations
 
@@ -15,8 +17,8 @@ from tests.support.packages.building import unprivileged
 KEY = "secrets/depot-20260102030405.box.key"
 
 
-def write(directory: Path, **files: str) -> Path:
-    """`a__b` is the file b in the folder a."""
+def write_files(directory: Path, **files: str) -> Path:
+    """Create files in `directory`. The keyword `a__b` stands for the path a/b."""
     for name, text in files.items():
         path = directory / name.replace("__", "/")
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -24,18 +26,16 @@ def write(directory: Path, **files: str) -> Path:
     return directory
 
 
-def contents(directory: Path) -> dict[str, str]:
+def read_files(directory: Path) -> dict[str, str]:
     return {name: (directory / name).read_text() for name in list_extra_files(directory)}
 
 
-def test_what_the_operator_keeps_in_the_data_directory_is_copied_and_the_rest_is_known(
+def test_extra_files_are_copied_with_mode_and_mtime(
     tmp_path: Path,
 ) -> None:
-    """A certificate with its mode and time; not what belongs to one directory, or is copied
-    otherwise.
-    """
+    """Locks, caches, the database and package files are skipped or copied separately."""
     source, target = tmp_path / "a", tmp_path / "b"
-    write(
+    write_files(
         source,
         LOCK="",
         tmp__upload="x",
@@ -57,14 +57,14 @@ def test_what_the_operator_keeps_in_the_data_directory_is_copied_and_the_rest_is
     os.utime(source / "tls/key", (1_000_000_000, 1_000_000_000))
     target.mkdir()
     assert copy_extra_files(source, target) == []
-    assert contents(target) == {"tls/key": "secret", "notes": "hello"}
+    assert read_files(target) == {"tls/key": "secret", "notes": "hello"}
     status = (target / "tls/key").stat()
     assert (status.st_mode & 0o777, status.st_mtime) == (0o640, 1_000_000_000)
 
 
-def test_of_two_versions_the_newer_one_stays(tmp_path: Path) -> None:
+def test_newer_file_wins(tmp_path: Path) -> None:
     """A backup gets a renewed certificate, and a restore does not bring back the old one."""
-    depot, backup = write(tmp_path / "a", cert="old"), tmp_path / "b"
+    depot, backup = write_files(tmp_path / "a", cert="old"), tmp_path / "b"
     backup.mkdir()
     os.utime(depot / "cert", (1, 1))
     copy_extra_files(depot, backup)
@@ -75,11 +75,11 @@ def test_of_two_versions_the_newer_one_stays(tmp_path: Path) -> None:
     assert (backup / "cert").read_text() == "renewed"
 
 
-def test_a_key_is_never_replaced(tmp_path: Path) -> None:
-    """Nor lost: what it has sealed could not be read any more."""
+def test_encryption_key_is_never_overwritten(tmp_path: Path) -> None:
+    """Data encrypted with the old key would become unreadable."""
     source, target = (
-        write(tmp_path / "a", **{KEY.replace("/", "__"): "one"}),
-        write(tmp_path / "b", **{KEY.replace("/", "__"): "one"}),
+        write_files(tmp_path / "a", **{KEY.replace("/", "__"): "one"}),
+        write_files(tmp_path / "b", **{KEY.replace("/", "__"): "one"}),
     )
     (target / KEY).chmod(0o400)  # mounted read-only
     copy_extra_files(source, target)
@@ -90,21 +90,24 @@ def test_a_key_is_never_replaced(tmp_path: Path) -> None:
 
 
 def test_a_secret_that_kubernetes_mounts_is_copied_as_a_file(tmp_path: Path) -> None:
-    """It is a link into a folder with a new name after each change."""
+    """Kubernetes mounts a secret as a symlink into a directory whose name changes on each
+    update.
+    """
     source, target = tmp_path / "a", tmp_path / "b"
-    write(source, **{"secrets__..2026__" + KEY.partition("/")[2]: "key"})
+    write_files(source, **{"secrets__..2026__" + KEY.partition("/")[2]: "key"})
     (source / "secrets/..data").symlink_to("..2026")
     (source / KEY).symlink_to("..data/" + KEY.partition("/")[2])
     target.mkdir()
     copy_extra_files(source, target)
-    assert contents(target) == {KEY: "key"}
+    assert read_files(target) == {KEY: "key"}
     assert not (target / KEY).is_symlink()
 
 
-def test_what_is_not_copied_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With the reason. Such a file does not keep the others from being copied."""
+def test_skipped_files_are_reported_and_the_rest_is_copied(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(data_files, "EXTRA_FILE_MAX", 10)
-    source, target = write(tmp_path / "a", large="x" * 11, small="x"), tmp_path / "b"
+    source, target = write_files(tmp_path / "a", large="x" * 11, small="x"), tmp_path / "b"
     (source / "lost").symlink_to("nowhere")
     (source / "folder").symlink_to(tmp_path)
     os.mkfifo(source / "pipe")
@@ -118,41 +121,41 @@ def test_what_is_not_copied_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyP
         "lost",
         "pipe",
     ]
-    assert contents(target) == {"small": "x"}
+    assert read_files(target) == {"small": "x"}
 
 
 @pytest.mark.skipif(
     os.geteuid() != 0, reason="only root makes a directory that its user cannot read"
 )
-def test_a_closed_directory_keeps_nothing_else_from_being_copied(tmp_path: Path) -> None:
+def test_unreadable_directory_does_not_stop_the_copy(tmp_path: Path) -> None:
     """A backup runs as the depot's user, and root may keep something in the data directory."""
     source, target = (
-        write(tmp_path / "a", tls__private__key="x", tls__zz="x", notes="x"),
+        write_files(tmp_path / "a", tls__private__key="x", tls__zz="x", notes="x"),
         tmp_path / "b",
     )
     target.mkdir()
     with unprivileged(tmp_path):
         (source / "tls/private").chmod(0)
-        left = copy_extra_files(source, target)
-        assert contents(target) == {"notes": "x", "tls/zz": "x"}
-    assert left == [f"{source}/tls/private: cannot be read by this user"]
+        skipped = copy_extra_files(source, target)
+        assert read_files(target) == {"notes": "x", "tls/zz": "x"}
+    assert skipped == [f"{source}/tls/private: cannot be read by this user"]
 
 
 @pytest.mark.parametrize(
-    ("file", "mode", "wanted"),
+    ("owner", "mode", "expected"),
     [
-        ((7, 7), 0o600, None),  # as everything in the directory
+        ((7, 7), 0o600, None),  # same owner as the directory
         ((0, 7), 0o640, (0, 8)),  # root's certificate, which the server's group may read
         ((0, 7), 0o600, None),  # the server could not read it
         ((0, 0), 0o644, (0, 0)),
     ],
 )
-def test_a_copy_has_the_owner_that_the_original_had_there(
-    file: tuple[int, int], mode: int, wanted: tuple[int, int] | None
+def test_file_ownership_is_mapped_to_the_target_depot(
+    owner: tuple[int, int], mode: int, expected: tuple[int, int] | None
 ) -> None:
-    """The depots have the users 7 and 8."""
+    """The source depot runs as UID and GID 7, and the target as 8."""
 
     def status(user: int, group: int, mode: int = 0o700) -> os.stat_result:
         return os.stat_result((mode, 0, 0, 1, user, group, 0, 0, 0, 0))
 
-    assert choose_owner(status(*file, mode), status(7, 7), status(8, 8)) == wanted
+    assert choose_owner(status(*owner, mode), status(7, 7), status(8, 8)) == expected

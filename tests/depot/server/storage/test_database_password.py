@@ -1,4 +1,4 @@
-"""The catalog's password from AWS Secrets Manager, against PostgreSQL and AWS on loopback."""
+"""Tests for reading the depot's PostgreSQL password from a fake AWS Secrets Manager."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ARN = "arn:aws:secretsmanager:eu-west-1:123456789012:secret:rds!db-0a1b-AbCdEf"
 
 
 @pytest.mark.parametrize(
-    ("url", "found"),
+    ("url", "expected"),
     [
         ("postgresql://a@b/c", ("postgresql://a@b/c", "")),
         (f"postgresql://a@b/c?secret=aws-sm:{ARN}", ("postgresql://a@b/c", f"aws-sm:{ARN}")),
@@ -40,32 +40,30 @@ ARN = "arn:aws:secretsmanager:eu-west-1:123456789012:secret:rds!db-0a1b-AbCdEf"
         ),
     ],
 )
-def test_the_reference_is_taken_out_of_the_url(url: str, found: tuple[str, str]) -> None:
-    """libpq refuses unknown parameters. It is no secret itself, so the data directory remembers
-    it.
-    """
-    assert split_secret_parameter(url) == found
+def test_secret_reference_is_split_from_the_url(url: str, expected: tuple[str, str]) -> None:
+    """libpq rejects unknown parameters. The reference is not secret, so it may be saved to disk."""
+    assert split_secret_parameter(url) == expected
     assert strip_passwords(url) == url
 
 
-def test_another_kind_of_secret_is_refused() -> None:
+def test_unsupported_secret_provider_is_rejected() -> None:
     with pytest.raises(UsageError, match="is not an AWS Secrets Manager reference"):
         DatabasePassword("vault:db")
 
 
 @pytest.fixture
-def place(postgres: Database) -> Iterator[str]:
-    """A catalog of the account `rotated`, the only one whose password PostgreSQL checks."""
-    rules = Path(postgres.execute("SHOW hba_file")[0][0])
-    if not rules.exists():
+def rotated_url(postgres: Database) -> Iterator[str]:
+    """Provide a catalog URL for the role `rotated`, the only role that needs a password."""
+    hba_file = Path(postgres.execute("SHOW hba_file")[0][0])
+    if not hba_file.exists():
         pytest.skip("PostgreSQL runs elsewhere")
-    before = rules.read_text()
+    before = hba_file.read_text()
     postgres.execute("CREATE ROLE rotated SUPERUSER LOGIN PASSWORD 'first'")
-    found = postgres.place("rotated").replace("user=stead", "user=rotated")
-    rules.write_text(f"local all rotated scram-sha-256\n{before}")
+    url = postgres.place("rotated").replace("user=stead", "user=rotated")
+    hba_file.write_text(f"local all rotated scram-sha-256\n{before}")
     postgres.execute("SELECT pg_reload_conf()")
-    yield found
-    rules.write_text(before)
+    yield url
+    hba_file.write_text(before)
     postgres.execute("SELECT pg_reload_conf()")
     postgres.remove("rotated")
     postgres.execute("DROP ROLE rotated")
@@ -73,18 +71,21 @@ def place(postgres: Database) -> Iterator[str]:
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-# the fixture
-async def test_a_changed_password_is_read_again(aws: Front, postgres: Database, place: str) -> None:  # noqa: F811
-    """As Amazon RDS changes it: a running depot goes on, and asks AWS only then."""
+async def test_rotated_password_is_fetched_again(
+    aws: Front,  # noqa: F811
+    postgres: Database,
+    rotated_url: str,
+) -> None:
+    """The depot survives an Amazon RDS rotation, and calls AWS only when authentication fails."""
 
-    async def secret(operation: str, password: str, **name: str) -> None:
+    async def write_secret(operation: str, password: str, **name: str) -> None:
         text = json.dumps({"username": "rotated", "password": password})
         await asyncio.to_thread(
             with_aws, lambda aws: aws.call("secretsmanager", operation, SecretString=text, **name)
         )
 
-    await secret("CreateSecret", "first", Name="prod/db")
-    catalog = await asyncio.to_thread(open_postgres, f"{place}&secret=aws-sm:prod/db")
+    await write_secret("CreateSecret", "first", Name="prod/db")
+    catalog = await asyncio.to_thread(open_postgres, f"{rotated_url}&secret=aws-sm:prod/db")
     try:
         assert aws.calls["secretsmanager:GetSecretValue"] == 1
         postgres.execute("ALTER ROLE rotated PASSWORD 'second'")
@@ -92,12 +93,12 @@ async def test_a_changed_password_is_read_again(aws: Front, postgres: Database, 
         # AWS changes the secret a moment later
         with pytest.raises(UnavailableError, match="authentication failed"):
             await catalog.read(lambda reader: reader.get_audit_head())
-        await secret("PutSecretValue", "second", SecretId="prod/db")
+        await write_secret("PutSecretValue", "second", SecretId="prod/db")
         assert (await catalog.read(lambda reader: reader.get_audit_head()))[0] == 0
-        known = aws.calls["secretsmanager:GetSecretValue"]
+        calls_before = aws.calls["secretsmanager:GetSecretValue"]
         postgres.disconnect()
         assert (await catalog.read(lambda reader: reader.get_audit_head()))[0] == 0
-        assert aws.calls["secretsmanager:GetSecretValue"] == known
+        assert aws.calls["secretsmanager:GetSecretValue"] == calls_before
         with pytest.raises(
             psycopg.OperationalError, match="the password in aws-sm:absent cannot be read"
         ):

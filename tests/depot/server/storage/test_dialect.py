@@ -1,4 +1,4 @@
-"""SQLite's words in PostgreSQL's."""
+"""Tests for translating SQL from SQLite's dialect to PostgreSQL's."""
 
 from __future__ import annotations
 
@@ -25,13 +25,12 @@ from depot.server.storage import dialect
         ("SELECT max(release)", "SELECT max(release)"),
     ],
 )
-def test_a_query_means_the_same(text: str, expected: str) -> None:
-    """Parameters in order, lists with commas."""
+def test_placeholders_and_functions_are_translated(text: str, expected: str) -> None:
     assert dialect.translate_query(text) == expected
 
 
-def test_a_table_has_the_same_columns_and_text_compares_as_bytes() -> None:
-    """Without what only SQLite knows."""
+def test_schema_is_translated_with_bytewise_text_collation() -> None:
+    """SQLite-only clauses are dropped."""
     table = (
         "CREATE TABLE a (\n    id INTEGER PRIMARY KEY AUTOINCREMENT, b TEXT NOT NULL, c BLOB\n"
         ") WITHOUT ROWID;\nCREATE INDEX d ON a (b);\n"

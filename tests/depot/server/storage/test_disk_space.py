@@ -1,5 +1,6 @@
-"""No room is told apart from a failed disk, by errno where there is one and by trying where there
-is none.
+"""Tests for distinguishing a full disk from a failed disk.
+
+The depot uses errno if it is available. Otherwise it probes the disk with a test write.
 """
 
 from __future__ import annotations
@@ -22,40 +23,38 @@ from steadlib.errors import StorageError, UnavailableError
 from steadlib.files import translate_os_errors
 from tests.support.disks import fill, small_disk
 
-Fails = Callable[[int | None], None]
+ProbeErrorSetter = Callable[[int | None], None]
 
 
-def test_a_directory_with_room_has_no_reason_and_keeps_nothing(tmp_path: Path) -> None:
-    """The probe leaves no file."""
+def test_successful_probe_leaves_no_file(tmp_path: Path) -> None:
     assert probe_write(tmp_path) is None
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_full_disk_is_found_by_trying(tmp_path: Path) -> None:
-    """To the last byte."""
+def test_probe_detects_a_full_disk(tmp_path: Path) -> None:
     with small_disk(tmp_path / "disk", "1m") as disk:
         fill(disk / "hog")
-        found = probe_write(disk)
-        assert found is not None
-        assert found.errno == errno.ENOSPC
+        error = probe_write(disk)
+        assert error is not None
+        assert error.errno == errno.ENOSPC
         (disk / "hog").unlink()
         assert probe_write(disk) is None
 
 
-def test_a_file_at_the_limit_of_its_size_is_found(
+def test_probe_detects_a_file_near_the_size_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Small new files can still be written then."""
+    """Small new files can still be written in this case."""
     (tmp_path / "large").write_bytes(bytes(100_000))
     monkeypatch.setattr(resource, "getrlimit", lambda _which: (120_000, 120_000))
     assert probe_write(tmp_path) is None
-    found = probe_write(tmp_path, [tmp_path / "large", tmp_path / "absent"])
-    assert found is not None
-    assert found.errno == errno.EFBIG
+    error = probe_write(tmp_path, [tmp_path / "large", tmp_path / "absent"])
+    assert error is not None
+    assert error.errno == errno.EFBIG
 
 
-def test_an_error_without_a_status_is_known_by_its_cause(tmp_path: Path) -> None:
-    """Directories and locks are made by `hart`, which knows no HTTP."""
+def test_out_of_space_error_is_recognized_by_its_cause(tmp_path: Path) -> None:
+    """Errors from the `hart` library, which creates directories and locks, have no HTTP status."""
     with pytest.raises(StorageError) as caught, translate_os_errors(tmp_path):
         raise OSError(errno.EDQUOT, "")
     assert is_no_space(caught.value)
@@ -64,14 +63,14 @@ def test_an_error_without_a_status_is_known_by_its_cause(tmp_path: Path) -> None
 
 
 @pytest.fixture
-def fails(monkeypatch: pytest.MonkeyPatch) -> Fails:
-    """What a write beside the catalog says from now on."""
+def set_probe_error(monkeypatch: pytest.MonkeyPatch) -> ProbeErrorSetter:
+    """Provide a function that sets the errno of later probes, or None for success."""
 
-    def say(code: int | None) -> None:
+    def set_error(code: int | None) -> None:
         error = None if code is None else OSError(code, os.strerror(code))
         monkeypatch.setattr(sqlite, "probe_write", lambda *_: error)
 
-    return say
+    return set_error
 
 
 @pytest.mark.asyncio
@@ -79,16 +78,14 @@ def fails(monkeypatch: pytest.MonkeyPatch) -> Fails:
     "code", [sqlite3.SQLITE_IOERR_WRITE, sqlite3.SQLITE_IOERR_SHMSIZE, sqlite3.SQLITE_CANTOPEN]
 )
 @pytest.mark.parametrize("reason", [errno.EDQUOT, errno.EFBIG, errno.ENOSPC])
-async def test_a_used_up_quota_is_no_failed_disk(
-    tmp_path: Path, fails: Fails, code: int, reason: int
+async def test_exhausted_quota_is_recoverable(
+    tmp_path: Path, set_probe_error: ProbeErrorSetter, code: int, reason: int
 ) -> None:
-    """SQLite says "disk I/O error" for it. Changes work again when there is room, without a
-    restart.
-    """
+    """SQLite reports it as "disk I/O error". Writes must work again without a restart."""
     catalog = await asyncio.to_thread(open_catalog, tmp_path / "depot.sqlite")
-    fails(reason)
+    set_probe_error(reason)
     with pytest.raises(StorageError, match="no space left") as caught:
-        await catalog.write(raising(code), by="x", at_us=1)
+        await catalog.write(make_failing_write(code), by="x", at_us=1)
     assert caught.value.data["status"] == 507
     assert (
         await catalog.write(lambda writer: writer.ensure_account("alice"), by="x", at_us=1)
@@ -97,23 +94,23 @@ async def test_a_used_up_quota_is_no_failed_disk(
 
 
 @pytest.mark.asyncio
-async def test_a_write_that_fails_is_judged_by_the_next_one(tmp_path: Path, fails: Fails) -> None:
-    """A disk that writes again was full a moment ago; one that does not has failed, and is never
-    trusted again.
-    """
+async def test_write_error_is_classified_by_a_probe(
+    tmp_path: Path, set_probe_error: ProbeErrorSetter
+) -> None:
+    """If the probe succeeds, the disk was briefly full. If it gets EIO, the disk has failed."""
     catalog = await asyncio.to_thread(open_catalog, tmp_path / "depot.sqlite")
-    fails(None)
+    set_probe_error(None)
     with pytest.raises(UnavailableError, match="could not be written"):
-        await catalog.write(raising(sqlite3.SQLITE_IOERR_WRITE), by="x", at_us=1)
+        await catalog.write(make_failing_write(sqlite3.SQLITE_IOERR_WRITE), by="x", at_us=1)
     assert not catalog.has_disk_failed
-    fails(errno.EIO)
+    set_probe_error(errno.EIO)
     with pytest.raises(StorageError, match="the disk failed"):
-        await catalog.write(raising(sqlite3.SQLITE_IOERR_WRITE), by="x", at_us=1)
+        await catalog.write(make_failing_write(sqlite3.SQLITE_IOERR_WRITE), by="x", at_us=1)
     assert catalog.has_disk_failed
     await catalog.close()
 
 
-def raising(code: int) -> Callable[[SqliteWriter], None]:
+def make_failing_write(code: int) -> Callable[[SqliteWriter], None]:
     error = sqlite3.OperationalError("disk I/O error")
     error.sqlite_errorcode = code
 
@@ -123,8 +120,8 @@ def raising(code: int) -> Callable[[SqliteWriter], None]:
     return change
 
 
-def test_a_catalog_on_a_full_disk_says_so_and_opens_when_there_is_room(tmp_path: Path) -> None:
-    """At the start SQLite has an I/O error for it too."""
+def test_opening_a_catalog_on_a_full_disk_reports_no_space(tmp_path: Path) -> None:
+    """SQLite reports only a generic I/O error at startup."""
     with small_disk(tmp_path / "disk", "1m") as disk:
         path = disk / "depot.sqlite"
         asyncio.run(open_catalog(path).close())
@@ -137,5 +134,5 @@ def test_a_catalog_on_a_full_disk_says_so_and_opens_when_there_is_room(tmp_path:
 
 
 def test_the_probe_is_larger_than_what_sqlite_writes_at_once() -> None:
-    """Else a quota with a few KiB left would pass for a broken disk."""
+    """Otherwise a quota with a few KiB left would be mistaken for a failed disk."""
     assert disk_space.PROBE_BYTES > 32 * 1024

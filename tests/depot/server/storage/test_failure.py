@@ -1,6 +1,4 @@
-"""Each kind of failure of the storage: what clients are told, and what the depot's operator finds
-in the log.
-"""
+"""Tests for storage failures: clients get a sanitized error, and the log gets the details."""
 
 from __future__ import annotations
 
@@ -23,10 +21,10 @@ from steadlib.files import translate_os_errors
 from tests.support.depot.artifacts import artifact, ident
 from tests.support.depot.fake_store import REFUSALS
 from tests.support.depot.running_depot import RunningDepot, parts
-from tests.support.depot.storage_failures import filled, in_object_store
+from tests.support.depot.storage_failures import depot_with_object_store, populated_depot
 
-KINDS = ("*/*", "application/problem+json", "text/html")
-INTERNAL = (
+ACCEPT_HEADERS = ("*/*", "application/problem+json", "text/html")
+INTERNAL_DETAILS = (
     "sqlite",
     "SELECT",
     "no such table",
@@ -38,41 +36,41 @@ INTERNAL = (
     "/blobs",
     "statvfs",
 )
-Break = Callable[[Path, pytest.MonkeyPatch], None]
+FaultInjector = Callable[[Path, pytest.MonkeyPatch], None]
 
 
-async def answers(depot: RunningDepot, owner: str, workspace: Path) -> dict[str, tuple[int, str]]:
-    """One request of each kind, as programs and browsers make them: statuses, and all that the
-    client sees.
-    """
-    made, new = artifact(workspace), artifact(workspace, ident("new"))
-    asked = {
+async def collect_responses(
+    depot: RunningDepot, owner: str, workspace: Path
+) -> dict[str, tuple[int, str]]:
+    """Send each kind of request with each Accept header, and return the statuses and texts."""
+    package, new = artifact(workspace), artifact(workspace, ident("new"))
+    requests = {
         "latest": (routes.LATEST, {"origin": "acme", "name": "web"}, None),
-        "download": (routes.DOWNLOAD, parts(made.ident), None),
-        "evidence": (routes.EVIDENCE, parts(made.ident), None),
+        "download": (routes.DOWNLOAD, parts(package.ident), None),
+        "evidence": (routes.EVIDENCE, parts(package.ident), None),
         "secret key": (routes.SECRET_KEY_LATEST, {"origin": "acme"}, None),
         "channel": (routes.CHANNEL_CREATE, {"origin": "acme", "channel": "new"}, None),
         "upload": (routes.UPLOAD, parts(new.ident), new.data),
     }
-    seen = {}
-    for kind in KINDS:
-        for name, (route, where, data) in asked.items():
+    responses = {}
+    for kind in ACCEPT_HEADERS:
+        for name, (route, params, data) in requests.items():
             query = {"checksum": new.checksum} if data else None
-            answer = await depot.ask(
-                route, token=owner, data=data, query=query, headers={"Accept": kind}, **where
+            result = await depot.ask(
+                route, token=owner, data=data, query=query, headers={"Accept": kind}, **params
             )
-            text = "" if answer.status < 400 else f"{answer.headers} {answer.data.decode()}"
-            seen[f"{name} as {kind}"] = answer.status, text
-        for path in ("/ready", "/metrics", "/search?q=web", f"/pkgs/{made.ident}/files"):
+            text = "" if result.status < 400 else f"{result.headers} {result.data.decode()}"
+            responses[f"{name} as {kind}"] = result.status, text
+        for path in ("/ready", "/metrics", "/search?q=web", f"/pkgs/{package.ident}/files"):
             async with depot.session.get(depot.url + path, headers={"Accept": kind}) as response:
-                seen[f"{path} as {kind}"] = (
+                responses[f"{path} as {kind}"] = (
                     response.status,
                     f"{response.headers} {await response.text()}".replace(depot.url, ""),
                 )
-    return seen
+    return responses
 
 
-def without_table(data: Path, _: pytest.MonkeyPatch) -> None:
+def drop_tables(data: Path, _: pytest.MonkeyPatch) -> None:
     with closing(sqlite3.connect(data / "depot.sqlite")) as connection:
         connection.executescript(
             "PRAGMA foreign_keys = OFF; DROP TABLE words; DROP TABLE channel_packages; "
@@ -80,24 +78,24 @@ def without_table(data: Path, _: pytest.MonkeyPatch) -> None:
         )
 
 
-def full(_: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def fill_disk(_: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "DISK_RESERVE", 1 << 62)
 
 
-def failed(_: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def break_fsync(_: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(_descriptor: int) -> None:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     monkeypatch.setattr(os, "fsync", fail)
 
 
-def without_packages(data: Path, _: pytest.MonkeyPatch) -> None:
+def break_blobs(data: Path, _: pytest.MonkeyPatch) -> None:
     for blob in (data / "blobs").glob("*/*"):
         blob.unlink()
         blob.symlink_to("/dev/null")
 
 
-def without_folders(data: Path, _: pytest.MonkeyPatch) -> None:
+def break_directories(data: Path, _: pytest.MonkeyPatch) -> None:
     for name in ("tmp", "blobs", "secrets"):
         shutil.rmtree(data / name)
         (data / name).write_text("")
@@ -105,41 +103,40 @@ def without_folders(data: Path, _: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize(
-    ("break_it", "wanted"),
+    ("inject_fault", "expected"),
     [
-        (without_table, {500}),
-        (full, {507}),
-        (failed, {503}),
-        (without_packages, {503}),
-        (without_folders, {500, 503}),
+        (drop_tables, {500}),
+        (fill_disk, {507}),
+        (break_fsync, {503}),
+        (break_blobs, {503}),
+        (break_directories, {500, 503}),
     ],
 )
-async def test_no_answer_describes_the_server(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, break_it: Break, wanted: set[int]
+async def test_error_responses_do_not_leak_server_internals(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, inject_fault: FaultInjector, expected: set[int]
 ) -> None:
-    """The log has it, with what helps."""
-    async with filled(tmp_path) as (depot, owner):
+    async with populated_depot(tmp_path) as (depot, owner):
         with monkeypatch.context() as patched:
-            break_it(tmp_path / "data", patched)
-            seen = await answers(depot, owner, tmp_path / "w")
-            depot.store.catalog.has_disk_failed = False  # for its end
-    check(seen, tmp_path)
-    assert {status for status, _ in seen.values() if status >= 500} == wanted
+            inject_fault(tmp_path / "data", patched)
+            responses = await collect_responses(depot, owner, tmp_path / "w")
+            depot.store.catalog.has_disk_failed = False  # Allow a clean shutdown.
+    assert_no_leaks(responses, tmp_path)
+    assert {status for status, _ in responses.values() if status >= 500} == expected
 
 
-def check(seen: dict[str, tuple[int, str]], tmp_path: Path) -> None:
-    told = {
+def assert_no_leaks(responses: dict[str, tuple[int, str]], tmp_path: Path) -> None:
+    leaks = {
         name: text
-        for name, (_, text) in seen.items()
-        for word in (*INTERNAL, str(tmp_path))
+        for name, (_, text) in responses.items()
+        for word in (*INTERNAL_DETAILS, str(tmp_path))
         if word in text
     }
-    assert told == {}
+    assert leaks == {}
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize(
-    ("refusal", "says"),
+    ("refusal", "message"),
     [
         ("other bucket", "create the bucket"),
         ("other region", "AWS_REGION"),
@@ -148,16 +145,16 @@ def check(seen: dict[str, tuple[int, str]], tmp_path: Path) -> None:
         ("read only", "the bucket's policy"),
     ],
 )
-async def test_a_depot_does_not_start_with_a_store_that_will_never_take_packages(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, refusal: str, says: str
+async def test_startup_check_rejects_a_misconfigured_object_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, refusal: str, message: str
 ) -> None:
-    """It says what to correct. Nothing is repeated: the store would refuse it again."""
-    async with in_object_store(tmp_path, monkeypatch) as (objects, depot, _):
+    """The error says what to correct. The failure is permanent, so requests are not retried."""
+    async with depot_with_object_store(tmp_path, monkeypatch) as (objects, depot, _):
         objects.refusal, objects.writes = refusal, refusal == "read only"
         objects.asked.clear()
         with pytest.raises(StorageError) as caught:
             await depot.store.check_files()
-        assert says in caught.value.next
+        assert message in caught.value.next
         assert set(objects.asked.values()) == {1}
 
 
@@ -174,41 +171,39 @@ async def test_a_depot_does_not_start_with_a_store_that_will_never_take_packages
         ("quota", 507),
     ],
 )
-async def test_an_object_store_that_refuses(
+async def test_object_store_error_is_mapped_to_a_status_and_logged(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
     refusal: str,
     status: int,
 ) -> None:
-    """Clients learn whether it helps to try again; the log has the store's own code and message,
-    whole.
-    """
-    async with in_object_store(tmp_path, monkeypatch) as (objects, depot, owner):
+    """The status tells clients whether to retry. The log has the store's own code and message."""
+    async with depot_with_object_store(tmp_path, monkeypatch) as (objects, depot, owner):
         objects.refusal, objects.writes = refusal, status == 507
         new = artifact(tmp_path / "w", ident("new"))
-        answer = await depot.upload(new, owner)
-        assert (answer.status, "Retry-After" in answer.headers) == (status, status == 503)
-        check(await answers(depot, owner, tmp_path / "w"), tmp_path)
+        response = await depot.upload(new, owner)
+        assert (response.status, "Retry-After" in response.headers) == (status, status == 503)
+        assert_no_leaks(await collect_responses(depot, owner, tmp_path / "w"), tmp_path)
     lines = [json.loads(line) for line in capsys.readouterr().err.splitlines() if '"cause"' in line]
     _, code, message = REFUSALS[refusal]
     assert f"s3://hidden-bucket/depot: {code}: {message}" in {line["cause"] for line in lines}
     assert all("next" in line for line in lines if code in line["cause"])
 
 
-def raised(error: SteadError, cause: BaseException) -> SteadError:
+def with_cause(error: SteadError, cause: BaseException) -> SteadError:
     error.__cause__ = cause
     return error
 
 
-def of_files(error: OSError) -> SteadError:
+def translate_os_error(error: OSError) -> SteadError:
     with pytest.raises(SteadError) as caught, translate_os_errors(Path("/data")):
         raise error
     return caught.value
 
 
 @pytest.mark.parametrize(
-    ("error", "status", "says"),
+    ("error", "status", "message"),
     [
         (NotFoundError("origin acme", "does not exist"), 404, "origin acme: does not exist"),
         (
@@ -226,34 +221,32 @@ def of_files(error: OSError) -> SteadError:
             500,
             "this depot: encountered a storage error",
         ),
-        (of_files(OSError(errno.ENOSPC, "")), 507, "this depot: has no space left"),
+        (translate_os_error(OSError(errno.ENOSPC, "")), 507, "this depot: has no space left"),
         (
-            of_files(PermissionError(errno.EACCES, "")),
+            translate_os_error(PermissionError(errno.EACCES, "")),
             500,
             "this depot: encountered a storage error",
         ),
         (
-            of_files(FileNotFoundError(errno.ENOENT, "", "/data/x")),
+            translate_os_error(FileNotFoundError(errno.ENOENT, "", "/data/x")),
             500,
             "this depot: encountered a storage error",
         ),
         (
-            of_files(FileExistsError(errno.EEXIST, "", "/data/x")),
+            translate_os_error(FileExistsError(errno.EEXIST, "", "/data/x")),
             500,
             "this depot: encountered a storage error",
         ),
         (
-            raised(ConflictError("origin acme", "exists already"), ValueError()),
+            with_cause(ConflictError("origin acme", "exists already"), ValueError()),
             409,
             "exists already",
         ),
     ],
 )
-def test_only_errors_of_the_storage_are_rewritten(
-    error: SteadError, status: int, says: str
-) -> None:
-    """Also those that are named like an answer: `no such file` is none."""
-    told = sanitize_error(error)
-    assert routes.status_of(told) == status
-    assert says in str(told)
-    assert "/data" not in f"{told} {told.next}"
+def test_only_storage_errors_are_sanitized(error: SteadError, status: int, message: str) -> None:
+    """File system errors such as ENOENT must not become client errors such as 404."""
+    sanitized = sanitize_error(error)
+    assert routes.status_of(sanitized) == status
+    assert message in str(sanitized)
+    assert "/data" not in f"{sanitized} {sanitized.next}"

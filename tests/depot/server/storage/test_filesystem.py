@@ -1,4 +1,4 @@
-"""Which file system a directory is on."""
+"""Tests for detecting the file system type of a directory from the mount table."""
 
 from __future__ import annotations
 
@@ -32,19 +32,19 @@ a line that means nothing
         ("/over/depot", "nfs"),
     ],
 )
-def test_the_deepest_and_newest_mount_holds_the_path(path: str, kind: str) -> None:
-    """As the kernel resolves it."""
+def test_deepest_and_most_recent_mount_wins(path: str, kind: str) -> None:
+    """This matches how the kernel resolves paths."""
     assert filesystem.get_filesystem_type(PurePath(path), MOUNTS) == kind
 
 
 def test_network_file_systems_are_refused() -> None:
-    """Locks do not hold there."""
+    """File locks are unreliable on network file systems."""
     with pytest.raises(StorageError, match="nfs4"):
         filesystem.check_local(PurePath("/srv/depot"), MOUNTS)
     filesystem.check_local(PurePath("/srv/local/depot"), MOUNTS)
 
 
-def test_an_unknown_mount_table_refuses_nothing(tmp_path: Path) -> None:
-    """Some sandboxes show none."""
+def test_empty_mount_table_is_accepted(tmp_path: Path) -> None:
+    """Some sandboxes do not expose a mount table."""
     assert filesystem.get_filesystem_type(PurePath("/x"), "") is None
     filesystem.check_local(tmp_path, "")

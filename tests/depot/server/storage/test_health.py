@@ -1,4 +1,4 @@
-"""How often the storage is asked whether it works."""
+"""Tests for the caching and timeout of storage health checks."""
 
 from __future__ import annotations
 
@@ -13,33 +13,33 @@ from steadlib.errors import StorageError
 pytestmark = pytest.mark.asyncio
 
 
-async def test_a_result_counts_for_a_while_and_then_one_question_answers_all() -> None:
-    """Also a failure, until the next use."""
-    now, asked = [100.0], []
+async def test_concurrent_checks_share_one_probe_and_cache_its_result() -> None:
+    """A failure is cached too, until a successful operation is recorded."""
+    now, probe_times = [100.0], []
 
-    async def ask() -> None:
-        asked.append(now[0])
+    async def probe() -> None:
+        probe_times.append(now[0])
         await asyncio.sleep(0)
-        if len(asked) == 2:
+        if len(probe_times) == 2:
             raise StorageError("it", "is full")
 
-    use = StorageHealth(lambda: now[0])
-    assert await asyncio.gather(*(use.check(ask) for _ in range(9))) == [None] * 9
+    storage_health = StorageHealth(lambda: now[0])
+    assert await asyncio.gather(*(storage_health.check(probe) for _ in range(9))) == [None] * 9
     now[0] += OUTCOME_TTL_S
-    assert [str(await use.check(ask)) for _ in range(2)] == ["it: is full"] * 2
-    use.record(None)
+    assert [str(await storage_health.check(probe)) for _ in range(2)] == ["it: is full"] * 2
+    storage_health.record(None)
     now[0] += OUTCOME_TTL_S - 1
-    assert await use.check(ask) is None
-    assert asked == [100.0, 100.0 + OUTCOME_TTL_S]
+    assert await storage_health.check(probe) is None
+    assert probe_times == [100.0, 100.0 + OUTCOME_TTL_S]
 
 
-async def test_a_storage_that_does_not_answer_delays_no_probe(
+async def test_check_times_out_when_storage_hangs(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The question goes on, and its answer counts."""
+    """The probe continues in the background, and a later check uses its result."""
     monkeypatch.setattr(health, "PROBE_TIMEOUT_S", 0.01)
-    answered, use = asyncio.Event(), StorageHealth()
-    assert "has not responded" in str(await use.check(answered.wait))
-    answered.set()
+    responded, storage_health = asyncio.Event(), StorageHealth()
+    assert "has not responded" in str(await storage_health.check(responded.wait))
+    responded.set()
     await asyncio.sleep(0)
-    assert await use.check(answered.wait) is None
+    assert await storage_health.check(responded.wait) is None

@@ -1,4 +1,4 @@
-"""Where a catalog is: who decides, and where a password may stand."""
+"""Tests for choosing the URL of the catalog (the depot's database) and protecting its password."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from depot.server.storage.locations import CATALOG_VARIABLE, StorageLocations
 from steadlib.errors import ConflictError, StorageError, UsageError
 
 
-def test_the_option_decides_then_the_environment_then_the_last_time(tmp_path: Path) -> None:
-    """The commands beside the server need the directory only."""
+def test_option_overrides_environment_which_overrides_saved_location(tmp_path: Path) -> None:
+    """The location is saved so that admin commands need only the data directory."""
     assert locations.choose_locations(tmp_path, {}) == StorageLocations()
     locations.save_locations(tmp_path, StorageLocations("postgresql://stead:secret@db/one"))
     assert locations.choose_locations(tmp_path, {}) == StorageLocations("postgresql://stead@db/one")
-    variable = {CATALOG_VARIABLE: "postgresql://stead:secret@db/two"}
-    assert locations.choose_locations(tmp_path, variable) == StorageLocations(
+    environment = {CATALOG_VARIABLE: "postgresql://stead:secret@db/two"}
+    assert locations.choose_locations(tmp_path, environment) == StorageLocations(
         "postgresql://stead:secret@db/two"
     )
     assert locations.choose_locations(
-        tmp_path, variable, "postgresql://db/three"
+        tmp_path, environment, "postgresql://db/three"
     ) == StorageLocations("postgresql://db/three")
 
 
@@ -51,7 +51,7 @@ def test_the_option_decides_then_the_environment_then_the_last_time(tmp_path: Pa
         ),
     ],
 )
-def test_a_password_is_neither_written_nor_taken_from_the_command_line(
+def test_password_is_never_saved_or_accepted_on_the_command_line(
     tmp_path: Path, url: str, public: str
 ) -> None:
     """Every user can read the command line of a process."""
@@ -64,14 +64,14 @@ def test_a_password_is_neither_written_nor_taken_from_the_command_line(
         assert "secret" not in f"{caught.value} {caught.value.next}"
 
 
-def test_another_database_is_refused_without_its_url(tmp_path: Path) -> None:
+def test_unsupported_database_is_rejected_without_showing_its_url(tmp_path: Path) -> None:
     """The message may be logged."""
     with pytest.raises(UsageError) as caught:
         locations.choose_locations(tmp_path, {CATALOG_VARIABLE: "mysql://stead:secret@db/depot"})
     assert "secret" not in f"{caught.value} {caught.value.next}"
 
 
-def test_packages_in_the_directory_are_not_hidden(tmp_path: Path) -> None:
+def test_remote_catalog_is_rejected_if_a_local_one_exists(tmp_path: Path) -> None:
     """A variable that was set by accident would make a depot look empty."""
     (tmp_path / locations.CATALOG_FILE).touch()
     locations.check_no_hidden_data(tmp_path, StorageLocations())
@@ -79,8 +79,7 @@ def test_packages_in_the_directory_are_not_hidden(tmp_path: Path) -> None:
         locations.check_no_hidden_data(tmp_path, StorageLocations("postgresql://db/depot"))
 
 
-def test_a_damaged_record_is_named(tmp_path: Path) -> None:
-    """With what to do."""
+def test_corrupt_locations_file_is_reported(tmp_path: Path) -> None:
     (tmp_path / locations.LOCATIONS_FILE).write_text("[]")
     with pytest.raises(StorageError, match=r"storage\.json"):
         locations.load_locations(tmp_path)

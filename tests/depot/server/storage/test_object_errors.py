@@ -1,4 +1,4 @@
-"""What object stores answer, as obstore reports it: SeaweedFS, Amazon S3, MinIO, Ceph, and none."""
+"""Tests for translating the obstore library's errors from SeaweedFS, S3, MinIO and Ceph."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ REFUSED = (
 )
 
 
-def answered(status: str, code: str = "", message: str = "") -> str:
+def format_error(status: str, code: str = "", message: str = "") -> str:
     text = f"Server returned non-2xx status code: {status}: "
     if code:
         text += (
@@ -32,28 +32,28 @@ def answered(status: str, code: str = "", message: str = "") -> str:
     ("text", "status", "cause"),
     [
         (
-            answered("500 Internal Server Error", "InternalError", "No writable volumes"),
+            format_error("500 Internal Server Error", "InternalError", "No writable volumes"),
             507,
             "InternalError: No writable volumes",
         ),
         (
-            answered("500 Internal Server Error", "InternalError", "Try again."),
+            format_error("500 Internal Server Error", "InternalError", "Try again."),
             503,
             "InternalError: Try again.",
         ),
         (
-            answered("507 Insufficient Storage", "XMinioStorageFull", "Delete a few objects."),
+            format_error("507 Insufficient Storage", "XMinioStorageFull", "Delete a few objects."),
             507,
             "XMinioStorageFull: Delete a few objects.",
         ),
-        (answered("403 Forbidden", "QuotaExceeded", ""), 507, "QuotaExceeded"),
+        (format_error("403 Forbidden", "QuotaExceeded", ""), 507, "QuotaExceeded"),
         (
-            answered("403 Forbidden", "AccessDenied", "Access Denied."),
+            format_error("403 Forbidden", "AccessDenied", "Access Denied."),
             500,
             "AccessDenied: Access Denied.",
         ),
         (
-            answered("404 Not Found", "NoSuchBucket", "It does not exist"),
+            format_error("404 Not Found", "NoSuchBucket", "It does not exist"),
             500,
             "NoSuchBucket: It does not exist",
         ),
@@ -62,26 +62,26 @@ def answered(status: str, code: str = "", message: str = "") -> str:
             500,
             "the bucket is in another region",
         ),
-        (answered("403 Forbidden"), 500, "403 Forbidden"),
+        (format_error("403 Forbidden"), 500, "403 Forbidden"),
         (
-            answered("503 Slow Down", "SlowDown", "Reduce your rate."),
+            format_error("503 Slow Down", "SlowDown", "Reduce your rate."),
             503,
             "SlowDown: Reduce your rate.",
         ),
-        (answered("429 Too Many Requests"), 503, "429 Too Many Requests"),
+        (format_error("429 Too Many Requests"), 503, "429 Too Many Requests"),
         (
-            answered("403 Forbidden", "SlowDown", "Reduce your rate."),
+            format_error("403 Forbidden", "SlowDown", "Reduce your rate."),
             503,
             "SlowDown: Reduce your rate.",
         ),
-        (answered("400 Bad Request", "RequestTimeout", "Idle."), 503, "RequestTimeout: Idle."),
+        (format_error("400 Bad Request", "RequestTimeout", "Idle."), 503, "RequestTimeout: Idle."),
         (
-            answered("409 Conflict", "OperationAborted", "Try again."),
+            format_error("409 Conflict", "OperationAborted", "Try again."),
             503,
             "OperationAborted: Try again.",
         ),
         (
-            answered("501 Not Implemented", "NotImplemented", "A header."),
+            format_error("501 Not Implemented", "NotImplemented", "A header."),
             500,
             "NotImplemented: A header.",
         ),
@@ -94,10 +94,8 @@ def answered(status: str, code: str = "", message: str = "") -> str:
         ("", 503, "failed"),
     ],
 )
-def test_the_reason_stands_first_and_decides_whether_to_try_again(
-    text: str, status: int, cause: str
-) -> None:
-    """The request is in the detail, for the log."""
+def test_error_is_translated_to_a_cause_and_status(text: str, status: int, cause: str) -> None:
+    """Only 503 is retryable. The failed request is kept in `detail` for the log."""
     error = translate_error("s3://packages", text)
     assert (error.cause, error.data.get("status", 503)) == (cause, status)
     assert isinstance(error, StorageUnavailableError) is (status == 503)

@@ -1,5 +1,6 @@
-"""Packages in an object store, in a real one where there is one. What publishing does with it:
-test_publish.py.
+"""Tests for storing packages in an S3-compatible object store.
+
+The `bucket_url` fixture provides a real store. See test_publish.py for publishing.
 """
 
 from __future__ import annotations
@@ -26,18 +27,18 @@ ObjectBlobs, build_store_options = objects_module.ObjectBlobs, objects_module.bu
 KEYS = {"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "secret"}
 
 
-def test_a_url_names_bucket_prefix_endpoint_and_region() -> None:
-    """The query of the URL is preferred to AWS's variables."""
-    found = build_store_options(
+def test_url_specifies_bucket_prefix_endpoint_and_region() -> None:
+    """Query parameters take precedence over AWS environment variables."""
+    options = build_store_options(
         "s3://packages/team/depot?endpoint=http://127.0.0.1:8333&region=eu-west-1",
         KEYS | {"AWS_REGION": "us-west-2"},
     )
-    assert (found["bucket"], found["prefix"], found["endpoint"]) == (
+    assert (options["bucket"], options["prefix"], options["endpoint"]) == (
         "packages",
         "team/depot",
         "http://127.0.0.1:8333",
     )
-    assert (found["region"], found["access_key_id"], found["secret_access_key"]) == (
+    assert (options["region"], options["access_key_id"], options["secret_access_key"]) == (
         "eu-west-1",
         "key",
         "secret",
@@ -48,18 +49,18 @@ def test_a_url_names_bucket_prefix_endpoint_and_region() -> None:
     )
 
 
-def test_the_metadata_service_is_used_only_if_the_url_says_so() -> None:
-    """Without credentials the library would ask it."""
+def test_instance_credentials_require_an_explicit_opt_in() -> None:
+    """By default, obstore would fall back to the instance metadata service."""
     with pytest.raises(UsageError, match="needs credentials"):
         build_store_options("s3://packages", {})
     assert "access_key_id" not in build_store_options("s3://packages?credentials=instance", {})
 
 
-@pytest.mark.parametrize("asked", [False, True])
-def test_the_metadata_service_gets_no_request_unless_the_url_says_so(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, asked: bool
+@pytest.mark.parametrize("opted_in", [False, True])
+def test_metadata_service_is_contacted_only_after_opt_in(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, opted_in: bool
 ) -> None:
-    """With all that the library reads in the environment leading to one on loopback."""
+    """The environment points obstore at a fake metadata service on loopback."""
     service = MetadataService()
     role = {
         "AccessKeyId": "of-the-role",
@@ -76,14 +77,16 @@ def test_the_metadata_service_gets_no_request_unless_the_url_says_so(
         monkeypatch.delenv(name)
     for name in ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "AWS_METADATA_ENDPOINT"):
         monkeypatch.setenv(name, service.url)
-    url = "s3://packages?endpoint=http://127.0.0.1:9" + ("&credentials=instance" if asked else "")
+    url = "s3://packages?endpoint=http://127.0.0.1:9" + (
+        "&credentials=instance" if opted_in else ""
+    )
     with serving(service.server):
-        blobs = ObjectBlobs(tmp_path, url, os.environ if asked else os.environ | KEYS)
+        blobs = ObjectBlobs(tmp_path, url, os.environ if opted_in else os.environ | KEYS)
         signed = asyncio.run(blobs.signed_url("0" * 64))
         with pytest.raises(UnavailableError):
             blobs.remove("0" * 64)
     assert ("Credential=of-the-role%2F" in signed, bool(service.asked), bool(service.tokens)) == (
-        asked,
+        opted_in,
     ) * 3
 
 
@@ -97,8 +100,8 @@ def test_the_metadata_service_gets_no_request_unless_the_url_says_so(
         "s3://packages?secret=x",
     ],
 )
-def test_other_urls_are_refused_without_being_shown(url: str) -> None:
-    """They may contain a secret."""
+def test_invalid_url_is_rejected_without_being_shown(url: str) -> None:
+    """The URL may contain a secret."""
     with pytest.raises(UsageError) as caught:
         build_store_options(url, KEYS)
     assert "secret" not in f"{caught.value} {caught.value.next}"
@@ -106,10 +109,10 @@ def test_other_urls_are_refused_without_being_shown(url: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 5, 20 << 20])
-def test_a_blob_comes_back_and_damage_is_noticed(
+def test_blob_round_trips_and_corruption_is_detected(
     tmp_path: Path, bucket_url: str, size: int
 ) -> None:
-    """Of any size; larger ones are stored in parts."""
+    """The largest size uses a multipart upload."""
     blobs = ObjectBlobs(tmp_path, bucket_url, os.environ)
     staged, data = blobs.stage(), os.urandom(size)
     staged.write(data)
@@ -118,7 +121,7 @@ def test_a_blob_comes_back_and_damage_is_noticed(
     with blobs.open(name) as blob:
         assert blob.read() == data
     assert [
-        (found.checksum, found.size, found.age_s < 3600) for found in blobs.list_blobs(0.0)
+        (entry.checksum, entry.size, entry.age_s < 3600) for entry in blobs.list_blobs(0.0)
     ] == [(name, size, True)]
     assert list((tmp_path / "tmp").iterdir()) == []
     blobs.write_document(f"blobs/{name[:2]}/{name}", b"other")
@@ -134,7 +137,7 @@ def test_a_blob_comes_back_and_damage_is_noticed(
 async def test_downloads_come_from_the_object_store(
     tmp_path: Path, bucket_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whole, in ranges, and by HEAD; a damaged file never ends as a good one."""
+    """Ranges and HEAD are supported. The download of a corrupt file is aborted."""
     from depot.server.storage import locations
 
     monkeypatch.setattr(
@@ -142,44 +145,43 @@ async def test_downloads_come_from_the_object_store(
     )
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.acme()
-        made = artifact(tmp_path, content=os.urandom(3_000_000))
-        assert (await depot.upload(made, token)).status == 201
+        package = artifact(tmp_path, content=os.urandom(3_000_000))
+        assert (await depot.upload(package, token)).status == 201
         assert depot.blobs() == []
 
         async def download(method: str = "GET", **headers: str) -> tuple[int, bytes, str | None]:
-            found = await depot.ask(
-                routes.DOWNLOAD, method=method, headers=headers, **parts(made.ident)
+            response = await depot.ask(
+                routes.DOWNLOAD, method=method, headers=headers, **parts(package.ident)
             )
-            return found.status, found.data, found.headers.get("Content-Range")
+            return response.status, response.data, response.headers.get("Content-Range")
 
-        size = len(made.data)
-        assert await download() == (200, made.data, None)
+        size = len(package.data)
+        assert await download() == (200, package.data, None)
         assert await download("HEAD") == (200, b"", None)
         assert await download(Range="bytes=5-99999") == (
             206,
-            made.data[5:100_000],
+            package.data[5:100_000],
             f"bytes 5-99999/{size}",
         )
         assert await download(Range="bytes=-7") == (
             206,
-            made.data[-7:],
+            package.data[-7:],
             f"bytes {size - 7}-{size - 1}/{size}",
         )
         assert await download(Range=f"bytes={size}-") == (416, b"", f"bytes */{size}")
         report = await check_store(depot.store)
         assert (report.packages, report.findings) == (1, [])
-        name = f"blobs/{made.checksum[:2]}/{made.checksum}"
-        depot.store.blobs.write_document(name, made.data[:-1] + bytes([made.data[-1] ^ 1]))
+        name = f"blobs/{package.checksum[:2]}/{package.checksum}"
+        depot.store.blobs.write_document(name, package.data[:-1] + bytes([package.data[-1] ^ 1]))
         with pytest.raises(Exception, match=r"payload|disconnected|reset"):
             await download()
-        depot.store.blobs.remove(made.checksum)
+        depot.store.blobs.remove(package.checksum)
         assert (await download())[0] == 404
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_an_object_store_that_is_away_is_503(tmp_path: Path) -> None:
-    """With a time to try again."""
+async def test_unreachable_object_store_raises_a_retryable_error(tmp_path: Path) -> None:
     blobs = ObjectBlobs(tmp_path, "s3://packages?endpoint=http://127.0.0.1:9", KEYS)
     staged = blobs.stage()
     staged.write(b"x")

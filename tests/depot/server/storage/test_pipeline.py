@@ -1,4 +1,4 @@
-"""Look-ups in the event loop: their answers, lost connections, and requests that wait for them."""
+"""Tests for catalog lookups that run in the event loop over a pipelined PostgreSQL connection."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from depot.server.storage.pipeline import Pipeline
 from depot.server.storage.postgres import PostgresCatalog
 from hart.ident import Ident
 from tests.support.depot.artifacts import artifact
-from tests.support.depot.catalog import LINUX, Story, new, open_postgres
+from tests.support.depot.catalog import LINUX, CatalogDriver, make_metadata, open_postgres
 from tests.support.depot.postgres import Database
 from tests.support.depot.running_depot import running_depot
 from tests.support.waiting import until_async
@@ -26,8 +26,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 COUNT = 300
 
 
-async def connected(catalog: PostgresCatalog) -> Pipeline:
-    """The connection, which the first look-up opens."""
+async def wait_for_pipeline(catalog: PostgresCatalog) -> Pipeline:
+    """Run lookups until the pipeline connection is open, and return it."""
 
     async def is_connected() -> bool:
         if catalog._pipeline is not None and not catalog._pipeline.closed:
@@ -40,137 +40,139 @@ async def connected(catalog: PostgresCatalog) -> Pipeline:
 
 
 @asynccontextmanager
-async def filled(place: str) -> AsyncIterator[tuple[PostgresCatalog, Pipeline]]:
-    """A catalog with many packages, one of which has a manifest that is larger than a socket's
-    buffer.
+async def populated_catalog(catalog_url: str) -> AsyncIterator[tuple[PostgresCatalog, Pipeline]]:
+    """Yield a catalog with many packages, and its pipeline.
+
+    One package has a manifest that is larger than a socket buffer.
     """
-    catalog = await asyncio.to_thread(open_postgres, place)
+    catalog = await asyncio.to_thread(open_postgres, catalog_url)
     try:
-        told = Story(catalog)
-        await told.start()
+        driver = CatalogDriver(catalog)
+        await driver.start()
         for number in range(COUNT):
             manifest = "x" * (3 << 20 if number == 7 else 10)
-            made = new(f"acme/web/1.{number}/20260101000000", manifest=manifest)
-            await told.change(lambda writer, made=made: writer.add_package(made, told.alice.id))
-        yield catalog, await connected(catalog)
+            metadata = make_metadata(f"acme/web/1.{number}/20260101000000", manifest=manifest)
+            await driver.change(
+                lambda writer, metadata=metadata: writer.add_package(metadata, driver.alice.id)
+            )
+        yield catalog, await wait_for_pipeline(catalog)
     finally:
         await catalog.close()
 
 
-async def ask(catalog: PostgresCatalog, number: int) -> Package | None:
+async def look_up(catalog: PostgresCatalog, number: int) -> Package | None:
     return await catalog.read_inline(
         lambda reader: reader.get_package(Ident.parse(f"acme/web/1.{number}/20260101000000"), LINUX)
     )
 
 
-async def test_each_of_many_look_ups_gets_its_answer(place: str, postgres: Database) -> None:
-    """Also those of a client that has gone, of a large package, and of one that does not exist; and
-    after the connection was lost.
-    """
-    async with filled(place) as (catalog, pipeline):
-        gone = asyncio.ensure_future(ask(catalog, 3))
+async def test_concurrent_lookups_each_get_their_own_result(
+    catalog_url: str, postgres: Database
+) -> None:
+    """This holds despite a cancelled lookup, a large row, a missing row and a lost connection."""
+    async with populated_catalog(catalog_url) as (catalog, pipeline):
+        cancelled = asyncio.ensure_future(look_up(catalog, 3))
         await asyncio.sleep(0)
-        gone.cancel()
-        found = await asyncio.gather(*(ask(catalog, number) for number in range(COUNT + 1)))
-        assert [each and each.ident.version for each in found] == [
+        cancelled.cancel()
+        packages = await asyncio.gather(*(look_up(catalog, number) for number in range(COUNT + 1)))
+        assert [package and package.ident.version for package in packages] == [
             *(f"1.{number}" for number in range(COUNT)),
             None,
         ]
-        assert found[7] == await catalog.read(
+        assert packages[7] == await catalog.read(
             lambda reader: reader.get_package(Ident.parse("acme/web/1.7/20260101000000"), LINUX)
         )
         assert not pipeline.closed
 
-        asked = [asyncio.ensure_future(ask(catalog, number)) for number in range(COUNT)]
+        lookups = [asyncio.ensure_future(look_up(catalog, number)) for number in range(COUNT)]
         await asyncio.sleep(0)
         await asyncio.to_thread(postgres.disconnect)
-        assert all(await asyncio.gather(*asked))
-        assert await ask(catalog, 1)
+        assert all(await asyncio.gather(*lookups))
+        assert await look_up(catalog, 1)
         assert pipeline.closed
-        assert await connected(catalog) is not pipeline
+        assert await wait_for_pipeline(catalog) is not pipeline
 
 
-async def test_look_ups_are_answered_after_the_connection_broke_with_questions_unsent(
-    place: str,
+async def test_lookups_complete_when_the_connection_breaks_with_unsent_queries(
+    catalog_url: str,
 ) -> None:
     """libpq has closed the socket by then, while the loop still waits to write to it."""
-    async with filled(place) as (catalog, pipeline):
+    async with populated_catalog(catalog_url) as (catalog, pipeline):
         pipeline._loop.add_writer(pipeline._socket, lambda: None)
-        asked = [asyncio.ensure_future(ask(catalog, number)) for number in range(COUNT)]
+        lookups = [asyncio.ensure_future(look_up(catalog, number)) for number in range(COUNT)]
         await asyncio.sleep(0)
-        with socket.socket(fileno=os.dup(pipeline._socket)) as same:
-            same.shutdown(socket.SHUT_RDWR)
+        with socket.socket(fileno=os.dup(pipeline._socket)) as duplicate:
+            duplicate.shutdown(socket.SHUT_RDWR)
         async with asyncio.timeout(60):
-            assert all(await asyncio.gather(*asked))
+            assert all(await asyncio.gather(*lookups))
 
 
-async def test_a_look_up_in_the_moment_of_connecting_opens_no_second_connection(
-    place: str, monkeypatch: pytest.MonkeyPatch
+async def test_lookup_while_connecting_does_not_open_a_second_connection(
+    catalog_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The first one would stay open for ever."""
-    catalog, made = await asyncio.to_thread(open_postgres, place), []
+    """Otherwise the first connection would leak."""
+    catalog, pipelines = await asyncio.to_thread(open_postgres, catalog_url), []
     monkeypatch.setattr(
         "depot.server.storage.postgres.Pipeline",
-        lambda connection: made.append(Pipeline(connection)) or made[-1],
+        lambda connection: pipelines.append(Pipeline(connection)) or pipelines[-1],
     )
     try:
         first = asyncio.ensure_future(catalog.read_inline(lambda reader: reader.get_audit_head()))
         await asyncio.sleep(0)
         connecting = catalog._connecting
-        while not connecting.done():  # noqa: ASYNC110  so that it goes on before the callbacks do
+        while not connecting.done():  # noqa: ASYNC110  Resume before the callbacks run.
             await asyncio.sleep(0)
         await catalog.read_inline(lambda reader: reader.get_audit_head())
         await first
     finally:
         await catalog.close()
-    assert [each.closed for each in made] == [True]
+    assert [pipeline.closed for pipeline in pipelines] == [True]
 
 
-async def test_a_look_up_sees_each_acknowledged_change(place: str) -> None:
-    """Of this server, and of others."""
-    one, other = [await asyncio.to_thread(open_postgres, place) for _ in range(2)]
+async def test_lookup_sees_committed_changes_from_any_server(catalog_url: str) -> None:
+    one, other = [await asyncio.to_thread(open_postgres, catalog_url) for _ in range(2)]
     try:
-        told = Story(one)
-        await told.start()
+        driver = CatalogDriver(one)
+        await driver.start()
         for catalog in (one, other):
-            await connected(catalog)
+            await wait_for_pipeline(catalog)
         for number in range(50):
-            await told.publish(f"acme/web/1.{number}/20260101000000")
-            assert all(await asyncio.gather(ask(one, number), ask(other, number)))
+            await driver.publish(f"acme/web/1.{number}/20260101000000")
+            assert all(await asyncio.gather(look_up(one, number), look_up(other, number)))
     finally:
         for catalog in (one, other):
             await catalog.close()
 
 
-async def test_a_request_that_arrives_before_a_response_waits_its_turn(
-    place: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def test_pipelined_http_requests_get_responses_in_order(
+    catalog_url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Responses come in the order of their requests, whether they need the catalog or not."""
+    """The order must hold whether or not a request needs the catalog."""
     monkeypatch.setattr(
-        locations, "load_locations", lambda _directory: locations.StorageLocations(place)
+        locations, "load_locations", lambda _directory: locations.StorageLocations(catalog_url)
     )
     async with running_depot(tmp_path / "d") as depot:
-        made = artifact(tmp_path)
-        assert (await depot.upload(made, await depot.acme())).status == 201
+        package = artifact(tmp_path)
+        assert (await depot.upload(package, await depot.acme())).status == 201
         catalog = depot.store.catalog
         assert isinstance(catalog, PostgresCatalog)
-        await connected(catalog)
+        await wait_for_pipeline(catalog)
         reader, writer = await asyncio.open_connection("127.0.0.1", depot.port)
-        asked = [
-            f"/depot/pkgs/{made.ident}",
+        paths = [
+            f"/depot/pkgs/{package.ident}",
             "/status",
             "/depot/pkgs/acme/none/1.0/20260102030405",
             "/depot/pkgs/acme/web/latest",
             "/status",
         ]
-        for number, path in enumerate(asked * 4):
+        for number, path in enumerate(paths * 4):
             writer.write(
                 f"GET /v1{path} HTTP/1.1\r\nHost: d\r\nAccept: */*;q={number}\r\n\r\n".encode()
             )
             await writer.drain()
             await asyncio.sleep(0)
         async with asyncio.timeout(30):
-            for path in asked * 4:
+            for path in paths * 4:
                 head = await reader.readuntil(b"\r\n\r\n")
                 length = int(head.lower().split(b"content-length: ")[1].split(b"\r\n")[0])
                 body = await reader.readexactly(length)

@@ -1,5 +1,6 @@
-"""The catalog in PostgreSQL, with several servers and lost connections. What it has in common with
-SQLite: test_catalog.py.
+"""Tests for a PostgreSQL catalog with several depot servers and lost connections.
+
+See test_catalog.py for the behavior that it shares with SQLite.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from hart.ident import Ident
 from steadlib.errors import ConflictError, UnavailableError, UsageError
 from steadlib.limits import CHANNEL_WAIT_MAX_S
 from tests.support.depot.artifacts import artifact
-from tests.support.depot.catalog import Story, new, open_postgres
+from tests.support.depot.catalog import CatalogDriver, make_metadata, open_postgres
 from tests.support.depot.postgres import Database
 from tests.support.depot.running_depot import parts, running_depot
 from tests.support.waiting import until_async
@@ -28,10 +29,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
 
 @asynccontextmanager
-async def two(place: str) -> AsyncIterator[tuple[Story, Story]]:
-    """Two servers with one catalog, opened at the same moment."""
-    opened = await asyncio.gather(*(asyncio.to_thread(open_postgres, place) for _ in range(2)))
-    one, other = map(Story, opened)
+async def two_servers(catalog_url: str) -> AsyncIterator[tuple[CatalogDriver, CatalogDriver]]:
+    """Open the same catalog twice concurrently, as two servers would."""
+    opened = await asyncio.gather(
+        *(asyncio.to_thread(open_postgres, catalog_url) for _ in range(2))
+    )
+    one, other = map(CatalogDriver, opened)
     try:
         await one.start()
         other.alice = one.alice
@@ -41,97 +44,102 @@ async def two(place: str) -> AsyncIterator[tuple[Story, Story]]:
             await catalog.close()
 
 
-async def intact(told: Story) -> bool:
-    rows = await told.kept.read(lambda reader: reader.list_audit_entries(after=0, count=10_000))
+async def is_audit_log_intact(driver: CatalogDriver) -> bool:
+    rows = await driver.catalog.read(
+        lambda reader: reader.list_audit_entries(after=0, count=10_000)
+    )
     return (
-        audit.find_first_break(rows, await told.kept.read(lambda reader: reader.get_audit_head()))
+        audit.find_first_break(
+            rows, await driver.catalog.read(lambda reader: reader.get_audit_head())
+        )
         is None
     )
 
 
-async def test_two_servers_have_one_winner_each(place: str) -> None:
-    """Of each publication, promotion and demotion, with an unbroken audit trail."""
+async def test_exactly_one_of_several_concurrent_writes_wins(catalog_url: str) -> None:
 
-    def demoting(package: Package) -> Any:
+    def make_demotion(package: Package) -> Any:
         return lambda writer: writer.demote(writer.require_channel("acme", "rc"), package)
 
-    async with two(place) as servers:
+    async with two_servers(catalog_url) as servers:
         for number in range(20):
             text = f"acme/web/1.{number}/20260101000000"
-            offers = [
-                server.publish(text, checksum=f"{each:064}")
-                for each, server in enumerate(servers * 3)
+            uploads = [
+                server.publish(text, checksum=f"{index:064}")
+                for index, server in enumerate(servers * 3)
             ]
-            outcomes = await asyncio.gather(*offers, return_exceptions=True)
-            (made,) = (outcome for outcome in outcomes if isinstance(outcome, Package))
+            outcomes = await asyncio.gather(*uploads, return_exceptions=True)
+            (archive,) = (outcome for outcome in outcomes if isinstance(outcome, Package))
             assert sum(isinstance(outcome, ConflictError) for outcome in outcomes) == 5
             assert sorted(
-                await asyncio.gather(*(server.promote(made, "rc") for server in servers * 2))
+                await asyncio.gather(*(server.promote(archive, "rc") for server in servers * 2))
             ) == [False, False, False, True]
             assert sorted(
-                await asyncio.gather(*(server.change(demoting(made)) for server in servers))
+                await asyncio.gather(*(server.change(make_demotion(archive)) for server in servers))
             ) == [False, True]
-        assert await intact(servers[0])
+        assert await is_audit_log_intact(servers[0])
 
 
-async def test_a_restarted_database_is_used_again(place: str, postgres: Database) -> None:
-    """Each query and change succeeds, although all connections were lost before it."""
-    async with two(place) as (one, other):
+async def test_catalog_reconnects_after_losing_all_connections(
+    catalog_url: str, postgres: Database
+) -> None:
+    async with two_servers(catalog_url) as (one, other):
         for number in range(3):
             await one.publish(f"acme/web/1.{number}/20260101000000")
             await asyncio.to_thread(postgres.disconnect)
             assert await other.latest("acme/web") == f"acme/web/1.{number}/20260101000000"
-        assert await intact(one)
+        assert await is_audit_log_intact(one)
 
 
-async def test_after_a_failover_the_new_primary_is_used(place: str) -> None:
-    """The former one is a standby now: its connections are alive, and refuse changes. For queries
-    it may be behind.
+async def test_after_a_failover_the_new_primary_is_used(catalog_url: str) -> None:
+    """The old primary is now a standby.
+
+    Its connections stay open, but are read-only and may lag.
     """
 
-    def backend(reader: Any) -> Any:
+    def get_backend_pid(reader: Any) -> Any:
         return reader.fetch_one("SELECT pg_backend_pid() AS pid")["pid"]
 
-    async with two(place) as (one, _other):
-        before = [await one.kept.read(backend) for _ in range(20)]
+    async with two_servers(catalog_url) as (one, _other):
+        before = [await one.catalog.read(get_backend_pid) for _ in range(20)]
         await one.change(
             lambda writer: writer.execute("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY")
         )
         await one.publish("acme/web/1.0/20260101000000")
-        assert not {await one.kept.read(backend) for _ in range(20)} & set(before)
+        assert not {await one.catalog.read(get_backend_pid) for _ in range(20)} & set(before)
 
 
-async def test_a_change_that_waits_too_long_is_503_and_the_next_one_succeeds(
-    place: str, postgres: Database, monkeypatch: pytest.MonkeyPatch
+async def test_lock_timeout_is_a_recoverable_error(
+    catalog_url: str, postgres: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Another server may have stopped in the middle of a change."""
+    """Another server may have stalled in the middle of a transaction."""
     import psycopg
 
-    # the tables are created within it
+    # The timeout must be long enough to create the tables.
     monkeypatch.setattr("depot.server.storage.postgres.SETTINGS", "SET lock_timeout = '3s'")
-    async with two(place) as (one, _other):
-        with psycopg.connect(place) as stopped:
+    async with two_servers(catalog_url) as (one, _other):
+        with psycopg.connect(catalog_url) as stopped:
             stopped.execute("SELECT seq FROM audit_head FOR UPDATE")
             for number in range(2):
                 with pytest.raises(UnavailableError, match="lock timeout"):
                     await one.publish(f"acme/web/1.{number}/20260101000000")
             stopped.rollback()
         await one.publish("acme/web/1.0/20260101000000")
-        assert await intact(one)
+        assert await is_audit_log_intact(one)
 
 
 @pytest.mark.parametrize("committed", [False, True])
-async def test_a_lost_commit_takes_place_once(
-    place: str, monkeypatch: pytest.MonkeyPatch, committed: bool
+async def test_write_is_applied_once_when_the_connection_drops_at_commit(
+    catalog_url: str, monkeypatch: pytest.MonkeyPatch, committed: bool
 ) -> None:
-    """Whether it succeeded is not known from the connection, so the audit trail decides."""
+    """The outcome of the commit is unknown, so the catalog checks the audit log."""
     import psycopg
 
     from depot.server.storage.postgres_connection import PostgresConnection
 
     execute, lost = PostgresConnection.execute, []
 
-    def lose(connection: PostgresConnection, statement: str, params: Any = ()) -> Any:
+    def drop_at_commit(connection: PostgresConnection, statement: str, params: Any = ()) -> Any:
         if statement != "COMMIT" or lost:
             return execute(connection, statement, params)
         lost.append(statement)
@@ -140,96 +148,97 @@ async def test_a_lost_commit_takes_place_once(
         connection.close()
         raise psycopg.OperationalError("the connection was lost")
 
-    async with two(place) as (one, _other):
-        monkeypatch.setattr(PostgresConnection, "execute", lose)
-        made = await one.publish("acme/web/1.0/20260101000000")
+    async with two_servers(catalog_url) as (one, _other):
+        monkeypatch.setattr(PostgresConnection, "execute", drop_at_commit)
+        package = await one.publish("acme/web/1.0/20260101000000")
         assert lost
-        assert made.channels == ("unstable",)
+        assert package.channels == ("unstable",)
         actions = [
             entry.action
-            for entry, _ in await one.kept.read(
+            for entry, _ in await one.catalog.read(
                 lambda reader: reader.list_audit_entries(after=0, count=100)
             )
         ]
         assert actions.count("package.publish") == 1
-        assert await intact(one)
+        assert await is_audit_log_intact(one)
 
 
-async def test_a_commit_in_doubt_is_settled_when_the_database_is_back(
-    place: str, monkeypatch: pytest.MonkeyPatch
+async def test_in_doubt_commit_is_resolved_after_reconnecting(
+    catalog_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A refusal would be repeated, and would then be a conflict with the first request."""
+    """If the depot returned an error, the client's retry would conflict with its first request."""
     import psycopg
 
     from depot.server.storage.postgres_connection import PostgresConnection
 
     execute, connect, refused = PostgresConnection.execute, PostgresConnection.__init__, list[str]()
 
-    def lose(connection: PostgresConnection, statement: str, params: Any = ()) -> Any:
-        done = execute(connection, statement, params)
+    def drop_at_commit(connection: PostgresConnection, statement: str, params: Any = ()) -> Any:
+        result = execute(connection, statement, params)
         if statement == "COMMIT" and not refused:
             refused.append(statement)
             connection.close()
             raise psycopg.OperationalError("the connection was lost")
-        return done
+        return result
 
-    def away(connection: PostgresConnection, options: dict[str, Any]) -> None:
+    def refuse_connection(connection: PostgresConnection, options: dict[str, Any]) -> None:
         if 0 < len(refused) < 4:
             refused.append("connect")
             raise psycopg.OperationalError("connection refused")
         connect(connection, options)
 
-    async with two(place) as (one, other):
-        monkeypatch.setattr(PostgresConnection, "execute", lose)
-        monkeypatch.setattr(PostgresConnection, "__init__", away)
+    async with two_servers(catalog_url) as (one, other):
+        monkeypatch.setattr(PostgresConnection, "execute", drop_at_commit)
+        monkeypatch.setattr(PostgresConnection, "__init__", refuse_connection)
         assert (await one.publish("acme/web/1.0/20260101000000")).channels == ("unstable",)
         assert len(refused) == 4
         assert await other.latest("acme/web") == "acme/web/1.0/20260101000000"
-        assert await intact(one)
+        assert await is_audit_log_intact(one)
 
 
-async def test_a_server_hears_what_another_one_changes(place: str, postgres: Database) -> None:
-    """Also after its connection was lost: then anything may have changed."""
-    async with two(place) as (one, other):
-        heard: asyncio.Queue[Any] = asyncio.Queue()
-        other.kept.watch_changes(heard.put_nowait)
+async def test_server_is_notified_of_changes_by_another_server(
+    catalog_url: str, postgres: Database
+) -> None:
+    """After a reconnect the notification is None, which means that anything may have changed."""
+    async with two_servers(catalog_url) as (one, other):
+        notifications: asyncio.Queue[Any] = asyncio.Queue()
+        other.catalog.watch_changes(notifications.put_nowait)
         async with asyncio.timeout(20):
-            assert await heard.get() is None
-            before = other.kept.change_count
-            assert other.kept.change_count == before
+            assert await notifications.get() is None
+            before = other.catalog.change_count
+            assert other.catalog.change_count == before
             await one.publish("acme/web/1.0/20260101000000")
-            assert await heard.get() == {ChannelPackage("acme", "unstable", "web")}
-            assert other.kept.change_count != before
+            assert await notifications.get() == {ChannelPackage("acme", "unstable", "web")}
+            assert other.catalog.change_count != before
             await asyncio.to_thread(postgres.disconnect)
-            assert await heard.get() is None
+            assert await notifications.get() is None
 
 
-async def test_a_change_too_long_for_a_notification_is_heard(place: str) -> None:
-    """As a change of anything."""
-    async with two(place) as (one, other):
-        heard: asyncio.Queue[Any] = asyncio.Queue()
-        other.kept.watch_changes(heard.put_nowait)
+async def test_oversized_notification_invalidates_everything(catalog_url: str) -> None:
+    async with two_servers(catalog_url) as (one, other):
+        notifications: asyncio.Queue[Any] = asyncio.Queue()
+        other.catalog.watch_changes(notifications.put_nowait)
 
-        def many(writer: SqliteWriter) -> None:
+        def add_many_packages(writer: SqliteWriter) -> None:
             for number in range(200):
                 writer.add_package(
-                    new(f"acme/{'long-name' * 5}{number}/1.0/20260101000000"), one.alice.id
+                    make_metadata(f"acme/{'long-name' * 5}{number}/1.0/20260101000000"),
+                    one.alice.id,
                 )
 
         async with asyncio.timeout(60):
-            assert await heard.get() is None
-            await one.change(many)
-            assert await heard.get() is None
+            assert await notifications.get() is None
+            await one.change(add_many_packages)
+            assert await notifications.get() is None
 
 
-async def test_a_stored_response_and_a_waiting_client_learn_of_another_server(
-    place: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def test_change_on_another_server_invalidates_the_cache_and_wakes_long_polls(
+    catalog_url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The same URL, asked of the server that did not make the change."""
     from depot.server.storage import locations
 
     monkeypatch.setattr(
-        locations, "load_locations", lambda _directory: locations.StorageLocations(place)
+        locations, "load_locations", lambda _directory: locations.StorageLocations(catalog_url)
     )
     async with running_depot(tmp_path / "one") as one, running_depot(tmp_path / "other") as other:
         token = await one.acme()
@@ -241,7 +250,7 @@ async def test_a_stored_response_and_a_waiting_client_learn_of_another_server(
         path = "/depot/channels/acme/unstable/pkgs/web/latest"
         # This timeout expires before the long poll does, so only a notification passes the test.
         async with asyncio.timeout(CHANNEL_WAIT_MAX_S):
-            for _ in range(3):  # from then on stored
+            for _ in range(3):  # Warm the response cache.
                 assert (await other.ask(path)).json["ident"]["version"] == "1.0"
             waiting = asyncio.ensure_future(
                 other.ask(
@@ -258,15 +267,16 @@ async def test_a_stored_response_and_a_waiting_client_learn_of_another_server(
             assert (await other.ask(path)).json["ident"]["version"] == "2.0"
 
 
-async def test_a_text_with_nul_finds_nothing(place: str) -> None:
-    """PostgreSQL has none, and a client can send one."""
-    async with two(place) as (one, _other):
+async def test_string_with_nul_matches_nothing(catalog_url: str) -> None:
+    """PostgreSQL text cannot contain NUL, but a client can send it."""
+    async with two_servers(catalog_url) as (one, _other):
         await one.publish("acme/web/1.0/20260101000000")
-        assert await one.kept.read(lambda reader: reader.list_channel_names("acme\0")) == []
+        assert await one.catalog.read(lambda reader: reader.list_channel_names("acme\0")) == []
 
 
-async def test_a_database_that_is_away_is_503_and_names_no_password(tmp_path: Path) -> None:
-    """With a time to try again."""
+async def test_unreachable_database_error_is_retryable_and_hides_the_password(
+    tmp_path: Path,
+) -> None:
     with pytest.raises(UnavailableError, match=r"postgresql://.*/depot") as caught:
         await asyncio.to_thread(open_postgres, f"postgresql://stead:secret@/depot?host={tmp_path}")
     assert caught.value.data["retry_after_s"]
@@ -274,8 +284,8 @@ async def test_a_database_that_is_away_is_503_and_names_no_password(tmp_path: Pa
 
 
 @pytest.mark.parametrize("secret", ["sec/ret", "123/45", "sec@ret", "%zz"])
-async def test_a_password_that_hides_the_host_is_not_taken_for_it(secret: str) -> None:
-    """Nothing is connected to, and no part of it is shown."""
+async def test_url_with_an_unescaped_password_is_rejected(secret: str) -> None:
+    """No part of the password may be used as a hostname or shown in the error."""
     with pytest.raises(UsageError) as refused:
         await asyncio.to_thread(open_postgres, f"postgresql://stead:{secret}@127.0.0.1/depot")
     assert not any(part in f"{refused.value}" for part in ("sec", "ret", "123", "45", "zz"))

@@ -1,4 +1,4 @@
-"""What PostgreSQL's errors mean for the depot's operator and its clients."""
+"""Tests for translating PostgreSQL errors into HTTP statuses and hints for the operator."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from steadlib.recovery import Recovery, classify_error
 
 
 @pytest.mark.parametrize(
-    ("state", "text", "family", "status", "recovery", "advice"),
+    ("sqlstate", "text", "error_type", "status", "recovery", "advice"),
     [
         (
             "",
@@ -72,18 +72,23 @@ from steadlib.recovery import Recovery, classify_error
         ),
     ],
 )
-def test_an_error_says_what_helps_and_whether_it_passes(
-    state: str, text: str, family: type[StorageError], status: int, recovery: Recovery, advice: str
+def test_error_has_the_expected_type_status_recovery_and_hint(
+    sqlstate: str,
+    text: str,
+    error_type: type[StorageError],
+    status: int,
+    recovery: Recovery,
+    advice: str,
 ) -> None:
-    error = translate_error("postgresql://db/stead", state, text)
-    assert type(error) is family
+    error = translate_error("postgresql://db/stead", sqlstate, text)
+    assert type(error) is error_type
     assert classify_error(error) is recovery
     assert advice in error.next
     assert sanitize_error(error).data["status"] == status
 
 
-@pytest.mark.parametrize("state", ["42601", "23505", "22001", "54000", "XX000"])
-def test_a_fault_of_this_program_is_not_reported_as_one_of_the_database(state: str) -> None:
-    """Clients would repeat the request for ever: a value that is too long for an index stays so."""
-    assert classify_sqlstate(state) is Recovery.PERMANENT
-    assert translate_error("postgresql://db/stead", state, "x") is None
+@pytest.mark.parametrize("sqlstate", ["42601", "23505", "22001", "54000", "XX000"])
+def test_programming_error_is_not_reported_as_a_database_outage(sqlstate: str) -> None:
+    """Clients would retry forever, although an error such as an oversized value is permanent."""
+    assert classify_sqlstate(sqlstate) is Recovery.PERMANENT
+    assert translate_error("postgresql://db/stead", sqlstate, "x") is None

@@ -1,6 +1,4 @@
-"""Tables in PostgreSQL: made once, completed by a later release, left alone where they are newer;
-and the data of each released format.
-"""
+"""Tests for creating and upgrading the PostgreSQL schema, and for migrating older SQLite data."""
 
 from __future__ import annotations
 
@@ -18,7 +16,7 @@ from depot.server.database import schema
 from depot.server.storage import dialect
 from steadlib.errors import StorageError, UnavailableError
 from tests.support import forked
-from tests.support.depot.catalog import Story, open_postgres
+from tests.support.depot.catalog import CatalogDriver, open_postgres
 from tests.support.depot.postgres import Database
 from tests.support.depot.running_depot import running_depot
 from tests.support.released.releases import HERE as RELEASED
@@ -30,52 +28,55 @@ ADDED = [*dialect.table_names("".join(schema.ADDED_TABLES.values()))]
 TABLES = {*dialect.table_names(schema.TABLES), *ADDED}
 
 
-def tables(postgres: Database, place: str) -> set[str]:
+def list_tables(postgres: Database, catalog_url: str) -> set[str]:
     return {
         row[0]
         for row in postgres.execute(
-            f"SELECT tablename FROM pg_tables WHERE schemaname = '{schema_of(place)}'"
+            f"SELECT tablename FROM pg_tables WHERE schemaname = '{get_schema_name(catalog_url)}'"
         )
     }
 
 
-def schema_of(place: str) -> str:
-    return place.rsplit("%3D", 1)[1]
+def get_schema_name(catalog_url: str) -> str:
+    return catalog_url.rsplit("%3D", 1)[1]
 
 
-async def earlier(place: str, postgres: Database) -> None:
-    """A catalog with a package, without the tables that were added later."""
-    catalog = await asyncio.to_thread(open_postgres, place)
-    told = Story(catalog)
-    await told.start()
-    await told.publish("acme/web/1.0/20260101000000")
+async def create_old_catalog(catalog_url: str, postgres: Database) -> None:
+    """Create a catalog that has one package and lacks the tables of later versions."""
+    catalog = await asyncio.to_thread(open_postgres, catalog_url)
+    driver = CatalogDriver(catalog)
+    await driver.start()
+    await driver.publish("acme/web/1.0/20260101000000")
     await catalog.close()
-    dropped = ", ".join(f"{schema_of(place)}.{name}" for name in ADDED)
+    dropped = ", ".join(f"{get_schema_name(catalog_url)}.{name}" for name in ADDED)
     indexes = ", ".join(
-        f"{schema_of(place)}.{name}"
+        f"{get_schema_name(catalog_url)}.{name}"
         for name in ("packages_in_order", "packages_private", "audit_actions")
     )
     await asyncio.to_thread(postgres.execute, f"DROP TABLE {dropped}")
     await asyncio.to_thread(postgres.execute, f"DROP INDEX {indexes}")
-    assert tables(postgres, place) == TABLES - set(ADDED)
+    assert list_tables(postgres, catalog_url) == TABLES - set(ADDED)
 
 
-async def test_both_kinds_of_catalog_have_the_same_tables(place: str, postgres: Database) -> None:
-    """What a release adds later is made in both."""
-    await (await asyncio.to_thread(open_postgres, place)).close()
-    assert tables(postgres, place) == TABLES
-
-
-async def test_an_earlier_catalog_is_completed_once_by_servers_that_start_together(
-    place: str, postgres: Database
+async def test_postgresql_has_the_same_tables_as_sqlite(
+    catalog_url: str, postgres: Database
 ) -> None:
-    """Its packages are there, and what follows from them is entered once."""
-    await earlier(place, postgres)
-    servers = await asyncio.gather(*(asyncio.to_thread(open_postgres, place) for _ in range(4)))
+    await (await asyncio.to_thread(open_postgres, catalog_url)).close()
+    assert list_tables(postgres, catalog_url) == TABLES
+
+
+async def test_concurrent_servers_upgrade_an_old_catalog_once(
+    catalog_url: str, postgres: Database
+) -> None:
+    """Existing packages are preserved, and their settings are backfilled once."""
+    await create_old_catalog(catalog_url, postgres)
+    servers = await asyncio.gather(
+        *(asyncio.to_thread(open_postgres, catalog_url) for _ in range(4))
+    )
     try:
-        assert tables(postgres, place) == TABLES
+        assert list_tables(postgres, catalog_url) == TABLES
         for server in servers:
-            assert await Story(server).latest("acme/web") == "acme/web/1.0/20260101000000"
+            assert await CatalogDriver(server).latest("acme/web") == "acme/web/1.0/20260101000000"
             settings = await server.read(
                 lambda reader: reader.fetch_all(
                     "SELECT origin, name, visibility FROM package_settings"
@@ -87,51 +88,54 @@ async def test_an_earlier_catalog_is_completed_once_by_servers_that_start_togeth
             await server.close()
 
 
-async def test_an_interrupted_upgrade_leaves_the_earlier_catalog(
-    place: str, postgres: Database, monkeypatch: pytest.MonkeyPatch
+async def test_interrupted_upgrade_is_rolled_back(
+    catalog_url: str, postgres: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The connection ends after the last statement; the next start makes all of it."""
-    await earlier(place, postgres)
-    end = "SELECT pg_terminate_backend(pg_backend_pid())"
+    """The connection drops after the last statement. The next start repeats the whole upgrade."""
+    await create_old_catalog(catalog_url, postgres)
+    terminate = "SELECT pg_terminate_backend(pg_backend_pid())"
     with monkeypatch.context() as patched:
-        patched.setitem(schema.ADDED_TABLES, "interrupted", end)
+        patched.setitem(schema.ADDED_TABLES, "interrupted", terminate)
         with pytest.raises(UnavailableError, match="terminating"):
-            await asyncio.to_thread(open_postgres, place)
-    assert tables(postgres, place) == TABLES - set(ADDED)
-    await (await asyncio.to_thread(open_postgres, place)).close()
-    assert tables(postgres, place) == TABLES
+            await asyncio.to_thread(open_postgres, catalog_url)
+    assert list_tables(postgres, catalog_url) == TABLES - set(ADDED)
+    await (await asyncio.to_thread(open_postgres, catalog_url)).close()
+    assert list_tables(postgres, catalog_url) == TABLES
 
 
-async def test_a_later_release_may_have_added_tables(place: str, postgres: Database) -> None:
-    """They are ignored, so going back is possible."""
-    await (await asyncio.to_thread(open_postgres, place)).close()
-    await asyncio.to_thread(postgres.execute, f"CREATE TABLE {schema_of(place)}.later (x INTEGER)")
-    again = await asyncio.to_thread(open_postgres, place)
-    await Story(again).start()
-    await again.close()
-    assert tables(postgres, place) == TABLES | {"later"}
-
-
-async def test_tables_of_another_program_or_with_a_new_meaning_are_left_alone(
-    place: str, postgres: Database
+async def test_tables_added_by_a_newer_version_are_ignored(
+    catalog_url: str, postgres: Database
 ) -> None:
-    """As in SQLite."""
-    name = schema_of(place)
+    """This makes a downgrade possible."""
+    await (await asyncio.to_thread(open_postgres, catalog_url)).close()
+    await asyncio.to_thread(
+        postgres.execute, f"CREATE TABLE {get_schema_name(catalog_url)}.later (x INTEGER)"
+    )
+    reopened = await asyncio.to_thread(open_postgres, catalog_url)
+    await CatalogDriver(reopened).start()
+    await reopened.close()
+    assert list_tables(postgres, catalog_url) == TABLES | {"later"}
+
+
+async def test_foreign_or_incompatible_schema_is_rejected_unchanged(
+    catalog_url: str, postgres: Database
+) -> None:
+    name = get_schema_name(catalog_url)
     await asyncio.to_thread(postgres.execute, f"CREATE TABLE {name}.theirs (x INTEGER)")
     with pytest.raises(StorageError, match="another application"):
-        await asyncio.to_thread(open_postgres, place)
-    assert tables(postgres, place) == {"theirs"}
+        await asyncio.to_thread(open_postgres, catalog_url)
+    assert list_tables(postgres, catalog_url) == {"theirs"}
     await asyncio.to_thread(postgres.execute, f"DROP TABLE {name}.theirs")
-    await earlier(place, postgres)
+    await create_old_catalog(catalog_url, postgres)
     await asyncio.to_thread(postgres.execute, f"UPDATE {name}.schema_version SET version = 99")
-    with pytest.raises(StorageError, match="schema version 99") as refused:
-        await asyncio.to_thread(open_postgres, place)
-    assert refused.value.next == "upgrade Stead"
-    assert tables(postgres, place) == TABLES - set(ADDED)
+    with pytest.raises(StorageError, match="schema version 99") as caught:
+        await asyncio.to_thread(open_postgres, catalog_url)
+    assert caught.value.next == "upgrade Stead"
+    assert list_tables(postgres, catalog_url) == TABLES - set(ADDED)
 
 
-def rows(catalog: Path) -> dict[str, set[tuple[Any, ...]]]:
-    """All that a release has stored, read without the code of this one."""
+def dump_sqlite(catalog: Path) -> dict[str, set[tuple[Any, ...]]]:
+    """Return all rows of an SQLite catalog, without using the current depot code."""
     with closing(sqlite3.connect(catalog)) as connection:
         names = connection.execute(
             "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite%'"
@@ -148,20 +152,20 @@ def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[StoredDat
 
 
 async def test_released_data_moves_to_postgresql_completely(
-    stored: StoredData, place: str, tmp_path: Path
+    stored: StoredData, catalog_url: str, tmp_path: Path
 ) -> None:
     """Every row survives the migration, and the depot still passes the release's stored checks."""
     old, new = tmp_path / "sqlite-depot", tmp_path / "root/depot"
     new.rename(old)
-    before = rows(old / "depot.sqlite")
+    before = dump_sqlite(old / "depot.sqlite")
     assert len(before["packages"]) >= 2
     assert before["audit"]
 
-    done = await asyncio.to_thread(
-        forked.stead, "depot", "migrate", str(old), str(new), "--catalog", place, "--json"
+    result = await asyncio.to_thread(
+        forked.stead, "depot", "migrate", str(old), str(new), "--catalog", catalog_url, "--json"
     )
-    assert done.returncode == 0, done.stderr
-    assert json.loads(done.stdout)["problems"] == []
+    assert result.returncode == 0, result.stderr
+    assert json.loads(result.stdout)["problems"] == []
     checked = await asyncio.to_thread(forked.stead, "depot", "verify", "--data", str(new))
     assert checked.returncode == 0, checked.stdout + checked.stderr
 

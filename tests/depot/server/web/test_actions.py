@@ -1,4 +1,4 @@
-"""What people change in the browser."""
+"""Tests for the forms in the depot's web UI and for its audit log export."""
 
 from __future__ import annotations
 
@@ -18,65 +18,69 @@ from hart.ident import Ident
 from tests.support.browser import browser_page, needs_chromium
 from tests.support.depot.artifacts import KEY, RELEASE, artifact
 from tests.support.depot.running_depot import RunningDepot, running_depot
-from tests.support.depot.web_forms import FORM, send
+from tests.support.depot.web_forms import FORM_HEADERS, send
 
-WEB = f"/pkgs/acme/web/1.0/{RELEASE}"
+RELEASE_PATH = f"/pkgs/acme/web/1.0/{RELEASE}"
 
 
-async def read(depot: RunningDepot, token: str, path: str) -> str:
+async def get_page(depot: RunningDepot, token: str, path: str) -> str:
     async with depot.session.get(
         depot.url + path, headers={"Accept": "text/html", "Cookie": f"stead_session={token}"}
     ) as response:
         return await response.text()
 
 
-async def published(depot: RunningDepot, folder: Path) -> str:
+async def publish_package(depot: RunningDepot, directory: Path) -> str:
+    """Publish acme/web and return the owner's token."""
     token = await depot.acme()
-    assert (await depot.upload(artifact(folder / "w"), token)).status == 201
+    assert (await depot.upload(artifact(directory / "w"), token)).status == 201
     return token
 
 
 @pytest.mark.asyncio
-async def test_a_maintainer_promotes_and_takes_back(tmp_path: Path) -> None:
+async def test_maintainer_can_promote_and_demote(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await published(depot, tmp_path)
-        to = {"channel": "stable", "target": "x86_64-linux", "next": WEB}
-        assert await send(depot, token, f"{WEB}/promote", **to) == (303, WEB)
-        assert "Demote from stable" in await read(depot, token, WEB)
-        assert "will no longer be able to install the package from this channel" in await read(
-            depot, token, WEB
-        ), "what the button would do"
-        assert await send(depot, token, f"{WEB}/demote", **to) == (303, WEB)
-        assert "Demote from stable" not in await read(depot, token, WEB)
+        token = await publish_package(depot, tmp_path)
+        fields = {"channel": "stable", "target": "x86_64-linux", "next": RELEASE_PATH}
+        assert await send(depot, token, f"{RELEASE_PATH}/promote", **fields) == (303, RELEASE_PATH)
+        assert "Demote from stable" in await get_page(depot, token, RELEASE_PATH)
+        assert "will no longer be able to install the package from this channel" in await get_page(
+            depot, token, RELEASE_PATH
+        ), "the page should explain the effect of a demotion"
+        assert await send(depot, token, f"{RELEASE_PATH}/demote", **fields) == (303, RELEASE_PATH)
+        assert "Demote from stable" not in await get_page(depot, token, RELEASE_PATH)
 
 
 @pytest.mark.asyncio
-async def test_a_button_obeys_the_rules_of_a_channel(tmp_path: Path) -> None:
-    """Two accounts must promote to it: the first one's form stores an approval and moves
-    nothing.
-    """
+async def test_promote_form_enforces_channel_rules(tmp_path: Path) -> None:
+    """The channel requires two approvals, so the first account's form only records one."""
     async with running_depot(tmp_path) as depot:
-        token, bob = await published(depot, tmp_path), await depot.token("bob")
+        token, bob = await publish_package(depot, tmp_path), await depot.token("bob")
         assert (await send(depot, token, "/origins/acme/invite", account="bob", role="maintainer"))[
             0
         ] == 303
         assert (await send(depot, bob, "/origins/acme/invitation", answer="accept"))[0] == 303
         rules = {"token": token, "json": {"approvals": 2}, "origin": "acme", "channel": "stable"}
         assert (await depot.ask(routes.CHANNEL_RULES_CHANGE, **rules)).status == 200
-        to = {"channel": "stable", "target": "x86_64-linux", "next": WEB}
-        for account, inside in ((token, 0), (token, 0), (bob, 1)):
-            assert await send(depot, account, f"{WEB}/promote", **to) == (303, WEB)
+        fields = {"channel": "stable", "target": "x86_64-linux", "next": RELEASE_PATH}
+        for account, expected_count in ((token, 0), (token, 0), (bob, 1)):
+            assert await send(depot, account, f"{RELEASE_PATH}/promote", **fields) == (
+                303,
+                RELEASE_PATH,
+            )
             assert (await depot.ask(routes.CHANNEL_PKGS, origin="acme", channel="stable")).json[
                 "total_count"
-            ] == inside
+            ] == expected_count
 
 
 @pytest.mark.asyncio
-async def test_the_last_change_of_a_channel_is_undone(tmp_path: Path) -> None:
+async def test_last_channel_change_can_be_reverted(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await published(depot, tmp_path)
+        token = await publish_package(depot, tmp_path)
         assert (
-            await send(depot, token, f"{WEB}/promote", channel="stable", target="x86_64-linux")
+            await send(
+                depot, token, f"{RELEASE_PATH}/promote", channel="stable", target="x86_64-linux"
+            )
         )[0] == 303
         number = str(
             (await depot.ask(routes.CHANNEL_HISTORY, origin="acme", channel="stable")).json["data"][
@@ -85,18 +89,18 @@ async def test_the_last_change_of_a_channel_is_undone(tmp_path: Path) -> None:
         )
         assert (await send(depot, token, "/origins/acme/channels/stable/revert", number="1"))[
             0
-        ] == 409, "not the change that was shown"
+        ] == 409, "a stale change number should be rejected"
         assert (await send(depot, token, "/origins/acme/channels/stable/revert", number=number))[
             0
         ] == 303
-        assert "Demote from stable" not in await read(depot, token, WEB)
+        assert "Demote from stable" not in await get_page(depot, token, RELEASE_PATH)
         assert (await send(depot, token, "/origins/acme/channels/unstable/revert"))[0] == 403
 
 
 @pytest.mark.asyncio
-async def test_private_packages_are_for_members(tmp_path: Path) -> None:
+async def test_private_packages_are_visible_only_to_members(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await published(depot, tmp_path)
+        token = await publish_package(depot, tmp_path)
         assert (
             await depot.ask(
                 f"/depot/pkgs/acme/web/1.0/{RELEASE}/private", method="PATCH", token=token
@@ -109,42 +113,47 @@ async def test_private_packages_are_for_members(tmp_path: Path) -> None:
             "/origins/acme",
             "/origins/acme/channels",
             "/pkgs/acme/web",
-            WEB,
-            f"{WEB}/files",
+            RELEASE_PATH,
+            f"{RELEASE_PATH}/files",
         ):
-            assert "1.0" in await read(depot, token, path), path
+            assert "1.0" in await get_page(depot, token, path), path
             for other in (stranger, ""):
-                shown = unquote(
-                    (await read(depot, other, path)).partition("<main")[2].partition("</main>")[0]
+                content = unquote(
+                    (await get_page(depot, other, path))
+                    .partition("<main")[2]
+                    .partition("</main>")[0]
                 )
-                assert "1.0" not in shown.replace(f"web/1.0/{RELEASE}", ""), path
+                assert "1.0" not in content.replace(f"web/1.0/{RELEASE}", ""), path
 
 
 @pytest.mark.asyncio
-async def test_others_neither_see_nor_use_the_buttons(tmp_path: Path) -> None:
+async def test_non_members_cannot_see_or_submit_forms(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        await published(depot, tmp_path)
+        await publish_package(depot, tmp_path)
         stranger = await depot.token("mallory")
-        to = {"channel": "stable", "target": "x86_64-linux"}
-        assert "<button" in await read(depot, stranger, WEB), "to sign out"
-        assert "/promote" not in await read(depot, stranger, WEB)
+        fields = {"channel": "stable", "target": "x86_64-linux"}
+        assert "<button" in await get_page(depot, stranger, RELEASE_PATH), (
+            "expected the sign-out button"
+        )
+        assert "/promote" not in await get_page(depot, stranger, RELEASE_PATH)
         for token, status in ((stranger, 403), ("", 401)):
-            assert (await send(depot, token, f"{WEB}/promote", **to))[0] == status
+            assert (await send(depot, token, f"{RELEASE_PATH}/promote", **fields))[0] == status
         assert (
             await send(
                 depot, stranger, "/origins/acme/invite", account="mallory", role="administrator"
             )
         )[0] == 403
-        assert "Access denied" in await read(depot, stranger, "/origins/acme/history")
-        assert "stead origin invite acme mallory" in await read(
+        assert "Access denied" in await get_page(depot, stranger, "/origins/acme/history")
+        assert "stead origin invite acme mallory" in await get_page(
             depot, stranger, "/origins/acme/members"
         )
 
 
 @pytest.mark.asyncio
-async def test_a_signed_channel_is_changed_where_the_key_is(tmp_path: Path) -> None:
+async def test_signed_channel_cannot_be_changed_in_the_browser(tmp_path: Path) -> None:
+    """The depot lacks the signing key, so the error suggests the command to run instead."""
     async with running_depot(tmp_path) as depot:
-        token = await published(depot, tmp_path)
+        token = await publish_package(depot, tmp_path)
         state = ChannelState(
             origin="acme",
             channel="stable",
@@ -158,7 +167,7 @@ async def test_a_signed_channel_is_changed_where_the_key_is(tmp_path: Path) -> N
             await depot.ask(path, method="PUT", token=token, data=sign(state, KEY))
         ).status == 201
         status, text = await send(
-            depot, token, f"{WEB}/promote", channel="stable", target="x86_64-linux"
+            depot, token, f"{RELEASE_PATH}/promote", channel="stable", target="x86_64-linux"
         )
         assert status == 403
         assert "stead pkg promote acme/web" in text
@@ -167,30 +176,31 @@ async def test_a_signed_channel_is_changed_where_the_key_is(tmp_path: Path) -> N
 @pytest.mark.asyncio
 async def test_members_are_invited_changed_and_removed(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token, bob = await published(depot, tmp_path), await depot.token("bob")
+        token, bob = await publish_package(depot, tmp_path), await depot.token("bob")
         assert (await send(depot, token, "/origins/acme/invite", account="bob", role="member"))[
             0
         ] == 303
-        assert "You are invited to <strong>acme</strong> as member" in await read(
+        assert "You are invited to <strong>acme</strong> as member" in await get_page(
             depot, bob, "/account"
         )
         assert (await send(depot, bob, "/origins/acme/invitation", answer="accept"))[0] == 303
         assert (await send(depot, bob, "/origins/acme/members/bob", role="administrator"))[0] == 403
         assert (await send(depot, token, "/origins/acme/members/bob", role="maintainer"))[0] == 303
-        assert "changed the role of <strong>bob</strong> from member to maintainer" in await read(
-            depot, bob, "/origins/acme/history"
+        assert (
+            "changed the role of <strong>bob</strong> from member to maintainer"
+            in await get_page(depot, bob, "/origins/acme/history")
         )
         assert (await send(depot, token, "/origins/acme/members/bob", role=""))[0] == 303
-        assert "bob" not in (await read(depot, token, "/origins/acme/members")).replace(
+        assert "bob" not in (await get_page(depot, token, "/origins/acme/members")).replace(
             "bob is no longer a member of acme", ""
         )
 
 
 @pytest.mark.asyncio
-async def test_a_maintainer_invites_read_only_members_only(tmp_path: Path) -> None:
-    """Else it could make a second account of its own an administrator."""
+async def test_maintainer_can_invite_only_read_only_members(tmp_path: Path) -> None:
+    """Otherwise a maintainer could invite their own second account as an administrator."""
     async with running_depot(tmp_path) as depot:
-        token, bob = await published(depot, tmp_path), await depot.token("bob")
+        token, bob = await publish_package(depot, tmp_path), await depot.token("bob")
         await depot.token("eve")
         assert (await send(depot, token, "/origins/acme/invite", account="bob", role="maintainer"))[
             0
@@ -209,7 +219,7 @@ async def test_a_maintainer_invites_read_only_members_only(tmp_path: Path) -> No
 @pytest.mark.asyncio
 async def test_administrators_change_settings(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token, stranger = await published(depot, tmp_path), await depot.token("mallory")
+        token, stranger = await publish_package(depot, tmp_path), await depot.token("mallory")
         stable = "/origins/acme/channels/stable/rules"
         for fields, status in (
             ({"approvals": "2"}, 303),
@@ -237,46 +247,50 @@ async def test_administrators_change_settings(tmp_path: Path) -> None:
 
 
 @pytest.mark.asyncio
-async def test_the_next_page_says_what_was_done_once(tmp_path: Path) -> None:
+async def test_flash_message_is_shown_once_and_escaped(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await published(depot, tmp_path)
+        token = await publish_package(depot, tmp_path)
         session = f"stead_session={token}"
-        fields = {"channel": "stable", "target": "x86_64-linux", "next": WEB}
-        headers = FORM | {"Cookie": session}
+        fields = {"channel": "stable", "target": "x86_64-linux", "next": RELEASE_PATH}
+        headers = FORM_HEADERS | {"Cookie": session}
         async with depot.session.post(
-            f"{depot.url}{WEB}/promote", data=fields, headers=headers, allow_redirects=False
+            f"{depot.url}{RELEASE_PATH}/promote",
+            data=fields,
+            headers=headers,
+            allow_redirects=False,
         ) as response:
-            said = response.cookies["stead_notice"].value
+            notice = response.cookies["stead_notice"].value
         async with depot.session.get(
-            depot.url + WEB, headers=FORM | {"Cookie": f"{session}; stead_notice={said}"}
+            depot.url + RELEASE_PATH,
+            headers=FORM_HEADERS | {"Cookie": f"{session}; stead_notice={notice}"},
         ) as response:
             assert f"acme/web/1.0/{RELEASE} is now in stable." in await response.text()
             assert response.cookies["stead_notice"]["max-age"] == "0"
         async with depot.session.get(
-            depot.url + WEB, headers={"Cookie": f"stead_notice={quote('<b>x</b>')}"}
+            depot.url + RELEASE_PATH, headers={"Cookie": f"stead_notice={quote('<b>x</b>')}"}
         ) as response:
             assert "&lt;b&gt;x&lt;/b&gt;" in await response.text()
 
 
 @pytest.mark.asyncio
-async def test_a_form_after_the_end_of_the_session_leads_to_the_sign_in(tmp_path: Path) -> None:
+async def test_form_without_a_session_links_to_the_sign_in_page(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        await published(depot, tmp_path)
-        headers = FORM | {"Referer": f"{depot.url}{WEB}?target=x86_64-linux"}
+        await publish_package(depot, tmp_path)
+        headers = FORM_HEADERS | {"Referer": f"{depot.url}{RELEASE_PATH}?target=x86_64-linux"}
         fields = {"channel": "stable", "target": "x86_64-linux"}
         async with depot.session.post(
-            f"{depot.url}{WEB}/promote", data=fields, headers=headers
+            f"{depot.url}{RELEASE_PATH}/promote", data=fields, headers=headers
         ) as response:
             text = await response.text()
             assert (response.status, "Nothing was changed" in text) == (401, True)
-            assert f'href="/sign-in?next={quote(WEB, safe="")}%3Ftarget' in text
+            assert f'href="/sign-in?next={quote(RELEASE_PATH, safe="")}%3Ftarget' in text
 
 
 @pytest.mark.asyncio
-async def test_no_cache_keeps_the_page_with_a_new_token(tmp_path: Path) -> None:
-    """Nor does the browser's back button show it after signing out."""
+async def test_page_with_a_new_token_is_not_cacheable(tmp_path: Path) -> None:
+    """The browser's back button must not reveal the token after signing out."""
     async with running_depot(tmp_path) as depot:
-        headers = FORM | {"Cookie": f"stead_session={await depot.token()}"}
+        headers = FORM_HEADERS | {"Cookie": f"stead_session={await depot.token()}"}
         async with depot.session.post(
             f"{depot.url}/account/tokens", data={"expires": "30d"}, headers=headers
         ) as response:
@@ -286,57 +300,56 @@ async def test_no_cache_keeps_the_page_with_a_new_token(tmp_path: Path) -> None:
 @pytest.mark.asyncio
 async def test_a_token_is_shown_once_and_revoked_by_its_owner(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token, stranger = await published(depot, tmp_path), await depot.token("mallory")
+        token, stranger = await publish_package(depot, tmp_path), await depot.token("mallory")
         status, text = await send(
             depot, token, "/account/tokens", scopes="publish:acme", expires="30d"
         )
         assert status == 200
-        made = text.partition('data-copy="')[2].partition('"')[0]
-        assert (await depot.ask("/profile", token=made)).status == 200
-        assert made not in await read(depot, token, "/account")
-        path = f"/account/tokens/{made[6:22]}/revoke"
+        new_token = text.partition('data-copy="')[2].partition('"')[0]
+        assert (await depot.ask("/profile", token=new_token)).status == 200
+        assert new_token not in await get_page(depot, token, "/account")
+        path = f"/account/tokens/{new_token[6:22]}/revoke"
         assert (await send(depot, stranger, path))[0] == 404
         assert (await send(depot, token, path))[0] == 303
-        assert (await depot.ask("/profile", token=made)).status == 401
+        assert (await depot.ask("/profile", token=new_token)).status == 401
 
 
 @pytest.mark.asyncio
-async def test_the_audit_log_of_a_time_is_a_file(
+async def test_audit_log_is_exported_as_csv_for_a_date_range(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """For reviews: who brought what to stable in November?"""
-    monkeypatch.setattr(audit_file.limits, "UNPAGINATED_ROWS_MAX", 2)  # in several pieces
+    monkeypatch.setattr(audit_file.limits, "UNPAGINATED_ROWS_MAX", 2)  # Force several batches.
     async with running_depot(tmp_path) as depot:
-        token = await published(depot, tmp_path)
+        token = await publish_package(depot, tmp_path)
         await depot.promote(artifact(tmp_path / "w"), "stable", token)
         cookie = {"Cookie": f"stead_session={token}"}
 
-        async def rows(query: str) -> list[dict[str, str]]:
+        async def export_rows(query: str) -> list[dict[str, str]]:
             async with depot.session.get(
                 f"{depot.url}/origins/acme/history.csv?{query}", headers=cookie
             ) as response:
                 assert (response.status, response.content_type) == (200, "text/csv")
                 return [*csv.DictReader(io.StringIO(await response.text()))]
 
-        found = await rows("from=&until=")
-        assert [each["change"] for each in found][:3] == [
+        entries = await export_rows("from=&until=")
+        assert [row["change"] for row in entries][:3] == [
             "promoted",
             "published",
             "added the signing key",
         ]
-        assert found[-1]["change"] == "created the origin"
-        assert (found[0]["account"], found[0]["subject"], found[0]["detail"]) == (
+        assert entries[-1]["change"] == "created the origin"
+        assert (entries[0]["account"], entries[0]["subject"], entries[0]["detail"]) == (
             "alice",
             f"acme/web/1.0/{RELEASE}",
             "to stable",
         )
-        day = found[0]["at"][:10]
-        assert await rows(f"from={day}&until={day}") == found
-        assert await rows("until=2020-01-31") == await rows("from=2990-1-1") == []
+        day = entries[0]["at"][:10]
+        assert await export_rows(f"from={day}&until={day}") == entries
+        assert await export_rows("until=2020-01-31") == await export_rows("from=2990-1-1") == []
         assert await depot.get("/origins/acme/history.csv") == 401
 
 
-def test_a_name_in_the_file_is_no_formula_for_spreadsheets() -> None:
+def test_csv_export_escapes_spreadsheet_formulas() -> None:
     """Administrators choose the names of groups, and others open the file."""
     (row,) = csv.reader(
         io.StringIO(
@@ -356,7 +369,7 @@ def test_a_name_in_the_file_is_no_formula_for_spreadsheets() -> None:
     assert row[1:] == ["ada", "granted a role to the group", '\'=HYPERLINK("x")', "as member"]
 
 
-def test_history_reads_as_sentences() -> None:
+def test_audit_entries_are_described_as_sentences() -> None:
     entry = describe_entry(
         0,
         "ada",
@@ -369,11 +382,11 @@ def test_history_reads_as_sentences() -> None:
         f"acme/web/1.0/{RELEASE}",
         "to stable",
     )
-    said = {
+    sentences = {
         "bob": ("accepted the invitation", "", "as member"),  # bob himself
         "ada": ("added", "bob", "as member"),
     }
-    for account, sentence in said.items():
+    for account, sentence in sentences.items():
         entry = describe_entry(
             0, account, "member.add", "acme", {"account": "bob", "role": "member"}
         )
@@ -392,9 +405,9 @@ def test_history_reads_as_sentences() -> None:
 @needs_chromium
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_release_goes_to_stable_in_the_browser(tmp_path: Path) -> None:
+async def test_release_is_promoted_and_demoted_in_a_real_browser(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await published(depot, tmp_path)
+        token = await publish_package(depot, tmp_path)
         newer = artifact(tmp_path / "w", Ident("acme", "web", "2.0", RELEASE))
         assert (await depot.upload(newer, token)).status == 201
         async with browser_page(depot.url) as page:

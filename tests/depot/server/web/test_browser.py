@@ -1,4 +1,4 @@
-"""The depot's pages in a browser: search, keyboard, files, a phone's width."""
+"""Tests for the depot's web UI in Chromium: search, keyboard use, file lists and phone layout."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from hart.ident import Ident
 from tests.support.browser import browser_page, needs_chromium
 from tests.support.depot.artifacts import RELEASE, artifact
-from tests.support.depot.large_depot import fill
+from tests.support.depot.large_depot import insert_packages
 from tests.support.depot.running_depot import running_depot
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow, needs_chromium]
@@ -20,15 +20,15 @@ async def test_a_visitor_finds_a_package_and_its_files(tmp_path: Path, width: in
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
         for name in ("web", "api"):
-            made = artifact(
+            package = artifact(
                 tmp_path / "w",
                 Ident("acme", name, "1.0", RELEASE),
                 manifest="# a\n<img src=x onerror=alert(1)>\n",
             )
-            assert (await depot.upload(made, token)).status == 201
+            assert (await depot.upload(package, token)).status == 201
         async with browser_page(depot.url, width=width) as page:
             await page.goto("/")
-            # it gets the focus soon after the page is there
+            # The search box receives focus shortly after the page loads.
             await page.locator("input[type=search]:focus").wait_for()
             await page.keyboard.type("we")
             await page.get_by_role("heading", name="1 package for “we”").wait_for()
@@ -46,7 +46,7 @@ async def test_a_visitor_finds_a_package_and_its_files(tmp_path: Path, width: in
             assert page.url.endswith("/search?q=api")
 
 
-async def test_everything_can_be_read_without_scripts(tmp_path: Path) -> None:
+async def test_pages_work_without_javascript(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
         assert (await depot.upload(artifact(tmp_path / "w"), token)).status == 201
@@ -60,12 +60,12 @@ async def test_everything_can_be_read_without_scripts(tmp_path: Path) -> None:
             await page.get_by_text("bin/it").wait_for()
 
 
-async def test_packages_of_an_origin_are_filtered_while_one_types(tmp_path: Path) -> None:
-    """The address then leads to the same rows."""
+async def test_package_list_is_filtered_while_typing(tmp_path: Path) -> None:
+    """The URL is updated to include the filter."""
     async with running_depot(tmp_path) as depot:
         await depot.acme("ada")
         await depot.store.write(
-            lambda writer: fill(writer, writer.ensure_account("ada").id, 60), by="ada"
+            lambda writer: insert_packages(writer, writer.ensure_account("ada").id, 60), by="ada"
         )
         async with browser_page(depot.url) as page:
             for path in ("/origins/acme", "/origins/acme/channels"):

@@ -1,4 +1,4 @@
-"""What the pages about packages show."""
+"""Tests for the helpers behind the package pages: manifest parsing and channel comparison."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ in two lines
 """
 
 
-def test_a_manifest_says_what_a_package_is() -> None:
+def test_manifest_details_are_parsed() -> None:
     assert parse_manifest(MANIFEST) == ManifestDetails(
         "The shop's pages,\nin two lines",
         "MIT Apache-2.0",
@@ -31,11 +31,11 @@ def test_a_manifest_says_what_a_package_is() -> None:
     "text",
     ["", "# a heading", "# a / b\nNo description provided\n\n* __License__: No license provided\n"],
 )
-def test_nothing_is_shown_where_a_manifest_says_nothing(text: str) -> None:
+def test_missing_and_placeholder_fields_are_empty(text: str) -> None:
     assert parse_manifest(text) == ManifestDetails("", "", "", "")
 
 
-def test_only_an_address_of_the_web_becomes_a_link() -> None:
+def test_non_http_upstream_url_is_dropped() -> None:
     assert parse_manifest("# a\nb\n\n* __Upstream URL__: javascript:alert(1)\n").upstream_url == ""
 
 

@@ -1,4 +1,4 @@
-"""Pages and lists of an origin with 10,000 packages: short ones, whatever they show."""
+"""Tests that pages and lists stay small in an origin with up to 10,000 packages."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from depot.server.lifecycle import history
 from depot.server.web.comparison import MAX_COMPARED_CHANNELS, choose_default_channels
 from hart.ident import Ident
 from tests.support.depot.artifacts import artifact
-from tests.support.depot.large_depot import RELEASES, fill, name
+from tests.support.depot.large_depot import RELEASES, get_package_name, insert_packages
 from tests.support.depot.running_depot import RunningDepot, running_depot
 
 pytestmark = pytest.mark.asyncio
-COUNT, LONGEST = 10_000, 200_000
-PACKAGE = f"/pkgs/acme/{name(1)}"
+COUNT, MAX_PAGE_LENGTH = 10_000, 200_000
+PACKAGE = f"/pkgs/acme/{get_package_name(1)}"
 PAGES = (
     "/",
     "/search?q=web",
@@ -39,58 +39,55 @@ PAGES = (
 )
 
 
-async def page(depot: RunningDepot, path: str, token: str) -> str:
+async def get_page(depot: RunningDepot, path: str, token: str) -> str:
     headers = {"Cookie": f"stead_session={token}", "Accept": "text/html"}
     async with depot.session.get(depot.url + path, headers=headers) as response:
         text = await response.text()
-        assert (response.status, len(text) < LONGEST) == (200, True), (path, len(text))
+        assert (response.status, len(text) < MAX_PAGE_LENGTH) == (200, True), (path, len(text))
         return text
 
 
-def rows(text: str) -> list[str]:
-    """The packages of a page."""
+def extract_names(text: str) -> list[str]:
+    """Return the package names that a page lists."""
     return re.findall(r"<strong>((?:web|db|queue|mail)-\d+)</strong>", text)
 
 
 @pytest.mark.slow
-async def test_no_page_grows_with_the_packages(tmp_path: Path) -> None:
-    """As the owner sees them, who gets a form in each row. A change of all packages is shown with
-    its first ones.
-    """
+async def test_page_size_is_bounded(tmp_path: Path) -> None:
+    """The owner's pages are the largest, with a form in each row. Bulk changes are abbreviated."""
     async with running_depot(tmp_path) as depot:
         owner = await depot.acme("ada")
 
-        def lay(writer: SqliteWriter) -> None:
+        def populate(writer: SqliteWriter) -> None:
             account = writer.ensure_account("ada").id
-            fill(writer, account, COUNT)
-            stable, following = (
+            insert_packages(writer, account, COUNT)
+            stable, next_channel = (
                 writer.require_channel("acme", "stable"),
                 writer.add_channel("acme", "next", account),
             )
-            writer.promote_all(stable, following)
+            writer.promote_all(stable, next_channel)
 
-        await depot.store.write(lay, by="ada")
+        await depot.store.write(populate, by="ada")
         for path in PAGES:
-            await page(depot, path, owner)
-        text = await page(
+            await get_page(depot, path, owner)
+        text = await get_page(
             depot,
             "/origins/acme/channels?channel=stable&channel=unstable&differing=true&q=mail",
             owner,
         )
-        # every fourth is one, and each of them has a new release
-        assert rows(text) == [name(4 * number + 3) for number in range(25)]
+        # Every fourth package is named mail-*, and each of those has a newer release.
+        assert extract_names(text) == [get_package_name(4 * number + 3) for number in range(25)]
         assert f"1 to 25 of {COUNT // 4}" in text
         (last,) = re.findall(r'href="([^"]*)">Last<', text)
-        assert rows(
-            await page(depot, f"/origins/acme/channels{last.replace('&amp;', '&')}", owner)
-        )[-1] == name(COUNT - 1)
-        assert "and 9997 more" in await page(depot, "/origins/acme/channels", owner)
-        every = await depot.ask(routes.LIST_ORIGIN, origin="acme", query={"range": "-1"})
-        assert len(every.json["data"]) == COUNT
+        assert extract_names(
+            await get_page(depot, f"/origins/acme/channels{last.replace('&amp;', '&')}", owner)
+        )[-1] == get_package_name(COUNT - 1)
+        assert "and 9997 more" in await get_page(depot, "/origins/acme/channels", owner)
+        response = await depot.ask(routes.LIST_ORIGIN, origin="acme", query={"range": "-1"})
+        assert len(response.json["data"]) == COUNT
 
 
-async def test_a_long_list_is_the_same_json_as_a_short_one() -> None:
-    """It is encoded in pieces."""
+async def test_chunked_json_encoding_round_trips() -> None:
     from depot.server.responses import ROWS_PER_CHUNK, encode_json
 
     for count in (0, 1, ROWS_PER_CHUNK, ROWS_PER_CHUNK + 1, 3 * ROWS_PER_CHUNK):
@@ -103,42 +100,39 @@ async def test_a_long_list_is_the_same_json_as_a_short_one() -> None:
 
 
 @pytest.mark.slow
-async def test_the_files_of_a_release_have_pages(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_file_list_is_paginated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("depot.server.web.pages.FILES_PER_PAGE", 2)
     async with running_depot(tmp_path) as depot:
-        owner, made = await depot.acme(), artifact(tmp_path / "w")
-        assert (await depot.upload(made, owner)).status == 201
-        first = await page(depot, f"/pkgs/{made.ident}/files", owner)
+        owner, package = await depot.acme(), artifact(tmp_path / "w")
+        assert (await depot.upload(package, owner)).status == 201
+        first = await get_page(depot, f"/pkgs/{package.ident}/files", owner)
         assert ("IDENT" in first, "bin/it" in first) == (True, False)
-        (following,) = re.findall(r'href="([^"]*)">Next<', first)
-        assert "bin/it" in await page(depot, following.replace("&amp;", "&"), owner)
+        (next_url,) = re.findall(r'href="([^"]*)">Next<', first)
+        assert "bin/it" in await get_page(depot, next_url.replace("&amp;", "&"), owner)
 
 
-async def test_a_page_of_the_history_has_less_steps_when_they_are_large(
+async def test_channel_history_page_is_shortened_at_the_row_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Clients go on after the last one."""
+    """Clients continue from the last entry that they received."""
     monkeypatch.setattr(history.limits, "UNPAGINATED_ROWS_MAX", 3)
     async with running_depot(tmp_path) as depot:
         owner = await depot.acme()
         for number in range(4):
-            made = artifact(tmp_path / "w", Ident("acme", "web", f"1.{number}", RELEASES[0]))
-            assert (await depot.upload(made, owner)).status == 201
-            assert (await depot.promote(made, "stable", owner)).status == 200
-        found, start = [], 0
+            package = artifact(tmp_path / "w", Ident("acme", "web", f"1.{number}", RELEASES[0]))
+            assert (await depot.upload(package, owner)).status == 201
+            assert (await depot.promote(package, "stable", owner)).status == 200
+        pages, start = [], 0
         while start is not None:
-            got = await depot.ask(
+            response = await depot.ask(
                 routes.CHANNEL_HISTORY, origin="acme", channel="stable", query={"range": str(start)}
             )
-            found.append([step["added"][0].split("/")[2] for step in got.json["data"]])
-            start = routes.next_start(got.json)
-        assert found == [["1.3", "1.2", "1.1"], ["1.0"]]
+            pages.append([step["added"][0].split("/")[2] for step in response.json["data"]])
+            start = routes.next_start(response.json)
+        assert pages == [["1.3", "1.2", "1.1"], ["1.0"]]
 
 
-async def test_a_comparison_shows_both_ends_of_the_way_of_a_package() -> None:
-    """Also with many channels between them."""
+async def test_default_comparison_always_includes_stable_and_unstable() -> None:
     assert choose_default_channels(["stable", "unstable"]) == ["stable", "unstable"]
     assert choose_default_channels(
         ["stable", *(f"feature-{number}" for number in range(9)), "unstable"]

@@ -1,4 +1,4 @@
-"""The depot's web pages, as a browser without scripts gets them."""
+"""Tests for the depot's server-rendered web pages, fetched without JavaScript."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ MARKUP = "<script>alert('x')</script><b>&"
 WEB = f"acme/web/1.0/{RELEASE}"
 
 
-async def page(depot: RunningDepot, path: str, status: int = 200) -> str:
+async def get_page(depot: RunningDepot, path: str, status: int = 200) -> str:
+    """Fetch a page, check its status and XSS protection, and return its HTML."""
     async with depot.session.get(depot.url + path, headers=BROWSER) as response:
         text = await response.text()
         assert response.status == status, text
@@ -29,71 +30,68 @@ async def page(depot: RunningDepot, path: str, status: int = 200) -> str:
 
 async def test_an_empty_depot_shows_the_first_steps(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        text = await page(depot, "/")
+        text = await get_page(depot, "/")
         assert "This depot is empty" in text
         assert f"export STEAD_DEPOT_URL={depot.url}" in text
 
 
-async def test_every_page_shows_the_package_and_escapes_its_texts(tmp_path: Path) -> None:
-    """A package whose description, maintainer, address, configuration and file names have
-    markup.
-    """
+async def test_every_page_shows_the_package_and_escapes_its_metadata(tmp_path: Path) -> None:
     manifest = f'# acme / web\n{MARKUP}\n\n* __Maintainer__: {MARKUP}\n* __Upstream URL__: https://example.org/"{MARKUP}\n'
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        made = artifact(tmp_path / "w", manifest=manifest, default_config=f'title = "{MARKUP}"\n')
-        assert (await depot.upload(made, token)).status == 201
-        assert (await depot.promote(made, "stable", token)).status == 200
-        for path, wanted in {
+        package = artifact(
+            tmp_path / "w", manifest=manifest, default_config=f'title = "{MARKUP}"\n'
+        )
+        assert (await depot.upload(package, token)).status == 201
+        assert (await depot.promote(package, "stable", token)).status == 200
+        for path, expected in {
             "/": "acme/<strong>web</strong>",
             "/search?q=we": "1 package for “we”",
             "/origins/acme": "Signing keys",
             "/origins/acme/channels": "1.0",
             "/pkgs/acme/web": "stead pkg install acme/web",
-            f"/pkgs/{WEB}": made.checksum,
+            f"/pkgs/{WEB}": package.checksum,
             f"/pkgs/{WEB}/files": "bin/it",
         }.items():
-            assert wanted in await page(depot, path), path
-        assert "&lt;script&gt;" in await page(depot, f"/pkgs/{WEB}")
+            assert expected in await get_page(depot, path), path
+        assert "&lt;script&gt;" in await get_page(depot, f"/pkgs/{WEB}")
 
 
-async def test_what_is_searched_is_shown_as_text(tmp_path: Path) -> None:
+async def test_search_query_is_escaped(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        assert "No packages found for “&lt;b&gt;”" in await page(depot, "/search?q=%3Cb%3E")
+        assert "No packages found for “&lt;b&gt;”" in await get_page(depot, "/search?q=%3Cb%3E")
 
 
-async def test_descriptions_and_misspelt_names_are_found(tmp_path: Path) -> None:
-    """Also what was published since the last search; what is private is neither found nor
-    suggested, nor are its words.
-    """
+async def test_search_matches_descriptions_and_suggests_corrections(tmp_path: Path) -> None:
+    """New uploads are searchable immediately. Private releases are never matched or suggested."""
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
-        for name, release, about in (
+        for name, release, description in (
             ("redis", RELEASE, "An in-memory database"),
             ("ledger", RELEASE, "A secret database"),
             ("redis", "20260102030406", "Codename walrus"),
         ):
-            made = artifact(
+            package = artifact(
                 tmp_path / "w",
                 Ident("acme", name, "1.0", release),
-                manifest=f"# a\n{about}\n\n* __License__: MIT\n",
+                manifest=f"# a\n{description}\n\n* __License__: MIT\n",
             )
-            assert (await depot.upload(made, token)).status == 201
-            if about != "An in-memory database":
+            assert (await depot.upload(package, token)).status == 201
+            if description != "An in-memory database":
                 assert (
                     await depot.ask(
-                        f"/depot/pkgs/{made.ident}/private", method="PATCH", token=token
+                        f"/depot/pkgs/{package.ident}/private", method="PATCH", token=token
                     )
                 ).status == 200
-            found = await page(depot, "/search?q=MEMORY")
-            assert "acme/<strong>redis</strong>" in found
-        found = await page(depot, "/search?q=database")
-        assert "ledger" not in found
-        assert 'Did you mean <a href="/search?q=redis">redis</a>?' in await page(
+            html = await get_page(depot, "/search?q=MEMORY")
+            assert "acme/<strong>redis</strong>" in html
+        html = await get_page(depot, "/search?q=database")
+        assert "ledger" not in html
+        assert 'Did you mean <a href="/search?q=redis">redis</a>?' in await get_page(
             depot, "/search?q=rediss"
         )
-        assert "Did you mean" not in await page(depot, "/search?q=ledgr")
-        assert "redis</strong>" not in await page(depot, "/search?q=walrus")
+        assert "Did you mean" not in await get_page(depot, "/search?q=ledgr")
+        assert "redis</strong>" not in await get_page(depot, "/search?q=walrus")
 
 
 async def test_a_package_is_shown_although_all_its_releases_are_yanked(tmp_path: Path) -> None:
@@ -104,19 +102,19 @@ async def test_a_package_is_shown_although_all_its_releases_are_yanked(tmp_path:
         assert (
             await depot.ask(f"/depot/notices/{WEB}", method="PUT", token=token, json=notice)
         ).status == 204
-        assert "yanked" in await page(depot, "/")
-        assert "yanked" in await page(depot, "/pkgs/acme/web")
-        assert "It loses data." in await page(depot, f"/pkgs/{WEB}")
+        assert "yanked" in await get_page(depot, "/")
+        assert "yanked" in await get_page(depot, "/pkgs/acme/web")
+        assert "It loses data." in await get_page(depot, f"/pkgs/{WEB}")
 
 
-async def test_a_read_only_depot_says_so_on_every_page(tmp_path: Path) -> None:
+async def test_read_only_depot_shows_a_warning(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        assert "read-only" not in await page(depot, "/")
+        assert "read-only" not in await get_page(depot, "/")
         depot.store.catalog.has_disk_failed = True
-        assert "This depot is read-only because its disk failed" in await page(depot, "/search")
+        assert "This depot is read-only because its disk failed" in await get_page(depot, "/search")
 
 
-async def test_channels_can_be_compared_where_they_differ(tmp_path: Path) -> None:
+async def test_channel_comparison_can_show_only_differences(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.acme()
         for name, version, stable in (
@@ -124,11 +122,11 @@ async def test_channels_can_be_compared_where_they_differ(tmp_path: Path) -> Non
             ("web", "2.0", False),
             ("api", "1.0", True),
         ):
-            made = artifact(tmp_path / "w", Ident("acme", name, version, RELEASE))
-            assert (await depot.upload(made, token)).status == 201
+            package = artifact(tmp_path / "w", Ident("acme", name, version, RELEASE))
+            assert (await depot.upload(package, token)).status == 201
             if stable:
-                assert (await depot.promote(made, "stable", token)).status == 200
-        text = await page(depot, "/origins/acme/channels?differing=true")
+                assert (await depot.promote(package, "stable", token)).status == 200
+        text = await get_page(depot, "/origins/acme/channels?differing=true")
         assert "/pkgs/acme/web" in text
         assert "/pkgs/acme/api" not in text
 
@@ -144,21 +142,21 @@ async def test_channels_can_be_compared_where_they_differ(tmp_path: Path) -> Non
         "/pkgs/_/%00",
     ],
 )
-async def test_a_browser_gets_a_page_about_what_is_missing(tmp_path: Path, path: str) -> None:
+async def test_browser_gets_an_html_404_page(tmp_path: Path, path: str) -> None:
     async with running_depot(tmp_path) as depot:
-        assert "Not found" in await page(depot, path, 404)
+        assert "Not found" in await get_page(depot, path, 404)
 
 
-async def test_programs_get_no_page(tmp_path: Path) -> None:
+async def test_api_client_gets_a_plain_text_404(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        answer = await depot.ask("/depot/origins/none", headers={"Accept": "*/*"})
-        assert (answer.status, answer.data) == (404, b"origin none: does not exist")
+        response = await depot.ask("/depot/origins/none", headers={"Accept": "*/*"})
+        assert (response.status, response.data) == (404, b"origin none: does not exist")
 
 
 @pytest.mark.slow
-async def test_pages_are_beside_the_prefix(tmp_path: Path) -> None:
+async def test_pages_are_served_under_the_parent_of_the_api_prefix(tmp_path: Path) -> None:
     async with running_depot(tmp_path, prefix="/bldr/v1") as depot:
-        assert 'href="/bldr/static/stead.css' in await page(depot, "/bldr/")
+        assert 'href="/bldr/static/stead.css' in await get_page(depot, "/bldr/")
         async with depot.session.get(f"{depot.url}/bldr/static/stead.css") as response:
             assert (response.status, response.content_type) == (200, "text/css")
             assert "max-age=31536000" in response.headers["Cache-Control"]

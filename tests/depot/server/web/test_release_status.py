@@ -1,4 +1,4 @@
-"""What hosts get from a channel before and after a change."""
+"""Tests for predicting which release a channel serves after a promotion or demotion."""
 
 from __future__ import annotations
 
@@ -8,42 +8,44 @@ from depot.server.web.release_status import compute_status, select_pending
 from hart.ident import Ident
 from tests.support.depot.artifacts import RELEASE
 
-OLD, NOW, NEW = (Ident("acme", "web", version, RELEASE) for version in ("1.0", "2.0", "10.0"))
+OLD, SELECTED, NEW = (Ident("acme", "web", version, RELEASE) for version in ("1.0", "2.0", "10.0"))
 
 
 @pytest.mark.parametrize(
-    ("top", "inside", "yanked", "now", "without", "promoted"),
+    ("latest_releases", "is_in_channel", "yanked", "current", "if_demoted", "if_promoted"),
     [
-        ([], False, False, None, None, NOW),
-        ([OLD], False, False, OLD, OLD, NOW),
+        ([], False, False, None, None, SELECTED),
+        ([OLD], False, False, OLD, OLD, SELECTED),
         ([NEW], False, False, NEW, NEW, NEW),
         ([OLD], False, True, OLD, OLD, OLD),
-        ([NOW, OLD], True, False, NOW, OLD, NOW),
-        ([NEW, NOW], True, False, NEW, NEW, NEW),
-        ([NOW], True, False, NOW, None, NOW),
+        ([SELECTED, OLD], True, False, SELECTED, OLD, SELECTED),
+        ([NEW, SELECTED], True, False, NEW, NEW, NEW),
+        ([SELECTED], True, False, SELECTED, None, SELECTED),
         ([OLD], True, True, OLD, OLD, OLD),
     ],
 )
-def test_a_release_knows_what_its_promotion_and_demotion_change(
-    top: list[Ident],
-    inside: bool,
+def test_status_predicts_the_effect_of_promotion_and_demotion(
+    latest_releases: list[Ident],
+    is_in_channel: bool,
     yanked: bool,
-    now: Ident | None,
-    without: Ident | None,
-    promoted: Ident | None,
+    current: Ident | None,
+    if_demoted: Ident | None,
+    if_promoted: Ident | None,
 ) -> None:
-    at = compute_status(NOW, "stable", top, is_in_channel=inside, yanked=yanked)
-    assert (at.current_release, at.release_if_demoted, at.release_if_promoted) == (
-        now,
-        without,
-        promoted,
+    status = compute_status(
+        SELECTED, "stable", latest_releases, is_in_channel=is_in_channel, yanked=yanked
+    )
+    assert (status.current_release, status.release_if_demoted, status.release_if_promoted) == (
+        current,
+        if_demoted,
+        if_promoted,
     )
 
 
-def test_a_release_waits_while_it_is_newer_than_what_is_there() -> None:
-    waiting = {
+def test_approval_is_pending_only_for_a_release_newer_than_the_channels_latest() -> None:
+    approvals = {
         ("stable", str(OLD)): ("ada",),
         ("stable", str(NEW)): ("bob",),
         ("dev", str(NEW)): ("ada",),
     }
-    assert select_pending(waiting, {"stable": [NOW]}) == {("stable", "web"): (NEW, ("bob",))}
+    assert select_pending(approvals, {"stable": [SELECTED]}) == {("stable", "web"): (NEW, ("bob",))}
