@@ -1,1 +1,4 @@
-"""Tests; packages at every level so that no test folder shadows a real one."""
+"""Tests for `hart`, the package library.
+
+Every test directory is a Python package so that it cannot shadow a source package.
+"""

@@ -1,4 +1,8 @@
-"""HART-1: signing, verifying, and every way to tamper (hart/artifact.py)."""
+"""Tests for signing and verifying files in Habitat's HART-1 format.
+
+A signed file has five header lines (format, key name, hash type, signature, blank) followed by the
+payload. Each key belongs to an origin, which is a package publisher.
+"""
 
 from __future__ import annotations
 
@@ -29,9 +33,9 @@ from steadlib.errors import (
 )
 
 KEY = generate_signing_pair("acme", "20240102030405", bytes(32))
-OTHER = generate_signing_pair("acme", "20250102030405", bytes([1] * 32))
-FOREIGN = generate_signing_pair("evil", "20240102030405", bytes([2] * 32))
-TRUSTED = {key.key: key.public for key in (KEY, OTHER, FOREIGN)}
+NEWER_KEY = generate_signing_pair("acme", "20250102030405", bytes([1] * 32))
+OTHER_ORIGIN_KEY = generate_signing_pair("evil", "20240102030405", bytes([2] * 32))
+TRUSTED = {key.key: key.public for key in (KEY, NEWER_KEY, OTHER_ORIGIN_KEY)}
 
 
 def trust(key: KeyName) -> PublicSigningKey:
@@ -41,7 +45,7 @@ def trust(key: KeyName) -> PublicSigningKey:
 
 
 def open_signed(data: bytes) -> bytes:
-    """The payload of a signed file, if it verifies."""
+    """Verify a signed file and return its payload."""
     stream = io.BytesIO(data)
     verified = verify(stream, trust, thing="file")
     payload = stream.read()
@@ -52,8 +56,8 @@ def open_signed(data: bytes) -> bytes:
     return payload
 
 
-def with_line(number: int, line: bytes, data: bytes | None = None) -> bytes:
-    """A signed file with one header line exchanged; `line` without its newline."""
+def replace_header_line(number: int, line: bytes, data: bytes | None = None) -> bytes:
+    """Return a signed file in which header line `number` is replaced by `line`."""
     lines = (data or sign_bytes(b"payload", KEY)).split(b"\n", 5)
     lines[number - 1] = line
     return b"\n".join(lines)
@@ -62,8 +66,8 @@ def with_line(number: int, line: bytes, data: bytes | None = None) -> bytes:
 # --- writing
 
 
-def test_the_layout_is_habitats() -> None:
-    """Five lines, then the payload; the signed message is the digest as lowercase hex."""
+def test_layout_matches_habitat() -> None:
+    """The signed message is the payload's digest in lowercase hex."""
     lines = sign_bytes(b"pay\nload", KEY).split(b"\n", 5)
     digest = hashlib.blake2b(b"pay\nload", digest_size=32).hexdigest().encode()
     assert lines[:3] == [b"HART-1", b"acme-20240102030405", b"BLAKE2b"]
@@ -75,14 +79,14 @@ def test_the_layout_is_habitats() -> None:
 
 
 @given(st.binary(max_size=300))
-def test_opening_what_was_signed_gives_the_payload(payload: bytes) -> None:
-    """Any payload: empty, with newlines, itself a signed file."""
+def test_signed_payload_round_trips(payload: bytes) -> None:
+    """The payload may itself be a signed file."""
     assert open_signed(sign_bytes(payload, KEY)) == payload
-    assert open_signed(open_signed(sign_bytes(sign_bytes(payload, KEY), OTHER))) == payload
+    assert open_signed(open_signed(sign_bytes(sign_bytes(payload, KEY), NEWER_KEY))) == payload
 
 
-def test_a_file_is_signed_as_bytes_are(tmp_path: Path) -> None:
-    """Streaming gives the same document, readable by all users, and leaves no other file."""
+def test_signing_a_file_matches_signing_bytes(tmp_path: Path) -> None:
+    """The output is world-readable, and no temporary file remains."""
     payload = os.urandom(700_000)
     (tmp_path / "payload").write_bytes(payload)
     sign_payload(tmp_path / "payload", tmp_path / "out.hart", KEY)
@@ -92,7 +96,6 @@ def test_a_file_is_signed_as_bytes_are(tmp_path: Path) -> None:
 
 
 def test_a_file_may_be_signed_in_place(tmp_path: Path) -> None:
-    """The source stays readable until the result takes its name."""
     path = tmp_path / "file"
     path.write_bytes(b"payload")
     sign_payload(path, path, KEY)
@@ -102,25 +105,22 @@ def test_a_file_may_be_signed_in_place(tmp_path: Path) -> None:
 def test_a_payload_that_changes_while_it_is_signed_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A signature over bytes that are not in the file would only be found during an
-    installation.
-    """
+    """Otherwise the invalid signature would go unnoticed until installation."""
     payload, out = tmp_path / "payload", tmp_path / "out.hart"
     payload.write_bytes(b"before")
-    honest = artifact.header_bytes
+    real_header_bytes = artifact.header_bytes
 
-    def meanwhile(digest: str, key: SecretSigningKey) -> bytes:
+    def modify_payload_first(digest: str, key: SecretSigningKey) -> bytes:
         payload.write_bytes(b"after!")
-        return honest(digest, key)
+        return real_header_bytes(digest, key)
 
-    monkeypatch.setattr(artifact, "header_bytes", meanwhile)
+    monkeypatch.setattr(artifact, "header_bytes", modify_payload_first)
     with pytest.raises(ConflictError, match="changed while"):
         sign_payload(payload, out, KEY)
     assert [path.name for path in tmp_path.iterdir()] == ["payload"]
 
 
-def test_signing_a_missing_file_is_an_error(tmp_path: Path) -> None:
-    """And a directory in its place, or a missing one for the result."""
+def test_signing_with_an_invalid_source_or_destination_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(NotFoundError):
         sign_payload(tmp_path / "missing", tmp_path / "out", KEY)
     with pytest.raises(SteadError, match="is not a regular file"):
@@ -134,38 +134,47 @@ def test_signing_a_missing_file_is_an_error(tmp_path: Path) -> None:
 
 
 def test_white_space_around_header_lines_is_tolerated() -> None:
-    """As Habitat trims it; nothing of it is signed, nothing of it means anything."""
+    """Habitat trims this whitespace too. It is not signed and has no meaning."""
     lines = sign_bytes(b"payload", KEY).split(b"\n", 5)
-    for around in (b"%s\r", b" %s", b"%s \t"):
+    for padding in (b"%s\r", b" %s", b"%s \t"):
         assert (
-            open_signed(b"\n".join([*(around % line for line in lines[:5]), lines[5]]))
+            open_signed(b"\n".join([*(padding % line for line in lines[:5]), lines[5]]))
             == b"payload"
         )
 
 
 @pytest.mark.parametrize(
-    ("data", "says"),
+    ("data", "cause"),
     [
         (b"", "line 1: unexpected end of file"),
         (b"HART-1", "line 1: unexpected end of file"),
-        (with_line(1, b"HART-3"), "line 1: expected 'HART-1', found 'HART-3'"),
-        (with_line(1, b"hart-1"), "line 1"),
-        (with_line(1, b""), "line 1: expected 'HART-1', found an empty line"),
+        (replace_header_line(1, b"HART-3"), "line 1: expected 'HART-1', found 'HART-3'"),
+        (replace_header_line(1, b"hart-1"), "line 1"),
+        (replace_header_line(1, b""), "line 1: expected 'HART-1', found an empty line"),
         (b"\x7fELF\x02" + bytes(2000), "line 1: is longer"),
-        (with_line(2, b"acme"), "line 2"),
-        (with_line(2, b"../acme-20240102030405"), "line 2"),
-        (with_line(2, b"acme-20240102030405 x"), "line 2"),
-        (with_line(2, "ac\u00e9-20240102030405".encode()), "line 2"),
-        (with_line(2, b"a" * 490 + b"-20240102030405"), "line 2"),
-        (with_line(3, b"SHA256"), "line 3: expected 'BLAKE2b', found 'SHA256'"),
-        (with_line(4, b""), "line 4: the signature has 0 bytes"),
-        (with_line(4, b"AAAA"), "line 4: the signature has 3 bytes"),
-        (with_line(4, b"!" * 172), "line 4: is not base64"),
-        (with_line(4, base64.b64encode(bytes(128)).rstrip(b"=")), "line 4: is not base64"),
-        (with_line(4, base64.b64encode(bytes(128))[:-2] + b"B="), "line 4: is not canonical"),
-        (with_line(4, base64.b64encode(bytes(129))), "line 4: the signature has 129 bytes"),
-        (with_line(4, base64.b64encode(bytes(127)) + b" ="), "line 4"),
-        (with_line(5, b"x"), "line 5: expected an empty line, found 'x'"),
+        (replace_header_line(2, b"acme"), "line 2"),
+        (replace_header_line(2, b"../acme-20240102030405"), "line 2"),
+        (replace_header_line(2, b"acme-20240102030405 x"), "line 2"),
+        (replace_header_line(2, "ac\u00e9-20240102030405".encode()), "line 2"),
+        (replace_header_line(2, b"a" * 490 + b"-20240102030405"), "line 2"),
+        (replace_header_line(3, b"SHA256"), "line 3: expected 'BLAKE2b', found 'SHA256'"),
+        (replace_header_line(4, b""), "line 4: the signature has 0 bytes"),
+        (replace_header_line(4, b"AAAA"), "line 4: the signature has 3 bytes"),
+        (replace_header_line(4, b"!" * 172), "line 4: is not base64"),
+        (
+            replace_header_line(4, base64.b64encode(bytes(128)).rstrip(b"=")),
+            "line 4: is not base64",
+        ),
+        (
+            replace_header_line(4, base64.b64encode(bytes(128))[:-2] + b"B="),
+            "line 4: is not canonical",
+        ),
+        (
+            replace_header_line(4, base64.b64encode(bytes(129))),
+            "line 4: the signature has 129 bytes",
+        ),
+        (replace_header_line(4, base64.b64encode(bytes(127)) + b" ="), "line 4"),
+        (replace_header_line(5, b"x"), "line 5: expected an empty line, found 'x'"),
         (b"\n".join(sign_bytes(b"", KEY).split(b"\n")[:4]), "line 4: unexpected end of file"),
         (
             b"\n".join(sign_bytes(b"", KEY).split(b"\n")[:4]) + b"\n",
@@ -173,9 +182,9 @@ def test_white_space_around_header_lines_is_tolerated() -> None:
         ),
     ],
 )
-def test_a_malformed_header_is_refused_with_its_line(data: bytes, says: str) -> None:
-    """Whoever made the file can find the fault; the message is short whatever is in it."""
-    with pytest.raises(FormatError, match=says) as caught:
+def test_a_malformed_header_is_refused_with_its_line(data: bytes, cause: str) -> None:
+    """The message stays short and ASCII regardless of the input."""
+    with pytest.raises(FormatError, match=cause) as caught:
         read_header(io.BytesIO(data), thing="x.hart")
     assert caught.value.thing == "x.hart"
     assert len(str(caught.value)) < 300
@@ -183,45 +192,41 @@ def test_a_malformed_header_is_refused_with_its_line(data: bytes, says: str) -> 
 
 
 class EndlessLine(io.RawIOBase):
-    """A stream that never has a newline, and counts what it gave."""
+    """An infinite stream without newlines that counts the bytes read from it."""
 
-    given = 0
+    bytes_read = 0
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: memoryview) -> int:
-        self.given += len(buffer)
+        self.bytes_read += len(buffer)
         buffer[:] = b"A" * len(buffer)
         return len(buffer)
 
 
-def test_a_line_without_end_is_not_read() -> None:
-    """The cap of a header line bounds what is read of it."""
+def test_endless_header_line_is_read_only_up_to_the_limit() -> None:
     stream = EndlessLine()
     with pytest.raises(FormatError, match="line 1: is longer than 512 bytes"):
         read_header(io.BufferedReader(stream, 8192))
-    assert stream.given <= 64 * 1024
+    assert stream.bytes_read <= 64 * 1024
 
 
 # --- verifying
 
 
 def test_verify_refuses_every_flipped_byte() -> None:
-    """Header, signature and payload; each byte to each of eight neighbours, to white space and to a
-    newline.
-    """
+    """Every bit is flipped, and every byte is also replaced by whitespace, NUL and 0xFF."""
     signed = sign_bytes(b"\n payload\n", KEY)
-    for at, byte in enumerate(signed):
+    for position, byte in enumerate(signed):
         for other in {byte ^ 1 << bit for bit in range(8)} | {0, 0x20, 0x0A, 0x0D, 0xFF}:
             if other != byte:
                 with pytest.raises(SteadError) as caught:
-                    open_signed(signed[:at] + bytes([other]) + signed[at + 1 :])
+                    open_signed(signed[:position] + bytes([other]) + signed[position + 1 :])
                 assert isinstance(caught.value, FormatError | TrustError | NotFoundError)
 
 
-def test_verify_refuses_every_cut_and_every_addition() -> None:
-    """The payload goes to the end of the file."""
+def test_verify_refuses_truncated_or_extended_files() -> None:
     signed = sign_bytes(b"payload", KEY)
     for length in range(len(signed)):
         with pytest.raises(SteadError):
@@ -231,59 +236,59 @@ def test_verify_refuses_every_cut_and_every_addition() -> None:
 
 
 def test_verify_refuses_a_header_that_names_another_key() -> None:
-    """Another revision of the origin, and another origin's, both trusted for themselves."""
-    for other in (OTHER, FOREIGN):
+    """Both substituted keys are trusted, but neither made the signature."""
+    for other in (NEWER_KEY, OTHER_ORIGIN_KEY):
         with pytest.raises(TrustError, match=str(other.key)):
-            open_signed(with_line(2, str(other.key).encode()))
+            open_signed(replace_header_line(2, str(other.key).encode()))
 
 
 def test_verify_refuses_a_signature_of_another_payload() -> None:
-    """Moved from one good file to another, it is valid but not for this."""
-    donor = sign_bytes(b"another payload", KEY).split(b"\n", 5)[3]
+    other_signature = sign_bytes(b"another payload", KEY).split(b"\n", 5)[3]
     with pytest.raises(TrustError, match="corrupt or was tampered with"):
-        open_signed(with_line(4, donor))
+        open_signed(replace_header_line(4, other_signature))
 
 
-def test_verify_refuses_a_signed_message_that_is_no_digest() -> None:
-    """A key that signed 64 other bytes, for whatever protocol, has not signed a package."""
+def test_verify_refuses_a_signed_message_that_is_not_a_digest() -> None:
+    """A signature made for another protocol must not be usable for a package."""
     for message in (b"x" * 64, b"0" * 63 + b"\n", b"0" * 63 + b"g"):
         with pytest.raises(TrustError, match="not a digest"):
-            open_signed(with_line(4, base64.b64encode(KEY.sign(message))))
+            open_signed(replace_header_line(4, base64.b64encode(KEY.sign(message))))
 
 
-def test_a_digest_in_capitals_is_accepted() -> None:
+def test_uppercase_digest_is_accepted() -> None:
     """Habitat reads the hex without regard to case."""
     digest = hashlib.blake2b(b"payload", digest_size=32).hexdigest().upper()
-    assert open_signed(with_line(4, base64.b64encode(KEY.sign(digest.encode())))) == b"payload"
+    assert (
+        open_signed(replace_header_line(4, base64.b64encode(KEY.sign(digest.encode()))))
+        == b"payload"
+    )
 
 
-def test_verify_asks_trust_for_the_named_key_and_believes_no_other() -> None:
-    """A trust that answers with another key than was asked for is not used."""
-    asked = []
+def test_verify_rejects_a_key_other_than_the_one_it_requested() -> None:
+    requested_keys = []
 
-    def careless(key: KeyName) -> PublicSigningKey:
-        asked.append(key)
-        return OTHER.public
+    def return_wrong_key(key: KeyName) -> PublicSigningKey:
+        requested_keys.append(key)
+        return NEWER_KEY.public
 
     with pytest.raises(TrustError, match="is signed with key"):
-        verify(io.BytesIO(sign_bytes(b"payload", KEY)), careless, thing="file")
-    assert asked == [KEY.key]
+        verify(io.BytesIO(sign_bytes(b"payload", KEY)), return_wrong_key, thing="file")
+    assert requested_keys == [KEY.key]
 
 
-def test_an_unknown_key_is_the_error_of_the_key_cache() -> None:
-    """The caller's NotFoundError is passed on with its next command; the payload is not read."""
-    stranger = generate_signing_pair("stranger", "20240102030405", bytes(32))
-    stream = io.BytesIO(sign_bytes(b"payload" * 100, stranger))
+def test_key_lookup_error_propagates_before_the_payload_is_read() -> None:
+    unknown_key = generate_signing_pair("stranger", "20240102030405", bytes(32))
+    stream = io.BytesIO(sign_bytes(b"payload" * 100, unknown_key))
     with pytest.raises(NotFoundError, match="stranger-20240102030405"):
         verify(stream, trust, thing="file")
-    assert stream.tell() == 190 + len(str(stranger.key))
+    assert stream.tell() == 190 + len(str(unknown_key.key))
 
 
 class Zeros(io.RawIOBase):
     """A signed file whose payload is `size` zeros that are never in memory at once."""
 
     def __init__(self, header: bytes, size: int) -> None:
-        self.header, self.size, self.at = header, len(header) + size, 0
+        self.header, self.size, self.position = header, len(header) + size, 0
 
     def readable(self) -> bool:
         return True
@@ -293,23 +298,22 @@ class Zeros(io.RawIOBase):
 
     def seek(self, offset: int, whence: int = 0) -> int:
         assert whence == 0
-        self.at = offset
+        self.position = offset
         return offset
 
     def tell(self) -> int:
-        return self.at
+        return self.position
 
     def readinto(self, buffer: memoryview) -> int:
-        count = min(len(buffer), self.size - self.at)
-        head = self.header[self.at : self.at + count]
+        count = min(len(buffer), self.size - self.position)
+        head = self.header[self.position : self.position + count]
         buffer[: len(head)] = head
         buffer[len(head) : count] = bytes(count - len(head))
-        self.at += count
+        self.position += count
         return count
 
 
 def test_verify_takes_constant_memory() -> None:
-    """Performance: memory does not grow with the package."""
     size = 48 * 1024 * 1024
     blake = hashlib.blake2b(digest_size=32)
     for _ in range(48):
@@ -323,22 +327,20 @@ def test_verify_takes_constant_memory() -> None:
         tracemalloc.stop()
 
 
-def test_a_payload_without_end_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An endless stream is refused at the limit."""
+def test_oversized_payload_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(artifact, "PAYLOAD_MAX", 1000)
     with pytest.raises(LimitError):
         open_signed(sign_bytes(bytes(1001), KEY))
 
 
 @given(st.binary(max_size=300))
-def test_any_bytes_are_refused_in_our_own_words(data: bytes) -> None:
-    """Arbitrary input, alone and behind a good beginning."""
+def test_arbitrary_bytes_raise_format_error(data: bytes) -> None:
     for attempt in (data, b"HART-1\nacme-20240102030405\n" + data):
         with pytest.raises(FormatError):
             read_header(io.BytesIO(attempt))
 
 
-# --- authority and checksum
+# --- authorisation and checksum
 
 
 def test_a_key_signs_only_for_its_own_origin() -> None:
@@ -349,8 +351,7 @@ def test_a_key_signs_only_for_its_own_origin() -> None:
             authorise_key(KEY.key, Ident.parse(ident))
 
 
-def test_the_checksum_is_of_the_whole_file(tmp_path: Path) -> None:
-    """Header included."""
+def test_checksum_covers_header_and_payload(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(sign_bytes(b"payload", KEY))
     assert checksum(path) == hashlib.blake2b(path.read_bytes(), digest_size=32).hexdigest()
@@ -358,14 +359,14 @@ def test_the_checksum_is_of_the_whole_file(tmp_path: Path) -> None:
         checksum(tmp_path / "missing")
 
 
-def test_a_program_can_sign_the_beginning_of_a_package_alone(tmp_path: Path) -> None:
-    """`signed_beginning` belongs to the module's public functions."""
+def test_index_of_a_block_archive_can_be_signed_separately(tmp_path: Path) -> None:
+    """`signed_beginning` is public API and must agree with `sign_in_place`."""
     key, blocks = generate_signing_pair("acme", "20240101000000"), io.BytesIO()
     (tmp_path / "tree").mkdir()
     (tmp_path / "tree" / "text").write_text("hello")
-    beginning, _ = pack_blocks(
+    index, _ = pack_blocks(
         tmp_path / "tree", Ident.parse_full("acme/app/1/20240101000000"), blocks, mtime=0
     )
-    expected = artifact.signed_beginning(beginning, key, thing="app") + blocks.getvalue()
-    artifact.sign_in_place(blocks, key, beginning=beginning, thing="app")
+    expected = artifact.signed_beginning(index, key, thing="app") + blocks.getvalue()
+    artifact.sign_in_place(blocks, key, beginning=index, thing="app")
     assert blocks.getvalue() == expected

@@ -1,4 +1,4 @@
-"""Bundles: services that are loaded as one."""
+"""Tests for parsing bundle.toml, which lists several services to load together."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from steadlib.errors import FormatError
 WEB = {"ident": "t/web"}
 
 
-def test_a_bundle_is_read_by_name() -> None:
+def test_bundle_is_parsed_into_services_by_name() -> None:
     text = (
         '[service.web]\nident = "t/web"\nafter = ["db"]\n[service.db]\nident = "t/db/1.0"\n'
         'every = "15m"\n'
@@ -21,15 +21,15 @@ def test_a_bundle_is_read_by_name() -> None:
         "web": {**WEB, "after": ["db"]},
         "db": {"ident": "t/db/1.0", "every": "15m"},
     }
-    for wrong in ("", "service = 3", 'x = 1\n[service.web]\nident = "t/web"'):
+    for invalid_text in ("", "service = 3", 'x = 1\n[service.web]\nident = "t/web"'):
         with pytest.raises(FormatError, match="may only contain tables"):
-            parse(wrong, thing="it")
+            parse(invalid_text, thing="it")
     with pytest.raises(FormatError, match=r"it: service.web: web needs an ident"):
         parse("[service.web]\n", thing="it")
 
 
 @pytest.mark.parametrize(
-    ("services", "path", "why"),
+    ("services", "path", "cause"),
     [
         ({}, (), "must have 1 to"),
         ({f"s{number}": WEB for number in range(BUNDLE_SERVICES_MAX + 1)}, (), "must have 1 to"),
@@ -47,16 +47,16 @@ def test_a_bundle_is_read_by_name() -> None:
         ),
     ],
 )
-def test_an_invalid_bundle_is_refused_with_the_place(
-    services: dict[str, Any], path: tuple[str, ...], why: str
+def test_invalid_bundle_is_reported_with_the_key_path(
+    services: dict[str, Any], path: tuple[str, ...], cause: str
 ) -> None:
-    ((where, message),) = find_problems(services)
-    assert (where, why in message) == (path, True), message
+    ((problem_path, message),) = find_problems(services)
+    assert (problem_path, cause in message) == (path, True), message
 
 
-def test_a_circle_is_found_through_what_is_in_it_only() -> None:
-    starts = {"a": ["b"], "b": ["c"], "c": ["b"], "own": ["own"]}
-    assert [find_cycle(starts, name) for name in ("a", "b", "own", "nobody")] == [
+def test_cycle_is_reported_only_for_its_own_members() -> None:
+    dependencies = {"a": ["b"], "b": ["c"], "c": ["b"], "own": ["own"]}
+    assert [find_cycle(dependencies, name) for name in ("a", "b", "own", "nobody")] == [
         [],
         ["b", "c", "b"],
         ["own", "own"],

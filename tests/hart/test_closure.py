@@ -1,4 +1,4 @@
-"""hart.closure: orders that have meaning."""
+"""Tests for ordering transitive dependencies ("tdeps") and building the runtime environment."""
 
 from __future__ import annotations
 
@@ -15,13 +15,12 @@ A, B, C, D = (ident(name) for name in "abcd")
 
 
 def test_a_repeated_package_moves_to_the_end() -> None:
-    """What lies deeper comes later."""
+    """A dependency must come after every package that needs it."""
     assert merge_tdeps([(A, [C, D]), (B, [C]), (C, [])]) == (A, B, D, C)
     assert merge_tdeps([]) == ()
 
 
-def test_transitive_takes_packages() -> None:
-    """The same, from their metadata."""
+def test_transitive_dependencies_are_computed_from_metadata() -> None:
     assert transitive([metadata(A, [C]), metadata(C)]) == (A, C)
 
 
@@ -29,8 +28,8 @@ GRAPHS = st.lists(st.sets(st.integers(0, 7), max_size=3), min_size=8, max_size=8
 
 
 @given(GRAPHS)
-def test_the_reverse_of_tdeps_is_an_order_of_installation(edges: list[set[int]]) -> None:
-    """In any graph without cycles, built bottom up: everything comes after all that needs it."""
+def test_reversed_tdeps_are_a_valid_install_order(edges: list[set[int]]) -> None:
+    """In any acyclic graph, each package is listed before its dependencies."""
     idents = [Ident("acme", f"p{number}", "1", "20260102030405") for number in range(8)]
     tdeps: dict[Ident, tuple[Ident, ...]] = {}
     for number, needed in enumerate(edges):
@@ -38,18 +37,18 @@ def test_the_reverse_of_tdeps_is_an_order_of_installation(edges: list[set[int]])
         tdeps[idents[number]] = merge_tdeps((dep, tdeps[dep]) for dep in direct)
     for order in tdeps.values():
         assert len(set(order)) == len(order)
-        for place, member in enumerate(order):
-            assert all(order.index(need) > place for need in tdeps[member])
+        for position, member in enumerate(order):
+            assert all(order.index(dependency) > position for dependency in tdeps[member])
 
 
-def test_runtime_path_is_own_then_direct_then_the_rest_each_once() -> None:
-    """The first occurrence wins."""
+def test_runtime_path_lists_own_then_direct_then_transitive_directories() -> None:
+    """Only the first occurrence of a directory is kept."""
     b, c = metadata(B, path=("/b",)), metadata(C, path=("/c", "/shared"))
     assert runtime_path(["/own", "/shared"], [b], [b, c]) == ("/own", "/shared", "/b", "/c")
 
 
-def test_a_program_sees_its_packages_environment_over_the_inherited() -> None:
-    """Own variables win, PATH goes in front, a site's certificate file stays."""
+def test_package_environment_overrides_the_inherited_one() -> None:
+    """There are two exceptions: PATH is prepended, and an inherited SSL_CERT_FILE is kept."""
     web = metadata(
         A,
         runtime_path=("/a/bin", "/b/bin"),

@@ -1,4 +1,7 @@
-"""Damaged packages in both formats: each is refused, and nothing of it stays."""
+"""Fuzz the installer with corrupted packages, which must never be partially installed.
+
+Each test runs with Habitat's tar format (HART-1) and with Stead's block format (HART-2).
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ from steadlib.errors import SteadError
 from steadlib.limits import MIB
 from tests.support.packages.building import KEY, ident, metadata, trust, write_tree
 
-LONG = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(1400)]
+LONG_MARKS = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(1400)]
 FILES: dict[str, bytes | str] = {
     "bin/run": b"#!/bin/sh\n",
     "lib/link": "../bin/run",
@@ -33,35 +36,35 @@ FILES: dict[str, bytes | str] = {
 
 
 @pytest.fixture(params=["HART-1", "HART-2"])
-def make(
+def make_package(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Callable[[Ident], bytes]:
-    """Makes a package of several blocks."""
+    """Provide a function that builds a signed package with several blocks."""
     monkeypatch.setattr(xz_writer, "BLOCK", 2048)
     monkeypatch.setattr(block_writer, "BLOCK", 2048)
     monkeypatch.setattr(archive_index.ArchiveIndex.__init__, "__kwdefaults__", {"size": 2048})
 
-    def made(of: Ident) -> bytes:
+    def build(release: Ident) -> bytes:
         tree, blocks, out = (
-            tmp_path / f"{name}-{of.version}" for name in ("tree", "blocks", "out")
+            tmp_path / f"{name}-{release.version}" for name in ("tree", "blocks", "out")
         )
         tree.mkdir()
-        write_tree(tree, FILES, metadata(of))
+        write_tree(tree, FILES, metadata(release))
         with blocks.open("wb") as sink:
             if request.param == BLOCK_FORMAT:
-                index, _ = pack_blocks(tree, of, sink, mtime=1_700_000_000)
+                index, _ = pack_blocks(tree, release, sink, mtime=1_700_000_000)
             else:
-                pack(tree, of, sink, mtime=1_700_000_000)
+                pack(tree, release, sink, mtime=1_700_000_000)
         if request.param == BLOCK_FORMAT:
             sign_blocks(index, blocks, out, KEY)
             return out.read_bytes()
         return sign_bytes(blocks.read_bytes(), KEY)
 
-    return made
+    return build
 
 
-def install(data: bytes, root: Path) -> bool:
-    """False if the package is refused, which leaves nothing; else it is complete."""
+def try_install(data: bytes, root: Path) -> bool:
+    """Return whether the package installs. Assert that a rejected one leaves nothing behind."""
     tree = InstalledTree(Root(root))
     try:
         package = tree.install_stream(io.BytesIO(data), trust, thing="x")
@@ -73,34 +76,34 @@ def install(data: bytes, root: Path) -> bool:
     return True
 
 
-def exact(data: bytes) -> list[bytes]:
-    """The package without the white space in its header, which may change."""
+def normalize(data: bytes) -> list[bytes]:
+    """Split a package into its parts, without the insignificant whitespace in its header."""
     *header, payload = data.split(b"\n", 5)
     return [*map(bytes.strip, header), payload]
 
 
-@pytest.mark.parametrize("step", [29, pytest.param(1, marks=LONG)])
-def test_every_flipped_byte_and_every_missing_end_is_refused(
-    make: Callable[[Ident], bytes], tmp_path: Path, step: int
+@pytest.mark.parametrize("step", [29, pytest.param(1, marks=LONG_MARKS)])
+def test_flipped_bit_or_truncation_is_refused(
+    make_package: Callable[[Ident], bytes], tmp_path: Path, step: int
 ) -> None:
-    good, root = make(ident()), tmp_path / "root"
-    assert install(good, root)
-    for at in range(0, len(good), step):
-        flipped = good[:at] + bytes([good[at] ^ 1 << at % 8]) + good[at + 1 :]
-        assert exact(flipped) == exact(good) or not install(flipped, root), at
-        assert not install(good[:at], root), at
-    assert not install(good + b"\0", root)
+    good, root = make_package(ident()), tmp_path / "root"
+    assert try_install(good, root)
+    for offset in range(0, len(good), step):
+        flipped = good[:offset] + bytes([good[offset] ^ 1 << offset % 8]) + good[offset + 1 :]
+        assert normalize(flipped) == normalize(good) or not try_install(flipped, root), offset
+        assert not try_install(good[:offset], root), offset
+    assert not try_install(good + b"\0", root)
 
 
-def damaged(data: bytes, other: bytes, chance: random.Random) -> bytes:
-    """Another file: bytes changed, lost, added, moved, or from another package."""
-    for _ in range(chance.choice((1, 1, 2, 5))):
-        start, stop = sorted(chance.randrange(len(data) + 1) for _ in range(2))
-        stop = min(stop, start + chance.choice((1, 8, 300, len(data))))
+def corrupt(data: bytes, other: bytes, rng: random.Random) -> bytes:
+    """Flip, delete, repeat, zero or replace random ranges of `data`."""
+    for _ in range(rng.choice((1, 1, 2, 5))):
+        start, stop = sorted(rng.randrange(len(data) + 1) for _ in range(2))
+        stop = min(stop, start + rng.choice((1, 8, 300, len(data))))
         part = data[start:stop]
-        match chance.randrange(6):
+        match rng.randrange(6):
             case 0:
-                part = bytes(byte ^ 1 << chance.randrange(8) for byte in part)
+                part = bytes(byte ^ 1 << rng.randrange(8) for byte in part)
             case 1:
                 part = b""
             case 2:
@@ -110,52 +113,58 @@ def damaged(data: bytes, other: bytes, chance: random.Random) -> bytes:
             case 4:
                 part = other[start:stop]
             case _:
-                part = chance.randbytes(len(part))
+                part = rng.randbytes(len(part))
         data = data[:start] + part + data[stop:] or b"\n"
     return data
 
 
-@pytest.mark.parametrize("count", [150, pytest.param(10_000, marks=LONG)])
+@pytest.mark.parametrize("count", [150, pytest.param(10_000, marks=LONG_MARKS)])
 def test_damaged_packages_are_refused(
-    make: Callable[[Ident], bytes], tmp_path: Path, count: int
+    make_package: Callable[[Ident], bytes], tmp_path: Path, count: int
 ) -> None:
-    good, other, root, chance = (
-        make(ident()),
-        make(ident(version="1.1")),
+    good, other, root, rng = (
+        make_package(ident()),
+        make_package(ident(version="1.1")),
         tmp_path / "root",
         random.Random(1),
     )
     for number in range(count):
-        data = damaged(good, other, chance)
-        assert exact(data) in (exact(good), exact(other)) or not install(data, root), number
+        data = corrupt(good, other, rng)
+        assert normalize(data) in (normalize(good), normalize(other)) or not try_install(
+            data, root
+        ), number
 
 
-def signed_again(good: bytes, other: bytes, chance: random.Random) -> Iterator[bytes]:
-    """Packages whose signed content is damaged, as by an error in the program that packed them."""
+def corrupt_and_sign(good: bytes, other: bytes, rng: random.Random) -> Iterator[bytes]:
+    """Yield corrupted packages with valid signatures, as a faulty packer would produce."""
     stream = io.BytesIO(good)
     header = read_header(stream)
     if header.format == BLOCK_FORMAT:
         stored = stored_index(stream, thing="x") or b""
         index, rest = decompress(stored.partition(b"\n")[2], limit=MIB, thing="x"), stream.read()
         while True:
-            packed = compress(damaged(index, other, chance), 1)
-            again = b"index %d\n" % len(packed) + packed
+            packed = compress(corrupt(index, other, rng), 1)
+            new_index = b"index %d\n" % len(packed) + packed
             yield (
-                header_bytes(blake2b(again, digest_size=32).hexdigest(), KEY, format_=BLOCK_FORMAT)
-                + again
+                header_bytes(
+                    blake2b(new_index, digest_size=32).hexdigest(), KEY, format_=BLOCK_FORMAT
+                )
+                + new_index
                 + rest
             )
     tar = lzma.decompress(stream.read())
     while True:
-        yield sign_bytes(lzma.compress(damaged(tar, other, chance), preset=0), KEY)
+        yield sign_bytes(lzma.compress(corrupt(tar, other, rng), preset=0), KEY)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("count", [150, pytest.param(10_000, marks=LONG)])
+@pytest.mark.parametrize("count", [150, pytest.param(10_000, marks=LONG_MARKS)])
 def test_a_signed_package_with_wrong_content_is_refused_or_complete(
-    make: Callable[[Ident], bytes], tmp_path: Path, count: int
+    make_package: Callable[[Ident], bytes], tmp_path: Path, count: int
 ) -> None:
-    """No other error than ours, and no part of a release."""
-    found = signed_again(make(ident()), make(ident(version="1.1")), random.Random(1))
-    accepted = sum(install(next(found), tmp_path / "root") for _ in range(count))
+    """Only SteadError may be raised."""
+    packages = corrupt_and_sign(
+        make_package(ident()), make_package(ident(version="1.1")), random.Random(1)
+    )
+    accepted = sum(try_install(next(packages), tmp_path / "root") for _ in range(count))
     assert accepted < count / 2

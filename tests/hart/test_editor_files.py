@@ -1,4 +1,4 @@
-"""hart/editor_files.py: temporary files are recognised by their names."""
+"""Tests for recognising editor backups and similar clutter by file name."""
 
 import pytest
 
@@ -24,7 +24,7 @@ from hart.editor_files import is_editor_file
         "~",
     ],
 )
-def test_temporary_files_are_left_out(name: str) -> None:
+def test_editor_and_system_files_are_recognised(name: str) -> None:
     assert is_editor_file(name)
 
 
@@ -32,5 +32,5 @@ def test_temporary_files_are_left_out(name: str) -> None:
     "name",
     ["a", "#", "#a", "a#", "a.sw", "a.swap", "bak", ".env", "a.bak.txt", "keep", "a._b", "swp"],
 )
-def test_other_files_are_kept(name: str) -> None:
+def test_ordinary_files_do_not_match(name: str) -> None:
     assert not is_editor_file(name)

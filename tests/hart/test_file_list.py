@@ -1,4 +1,4 @@
-"""hart.file_list: the list of checksums, and a tree against it."""
+"""Tests for FILES, a package's checksum list, and for comparing a directory tree with it."""
 
 from __future__ import annotations  # noqa: I001
 
@@ -24,9 +24,10 @@ def tree(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_the_list_is_habitats(tree: Path) -> None:
-    """Regular files sorted as bytes, BLAKE2b-256, two spaces, absolute path; not MANIFEST and FILES
-    at the top.
+def test_list_format_matches_habitat(tree: Path) -> None:
+    """Each line has a BLAKE2b-256 digest, two spaces and an absolute path.
+
+    Regular files are listed in byte order, except the top-level MANIFEST and FILES.
     """
     lines = files_list(tree, PREFIX).decode().splitlines()
     assert [line[66:] for line in lines] == [
@@ -37,9 +38,9 @@ def test_the_list_is_habitats(tree: Path) -> None:
 
 def test_reading_the_list_gives_relative_paths(tree: Path) -> None:
     """An unchanged tree has no problems."""
-    listed = parse_files_list(files_list(tree, PREFIX), PREFIX, thing="x")
-    assert set(listed) == {"bin/run", "lib-x", "lib/MANIFEST", "lib/a"}
-    assert compare(tree, listed) == []
+    checksums = parse_files_list(files_list(tree, PREFIX), PREFIX, thing="x")
+    assert set(checksums) == {"bin/run", "lib-x", "lib/MANIFEST", "lib/a"}
+    assert compare(tree, checksums) == []
 
 
 @pytest.mark.parametrize(
@@ -52,24 +53,21 @@ def test_reading_the_list_gives_relative_paths(tree: Path) -> None:
         b"\xff",
     ],
 )
-def test_a_list_about_something_else_is_refused(line: bytes) -> None:
-    """The list of another package is useless for this one."""
+def test_malformed_line_or_path_of_another_package_is_refused(line: bytes) -> None:
     with pytest.raises(FormatError):
         parse_files_list(line, PREFIX, thing="x")
 
 
 def test_changed_missing_extra_and_writable_files_are_reported(tree: Path) -> None:
-    """Each by its name; a link in the place of a file is a missing file; what an install writes is
-    no surprise.
-    """
-    listed = parse_files_list(files_list(tree, PREFIX), PREFIX, thing="x")
+    """A file replaced by a symlink counts as missing. The installer's status file is ignored."""
+    checksums = parse_files_list(files_list(tree, PREFIX), PREFIX, thing="x")
     (tree / "bin/run").write_text("changed")
     (tree / "lib/a").unlink()
     (tree / "lib/a").symlink_to("../lib-x")
     (tree / "new").write_text("extra")
     (tree / "lib-x").chmod(0o666)
     (tree / "INSTALL_HOOK_STATUS").write_text("0")
-    problems = {problem.path: problem.cause for problem in compare(tree, listed)}
+    problems = {problem.path: problem.cause for problem in compare(tree, checksums)}
     assert set(problems) == {"bin/run", "lib/a", "new", "lib-x"}
     assert "does not match its signed checksum" in problems["bin/run"]
     assert "missing" in problems["lib/a"]

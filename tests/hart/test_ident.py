@@ -1,4 +1,4 @@
-"""Package idents (hart/ident.py)."""
+"""Tests for idents, the package identifiers of the form origin/name[/version[/release]]."""
 
 from __future__ import annotations
 
@@ -13,22 +13,21 @@ ORIGINS = st.from_regex(r"[a-z0-9][a-z0-9_-]{0,8}", fullmatch=True)
 NAMES = st.from_regex(r"[A-Za-z0-9_-]{1,8}", fullmatch=True)
 VERSIONS = st.from_regex(r"[A-Za-z0-9][A-Za-z0-9._+~^@=,%-]{0,8}", fullmatch=True)
 RELEASES = st.from_regex(r"[0-9]{14}", fullmatch=True)
-FULL = st.builds(Ident, ORIGINS, NAMES, VERSIONS, RELEASES)
+FULL_IDENTS = st.builds(Ident, ORIGINS, NAMES, VERSIONS, RELEASES)
 IDENTS = st.one_of(
-    FULL, st.builds(Ident, ORIGINS, NAMES), st.builds(Ident, ORIGINS, NAMES, VERSIONS)
+    FULL_IDENTS, st.builds(Ident, ORIGINS, NAMES), st.builds(Ident, ORIGINS, NAMES, VERSIONS)
 )
 
 
 @given(IDENTS)
-def test_parsing_what_was_printed_is_the_identity(ident: Ident) -> None:
-    """An ident is its text."""
+def test_ident_round_trips_through_text(ident: Ident) -> None:
     assert Ident.parse(str(ident)) == ident
     assert Ident.parse(f" {ident}\n") == ident
 
 
 @given(st.text(max_size=40))
-def test_any_text_is_an_ident_or_refused(text: str) -> None:
-    """What is accepted is safe in a path, a PATH and a terminal."""
+def test_accepted_ident_contains_only_safe_characters(text: str) -> None:
+    """Idents are used in file paths, in PATH and in terminal output."""
     try:
         ident = Ident.parse(text)
     except FormatError:
@@ -68,7 +67,7 @@ def test_any_text_is_an_ident_or_refused(text: str) -> None:
     ],
 )
 def test_a_malformed_ident_is_refused(text: str) -> None:
-    """Too few or many parts, and parts that would not be one safe path component."""
+    """An ident has two to four parts, and each must be a safe path component."""
     with pytest.raises(FormatError):
         Ident.parse(text)
 
@@ -86,38 +85,33 @@ def test_a_malformed_ident_is_refused(text: str) -> None:
         "1.2+git.5",
     ],
 )
-def test_versions_in_use_are_accepted(version: str) -> None:
-    """Odd versions of real packages."""
+def test_unusual_versions_of_real_packages_are_accepted(version: str) -> None:
     assert Ident.parse(f"core/erlang/{version}").version == version
 
 
 def test_a_release_needs_a_version() -> None:
-    """The parts are known from left to right."""
     with pytest.raises(FormatError, match="needs a version"):
         Ident("core", "redis", None, "20200101000000")
 
 
-def test_a_full_ident_can_be_demanded() -> None:
-    """Where exactly one package is meant, less is refused."""
+def test_parse_full_requires_all_four_parts() -> None:
     assert Ident.parse_full("core/redis/1/20200101000000").is_full
     with pytest.raises(FormatError, match="release is missing"):
         Ident.parse_full("core/redis/1")
 
 
-@given(FULL, NAMES)
-def test_an_ident_satisfies_every_part_of_itself_and_no_other_name(
-    ident: Ident, other: str
-) -> None:
+@given(FULL_IDENTS, NAMES)
+def test_ident_satisfies_its_prefixes_but_no_other_name(ident: Ident, other_name: str) -> None:
     """Missing parts of the wanted ident match anything."""
     assert ident.satisfies(ident)
     assert ident.satisfies(Ident(ident.origin, ident.name, ident.version))
     assert ident.satisfies(ident.family)
-    assert ident.satisfies(Ident(ident.origin, other)) == (other == ident.name)
+    assert ident.satisfies(Ident(ident.origin, other_name)) == (other_name == ident.name)
     assert not ident.family.satisfies(ident)
 
 
 def test_the_archive_name_has_all_parts_and_the_target() -> None:
-    """The name that depots and Habitat use."""
+    """Depots and Habitat use the same file name."""
     ident = Ident.parse("core/redis/4.0.14/20200403012345")
     assert (
         ident.archive_name("x86_64-linux") == "core-redis-4.0.14-20200403012345-x86_64-linux.hart"

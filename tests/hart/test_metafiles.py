@@ -1,4 +1,8 @@
-"""hart.metafiles: tolerant reading, deterministic writing, moving to another root."""
+"""Tests for parsing, rendering and relocating metafiles.
+
+Metafiles are small text files at the top of a package that hold its metadata, such as IDENT (its
+identifier), TARGET (its platform) and TDEPS (its transitive dependencies).
+"""
 
 from __future__ import annotations
 
@@ -17,38 +21,36 @@ from hart.root import Root
 from hart.target import Target
 from steadlib import limits
 from steadlib.errors import FormatError, LimitError, NotFoundError
-from tests.support.packages.building import names
+from tests.support.packages.building import list_entry_names
 
 WEB = Ident("acme", "web", "1.0", "20260102030405")
 LIB = Ident("acme", "lib", "2", "20260102030405")
-HERE = f"/hab/pkgs/{WEB}"
-BASE = {"IDENT": f"{WEB}\n".encode(), "TARGET": b"x86_64-linux\n"}
+PREFIX = f"/hab/pkgs/{WEB}"
+REQUIRED_FILES = {"IDENT": f"{WEB}\n".encode(), "TARGET": b"x86_64-linux\n"}
 
 
-def parsed(**files: bytes) -> Metadata:
-    return parse({**BASE, **files})
+def parse_with(**files: bytes) -> Metadata:
+    return parse({**REQUIRED_FILES, **files})
 
 
 def test_missing_metafiles_have_defaults() -> None:
-    """A missing metafile means its default."""
-    assert parse(BASE) == Metadata(ident=WEB, target=Target.X86_64_LINUX)
+    assert parse(REQUIRED_FILES) == Metadata(ident=WEB, target=Target.X86_64_LINUX)
 
 
 def test_all_metafiles_are_read() -> None:
-    """All metafiles of Habitat for Linux, and Stead's own."""
-    meta = parsed(
+    meta = parse_with(
         DEPS=f"{LIB}\n".encode(),
         TDEPS=f"  {LIB}  \r\n\n".encode(),
-        PATH=f"{HERE}/bin:{HERE}/sbin\n".encode(),
-        RUNTIME_PATH=f"{HERE}/bin:/hab/pkgs/{LIB}/bin\n".encode(),
+        PATH=f"{PREFIX}/bin:{PREFIX}/sbin\n".encode(),
+        RUNTIME_PATH=f"{PREFIX}/bin:/hab/pkgs/{LIB}/bin\n".encode(),
         RUNTIME_ENVIRONMENT=b"PATH=/legacy\nJAVA_OPTS=-Xa=b -c\nEMPTY=\nnonsense\n",
         RUNTIME_ENVIRONMENT_PROVENANCE=f"JAVA_OPTS={LIB} {WEB}\n".encode(),
         EXPORTS=b"port=server.port\nhost = h\n",
         EXPOSES=b"80 443 none 0 70000\n",
         BINDS=b"db=port host\n",
         BINDS_OPTIONAL=b"cache=port\n",
-        INTERPRETERS=f"{HERE}/bin/sh\n{HERE}/bin/bash\n".encode(),
-        CFLAGS=f"-I{HERE}/include\n".encode(),
+        INTERPRETERS=f"{PREFIX}/bin/sh\n{PREFIX}/bin/bash\n".encode(),
+        CFLAGS=f"-I{PREFIX}/include\n".encode(),
         SVC_USER=b"root\n",
         SVC_GROUP=b"hab\n",
         SHUTDOWN_SIGNAL=b"QUIT\n",
@@ -61,7 +63,7 @@ def test_all_metafiles_are_read() -> None:
         **{"default.toml": b"a = 1\n", "service.toml": b"[ready]\n", "config.schema.json": b"{}"},
     )
     assert meta.deps == meta.tdeps == (LIB,)
-    assert meta.path == (f"{HERE}/bin", f"{HERE}/sbin")
+    assert meta.path == (f"{PREFIX}/bin", f"{PREFIX}/sbin")
     assert meta.runtime_environment == {"JAVA_OPTS": "-Xa=b -c", "EMPTY": ""}
     assert meta.runtime_environment_provenance == {"JAVA_OPTS": (str(LIB), str(WEB))}
     assert meta.exports["port"] == "server.port"
@@ -74,7 +76,7 @@ def test_all_metafiles_are_read() -> None:
         "QUIT",
         30.0,
     )
-    assert meta.interpreters == (f"{HERE}/bin/sh", f"{HERE}/bin/bash")
+    assert meta.interpreters == (f"{PREFIX}/bin/sh", f"{PREFIX}/bin/bash")
     assert meta.package_type == "native"
     assert meta.relocatable
     assert meta.strict_templates
@@ -82,50 +84,45 @@ def test_all_metafiles_are_read() -> None:
     assert (meta.default_config, meta.service, meta.schema) == ("a = 1\n", "[ready]\n", "{}")
 
 
-def test_an_old_path_of_one_newline_is_no_path() -> None:
-    """Packages of 2016 have it."""
-    assert parsed(PATH=b"\n").path == ()
+def test_blank_path_metafile_gives_an_empty_path() -> None:
+    """Habitat packages from 2016 have such a file."""
+    assert parse_with(PATH=b"\n").path == ()
 
 
-def test_directories_of_others_are_dropped_from_path() -> None:
-    """Own prefix only, and a prefix ends at a slash."""
-    assert parsed(PATH=f"/usr/bin:{HERE}0/bin:{HERE}/bin:{HERE}:/opt{HERE}/bin".encode()).path == (
-        f"{HERE}/bin",
-        HERE,
-        f"/opt{HERE}/bin",
+def test_path_entries_outside_the_package_are_dropped() -> None:
+    """The package prefix must match whole path components."""
+    assert parse_with(
+        PATH=f"/usr/bin:{PREFIX}0/bin:{PREFIX}/bin:{PREFIX}:/opt{PREFIX}/bin".encode()
+    ).path == (
+        f"{PREFIX}/bin",
+        PREFIX,
+        f"/opt{PREFIX}/bin",
     )
 
 
-def test_a_step_up_in_path_does_not_leave_the_package() -> None:
-    """Own prefix only: what the entry means counts, not how it begins."""
-    assert parsed(PATH=f"{HERE}/../../../lib/bin:{HERE}/..:{HERE}/a/../bin".encode()).path == (
-        f"{HERE}/a/../bin",
-    )
+def test_path_entries_cannot_escape_with_dot_dot() -> None:
+    assert parse_with(
+        PATH=f"{PREFIX}/../../../lib/bin:{PREFIX}/..:{PREFIX}/a/../bin".encode()
+    ).path == (f"{PREFIX}/a/../bin",)
 
 
 @pytest.mark.parametrize("name", ["PATH", "RUNTIME_PATH", "LD_RUN_PATH", "PKG_CONFIG_PATH"])
 @pytest.mark.parametrize(
-    "entry", ["bin", ".", "../bin", f"{HERE}/a\nb", f"{HERE}/\x1b[2J", f"\t/x\n/{HERE}"]
+    "entry", ["bin", ".", "../bin", f"{PREFIX}/a\nb", f"{PREFIX}/\x1b[2J", f"\t/x\n/{PREFIX}"]
 )
-def test_path_entries_that_depend_on_where_one_stands_or_break_a_line_are_dropped(
-    name: str, entry: str
-) -> None:
-    """`.` in PATH runs what lies in the current directory; no directory of a package has control
-    characters.
-    """
-    meta = parsed(**{name: f"{entry}:{HERE}/bin".encode()})
+def test_relative_path_entries_and_control_characters_are_dropped(name: str, entry: str) -> None:
+    """A relative entry would run programs from the current directory."""
+    meta = parse_with(**{name: f"{entry}:{PREFIX}/bin".encode()})
     assert {
         "PATH": meta.path,
         "RUNTIME_PATH": meta.runtime_path,
         "LD_RUN_PATH": meta.ld_run_path,
-    }.get(name, meta.pkg_config_path) == (f"{HERE}/bin",)
+    }.get(name, meta.pkg_config_path) == (f"{PREFIX}/bin",)
 
 
-def test_a_nul_is_read_as_any_other_byte_that_is_no_text() -> None:
-    """The kernel accepts no NUL in a variable, a path or a user's name: the program could not be
-    started.
-    """
-    meta = parsed(
+def test_nul_byte_becomes_a_replacement_character() -> None:
+    """A NUL in a variable, path or user name would prevent the program from starting."""
+    meta = parse_with(
         RUNTIME_ENVIRONMENT=b"A=1\0\xff\n",
         RUNTIME_PATH=b"/a\0b",
         SVC_USER=b"ro\0ot",
@@ -139,23 +136,21 @@ def test_a_nul_is_read_as_any_other_byte_that_is_no_text() -> None:
     )
 
 
-def test_a_dependency_that_is_listed_again_counts_once() -> None:
-    """A repeat moves to the end of TDEPS, as when TDEPS is composed; elsewhere the first one
-    counts.
-    """
+def test_duplicate_dependencies_are_removed() -> None:
+    """TDEPS keeps the last occurrence, as the builder does. DEPS keeps the first."""
     other = Ident("acme", "other", "1", "20260102030405")
-    listed = f"{LIB}\n{other}\n{LIB}\n".encode()
-    meta = parsed(DEPS=listed, TDEPS=listed, BUILD_DEPS=listed, BUILD_TDEPS=listed)
+    content = f"{LIB}\n{other}\n{LIB}\n".encode()
+    meta = parse_with(DEPS=content, TDEPS=content, BUILD_DEPS=content, BUILD_TDEPS=content)
     assert (meta.deps, meta.build_deps) == ((LIB, other), (LIB, other))
     assert (meta.tdeps, meta.build_tdeps) == ((other, LIB), (other, LIB))
 
 
-def test_a_package_is_a_service_by_its_user_or_by_what_it_runs() -> None:
-    """SVC_USER in archives; hooks/run or run on the disk."""
-    assert not parsed(default_toml=b"").is_service
-    assert parsed(SVC_USER=b"hab").is_service
-    assert parse({**BASE, "hooks/run": b""}).is_service
-    assert parse({**BASE, "run": b""}).is_service
+def test_service_user_or_run_hook_marks_a_package_as_a_service() -> None:
+    """SVC_USER identifies a service in an archive, and `hooks/run` or `run` does so on disk."""
+    assert not parse_with(default_toml=b"").is_service
+    assert parse_with(SVC_USER=b"hab").is_service
+    assert parse({**REQUIRED_FILES, "hooks/run": b""}).is_service
+    assert parse({**REQUIRED_FILES, "run": b""}).is_service
 
 
 @pytest.mark.parametrize(
@@ -175,29 +170,27 @@ def test_a_package_is_a_service_by_its_user_or_by_what_it_runs() -> None:
     ],
 )
 def test_unusable_identity_or_dependencies_are_refused(files: dict[str, bytes]) -> None:
-    """Without them nothing can be decided about a package."""
     with pytest.raises(FormatError):
-        parsed(**files)
+        parse_with(**files)
 
 
 def test_ident_and_target_are_required() -> None:
-    """A directory without them is no package."""
-    for name in BASE:
+    for name in REQUIRED_FILES:
         with pytest.raises(FormatError, match=f"no metafile {name}"):
-            parse({key: value for key, value in BASE.items() if key != name})
+            parse({key: value for key, value in REQUIRED_FILES.items() if key != name})
 
 
 def test_windows_lists_are_split_at_semicolons() -> None:
     """The depot shows packages of all targets."""
-    meta = parsed(TARGET=b"x86_64-windows\r\n", PATH=rb"\hab\pkgs\x\bin;\hab\pkgs\x\sbin")
+    meta = parse_with(TARGET=b"x86_64-windows\r\n", PATH=rb"\hab\pkgs\x\bin;\hab\pkgs\x\sbin")
     assert meta.path == (r"\hab\pkgs\x\bin", r"\hab\pkgs\x\sbin")
 
 
 def test_rendering_is_sorted_and_leaves_out_defaults() -> None:
     """The same metadata gives the same bytes."""
-    assert list(render(parse(BASE))) == ["IDENT", "TARGET"]
+    assert list(render(parse(REQUIRED_FILES))) == ["IDENT", "TARGET"]
     meta = replace(
-        parse(BASE),
+        parse(REQUIRED_FILES),
         runtime_environment={"B": "2", "A": "1"},
         exposes=(443, 80),
         shutdown_timeout_s=8.0,
@@ -209,8 +202,8 @@ def test_rendering_is_sorted_and_leaves_out_defaults() -> None:
     assert list(files) == sorted(files)
 
 
-def test_what_the_format_cannot_hold_is_refused() -> None:
-    """Line breaks in values, names with `=`, parts of seconds."""
+def test_unrepresentable_value_is_refused() -> None:
+    """The format cannot hold newlines in values, `=` in names or fractional seconds."""
     for fields in (
         {"runtime_environment": {"A": "1\nB=2"}},
         {"runtime_environment": {"A=B": "1"}},
@@ -220,12 +213,12 @@ def test_what_the_format_cannot_hold_is_refused() -> None:
         {"shutdown_timeout_s": 1.5},
     ):
         with pytest.raises(FormatError):
-            render(replace(parse(BASE), **fields))  # type: ignore[arg-type]
+            render(replace(parse(REQUIRED_FILES), **fields))  # type: ignore[arg-type]
 
 
 WORD = st.from_regex(r"[A-Za-z_][A-Za-z0-9_.-]{0,20}", fullmatch=True)
 LINE = st.from_regex(r"[!-~]([ -~]{0,30}[!-~])?", fullmatch=True)
-DIRECTORIES = st.lists(WORD.map(lambda word: f"{HERE}/{word}"), max_size=4).map(tuple)
+DIRECTORIES = st.lists(WORD.map(lambda word: f"{PREFIX}/{word}"), max_size=4).map(tuple)
 IDENTS = st.lists(
     st.builds(
         lambda name, number: Ident("acme", name, "1.0", f"{number:014}"),
@@ -266,8 +259,8 @@ METADATA = st.builds(
 
 @given(METADATA)
 @pytest.mark.slow
-def test_parsing_what_was_rendered_gives_it_back(meta: Metadata) -> None:
-    """All values are written; only known names."""
+def test_metadata_round_trips(meta: Metadata) -> None:
+    """Rendering produces only known file names."""
     files = render(meta)
     assert parse(files) == meta
     assert set(files) <= INDEXED
@@ -281,103 +274,103 @@ def test_parsing_what_was_rendered_gives_it_back(meta: Metadata) -> None:
 
 
 @given(st.dictionaries(st.sampled_from(sorted(INDEXED)), st.binary(max_size=200)))
-def test_reading_anything_raises_our_error_or_nothing(files: dict[str, bytes]) -> None:
-    """Metafiles come from others."""
+def test_arbitrary_content_raises_only_format_error(files: dict[str, bytes]) -> None:
+    """Metafiles are untrusted input."""
     with contextlib.suppress(FormatError):
-        assert parse({**BASE, **files}).ident.is_full
+        assert parse({**REQUIRED_FILES, **files}).ident.is_full
 
 
 def test_paths_of_a_relocatable_package_move_with_the_root() -> None:
-    """Only at the beginning of a path, and only if the package declares that nothing else contains
-    its root.
-    """
-    meta = parsed(
+    """Only a leading root is replaced, and only if the package is marked RELOCATABLE."""
+    meta = parse_with(
         RELOCATABLE=b"yes",
-        PATH=f"{HERE}/bin".encode(),
-        RUNTIME_PATH=f"{HERE}/bin:/usr/hab/pkgs/x".encode(),
-        INTERPRETERS=f"{HERE}/bin/sh".encode(),
-        CFLAGS=f"-I{HERE}/include -I/opt/hab/pkgs/y".encode(),
-        LDFLAGS=f"-L{HERE}/lib".encode(),
-        RUNTIME_ENVIRONMENT=f"A={HERE}/a:{HERE}/b\nB=--x={HERE} /x{HERE}".encode(),
+        PATH=f"{PREFIX}/bin".encode(),
+        RUNTIME_PATH=f"{PREFIX}/bin:/usr/hab/pkgs/x".encode(),
+        INTERPRETERS=f"{PREFIX}/bin/sh".encode(),
+        CFLAGS=f"-I{PREFIX}/include -I/opt/hab/pkgs/y".encode(),
+        LDFLAGS=f"-L{PREFIX}/lib".encode(),
+        RUNTIME_ENVIRONMENT=f"A={PREFIX}/a:{PREFIX}/b\nB=--x={PREFIX} /x{PREFIX}".encode(),
     )
-    there = f"/srv/x/pkgs/{WEB}"
+    new_prefix = f"/srv/x/pkgs/{WEB}"
     moved = reroot(meta, Path("/srv/x"))
-    assert moved.path == (f"{there}/bin",)
-    assert moved.runtime_path == (f"{there}/bin", "/usr/hab/pkgs/x")
-    assert moved.interpreters == (f"{there}/bin/sh",)
-    assert moved.cflags == f"-I{there}/include -I/opt/hab/pkgs/y"
-    assert moved.ldflags == f"-L{there}/lib"
-    assert moved.runtime_environment == {"A": f"{there}/a:{there}/b", "B": f"--x={there} /x{HERE}"}
+    assert moved.path == (f"{new_prefix}/bin",)
+    assert moved.runtime_path == (f"{new_prefix}/bin", "/usr/hab/pkgs/x")
+    assert moved.interpreters == (f"{new_prefix}/bin/sh",)
+    assert moved.cflags == f"-I{new_prefix}/include -I/opt/hab/pkgs/y"
+    assert moved.ldflags == f"-L{new_prefix}/lib"
+    assert moved.runtime_environment == {
+        "A": f"{new_prefix}/a:{new_prefix}/b",
+        "B": f"--x={new_prefix} /x{PREFIX}",
+    }
     assert reroot(meta, Path("/hab")) == meta
     assert reroot(replace(meta, relocatable=False), Path("/srv/x")) == replace(
         meta, relocatable=False
     )
 
 
-def test_paths_of_a_package_for_another_root_move_from_that_root() -> None:
-    """BUILD_ROOT has the former root."""
-    meta = parsed(
+def test_paths_are_relocated_from_the_build_root() -> None:
+    meta = parse_with(
         RELOCATABLE=b"yes",
         BUILD_ROOT=b"/tmp/r\n",
-        PATH=f"/tmp/r/pkgs/{WEB}/bin:{HERE}/bin".encode(),
+        PATH=f"/tmp/r/pkgs/{WEB}/bin:{PREFIX}/bin".encode(),
     )
     assert meta.path == (f"/tmp/r/pkgs/{WEB}/bin",)
-    assert reroot(meta, Path("/hab")).path == (f"{HERE}/bin",)
+    assert reroot(meta, Path("/hab")).path == (f"{PREFIX}/bin",)
 
 
-def test_reading_a_directory(tmp_path: Path) -> None:
-    """Metafiles from the disk, moved to the root; a service by its hook."""
+def test_metadata_is_read_from_a_directory_and_relocated(tmp_path: Path) -> None:
     release = tmp_path / "r"
     (release / "hooks").mkdir(parents=True)
     (release / "hooks/run").write_text("exec x")
-    for name, data in {**BASE, "RELOCATABLE": b"yes", "PATH": f"{HERE}/bin".encode()}.items():
+    for name, data in {
+        **REQUIRED_FILES,
+        "RELOCATABLE": b"yes",
+        "PATH": f"{PREFIX}/bin".encode(),
+    }.items():
         (release / name).write_bytes(data)
-    assert read(release).path == (f"{HERE}/bin",)
+    assert read(release).path == (f"{PREFIX}/bin",)
     assert read(release, Root(tmp_path)).path == (f"{tmp_path}/pkgs/{WEB}/bin",)
     assert read(release).is_service
 
 
-def test_a_release_that_is_removed_while_it_is_read_is_whole_or_absent(
+def test_release_removed_during_a_read_never_gives_partial_metadata(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Readers have no lock: a removed release has no IDENT, and a partly removed one does not
-    count.
-    """
+    """Readers take no lock, so a concurrent removal must appear as a missing IDENT."""
     release, gone = tmp_path / "r", tmp_path / "gone"
     release.mkdir()
     for name, data in {
-        **BASE,
+        **REQUIRED_FILES,
         "DEPS": f"{LIB}\n".encode(),
         "TDEPS": f"{LIB}\n".encode(),
         "SVC_USER": b"web\n",
     }.items():
         (release / name).write_bytes(data)
-    whole = read(release)
+    expected = read(release)
     reads = len(INDEXED)
     for removed_before in range(reads):
         count = iter(range(reads))
 
-        def watched(
+        def read_with_removal(
             path: Path,
             limit: int = limits.METAFILE_MAX,
             *,
-            at: int = removed_before,
+            removal_index: int = removed_before,
             count: Iterator[int] = count,
         ) -> bytes | None:
-            if next(count) == at:
+            if next(count) == removal_index:
                 release.rename(gone)
             return read_bounded(path, limit)
 
-        monkeypatch.setattr("hart.metafiles.read_bounded", watched)
+        monkeypatch.setattr("hart.metafiles.read_bounded", read_with_removal)
         with pytest.raises(FormatError, match="no metafile IDENT"):
             read(release)
         gone.rename(release)
     monkeypatch.undo()
-    assert read(release) == whole
+    assert read(release) == expected
 
 
-def test_reading_what_is_not_there_or_too_large(tmp_path: Path) -> None:
-    """A missing directory, and a metafile that would fill the memory."""
+def test_missing_oversized_or_non_regular_metafile_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(NotFoundError):
         read(tmp_path / "nowhere")
     (tmp_path / "IDENT").write_bytes(bytes(limits.METAFILE_MAX + 1))
@@ -389,7 +382,7 @@ def test_reading_what_is_not_there_or_too_large(tmp_path: Path) -> None:
         read(tmp_path)
     (tmp_path / "IDENT").unlink()
     (tmp_path / "IDENT").mkdir()
-    before = names(Path("/proc/self/fd"))
+    open_fds = list_entry_names(Path("/proc/self/fd"))
     with pytest.raises(FormatError, match="is a directory"):
         read(tmp_path)
-    assert names(Path("/proc/self/fd")) == before
+    assert list_entry_names(Path("/proc/self/fd")) == open_fds

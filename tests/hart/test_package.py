@@ -1,4 +1,4 @@
-"""hart.package: the metadata in a file."""
+"""Tests for reading the header and metadata of an artifact, a signed `.hart` package file."""
 
 from __future__ import annotations
 
@@ -14,26 +14,24 @@ from tests.support.paths import VECTORS
 HARTS = VECTORS / "hart"
 
 
-def test_an_artifact_shows_its_header_and_metadata(tmp_path: Path) -> None:
-    """Nothing is verified: this works without any key."""
+def test_header_and_metadata_are_read(tmp_path: Path) -> None:
+    """The signature is not verified, so no key is needed."""
     meta = metadata(ident())
     path = make_artifact(tmp_path, meta)
-    found = read_artifact(path)
-    assert found.metadata == meta
-    assert found.header.key == KEY.key
-    assert (found.path, found.size) == (path, path.stat().st_size)
+    artifact = read_artifact(path)
+    assert artifact.metadata == meta
+    assert artifact.header.key == KEY.key
+    assert (artifact.path, artifact.size) == (path, path.stat().st_size)
 
 
-def test_habitats_packages_are_shown() -> None:
-    """A real one with dependencies."""
-    found = read_artifact(HARTS / "neurosis-testapp3-0.1.0-20190327162559-x86_64-linux.hart")
-    assert str(found.metadata.ident) == "neurosis/testapp3/0.1.0/20190327162559"
-    assert found.metadata.tdeps[0].name in {"testapp2", "glibc"}
-    assert not found.metadata.is_service
+def test_real_habitat_package_is_read() -> None:
+    artifact = read_artifact(HARTS / "neurosis-testapp3-0.1.0-20190327162559-x86_64-linux.hart")
+    assert str(artifact.metadata.ident) == "neurosis/testapp3/0.1.0/20190327162559"
+    assert artifact.metadata.tdeps[0].name in {"testapp2", "glibc"}
+    assert not artifact.metadata.is_service
 
 
-def test_what_is_no_package_is_refused(tmp_path: Path) -> None:
-    """A missing file, a corrupt header, a signed file that is no archive."""
+def test_missing_or_corrupt_artifact_is_refused(tmp_path: Path) -> None:
     with pytest.raises(NotFoundError):
         read_artifact(tmp_path / "nowhere")
     with pytest.raises(FormatError):

@@ -1,4 +1,4 @@
-"""Targets (hart/target.py)."""
+"""Tests for targets, which name a package's architecture and OS, such as `x86_64-linux`."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from steadlib.errors import FormatError, UsageError
 
 
 @pytest.mark.parametrize("target", list(Target))
-def test_a_target_is_its_text(target: Target) -> None:
-    """Parsing the text, with the white space of a metafile, gives the target."""
+def test_target_round_trips_through_text(target: Target) -> None:
+    """Surrounding whitespace is ignored, because the text often comes from a file."""
     assert Target.parse(f" {target}\n") is target
     assert str(target) == target.value
 
@@ -28,7 +28,7 @@ def test_a_target_is_its_text(target: Target) -> None:
     ],
 )
 def test_an_unknown_target_is_refused(text: str) -> None:
-    """No guessing: a package for something else must not run here."""
+    """Guessing could run a package on the wrong platform."""
     with pytest.raises(FormatError) as caught:
         Target.parse(text)
     assert "x86_64-linux" in caught.value.next
@@ -45,17 +45,16 @@ def test_an_unknown_target_is_refused(text: str) -> None:
         ("AMD64", "Windows", Target.X86_64_WINDOWS),
     ],
 )
-def test_machines_have_several_names(machine: str, system: str, target: Target) -> None:
-    """`uname` calls the same machine differently on different systems."""
+def test_architecture_aliases_are_recognised(machine: str, system: str, target: Target) -> None:
+    """Operating systems use different names for the same architecture."""
     assert target_of(machine, system) is target
 
 
-def test_a_machine_without_a_target_is_an_error() -> None:
-    """No package can run on it."""
+def test_unsupported_architecture_is_an_error() -> None:
     with pytest.raises(UsageError, match="riscv64 Linux"):
         target_of("riscv64", "Linux")
 
 
-def test_this_host_has_a_target() -> None:
+def test_host_target_is_detected() -> None:
     """The tests run on Linux."""
     assert host_target() in (Target.X86_64_LINUX, Target.AARCH64_LINUX)

@@ -1,4 +1,7 @@
-"""Bounded TOML (hart/toml.py)."""
+"""Tests for `hart.toml`, which wraps `tomllib` with size limits and better error messages.
+
+A scan before parsing rejects "bombs", documents that would take excessive time or memory.
+"""
 
 from __future__ import annotations
 
@@ -42,8 +45,7 @@ DOCUMENTS = st.dictionaries(
 
 @given(DOCUMENTS)
 @pytest.mark.slow
-def test_reading_what_was_written_is_the_identity(data: dict[str, object]) -> None:
-    """Every kind of value, any text as key."""
+def test_document_round_trips(data: dict[str, object]) -> None:
     text = toml.dumps(data)
     assert toml.loads(text, thing="document") == data
     assert toml.loads(text.encode(), thing="document") == data
@@ -55,8 +57,7 @@ def test_reading_what_was_written_is_the_identity(data: dict[str, object]) -> No
 @example('a = """x\\"""y"""""\n[t]')
 @example('a = "#" # "')
 @example("a = '\\'\nb = 2")
-def test_the_scan_refuses_nothing_that_is_small(text: str) -> None:
-    """Small texts pass no cap: what tomllib reads is read, what it refuses is refused."""
+def test_small_input_gives_the_same_result_as_tomllib(text: str) -> None:
     try:
         expected = tomllib.loads(text)
     except ValueError:
@@ -67,13 +68,12 @@ def test_the_scan_refuses_nothing_that_is_small(text: str) -> None:
 
 
 @given(st.binary(max_size=60))
-def test_any_bytes_are_a_document_or_refused(data: bytes) -> None:
-    """Never another exception."""
+def test_arbitrary_bytes_parse_or_raise_input_error(data: bytes) -> None:
     try:
-        read = toml.loads(data, thing="bytes")
+        parsed = toml.loads(data, thing="bytes")
     except InputError:
         return
-    assert repr(read) == repr(tomllib.loads(data.decode("utf-8-sig")))
+    assert repr(parsed) == repr(tomllib.loads(data.decode("utf-8-sig")))
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_any_bytes_are_a_document_or_refused(data: bytes) -> None:
     ],
 )
 def test_an_error_names_line_and_column(text: str | bytes, line: int, column: int) -> None:
-    """In the message for people, and as data for tools."""
+    """The position appears both in the message and in the error's structured data."""
     with pytest.raises(FormatError, match=f"plan.toml: line {line}, column {column}: ") as caught:
         toml.loads(text, thing="plan.toml")
     if isinstance(text, str):
@@ -97,12 +97,12 @@ def test_an_error_names_line_and_column(text: str | bytes, line: int, column: in
 
 @pytest.mark.parametrize("text", ["\ufeffa = 1", "\ufeffa = 1".encode(), b"\xef\xbb\xbfa = 1\r\n"])
 def test_a_byte_order_mark_changes_nothing(text: str | bytes) -> None:
-    """Windows editors write one, and CRLF."""
+    """Windows editors write a byte order mark and CRLF line endings."""
     assert toml.loads(text, thing="plan.toml") == {"a": 1}
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("port =\u00a08080", "line 1, column 7: a non-breaking space"),
         ("\u00a0port = 8080", "line 1, column 1: a non-breaking space"),
@@ -110,9 +110,9 @@ def test_a_byte_order_mark_changes_nothing(text: str | bytes) -> None:
         ("a = 1\n\ufeffb = 1", "line 2, column 1: an invisible character"),
     ],
 )
-def test_a_character_that_only_looks_right_is_named(text: str, says: str) -> None:
-    """Copied from a web page or a word processor: tomllib calls it invalid without naming it."""
-    with pytest.raises(FormatError, match=says):
+def test_lookalike_character_is_identified_in_the_error(text: str, message: str) -> None:
+    """Such characters come from pasted text, and tomllib's error does not name them."""
+    with pytest.raises(FormatError, match=message):
         toml.loads(text, thing="user.toml")
 
 
@@ -145,19 +145,19 @@ def test_toml_bombs_are_refused_before_they_are_parsed(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """tomllib never sees them, and the scan takes memory in proportion to the text."""
-    text, says = BOMBS[name]
+    text, message = BOMBS[name]
     monkeypatch.setattr(tomllib, "loads", lambda _text: pytest.fail("tomllib was given a bomb"))
     tracemalloc.start()
     try:
-        with pytest.raises(LimitError, match=says):
+        with pytest.raises(LimitError, match=message):
             toml.loads(text, thing="bomb")
         assert tracemalloc.get_traced_memory()[1] < 20 * len(text) + 1_000_000
     finally:
         tracemalloc.stop()
 
 
-def test_a_limit_names_the_line() -> None:
-    """Comments and strings over several lines do not shift it."""
+def test_limit_error_reports_the_line() -> None:
+    """Comments and multi-line strings must not shift the line number."""
     text = "# c\na = \"\"\"\n\n\n\"\"\"\nb = '''\n'''\n" + "c." * 40 + "c = 1"
     with pytest.raises(LimitError, match="line 8: ") as caught:
         toml.loads(text, thing="plan.toml")
@@ -198,19 +198,18 @@ def test_depth_is_bounded_however_it_is_written() -> None:
     "number", ["9223372036854775808", "-9223372036854775809", "0xffffffffffffffff", "1" + "0" * 400]
 )
 def test_an_integer_beyond_64_bits_is_refused(number: str) -> None:
-    """TOML has 64 bits, and so do the formats that carry the value on."""
+    """TOML integers are 64-bit, as are those of the formats that later carry the value."""
     with pytest.raises(FormatError, match="64 bits"):
         toml.loads(f"a = [{{b = {number}}}]", thing="document")
 
 
 def test_a_date_that_does_not_exist_is_refused() -> None:
-    """Python's own error for it is not TOML's."""
     with pytest.raises(FormatError, match="document"):
         toml.loads("a = 2023-02-30", thing="document")
 
 
 def test_a_file_is_read_up_to_the_limit_only(tmp_path: Path) -> None:
-    """50 MB cost no more than the limit."""
+    """Memory use depends on the size limit, not on the size of the file."""
     path = tmp_path / "user.toml"
     path.write_text("port = 1\n")
     assert toml.load(path) == {"port": 1}
@@ -228,19 +227,17 @@ def test_a_file_is_read_up_to_the_limit_only(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("value", [None, object(), {1: 2}, b"bytes"])
-def test_what_toml_cannot_hold_is_refused(value: object) -> None:
-    """The value comes from JSON or from Python."""
+def test_unrepresentable_value_is_refused(value: object) -> None:
     with pytest.raises(FormatError, match="cannot be written"):
         toml.dumps({"a": {"b": value}})
 
 
 def test_values_of_every_type_are_read() -> None:
-    """As Python's own."""
-    read = toml.loads(
+    parsed = toml.loads(
         's="x"\ni=1\nf=1.5\nb=true\nd=1979-05-27\nt=07:32:00\nz=1979-05-27T07:32:00Z\na=[1,[2]]\n[t2]\nk={v=1}',
         thing="d",
     )
-    assert read == {
+    assert parsed == {
         "s": "x",
         "i": 1,
         "f": 1.5,

@@ -1,5 +1,6 @@
-"""Habitat's own artifacts and keys, byte for byte (tests/vectors): each line of the README
-there.
+"""Compatibility tests against package files and keys that Chef Habitat produced.
+
+The README in tests/vectors describes the files.
 """
 
 from __future__ import annotations
@@ -15,14 +16,14 @@ from hart.keys.cache import KeyCache, SecretBoxKey, SecretSigningKey, parse_key
 from steadlib.errors import FormatError, TrustError
 from tests.support.paths import VECTORS
 
-GOOD = sorted((VECTORS / "hart").glob("neurosis-*.hart")) + sorted(
+VALID_ARTIFACTS = sorted((VECTORS / "hart").glob("neurosis-*.hart")) + sorted(
     (VECTORS / "hart").glob("happyhumans-*.hart")
 )
 KEYS = [path for path in sorted((VECTORS / "keys").iterdir()) if "invalid" not in path.name]
 INVALID_KEYS = sorted((VECTORS / "keys").glob("*invalid-version*"))
 
 
-def name(path: Path) -> str:
+def get_file_name(path: Path) -> str:
     return path.name
 
 
@@ -34,18 +35,16 @@ def cache(tmp_path: Path) -> KeyCache:
     return cache
 
 
-def test_every_vector_is_there() -> None:
+def test_all_vector_files_are_present() -> None:
     """A glob that finds nothing would pass every test below."""
-    assert len(GOOD) == 4
+    assert len(VALID_ARTIFACTS) == 4
     assert len(KEYS) == 11
     assert len(INVALID_KEYS) == 3
 
 
-@pytest.mark.parametrize("path", GOOD, ids=name)
+@pytest.mark.parametrize("path", VALID_ARTIFACTS, ids=get_file_name)
 def test_habitats_artifacts_verify(path: Path, cache: KeyCache) -> None:
-    """The signature, the digest, and that the key is the origin's; the stream is left at the
-    payload, an xz stream.
-    """
+    """Verification leaves the stream at the start of the xz payload."""
     with path.open("rb") as stream:
         verified = artifact.verify(stream, cache.public, thing=path.name)
         assert stream.read(6) == b"\xfd7zXZ\x00"
@@ -54,7 +53,7 @@ def test_habitats_artifacts_verify(path: Path, cache: KeyCache) -> None:
     artifact.authorise_key(verified.header.key, Ident(origin, package))
 
 
-@pytest.mark.parametrize("path", GOOD, ids=name)
+@pytest.mark.parametrize("path", VALID_ARTIFACTS, ids=get_file_name)
 def test_signing_habitats_payloads_again_gives_the_same_bytes(
     path: Path, cache: KeyCache, tmp_path: Path
 ) -> None:
@@ -74,7 +73,7 @@ def test_signing_habitats_payloads_again_gives_the_same_bytes(
 
 
 def test_the_checksum_is_what_habitat_computes() -> None:
-    """BLAKE2b-256 of the whole file, from Habitat's own test."""
+    """The expected BLAKE2b-256 digest comes from Habitat's own test suite."""
     path = VECTORS / "hart" / "happyhumans-possums-8.1.4-20160427165340-x86_64-linux.hart"
     assert (
         artifact.checksum(path)
@@ -83,7 +82,7 @@ def test_the_checksum_is_what_habitat_computes() -> None:
 
 
 def test_verify_refuses_a_repacked_payload_under_an_old_header(cache: KeyCache) -> None:
-    """Upstream's fixture for it: a well formed header, a valid signature, another payload."""
+    """This Habitat fixture has a valid header and signature but a different payload."""
     path = next((VECTORS / "hart").glob("unhappyhumans-*.hart"))
     with path.open("rb") as stream:
         header = artifact.read_header(stream)
@@ -94,7 +93,6 @@ def test_verify_refuses_a_repacked_payload_under_an_old_header(cache: KeyCache) 
 
 
 def test_a_corrupt_artifact_is_refused_at_its_key_name(cache: KeyCache) -> None:
-    """The line is named."""
     with (
         (VECTORS / "hart" / "bogus_and_corrupt.hart").open("rb") as stream,
         pytest.raises(FormatError, match=r"line 2: .*not-valid-ident"),
@@ -102,27 +100,28 @@ def test_a_corrupt_artifact_is_refused_at_its_key_name(cache: KeyCache) -> None:
         artifact.verify(stream, cache.public, thing="bogus")
 
 
-@pytest.mark.parametrize("path", KEYS, ids=name)
+@pytest.mark.parametrize("path", KEYS, ids=get_file_name)
 def test_habitats_keys_parse_and_are_stored_under_their_names(path: Path, cache: KeyCache) -> None:
-    """The same bytes as Habitat writes, where the fixture has no newline added."""
+    """The stored file equals Habitat's, apart from any trailing newline in the fixture."""
     key = parse_key(path.read_bytes())
     assert key.key.file_name(key.kind) == path.name
     assert (cache.path / path.name).read_bytes() == path.read_bytes().rstrip(b"\n")
 
 
 @pytest.mark.parametrize(
-    "path", [path for path in KEYS if path.name.endswith((".sig.key", ".box.key"))], ids=name
+    "path",
+    [path for path in KEYS if path.name.endswith((".sig.key", ".box.key"))],
+    ids=get_file_name,
 )
-def test_the_halves_of_each_pair_belong_together(path: Path) -> None:
-    """The public key of the secret file is the one in the public file."""
+def test_secret_key_matches_its_public_key_file(path: Path) -> None:
     secret = parse_key(path.read_bytes())
     assert isinstance(secret, SecretSigningKey | SecretBoxKey)
     assert parse_key((path.parent / f"{secret.key}.pub").read_bytes()) == secret.public
 
 
-@pytest.mark.parametrize("path", INVALID_KEYS, ids=name)
+@pytest.mark.parametrize("path", INVALID_KEYS, ids=get_file_name)
 def test_keys_with_an_unknown_tag_are_refused(path: Path, tmp_path: Path) -> None:
-    """As text, and as a file in the cache."""
+    """Both the parser and the cache listing report the tag."""
     with pytest.raises(FormatError, match="NONSENSE-1"):
         parse_key(path.read_bytes())
     shutil.copy(path, tmp_path / path.name)

@@ -1,4 +1,4 @@
-"""The order of versions and idents (hart/version.py)."""
+"""Tests for ordering versions and package identifiers (idents) compatibly with Chef Habitat."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from hart.ident import Ident
 from hart.version import compare_versions, ident_key, version_key
 
-# Few letters and short numbers, so that versions meet in every rule.
+# A small alphabet makes similar versions likely, which exercises every tie-breaking rule.
 VERSIONS = st.one_of(
     st.text("0129.-abv~", max_size=8),
     st.from_regex(r"v?[0-9]{1,3}(\.[0-9]{1,2}){0,3}(-?(beta|rc)[0-9]{0,2})?", fullmatch=True),
@@ -21,10 +21,10 @@ VERSIONS = st.one_of(
 )
 
 
-def slow_compare(a: str, b: str) -> int:
-    """The rules of the docstring, one after the other, without keys."""
+def reference_compare(a: str, b: str) -> int:
+    """Compare two versions by applying the documented rules directly, without sort keys."""
 
-    def read(version: str) -> tuple[list[int], str] | None:
+    def split_version(version: str) -> tuple[list[int], str] | None:
         start = next((index for index, char in enumerate(version) if char in "0123456789"), None)
         if start is None:
             return None
@@ -38,7 +38,7 @@ def slow_compare(a: str, b: str) -> int:
                 return numbers, rest[1:] if len(rest) > 1 and rest[0] == "-" else rest
             rest = rest[1:]
 
-    left, right = read(a), read(b)
+    left, right = split_version(a), split_version(b)
     if left is None or right is None:
         if left is None and right is None:
             return (a > b) - (a < b)
@@ -72,8 +72,8 @@ def slow_compare(a: str, b: str) -> int:
         ("0.9", "0.10"),
     ],
 )
-def test_order_is_habitats_where_habitat_has_one(older: str, newer: str) -> None:
-    """Pairs that Habitat orders in an unexpected way."""
+def test_order_matches_habitat(older: str, newer: str) -> None:
+    """Habitat orders some of these pairs in a surprising way."""
     assert compare_versions(older, newer) == -1
     assert compare_versions(newer, older) == 1
 
@@ -91,9 +91,7 @@ def test_order_is_habitats_where_habitat_has_one(older: str, newer: str) -> None
     ],
 )
 def test_order_is_defined_where_habitat_fails(older: str, newer: str) -> None:
-    """Empty parts, no digits, numbers beyond 64 bits: errors or contradictions upstream, one answer
-    here.
-    """
+    """Habitat fails or is inconsistent with empty parts, no digits or numbers beyond 64 bits."""
     assert compare_versions(older, newer) == -1
     assert compare_versions(newer, older) == 1
 
@@ -102,10 +100,8 @@ def test_order_is_defined_where_habitat_fails(older: str, newer: str) -> None:
     ("a", "b"),
     [("1.0", "1"), ("v1", "1"), ("1-a", "1a"), ("01.02", "1.2"), (".5", "5"), ("1.0.0-rc", "1-rc")],
 )
-def test_different_texts_may_be_one_version(a: str, b: str) -> None:
-    """Missing numbers are 0, junk in front is ignored, and one dash before an extension does not
-    count.
-    """
+def test_equivalent_spellings_compare_equal(a: str, b: str) -> None:
+    """Missing numbers count as 0. A non-numeric prefix and one dash before a suffix are ignored."""
     assert compare_versions(a, b) == 0
     assert version_key(a) == version_key(b)
 
@@ -121,22 +117,18 @@ def test_different_texts_may_be_one_version(a: str, b: str) -> None:
         (["17.1.0-dev.cloud", "19.1.0.", "19.1.0.dev-cloud"], "19.1.0.dev-cloud"),
     ],
 )
-def test_latest_is_what_habitats_depot_answers(published: list[str], latest: str) -> None:
-    """The odd versions in the depot's own tests, with the answers that those expect."""
+def test_latest_version_matches_habitats_depot(published: list[str], latest: str) -> None:
+    """The cases come from the test suite of Habitat's package server."""
     assert max(published, key=version_key) == latest
 
 
 @given(VERSIONS, VERSIONS)
-def test_order_agrees_with_its_slow_twin(a: str, b: str) -> None:
-    """The key gives the same order as the separate rules."""
-    assert compare_versions(a, b) == slow_compare(a, b)
+def test_order_matches_the_reference_implementation(a: str, b: str) -> None:
+    assert compare_versions(a, b) == reference_compare(a, b)
 
 
 @given(VERSIONS, VERSIONS)
 def test_order_is_total_and_antisymmetric(a: str, b: str) -> None:
-    """Every pair has an answer, and the opposite one the other way round; whatever Habitat's `cmp`
-    does.
-    """
     assert compare_versions(a, b) == -compare_versions(b, a)
     assert (compare_versions(a, b) == 0) == (version_key(a) == version_key(b))
     if version_key(a) == version_key(b):
@@ -145,7 +137,6 @@ def test_order_is_total_and_antisymmetric(a: str, b: str) -> None:
 
 @given(VERSIONS, VERSIONS, VERSIONS)
 def test_order_is_transitive(a: str, b: str, c: str) -> None:
-    """Sorted by comparing, each is at most every later one."""
     first, second, third = sorted([a, b, c], key=functools.cmp_to_key(compare_versions))
     assert compare_versions(first, second) <= 0
     assert compare_versions(second, third) <= 0
@@ -162,7 +153,7 @@ def test_order_is_transitive(a: str, b: str, c: str) -> None:
         ]
     )
 )
-def test_idents_sort_to_one_list_from_any_order(shuffled: list[tuple[str, str]]) -> None:
+def test_ident_sorting_is_independent_of_input_order(shuffled: list[tuple[str, str]]) -> None:
     """Equal versions are ordered by release, equal releases by the version's text."""
     idents = sorted(
         (Ident("core", "redis", version, release) for version, release in shuffled), key=ident_key
@@ -176,9 +167,7 @@ def test_idents_sort_to_one_list_from_any_order(shuffled: list[tuple[str, str]])
 
 
 def test_a_missing_part_sorts_lowest() -> None:
-    """`core/redis` before any of its versions, a version before any of its releases, origins and
-    names by text.
-    """
+    """A partial ident sorts before its completions. Origins and names sort alphabetically."""
     texts = [
         "acme/web",
         "core/redis",

@@ -1,4 +1,8 @@
-"""Builds with real tools: Buildah and crane from conda-forge, the others from Debian."""
+"""Integration tests for building packages from Dockerfiles and registry images.
+
+They use real tools: Buildah and crane from conda-forge, and a registry and umoci from Debian. A
+plan is a package's build recipe, and `Workshop` builds plans under a temporary root.
+"""
 
 from __future__ import annotations
 
@@ -146,8 +150,8 @@ def workshop(tools) -> Workshop:
     return Workshop(Path(tools["HOME"], "workshop"))
 
 
-def write_plan(workshop: Workshop, name: str, table: str, **files: str) -> Path:
-    text = f'[package]\norigin = "acme"\nname = "{name}"\nversion = "1"\n[image]\n{table}\n'
+def write_plan(workshop: Workshop, name: str, image_table: str, **files: str) -> Path:
+    text = f'[package]\norigin = "acme"\nname = "{name}"\nversion = "1"\n[image]\n{image_table}\n'
     return workshop.plan("", name=name, file="stead.toml", habitat__plan_dot_toml=text, **files)
 
 
@@ -162,10 +166,12 @@ def read_files(package) -> dict[str, bytes]:
 
 @pytest.mark.usefixtures("base")
 def test_a_dockerfile_is_rebuilt_only_when_its_sources_change(workshop, tools) -> None:
-    table = 'dockerfile = "Dockerfile"\ntarget = "web"\nargs = { WORD = "hi" }'
+    image_table = 'dockerfile = "Dockerfile"\ntarget = "web"\nargs = { WORD = "hi" }'
     ignores = {"_dot_gitignore": "private\n", "_dot_dockerignore": "notes\n.*ignore\nDockerfile\n"}
     sources = dict.fromkeys(["code", "notes", "private", "_dot_env"], "1")
-    application = write_plan(workshop, "web", table, Dockerfile=DOCKERFILE, **ignores, **sources)
+    application = write_plan(
+        workshop, "web", image_table, Dockerfile=DOCKERFILE, **ignores, **sources
+    )
     (application / "link").symlink_to("/data")
     run("git", "init", "-q", cwd=application)
     first = workshop.install(build(workshop, application, tools))
@@ -174,7 +180,8 @@ def test_a_dockerfile_is_rebuilt_only_when_its_sources_change(workshop, tools) -
     assert files["built"].startswith(b"hi ")
     assert "run-image --exec /check" in first.metadata.service
     assert read_image_settings(first.metadata).stop_signal == "QUIT"
-    with pytest.raises(FormatError):  # Every released supervisor does this before it starts one.
+    # Older supervisors parse the signal first, so they refuse to start the package.
+    with pytest.raises(FormatError):
         parse_signal(first.metadata.shutdown_signal, subject="")
     with pytest.raises(UsageError):
         select_packages([first], None, InstalledTree(workshop.root))
@@ -200,17 +207,19 @@ def test_a_dockerfile_is_rebuilt_only_when_its_sources_change(workshop, tools) -
 
 
 @pytest.mark.usefixtures("base")
-def test_the_included_history_has_no_remote(workshop, tools) -> None:
-    table = 'dockerfile = "Dockerfile"\ninclude = [".git"]'
-    application = write_plan(workshop, "git", table, Dockerfile="FROM base\nCOPY .git /git\n")
-    for words in ("init", "commit --allow-empty -m a", "tag v1", "remote add origin /secret"):
-        run("git", "-c", "user.name=a", "-c", "user.email=a@b", *words.split(), cwd=application)
+def test_included_git_directory_has_no_remote(workshop, tools) -> None:
+    image_table = 'dockerfile = "Dockerfile"\ninclude = [".git"]'
+    application = write_plan(workshop, "git", image_table, Dockerfile="FROM base\nCOPY .git /git\n")
+    for git_args in ("init", "commit --allow-empty -m a", "tag v1", "remote add origin /secret"):
+        run("git", "-c", "user.name=a", "-c", "user.email=a@b", *git_args.split(), cwd=application)
     files = read_files(workshop.install(build(workshop, application, tools)))
     assert "git/refs/tags/v1" in files
     assert b"remote" not in files["git/config"]
 
 
-def test_a_reference_needs_its_digest_and_a_login_but_no_builder(workshop, tools, base) -> None:
+def test_registry_image_needs_a_pinned_digest_and_login_but_no_builder(
+    workshop, tools, base
+) -> None:
     environ = tools | {"STEAD_IMAGE_BUILDER": "none"}
     application = write_plan(workshop, "ready", f'reference = "{base}:latest"')
     with pytest.raises(PlanError):
@@ -220,9 +229,9 @@ def test_a_reference_needs_its_digest_and_a_login_but_no_builder(workshop, tools
     )
     with pytest.raises(UnavailableError):
         build(workshop, application, environ | {"DOCKER_CONFIG": str(application)})
-    built = build(workshop, application, environ)
-    assert read_image_settings(workshop.install(built).metadata).command == (PLATFORM,)
-    envelopes = map(json.loads, beside(built.path).read_text().splitlines())
+    result = build(workshop, application, environ)
+    assert read_image_settings(workshop.install(result).metadata).command == (PLATFORM,)
+    envelopes = map(json.loads, beside(result.path).read_text().splitlines())
     sbom, provenance = (base64.b64decode(envelope["payload"]).decode() for envelope in envelopes)
     assert "pkg:apk/linux/musl@1" in sbom
     assert pinned.hashes[f"{base}:latest"] in provenance

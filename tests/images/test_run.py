@@ -1,4 +1,8 @@
-"""Images under a real supervisor and holder, with runc and pasta."""
+"""Integration tests that run container images under a real supervisor, with runc and pasta.
+
+`host` is the supervisor. `build(root, N)` installs version N of a web server that responds with its
+version. SHOP and BLOG are two such services, and a plan is a package's build recipe.
+"""
 
 from __future__ import annotations
 
@@ -92,24 +96,26 @@ def host(root: Root) -> Iterator[Supervised]:
         yield host
 
 
-def run_in(root: Root, script: str, name: str = SHOP) -> str:
+def run_in_container(root: Root, script: str, name: str = SHOP) -> str:
+    """Run a bash script inside the service's container and return its output."""
     result = stead(root, "svc", "exec", name, "bash", "-ec", script)
     assert result.returncode == 0, result.stderr
     return result.stdout.strip()
 
 
 def update(host: Supervised, release: str) -> None:
+    """Load `release` and wait until it has replaced the old instance."""
     ident = Ident.parse(release)
     host.load(release, force=True)
     host.until("the release serves", lambda: get(PORTS[ident.name]) == ident.version)
     host.until("one instance is left", lambda: {"earlier", "next"}.isdisjoint(host.row(ident.name)))
 
 
-def test_the_settings_of_the_image_apply_and_its_root_has_no_privileges(root, host) -> None:
+def test_image_settings_apply_and_container_root_is_unprivileged(root, host) -> None:
     pid = host.load(build(root, 1, Volumes={"/data": {}}))["pid"]
     assert get() == "1"
-    assert run_in(root, "id -u; pwd; cat /etc/greeting").split() == ["0", "/app", "hello"]
-    run_in(root, "echo >/data/by-root; ! unshare --user ls")
+    assert run_in_container(root, "id -u; pwd; cat /etc/greeting").split() == ["0", "/app", "hello"]
+    run_in_container(root, "echo >/data/by-root; ! unshare --user ls")
     uid, volume = pwd.getpwnam(f"hab-{SHOP}").pw_uid, root.service(SHOP) / "data/data"
     assert (volume / "by-root").stat().st_uid == uid
     assert (volume / "seed").stat().st_uid == get_range_start(uid) + 33
@@ -123,10 +129,10 @@ def test_the_settings_of_the_image_apply_and_its_root_has_no_privileges(root, ho
 
     host.apply(f"{SHOP}.default", 1, "port = 9000\n[env]\nGREETING = \"a 'b'\\n$c\"")
     host.until_again(SHOP, pid)
-    assert (get(9000), run_in(root, "cat /etc/greeting")) == ("1", "a 'b'\n$c")
+    assert (get(9000), run_in_container(root, "cat /etc/greeting")) == ("1", "a 'b'\n$c")
     assert "got QUIT" in (root.service(SHOP) / "logs/run.log").read_text()
     host.ask("stop", name=SHOP, wait_s=60)
-    assert run_in(root, "ls /data").split() == ["by-root", "seed"]
+    assert run_in_container(root, "ls /data").split() == ["by-root", "seed"]
 
 
 def test_the_port_is_discovered_and_stays_closed_until_the_image_listens(root, host) -> None:
@@ -139,7 +145,7 @@ def test_the_port_is_discovered_and_stays_closed_until_the_image_listens(root, h
     host.until("the entry point runs", lambda: "started" in log.read_text())
     host.until("a probe has failed", lambda: "code 125" in host.row(SHOP)["because"])
     assert get() == "ConnectionRefusedError"
-    run_in(root, "echo >/tmp/go")
+    run_in_container(root, "echo >/tmp/go")
     host.until_state(SHOP, "ready")
     assert not get(path="/peer").startswith("127.")  # Many programs trust such clients.
     subprocess.run(["ip", "address", "add", "192.0.2.7", "dev", "lo"], check=True)
@@ -150,11 +156,14 @@ def test_the_health_check_runs_in_the_instance_and_is_killed_if_it_hangs(root, h
     check = {"Test": ["CMD-SHELL", "[ ! -e ${MARKER?} ] || sleep 777"], "Timeout": 3 * 10**9}
     host.apply(f"{SHOP}.default", 1, '[env]\nMARKER = "/tmp/hang"')
     host.load(build(root, 1, Healthcheck=check | {"Interval": 10**9, "Retries": 2}))
-    run_in(root, "echo >/tmp/hang")
-    host.until("it is unhealthy", lambda: host.row(SHOP)["health"] == "unhealthy")
-    run_in(root, "rm /tmp/hang")
-    host.until("it is healthy", lambda: host.row(SHOP)["health"] == "healthy")
-    assert run_in(root, "grep -las '77[7]' /proc/*/cmdline | grep -c . || :") in ("0", "1")
+    run_in_container(root, "echo >/tmp/hang")
+    host.until("the service is unhealthy", lambda: host.row(SHOP)["health"] == "unhealthy")
+    run_in_container(root, "rm /tmp/hang")
+    host.until("the service is healthy", lambda: host.row(SHOP)["health"] == "healthy")
+    assert run_in_container(root, "grep -las '77[7]' /proc/*/cmdline | grep -c . || :") in (
+        "0",
+        "1",
+    )
 
 
 def test_a_worker_has_its_own_instance_and_reaches_a_bind(root, host) -> None:
@@ -188,15 +197,16 @@ def test_names_are_resolved_by_a_server_on_the_loopback_of_the_host(root, tmp_pa
 
         host.load(build(root, 1))
         threading.Thread(target=respond).start()
-        assert run_in(root, "getent ahostsv4 mail.test").startswith("192.0.2.9 ")
+        assert run_in_container(root, "getent ahostsv4 mail.test").startswith("192.0.2.9 ")
 
 
 @contextmanager
 def count_responses() -> Iterator[Counter[str]]:
-    responses, is_over = Counter[str](), threading.Event()
+    """Send requests to both services in the background and count the responses by body."""
+    responses, stop_event = Counter[str](), threading.Event()
 
     def request(port: int) -> None:
-        while not is_over.wait(0.01):
+        while not stop_event.wait(0.01):
             responses[get(port)] += 1
 
     threads = [threading.Thread(target=request, args=[port]) for port in [*PORTS.values()] * 2]
@@ -205,7 +215,7 @@ def count_responses() -> Iterator[Counter[str]]:
     try:
         yield responses
     finally:
-        is_over.set()
+        stop_event.set()
         for thread in threads:
             thread.join()
 
@@ -233,24 +243,24 @@ def test_two_images_on_port_80_serve_through_updates_and_kills(root, host) -> No
     assert set(responses) == {"1", "2", "4"}
 
 
-def test_data_outside_volumes_is_kept_until_the_plan_names_it(root, host) -> None:
+def test_data_outside_volumes_blocks_updates_until_the_plan_declares_it(root, host) -> None:
     first = build(root, 1)
     pid = host.load(first)["pid"]
     assert "unsaved" not in host.row(SHOP)
-    run_in(
+    run_in_container(
         root,
         "mkdir uploads; echo a >uploads/a; chown -R 33 uploads; echo b >x.db; echo c >x.db-wal",
     )
-    read, data = "cat uploads/a x.db; stat -c %u uploads/a", ["a", "b", "33"]
+    read_script, data = "cat uploads/a x.db; stat -c %u uploads/a", ["a", "b", "33"]
     os.kill(pid, signal.SIGKILL)
     pid = host.until_again(SHOP, pid)["pid"]
     host.apply(f"{SHOP}.default", 1, '[env]\nGREETING = "hi"')
     pid = host.until_again(SHOP, pid)["pid"]
-    assert run_in(root, read).split() == data
+    assert run_in_container(root, read_script).split() == data
 
-    with pytest.raises(ServiceError) as refusal:
+    with pytest.raises(ServiceError) as caught:
         host.load(build(root, 2), force=True)
-    assert refusal.value.error_code == ErrorCode.UNSAVED_DATA
+    assert caught.value.error_code == ErrorCode.UNSAVED_DATA
     row = host.row(SHOP)
     assert row["pid"] == pid
     assert row["unsaved"]["volumes"] == {"directories": ["/app/uploads"], "files": ["/app/x.db"]}
@@ -260,20 +270,20 @@ def test_data_outside_volumes_is_kept_until_the_plan_names_it(root, host) -> Non
         first,
     ):
         update(host, release)
-        assert run_in(root, read).split() == data
+        assert run_in_container(root, read_script).split() == data
         assert "unsaved" not in host.row(SHOP)
     assert (root.service(SHOP) / "data/.files/app/x.db-wal").read_text() == "c\n"
-    with pytest.raises(ServiceError) as refusal:
+    with pytest.raises(ServiceError) as caught:
         host.load(str(lay_package(root, f"t/{SHOP}/4/20260101000000")), force=True)
-    assert refusal.value.error_code == ErrorCode.UNSAVED_DATA
+    assert caught.value.error_code == ErrorCode.UNSAVED_DATA
 
 
-def test_a_rollback_keeps_the_data_that_no_plan_names(root, host) -> None:
+def test_rollback_keeps_data_outside_declared_volumes(root, host) -> None:
     first = build(root, 1)
     host.load(build(root, 2))
-    run_in(root, "mkdir notes; echo a >notes/a.md")
+    run_in_container(root, "mkdir notes; echo a >notes/a.md")
     update(host, first)
-    assert run_in(root, "cat notes/a.md") == "a"
+    assert run_in_container(root, "cat notes/a.md") == "a"
 
 
 @pytest.mark.timeout(600)
@@ -287,7 +297,7 @@ def test_no_sequence_of_changes_loses_a_write(root, host, seed) -> None:
         action = rng.choice(["kill", "configure", "update", "roll back"])
         script = rng.choice([f"echo {step} >{path}", f"echo {step} >{path}~; mv {path}~ {path}"])
         print(f"{script}; then {action}")
-        run_in(root, f"mkdir -p {Path(path).parent}; {script}")
+        run_in_container(root, f"mkdir -p {Path(path).parent}; {script}")
         written[path], row = str(step), host.row(SHOP)
         if action == "kill":
             os.kill(row["pid"], signal.SIGKILL)
@@ -302,7 +312,7 @@ def test_no_sequence_of_changes_loses_a_write(root, host, seed) -> None:
             advice = Volumes(**row.get("unsaved", {}).get("volumes", {})).format_settings()
             releases.append(build(root, step, advice.replace(" and ", "\n")))
             update(host, releases[-1])
-        assert run_in(root, f"cat {' '.join(written)}").split() == [*written.values()]
+        assert run_in_container(root, f"cat {' '.join(written)}").split() == [*written.values()]
 
 
 def test_the_services_of_a_compose_file_share_their_volume(root, host, tmp_path) -> None:
@@ -319,7 +329,7 @@ def test_the_services_of_a_compose_file_share_their_volume(root, host, tmp_path)
     host.load(f"t/{SHOP}")
     report = root.service(SHOP) / "data/data/mail"
     host.until("the worker has run", lambda: report.exists() and report.read_text())
-    assert (get(), run_in(root, "cat /data/mail")) == ("1", "migrated")
+    assert (get(), run_in_container(root, "cat /data/mail")) == ("1", "migrated")
 
 
 def test_a_release_hook_and_a_job_use_the_volumes(root, host) -> None:
@@ -335,23 +345,23 @@ cron = "0 0 1 1 *"
         pid = host.load(build(root, 1, plan, Volumes={"/data": {}}))["pid"]
     finally:
         shutil.rmtree(hooks)
-    run_in(root, "sed s/a/b/ db.json >new; mv new db.json")  # This replaces the link.
+    run_in_container(root, "sed s/a/b/ db.json >new; mv new db.json")  # This replaces the link.
     assert "unsaved" not in host.row(SHOP)
     host.ask("restart", name=SHOP, wait_s=60)
     host.until_again(SHOP, pid)
     result = stead(root, "svc", "run-once", SHOP, "--process=report")
     assert result.returncode == 0, result.stderr
-    assert run_in(root, "cat db.json /data/report").split() == ["b", "b"]
+    assert run_in_container(root, "cat db.json /data/report").split() == ["b", "b"]
 
 
-def test_a_plan_test_deletes_the_user_of_its_image(root: Root) -> None:
+def test_plan_test_command_deletes_the_service_user(root: Root) -> None:
     build(root, 1)
     result = stead(root, "plan", "test", cwd=root.path.with_name("plan"))
     assert result.returncode == 0, result.stdout + result.stderr
     assert list_service_users(root.path) == [], result.stderr
 
 
-def test_released_supervisors_refuse_the_package(root, tmp_path) -> None:
+def test_older_supervisor_versions_refuse_an_image_package(root, tmp_path) -> None:
     release = build(root, 1)
     for commit in releases.RELEASES:
         directory = tmp_path / commit
@@ -373,4 +383,4 @@ def test_an_unprivileged_user_gets_port_80_and_a_rendered_file(root, host) -> No
         host.load(build(root, 1, plan, User="www", Entrypoint=[]))
     finally:
         shutil.rmtree(config)
-    assert (get(), run_in(root, "id -u")) == ("port 8080", "33")
+    assert (get(), run_in_container(root, "id -u")) == ("port 8080", "33")

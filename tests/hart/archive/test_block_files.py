@@ -1,5 +1,7 @@
-"""Files that threads write from blocks: the same tree for any size of blocks, and the same refusals
-as for a tar.
+"""Tests for multithreaded extraction of block archives.
+
+Stead's package format concatenates all file contents and compresses them in fixed-size blocks. The
+extracted tree must not depend on the block size, and the safety checks for tar archives apply.
 """
 
 from __future__ import annotations
@@ -18,23 +20,25 @@ from hart.archive.extract import extract
 from hart.archive.members import MemberKind, TarMember
 from hart.archive.zstd import compress
 from steadlib.errors import FormatError, LimitError, TrustError
-from tests.support.packages.hostile_archives import HERE, IDENT
+from tests.support.packages.hostile_archives import IDENT, RELEASE_DIR
 
 Entry = tuple[TarMember, bytes]
 
 
-@pytest.fixture(autouse=True, params=[0, 10**9], ids=["side by side", "as small files"])
-def threads(request, monkeypatch):
+@pytest.fixture(autouse=True, params=[0, 10**9], ids=["parallel", "small-files"])
+def three_cpus(request, monkeypatch):
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1, 2})
     monkeypatch.setattr(block_files, "SMALL_FILE_SIZE", request.param)
 
 
-def file(name: str, data: bytes = b"x", mode: int = 0o644, above: str = HERE) -> Entry:
-    return TarMember(above + name, MemberKind.FILE, len(data), mode, 100, ""), data
+def file_entry(
+    name: str, data: bytes = b"x", mode: int = 0o644, prefix: str = RELEASE_DIR
+) -> Entry:
+    return TarMember(prefix + name, MemberKind.FILE, len(data), mode, 100, ""), data
 
 
-def other(kind: MemberKind, name: str, link: str = "") -> Entry:
-    return TarMember(HERE + name, kind, 0, 0o755, 100, link), b""
+def link_entry(kind: MemberKind, name: str, link: str = "") -> Entry:
+    return TarMember(RELEASE_DIR + name, kind, 0, 0o755, 100, link), b""
 
 
 def unpack(
@@ -42,10 +46,10 @@ def unpack(
     *entries: Entry,
     size: int = 8,
     pack=lambda data: compress(data, 1),
-    change=lambda data: data,
+    corrupt=lambda data: data,
 ) -> None:
     content = b"".join(data for _, data in entries)
-    packed = [pack(content[at : at + size]) for at in range(0, len(content), size)]
+    packed = [pack(content[offset : offset + size]) for offset in range(0, len(content), size)]
     blocks = [PackedBlock(len(data), blake2b(data, digest_size=32).digest()) for data in packed]
     index = ArchiveIndex(
         release=str(IDENT),
@@ -55,7 +59,7 @@ def unpack(
         members=[member for member, _ in entries],
         blocks=blocks,
     )
-    extract(io.BytesIO(change(b"".join(packed))), into, IDENT, index=index)
+    extract(io.BytesIO(corrupt(b"".join(packed))), into, IDENT, index=index)
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 7, 8, 16, 1000])
@@ -64,17 +68,21 @@ def test_files_may_begin_and_end_anywhere_in_a_block(tmp_path, size):
         f"d{length % 3}/e/{length}": bytes(range(length, 2 * length))
         for length in (0, 1, 7, 8, 16, 3, 40, 5)
     }
-    entries = [file(name, data, 0o4555) for name, data in files.items()]
+    entries = [file_entry(name, data, 0o4555) for name, data in files.items()]
     unpack(
         tmp_path,
         *entries,
-        file("f", b"abc", above="/" + HERE),
-        other(MemberKind.HARDLINK, "twin", HERE + "f"),
+        file_entry("f", b"abc", prefix="/" + RELEASE_DIR),
+        link_entry(MemberKind.HARDLINK, "twin", RELEASE_DIR + "f"),
         size=size,
     )
     for name, data in files.items():
-        found = (tmp_path / name).stat()
-        assert ((tmp_path / name).read_bytes(), stat.S_IMODE(found.st_mode), found.st_mtime) == (
+        file_stat = (tmp_path / name).stat()
+        assert (
+            (tmp_path / name).read_bytes(),
+            stat.S_IMODE(file_stat.st_mode),
+            file_stat.st_mtime,
+        ) == (
             data,
             0o555,
             100,
@@ -85,38 +93,48 @@ def test_files_may_begin_and_end_anywhere_in_a_block(tmp_path, size):
 
 @pytest.mark.parametrize("first", [b"", b"x", b"x" * 20])
 @pytest.mark.parametrize("second", [b"", b"y", b"y" * 20])
-def test_a_name_is_used_once(tmp_path, first, second):
-    """Whether a file is empty, in one block or in several."""
+def test_duplicate_name_is_rejected(tmp_path, first, second):
+    """The check covers empty, single-block and multi-block files."""
     with pytest.raises(FormatError, match="contains 'f' twice"):
-        unpack(tmp_path, file("f", first), file("f", second))
+        unpack(tmp_path, file_entry("f", first), file_entry("f", second))
 
 
 @pytest.mark.parametrize(
-    ("entries", "why"),
+    ("entries", "message"),
     [
-        ([file("../canary")], "invalid path"),
-        ([file("f", above="etc/")], "is outside"),
-        ([file("a"), file("a/b")], "twice|another file type"),
-        ([file("a/b"), file("a")], "twice"),
-        ([other(MemberKind.SYMLINK, "d", "e"), file("d/f")], "twice"),
-        ([other(MemberKind.SYMLINK, "f", "e"), file("f")], "twice"),
-        ([other(MemberKind.SYMLINK, "d", ".."), file("d/canary")], "outside its own release"),
+        ([file_entry("../canary")], "invalid path"),
+        ([file_entry("f", prefix="etc/")], "is outside"),
+        ([file_entry("a"), file_entry("a/b")], "twice|another file type"),
+        ([file_entry("a/b"), file_entry("a")], "twice"),
+        ([link_entry(MemberKind.SYMLINK, "d", "e"), file_entry("d/f")], "twice"),
+        ([link_entry(MemberKind.SYMLINK, "f", "e"), file_entry("f")], "twice"),
         (
-            [other(MemberKind.HARDLINK, "twin", HERE + "f"), file("f")],
+            [link_entry(MemberKind.SYMLINK, "d", ".."), file_entry("d/canary")],
+            "outside its own release",
+        ),
+        (
+            [link_entry(MemberKind.HARDLINK, "twin", RELEASE_DIR + "f"), file_entry("f")],
             "not point to an earlier file",
         ),
-        ([file("f"), other(MemberKind.HARDLINK, "g", HERE + "f"), file("g")], "twice"),
+        (
+            [
+                file_entry("f"),
+                link_entry(MemberKind.HARDLINK, "g", RELEASE_DIR + "f"),
+                file_entry("g"),
+            ],
+            "twice",
+        ),
     ],
 )
-def test_hostile_members_are_refused(tmp_path, entries, why):
+def test_hostile_members_are_refused(tmp_path, entries, message):
     (tmp_path / "into").mkdir()
-    with pytest.raises(FormatError, match=why):
+    with pytest.raises(FormatError, match=message):
         unpack(tmp_path / "into", *entries)
     assert [path.name for path in tmp_path.iterdir()] == ["into"]
 
 
 @pytest.mark.parametrize(
-    ("pack", "why"),
+    ("pack", "message"),
     [
         (lambda data: compress(data + b"x", 1), "unpacks to more"),
         (lambda data: compress(data[1:], 1), "size does not match the index"),
@@ -125,16 +143,16 @@ def test_hostile_members_are_refused(tmp_path, entries, why):
         (lambda data: compress(data, 1) + compress(b"", 1), "damaged"),
     ],
 )
-def test_a_block_is_one_frame_of_the_announced_size(tmp_path, pack, why):
-    with pytest.raises((FormatError, LimitError), match=why):
-        unpack(tmp_path, file("f", bytes(32)), pack=pack)
+def test_block_must_be_one_frame_of_the_declared_size(tmp_path, pack, message):
+    with pytest.raises((FormatError, LimitError), match=message):
+        unpack(tmp_path, file_entry("f", bytes(32)), pack=pack)
 
 
-def test_nothing_of_a_changed_block_is_written(tmp_path):
+def test_tampered_block_is_not_written_to_disk(tmp_path):
     with pytest.raises(TrustError, match="does not match its signed checksum"):
         unpack(
             tmp_path,
-            *(file(name, name.encode() * 8) for name in "abcd"),
-            change=lambda data: data[:-1] + b"!",
+            *(file_entry(name, name.encode() * 8) for name in "abcd"),
+            corrupt=lambda data: data[:-1] + b"!",
         )
     assert not (tmp_path / "d").exists()

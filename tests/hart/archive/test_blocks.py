@@ -1,5 +1,7 @@
-"""Packages in Stead's format: the same bytes for any number of cores, the same tree as from a tar,
-and nothing of a damaged one.
+"""Tests for writing, verifying and installing block archives.
+
+Stead's format (HART-2) is a signed index followed by separately compressed blocks. Habitat's format
+(HART-1) is a signed tar archive.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ from tests.support.packages.building import (
     trust,
     write_tree,
 )
-from tests.support.packages.tree_listing import listing
+from tests.support.packages.tree_listing import snapshot_tree
 
 RANDOM = random.Random(1)
 FILES: dict[str, bytes | str] = {
@@ -50,43 +52,47 @@ def small_blocks(monkeypatch):
     monkeypatch.setattr(archive_index.ArchiveIndex.__init__, "__kwdefaults__", {"size": 65536})
 
 
-def packed(path: Path, files=FILES, *, key=KEY, level=6) -> Path:
+def make_block_artifact(path: Path, files=FILES, *, key=KEY, level=6) -> Path:
     tree = path / "tree"
     tree.mkdir(parents=True)
     write_tree(tree, files, metadata(ident()))
     os.link(tree / "bin/run", tree / "bin/twin")
     blocks, out = path / "blocks", path / ident().archive_name(metadata(ident()).target)
     with blocks.open("wb") as sink:
-        index, said = pack_blocks(tree, ident(), sink, mtime=1_700_000_000, level=level)
-    assert said == ""
+        index, warning = pack_blocks(tree, ident(), sink, mtime=1_700_000_000, level=level)
+    assert warning == ""
     sign_blocks(index, blocks, out, key)
     return out
 
 
-def test_it_installs_as_a_tar_does(tmp_path):
-    ours = InstalledTree(Root(tmp_path / "a")).install(packed(tmp_path / "p"), trust)
-    theirs = InstalledTree(Root(tmp_path / "b")).install(
+def test_block_archive_installs_the_same_tree_as_a_tar_archive(tmp_path):
+    from_blocks = InstalledTree(Root(tmp_path / "a")).install(
+        make_block_artifact(tmp_path / "p"), trust
+    )
+    from_tar = InstalledTree(Root(tmp_path / "b")).install(
         make_artifact(tmp_path / "q", metadata(ident()), {**FILES, "bin/twin": b"#!/bin/sh\n"}),
         trust,
     )
-    assert ours.metadata == theirs.metadata
-    found, wanted = listing(ours.path), listing(theirs.path)
-    for listed in (found, wanted):
-        listed.pop("FILES")  # the second tree was signed with its twin
-    assert found == wanted
-    assert (ours.path / "bin/run").stat().st_ino == (ours.path / "bin/twin").stat().st_ino
+    assert from_blocks.metadata == from_tar.metadata
+    actual, expected = snapshot_tree(from_blocks.path), snapshot_tree(from_tar.path)
+    for snapshot in (actual, expected):
+        snapshot.pop("FILES")  # Only the tar archive's checksum list includes bin/twin.
+    assert actual == expected
+    assert (from_blocks.path / "bin/run").stat().st_ino == (
+        from_blocks.path / "bin/twin"
+    ).stat().st_ino
 
 
-def test_the_number_of_cores_does_not_change_it(tmp_path, monkeypatch):
-    found = set()
+def test_output_does_not_depend_on_cpu_count(tmp_path, monkeypatch):
+    outputs = set()
     for cores in (1, 2, 9):
         monkeypatch.setattr(os, "sched_getaffinity", lambda _, cores=cores: set(range(cores)))
-        found.add(packed(tmp_path / str(cores)).read_bytes())
-    assert len(found) == 1
+        outputs.add(make_block_artifact(tmp_path / str(cores)).read_bytes())
+    assert len(outputs) == 1
 
 
-def test_a_small_read_gives_the_metadata(tmp_path):
-    artifact = packed(tmp_path)
+def test_metadata_is_readable_from_the_start_of_the_file(tmp_path):
+    artifact = make_block_artifact(tmp_path)
     head = tmp_path / "head.hart"
     head.write_bytes(artifact.read_bytes()[:3000])
     assert len(artifact.read_bytes()) > 100_000
@@ -103,19 +109,17 @@ def install(artifact: Path, root: Root) -> None:
 
 
 @pytest.mark.parametrize("check", [verify_only, install])
-def test_a_flipped_byte_or_a_missing_end_is_refused(tmp_path, check):
-    """Wherever it is; nothing is installed. Its blocks are verified at once, or while they are
-    extracted.
-    """
-    good = packed(tmp_path).read_bytes()
+def test_corrupted_or_truncated_artifact_is_rejected(tmp_path, check):
+    """Both verification and installation detect damage at any offset. Nothing is installed."""
+    good = make_block_artifact(tmp_path).read_bytes()
     root = Root(tmp_path / "root")
     damaged = tmp_path / "x.hart"
-    places = [*range(0, 900, 7), *range(900, len(good), 9973), len(good) - 1]
-    for at in places:
-        for data in (good[:at], good[:at] + bytes([good[at] ^ 1]) + good[at + 1 :]):
+    offsets = [*range(0, 900, 7), *range(900, len(good), 9973), len(good) - 1]
+    for offset in offsets:
+        for data in (good[:offset], good[:offset] + bytes([good[offset] ^ 1]) + good[offset + 1 :]):
             damaged.write_bytes(data)
             if data.split() == good.split():
-                continue  # white space in the header may change
+                continue  # Whitespace in the header is not significant.
             with pytest.raises(SteadError):
                 check(damaged, root)
             assert not list(root.pkgs.glob("*/*/*/*"))
@@ -124,20 +128,22 @@ def test_a_flipped_byte_or_a_missing_end_is_refused(tmp_path, check):
         InstalledTree(root).install(damaged, trust)
 
 
-def test_another_key_is_refused(tmp_path):
+def test_key_of_another_origin_is_rejected(tmp_path):
     with pytest.raises(TrustError, match="is signed with a key of origin evil"):
-        InstalledTree(Root(tmp_path / "root")).install(packed(tmp_path, key=OTHER), trust)
+        InstalledTree(Root(tmp_path / "root")).install(
+            make_block_artifact(tmp_path, key=OTHER), trust
+        )
 
 
-def test_a_signature_of_one_format_is_none_of_the_other(tmp_path):
-    """A signed file of any content must not become a package."""
-    artifact = packed(tmp_path)
+def test_signature_is_not_valid_for_the_other_format(tmp_path):
+    """An attacker must not be able to pass off an arbitrary signed file as a package."""
+    artifact = make_block_artifact(tmp_path)
     tar = make_artifact(tmp_path / "q", metadata(ident()))
-    for path, first, other in ((artifact, b"HART-2", b"HART-1"), (tar, b"HART-1", b"HART-2")):
+    for path, magic, other_magic in ((artifact, b"HART-2", b"HART-1"), (tar, b"HART-1", b"HART-2")):
         data = path.read_bytes()
-        assert data.startswith(first)
+        assert data.startswith(magic)
         with pytest.raises(FormatError, match="line 4: the signature has"):
-            verify(io.BytesIO(other + data[6:]), trust, thing="x")
+            verify(io.BytesIO(other_magic + data[6:]), trust, thing="x")
 
 
 FILE = ["f", "hab/pkgs/acme/web/1/20260102030405/x", 0o644, 100]
@@ -145,11 +151,11 @@ BLOCK = [50, bytes(32)]
 
 
 @pytest.mark.parametrize(
-    ("first", "size", "members", "blocks", "why"),
+    ("first", "size", "members", "blocks", "message"),
     [
-        # must not list eight billion blocks
+        # The decoder must not enumerate eight billion blocks.
         (0, 1, [[*FILE[:3], 8 * GIB]], [BLOCK], "blocks do not match the members"),
-        # nor unpack one that is larger than the memory
+        # The decoder must not accept a block that could exhaust memory.
         (8 * GIB, 1, [[*FILE[:3], 8 * GIB]], [BLOCK], "invalid number"),
         (0, 1, [[[]] * 1000] * 1000, [], "invalid number of fields"),
         (0, 1, [["f", "x", [], 1]], [], "invalid number"),
@@ -163,18 +169,18 @@ BLOCK = [50, bytes(32)]
         (0, 4 * MIB, [["f", "a\nb", 0, 0]], [], "control characters"),
     ],
 )
-def test_an_index_that_contradicts_itself_is_refused_at_once(first, size, members, blocks, why):
-    """Also by a depot, and by `stead pkg info`, which reads it before anybody has verified it."""
+def test_inconsistent_index_is_rejected_while_decoding(first, size, members, blocks, message):
+    """The depot and `stead pkg info` also decode the index, the latter without verifying it."""
     data = compress(
         msgpack.packb(["acme/web/1/20260102030405", 0, first, size, members, blocks]), 1
     )
-    with pytest.raises(FormatError, match=why):
+    with pytest.raises(FormatError, match=message):
         archive_index.decode(b"index %d\n" % len(data) + data, DEFAULT, thing="x")
 
 
-def test_an_index_that_nobody_could_install_is_not_written(tmp_path, monkeypatch):
+def test_packing_fails_if_index_exceeds_the_installation_limit(tmp_path, monkeypatch):
     monkeypatch.setattr(archive_index, "ARCHIVE_INDEX_MAX", 500)
     with pytest.raises(
         LimitError, match="its file and link names exceed the installation limit of 500 bytes"
     ):
-        packed(tmp_path)
+        make_block_artifact(tmp_path)

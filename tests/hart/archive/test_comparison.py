@@ -1,4 +1,4 @@
-"""Two archives of one release are the same when the same is installed from them."""
+"""Tests for archive comparison. Two archives are equal if they install the same files."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from tests.support.packages.uncompressed import pack_stored
 IDENT = Ident.parse("acme/web/1.0/20260102030405")
 
 
-def lay(tree: Path) -> Path:
-    """Files, a link, a hard link and an empty directory."""
+def create_tree(tree: Path) -> Path:
+    """Create a tree with files, a symlink, a hard link and an empty directory."""
     (tree / "bin").mkdir(parents=True)
     (tree / "empty").mkdir()
     (tree / "IDENT").write_text(f"{IDENT}\n")
@@ -32,12 +32,15 @@ def lay(tree: Path) -> Path:
     return tree
 
 
-def differences(one: Path, other: Path) -> set[str]:
-    """Between a package for Habitat and one in Stead's format, compared in both directions."""
+def find_differences(first: Path, second: Path) -> set[str]:
+    """Pack one tree in Habitat's format and one in Stead's, and compare them in both orders.
+
+    Return the differing path from each comparison. An empty string means no difference.
+    """
     tar, blocks = io.BytesIO(), io.BytesIO()
-    pack_stored(one, IDENT, tar, mtime=1)
-    beginning, _ = pack_blocks(other, IDENT, blocks, mtime=2)
-    files = [tar.getvalue(), beginning + blocks.getvalue()]
+    pack_stored(first, IDENT, tar, mtime=1)
+    index, _ = pack_blocks(second, IDENT, blocks, mtime=2)
+    files = [tar.getvalue(), index + blocks.getvalue()]
     return {
         difference(
             *(open_archive(io.BytesIO(data), DEFAULT, thing="it") for data in order), ident=IDENT
@@ -46,20 +49,20 @@ def differences(one: Path, other: Path) -> set[str]:
     }
 
 
-def test_the_same_files_are_the_same_in_both_formats(tmp_path: Path) -> None:
-    """Times, directories, and which name of a hard link comes first do not matter."""
-    one, other = lay(tmp_path / "one"), lay(tmp_path / "other")
-    (other / "empty").rmdir()
-    (other / "bin/web").rename(other / "bin/before")
-    (other / "bin/before").rename(other / "bin/web")
-    (other / "bin/same").unlink()
-    (other / "bin/same").write_bytes(b"#!/bin/sh\n")
-    (other / "bin/same").chmod(0o755)
-    assert differences(one, other) == {""}
+def test_identical_files_compare_equal_across_formats(tmp_path: Path) -> None:
+    """Timestamps, empty directories and the order of hard links are ignored."""
+    first, second = create_tree(tmp_path / "one"), create_tree(tmp_path / "other")
+    (second / "empty").rmdir()
+    (second / "bin/web").rename(second / "bin/before")
+    (second / "bin/before").rename(second / "bin/web")
+    (second / "bin/same").unlink()
+    (second / "bin/same").write_bytes(b"#!/bin/sh\n")
+    (second / "bin/same").chmod(0o755)
+    assert find_differences(first, second) == {""}
 
 
 @pytest.mark.parametrize(
-    ("change", "where"),
+    ("change", "differing_path"),
     [
         (lambda tree: (tree / "data").write_bytes(b"x" * 99_999 + b"y"), "data"),
         (lambda tree: (tree / "bin/web").chmod(0o644), "bin/same"),
@@ -75,10 +78,10 @@ def test_the_same_files_are_the_same_in_both_formats(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_any_other_difference_is_found(
-    tmp_path: Path, change: Callable[[Path], object], where: str
+def test_changed_file_is_reported(
+    tmp_path: Path, change: Callable[[Path], object], differing_path: str
 ) -> None:
-    """Content, mode, a file more or less, a link's target, a file instead of a link."""
-    one, other = lay(tmp_path / "one"), lay(tmp_path / "other")
-    change(other)
-    assert differences(one, other) == {where}
+    """A change in content, mode, existence, link target or file type counts as a difference."""
+    first, second = create_tree(tmp_path / "one"), create_tree(tmp_path / "other")
+    change(second)
+    assert find_differences(first, second) == {differing_path}

@@ -1,5 +1,8 @@
-"""hart.archive.extract: each refusal with a hostile archive and a canary file outside the
-target.
+"""Tests for extracting package archives, especially malicious ones.
+
+All members must be inside the release directory, hab/pkgs/ORIGIN/NAME/VERSION/RELEASE. A store is a
+directory of installed packages, such as /hab/pkgs. Metafiles, such as IDENT and TDEPS, hold a
+package's metadata. Stead writes them first and marks the archive so that readers can stop early.
 """
 
 from __future__ import annotations
@@ -23,21 +26,21 @@ from hart.metafiles import INDEXED, parse
 from steadlib import limits
 from steadlib.errors import ConflictError, FormatError, InputError, LimitError, SteadError
 from tests.support.packages import hostile_archives
-from tests.support.packages.building import metadata, payload_of, write_tree
+from tests.support.packages.building import metadata, pack_payload, write_tree
 from tests.support.packages.hostile_archives import (
-    HERE,
     IDENT,
     POSIX,
+    RELEASE_DIR,
     Canary,
     archive,
-    block,
     directory,
     file,
     hard_link,
-    long,
     long_file,
+    long_header,
     pax,
     symlink,
+    tar_header,
 )
 from tests.support.packages.uncompressed import pack_stored
 from tests.support.paths import VECTORS
@@ -49,19 +52,17 @@ Unpack = Callable[..., Path]
 
 @pytest.fixture
 def canary(tmp_path: Path) -> Iterator[Canary]:
-    """Files around the target directory; whatever a test does, they are unchanged afterwards, and
-    nothing new is beside them.
-    """
-    guard = Canary()
+    """Place files around the target directory, and check afterwards that nothing there changed."""
+    canary_files = Canary()
     for name in ("canary", "into-neighbour/canary", "1.0/canary"):
-        guard.add(tmp_path / name)
+        canary_files.add(tmp_path / name)
     (tmp_path / "into").mkdir()
-    guard.before = guard.look()
-    names = hostile_archives.everything_below(tmp_path)
-    yield guard
-    assert guard.look() == guard.before
+    canary_files.before = canary_files.snapshot()
+    names = hostile_archives.list_tree(tmp_path)
+    yield canary_files
+    assert canary_files.snapshot() == canary_files.before
     outside = {
-        name for name in hostile_archives.everything_below(tmp_path) if not name.startswith("into/")
+        name for name in hostile_archives.list_tree(tmp_path) if not name.startswith("into/")
     }
     assert outside == names
 
@@ -75,104 +76,104 @@ def unpack(tmp_path: Path, canary: Canary) -> Unpack:
     return run
 
 
-def refuses(
+def assert_rejected(
     unpack: Unpack,
     payload: bytes,
-    why: str,
+    message: str,
     *,
     error: type[SteadError] = FormatError,
     **options: object,
 ) -> None:
-    with pytest.raises(error, match=why):
+    with pytest.raises(error, match=message):
         unpack(payload, **options)
 
 
-# --- what is allowed
+# --- valid archives
 
 
-def test_an_honest_archive_is_written_below_the_target(unpack: Unpack) -> None:
-    """The release's content, without the path to it; modes are 0755 and 0644."""
-    top = unpack(
+def test_valid_archive_is_extracted_into_the_target(unpack: Unpack) -> None:
+    """The release prefix is stripped, and modes are normalised to 0755 and 0644."""
+    tree_root = unpack(
         archive(
-            directory(HERE),
-            directory(HERE + "bin/"),
-            file(HERE + "bin/run", b"#!", mode=b"0000711\0"),
-            file(HERE + "data", b"d" * 5000, mode=b"0000600\0"),
-            symlink(HERE + "bin/alias", "run"),
-            hard_link(HERE + "bin/twin", HERE + "bin/run"),
+            directory(RELEASE_DIR),
+            directory(RELEASE_DIR + "bin/"),
+            file(RELEASE_DIR + "bin/run", b"#!", mode=b"0000711\0"),
+            file(RELEASE_DIR + "data", b"d" * 5000, mode=b"0000600\0"),
+            symlink(RELEASE_DIR + "bin/alias", "run"),
+            hard_link(RELEASE_DIR + "bin/twin", RELEASE_DIR + "bin/run"),
         )
     )
-    assert (top / "data").read_bytes() == b"d" * 5000
-    assert stat.S_IMODE((top / "data").stat().st_mode) == 0o644
-    assert stat.S_IMODE((top / "bin/run").stat().st_mode) == 0o755
-    assert (top / "bin/twin").stat().st_ino == (top / "bin/run").stat().st_ino
-    assert (top / "bin/alias").readlink() == Path("run")
+    assert (tree_root / "data").read_bytes() == b"d" * 5000
+    assert stat.S_IMODE((tree_root / "data").stat().st_mode) == 0o644
+    assert stat.S_IMODE((tree_root / "bin/run").stat().st_mode) == 0o755
+    assert (tree_root / "bin/twin").stat().st_ino == (tree_root / "bin/run").stat().st_ino
+    assert (tree_root / "bin/alias").readlink() == Path("run")
 
 
 def test_parents_of_the_release_and_a_leading_slash_are_tolerated(unpack: Unpack) -> None:
-    """Windows archives hold the parents, some writers keep the slash."""
-    top = unpack(
+    """Windows archives contain the parent directories, and some tools keep the leading slash."""
+    tree_root = unpack(
         archive(
             directory("hab/"),
             directory("/hab/pkgs"),
             directory("hab/pkgs/acme/"),
-            file("/" + HERE + "f", b"1"),
+            file("/" + RELEASE_DIR + "f", b"1"),
         )
     )
-    assert hostile_archives.everything_below(top) == {"f"}
+    assert hostile_archives.list_tree(tree_root) == {"f"}
 
 
 def test_ustar_prefix_gnu_long_names_and_pax_paths_are_read(unpack: Unpack) -> None:
-    """The three ways to store a name of more than 100 bytes."""
-    deep = HERE + "d" * 120
-    top = unpack(
+    """These are the three ways to store a name of more than 100 bytes."""
+    deep = RELEASE_DIR + "d" * 120
+    tree_root = unpack(
         archive(
-            file(b"f1", b"1", magic=POSIX, prefix=HERE.rstrip("/").encode()),
+            file(b"f1", b"1", magic=POSIX, prefix=RELEASE_DIR.rstrip("/").encode()),
             long_file(deep + "/f2", b"2"),
             pax({"path": deep + "/f3", "mtime": "17.5", "uid": "99999999999", "comment": "hello"})
             + file("short", b"3"),
         )
     )
-    assert hostile_archives.everything_below(top) == {
+    assert hostile_archives.list_tree(tree_root) == {
         "f1",
         "d" * 120,
         "d" * 120 + "/f2",
         "d" * 120 + "/f3",
     }
-    assert (top / ("d" * 120) / "f3").stat().st_mtime == 17
+    assert (tree_root / ("d" * 120) / "f3").stat().st_mtime == 17
 
 
-def test_links_may_name_their_own_release_and_stores(unpack: Unpack) -> None:
-    """Inside the release by any way that stays inside; absolute only to a release in a store."""
-    top = unpack(
+def test_symlinks_may_point_into_the_release_or_a_store(unpack: Unpack) -> None:
+    tree_root = unpack(
         archive(
-            directory(HERE + "a/b/"),
-            symlink(HERE + "a/up", "../a/./b"),
-            symlink(HERE + "a/b/top", "../.."),
-            symlink(HERE + "through", "a/b/../b"),
-            symlink(HERE + "glibc", "/hab/pkgs/core/glibc/2.27/20190115002733/lib"),
-            symlink(HERE + "own", "/srv/root/pkgs/acme/web/1.0/20260102030405"),
-            symlink(HERE + "dangling", "nowhere/at/all"),
+            directory(RELEASE_DIR + "a/b/"),
+            symlink(RELEASE_DIR + "a/up", "../a/./b"),
+            symlink(RELEASE_DIR + "a/b/top", "../.."),
+            symlink(RELEASE_DIR + "through", "a/b/../b"),
+            symlink(RELEASE_DIR + "glibc", "/hab/pkgs/core/glibc/2.27/20190115002733/lib"),
+            symlink(RELEASE_DIR + "own", "/srv/root/pkgs/acme/web/1.0/20260102030405"),
+            symlink(RELEASE_DIR + "dangling", "nowhere/at/all"),
         ),
         stores=("/hab/pkgs", "/srv/root/pkgs"),
     )
-    assert (top / "through").resolve() == (top / "a" / "b").resolve()
+    assert (tree_root / "through").resolve() == (tree_root / "a" / "b").resolve()
 
 
 def test_a_package_may_link_to_its_own_services_directory(unpack: Unpack) -> None:
-    """As scaffoldings of Habitat do for logs and rendered files; under another root it is the one
-    below that root.
+    """Habitat's scaffoldings do this for logs and rendered files.
+
+    The link target is rewritten for a custom root.
     """
-    top = unpack(
+    tree_root = unpack(
         archive(
-            directory(HERE + "app/"),
-            symlink(HERE + "app/log", "/hab/svc/web/var/log"),
-            symlink(HERE + "all", "/hab/svc/web"),
-            symlink(HERE + "again", "app/log"),
+            directory(RELEASE_DIR + "app/"),
+            symlink(RELEASE_DIR + "app/log", "/hab/svc/web/var/log"),
+            symlink(RELEASE_DIR + "all", "/hab/svc/web"),
+            symlink(RELEASE_DIR + "again", "app/log"),
         ),
         root="/srv/root",
     )
-    assert [str((top / name).readlink()) for name in ("app/log", "all", "again")] == [
+    assert [str((tree_root / name).readlink()) for name in ("app/log", "all", "again")] == [
         "/srv/root/svc/web/var/log",
         "/srv/root/svc/web",
         "app/log",
@@ -193,8 +194,7 @@ def test_a_package_may_link_to_its_own_services_directory(unpack: Unpack) -> Non
     ],
 )
 def test_a_link_to_another_services_directory_is_refused(unpack: Unpack, target: str) -> None:
-    """By name or by a step out of its own."""
-    refuses(unpack, archive(symlink(HERE + "log", target)), "outside the store")
+    assert_rejected(unpack, archive(symlink(RELEASE_DIR + "log", target)), "outside the store")
 
 
 @pytest.mark.parametrize(
@@ -204,13 +204,13 @@ def test_a_link_to_another_services_directory_is_refused(unpack: Unpack, target:
 def test_hooks_and_templates_cannot_come_from_the_services_directory(
     unpack: Unpack, name: str, target: str
 ) -> None:
-    """We read them as root: the service's user would choose which file we read and show it."""
-    refuses(
+    """Root reads these files, so the service's user could otherwise make it disclose any file."""
+    assert_rejected(
         unpack,
         archive(
-            directory(HERE + "share/"),
-            symlink(HERE + "share/through", "/hab/svc/web/data/x"),
-            symlink(HERE + name, target),
+            directory(RELEASE_DIR + "share/"),
+            symlink(RELEASE_DIR + "share/through", "/hab/svc/web/data/x"),
+            symlink(RELEASE_DIR + name, target),
         ),
         "links to the service's directory",
     )
@@ -219,40 +219,47 @@ def test_hooks_and_templates_cannot_come_from_the_services_directory(
 def test_setuid_setgid_and_sticky_are_dropped_and_reported(tmp_path: Path) -> None:
     """A publisher must not get root rights on this host."""
     payload = archive(
-        file(HERE + "sudo", mode=b"0006755\0"),
-        file(HERE + "plain", mode=b"0001644\0"),
-        file(HERE + "fine"),
+        file(RELEASE_DIR + "sudo", mode=b"0006755\0"),
+        file(RELEASE_DIR + "plain", mode=b"0001644\0"),
+        file(RELEASE_DIR + "fine"),
     )
-    done = extract(io.BytesIO(payload), tmp_path, IDENT)
-    assert done.stripped == ("sudo", "plain")
+    result = extract(io.BytesIO(payload), tmp_path, IDENT)
+    assert result.stripped == ("sudo", "plain")
     assert stat.S_IMODE((tmp_path / "sudo").stat().st_mode) == 0o755
     assert stat.S_IMODE((tmp_path / "plain").stat().st_mode) == 0o644
 
 
-def test_modes_that_change_are_reported(tmp_path: Path) -> None:
-    """Of archives by other tools. Stead's own archives have normalised modes."""
+def test_normalised_modes_are_reported(tmp_path: Path) -> None:
+    """This affects only archives from other tools, because Stead normalises modes when packing."""
     payload = archive(
-        directory(HERE, mode=b"0000755\0"),
-        directory(HERE + "spool/", mode=b"0001777\0"),
-        file(HERE + "key", mode=b"0000600\0"),
-        file(HERE + "read-only", mode=b"0000444\0"),
+        directory(RELEASE_DIR, mode=b"0000755\0"),
+        directory(RELEASE_DIR + "spool/", mode=b"0001777\0"),
+        file(RELEASE_DIR + "key", mode=b"0000600\0"),
+        file(RELEASE_DIR + "read-only", mode=b"0000444\0"),
     )
-    done = extract(io.BytesIO(payload), tmp_path, IDENT)
-    assert done.modes.endswith(": spool/ 1777 → 0755, key 0600 → 0644")
+    result = extract(io.BytesIO(payload), tmp_path, IDENT)
+    assert result.modes.endswith(": spool/ 1777 → 0755, key 0600 → 0644")
     assert stat.S_IMODE((tmp_path / "read-only").stat().st_mode) == 0o444
 
 
 def test_owners_come_from_the_caller_and_times_from_the_archive(unpack: Unpack) -> None:
-    """uid games have no effect; times matter to compiled Python files."""
-    made = (unpack(archive(file(HERE + "f", mtime=b"00000000144\0"))) / "f").stat()
-    assert (made.st_uid, made.st_gid, made.st_mtime) == (os.geteuid(), os.getegid(), 100)
+    """The archive's UID is ignored.
+
+    Timestamps are kept because Python's .pyc files rely on them.
+    """
+    file_stat = (unpack(archive(file(RELEASE_DIR + "f", mtime=b"00000000144\0"))) / "f").stat()
+    assert (file_stat.st_uid, file_stat.st_gid, file_stat.st_mtime) == (
+        os.geteuid(),
+        os.getegid(),
+        100,
+    )
 
 
 def test_an_unusual_umask_does_not_change_modes(tmp_path: Path) -> None:
     """Modes belong to the package, not to the user who installs it."""
     before = os.umask(0o077)
     try:
-        extract(io.BytesIO(archive(file(HERE + "d/f"))), tmp_path, IDENT)
+        extract(io.BytesIO(archive(file(RELEASE_DIR + "d/f"))), tmp_path, IDENT)
     finally:
         os.umask(before)
     assert [stat.S_IMODE((tmp_path / name).stat().st_mode) for name in ("d", "d/f")] == [
@@ -261,127 +268,143 @@ def test_an_unusual_umask_does_not_change_modes(tmp_path: Path) -> None:
     ]
 
 
-# --- paths that lead outside
+# --- path traversal
 
 
 @pytest.mark.parametrize(
     "name",
     [
         "../canary",
-        HERE + "../canary",
-        HERE + "a/../../canary",
-        HERE + "./f",
-        "./" + HERE + "f",
-        HERE + "a//f",
-        "//" + HERE + "f",
+        RELEASE_DIR + "../canary",
+        RELEASE_DIR + "a/../../canary",
+        RELEASE_DIR + "./f",
+        "./" + RELEASE_DIR + "f",
+        RELEASE_DIR + "a//f",
+        "//" + RELEASE_DIR + "f",
         "/etc/passwd",
         "etc/passwd",
         "hab/pkgs/acme/web/1.0/20260102030406/f",
         "hab/pkgs/acme/web/1.0/202601020304050/f",
         "hab/pkgs/core/glibc/2/20200101000000/lib/libc.so",
         "hab/pkgs/acme/web/1.0/canary",
-        "opt/" + HERE + "f",
+        "opt/" + RELEASE_DIR + "f",
         "hab/svc/web/hooks/run",
-        HERE + "..",
+        RELEASE_DIR + "..",
         "hab",
-        HERE.rstrip("/"),
+        RELEASE_DIR.rstrip("/"),
     ],
 )
 def test_a_path_outside_the_release_is_refused(unpack: Unpack, name: str) -> None:
-    """Every member lies under hab/pkgs/O/N/V/R/ of its own release, by its plain name."""
-    refuses(unpack, archive(file(name, b"evil")), "is outside|invalid path|instead of a directory")
+    """Every member needs a normalised path inside its own release directory."""
+    assert_rejected(
+        unpack, archive(file(name, b"evil")), "is outside|invalid path|instead of a directory"
+    )
 
 
 def test_a_file_with_no_name_is_refused(unpack: Unpack) -> None:
-    """An empty name is no name, and no shorthand for the release."""
-    refuses(unpack, archive(file(b"")), "no name")
+    """An empty name must not be taken to mean the release directory."""
+    assert_rejected(unpack, archive(file(b"")), "no name")
 
 
 @pytest.mark.parametrize("kind", [b"1", b"2", b"5"])
-def test_a_directory_above_the_release_is_nothing_else(unpack: Unpack, kind: bytes) -> None:
-    """hab/pkgs as a link would redirect everything that follows."""
-    payload = archive(block("hab/pkgs/acme", kind, link="/tmp"), file(HERE + "f"))
+def test_parent_of_the_release_must_be_a_directory(unpack: Unpack, kind: bytes) -> None:
+    """A link in place of a parent would redirect all later members."""
+    payload = archive(tar_header("hab/pkgs/acme", kind, link="/tmp"), file(RELEASE_DIR + "f"))
     if kind == b"5":
-        assert hostile_archives.everything_below(unpack(payload)) == {"f"}
+        assert hostile_archives.list_tree(unpack(payload)) == {"f"}
     else:
-        refuses(unpack, payload, "instead of a directory")
+        assert_rejected(unpack, payload, "instead of a directory")
 
 
 @pytest.mark.parametrize(
-    ("name", "why", "error"),
+    ("name", "message", "error"),
     [
-        (HERE.encode() + b"\xff\xfe", "not UTF-8", FormatError),
-        (HERE + "a\nb", "control characters", FormatError),
-        (HERE + "a\x1b[2Jb", "control characters", FormatError),
-        (HERE + "a\x7f", "control characters", FormatError),
-        (HERE + "a\u0085b", "control characters", FormatError),
-        (HERE + "x" * 256, "component of more", LimitError),
-        (HERE + "é" * 128, "component of more", LimitError),
-        (HERE + "d/" * 200 + "f", "nested more than", LimitError),
-        (HERE + "/".join(["x" * 200] * 8), "extended header is too large .1", LimitError),
+        (RELEASE_DIR.encode() + b"\xff\xfe", "not UTF-8", FormatError),
+        (RELEASE_DIR + "a\nb", "control characters", FormatError),
+        (RELEASE_DIR + "a\x1b[2Jb", "control characters", FormatError),
+        (RELEASE_DIR + "a\x7f", "control characters", FormatError),
+        (RELEASE_DIR + "a\u0085b", "control characters", FormatError),
+        (RELEASE_DIR + "x" * 256, "component of more", LimitError),
+        (RELEASE_DIR + "é" * 128, "component of more", LimitError),
+        (RELEASE_DIR + "d/" * 200 + "f", "nested more than", LimitError),
+        (RELEASE_DIR + "/".join(["x" * 200] * 8), "extended header is too large .1", LimitError),
     ],
 )
-def test_a_name_that_no_honest_writer_makes_is_refused(
-    unpack: Unpack, name: str | bytes, why: str, error: type[SteadError]
+def test_invalid_or_oversized_name_is_refused(
+    unpack: Unpack, name: str | bytes, message: str, error: type[SteadError]
 ) -> None:
-    """UTF-8 without control characters, components of 255, paths of 1,024 bytes, 64 levels."""
-    refuses(unpack, archive(long_file(name)), why, error=error)
+    """Names must be UTF-8 without control characters.
+
+    The limits are 255 bytes per component, 1,024 bytes per path and 64 levels.
+    """
+    assert_rejected(unpack, archive(long_file(name)), message, error=error)
 
 
 def test_a_realpath_chain_up_to_path_max_is_refused(unpack: Unpack) -> None:
-    """CVE-2025-4517: links whose expansion passes PATH_MAX, then a `..` that is no longer checked.
-    Each link is judged by itself here.
+    """Each link is validated on its own, which prevents CVE-2025-4517.
+
+    In that attack, links expand beyond PATH_MAX so that a later `..` goes unchecked.
     """
-    members, path = [], HERE
+    members, path = [], RELEASE_DIR
     for letter in "abcdefghijklmnop":
         path += letter * 60 + "/"
-        members += [long(b"L", path) + directory(path)]
+        members += [long_header(b"L", path) + directory(path)]
         if len(path) > 800:
             break
-    depth = path.count("/") - HERE.count("/")
-    members.append(symlink(HERE + "short", path.removeprefix(HERE).rstrip("/")))
-    members.append(symlink(HERE + "escape", "short/" + "../" * (depth + 1) + "canary"))
-    refuses(unpack, archive(*members), "points outside its own release")
+    depth = path.count("/") - RELEASE_DIR.count("/")
+    members.append(symlink(RELEASE_DIR + "short", path.removeprefix(RELEASE_DIR).rstrip("/")))
+    members.append(symlink(RELEASE_DIR + "escape", "short/" + "../" * (depth + 1) + "canary"))
+    assert_rejected(unpack, archive(*members), "points outside its own release")
 
 
-# --- links that lead outside
+# --- links that escape the release
 
 
-def test_a_symlink_then_write_through_it_is_refused(unpack: Unpack, tmp_path: Path) -> None:
-    """The classic: a link out, then a file through it. Links are made last, and never over what is
-    there.
-    """
-    refuses(
+def test_writing_through_a_symlink_is_refused(unpack: Unpack, tmp_path: Path) -> None:
+    """Symlinks are created last and never replace an existing entry."""
+    assert_rejected(
         unpack,
-        archive(symlink(HERE + "d", str(tmp_path)), file(HERE + "d/canary", b"evil")),
+        archive(symlink(RELEASE_DIR + "d", str(tmp_path)), file(RELEASE_DIR + "d/canary", b"evil")),
         "outside the store",
     )
     assert not (tmp_path / "into" / "d").is_symlink()
 
 
 def test_a_symlink_that_replaces_a_directory_is_refused(unpack: Unpack) -> None:
-    """Inside the release or not: a name is used once."""
-    refuses(
+    """A duplicate name is an error even if the link stays inside the release."""
+    assert_rejected(
         unpack,
-        archive(file(HERE + "d/f"), directory(HERE + "e/"), symlink(HERE + "d", "e")),
+        archive(
+            file(RELEASE_DIR + "d/f"),
+            directory(RELEASE_DIR + "e/"),
+            symlink(RELEASE_DIR + "d", "e"),
+        ),
         "twice",
     )
 
 
 def test_a_file_below_a_symlink_inside_the_release_is_refused(unpack: Unpack) -> None:
     """`d` would have to be a link and a directory."""
-    refuses(
+    assert_rejected(
         unpack,
-        archive(directory(HERE + "e/"), symlink(HERE + "d", "e"), file(HERE + "d/f")),
+        archive(
+            directory(RELEASE_DIR + "e/"),
+            symlink(RELEASE_DIR + "d", "e"),
+            file(RELEASE_DIR + "d/f"),
+        ),
         "twice",
     )
 
 
 def test_a_link_below_a_link_is_refused(unpack: Unpack) -> None:
     """Links are made last, but not through each other."""
-    refuses(
+    assert_rejected(
         unpack,
-        archive(directory(HERE + "e/"), symlink(HERE + "d", "e"), symlink(HERE + "d/x", "y")),
+        archive(
+            directory(RELEASE_DIR + "e/"),
+            symlink(RELEASE_DIR + "d", "e"),
+            symlink(RELEASE_DIR + "d/x", "y"),
+        ),
         "twice|another file type",
     )
 
@@ -409,66 +432,75 @@ def test_a_link_below_a_link_is_refused(unpack: Unpack) -> None:
 )
 def test_a_symlink_that_points_outside_is_refused(unpack: Unpack, target: str | bytes) -> None:
     """Relative targets stay in the release, absolute ones name a release in a store."""
-    refuses(
+    assert_rejected(
         unpack,
-        archive(directory(HERE + "a/"), symlink(HERE + "link", target)),
+        archive(directory(RELEASE_DIR + "a/"), symlink(RELEASE_DIR + "link", target)),
         "outside|not a directory|empty target|control|UTF-8|extended header is too large",
         error=InputError,
     )
 
 
-def test_a_chain_of_symlinks_that_are_each_inside_cannot_step_out(unpack: Unpack) -> None:
-    """`..` behind another link resolves elsewhere: only real directories may be left by `..`."""
+def test_symlink_chain_cannot_escape_the_release(unpack: Unpack) -> None:
+    """`..` may only follow a real directory, because it resolves elsewhere after a symlink."""
     chain = archive(
-        directory(HERE + "d/e/f/"),
-        symlink(HERE + "d/e/f/s", "../../.."),  # the release itself
-        # reads as d/canary, is three above the release
-        symlink(HERE + "out", "d/e/f/s/../../../canary"),
+        directory(RELEASE_DIR + "d/e/f/"),
+        symlink(RELEASE_DIR + "d/e/f/s", "../../.."),  # the release itself
+        # This looks like d/canary, but resolves to three levels above the release.
+        symlink(RELEASE_DIR + "out", "d/e/f/s/../../../canary"),
     )
-    refuses(unpack, chain, "after a path component that is not a directory")
+    assert_rejected(unpack, chain, "after a path component that is not a directory")
 
 
 def test_a_hard_link_to_outside_is_refused(unpack: Unpack, tmp_path: Path) -> None:
-    """A hard link would hand out another file's content, and its mode."""
-    for target in (str(tmp_path / "canary"), "../canary", HERE + "../canary", "/etc/passwd"):
-        refuses(unpack, archive(hard_link(HERE + "h", target)), "is outside|invalid path")
+    """A hard link would expose another file's content and mode."""
+    for target in (str(tmp_path / "canary"), "../canary", RELEASE_DIR + "../canary", "/etc/passwd"):
+        assert_rejected(
+            unpack, archive(hard_link(RELEASE_DIR + "h", target)), "is outside|invalid path"
+        )
 
 
-def test_a_hard_link_to_what_did_not_come_before_is_refused(unpack: Unpack) -> None:
-    """Also to itself, and to what comes later."""
-    refuses(
+def test_hard_link_to_itself_or_a_later_member_is_refused(unpack: Unpack) -> None:
+    assert_rejected(
         unpack,
-        archive(hard_link(HERE + "h", HERE + "later"), file(HERE + "later")),
+        archive(hard_link(RELEASE_DIR + "h", RELEASE_DIR + "later"), file(RELEASE_DIR + "later")),
         "does not point to an earlier file",
     )
-    refuses(unpack, archive(hard_link(HERE + "h", HERE + "h")), "does not point to an earlier file")
+    assert_rejected(
+        unpack,
+        archive(hard_link(RELEASE_DIR + "h", RELEASE_DIR + "h")),
+        "does not point to an earlier file",
+    )
 
 
 def test_a_hard_link_to_a_symlink_or_directory_is_refused(unpack: Unpack) -> None:
-    """Some systems follow the link, which then leads anywhere."""
-    refuses(
+    """Some systems follow the symlink, which could point anywhere."""
+    assert_rejected(
         unpack,
-        archive(symlink(HERE + "s", "f"), hard_link(HERE + "h", HERE + "s")),
+        archive(symlink(RELEASE_DIR + "s", "f"), hard_link(RELEASE_DIR + "h", RELEASE_DIR + "s")),
         "does not point to an earlier file",
     )
-    refuses(
+    assert_rejected(
         unpack,
-        archive(directory(HERE + "d/"), hard_link(HERE + "h", HERE + "d")),
+        archive(directory(RELEASE_DIR + "d/"), hard_link(RELEASE_DIR + "h", RELEASE_DIR + "d")),
         "does not point to an earlier file",
     )
 
 
-def test_a_hard_link_to_the_release_or_to_nothing_is_refused(unpack: Unpack) -> None:
-    """An empty target, or one that is a directory by its place."""
-    refuses(unpack, archive(hard_link(HERE + "h", HERE)), "points to a directory")
-    refuses(unpack, archive(hard_link(HERE + "h", "")), "invalid path")
+def test_hard_link_to_the_release_directory_or_an_empty_target_is_refused(unpack: Unpack) -> None:
+    assert_rejected(
+        unpack, archive(hard_link(RELEASE_DIR + "h", RELEASE_DIR)), "points to a directory"
+    )
+    assert_rejected(unpack, archive(hard_link(RELEASE_DIR + "h", "")), "invalid path")
 
 
 def test_a_hard_link_over_a_file_is_refused(unpack: Unpack) -> None:
-    """A name is used once."""
-    refuses(
+    assert_rejected(
         unpack,
-        archive(file(HERE + "a"), file(HERE + "b"), hard_link(HERE + "b", HERE + "a")),
+        archive(
+            file(RELEASE_DIR + "a"),
+            file(RELEASE_DIR + "b"),
+            hard_link(RELEASE_DIR + "b", RELEASE_DIR + "a"),
+        ),
         "twice",
     )
 
@@ -480,8 +512,9 @@ def test_a_hard_link_over_a_file_is_refused(unpack: Unpack) -> None:
     "kind", [b"3", b"4", b"6", b"7", b"S", b"D", b"M", b"N", b"V", b"X", b"A", b"8", b"\x80"]
 )
 def test_devices_fifos_sparse_and_unknown_members_are_refused(unpack: Unpack, kind: bytes) -> None:
-    """Only files, directories and links."""
-    refuses(unpack, archive(block(HERE + "dev", kind)), "only files, directories and links")
+    assert_rejected(
+        unpack, archive(tar_header(RELEASE_DIR + "dev", kind)), "only files, directories and links"
+    )
 
 
 @pytest.mark.parametrize(
@@ -495,127 +528,145 @@ def test_devices_fifos_sparse_and_unknown_members_are_refused(unpack: Unpack, ki
         b"+0000000001\0",
     ],
 )
-def test_negative_and_odd_sizes_are_refused(unpack: Unpack, size_field: bytes) -> None:
-    """A negative offset would make a reader read a member again, or for ever."""
-    refuses(
+def test_negative_or_non_octal_size_is_refused(unpack: Unpack, size_field: bytes) -> None:
+    """A negative size could make a reader seek backwards and loop forever."""
+    assert_rejected(
         unpack,
-        archive(block(HERE + "f", size_field=size_field) + bytes(512)),
+        archive(tar_header(RELEASE_DIR + "f", size_field=size_field) + bytes(512)),
         "size is not an octal number",
     )
 
 
 def test_a_directory_or_link_with_content_is_refused(unpack: Unpack) -> None:
-    """Readers differ in whether they skip it, and then see different archives."""
+    """Tar readers disagree on whether to skip the content, so they would see different members."""
     for kind in (b"1", b"2", b"5"):
-        payload = archive(block(HERE + "d", kind, size=512, link="x"), file(HERE + "hidden"))
-        refuses(unpack, payload, "with content")
+        payload = archive(
+            tar_header(RELEASE_DIR + "d", kind, size=512, link="x"), file(RELEASE_DIR + "hidden")
+        )
+        assert_rejected(unpack, payload, "with content")
 
 
 def test_a_file_named_as_a_directory_is_refused(unpack: Unpack) -> None:
     """`f/` with type 0 is a directory to some readers."""
-    refuses(unpack, archive(block(HERE + "f/", b"0")), "name of a directory")
+    assert_rejected(unpack, archive(tar_header(RELEASE_DIR + "f/", b"0")), "name of a directory")
 
 
 def test_a_damaged_header_is_refused(unpack: Unpack) -> None:
     """Checksum and magic are checked, old formats are not read."""
-    refuses(unpack, archive(block(HERE + "f", checksum=b"000000\0 ")), "wrong checksum")
-    refuses(unpack, archive(block(HERE + "f", magic=bytes(8))), "neither POSIX nor GNU")
+    assert_rejected(
+        unpack, archive(tar_header(RELEASE_DIR + "f", checksum=b"000000\0 ")), "wrong checksum"
+    )
+    assert_rejected(
+        unpack, archive(tar_header(RELEASE_DIR + "f", magic=bytes(8))), "neither POSIX nor GNU"
+    )
 
 
 def test_duplicate_names_are_refused(unpack: Unpack, tmp_path: Path) -> None:
-    """The second one would replace what the first one was checked for."""
-    refuses(unpack, archive(file(HERE + "f"), file(HERE + "f")), "twice")
+    """The second member would replace one that has already been validated."""
+    assert_rejected(unpack, archive(file(RELEASE_DIR + "f"), file(RELEASE_DIR + "f")), "twice")
     (tmp_path / "into" / "f").unlink()
-    refuses(unpack, archive(directory(HERE + "d"), directory(HERE + "d/")), "twice")
+    assert_rejected(
+        unpack, archive(directory(RELEASE_DIR + "d"), directory(RELEASE_DIR + "d/")), "twice"
+    )
 
 
-def test_a_file_as_a_directory_is_refused(unpack: Unpack) -> None:
-    """`f` and `f/g`."""
-    refuses(
+def test_file_used_as_a_parent_directory_is_refused(unpack: Unpack) -> None:
+    assert_rejected(
         unpack,
-        archive(file(HERE + "f"), file(HERE + "f/g")),
+        archive(file(RELEASE_DIR + "f"), file(RELEASE_DIR + "f/g")),
         "as a directory and as another file type",
     )
 
 
 def test_stacked_extended_headers_are_refused(unpack: Unpack) -> None:
-    """300 levels of pax headers, two long names, or both kinds for one member: readers differ in
-    which one wins.
-    """
-    refuses(
+    """Tar readers disagree on which of several extended headers takes precedence."""
+    assert_rejected(
         unpack,
-        archive(*[pax({"comment": str(number)}) for number in range(300)], file(HERE + "f")),
+        archive(*[pax({"comment": str(number)}) for number in range(300)], file(RELEASE_DIR + "f")),
         "repeated extended",
     )
-    refuses(
+    assert_rejected(
         unpack,
-        archive(long(b"L", HERE + "a" * 99), long(b"L", HERE + "b" * 99), file("x")),
+        archive(
+            long_header(b"L", RELEASE_DIR + "a" * 99),
+            long_header(b"L", RELEASE_DIR + "b" * 99),
+            file("x"),
+        ),
         "repeated extended",
     )
-    refuses(
+    assert_rejected(
         unpack,
-        archive(long(b"L", HERE + "a" * 99), pax({"path": HERE + "b"}), file("x")),
+        archive(
+            long_header(b"L", RELEASE_DIR + "a" * 99), pax({"path": RELEASE_DIR + "b"}), file("x")
+        ),
         "repeated extended",
     )
 
 
 def test_an_extended_header_without_a_member_is_refused(unpack: Unpack) -> None:
-    """It belongs to the next member."""
-    refuses(unpack, archive(file(HERE + "f"), pax({"path": HERE + "g"})), "no member after it")
+    assert_rejected(
+        unpack,
+        archive(file(RELEASE_DIR + "f"), pax({"path": RELEASE_DIR + "g"})),
+        "no member after it",
+    )
 
 
 def test_huge_extended_headers_are_refused(unpack: Unpack) -> None:
-    """They are read into memory."""
-    refuses(
+    """Extended headers are read into memory."""
+    assert_rejected(
         unpack,
-        archive(pax({"comment": "x" * (limits.ARCHIVE_PAX_MAX + 1)}), file(HERE + "f")),
+        archive(pax({"comment": "x" * (limits.ARCHIVE_PAX_MAX + 1)}), file(RELEASE_DIR + "f")),
         "extended header is too large",
         error=LimitError,
     )
-    refuses(
+    assert_rejected(
         unpack,
-        archive(block("x", b"L", size=2**30)),
+        archive(tar_header("x", b"L", size=2**30)),
         "extended header is too large",
         error=LimitError,
     )
 
 
-def test_pax_paths_and_links_are_judged_as_any_other(unpack: Unpack) -> None:
-    """An override does not pass by the rules, and an unharmful name in the header does not help."""
-    refuses(unpack, archive(pax({"path": "../canary"}), file(HERE + "f")), "invalid path")
-    refuses(
+def test_pax_paths_and_link_targets_are_validated(unpack: Unpack) -> None:
+    """A harmless name in the basic header must not hide a malicious pax override."""
+    assert_rejected(
+        unpack, archive(pax({"path": "../canary"}), file(RELEASE_DIR + "f")), "invalid path"
+    )
+    assert_rejected(
         unpack,
-        archive(pax({"path": HERE + "a/" * 600}), directory(HERE)),
+        archive(pax({"path": RELEASE_DIR + "a/" * 600}), directory(RELEASE_DIR)),
         "more than 1024 bytes",
         error=LimitError,
     )
-    refuses(
+    assert_rejected(
         unpack,
-        archive(pax({"linkpath": "/etc/passwd"}), block(HERE + "l", b"2", link="f")),
+        archive(pax({"linkpath": "/etc/passwd"}), tar_header(RELEASE_DIR + "l", b"2", link="f")),
         "outside the store",
     )
-    refuses(
+    assert_rejected(
         unpack,
-        archive(pax({"path": b"hab/pkgs/acme/web/1.0/20260102030405/a\0b"}), file(HERE + "f")),
+        archive(
+            pax({"path": b"hab/pkgs/acme/web/1.0/20260102030405/a\0b"}), file(RELEASE_DIR + "f")
+        ),
         "NUL",
     )
 
 
-def test_a_pax_size_is_the_size(unpack: Unpack) -> None:
+def test_pax_size_overrides_the_header_size(unpack: Unpack) -> None:
     """An override that readers disagree about would smuggle members inside a file's content."""
-    inner = file(HERE + "smuggled")
-    payload = archive(pax({"size": str(len(inner))}), block(HERE + "f", size=0), inner)
-    top = unpack(payload)
-    assert hostile_archives.everything_below(top) == {"f"}
-    assert (top / "f").read_bytes() == inner
+    inner = file(RELEASE_DIR + "smuggled")
+    payload = archive(pax({"size": str(len(inner))}), tar_header(RELEASE_DIR + "f", size=0), inner)
+    tree_root = unpack(payload)
+    assert hostile_archives.list_tree(tree_root) == {"f"}
+    assert (tree_root / "f").read_bytes() == inner
 
 
 @pytest.mark.parametrize("size", ["-1", "1e3", "", "99999999999999999999", str(2**60)])
-def test_an_odd_pax_size_is_refused(unpack: Unpack, size: str) -> None:
-    """Decimal digits within the cap."""
-    refuses(
+def test_invalid_pax_size_is_refused(unpack: Unpack, size: str) -> None:
+    """The size must be a decimal number within the limit."""
+    assert_rejected(
         unpack,
-        archive(pax({"size": size}), block(HERE + "f")),
+        archive(pax({"size": size}), tar_header(RELEASE_DIR + "f")),
         "no valid size|more than",
         error=InputError,
     )
@@ -633,8 +684,8 @@ def test_an_odd_pax_size_is_refused(unpack: Unpack, size: str) -> None:
     ],
 )
 def test_xattrs_capabilities_and_sparse_maps_are_refused(unpack: Unpack, key: str) -> None:
-    """A capability is setuid by another name."""
-    refuses(unpack, archive(pax({key: "1"}), file(HERE + "f")), "are not supported")
+    """A file capability grants privileges, just as the setuid bit does."""
+    assert_rejected(unpack, archive(pax({key: "1"}), file(RELEASE_DIR + "f")), "are not supported")
 
 
 @pytest.mark.parametrize(
@@ -651,157 +702,173 @@ def test_xattrs_capabilities_and_sparse_maps_are_refused(unpack: Unpack, key: st
     ],
 )
 def test_malformed_pax_records_are_refused(unpack: Unpack, data: bytes) -> None:
-    """Exact lengths, one `=`, one newline, each key once."""
+    """A record needs an exact length, a unique key, an `=` and one final newline."""
     payload = archive(
-        block("x", b"x", size=len(data)) + hostile_archives.padded(data), file(HERE + "f")
+        tar_header("x", b"x", size=len(data)) + hostile_archives.pad_to_block(data),
+        file(RELEASE_DIR + "f"),
     )
-    refuses(unpack, payload, "malformed record|are not supported")
+    assert_rejected(unpack, payload, "malformed record|are not supported")
 
 
 def test_global_headers_may_comment_but_not_rename(unpack: Unpack) -> None:
-    """git puts a commit id into one."""
-    refuses(unpack, archive(pax({"path": HERE + "g"}, b"g"), file(HERE + "f")), "rename members")
-    assert hostile_archives.everything_below(
-        unpack(archive(pax({"comment": "c0ffee"}, b"g"), file(HERE + "f")))
+    """`git archive` stores the commit ID in a global header."""
+    assert_rejected(
+        unpack,
+        archive(pax({"path": RELEASE_DIR + "g"}, b"g"), file(RELEASE_DIR + "f")),
+        "rename members",
+    )
+    assert hostile_archives.list_tree(
+        unpack(archive(pax({"comment": "c0ffee"}, b"g"), file(RELEASE_DIR + "f")))
     ) == {"f"}
 
 
 def test_too_many_members_are_refused(unpack: Unpack) -> None:
-    """Each costs an inode; long names count too."""
+    """Each member uses an inode. Long-name headers count towards the limit too."""
     caps = ArchiveCaps(members=10)
-    refuses(
+    assert_rejected(
         unpack,
-        archive(*[directory(f"{HERE}{number}/") for number in range(11)]),
+        archive(*[directory(f"{RELEASE_DIR}{number}/") for number in range(11)]),
         "more than 10 members",
         error=LimitError,
         caps=caps,
     )
 
 
-def test_a_flood_of_link_names_is_refused(unpack: Unpack) -> None:
-    """They are kept in memory until the end."""
-    links = [symlink(f"{HERE}{number}", "x" * 90) for number in range(100)]
-    refuses(
+def test_total_size_of_link_names_is_limited(unpack: Unpack) -> None:
+    """Link names stay in memory until extraction finishes."""
+    links = [symlink(f"{RELEASE_DIR}{number}", "x" * 90) for number in range(100)]
+    assert_rejected(
         unpack, archive(*links), "its link names", error=LimitError, caps=ArchiveCaps(links=5000)
     )
 
 
-# --- the ends
+# --- truncation and trailing data
 
 
-def test_a_cut_archive_is_refused_at_every_block(unpack: Unpack, tmp_path: Path) -> None:
-    """Without the end mark there is no package."""
-    members = file(HERE + "a", b"a" * 600) + long_file(HERE + "b" * 120) + file(HERE + "c")
+def test_archive_truncated_at_any_block_is_refused(unpack: Unpack, tmp_path: Path) -> None:
+    members = (
+        file(RELEASE_DIR + "a", b"a" * 600)
+        + long_file(RELEASE_DIR + "b" * 120)
+        + file(RELEASE_DIR + "c")
+    )
     for cut in range(0, len(members) + 512, 512):
         for path in sorted((tmp_path / "into").rglob("*"), reverse=True):
             path.unlink()
-        refuses(unpack, lzma.compress((members + bytes(1024))[:cut]), "is incomplete")
+        assert_rejected(unpack, lzma.compress((members + bytes(1024))[:cut]), "is incomplete")
 
 
-def test_a_cut_or_damaged_stream_is_refused(unpack: Unpack, tmp_path: Path) -> None:
-    """xz has its own checks; every prefix is is incomplete."""
-    payload = archive(file(HERE + "a", os.urandom(2000)))
+def test_truncated_or_damaged_xz_stream_is_refused(unpack: Unpack, tmp_path: Path) -> None:
+    payload = archive(file(RELEASE_DIR + "a", os.urandom(2000)))
     for cut in (0, 1, 12, len(payload) // 2, len(payload) - 1):
         (tmp_path / "into" / "a").unlink(missing_ok=True)
-        refuses(unpack, payload[:cut], "is incomplete|damaged")
+        assert_rejected(unpack, payload[:cut], "is incomplete|damaged")
     (tmp_path / "into" / "a").unlink(missing_ok=True)
-    refuses(unpack, b"not xz at all", "damaged")
+    assert_rejected(unpack, b"not xz at all", "damaged")
 
 
-def test_something_after_the_archive_is_refused(unpack: Unpack, tmp_path: Path) -> None:
-    """A second archive behind the end mark, a second stream behind the first, a lone zero block."""
-    tail = file(HERE + "late")
-    for payload, why in (
-        (archive(file(HERE + "a"), end=bytes(1024) + tail + bytes(1024)), "after the end"),
-        (archive(file(HERE + "a")) + archive(tail), "after the end of the compressed stream"),
-        (archive(file(HERE + "a"), tail=b"\0" * 4), "after the end of the compressed stream"),
-        (archive(file(HERE + "a"), bytes(512), tail), "lone zero block"),
+def test_trailing_data_is_refused(unpack: Unpack, tmp_path: Path) -> None:
+    """No data may follow the end marker, the xz stream or a single zero block."""
+    tail = file(RELEASE_DIR + "late")
+    for payload, message in (
+        (archive(file(RELEASE_DIR + "a"), end=bytes(1024) + tail + bytes(1024)), "after the end"),
+        (
+            archive(file(RELEASE_DIR + "a")) + archive(tail),
+            "after the end of the compressed stream",
+        ),
+        (
+            archive(file(RELEASE_DIR + "a"), tail=b"\0" * 4),
+            "after the end of the compressed stream",
+        ),
+        (archive(file(RELEASE_DIR + "a"), bytes(512), tail), "lone zero block"),
     ):
-        refuses(unpack, payload, why)
+        assert_rejected(unpack, payload, message)
         (tmp_path / "into" / "a").unlink()
 
 
-def test_a_directory_that_is_not_empty_is_refused(unpack: Unpack, tmp_path: Path) -> None:
-    """The caller gives a new one."""
+def test_target_directory_must_be_empty(unpack: Unpack, tmp_path: Path) -> None:
     (tmp_path / "into" / "there").touch()
-    refuses(unpack, archive(file(HERE + "a")), "not empty", error=ConflictError)
+    assert_rejected(unpack, archive(file(RELEASE_DIR + "a")), "not empty", error=ConflictError)
     (tmp_path / "into" / "there").unlink()
 
 
-# --- archives that grow when unpacked
+# --- decompression bombs
 
 
-def disk_use(top: Path) -> int:
-    return sum(path.stat().st_size for path in top.rglob("*") if path.is_file())
+def measure_disk_usage(tree_root: Path) -> int:
+    return sum(path.stat().st_size for path in tree_root.rglob("*") if path.is_file())
 
 
 @pytest.mark.slow
-def test_a_bomb_of_zeros_stops_at_the_ratio(unpack: Unpack, tmp_path: Path) -> None:
-    """1 GiB of zeros in 150 KB: what has been written when it stops is bounded."""
+def test_decompression_bomb_stops_at_the_ratio_limit(unpack: Unpack, tmp_path: Path) -> None:
+    """The archive declares 1 GiB of zeros, but only a bounded amount reaches the disk."""
     compressor = lzma.LZMACompressor(preset=0)
-    parts = [compressor.compress(block(HERE + "zeros", size=2**30))]
-    # cut later: it must stop before
+    parts = [compressor.compress(tar_header(RELEASE_DIR + "zeros", size=2**30))]
+    # The stream is truncated at 64 MiB. Extraction must stop before that point.
     parts += [compressor.compress(bytes(2**20)) for _ in range(64)]
-    refuses(unpack, b"".join(parts) + compressor.flush(), "decompression bomb", error=LimitError)
-    assert disk_use(tmp_path / "into") <= limits.ARCHIVE_RATIO_THRESHOLD + limits.COPY_CHUNK_SIZE
+    assert_rejected(
+        unpack, b"".join(parts) + compressor.flush(), "decompression bomb", error=LimitError
+    )
+    assert (
+        measure_disk_usage(tmp_path / "into")
+        <= limits.ARCHIVE_RATIO_THRESHOLD + limits.COPY_CHUNK_SIZE
+    )
 
 
 @pytest.mark.slow
-def test_a_bomb_behind_the_end_mark_stops_at_the_ratio(unpack: Unpack) -> None:
-    """Padding is read too."""
-    refuses(
+def test_ratio_limit_applies_to_padding_after_the_end_marker(unpack: Unpack) -> None:
+    assert_rejected(
         unpack,
-        archive(file(HERE + "a"), end=bytes(64 * 2**20)),
+        archive(file(RELEASE_DIR + "a"), end=bytes(64 * 2**20)),
         "decompression bomb",
         error=LimitError,
     )
 
 
-def test_more_than_the_cap_of_output_is_refused(unpack: Unpack, tmp_path: Path) -> None:
-    """Whatever the ratio; a member that announces more is refused before it is written."""
+def test_total_output_size_is_limited(unpack: Unpack, tmp_path: Path) -> None:
+    """A member whose declared size exceeds the limit is refused before it is written."""
     caps = ArchiveCaps(output=1_000_000)
-    refuses(
+    assert_rejected(
         unpack,
-        archive(file(HERE + "a", bytes(2_000_000))),
+        archive(file(RELEASE_DIR + "a", bytes(2_000_000))),
         "more than 1000000 bytes",
         error=LimitError,
         caps=caps,
     )
-    assert disk_use(tmp_path / "into") == 0
-    many = [file(f"{HERE}{number}", os.urandom(10_000) * 10) for number in range(20)]
-    refuses(unpack, archive(*many), "more than 1000000 bytes", error=LimitError, caps=caps)
-    assert disk_use(tmp_path / "into") <= 1_000_000
+    assert measure_disk_usage(tmp_path / "into") == 0
+    many = [file(f"{RELEASE_DIR}{number}", os.urandom(10_000) * 10) for number in range(20)]
+    assert_rejected(unpack, archive(*many), "more than 1000000 bytes", error=LimitError, caps=caps)
+    assert measure_disk_usage(tmp_path / "into") <= 1_000_000
 
 
-def test_a_dictionary_that_takes_gigabytes_is_refused(unpack: Unpack) -> None:
-    """The decoder would allocate it before the first byte."""
+def test_huge_xz_dictionary_is_refused(unpack: Unpack) -> None:
+    """The decoder would allocate the dictionary before producing any output."""
     filters = [{"id": lzma.FILTER_LZMA2, "preset": 0, "dict_size": 2**20}]
-    payload = bytearray(lzma.compress(file(HERE + "a") + bytes(1024), filters=filters))
+    payload = bytearray(lzma.compress(file(RELEASE_DIR + "a") + bytes(1024), filters=filters))
     # block header: size, flags, filter id 0x21, properties size 1, dictionary; then padding and a
     # CRC32
-    at = 12
-    assert payload[at + 2 : at + 4] == b"\x21\x01"
-    payload[at + 4] = 40  # 4 GiB - 1
-    size = (payload[at] + 1) * 4
-    payload[at + size - 4 : at + size] = zlib.crc32(bytes(payload[at : at + size - 4])).to_bytes(
-        4, "little"
-    )
-    refuses(unpack, bytes(payload), "bytes of memory", error=LimitError)
+    offset = 12
+    assert payload[offset + 2 : offset + 4] == b"\x21\x01"
+    payload[offset + 4] = 40  # 4 GiB - 1
+    size = (payload[offset] + 1) * 4
+    payload[offset + size - 4 : offset + size] = zlib.crc32(
+        bytes(payload[offset : offset + size - 4])
+    ).to_bytes(4, "little")
+    assert_rejected(unpack, bytes(payload), "bytes of memory", error=LimitError)
 
 
 def test_the_strongest_preset_of_xz_is_read(unpack: Unpack) -> None:
     """Habitat's HAB_HART_COMPRESSION_LEVEL goes up to 9, with a dictionary of 64 MiB."""
     filters = [{"id": lzma.FILTER_LZMA2, "preset": 0, "dict_size": 64 * 2**20}]
-    top = unpack(lzma.compress(file(HERE + "a") + bytes(1024), filters=filters))
-    assert (top / "a").read_bytes() == b"x"
+    tree_root = unpack(lzma.compress(file(RELEASE_DIR + "a") + bytes(1024), filters=filters))
+    assert (tree_root / "a").read_bytes() == b"x"
 
 
 # --- metafiles
 
 
 def test_metafiles_are_read_wherever_they_are(tmp_path: Path) -> None:
-    """Foreign archives are in any order, and may hold parents, a slash, or macOS's prefix."""
-    for prefix in (HERE, "/" + HERE, "opt/" + HERE):
+    """Other tools order members freely, and may add parents, a slash or the macOS prefix."""
+    for prefix in (RELEASE_DIR, "/" + RELEASE_DIR, "opt/" + RELEASE_DIR):
         payload = archive(
             directory("hab/"),
             file(prefix + "bin/x"),
@@ -811,36 +878,40 @@ def test_metafiles_are_read_wherever_they_are(tmp_path: Path) -> None:
             file(prefix + "FILES", b"HART-1"),
             file(prefix + "default.toml", b"port = 1\n"),
         )
-        found = read_metafiles(io.BytesIO(payload))
-        assert set(found) == {"TARGET", "IDENT", "default.toml"}
-        assert parse(found).ident == IDENT
+        entries = read_metafiles(io.BytesIO(payload))
+        assert set(entries) == {"TARGET", "IDENT", "default.toml"}
+        assert parse(entries).ident == IDENT
 
 
 def test_a_dot_slash_archive_has_no_metafiles() -> None:
     """Habitat's readers do not see them either."""
-    assert read_metafiles(io.BytesIO(archive(file("./" + HERE + "IDENT", b"x")))) == {}
+    assert read_metafiles(io.BytesIO(archive(file("./" + RELEASE_DIR + "IDENT", b"x")))) == {}
 
 
-def test_metafiles_of_two_releases_are_refused() -> None:
-    """Also a metafile that occurs twice, and an IDENT that differs from the path."""
-    other = HERE.replace("20260102030405", "20260102030406")
-    for members, why in (
-        ([file(HERE + "IDENT", str(IDENT).encode()), file(other + "TARGET")], "duplicate metafile"),
-        ([file(HERE + "TARGET"), file(HERE + "TARGET")], "duplicate metafile"),
-        ([file(HERE + "IDENT", b"acme/web/1.0/20260102030406")], "IDENT contains"),
+def test_duplicate_or_inconsistent_metafiles_are_refused() -> None:
+    other = RELEASE_DIR.replace("20260102030405", "20260102030406")
+    for members, message in (
+        (
+            [file(RELEASE_DIR + "IDENT", str(IDENT).encode()), file(other + "TARGET")],
+            "duplicate metafile",
+        ),
+        ([file(RELEASE_DIR + "TARGET"), file(RELEASE_DIR + "TARGET")], "duplicate metafile"),
+        ([file(RELEASE_DIR + "IDENT", b"acme/web/1.0/20260102030406")], "IDENT contains"),
     ):
-        with pytest.raises(FormatError, match=why):
+        with pytest.raises(FormatError, match=message):
             read_metafiles(io.BytesIO(archive(*members)))
 
 
 def test_a_huge_metafile_is_refused() -> None:
-    """They are read into memory."""
+    """Metafiles are read into memory."""
     with pytest.raises(LimitError):
-        read_metafiles(io.BytesIO(archive(file(HERE + "MANIFEST", bytes(limits.METAFILE_MAX + 1)))))
+        read_metafiles(
+            io.BytesIO(archive(file(RELEASE_DIR + "MANIFEST", bytes(limits.METAFILE_MAX + 1))))
+        )
 
 
 def test_reading_stops_after_the_metafiles_of_our_own_archives(tmp_path: Path) -> None:
-    """The rest is neither read nor unpacked: metadata of a large package is cheap."""
+    """Stopping early makes it cheap to read the metadata of a large package."""
     meta = metadata(IDENT)
     write_tree(tmp_path, {"data": os.urandom(3_000_000)}, meta)
     payload = io.BytesIO()
@@ -854,69 +925,66 @@ def test_a_metafile_that_comes_late_in_a_marked_archive_is_refused(unpack: Unpac
     """A reader that stops early would miss it, and the depot would show other dependencies than the
     host.
     """
-    marked = block(HERE, b"5", prefix=bytes(MARK_AT - 345) + MARK)
+    marked = tar_header(RELEASE_DIR, b"5", prefix=bytes(MARK_AT - 345) + MARK)
     ident, late = (
-        file(HERE + "IDENT", str(IDENT).encode()),
-        file(HERE + "TDEPS", b"evil/lib/1/20260102030405"),
+        file(RELEASE_DIR + "IDENT", str(IDENT).encode()),
+        file(RELEASE_DIR + "TDEPS", b"evil/lib/1/20260102030405"),
     )
-    assert set(read_metafiles(io.BytesIO(archive(marked, ident, file(HERE + "a"), late)))) == {
-        "IDENT"
-    }
-    refuses(unpack, archive(marked, ident, file(HERE + "a"), late), "TDEPS follows other members")
+    assert set(
+        read_metafiles(io.BytesIO(archive(marked, ident, file(RELEASE_DIR + "a"), late)))
+    ) == {"IDENT"}
+    assert_rejected(
+        unpack, archive(marked, ident, file(RELEASE_DIR + "a"), late), "TDEPS follows other members"
+    )
 
 
 @pytest.mark.parametrize(
-    "between", [directory("hab/"), directory(HERE), directory("hab/pkgs/acme/")]
+    "between", [directory("hab/"), directory(RELEASE_DIR), directory("hab/pkgs/acme/")]
 )
-def test_a_directory_between_metafiles_ends_them_for_every_reader(
-    unpack: Unpack, between: bytes
-) -> None:
-    """The early reader stops there, so what follows must not be a metafile either."""
-    marked = block(HERE, b"5", prefix=bytes(MARK_AT - 345) + MARK)
+def test_directory_member_ends_the_metafile_section(unpack: Unpack, between: bytes) -> None:
+    """`read_metafiles` stops at the directory, so extraction must refuse any later metafile."""
+    marked = tar_header(RELEASE_DIR, b"5", prefix=bytes(MARK_AT - 345) + MARK)
     ident, late = (
-        file(HERE + "IDENT", str(IDENT).encode()),
-        file(HERE + "TDEPS", b"evil/lib/1/20260102030405"),
+        file(RELEASE_DIR + "IDENT", str(IDENT).encode()),
+        file(RELEASE_DIR + "TDEPS", b"evil/lib/1/20260102030405"),
     )
-    if between == directory(HERE):
-        marked = block("hab/", b"5", prefix=bytes(MARK_AT - 345) + MARK)
+    if between == directory(RELEASE_DIR):
+        marked = tar_header("hab/", b"5", prefix=bytes(MARK_AT - 345) + MARK)
     payload = archive(marked, ident, between, late)
     assert set(read_metafiles(io.BytesIO(payload))) == {"IDENT"}
-    refuses(unpack, payload, "TDEPS follows other members")
+    assert_rejected(unpack, payload, "TDEPS follows other members")
 
 
 @pytest.mark.parametrize("marked", [True, False], ids=["metafiles-first", "foreign"])
 @pytest.mark.parametrize(
     "member",
     [
-        hard_link(HERE + "TDEPS", HERE + "IDENT"),
-        symlink(HERE + "TDEPS", "IDENT"),
-        directory(HERE + "TDEPS/"),
-        directory(HERE + "TDEPS"),
-        file(HERE + "TDEPS/x"),
-        symlink(HERE + "TDEPS/x", "y"),
+        hard_link(RELEASE_DIR + "TDEPS", RELEASE_DIR + "IDENT"),
+        symlink(RELEASE_DIR + "TDEPS", "IDENT"),
+        directory(RELEASE_DIR + "TDEPS/"),
+        directory(RELEASE_DIR + "TDEPS"),
+        file(RELEASE_DIR + "TDEPS/x"),
+        symlink(RELEASE_DIR + "TDEPS/x", "y"),
     ],
     ids=["hard-link", "symlink", "directory/", "directory", "file-below", "link-below"],
 )
-def test_a_metafile_is_a_regular_file_for_every_reader(
-    unpack: Unpack, member: bytes, *, marked: bool
-) -> None:
+def test_metafile_must_be_a_regular_file(unpack: Unpack, member: bytes, *, marked: bool) -> None:
     """Otherwise installation and `pkg info` would see different dependencies."""
-    first = block(HERE, b"5", prefix=bytes(MARK_AT - 345) + MARK if marked else b"")
-    payload = archive(first, file(HERE + "IDENT", str(IDENT).encode()), member)
+    first = tar_header(RELEASE_DIR, b"5", prefix=bytes(MARK_AT - 345) + MARK if marked else b"")
+    payload = archive(first, file(RELEASE_DIR + "IDENT", str(IDENT).encode()), member)
     with pytest.raises(FormatError, match="metafile TDEPS is not a regular file"):
         read_metafiles(io.BytesIO(payload))
-    refuses(unpack, payload, "metafile TDEPS is not a regular file")
+    assert_rejected(unpack, payload, "metafile TDEPS is not a regular file")
 
 
-def test_something_behind_the_stream_is_seen_wherever_reading_stopped(unpack: Unpack) -> None:
-    """Also when the stream ends exactly where one read of the reader ends."""
-    whole = archive(file(HERE + "f"))
+def test_trailing_data_is_detected_at_a_read_boundary(unpack: Unpack) -> None:
+    whole = archive(file(RELEASE_DIR + "f"))
     with pytest.raises(FormatError, match="unexpected data after the end of the compressed stream"):
-        extract(Pieces([whole, b"x"]), unpack(archive(directory(HERE))), IDENT)
+        extract(ChunkedStream([whole, b"x"]), unpack(archive(directory(RELEASE_DIR))), IDENT)
 
 
-class Pieces:
-    """A source whose reads end where it likes."""
+class ChunkedStream:
+    """A stream that returns predefined chunks, regardless of the requested size."""
 
     def __init__(self, pieces: list[bytes]) -> None:
         self.pieces = pieces
@@ -927,9 +995,9 @@ class Pieces:
 
 @pytest.mark.slow
 def test_many_large_metafiles_are_refused() -> None:
-    """Each is within its cap, all together would fill the memory."""
+    """Metafiles that are each within the size limit could together exhaust memory."""
     members = [
-        file(HERE + name, os.urandom(2**16) * (limits.METAFILE_MAX // 2**16))
+        file(RELEASE_DIR + name, os.urandom(2**16) * (limits.METAFILE_MAX // 2**16))
         for name in sorted(INDEXED)[:9]
     ]
     with pytest.raises(LimitError, match="metafile"):
@@ -939,21 +1007,23 @@ def test_many_large_metafiles_are_refused() -> None:
 @pytest.mark.parametrize(
     "member",
     [
-        hard_link(HERE + "FILES", HERE + "IDENT"),
-        symlink(HERE + "FILES", "IDENT"),
-        directory(HERE + "FILES"),
+        hard_link(RELEASE_DIR + "FILES", RELEASE_DIR + "IDENT"),
+        symlink(RELEASE_DIR + "FILES", "IDENT"),
+        directory(RELEASE_DIR + "FILES"),
     ],
 )
-def test_the_signed_list_is_a_regular_file(unpack: Unpack, member: bytes) -> None:
-    """Else the package could never be verified."""
-    refuses(
-        unpack, archive(file(HERE + "IDENT", b""), member), "metafile FILES is not a regular file"
+def test_checksum_list_must_be_a_regular_file(unpack: Unpack, member: bytes) -> None:
+    """Otherwise the installed package could never be verified."""
+    assert_rejected(
+        unpack,
+        archive(file(RELEASE_DIR + "IDENT", b""), member),
+        "metafile FILES is not a regular file",
     )
 
 
 @pytest.mark.parametrize("path", sorted(HARTS.glob("*.hart")), ids=lambda path: path.name)
 def test_habitats_own_packages_are_read(path: Path, tmp_path: Path) -> None:
-    """Real files: metadata and extraction agree."""
+    """The metadata of real Habitat artifacts matches their extracted files."""
     from hart.artifact import read_header
 
     with path.open("rb") as stream:
@@ -966,7 +1036,7 @@ def test_habitats_own_packages_are_read(path: Path, tmp_path: Path) -> None:
         stream.seek(offset)
         extract(stream, tmp_path, meta.ident)
     assert (tmp_path / "IDENT").read_text().strip() == str(meta.ident)
-    assert "IDENT" in hostile_archives.everything_below(tmp_path)
+    assert "IDENT" in hostile_archives.list_tree(tmp_path)
 
 
 # --- properties
@@ -986,29 +1056,29 @@ TREES = st.recursive(
 )
 
 
-def plant(top: Path, tree: object) -> None:
+def create_tree(tree_root: Path, tree: object) -> None:
     if isinstance(tree, dict):
-        top.mkdir(exist_ok=True)
+        tree_root.mkdir(exist_ok=True)
         for name, inner in tree.items():
-            plant(top / name, inner)
+            create_tree(tree_root / name, inner)
     elif isinstance(tree, bytes):
-        top.write_bytes(tree)
-        top.chmod(0o755 if tree[:1] < b"\x80" else 0o644)
+        tree_root.write_bytes(tree)
+        tree_root.chmod(0o755 if tree[:1] < b"\x80" else 0o644)
     else:
-        top.symlink_to("./" + top.name)
+        tree_root.symlink_to("./" + tree_root.name)
 
 
-def seen(top: Path) -> dict[str, object]:
-    found: dict[str, object] = {}
-    for path in top.rglob("*"):
-        name = str(path.relative_to(top))
+def snapshot_tree(tree_root: Path) -> dict[str, object]:
+    entries: dict[str, object] = {}
+    for path in tree_root.rglob("*"):
+        name = str(path.relative_to(tree_root))
         if path.is_symlink():
-            found[name] = ("link", str(path.readlink()))
+            entries[name] = ("link", str(path.readlink()))
         elif path.is_dir():
-            found[name] = "directory"
+            entries[name] = "directory"
         else:
-            found[name] = (path.read_bytes(), stat.S_IMODE(path.stat().st_mode))
-    return found
+            entries[name] = (path.read_bytes(), stat.S_IMODE(path.stat().st_mode))
+    return entries
 
 
 @pytest.mark.slow
@@ -1016,61 +1086,57 @@ def seen(top: Path) -> dict[str, object]:
 def test_pack_then_extract_is_the_identity(
     tmp_path_factory: pytest.TempPathFactory, tree: dict[str, object]
 ) -> None:
-    """Any tree of files, directories and links with names that a file system can store; packing it
-    again gives the same bytes.
-    """
-    top = tmp_path_factory.mktemp("property")
-    before, after = top / "before", top / "after"
-    plant(before, tree)
+    """Any tree survives a round trip, and packing it again produces the same bytes."""
+    tree_root = tmp_path_factory.mktemp("property")
+    before, after = tree_root / "before", tree_root / "after"
+    create_tree(before, tree)
     after.mkdir()
-    payload = payload_of(before, IDENT)
-    done = extract(io.BytesIO(payload), after, IDENT)
-    assert seen(after) == seen(before)
-    assert done.files == sum(
-        isinstance(kind, tuple) and kind[0] != "link" for kind in seen(before).values()
+    payload = pack_payload(before, IDENT)
+    result = extract(io.BytesIO(payload), after, IDENT)
+    assert snapshot_tree(after) == snapshot_tree(before)
+    assert result.files == sum(
+        isinstance(kind, tuple) and kind[0] != "link" for kind in snapshot_tree(before).values()
     )
-    assert payload_of(after, IDENT) == payload
+    assert pack_payload(after, IDENT) == payload
 
 
 @given(data=st.data())
 def test_a_mutated_archive_never_escapes_and_only_our_errors_are_raised(
     tmp_path_factory: pytest.TempPathFactory, data: st.DataObject
 ) -> None:
-    """Bytes of an archive changed at random, checksums made right again so that the change is met
-    deeper.
-    """
-    top = tmp_path_factory.mktemp("mutated")
-    guard = Canary()
-    guard.add(top / "canary")
-    guard.before = guard.look()
-    (top / "into").mkdir()
+    """Fuzz an archive, repairing header checksums so that the mutations reach later checks."""
+    tree_root = tmp_path_factory.mktemp("mutated")
+    canary_files = Canary()
+    canary_files.add(tree_root / "canary")
+    canary_files.before = canary_files.snapshot()
+    (tree_root / "into").mkdir()
     raw = bytearray(
-        directory(HERE)
-        + file(HERE + "a", b"a" * 700)
-        + long_file(HERE + "b" * 120, b"b")
-        + pax({"path": HERE + "c", "size": "3"})
+        directory(RELEASE_DIR)
+        + file(RELEASE_DIR + "a", b"a" * 700)
+        + long_file(RELEASE_DIR + "b" * 120, b"b")
+        + pax({"path": RELEASE_DIR + "c", "size": "3"})
         + file("x", b"ccc")
-        + symlink(HERE + "d", "a")
-        + hard_link(HERE + "e", HERE + "a")
+        + symlink(RELEASE_DIR + "d", "a")
+        + hard_link(RELEASE_DIR + "e", RELEASE_DIR + "a")
         + bytes(1024)
     )
     for _ in range(data.draw(st.integers(1, 4))):
-        at = data.draw(st.integers(0, len(raw) - 1))
-        raw[at] = data.draw(
+        offset = data.draw(st.integers(0, len(raw) - 1))
+        raw[offset] = data.draw(
             st.sampled_from([0, 0x2E, 0x2F, 0x30, 0x31, 0x32, 0x35, 0x78, 0x80, 0xFF])
         )
-        head = at // 512 * 512
+        head = offset // 512 * 512
         if raw[head + 257 : head + 262] == b"ustar":
             raw[head + 148 : head + 156] = b" " * 8
             raw[head + 148 : head + 156] = b"%06o\0 " % sum(raw[head : head + 512])
     with contextlib.suppress(SteadError):
-        extract(io.BytesIO(lzma.compress(bytes(raw), preset=0)), top / "into", IDENT)
-    assert guard.look() == guard.before
-    assert {path.name for path in top.iterdir()} == {"canary", "into"}
+        extract(io.BytesIO(lzma.compress(bytes(raw), preset=0)), tree_root / "into", IDENT)
+    assert canary_files.snapshot() == canary_files.before
+    assert {path.name for path in tree_root.iterdir()} == {"canary", "into"}
 
 
 @given(noise=st.binary(max_size=2000), wrap=st.booleans())
-def test_arbitrary_bytes_raise_our_error(noise: bytes, wrap: bool) -> None:
-    """As a payload, and as what a payload unpacks to."""
+def test_arbitrary_bytes_raise_input_error(noise: bytes, wrap: bool) -> None:
+    """The bytes are tried both as the xz stream and as its decompressed content."""
     with pytest.raises(InputError):
         read_metafiles(io.BytesIO(lzma.compress(noise, preset=0) if wrap else noise))

@@ -1,5 +1,7 @@
-"""Updates from an installed release: few bytes, the same tree as from the whole package, and
-nothing of a damaged one.
+"""Tests for delta updates between two releases of a package.
+
+A patch compresses each block of the new release against parts (byte ranges) of the installed files.
+Applying the patch must produce the same tree as installing the full package.
 """
 
 from __future__ import annotations
@@ -24,26 +26,26 @@ from hart.root import Root
 from steadlib.errors import FormatError, SteadError
 from steadlib.limits import MIB
 from tests.support.packages.building import KEY, ident, metadata, trust, write_tree
-from tests.support.packages.tree_listing import listing
+from tests.support.packages.tree_listing import snapshot_tree
 
 OLD, NEW = ident(release="20260102030405"), ident(version="1.1", release="20260102030406")
 
 
-def package(directory: Path, of: Ident, files: dict[str, bytes | str]) -> bytes:
-    tree = directory / str(of)
+def build_package(directory: Path, release: Ident, files: dict[str, bytes | str]) -> bytes:
+    tree = directory / str(release)
     tree.mkdir(parents=True)
-    write_tree(tree, files, metadata(of))
-    blocks, out = directory / "blocks", directory / of.archive_name(metadata(of).target)
+    write_tree(tree, files, metadata(release))
+    blocks, out = directory / "blocks", directory / release.archive_name(metadata(release).target)
     with blocks.open("wb") as sink:
-        index, _ = pack_blocks(tree, of, sink, mtime=1_700_000_000)
+        index, _ = pack_blocks(tree, release, sink, mtime=1_700_000_000)
     sign_blocks(index, blocks, out, KEY)
     return out.read_bytes()
 
 
-def index_of(of: Ident, files: dict[str, int]) -> ArchiveIndex:
+def make_index(release: Ident, files: dict[str, int]) -> ArchiveIndex:
     members = [
         TarMember(
-            name=f"hab/pkgs/{of}/{path}",
+            name=f"hab/pkgs/{release}/{path}",
             kind=MemberKind.FILE,
             size=size,
             mode=0o644,
@@ -53,12 +55,12 @@ def index_of(of: Ident, files: dict[str, int]) -> ArchiveIndex:
         for path, size in files.items()
     ]
     return ArchiveIndex(
-        release=str(of), mtime=0, first=100, size=4 * MIB, members=members, blocks=()
+        release=str(release), mtime=0, first=100, size=4 * MIB, members=members, blocks=()
     )
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "wanted"),
+    ("old", "new", "expected"),
     [
         ({"a": 9, "b": 5}, {"a": 9, "b": 7}, [[Part("a", 0, 9), Part("b", 0, 5)]]),
         ({"a": 9}, {"b": 9}, [[]]),
@@ -75,19 +77,21 @@ def index_of(of: Ident, files: dict[str, int]) -> ArchiveIndex:
         ),
     ],
 )
-def test_a_block_refers_to_the_old_files_with_its_names(old, new, wanted) -> None:
+def test_block_references_old_files_with_matching_names(old, new, expected) -> None:
     assert (
-        list(similar(index_of(NEW, {"IDENT": 100} | new), index_of(OLD, {"IDENT": 100} | old)))
-        == wanted
+        list(similar(make_index(NEW, {"IDENT": 100} | new), make_index(OLD, {"IDENT": 100} | old)))
+        == expected
     )
 
 
-def test_a_block_refers_to_both_places_where_its_content_may_have_been() -> None:
-    """20 MiB were added before it, or after it. The parts never have more than the limit, and do
-    not overlap.
+def test_block_of_a_grown_file_references_both_candidate_ranges() -> None:
+    """The extra 20 MiB could be before or after the block.
+
+    The ranges stay within the size limit and do not overlap.
     """
     for parts in similar(
-        index_of(NEW, {"IDENT": 100, "a": 60 * MIB}), index_of(OLD, {"IDENT": 100, "a": 40 * MIB})
+        make_index(NEW, {"IDENT": 100, "a": 60 * MIB}),
+        make_index(OLD, {"IDENT": 100, "a": 40 * MIB}),
     ):
         assert 0 < sum(part.length for part in parts) <= OLD_MAX
         assert all(one.start + one.length <= next_.start for one, next_ in pairwise(parts))
@@ -137,13 +141,13 @@ def small_blocks(monkeypatch):
 
 
 class Host:
-    """A host with the old release, and the new one as package and as patch."""
+    """A host with the old release installed. It has the new one as a full package and a patch."""
 
     def __init__(self, home: Path) -> None:
-        old, self.whole = package(home, OLD, FILES), package(home, NEW, CHANGED)
+        old, self.full_package = build_package(home, OLD, FILES), build_package(home, NEW, CHANGED)
         self.tree, self.home = InstalledTree(Root(home / "root")), home
         self.previous = self.install(old, None)
-        self.patch = b"".join(generate_patch(io.BytesIO(old), io.BytesIO(self.whole)))
+        self.patch = b"".join(generate_patch(io.BytesIO(old), io.BytesIO(self.full_package)))
 
     def install(
         self, data: bytes, previous: InstalledPackage | None, *, into: str = "root"
@@ -154,20 +158,19 @@ class Host:
 
 
 @pytest.mark.usefixtures("small_blocks")
-def test_an_update_gives_the_same_tree_as_the_package(tmp_path) -> None:
+def test_patch_installs_the_same_tree_as_the_full_package(tmp_path) -> None:
     host = Host(tmp_path)
-    whole, updated = (
-        host.install(host.whole, None, into="other"),
+    full_install, updated = (
+        host.install(host.full_package, None, into="other"),
         host.install(host.patch, host.previous),
     )
-    assert listing(updated.path) == listing(whole.path)
+    assert snapshot_tree(updated.path) == snapshot_tree(full_install.path)
     assert host.tree.verify(updated, trust) == []
-    assert len(host.patch) < len(host.whole) / 20
+    assert len(host.patch) < len(host.full_package) / 20
 
 
 @pytest.mark.usefixtures("small_blocks")
-def test_a_changed_file_of_the_old_release_is_noticed(tmp_path) -> None:
-    """Nothing is installed then."""
+def test_modified_old_release_fails_the_update_and_installs_nothing(tmp_path) -> None:
     host = Host(tmp_path)
     (host.previous.path / "lib/same").write_bytes(TEXT.replace(b"1", b"2"))
     with pytest.raises(SteadError, match="lib/same does not match its signed checksum"):
@@ -175,41 +178,44 @@ def test_a_changed_file_of_the_old_release_is_noticed(tmp_path) -> None:
     (host.previous.path / "lib/same").write_bytes(b"")
     with pytest.raises(SteadError, match="lib/same in the installed release is shorter"):
         host.install(host.patch, host.previous)
-    assert [each.ident for each in host.tree.list()] == [OLD]
+    assert [package.ident for package in host.tree.list()] == [OLD]
 
 
 @pytest.mark.usefixtures("small_blocks")
 def test_a_damaged_patch_installs_the_right_files_or_none(tmp_path) -> None:
-    """Any flipped byte, any missing end. A byte of a list may name another place with the same
-    content.
-    """
+    """A flipped bit can be harmless if it selects another range with identical content."""
     host = Host(tmp_path)
-    whole = listing(host.install(host.whole, None, into="other").path)
-    for at in sorted(RANDOM.sample(range(len(host.patch)), 40)):
+    full_install = snapshot_tree(host.install(host.full_package, None, into="other").path)
+    for offset in sorted(RANDOM.sample(range(len(host.patch)), 40)):
         with pytest.raises(SteadError):
-            host.install(host.patch[:at], host.previous)
+            host.install(host.patch[:offset], host.previous)
         damaged = bytearray(host.patch)
-        damaged[at] ^= 1 << RANDOM.randrange(8)
+        damaged[offset] ^= 1 << RANDOM.randrange(8)
         try:
-            found = host.install(bytes(damaged), host.previous, into=f"damaged-{at}")
+            installed = host.install(bytes(damaged), host.previous, into=f"damaged-{offset}")
         except SteadError:
-            assert InstalledTree(Root(tmp_path / f"damaged-{at}")).list() == []
+            assert InstalledTree(Root(tmp_path / f"damaged-{offset}")).list() == []
         else:
-            assert listing(found.path) == whole
-    assert [each.ident for each in host.tree.list()] == [OLD]
+            assert snapshot_tree(installed.path) == full_install
+    assert [package.ident for package in host.tree.list()] == [OLD]
 
 
 @pytest.mark.slow
-def test_a_byte_at_the_front_of_a_large_file_costs_little(tmp_path) -> None:
+def test_prepending_one_byte_to_a_large_file_gives_a_small_patch(tmp_path) -> None:
     data = RANDOM.randbytes(9 * MIB)
-    old, new = package(tmp_path, OLD, {"data": data}), package(tmp_path, NEW, {"data": b"+" + data})
+    old, new = (
+        build_package(tmp_path, OLD, {"data": data}),
+        build_package(tmp_path, NEW, {"data": b"+" + data}),
+    )
     assert sum(map(len, generate_patch(io.BytesIO(old), io.BytesIO(new)))) < len(new) / 200
 
 
 @pytest.mark.usefixtures("small_blocks")
 def test_a_patch_restores_the_exact_package_or_fails(tmp_path) -> None:
     host = Host(tmp_path)
-    assert b"".join(restore_package(io.BytesIO(host.patch), host.previous.path)) == host.whole
+    assert (
+        b"".join(restore_package(io.BytesIO(host.patch), host.previous.path)) == host.full_package
+    )
     (host.previous.path / "lib/same").write_bytes(TEXT.replace(b"1", b"2"))
     with pytest.raises(SteadError):
         list(restore_package(io.BytesIO(host.patch), host.previous.path))

@@ -28,7 +28,7 @@ def test_private_modes_times_and_links_are_kept(tmp_path: Path) -> None:
     assert (root / "link").readlink() == tmp_path
 
 
-def test_a_refusal_does_not_block_the_sender(tmp_path: Path) -> None:
+def test_rejected_archive_does_not_block_the_sender(tmp_path: Path) -> None:
     members = [(member("up", kind=tarfile.SYMTYPE, link=".."), b""), (member("up/x"), LARGE)]
     with pytest.raises(FormatError, match="up/x"):
         extract(tar(tmp_path / "a.tar", members, "w").read_bytes(), tmp_path / "root")

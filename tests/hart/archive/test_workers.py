@@ -1,4 +1,8 @@
-"""Threads that work ahead: in order, bounded, and without waiting for what nobody needs yet."""
+"""Tests for the thread pools that process archive blocks.
+
+`in_order` yields results in job order with a bounded lookahead. `for_each` runs all jobs and
+discards their results.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +17,8 @@ import pytest
 from hart.archive.workers import for_each, in_order
 
 
-def test_a_result_that_is_there_does_not_wait_for_the_next_job() -> None:
-    """A package is installed while it is downloaded: each job is taken when its bytes have
-    arrived.
-    """
+def test_finished_result_is_yielded_before_the_next_job_is_available() -> None:
+    """Packages are installed while downloading, so the next job may still be waiting for data."""
     arrived = Event()
 
     def jobs() -> Iterator[Callable[[], int]]:
@@ -31,25 +33,24 @@ def test_a_result_that_is_there_does_not_wait_for_the_next_job() -> None:
 
 
 @pytest.mark.parametrize("threads", [1, 3])
-def test_results_come_in_order_and_few_are_kept(threads: int) -> None:
-    """Also when later jobs are done first. Memory use is that of the threads."""
-    taken: list[int] = []
+def test_results_are_ordered_and_lookahead_is_bounded(threads: int) -> None:
+    """Later jobs may finish first. Memory use is proportional to the number of threads."""
+    submitted: list[int] = []
 
     def jobs() -> Iterator[Callable[[], int]]:
         for number in range(20):
-            taken.append(number)
+            submitted.append(number)
             yield lambda number=number: sum(range(number % 3 * 10_000)) * 0 + number  # type: ignore[misc]
 
-    given = 0
+    result_count = 0
     for result in in_order(jobs(), threads):
-        assert result == given
-        given += 1
-        assert len(taken) <= given + threads
-    assert given == len(taken) == 20
+        assert result == result_count
+        result_count += 1
+        assert len(submitted) <= result_count + threads
+    assert result_count == len(submitted) == 20
 
 
-def test_an_error_ends_it() -> None:
-    """Of a job, or of what gives the jobs."""
+def test_error_from_a_job_or_the_job_iterator_propagates() -> None:
 
     def jobs() -> Iterator[Callable[[], int]]:
         yield lambda: 1
@@ -64,21 +65,19 @@ def test_an_error_ends_it() -> None:
 
 
 @pytest.mark.parametrize("threads", [0, 1, 3])
-def test_each_job_is_done_once(threads: int) -> None:
-    done: list[int] = []
-    for_each((partial(done.append, number) for number in range(50)), threads)
-    assert sorted(done) == list(range(50))
+def test_each_job_runs_exactly_once(threads: int) -> None:
+    completed: list[int] = []
+    for_each((partial(completed.append, number) for number in range(50)), threads)
+    assert sorted(completed) == list(range(50))
 
 
-def test_jobs_run_side_by_side() -> None:
+def test_jobs_run_concurrently() -> None:
     for_each([partial(Barrier(3).wait, 60)] * 3, 3)
 
 
-def test_the_error_of_the_earliest_job_is_raised_after_all_have_ended() -> None:
-    """So the message does not depend on chance, and the caller can remove what the jobs have
-    written.
-    """
-    later_failed, threads, rest = Event(), active_count(), list[int]()
+def test_earliest_error_is_raised_after_running_jobs_finish() -> None:
+    """This makes the error deterministic and lets the caller clean up the jobs' output safely."""
+    later_failed, threads, later_calls = Event(), active_count(), list[int]()
 
     def first() -> None:
         assert later_failed.wait(60)
@@ -89,27 +88,27 @@ def test_the_error_of_the_earliest_job_is_raised_after_all_have_ended() -> None:
         raise OSError("second")
 
     with pytest.raises(OSError, match="first"):
-        for_each([first, second, partial(rest.append, 1)], 2)
-    assert not rest
+        for_each([first, second, partial(later_calls.append, 1)], 2)
+    assert not later_calls
     assert active_count() <= threads
 
 
-def test_an_interrupt_of_the_waiting_caller_is_raised_after_the_jobs_have_ended() -> None:
-    """The caller then closes the directory that they write to, and removes it."""
-    both, ended = Barrier(2), Event()
+def test_keyboard_interrupt_is_raised_after_running_jobs_finish() -> None:
+    """After the interrupt, the caller closes and removes the directory that the jobs write to."""
+    barrier, finished = Barrier(2), Event()
 
     def job() -> None:
-        both.wait(60)
+        barrier.wait(60)
         if current_thread() is not main_thread():
-            time.sleep(0.05)  # the caller has no job left
+            time.sleep(0.05)  # Let the main thread run out of jobs.
             signal.pthread_kill(main_thread().ident or 0, signal.SIGUSR1)
             time.sleep(0.05)
-            ended.set()
+            finished.set()
 
-    before = signal.signal(signal.SIGUSR1, signal.default_int_handler)
+    previous_handler = signal.signal(signal.SIGUSR1, signal.default_int_handler)
     try:
         with pytest.raises(KeyboardInterrupt):
             for_each([job, job], 2)
     finally:
-        signal.signal(signal.SIGUSR1, before)
-    assert ended.is_set()
+        signal.signal(signal.SIGUSR1, previous_handler)
+    assert finished.is_set()

@@ -1,5 +1,7 @@
-"""xz streams of several blocks: the same bytes for any number of threads, read by xz itself, and
-errors of damaged ones.
+"""Tests for the multithreaded xz reader and writer.
+
+Data written with `apart=True` is compressed as an independent part. `CompressedParts` records these
+parts so that the next build can copy them from the previous archive.
 """
 
 from __future__ import annotations
@@ -34,18 +36,18 @@ def two_cores(monkeypatch):
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1})
 
 
-def written(data=DATA, level=0, parts=None):
-    """Every third piece is one that other archives may have."""
+def write_xz(data=DATA, level=0, parts=None):
+    """Compress `data` in chunks, marking every third chunk as a reusable part."""
     out = io.BytesIO()
     with XzWriter(out, level, parts) as writer:
-        for at in range(0, len(data), 7777):
-            writer.write(data[at : at + 7777], apart=at % 3 == 0)
+        for offset in range(0, len(data), 7777):
+            writer.write(data[offset : offset + 7777], apart=offset % 3 == 0)
         writer.finish()
     assert (writer.given, writer.written) == (len(data), len(out.getvalue()))
     return out.getvalue()
 
 
-def read(stream, blocks=None):
+def read_xz(stream, blocks=None):
     source = io.BytesIO(stream)
     reader = XzReader(
         source, DEFAULT, thing="it", blocks=read_blocks(source) if blocks is None else blocks
@@ -54,8 +56,8 @@ def read(stream, blocks=None):
 
 
 @pytest.mark.parametrize("data", [b"x", DATA[:100_000], DATA[:100_001], DATA])
-def test_other_tools_read_it(data):
-    stream = written(data)
+def test_lzma_module_and_xz_command_read_the_output(data):
+    stream = write_xz(data)
     assert lzma.decompress(stream) == data
     assert (
         subprocess.run(["xz", "-dc", "-T2"], input=stream, capture_output=True, check=True).stdout
@@ -64,51 +66,63 @@ def test_other_tools_read_it(data):
     assert len(read_blocks(io.BytesIO(stream))) == max(1, len(data) // 100_000)
 
 
-def test_the_number_of_cores_does_not_change_it(monkeypatch):
-    found = set()
+def test_output_does_not_depend_on_cpu_count(monkeypatch):
+    outputs = set()
     for cores in (1, 2, 7):
         monkeypatch.setattr(os, "sched_getaffinity", lambda _, cores=cores: set(range(cores)))
-        found.add(written())
-    assert len(found) == 1
+        outputs.add(write_xz())
+    assert len(outputs) == 1
 
 
-def test_threads_read_the_same(two_cores):
-    stream = written()
+def test_parallel_and_sequential_reads_agree(two_cores):
+    stream = write_xz()
     assert len(read_blocks(io.BytesIO(stream))) == 3
-    assert read(stream) == read(stream, blocks=()) == DATA
+    assert read_xz(stream) == read_xz(stream, blocks=()) == DATA
 
 
-def test_blocks_of_xz_itself_are_read(two_cores):
+def test_multi_block_output_of_the_xz_command_is_read(two_cores):
     stream = subprocess.run(
         ["xz", "-T2", "--block-size=50000"], input=DATA, capture_output=True, check=True
     ).stdout
     assert len(read_blocks(io.BytesIO(stream))) == 7
-    assert read(stream) == DATA
+    assert read_xz(stream) == DATA
 
 
 @pytest.mark.slow
 def test_damaged_streams_are_refused(two_cores):
     for blocks in (None, ()):
-        refuse_each_damage(blocks)
+        assert_damage_is_detected(blocks)
 
 
-def refuse_each_damage(blocks):
-    stream = written()
-    for at in [*range(40), *range(40, len(stream) - 60, 97), *range(len(stream) - 60, len(stream))]:
-        for damaged in (stream[:at], stream[:at] + bytes([stream[at] ^ 4]) + stream[at + 1 :]):
-            with pytest.raises(SteadError) as refused:
-                read(damaged, blocks)
-            assert isinstance(refused.value, FormatError | LimitError)
+def assert_damage_is_detected(blocks):
+    stream = write_xz()
+    for offset in [
+        *range(40),
+        *range(40, len(stream) - 60, 97),
+        *range(len(stream) - 60, len(stream)),
+    ]:
+        for damaged in (
+            stream[:offset],
+            stream[:offset] + bytes([stream[offset] ^ 4]) + stream[offset + 1 :],
+        ):
+            with pytest.raises(SteadError) as caught:
+                read_xz(damaged, blocks)
+            assert isinstance(caught.value, FormatError | LimitError)
     with pytest.raises(FormatError):
-        read(stream + b"more", blocks)
+        read_xz(stream + b"more", blocks)
 
 
 def test_a_block_that_changes_after_the_index_was_read_is_refused(two_cores):
-    stream = written()
+    stream = write_xz()
     blocks = read_blocks(io.BytesIO(stream))
-    for other in (written(DATA + b"!"), written(DATA[:250_000]), stream[:-1] + b"?", stream + b"?"):
+    for other in (
+        write_xz(DATA + b"!"),
+        write_xz(DATA[:250_000]),
+        stream[:-1] + b"?",
+        stream + b"?",
+    ):
         with pytest.raises(FormatError, match="damaged"):
-            read(other, blocks)
+            read_xz(other, blocks)
 
 
 def test_an_empty_file_has_no_blocks():
@@ -117,53 +131,54 @@ def test_an_empty_file_has_no_blocks():
 
 @pytest.fixture
 def compressed(monkeypatch):
-    """The parts that were compressed."""
-    found, compress = [], XzWriter._compress
+    """Record each part that the writer actually compresses."""
+    parts, compress = [], XzWriter._compress
     monkeypatch.setattr(
-        XzWriter, "_compress", lambda self, part: found.append(part) or compress(self, part)
+        XzWriter, "_compress", lambda self, part: parts.append(part) or compress(self, part)
     )
-    return found
+    return parts
 
 
-def test_parts_of_an_earlier_archive_are_used_again(tmp_path, compressed):
-    """The bytes are those that compressing everything gives; a damaged or missing archive is
-    compressed again.
+def test_parts_of_the_previous_archive_are_reused(tmp_path, compressed):
+    """Reuse does not change the output.
+
+    If the old archive or its index is damaged or missing, the parts are compressed again.
     """
     changed = b"?" + DATA[1:]
-    archive, expected = tmp_path / "archive", written(changed)
+    archive, expected = tmp_path / "archive", write_xz(changed)
     parts = CompressedParts(tmp_path / "parts")
-    archive.write_bytes(b"head" + written(parts=parts))
+    archive.write_bytes(b"head" + write_xz(parts=parts))
     parts.keep(archive, 4)
 
-    def compressed_again():
+    def count_recompressed_parts():
         compressed.clear()
-        assert written(changed, parts=CompressedParts(tmp_path / "parts")) == expected
+        assert write_xz(changed, parts=CompressedParts(tmp_path / "parts")) == expected
         return sum(part.apart for part in compressed)
 
-    assert compressed_again() == 1
+    assert count_recompressed_parts() == 1
     parts.keep(archive, 0)
-    assert compressed_again() > 10
+    assert count_recompressed_parts() > 10
     archive.unlink()
-    assert compressed_again() > 10
+    assert count_recompressed_parts() > 10
     (tmp_path / "parts").write_bytes(b"no list")
-    assert compressed_again() > 10
+    assert count_recompressed_parts() > 10
 
 
-def test_another_level_or_library_compresses_everything_again(tmp_path, compressed, monkeypatch):
+def test_changed_level_or_library_prevents_reuse(tmp_path, compressed, monkeypatch):
     parts = CompressedParts(tmp_path / "parts")
-    (tmp_path / "archive").write_bytes(written(parts=parts))
+    (tmp_path / "archive").write_bytes(write_xz(parts=parts))
     parts.keep(tmp_path / "archive", 0)
     for level in (1, 0):
         compressed.clear()
-        assert written(level=level, parts=CompressedParts(tmp_path / "parts")) == written(
+        assert write_xz(level=level, parts=CompressedParts(tmp_path / "parts")) == write_xz(
             level=level
         )
         assert sum(part.apart for part in compressed) > 20
         monkeypatch.setattr(compressed_parts, "identify_library", lambda: "another")
 
 
-def test_what_is_compressed_already_is_stored(tmp_path):
-    """Compressing it again takes the most time, and saves nothing."""
+def test_incompressible_data_is_stored_uncompressed(tmp_path):
+    """Such data is the slowest to compress and does not shrink."""
     data = random.Random(2).randbytes(20_000)
     out = io.BytesIO()
     with XzWriter(out, 0) as writer:

@@ -1,4 +1,4 @@
-"""Facts of this host, from small files, commands and a server on loopback."""
+"""Tests for running checks.toml checks against real files, commands and a local server."""
 
 from __future__ import annotations
 
@@ -17,67 +17,68 @@ from steadlib.linux.account import get_current_account
 
 
 @pytest.fixture
-def run(tmp_path):
-    def check(line, **place):
-        given = {
+def get_failure(tmp_path):
+    """Provide a function that runs a check and returns its failure text, or "" if it passes."""
+
+    def check(line, **overrides):
+        settings = {
             "directory": tmp_path,
             "env": {"PATH": os.environ["PATH"], "WORD": "hello"},
             "account": get_current_account(),
-            **place,
+            **overrides,
         }
-        (found,) = read_checks(line, thing="checks.toml").checks
-        result = run_check(found, CheckEnvironment(**given))
+        (parsed_check,) = read_checks(line, thing="checks.toml").checks
+        result = run_check(parsed_check, CheckEnvironment(**settings))
         return result.found if result.outcome is CheckOutcome.FAILED else ""
 
     return check
 
 
-def test_files(run, tmp_path):
+def test_file_checks(get_failure, tmp_path):
     (tmp_path / "web.conf").write_text('{"port": 80}')
     (tmp_path / "web.conf").chmod(0o640)
     (tmp_path / "link").symlink_to("web.conf")
     os.mkfifo(tmp_path / "pipe")
-    assert not run(
+    assert not get_failure(
         f'file."web.conf" = {{mode = "0640", owner = "{getpass.getuser()}", json = {{port = 80}}}}'
     )
-    assert not run('file.link = {type = "link", link = "web.conf", content = "80"}')
-    assert not run("file.missing = false")
-    assert run('file.pipe = "x"') == "is not a regular file"
+    assert not get_failure('file.link = {type = "link", link = "web.conf", content = "80"}')
+    assert not get_failure("file.missing = false")
+    assert get_failure('file.pipe = "x"') == "is not a regular file"
 
 
-def test_commands(run):
-    """They have the given environment, and end at their time-out."""
-    assert not run('exec."echo $WORD; echo error >&2" = ["hello", "error"]')
-    assert run("exec.'echo oops; exit 3' = 0") == "exit_code 3: oops"
-    assert run("exec.'sleep 60' = {timeout_s = 0.1}") == "killed after 0.1 s"
+def test_command_checks_use_the_environment_and_timeout(get_failure):
+    assert not get_failure('exec."echo $WORD; echo error >&2" = ["hello", "error"]')
+    assert get_failure("exec.'echo oops; exit 3' = 0") == "exit_code 3: oops"
+    assert get_failure("exec.'sleep 60' = {timeout_s = 0.1}") == "killed after 0.1 s"
 
 
-def test_a_check_is_repeated_until_it_passes(run, tmp_path):
+def test_a_check_is_repeated_until_it_passes(get_failure, tmp_path):
     count = f"echo x >> {tmp_path}/count; test $(wc -l < {tmp_path}/count) = 3"
-    assert not run(f"exec.'{count}' = {{within_s = 30}}")
+    assert not get_failure(f"exec.'{count}' = {{within_s = 30}}")
 
 
-def test_processes_and_accounts(run):
-    own = f"/proc/{os.getpid()}/comm"
-    with open(own) as file:
+def test_process_and_user_checks(get_failure):
+    comm_path = f"/proc/{os.getpid()}/comm"
+    with open(comm_path) as file:
         name = file.read().strip()
-    assert not run(
+    assert not get_failure(
         f'process."{name}" = {{count = 1, user = "{getpass.getuser()}"}}',
         list_pids=lambda: [os.getpid()],
     )
-    assert run(f'process."{name}" = true') == "does not run"
-    assert not run(f"user.{getpass.getuser()} = true")
-    assert run("user.nobody-of-this-name = true") == "does not exist"
+    assert get_failure(f'process."{name}" = true') == "does not run"
+    assert not get_failure(f"user.{getpass.getuser()} = true")
+    assert get_failure("user.nobody-of-this-name = true") == "does not exist"
 
 
-class Site(BaseHTTPRequestHandler):
+class RequestHandler(BaseHTTPRequestHandler):
     def do_GET(self):
-        self.answer(200 if self.path == "/ready" else 404, b'{"title": "Guests"}')
+        self.respond(200 if self.path == "/ready" else 404, b'{"title": "Guests"}')
 
     def do_POST(self):
-        self.answer(201, self.rfile.read(int(self.headers["content-length"])))
+        self.respond(201, self.rfile.read(int(self.headers["content-length"])))
 
-    def answer(self, status, body):
+    def respond(self, status, body):
         self.send_response(status)
         self.send_header("Content-Type", "application/json")
         self.end_headers()
@@ -87,28 +88,30 @@ class Site(BaseHTTPRequestHandler):
         pass
 
 
-def test_ports_and_http(run):
-    with HTTPServer(("127.0.0.1", 0), Site) as server:
+def test_tcp_and_http_checks(get_failure):
+    with HTTPServer(("127.0.0.1", 0), RequestHandler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         port = server.server_port
         url = {"base_url": f"http://127.0.0.1:{port}"}
-        assert not run(f'tcp.{port} = "127.0.0.1"')
-        assert not run(
+        assert not get_failure(f'tcp.{port} = "127.0.0.1"')
+        assert not get_failure(
             'http."/ready" = {json = {title = "Guests"}, header = {Content-Type = "json"}}', **url
         )
-        assert run('http."/" = 200', **url).startswith("status 404")
-        assert not run(
+        assert get_failure('http."/" = 200', **url).startswith("status 404")
+        assert not get_failure(
             'http.signs = {http = "/", send = "name=Ada", status = 201, body = "Ada"}', **url
         )
         server.shutdown()
-    assert run(f'http."http://127.0.0.1:{port}/" = 200') == "connection refused"
-    assert not run(f"tcp.{port} = false")
-    assert "specify the full URL" in run('http."/" = 200')
+    assert get_failure(f'http."http://127.0.0.1:{port}/" = 200') == "connection refused"
+    assert not get_failure(f"tcp.{port} = false")
+    assert "specify the full URL" in get_failure('http."/" = 200')
 
 
-def test_a_server_that_never_answers_ends_the_check(run):
-    with socket.create_server(("127.0.0.1", 0)) as silent:
+def test_http_check_times_out_on_an_unresponsive_server(get_failure):
+    with socket.create_server(("127.0.0.1", 0)) as silent_server:
         assert (
-            run(f'http."http://127.0.0.1:{silent.getsockname()[1]}/" = {{timeout_s = 0.1}}')
+            get_failure(
+                f'http."http://127.0.0.1:{silent_server.getsockname()[1]}/" = {{timeout_s = 0.1}}'
+            )
             == "timed out"
         )

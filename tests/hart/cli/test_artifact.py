@@ -1,4 +1,8 @@
-"""`stead pkg header | hash | sign | verify | info` (hart/cli/artifact.py)."""
+"""Tests for `stead pkg header`, `hash`, `sign`, `verify` and `info`.
+
+An artifact is a signed `.hart` package file. An origin is a publisher with its own signing keys. An
+error's `next` attribute is the hint shown to the user.
+"""
 
 from __future__ import annotations
 
@@ -28,12 +32,12 @@ from steadlib.errors import (
 from tests.support.packages.building import KEY, OTHER, ident, make_artifact, metadata
 from tests.support.paths import VECTORS
 
-HAPPY = VECTORS / "hart" / "happyhumans-possums-8.1.4-20160427165340-x86_64-linux.hart"
+HABITAT_ARTIFACT = VECTORS / "hart" / "happyhumans-possums-8.1.4-20160427165340-x86_64-linux.hart"
 
 
 @pytest.fixture(autouse=True)
 def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> KeyCache:
-    """The key cache of every command below; it holds the key pairs of acme and evil."""
+    """Provide the commands' key cache, with key pairs for the origins `acme` and `evil`."""
     for name in ("STEAD_ORIGIN", "HAB_ORIGIN", "STEAD_KEYS", "HAB_CACHE_KEY_PATH"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("STEAD_ROOT", str(tmp_path / "root"))
@@ -44,7 +48,7 @@ def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> KeyCache:
 
 
 def run(*args: str | Path, stdin: str | bytes = "") -> Result:
-    """One command line; a SteadError is raised, as `stead.main` would meet it."""
+    """Run a `stead pkg` command in-process and re-raise any SteadError."""
     result = CliRunner().invoke(stead.command_tree(), ["pkg", *map(str, args)], input=stdin)
     if isinstance(result.exception, SteadError):
         raise result.exception
@@ -53,8 +57,8 @@ def run(*args: str | Path, stdin: str | bytes = "") -> Result:
 
 
 @pytest.mark.parametrize("command", ["header", "hash"])
-def test_a_name_in_place_of_a_file_is_answered_with_the_commands_for_names(command: str) -> None:
-    """`pkg info core/redis` is what other tools take."""
+def test_package_name_instead_of_a_file_suggests_pkg_path(command: str) -> None:
+    """Other package tools accept a name here, so users are likely to try one."""
     with pytest.raises(NotFoundError, match="no such file") as caught:
         run(command, "core/redis")
     assert (
@@ -67,21 +71,20 @@ def test_a_name_in_place_of_a_file_is_answered_with_the_commands_for_names(comma
 
 
 def test_header_shows_the_four_values_of_a_signed_file() -> None:
-    """With Habitat's names; of anything that is signed, trusted or not."""
-    facts = json.loads(run("header", HAPPY, "--json").stdout)
-    signature = HAPPY.read_bytes().split(b"\n")[3].decode()
-    assert facts == {
-        "package": str(HAPPY),
+    """The fields use Habitat's names. The signing key does not have to be trusted."""
+    output = json.loads(run("header", HABITAT_ARTIFACT, "--json").stdout)
+    signature = HABITAT_ARTIFACT.read_bytes().split(b"\n")[3].decode()
+    assert output == {
+        "package": str(HABITAT_ARTIFACT),
         "format_version": "HART-1",
         "key_name": "happyhumans-20160424223347",
         "hash_type": "BLAKE2b",
         "signature_raw": signature,
     }
-    assert f"signature_raw   {signature}" in run("header", HAPPY).stdout
+    assert f"signature_raw   {signature}" in run("header", HABITAT_ARTIFACT).stdout
 
 
-def test_header_of_what_is_no_signed_file_is_refused(tmp_path: Path) -> None:
-    """Missing, a directory, something else."""
+def test_header_rejects_anything_but_a_signed_file(tmp_path: Path) -> None:
     with pytest.raises(NotFoundError):
         run("header", tmp_path / "missing")
     with pytest.raises(SteadError, match="directory"):
@@ -91,15 +94,15 @@ def test_header_of_what_is_no_signed_file_is_refused(tmp_path: Path) -> None:
 
 
 def test_hash_prints_checksum_and_path() -> None:
-    """As the depot computes it; two spaces between, as `b2sum` does."""
+    """The checksum matches the depot's, and the output format matches `b2sum`."""
     assert (
-        run("hash", HAPPY).stdout
-        == f"74d368d3642721b5045929845f6a1146fad50c7ecab7ab547603965e45a29a82  {HAPPY}\n"
+        run("hash", HABITAT_ARTIFACT).stdout
+        == f"74d368d3642721b5045929845f6a1146fad50c7ecab7ab547603965e45a29a82  {HABITAT_ARTIFACT}\n"
     )
 
 
 def test_hash_reads_file_names_from_standard_input(tmp_path: Path) -> None:
-    """One a line, also with spaces and without UTF-8; `--json` is a list."""
+    """Each line is one name, which may contain spaces or invalid UTF-8."""
     paths = [tmp_path / "a b", tmp_path / os.fsdecode(b"caf\xe9")]
     for path in paths:
         path.write_bytes(b"content")
@@ -116,14 +119,14 @@ def test_hash_reads_file_names_from_standard_input(tmp_path: Path) -> None:
 
 
 def test_sign_makes_a_file_that_verify_accepts(tmp_path: Path, cache: KeyCache) -> None:
-    """Any payload, with the origin's latest key."""
+    """Any file can be signed. The origin's latest key is used."""
     (tmp_path / "list").write_bytes(b"any file")
     run("sign", "--origin", "acme", tmp_path / "list", tmp_path / "list.signed")
     assert (tmp_path / "list.signed").read_bytes() == sign_bytes(
         b"any file", cache.latest_secret("acme")
     )
-    facts = json.loads(run("verify", tmp_path / "list.signed", "--json").stdout)
-    assert facts == {
+    output = json.loads(run("verify", tmp_path / "list.signed", "--json").stdout)
+    assert output == {
         "file": str(tmp_path / "list.signed"),
         "signed_by": str(KEY.key),
         "fingerprint": KEY.fingerprint,
@@ -135,7 +138,7 @@ def test_sign_makes_a_file_that_verify_accepts(tmp_path: Path, cache: KeyCache) 
 def test_sign_takes_the_origin_from_the_environment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As in Habitat; without one the error has the option."""
+    """HAB_ORIGIN works as in Habitat. If no origin is set, the error suggests --origin."""
     (tmp_path / "list").write_bytes(b"any file")
     with pytest.raises(UsageError) as caught:
         run("sign", tmp_path / "list", tmp_path / "out")
@@ -145,31 +148,28 @@ def test_sign_takes_the_origin_from_the_environment(
     assert str(OTHER.key).encode() in (tmp_path / "out").read_bytes()
 
 
-def test_sign_leaves_nothing_behind_when_it_cannot(tmp_path: Path) -> None:
-    """No key, no source."""
-    for origin, family in (
+def test_failed_sign_creates_no_output_file(tmp_path: Path) -> None:
+    for origin, error_type in (
         ("stranger", NotFoundError),
         ("acme", NotFoundError),
         ("Acme", FormatError),
     ):
-        with pytest.raises(family):
+        with pytest.raises(error_type):
             run("sign", "--origin", origin, tmp_path / "missing", tmp_path / "out")
     assert not (tmp_path / "out").exists()
 
 
 def test_verify_accepts_habitats_artifact(cache: KeyCache) -> None:
-    """And prints the package's ident."""
     with pytest.raises(NotFoundError, match="happyhumans-20160424223347"):
-        run("verify", HAPPY)
+        run("verify", HABITAT_ARTIFACT)
     cache.store(parse_key((VECTORS / "keys" / "happyhumans-20160424223347.pub").read_bytes()))
     assert (
-        json.loads(run("verify", HAPPY, "--json").stdout)["package"]
+        json.loads(run("verify", HABITAT_ARTIFACT, "--json").stdout)["package"]
         == "happyhumans/possums/8.1.4/20160427165340"
     )
 
 
 def test_verify_refuses_a_changed_artifact(tmp_path: Path) -> None:
-    """One bit of the payload."""
     path = make_artifact(tmp_path, metadata(ident()))
     assert json.loads(run("verify", path, "--json").stdout)["package"] == str(ident())
     data = bytearray(path.read_bytes())
@@ -180,7 +180,7 @@ def test_verify_refuses_a_changed_artifact(tmp_path: Path) -> None:
 
 
 def test_verify_refuses_a_package_that_another_origin_signed(tmp_path: Path) -> None:
-    """The key is trusted, but not for this; whatever the file is called."""
+    """A key is trusted only for its own origin, regardless of the file's name."""
     for name in ("", "innocent.txt"):
         directory = tmp_path / f"d{name}"
         directory.mkdir()
@@ -209,21 +209,21 @@ def test_verify_of_a_missing_file_or_package_is_an_error(tmp_path: Path) -> None
         run("verify", "acme/web/1/2/3")
 
 
-@pytest.mark.parametrize("verb", [["verify"], ["info"], ["sign", "--origin", "acme"]])
-def test_pipes_and_directories_are_rejected(verb: list[str], tmp_path: Path) -> None:
-    """These are read twice, which a pipe does not support. For a directory, "no such file" would
-    mislead.
+@pytest.mark.parametrize("command", [["verify"], ["info"], ["sign", "--origin", "acme"]])
+def test_pipes_and_directories_are_rejected(command: list[str], tmp_path: Path) -> None:
+    """These commands read the input twice, which a pipe does not support.
+
+    For a directory, "no such file" would be misleading.
     """
     os.mkfifo(tmp_path / "pipe")
-    out = [tmp_path / "out"] if "sign" in verb else []
+    out = [tmp_path / "out"] if "sign" in command else []
     for source in (tmp_path / "pipe", tmp_path):
         with pytest.raises(FormatError, match="is not a regular file"):
-            run(*verb, source, *out)
+            run(*command, source, *out)
     assert not (tmp_path / "out").exists()
 
 
 def test_a_file_name_that_is_too_long_is_an_error(tmp_path: Path) -> None:
-    """Longer than file systems support."""
     for name in ("a" * 300, tmp_path / ("a" * 300)):
         with pytest.raises(StorageError, match="file name too long"):
             run("verify", name)
@@ -232,7 +232,6 @@ def test_a_file_name_that_is_too_long_is_an_error(tmp_path: Path) -> None:
 def test_a_directory_named_like_an_ident_does_not_hide_the_package(
     tmp_path: Path, cache: KeyCache, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """`acme/web` in the current directory."""
     InstalledTree(Root(tmp_path / "root")).install(
         make_artifact(tmp_path, metadata(ident())), cache.public
     )
@@ -241,8 +240,8 @@ def test_a_directory_named_like_an_ident_does_not_hide_the_package(
     assert json.loads(run("verify", "acme/web", "--json").stdout) == []
 
 
-def test_signing_onto_a_directory_names_it(tmp_path: Path) -> None:
-    """Not the temporary file, whose name means nothing to the user."""
+def test_signing_onto_a_directory_reports_the_destination_path(tmp_path: Path) -> None:
+    """The name of the temporary file would mean nothing to the user."""
     (tmp_path / "list").write_bytes(b"any file")
     (tmp_path / "out").mkdir()
     with pytest.raises(StorageError) as caught:
@@ -253,7 +252,7 @@ def test_signing_onto_a_directory_names_it(tmp_path: Path) -> None:
 def test_verify_of_an_installed_package_compares_every_file(
     tmp_path: Path, cache: KeyCache
 ) -> None:
-    """With the signed list that came with it."""
+    """Files are compared with the package's signed checksum list."""
     tree = InstalledTree(Root(tmp_path / "root"))
     package = tree.install(make_artifact(tmp_path, metadata(ident())), cache.public)
     result = run("verify", "acme/web", "--json")
@@ -267,38 +266,43 @@ def test_verify_of_an_installed_package_compares_every_file(
 
 
 def test_info_shows_the_metadata_of_an_artifact(tmp_path: Path) -> None:
-    """With Habitat's names, header and checksum included. Not verified, so it works for unknown
-    keys.
-    """
-    needed = ident("glibc", "2.27")
+    """The fields use Habitat's names. `info` skips verification, so unknown keys work too."""
+    dependency = ident("glibc", "2.27")
     path = make_artifact(
         tmp_path,
-        metadata(ident(), [needed], svc_user="acme", default_config="port = 1\n", is_service=True),
+        metadata(
+            ident(), [dependency], svc_user="acme", default_config="port = 1\n", is_service=True
+        ),
     )
-    facts = json.loads(run("info", path, "--json").stdout)
-    assert (facts["ident"], facts["origin"], facts["name"], facts["version"], facts["release"]) == (
+    output = json.loads(run("info", path, "--json").stdout)
+    assert (
+        output["ident"],
+        output["origin"],
+        output["name"],
+        output["version"],
+        output["release"],
+    ) == (
         str(ident()),
         "acme",
         "web",
         "1.0",
         ident().release,
     )
-    assert facts["key_name"] == str(KEY.key)
-    assert base64.b64decode(facts["signature_raw"]) == base64.b64decode(
+    assert output["key_name"] == str(KEY.key)
+    assert base64.b64decode(output["signature_raw"]) == base64.b64decode(
         path.read_bytes().split(b"\n")[3]
     )
-    assert facts["checksum"] == checksum(path)
-    assert facts["deps"] == facts["tdeps"] == [str(needed)]
-    assert (facts["svc_user"], facts["is_a_service"], facts["config"]) == (
+    assert output["checksum"] == checksum(path)
+    assert output["deps"] == output["tdeps"] == [str(dependency)]
+    assert (output["svc_user"], output["is_a_service"], output["config"]) == (
         "acme",
         True,
         "port = 1\n",
     )
-    assert f"deps            {needed}" in run("info", path).stdout
+    assert f"deps            {dependency}" in run("info", path).stdout
 
 
-def test_info_of_what_is_no_package_is_refused(tmp_path: Path) -> None:
-    """A signed file that is something else, and no signed file."""
+def test_info_rejects_a_file_that_is_not_a_package(tmp_path: Path) -> None:
     (tmp_path / "x").write_bytes(sign_bytes(b"something", KEY))
     (tmp_path / "y").write_bytes(b"something")
     for path in (tmp_path / "x", tmp_path / "y"):
@@ -308,8 +312,7 @@ def test_info_of_what_is_no_package_is_refused(tmp_path: Path) -> None:
         run("info", tmp_path / "missing")
 
 
-def test_commands_without_their_arguments_show_their_usage() -> None:
-    """Exit code 2, nothing done."""
+def test_invalid_arguments_print_usage() -> None:
     for args in (
         ["header"],
         ["sign", "a"],

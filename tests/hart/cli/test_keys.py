@@ -1,4 +1,8 @@
-"""`stead origin key …` on this host (hart/cli/keys.py)."""
+"""Tests for the `stead origin key` commands that manage the local key cache.
+
+An origin is a package publisher. Its keys are named ORIGIN-REVISION, where the revision is a
+timestamp. An error's `next` attribute is the hint shown to the user.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +40,7 @@ NEWER = generate_signing_pair("acme", "20250102030405", bytes([1] * 32))
 
 @pytest.fixture(autouse=True)
 def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> KeyCache:
-    """The root of every command below."""
+    """Point the commands at a temporary root and return its key cache."""
     for name in ("STEAD_ORIGIN", "HAB_ORIGIN", "STEAD_KEYS", "HAB_CACHE_KEY_PATH"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("STEAD_ROOT", str(tmp_path / "root"))
@@ -44,7 +48,7 @@ def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> KeyCache:
 
 
 def run(*args: str, stdin: str | bytes = "") -> Result:
-    """One command line; a SteadError is raised, as `stead.main` would meet it."""
+    """Run a `stead origin key` command in-process and re-raise any SteadError."""
     result = CliRunner().invoke(stead.command_tree(), ["origin", "key", *args], input=stdin)
     if isinstance(result.exception, SteadError):
         raise result.exception
@@ -52,12 +56,11 @@ def run(*args: str, stdin: str | bytes = "") -> Result:
     return result
 
 
-def test_generate_makes_a_pair_that_signs(cache: KeyCache) -> None:
-    """Both halves in the cache, and their fingerprint on the screen."""
-    facts = json.loads(run("generate", "acme", "--json").stdout)
+def test_generate_stores_a_working_pair_and_prints_its_fingerprint(cache: KeyCache) -> None:
+    output = json.loads(run("generate", "acme", "--json").stdout)
     secret = cache.latest_secret("acme")
     assert cache.public(secret.key).open(secret.sign(b"x")) == b"x"
-    assert facts == {
+    assert output == {
         "key": str(secret.key),
         "fingerprint": secret.fingerprint,
         "public": str(cache.path / f"{secret.key}.pub"),
@@ -65,17 +68,17 @@ def test_generate_makes_a_pair_that_signs(cache: KeyCache) -> None:
     }
 
 
-def test_generate_twice_in_a_second_makes_two_keys(cache: KeyCache) -> None:
-    """The second gets the next free revision."""
+def test_repeated_generate_creates_distinct_keys(cache: KeyCache) -> None:
+    """Keys generated within the same second get the next free revision."""
     for _ in range(3):
         assert run("generate", "acme").exit_code == 0
     assert len({entry.key for entry in cache.list()}) == 3
 
 
-def test_the_origin_comes_from_the_environment_when_it_is_not_given(
+def test_origin_defaults_to_the_environment(
     cache: KeyCache, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Ours before Habitat's; nowhere is an error with the command."""
+    """STEAD_ORIGIN overrides HAB_ORIGIN. If neither is set, the error shows the usage."""
     with pytest.raises(UsageError) as caught:
         run("generate")
     assert "stead origin key generate ORIGIN" in caught.value.next
@@ -88,8 +91,9 @@ def test_the_origin_comes_from_the_environment_when_it_is_not_given(
 
 
 @pytest.mark.parametrize("origin", ["Acme", "../acme", "a b", "-acme", "a" * 250, "\x1b[2J"])
-def test_generate_refuses_what_is_no_origin(origin: str, cache: KeyCache) -> None:
-    """Nothing is made, not even the directory."""
+def test_generate_rejects_an_invalid_origin_and_creates_nothing(
+    origin: str, cache: KeyCache
+) -> None:
     with pytest.raises(InputError):
         run("generate", "--", origin)
     assert not cache.path.exists()
@@ -99,25 +103,24 @@ def test_generate_refuses_what_is_no_origin(origin: str, cache: KeyCache) -> Non
     "text",
     [PAIR.public.text(), PAIR.public.text() + "\n", PAIR.public.text().replace("\n", "\r\n")],
 )
-def test_import_keeps_a_public_key(text: str, cache: KeyCache) -> None:
-    """Once and again; in the bytes that Habitat writes."""
+def test_import_stores_a_public_key(text: str, cache: KeyCache) -> None:
+    """Importing is idempotent, and the file is normalised to Habitat's format."""
     for _ in range(2):
         assert run("import", stdin=text).exit_code == 0
     assert [path.name for path in cache.path.iterdir()] == ["acme-20240102030405.pub"]
     assert (cache.path / "acme-20240102030405.pub").read_text() == PAIR.public.text()
 
 
-def test_import_of_a_secret_key_brings_its_public_half(cache: KeyCache) -> None:
-    """So that what it signs can be verified on the same host."""
-    facts = json.loads(run("import", "--json", stdin=PAIR.text()).stdout)
-    assert facts["kind"] == "signing secret"
-    assert facts["fingerprint"] == PAIR.fingerprint
+def test_importing_a_secret_key_also_stores_the_public_key(cache: KeyCache) -> None:
+    """The host can then verify what it signs."""
+    output = json.loads(run("import", "--json", stdin=PAIR.text()).stdout)
+    assert output["kind"] == "signing secret"
+    assert output["fingerprint"] == PAIR.fingerprint
     assert cache.latest_secret("acme") == PAIR
     assert cache.public(PAIR.key) == PAIR.public
 
 
-def test_import_keeps_other_kinds_too(cache: KeyCache) -> None:
-    """Ring keys, and encryption keys of users and services."""
+def test_import_accepts_ring_and_encryption_keys(cache: KeyCache) -> None:
     ring, box = (
         generate_ring_key("home", "20240102030405"),
         generate_box_pair("redis.default@acme", "20240102030405"),
@@ -129,7 +132,7 @@ def test_import_keeps_other_kinds_too(cache: KeyCache) -> None:
 
 
 @pytest.mark.parametrize(
-    ("stdin", "family"),
+    ("stdin", "error_type"),
     [
         ("", UsageError),
         (" \n", UsageError),
@@ -143,17 +146,16 @@ def test_import_keeps_other_kinds_too(cache: KeyCache) -> None:
         ("x" * 100_000, LimitError),
     ],
 )
-def test_import_refuses_what_is_not_one_key(
-    stdin: str | bytes, family: type[SteadError], cache: KeyCache
+def test_import_requires_exactly_one_valid_key(
+    stdin: str | bytes, error_type: type[SteadError], cache: KeyCache
 ) -> None:
-    """Nothing is kept of it."""
-    with pytest.raises(family, match="standard input"):
+    with pytest.raises(error_type, match="standard input"):
         run("import", stdin=stdin)
     assert not cache.path.exists()
 
 
 @pytest.mark.parametrize("group", ["origin", "ring"])
-def test_an_empty_input_is_answered_with_the_same_command(group: str) -> None:
+def test_empty_input_suggests_redirecting_a_file(group: str) -> None:
     result = CliRunner().invoke(stead.command_tree(), [group, "key", "import"], input="")
     assert isinstance(result.exception, UsageError)
     assert result.exception.next == f"stead {group} key import < FILE"
@@ -163,19 +165,18 @@ def test_blank_lines_before_a_key_do_not_matter(cache: KeyCache) -> None:
     assert run("import", stdin="\n" * 5 + PAIR.public.text()).exit_code == 0
 
 
-def test_import_refuses_another_key_under_a_name_that_is_taken(cache: KeyCache) -> None:
-    """The one that is trusted stays."""
+def test_import_does_not_overwrite_a_different_key_with_the_same_name(cache: KeyCache) -> None:
     run("import", stdin=PAIR.public.text())
     with pytest.raises(ConflictError):
         run("import", stdin=generate_signing_pair("acme", "20240102030405").public.text())
     assert cache.public(PAIR.key) == PAIR.public
 
 
-@pytest.mark.parametrize("place", ["cache", "air/keys"])
-def test_import_refuses_a_revoked_key(tmp_path: Path, place: str) -> None:
-    """Known here, or beside the file, where `stead pkg download` notes it."""
+@pytest.mark.parametrize("revocation_dir", ["cache", "air/keys"])
+def test_import_refuses_a_revoked_key(tmp_path: Path, revocation_dir: str) -> None:
+    """The revocation may be in the cache, or next to the file after `stead pkg download`."""
     file = KeyCache(tmp_path / "air/keys").store(PAIR.public)
-    KeyCache(tmp_path / place).revoke(PAIR.key)
+    KeyCache(tmp_path / revocation_dir).revoke(PAIR.key)
     command = [
         sys.executable,
         "-m",
@@ -187,13 +188,13 @@ def test_import_refuses_a_revoked_key(tmp_path: Path, place: str) -> None:
         str(tmp_path / "cache"),
     ]
     with file.open("rb") as stdin:
-        done = subprocess.run(command, stdin=stdin, capture_output=True, text=True, check=False)
-    assert (done.returncode, "was revoked by acme" in done.stderr) == (4, True)
+        result = subprocess.run(command, stdin=stdin, capture_output=True, text=True, check=False)
+    assert (result.returncode, "was revoked by acme" in result.stderr) == (4, True)
     assert not KeyCache(tmp_path / "cache").list()
 
 
 def test_export_prints_the_latest_key_or_the_one_named(cache: KeyCache) -> None:
-    """Exactly the file's bytes, so that a pipe to import is a copy."""
+    """The output is the exact file content, so it can be piped to `import`."""
     cache.store_pair(PAIR)
     cache.store_pair(NEWER)
     assert run("export", "acme").stdout == NEWER.public.text()
@@ -203,7 +204,6 @@ def test_export_prints_the_latest_key_or_the_one_named(cache: KeyCache) -> None:
 
 
 def test_export_of_a_missing_key_is_an_error(cache: KeyCache) -> None:
-    """By what was asked for."""
     cache.store(PAIR.public)
     for args in (
         ["export", "other"],
@@ -216,7 +216,7 @@ def test_export_of_a_missing_key_is_an_error(cache: KeyCache) -> None:
 
 
 def test_list_shows_fingerprints_and_problems(cache: KeyCache) -> None:
-    """One row a file, and the command that mends nothing by itself."""
+    """Each file gets one row. Problems are reported but not repaired."""
     assert json.loads(run("list", "--json").stdout) == []
     assert "no keys in" in run("list").stderr
     cache.store_pair(PAIR)
@@ -229,14 +229,14 @@ def test_list_shows_fingerprints_and_problems(cache: KeyCache) -> None:
     ]
     assert {row["name"] for row in json.loads(run("list", "acme", "--json").stdout)} == {"acme"}
     assert run("list", "acme").stdout.splitlines() == [
-        f"acme\t20240102030405\tsigning {half}\t{PAIR.fingerprint}" for half in ("public", "secret")
+        f"acme\t20240102030405\tsigning {kind}\t{PAIR.fingerprint}" for kind in ("public", "secret")
     ]
 
 
 def test_the_cache_is_chosen_by_option_and_environment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """`--root`, STEAD_KEYS, HAB_CACHE_KEY_PATH, `--cache-key-path`: the later wins."""
+    """In increasing precedence: --root, HAB_CACHE_KEY_PATH, STEAD_KEYS, --cache-key-path."""
     run("generate", "acme", "--root", str(tmp_path / "a"))
     assert len(KeyCache(tmp_path / "a" / "cache" / "keys").list()) == 2
     monkeypatch.setenv("HAB_CACHE_KEY_PATH", str(tmp_path / "b"))
@@ -250,7 +250,7 @@ def test_the_cache_is_chosen_by_option_and_environment(
 
 
 def test_a_secret_key_that_others_can_read_is_not_exported(cache: KeyCache) -> None:
-    """The next command is the one that mends it."""
+    """The error suggests the command that fixes the permissions."""
     path = cache.store(PAIR)
     path.chmod(0o440)
     with pytest.raises(TrustError) as caught:
@@ -258,23 +258,24 @@ def test_a_secret_key_that_others_can_read_is_not_exported(cache: KeyCache) -> N
     assert caught.value.next == f"chmod 0400 {path}"
 
 
-def test_the_command_line_ends_with_the_family_of_the_error(tmp_path: Path) -> None:
-    """The real program: thing, cause and next command on standard error, no trace, the exit code of
-    `steadlib/errors.py`.
+def test_process_exit_code_matches_the_error_class(tmp_path: Path) -> None:
+    """The real program prints the error and a hint to stderr, without a traceback.
+
+    The exit codes are defined in `steadlib/errors.py`.
     """
     environment = {**os.environ, "STEAD_ROOT": str(tmp_path)}
     program = [sys.executable, "-m", "stead", "origin", "key"]
-    missing = subprocess.run(
+    export_result = subprocess.run(
         [*program, "export", "acme"], env=environment, capture_output=True, text=True, check=False
     )
-    assert (missing.returncode, missing.stdout) == (5, "")
-    assert missing.stderr.startswith("error: public signing key of acme: ")
-    assert "\n  next: stead origin key download acme\n" in missing.stderr
-    made = subprocess.run(
+    assert (export_result.returncode, export_result.stdout) == (5, "")
+    assert export_result.stderr.startswith("error: public signing key of acme: ")
+    assert "\n  next: stead origin key download acme\n" in export_result.stderr
+    generate_result = subprocess.run(
         [*program, "generate", "acme", "--json"],
         env=environment,
         capture_output=True,
         text=True,
         check=True,
     )
-    assert KeyName.parse(json.loads(made.stdout)["key"]).name == "acme"
+    assert KeyName.parse(json.loads(generate_result.stdout)["key"]).name == "acme"

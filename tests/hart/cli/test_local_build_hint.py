@@ -1,4 +1,4 @@
-"""The next command after a build in the current folder."""
+"""Tests for the hint to install a locally built package when a depot lookup fails."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from hart.target import host_target
 from steadlib.errors import UnavailableError
 
 
-def test_a_package_that_was_built_here_is_named(
+def test_hint_suggests_the_newest_matching_local_artifact(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The newest one of this name, not of a longer one."""
+    """Artifacts of `me/web-api` and `you/web` must not match `me/web`."""
     monkeypatch.chdir(tmp_path)
     Path("results").mkdir()
     for name in (
@@ -40,7 +40,9 @@ def test_a_package_that_was_built_here_is_named(
     assert find_newest_artifact("web", Path("results")) is None
 
 
-def test_other_errors_stay_as_they_are(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_error_is_unchanged_without_a_local_artifact(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     with (
         pytest.raises(UnavailableError, match=r"refused$"),

@@ -1,4 +1,8 @@
-"""hart.cli.packages: the verbs of the installed tree, as people and scripts call them."""
+"""Tests for the `stead pkg` commands that inspect and run installed packages.
+
+An ident is a package identifier, origin/name[/version[/release]]. An error's `next` attribute is
+the hint shown to the user.
+"""
 
 from __future__ import annotations
 
@@ -22,35 +26,39 @@ OLD, WEB, LIB = ident("web", "1.0"), ident("web", "2.0"), ident("lib")
 
 @pytest.fixture
 def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """lib ← web 1.0 and web 2.0, under STEAD_ROOT."""
-    top = tmp_path / "root"
-    monkeypatch.setenv("STEAD_ROOT", str(top))
-    tree = InstalledTree(Root(top))
+    """Install web 1.0, web 2.0 and their dependency `lib` under a temporary STEAD_ROOT."""
+    root_dir = tmp_path / "root"
+    monkeypatch.setenv("STEAD_ROOT", str(root_dir))
+    tree = InstalledTree(Root(root_dir))
     tree.install(make_artifact(tmp_path, metadata(LIB)), trust)
-    for of in (OLD, WEB):
-        here = (f"/hab/pkgs/{of}/bin",)
+    for release in (OLD, WEB):
+        bin_dirs = (f"/hab/pkgs/{release}/bin",)
         meta = metadata(
-            of, [LIB], path=here, runtime_path=here, runtime_environment={"GREETING": "it's $HOME"}
+            release,
+            [LIB],
+            path=bin_dirs,
+            runtime_path=bin_dirs,
+            runtime_environment={"GREETING": "it's $HOME"},
         )
         tree.install(
             make_artifact(tmp_path, meta, {"bin/greet": b'#!/bin/sh\necho "$GREETING" "$@"\n'}),
             trust,
         )
-    return top
+    return root_dir
 
 
 def run(command: object, *arguments: str) -> Result:
     return CliRunner().invoke(command, list(arguments), catch_exceptions=False)  # type: ignore[arg-type]
 
 
-def fails(command: object, *arguments: str) -> SteadError:
+def run_expecting_error(command: object, *arguments: str) -> SteadError:
     with pytest.raises(SteadError) as caught:
         run(command, *arguments)
     return caught.value
 
 
-def test_list_shows_all_of_an_origin_or_of_an_ident(root: Path) -> None:
-    """One ident a line, oldest first; JSON has more."""
+def test_list_filters_by_origin_or_ident(root: Path) -> None:
+    """The text output has one ident per line, oldest first."""
     assert run(packages.list_installed).stdout.split() == [str(LIB), str(OLD), str(WEB)]
     assert (
         run(packages.list_installed, "-a").stdout
@@ -61,11 +69,11 @@ def test_list_shows_all_of_an_origin_or_of_an_ident(root: Path) -> None:
     assert rows == [{"ident": str(LIB), "path": f"{root}/pkgs/{LIB}", "service": False}]
 
 
-def test_an_empty_list_has_the_next_command(root: Path, tmp_path: Path) -> None:
-    """On stderr, so that scripts see nothing."""
-    done = run(packages.list_installed, "acme/nothing")
-    assert done.stdout == ""
-    assert "stead pkg install acme/nothing" in done.stderr
+def test_empty_list_suggests_pkg_install(root: Path, tmp_path: Path) -> None:
+    """The hint goes to stderr so that scripts get empty output."""
+    result = run(packages.list_installed, "acme/nothing")
+    assert result.stdout == ""
+    assert "stead pkg install acme/nothing" in result.stderr
     assert (
         "stead pkg install"
         in run(packages.list_installed, "--root", str(tmp_path / "empty")).stderr
@@ -73,40 +81,37 @@ def test_an_empty_list_has_the_next_command(root: Path, tmp_path: Path) -> None:
     assert run(packages.list_installed, "-o", "none", "--json").stdout.strip() == "[]"
 
 
-def test_list_accepts_one_filter(root: Path) -> None:
-    """Contradicting options are an error."""
-    assert isinstance(fails(packages.list_installed, "-a", "acme/web"), UsageError)
-    assert isinstance(fails(packages.list_installed, "no ident"), FormatError)
+def test_list_rejects_conflicting_or_invalid_filters(root: Path) -> None:
+    assert isinstance(run_expecting_error(packages.list_installed, "-a", "acme/web"), UsageError)
+    assert isinstance(run_expecting_error(packages.list_installed, "no ident"), FormatError)
 
 
-def test_path_is_that_of_the_newest(root: Path) -> None:
-    """For use in scripts."""
+def test_path_prints_the_newest_matching_release(root: Path) -> None:
     assert run(packages.path, "acme/web").stdout == f"{root}/pkgs/{WEB}\n"
     assert json.loads(run(packages.path, "acme/web/1.0", "--json").stdout) == {
         "ident": str(OLD),
         "path": f"{root}/pkgs/{OLD}",
     }
-    error = fails(packages.path, "acme/gone")
+    error = run_expecting_error(packages.path, "acme/gone")
     assert isinstance(error, NotFoundError)
     assert error.next == "stead pkg install acme/gone"
 
 
 def test_env_is_safe_to_evaluate(root: Path) -> None:
-    """Sorted, and quoted for a shell: a value is never run."""
-    shown = run(packages.env, "acme/web").stdout
-    assert shown.splitlines()[1] == f"export PATH={root}/pkgs/{WEB}/bin"
-    done = subprocess.run(
-        ["/bin/sh", "-c", f'{shown}\nprintf %s "$GREETING"'],
+    """Values are shell-quoted so that they are never executed."""
+    script = run(packages.env, "acme/web").stdout
+    assert script.splitlines()[1] == f"export PATH={root}/pkgs/{WEB}/bin"
+    result = subprocess.run(
+        ["/bin/sh", "-c", f'{script}\nprintf %s "$GREETING"'],
         check=True,
         capture_output=True,
         text=True,
     )
-    assert done.stdout == "it's $HOME"
+    assert result.stdout == "it's $HOME"
     assert json.loads(run(packages.env, "acme/web", "--json").stdout)["GREETING"] == "it's $HOME"
 
 
-def test_dependencies_in_both_directions(root: Path) -> None:
-    """Direct and transitive, and the dependants of a package."""
+def test_dependencies_lists_forward_and_reverse_dependencies(root: Path) -> None:
     assert run(packages.dependencies, "acme/web").stdout.split() == [str(LIB)]
     assert run(packages.dependencies, "acme/web", "-t").stdout.split() == [str(LIB)]
     assert run(packages.dependencies, "acme/lib", "-r").stdout.split() == [str(OLD), str(WEB)]
@@ -119,7 +124,7 @@ def test_dependencies_in_both_directions(root: Path) -> None:
 
 
 def test_provides_finds_files_by_name(root: Path) -> None:
-    """Names of packages, or releases, or paths."""
+    """The output lists package names by default, releases with -r, and paths with -p."""
     assert run(packages.provides, "greet").stdout.split() == ["acme/web"]
     assert run(packages.provides, "greet", "-r").stdout.split() == [str(OLD), str(WEB)]
     assert (
@@ -127,29 +132,30 @@ def test_provides_finds_files_by_name(root: Path) -> None:
         == f"acme/web\t{root}/pkgs/{OLD}/bin/greet"
     )
     assert "stead pkg search nothing" in run(packages.provides, "nothing").stderr
-    assert isinstance(fails(packages.provides, "bin/greet"), UsageError)
+    assert isinstance(run_expecting_error(packages.provides, "bin/greet"), UsageError)
 
 
-def test_exec_of_an_unknown_command_is_an_error(
+def test_exec_of_an_unknown_command_or_package_is_an_error(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And of a package that is not installed."""
     monkeypatch.setenv("PATH", str(root))
-    error = fails(packages.exec_command, "acme/web", "no-such-command", "--flag")
+    error = run_expecting_error(packages.exec_command, "acme/web", "no-such-command", "--flag")
     assert isinstance(error, NotFoundError)
     assert error.next == "stead pkg provides no-such-command"
-    assert isinstance(fails(packages.exec_command, "acme/web", str(root)), UsageError)
-    assert isinstance(fails(packages.exec_command, "acme/gone", "true"), NotFoundError)
+    assert isinstance(run_expecting_error(packages.exec_command, "acme/web", str(root)), UsageError)
+    assert isinstance(
+        run_expecting_error(packages.exec_command, "acme/gone", "true"), NotFoundError
+    )
 
 
 @pytest.mark.slow
 def test_exec_runs_in_the_packages_environment(root: Path) -> None:
-    """All arguments after the command are its own, options too; the exit code is the command's."""
+    """All later arguments, including options, go to the command. Its exit code is passed on."""
     stead = [sys.executable, "-m", "stead", "pkg", "exec"]
-    done = subprocess.run(
+    result = subprocess.run(
         [*stead, "acme/web", "greet", "--json", "-x"], capture_output=True, text=True, check=False
     )
-    assert (done.returncode, done.stdout, done.stderr) == (0, "it's $HOME --json -x\n", "")
+    assert (result.returncode, result.stdout, result.stderr) == (0, "it's $HOME --json -x\n", "")
     assert subprocess.run([*stead, "acme/web", "sh", "-c", "exit 7"], check=False).returncode == 7
     failed = subprocess.run(
         [*stead, "acme/web", "no-such-command"], capture_output=True, text=True, check=False
@@ -177,23 +183,22 @@ STEAD = [sys.executable, "-m", "stead"]
 def test_closed_and_full_streams_are_errors(
     root: Path, arguments: str, redirection: str, code: int, cause: str
 ) -> None:
-    """Not our bug, and not a success without its output."""
+    """The command must neither report an internal error nor succeed with its output lost."""
     KeyCache(root / "cache" / "keys").store_pair(KEY)
     command = ["bash", "-c", f'exec "$@" {redirection}', "bash", *STEAD, *arguments.split()]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
-    assert (done.returncode, done.stderr.splitlines()[0]) == (code, f"error: {cause}")
+    result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+    assert (result.returncode, result.stderr.splitlines()[0]) == (code, f"error: {cause}")
 
 
-def test_a_variable_that_no_shell_can_set_is_left_out_of_its_lines(
-    root: Path, tmp_path: Path
-) -> None:
-    """`eval "$(stead pkg env …)"` runs what stands where a name should be; a process can have such
-    a variable all the same.
+def test_env_omits_names_that_are_invalid_in_a_shell(root: Path, tmp_path: Path) -> None:
+    """`eval "$(stead pkg env ...)"` would execute such a name.
+
+    The JSON output keeps these variables, because a process environment can contain them.
     """
-    of = ident("odd")
+    release = ident("odd")
     variables = {"$(touch canary)": "1", "a;b": "2", "A.B": "3", "GOOD_1": "4", "1ST": "5"}
     InstalledTree(Root(root)).install(
-        make_artifact(tmp_path, metadata(of, runtime_environment=variables)), trust
+        make_artifact(tmp_path, metadata(release, runtime_environment=variables)), trust
     )
     result = run(packages.env, "acme/odd")
     assert result.stdout == "export GOOD_1=4\n"

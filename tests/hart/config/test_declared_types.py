@@ -1,4 +1,4 @@
-"""Values take the types that the schema declares."""
+"""Tests for converting configuration values to the types that the schema declares."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ SCHEMA = Schema.load(
 
 
 @pytest.mark.parametrize(
-    ("given", "taken"),
+    ("supplied", "expected"),
     [
         ({"port": 8080.0, "ids": [1.0, "2"]}, {"port": 8080, "ids": [1, 2]}),
         (
@@ -48,7 +48,7 @@ SCHEMA = Schema.load(
             {"env": {"MAX_ITEMS": 10, "CACHE": False}},
             {"env": {"MAX_ITEMS": "10", "CACHE": "false"}},
         ),
-        ({"env": {"VERSION": 3.1}}, {"env": {"VERSION": 3.1}}),  # it may have been 3.10
+        ({"env": {"VERSION": 3.1}}, {"env": {"VERSION": 3.1}}),  # The user may have written 3.10.
         (
             {"port": "08080", "debug": "yes", "mode": "1"},
             {"port": "08080", "debug": "yes", "mode": "1"},
@@ -59,14 +59,14 @@ SCHEMA = Schema.load(
         ),
     ],
 )
-def test_a_value_is_converted_where_nothing_of_it_is_lost(
-    given: dict[str, Any], taken: dict[str, Any]
+def test_value_is_converted_only_if_the_conversion_is_lossless(
+    supplied: dict[str, Any], expected: dict[str, Any]
 ) -> None:
-    """What does not fit stays, and is refused by its name."""
-    assert json.dumps(convert_to_declared_types(given, SCHEMA)) == json.dumps(taken)
+    """Other values stay unchanged so that validation can report them by key."""
+    assert json.dumps(convert_to_declared_types(supplied, SCHEMA)) == json.dumps(expected)
 
 
-def test_a_word_of_the_command_line_has_the_type_that_a_person_means() -> None:
+def test_argument_is_parsed_as_integer_boolean_or_string() -> None:
     assert [parse_word(word) for word in ("10", "-1", "true", "3.10", "007", "Books", "")] == [
         10,
         -1,
@@ -78,10 +78,10 @@ def test_a_word_of_the_command_line_has_the_type_that_a_person_means() -> None:
     ]
 
 
-def test_an_environment_variable_needs_no_table_on_the_command_line() -> None:
-    """A setting that the plan has made of it comes first."""
-    given = {"port": 1, "SHOP_NAME": "Books", "MAX_ITEMS": 10, "misspelt": 2, "env": {"A": "b"}}
-    assert map_variables_to_keys(given, SCHEMA) == {
+def test_uppercase_key_maps_to_a_setting_or_the_env_table() -> None:
+    """A declared setting with the same name in lowercase takes precedence."""
+    supplied = {"port": 1, "SHOP_NAME": "Books", "MAX_ITEMS": 10, "misspelt": 2, "env": {"A": "b"}}
+    assert map_variables_to_keys(supplied, SCHEMA) == {
         "port": 1,
         "shop_name": "Books",
         "misspelt": 2,
@@ -90,10 +90,12 @@ def test_an_environment_variable_needs_no_table_on_the_command_line() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "taken"), [("1", [1]), ("1, 2", [1, 2]), ("", []), ("[1]", "[1]")]
+    ("supplied", "expected"), [("1", [1]), ("1, 2", [1, 2]), ("", []), ("[1]", "[1]")]
 )
-def test_words_between_commas_are_a_list(given: str, taken: object) -> None:
-    assert convert_to_declared_types({"ids": given}, SCHEMA, from_command_line=True) == {
-        "ids": taken
+def test_comma_separated_argument_becomes_a_list(supplied: str, expected: object) -> None:
+    assert convert_to_declared_types({"ids": supplied}, SCHEMA, from_command_line=True) == {
+        "ids": expected
     }
-    assert convert_to_declared_types({"ids": given}, SCHEMA) == {"ids": given}, "a file has lists"
+    assert convert_to_declared_types({"ids": supplied}, SCHEMA) == {"ids": supplied}, (
+        "values from files must not be split"
+    )

@@ -1,4 +1,4 @@
-"""Words from the command line get the types of the package's defaults."""
+"""Tests for converting command-line values to the types of the package's default settings."""
 
 import json
 
@@ -36,12 +36,12 @@ def convert(value, default, schema=None):
         ("False", None, "False"),
     ],
 )
-def test_a_word_is_converted(value, default, expected):
+def test_value_is_converted_to_the_type_of_its_default(value, default, expected):
     assert json.dumps(convert(value, default)) == json.dumps(expected)
 
 
 @pytest.mark.parametrize(("value", "default"), [("hush", False), ("[hush", []), ("hush", {})])
-def test_a_word_that_would_change_its_meaning_is_refused_without_being_quoted(value, default):
+def test_unconvertible_value_is_rejected_without_being_echoed(value, default):
     with pytest.raises(ConfigError) as raised:
         convert(value, default)
     assert raised.value.thing == "a.b"

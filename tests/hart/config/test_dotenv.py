@@ -1,4 +1,4 @@
-"""The reader of `.env` files."""
+"""Tests for the `.env` file parser."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from hart.config.dotenv import DOTENV_EXPANSION_MAX, Problem, read
 from steadlib.limits import TOML_MAX
 
-FORMS = {
+EXPECTED_VALUES = {
     "A=b": "b",
     "A = b ": "b",
     "export A=b": "b",
@@ -39,17 +39,16 @@ FORMS = {
 }
 
 
-@pytest.mark.parametrize("text", FORMS)
-def test_a_variable_has_the_value_that_its_author_means(text: str) -> None:
-    assert read(text).values["A"] == FORMS[text]
+@pytest.mark.parametrize("text", EXPECTED_VALUES)
+def test_assignment_syntax_is_parsed(text: str) -> None:
+    assert read(text).values["A"] == EXPECTED_VALUES[text]
     assert read(text).invalid_lines == ()
 
 
-def test_lines_that_are_no_variables_are_counted() -> None:
-    """So that they can be named."""
-    found = read("A=1\n[section]\n\nsite_url=a\nsome words\n")
-    assert found.values == {"A": "1", "site_url": "a"}
-    assert found.invalid_lines == (2, 5)
+def test_invalid_lines_are_reported_by_number() -> None:
+    parsed = read("A=1\n[section]\n\nsite_url=a\nsome words\n")
+    assert parsed.values == {"A": "1", "site_url": "a"}
+    assert parsed.invalid_lines == (2, 5)
 
 
 @pytest.mark.parametrize(
@@ -74,9 +73,7 @@ def test_lines_that_are_no_variables_are_counted() -> None:
         ("my-name=1", Problem.NOT_AN_ASSIGNMENT),
     ],
 )
-def test_a_line_with_an_uncertain_meaning_is_reported_by_number(
-    line: str, problem: Problem
-) -> None:
+def test_ambiguous_line_is_reported_by_number(line: str, problem: Problem) -> None:
     assert read(f"KEY='$(two)\n$lines'\n{line}\nLATER=1\n").problems == {3: problem}
 
 
@@ -118,6 +115,6 @@ def test_references_cannot_expand_without_limit() -> None:
     ],
 )
 @pytest.mark.parametrize("start", ["A=x", 'A="', "export"])
-def test_the_largest_file_is_read_to_its_end(start: str, filler: str) -> None:
+def test_pathological_file_of_maximum_size_is_parsed(start: str, filler: str) -> None:
     """A reader that is quadratic in any of these inputs would run for hours."""
     assert read(start + filler * (TOML_MAX // len(filler)) + "x\nEND=1").values["END"] == "1"

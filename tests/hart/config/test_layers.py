@@ -1,4 +1,7 @@
-"""hart/config/layers.py: layers, where values come from, the environment."""
+"""Tests for merging configuration layers and for reading a layer from the environment.
+
+Later layers override earlier ones. A value's origin is the name of the layer that supplied it.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +24,13 @@ layers = st.dictionaries(
 )
 
 
-def slow_merge(under: Any, over: Any) -> Any:
-    """The rule in three lines."""
-    if not (isinstance(under, dict) and isinstance(over, dict)):
-        return over
+def reference_merge(base: Any, override: Any) -> Any:
+    """Merge two layers with a simple reference implementation."""
+    if not (isinstance(base, dict) and isinstance(override, dict)):
+        return override
     return {
-        key: slow_merge(under.get(key, {}), over[key]) if key in over else under[key]
-        for key in [*under, *over]
+        key: reference_merge(base.get(key, {}), override[key]) if key in override else base[key]
+        for key in [*base, *override]
     }
 
 
@@ -36,35 +39,35 @@ def test_tables_merge_and_everything_else_is_replaced(
     one: dict[str, Any], two: dict[str, Any], three: dict[str, Any]
 ) -> None:
     """The later layer wins; arrays are replaced whole."""
-    assert merge(one, two, three) == slow_merge(slow_merge(one, two), three)
+    assert merge(one, two, three) == reference_merge(reference_merge(one, two), three)
     assert merge(one, one) == merge(one) == one
 
 
 @given(layers, layers)
-def test_each_value_has_the_layer_that_gave_it(one: dict[str, Any], two: dict[str, Any]) -> None:
+def test_each_value_records_its_source_layer(one: dict[str, Any], two: dict[str, Any]) -> None:
     """An origin names the last layer that holds that key with that value."""
     merged, origins = layered([("default", one), ("user", two)])
     by_name = {"default": one, "user": two}
 
-    def at(table: Any, path: list[str]) -> Any:
+    def look_up(table: Any, path: list[str]) -> Any:
         for key in path:
             table = table[key] if isinstance(table, dict) else None
         return table
 
     for key, origin in origins.items():
         path = key.split(".")
-        assert at(by_name[origin], path) == at(merged, path)
+        assert look_up(by_name[origin], path) == look_up(merged, path)
 
-    def count(table: dict[str, Any]) -> int:
+    def count_leaves(table: dict[str, Any]) -> int:
         return sum(
-            count(value) if isinstance(value, dict) and value else 1 for value in table.values()
+            count_leaves(value) if isinstance(value, dict) and value else 1
+            for value in table.values()
         )
 
-    assert len(origins) == count(merged)
+    assert len(origins) == count_leaves(merged)
 
 
-def test_layers_are_not_shared_with_the_result() -> None:
-    """What is done to the merged table is not done to a layer."""
+def test_mutating_the_result_does_not_change_the_layers() -> None:
     layer = {"t": {"list": [1, {"x": 2}]}}
     merged = merge(layer)
     merged["t"]["list"][1]["x"] = 3
@@ -72,8 +75,7 @@ def test_layers_are_not_shared_with_the_result() -> None:
     assert layer == {"t": {"list": [1, {"x": 2}]}}
 
 
-def test_a_table_and_a_value_replace_each_other_with_their_origins() -> None:
-    """Nothing of what was replaced is left."""
+def test_table_and_scalar_replace_each_other_completely() -> None:
     merged, origins = layered(
         [
             ("default", {"a": 1, "b": {"x": 1}, "e": {}}),
@@ -85,15 +87,14 @@ def test_a_table_and_a_value_replace_each_other_with_their_origins() -> None:
     assert origins == {"a.y": "user", "b": "user", "e": "default"}
 
 
-def test_odd_keys_are_written_as_toml_writes_them() -> None:
-    """Dots and blanks in a key are in quotes."""
+def test_keys_with_special_characters_are_quoted_as_in_toml() -> None:
     assert dotted(["a", "b.c", "", "d-e_1"]) == 'a."b.c"."".d-e_1'
     assert layered([("user", {"a b": UserDict({"c": 1})})])[1] == {'"a b".c': "user"}
 
 
 @pytest.mark.parametrize("wrap", [lambda inner: {"a": inner}, lambda inner: {"a": [inner]}])
-def test_attack_a_layer_nested_too_deeply_is_refused_with_its_name(wrap: Any) -> None:
-    """Thirty levels, in tables or arrays; nothing recurses further."""
+def test_deeply_nested_layer_is_rejected_by_name(wrap: Any) -> None:
+    """The limit of 30 levels applies to both tables and arrays."""
     deep: Any = 1
     for _ in range(3000):
         deep = wrap(deep)
@@ -102,15 +103,15 @@ def test_attack_a_layer_nested_too_deeply_is_refused_with_its_name(wrap: Any) ->
 
 
 def test_the_depth_of_thirty_is_allowed() -> None:
-    """Habitat's own limit."""
+    """Habitat has the same limit."""
     deep: Any = 1
     for _ in range(30):
         deep = {"a": deep}
     assert merge(deep) == deep
 
 
-def test_the_environment_is_toml_or_json_and_steads_variable_has_precedence() -> None:
-    """HAB_<NAME>, upper case, `-` as `_`; STEAD_<NAME> over it."""
+def test_environment_layer_accepts_toml_and_json() -> None:
+    """STEAD_<NAME> overrides HAB_<NAME>. NAME is the uppercased package name with `_` for `-`."""
     environ = {
         "HAB_MY_APP": "port = 1\n[db]\nhost = 'x'",
         "STEAD_MY_APP": '{"db": {"port": 5432}}',
@@ -119,7 +120,7 @@ def test_the_environment_is_toml_or_json_and_steads_variable_has_precedence() ->
     assert environment_layer("my-app", environ) == {"port": 1, "db": {"host": "x", "port": 5432}}
     assert environment_layer("nothing", environ) == {}
     assert environment_layer("my-app", {"HAB_MY_APP": ""}) == {}
-    # from a file that a Windows editor has saved
+    # Windows editors add a byte order mark.
     for text in ('\ufeff{"port": 1}', "\ufeffport = 1"):
         assert environment_layer("my-app", {"HAB_MY_APP": text}) == {"port": 1}
 
@@ -137,7 +138,7 @@ def test_the_environment_is_toml_or_json_and_steads_variable_has_precedence() ->
         ("gateway-auth-token", "STEAD_GATEWAY_AUTH_TOKEN"),
     ],
 )
-def test_variables_of_the_tools_configure_no_package(name: str, variable: str) -> None:
+def test_reserved_variables_are_not_read_as_package_configuration(name: str, variable: str) -> None:
     """A package called `token` does not read the depot's token."""
     assert environment_layer(name, {variable: "secret"}) == {}
 
@@ -162,7 +163,7 @@ def test_variables_of_the_tools_configure_no_package(name: str, variable: str) -
         ("secret-value", "neither TOML"),
     ],
 )
-def test_a_variable_that_is_no_table_is_refused_with_its_name_and_without_its_value(
+def test_error_for_an_invalid_variable_shows_its_name_but_not_its_value(
     text: str, cause: str
 ) -> None:
     """The value may hold a secret."""
@@ -173,7 +174,6 @@ def test_a_variable_that_is_no_table_is_refused_with_its_name_and_without_its_va
 
 
 @given(st.text(max_size=40))
-def test_any_text_in_the_environment_gives_a_table_or_our_error(text: str) -> None:
-    """Nothing else comes out."""
+def test_arbitrary_text_gives_a_table_or_config_error(text: str) -> None:
     with suppress(ConfigError):
         assert isinstance(environment_layer("web", {"HAB_WEB": text}), dict)

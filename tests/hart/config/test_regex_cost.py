@@ -1,4 +1,4 @@
-"""hart/config/regex_cost.py: patterns with a limited run time."""
+"""Tests for `safe_pattern`, which accepts only regular expressions with a bounded run time."""
 
 from __future__ import annotations
 
@@ -29,14 +29,12 @@ from hart.config.regex_cost import safe_pattern
     ],
 )
 def test_ordinary_patterns_work(pattern: str, good: str, bad: str | None) -> None:
-    """What people write to check a name, a level, an address."""
     safe = safe_pattern(pattern)
     assert safe.found_in(good)
     assert bad is None or not safe.found_in(bad)
 
 
-def test_the_end_is_the_very_end() -> None:
-    """A newline behind the value does not slip through `$`."""
+def test_dollar_does_not_match_before_a_trailing_newline() -> None:
     assert not safe_pattern("^[a-z]+$").found_in("abc\n")
     assert safe_pattern("^[$]$").found_in("$")
 
@@ -57,8 +55,7 @@ def test_the_end_is_the_very_end() -> None:
         "^" + "a?" * 60,
     ],
 )
-def test_attack_a_pattern_that_would_take_for_ever_is_refused(pattern: str) -> None:
-    """Nested repetition, and too many ways to match."""
+def test_pattern_with_catastrophic_backtracking_is_rejected(pattern: str) -> None:
     with pytest.raises(ValueError, match=r"unbounded repetition|too many|more than"):
         safe_pattern(pattern)
 
@@ -87,22 +84,22 @@ def test_attack_a_pattern_that_would_take_for_ever_is_refused(pattern: str) -> N
         "[a||b]",
     ],
 )
-def test_what_the_subset_has_not_is_refused(pattern: str) -> None:
-    """References, look-around, flags, lazy and possessive quantifiers, and what is no pattern."""
+def test_unsupported_or_invalid_syntax_is_rejected(pattern: str) -> None:
+    """Backreferences, lookaround, flags, and lazy or possessive quantifiers are unsupported."""
     with pytest.raises(ValueError, match=r"^[a-z'\"]"):
         safe_pattern(pattern)
 
 
-def test_more_loops_mean_shorter_text() -> None:
-    """The work is bounded by the length that the pattern may be tried on."""
+def test_more_quantifiers_lower_the_maximum_input_length() -> None:
+    """Limiting the input length bounds the matching time."""
     assert safe_pattern("^a*$").longest == 4096
     assert safe_pattern("^a*b*c*$").longest < 500
     assert safe_pattern("a*b*c*").longest < safe_pattern("^a*b*c*$").longest
 
 
 @given(st.text("ab(|)*+?{}1,3[]^$.\\", max_size=12), st.text("ab13", max_size=16))
-def test_a_pattern_that_is_accepted_means_what_python_takes_it_for(pattern: str, text: str) -> None:
-    """Accepted patterns match as `re` does, on text without newlines; the rest is a ValueError."""
+def test_accepted_pattern_matches_like_the_re_module(pattern: str, text: str) -> None:
+    """This holds for text without newlines. Rejected patterns raise ValueError."""
     try:
         safe = safe_pattern(pattern)
     except ValueError:
@@ -110,10 +107,8 @@ def test_a_pattern_that_is_accepted_means_what_python_takes_it_for(pattern: str,
     assert safe.found_in(text) == (re.search(pattern, text) is not None)
 
 
-def test_the_worst_accepted_patterns_end_soon() -> None:
-    """The longest text that each may see, and one that makes it try everything (the test's timeout
-    is the judge).
-    """
+def test_worst_case_patterns_finish_quickly() -> None:
+    """Each pattern backtracks over its longest allowed input. A failure shows as a test timeout."""
     for pattern in ("^a*a*a*$", "a*a*b", "^a*a*a*a*b", "^(a|aa)?a*a*b", "(a|b)(a|b)(a|b)a*b*c"):
         safe = safe_pattern(pattern)
         safe.found_in("a" * (safe.longest - 1) + "!")

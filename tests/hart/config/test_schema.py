@@ -1,4 +1,8 @@
-"""hart/config/schema.py, schema_document.py and schema_messages.py: validation and its messages."""
+"""Tests for validating and redacting service configuration with a JSON Schema.
+
+Stead adds two keywords, called marks: `secret` hides a value, and `reload` lets it change without a
+restart. A table is a TOML table (a JSON object). An open table accepts undeclared keys.
+"""
 
 from __future__ import annotations
 
@@ -62,8 +66,8 @@ def load(schema: Any) -> Schema:
     return Schema.load(json.dumps(schema), thing="config.schema.json")
 
 
-def said(config: dict[str, Any], schema: Any = None) -> list[str]:
-    """The problems of a configuration that is complete except for these values."""
+def validate(config: dict[str, Any], schema: Any = None) -> list[str]:
+    """Return the validation messages. With the default schema, supply the required port."""
     return [
         str(problem)
         for problem in load(schema or SCHEMA).check(
@@ -120,13 +124,12 @@ def said(config: dict[str, Any], schema: Any = None) -> list[str]:
 def test_a_problem_names_the_key_the_value_and_the_bound(
     config: dict[str, Any], problem: str
 ) -> None:
-    """One sentence that can be acted on."""
-    (only,) = said(config)
-    assert only.startswith(problem)
+    (message,) = validate(config)
+    assert message.startswith(problem)
 
 
-def test_a_good_configuration_has_no_problems() -> None:
-    """Dates of TOML are strings here; free tables take anything."""
+def test_valid_configuration_has_no_problems() -> None:
+    """TOML dates count as strings, and open tables accept any content."""
     config = {
         "port": 80,
         "level": "info",
@@ -137,18 +140,16 @@ def test_a_good_configuration_has_no_problems() -> None:
         "tokens": {"a b": "12345678"},
         "mode": "auto",
     }
-    assert said(config) == []
+    assert validate(config) == []
 
 
 def test_every_problem_is_reported_at_once_in_order_of_keys() -> None:
-    """So that all can be fixed at once."""
     problems = load(SCHEMA).check({"name": "A", "level": "x", "zzz": 1})
     assert [problem.key for problem in problems] == ["level", "name", "port", "zzz"]
     assert Problem("port", "is required but missing") in problems
 
 
-def test_reports_are_bounded() -> None:
-    """A thousand unknown keys give a hundred lines."""
+def test_report_is_limited_to_100_problems() -> None:
     assert len(load(SCHEMA).check({f"x{n}": n for n in range(1000)})) == 100
 
 
@@ -163,32 +164,32 @@ def test_reports_are_bounded() -> None:
         {"db": "hunter2"},
     ],
 )
-def test_a_secret_value_is_in_no_message(config: dict[str, Any]) -> None:
-    """Not when it is wrong itself, nor when it stands where a table with secrets belongs."""
-    problems = said(config)
+def test_messages_never_contain_secret_values(config: dict[str, Any]) -> None:
+    """This includes a scalar given in place of a table that contains secrets."""
+    problems = validate(config)
     assert problems
     assert "hunter2" not in " ".join(
         problem for problem in problems if "is not a known configuration key" not in problem
     )
 
 
-def test_marks_are_found_through_references_lists_and_free_tables() -> None:
-    """`*` is any entry and any name."""
+def test_marks_are_found_through_references_lists_and_open_tables() -> None:
+    """`*` stands for any list index or key."""
     schema = load(SCHEMA)
     assert schema.secrets() == {"db.password", "users.*.password", "tokens.*"}
     assert schema.reloads() == {"level"}
 
 
 def test_redaction_hides_marked_values_and_nothing_else() -> None:
-    """Lists and free tables included; the configuration itself is left as it is."""
+    """Redaction covers lists and open tables, and does not modify its input."""
     config = {
         "port": 1,
         "db": {"host": "h", "password": "p"},
         "users": [{"name": "a", "password": "p"}],
         "tokens": {"x": "p"},
     }
-    hidden = redact(config, load(SCHEMA).secrets())
-    assert hidden == {
+    redacted = redact(config, load(SCHEMA).secrets())
+    assert redacted == {
         "port": 1,
         "db": {"host": "h", "password": "***"},
         "users": [{"name": "a", "password": "***"}],
@@ -205,30 +206,30 @@ ENV = {
 }
 
 
-def test_everybody_reads_back_what_a_plan_declares_as_plain() -> None:
-    """A rule for all other names says nothing of it. A password in an address is shown to
-    nobody.
-    """
+def test_declared_key_is_not_hidden_by_secret_additional_properties() -> None:
+    """A password inside a URL is always redacted."""
     schema = load({"properties": {"env": ENV}})
     config = {
         "env": {"PLAIN": "Book Shop", "TOKEN": "t0p", "OTHER": "hidden"},
         "urls": {"db": "postgres://shop:t0p@db/shop"},
     }
-    hidden = redact(config, schema.secrets(), schema.declared())
+    redacted = redact(config, schema.secrets(), schema.declared())
     assert (
-        hidden["env"]
+        redacted["env"]
         == {"PLAIN": "Book Shop", "TOKEN": "***", "OTHER": "***"}
         == public_values(config, schema)["env"]
     )
-    assert hidden["urls"] == {"db": "postgres://shop:***@db/shop"}
-    assert said({"env": {"PLAIN": ["seen"], "OTHER": ["t0p"]}}, {"properties": {"env": ENV}}) == [
+    assert redacted["urls"] == {"db": "postgres://shop:***@db/shop"}
+    assert validate(
+        {"env": {"PLAIN": ["seen"], "OTHER": ["t0p"]}}, {"properties": {"env": ENV}}
+    ) == [
         "cfg.env.OTHER: the value is not a string",
         "cfg.env.PLAIN: a list of length 1 is not a string",
     ]
 
 
-def test_readers_see_only_values_that_the_schema_names_and_does_not_mark() -> None:
-    """Keys stay visible. A name that the schema leaves open says nothing of its value."""
+def test_only_declared_non_secret_values_are_public() -> None:
+    """Keys stay visible. Values of undeclared keys are hidden because they could be secret."""
     reference = {"secret": "aws-sm:prod/db"}
     config = {
         "port": 1,
@@ -260,7 +261,7 @@ def test_readers_see_only_values_that_the_schema_names_and_does_not_mark() -> No
 
 
 @pytest.mark.parametrize(
-    ("settings", "shown"),
+    ("settings", "expected"),
     [
         ({"type": "object", "additionalProperties": True}, "***"),
         ({"type": "object", "additionalProperties": {"type": "string"}}, "***"),
@@ -281,8 +282,8 @@ def test_readers_see_only_values_that_the_schema_names_and_does_not_mark() -> No
         (True, "***"),
     ],
 )
-def test_a_value_under_an_open_name_is_public_only_where_the_schema_says_so(
-    settings: Any, shown: str
+def test_value_in_an_open_table_is_hidden_unless_declared_public(
+    settings: Any, expected: str
 ) -> None:
     schema = load(
         {
@@ -291,12 +292,13 @@ def test_a_value_under_an_open_name_is_public_only_where_the_schema_says_so(
         }
     )
     public = public_values({"settings": {"a": "v"}}, schema)["settings"]
-    assert public == ("***" if "$ref" in str(settings) else {"a": shown})
+    assert public == ("***" if "$ref" in str(settings) else {"a": expected})
 
 
-def test_values_under_no_mark_are_found_by_their_dotted_keys() -> None:
-    """A mark on a table or list covers what is in it; a container in which only marked values may
-    be is no value of its own.
+def test_unmarked_values_are_listed_by_dotted_key() -> None:
+    """A mark on a container covers its content.
+
+    An empty container with marked children is not listed.
     """
     config = {
         "port": 1,
@@ -321,8 +323,8 @@ def test_values_under_no_mark_are_found_by_their_dotted_keys() -> None:
     assert unmarked({}, {"log"}) == {}
 
 
-def test_defaults_may_leave_out_what_the_operator_has_to_give() -> None:
-    """A required key without a default is how a plan asks for it; a wrong default is a problem."""
+def test_defaults_may_omit_required_keys() -> None:
+    """The operator must then supply the value. An invalid default is still an error."""
     schema = load(SCHEMA)
     assert default_problems({}, schema) == []
     assert [str(problem) for problem in default_problems(tomllib.loads("port = 0"), schema)] == [
@@ -330,9 +332,10 @@ def test_defaults_may_leave_out_what_the_operator_has_to_give() -> None:
     ]
 
 
-def test_a_table_is_closed_over_all_that_combinations_declare() -> None:
-    """Keys of allOf, of conditions and of references count; `additionalProperties` opens or closes
-    by itself.
+def test_known_keys_include_those_of_all_subschemas() -> None:
+    """Keys from `allOf`, conditionals and `$ref` are known.
+
+    An explicit `additionalProperties` decides whether other keys are allowed.
     """
     schema = {
         "properties": {"a": {}, "t": {"properties": {"on": {"type": "boolean"}}}},
@@ -344,26 +347,25 @@ def test_a_table_is_closed_over_all_that_combinations_declare() -> None:
         "then": {"properties": {"t": {"properties": {"cert": {}}, "required": ["cert"]}}},
         "$defs": {"more": {"properties": {"c": {}}}},
     }
-    assert said({"a": 1, "b": 2, "c": 3, "t": {"on": True, "cert": "x"}}, schema) == []
-    assert said({"t": {"on": True}}, schema) == ["cfg.t.cert: is required but missing"]
-    assert [line.split(":")[0] for line in said({"d": 1, "t": {"off": 1}}, schema)] == [
+    assert validate({"a": 1, "b": 2, "c": 3, "t": {"on": True, "cert": "x"}}, schema) == []
+    assert validate({"t": {"on": True}}, schema) == ["cfg.t.cert: is required but missing"]
+    assert [line.split(":")[0] for line in validate({"d": 1, "t": {"off": 1}}, schema)] == [
         "cfg.d",
         "cfg.t.off",
     ]
-    assert said({"x": 1}, {"properties": {"a": {}}, "additionalProperties": True}) == []
-    assert said({"hots": 1}, {"properties": {"host": {}}, "additionalProperties": False}) == [
+    assert validate({"x": 1}, {"properties": {"a": {}}, "additionalProperties": True}) == []
+    assert validate({"hots": 1}, {"properties": {"host": {}}, "additionalProperties": False}) == [
         "cfg.hots: is not a known configuration key; did you mean host?"
     ]
 
 
-def test_names_of_free_tables_can_be_checked() -> None:
-    """`propertyNames`."""
+def test_property_names_validates_the_keys_of_an_open_table() -> None:
     schema = {
         "properties": {
             "t": {"propertyNames": {"pattern": "^[a-z]+$"}, "additionalProperties": True}
         }
     }
-    assert said({"t": {"A": 1}}, schema) == [
+    assert validate({"t": {"A": 1}}, schema) == [
         'cfg.t: has an invalid key: "A" does not match the pattern ^[a-z]+$'
     ]
 
@@ -409,14 +411,14 @@ def test_names_of_free_tables_can_be_checked() -> None:
     ],
 )
 def test_rare_keywords_have_messages_too(schema: Any, value: Any, problem: str) -> None:
-    assert said({"a": value}, {"properties": {"a": schema}}) == [problem]
+    assert validate({"a": value}, {"properties": {"a": schema}}) == [problem]
 
 
-def test_a_text_too_long_for_its_pattern_is_a_problem() -> None:
-    """It is never tried, so it can cost nothing."""
+def test_string_too_long_for_pattern_matching_is_rejected() -> None:
+    """The pattern is not evaluated, so a long string cannot slow down validation."""
     assert (
         "longer than 4096 characters"
-        in said({"a": "x" * 5000}, {"properties": {"a": {"pattern": "^x*$"}}})[0]
+        in validate({"a": "x" * 5000}, {"properties": {"a": {"pattern": "^x*$"}}})[0]
     )
 
 
@@ -450,21 +452,19 @@ def test_a_text_too_long_for_its_pattern_is_a_problem() -> None:
         ({"$dynamicRef": "#a"}, "not a supported keyword"),
     ],
 )
-def test_a_schema_with_ignored_parts_is_refused(schema: Any, cause: str) -> None:
-    """With the place in it and the reason."""
+def test_invalid_or_unsupported_schema_is_rejected_with_a_reason(schema: Any, cause: str) -> None:
     with pytest.raises(ConfigError, match=cause.replace("$", r"\$")):
         load(schema)
 
 
 @pytest.mark.parametrize("text", ["", "{", '{"a": 1, "a": 2}', '{"minimum": NaN}', "[]", '"x"'])
-def test_what_is_not_json_is_refused(text: str) -> None:
-    """With the file's name."""
+def test_invalid_json_document_is_rejected_with_the_file_name(text: str) -> None:
     with pytest.raises(ConfigError, match=r"config\.schema\.json"):
         Schema.load(text, thing="config.schema.json")
 
 
-def test_attack_schemas_that_grow_or_nest_without_end_are_refused() -> None:
-    """Size, depth, and references that double at each step."""
+def test_oversized_schema_raises_limit_error() -> None:
+    """The limits cover size, depth and exponential expansion of references."""
     doubling = {
         "$defs": {f"d{n}": {"allOf": [{"$ref": f"#/$defs/d{n + 1}"}] * 2} for n in range(30)}
         | {"d30": {}}
@@ -480,8 +480,7 @@ def test_attack_schemas_that_grow_or_nest_without_end_are_refused() -> None:
             Schema.load(text, thing="config.schema.json")
 
 
-def test_attack_a_configuration_nested_without_end_is_refused() -> None:
-    """A cap, not a crash."""
+def test_deeply_nested_configuration_raises_limit_error() -> None:
     deep: Any = 1
     for _ in range(3000):
         deep = {"free": deep}
@@ -502,17 +501,18 @@ values = st.recursive(
 
 
 @given(st.dictionaries(st.sampled_from([*SCHEMA["properties"], "other"]), values))
-def test_any_data_gets_a_list_of_problems(config: dict[str, Any]) -> None:
-    """Nothing else comes out, and the same twice."""
-    problems = SHARED.check(config)
-    assert problems == SHARED.check(config)
+def test_validation_of_arbitrary_data_is_deterministic_and_never_raises(
+    config: dict[str, Any],
+) -> None:
+    problems = LOADED_SCHEMA.check(config)
+    assert problems == LOADED_SCHEMA.check(config)
     assert all(problem.message for problem in problems)
 
 
-SHARED = load(SCHEMA)
+LOADED_SCHEMA = load(SCHEMA)
 
 
-def test_typographic_quotation_marks_of_a_schema_are_named() -> None:
+def test_typographic_quotes_in_a_schema_are_reported() -> None:
     with pytest.raises(ConfigError, match="line 1, column 2: a typographic quotation mark"):
         Schema.load("{“type”: “object”}", thing="config.schema.json")
 
@@ -526,13 +526,12 @@ def test_the_name_of_a_key_is_shown_although_its_values_are_secret() -> None:
             }
         }
     }
-    assert said({"accounts": {"Laden": "x"}}, schema) == [
+    assert validate({"accounts": {"Laden": "x"}}, schema) == [
         'cfg.accounts: has an invalid key: "Laden" does not match the pattern ^[a-z]+$'
     ]
 
 
-def test_a_mark_of_the_whole_configuration_hides_every_value() -> None:
-    """Such a schema is short, and a service with it can be loaded and shown."""
+def test_top_level_secret_mark_hides_every_value() -> None:
     schema = load(
         {
             "secret": True,
@@ -542,8 +541,8 @@ def test_a_mark_of_the_whole_configuration_hides_every_value() -> None:
     )
     reference = {"secret": "env:PASSWORD"}
     config = {"port": 1, "db": {"password": "planted"}, "other": "planted", "known": reference}
-    hidden = {"port": "***", "db": "***", "other": "***", "known": reference}
-    assert public_values(config, schema) == redact(config, schema.secrets()) == hidden
+    redacted = {"port": "***", "db": "***", "other": "***", "known": reference}
+    assert public_values(config, schema) == redact(config, schema.secrets()) == redacted
     assert [
         problem.message
         for problem in schema.check({"port": "planted"})

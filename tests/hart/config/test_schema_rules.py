@@ -1,4 +1,4 @@
-"""hart/config/schema_rules.py: the same results as the jsonschema library."""
+"""Tests that compare Stead's JSON Schema validator with the `jsonschema` library."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from jsonschema import Draft202012Validator, FormatChecker
 from hart.config.schema_document import KEYWORDS
 from hart.config.schema_rules import _NESTED_KEYWORDS, _VALUE_KEYWORDS, violations
 
-PLACES = {"#/$defs/port": {"type": "integer", "minimum": 1}, "#/$defs/a b": {"const": "a"}}
+DEFINITIONS = {"#/$defs/port": {"type": "integer", "minimum": 1}, "#/$defs/a b": {"const": "a"}}
 KEYS = st.sampled_from(["a", "b", "c"])
 COUNTS = st.integers(0, 3)
 NUMBERS = st.sampled_from([0, 1, 2, 3, -1, 0.5, 1.0, 2.5, 0.1, 1e300, 2**62])
@@ -29,7 +29,7 @@ VALUES = st.recursive(
     lambda inner: st.lists(inner, max_size=4) | st.dictionaries(KEYS, inner, max_size=3),
     max_leaves=8,
 )
-KINDS = st.sampled_from(["array", "boolean", "integer", "null", "number", "object", "string"])
+TYPES = st.sampled_from(["array", "boolean", "integer", "null", "number", "object", "string"])
 
 
 def schemas(inner: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
@@ -39,7 +39,7 @@ def schemas(inner: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
     )
     names = st.lists(KEYS, unique=True, max_size=2)
     keywords: dict[str, st.SearchStrategy[Any]] = {
-        "type": KINDS | st.lists(KINDS, min_size=1, max_size=3, unique=True),
+        "type": TYPES | st.lists(TYPES, min_size=1, max_size=3, unique=True),
         "enum": st.lists(VALUES, max_size=4),
         "const": VALUES,
         **dict.fromkeys(("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum"), NUMBERS),
@@ -74,34 +74,34 @@ def schemas(inner: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
     )
 
 
-def theirs(schema: Any, value: Any) -> set[tuple[tuple[Any, ...], str]]:
-    """The place and the keyword of each violation."""
+def find_reference_violations(schema: Any, value: Any) -> set[tuple[tuple[Any, ...], str]]:
+    """Return the path and keyword of each violation that `jsonschema` finds."""
     if isinstance(schema, dict):
         schema = schema | {
-            "$defs": {place.rpartition("/")[2]: node for place, node in PLACES.items()}
+            "$defs": {pointer.rpartition("/")[2]: node for pointer, node in DEFINITIONS.items()}
         }
-    found = Draft202012Validator(
+    errors = Draft202012Validator(
         schema, format_checker=FormatChecker(["date", "date-time", "ipv4", "ipv6"])
     ).iter_errors(value)
     names = {"None": "False schema", "minContains": "contains", "maxContains": "contains"}
     return {
-        (tuple(each.absolute_path), names.get(str(each.validator), str(each.validator)))
-        for each in found
+        (tuple(error.absolute_path), names.get(str(error.validator), str(error.validator)))
+        for error in errors
     }
 
 
 @given(schema=st.recursive(st.just(value=True) | st.just({}), schemas, max_leaves=6), value=VALUES)
-def test_the_violations_are_those_of_the_jsonschema_library(schema: Any, value: Any) -> None:
-    """Place and keyword of each. Without the schema `false`, for which the library names the place
-    above.
+def test_violations_match_the_jsonschema_library(schema: Any, value: Any) -> None:
+    """`false` is not generated as a general subschema, because the library reports it at the
+    parent's path.
     """
-    assert {(found.path, found.keyword) for found in violations(schema, value, PLACES)} == theirs(
-        schema, value
-    )
+    assert {
+        (violation.path, violation.keyword) for violation in violations(schema, value, DEFINITIONS)
+    } == find_reference_violations(schema, value)
 
 
 @pytest.mark.parametrize(
-    ("schema", "value", "fits"),
+    ("schema", "value", "is_valid"),
     [
         ({"const": 1}, True, False),
         ({"const": [{"a": 1}]}, [{"a": 1.0}], True),
@@ -116,13 +116,13 @@ def test_the_violations_are_those_of_the_jsonschema_library(schema: Any, value: 
         ({"maxContains": 0}, [1], True),
     ],
 )
-def test_values_that_only_look_alike_differ(schema: Any, value: Any, *, fits: bool) -> None:
-    assert (next(violations(schema, value, {}), None) is None) == fits
+def test_keyword_edge_cases(schema: Any, value: Any, *, is_valid: bool) -> None:
+    assert (next(violations(schema, value, {}), None) is None) == is_valid
 
 
-def test_every_keyword_is_checked_or_says_nothing_about_a_value() -> None:
+def test_every_accepted_keyword_is_validated_or_is_an_annotation() -> None:
     """A keyword that schema_document.py accepts and that nothing checks would be ignored."""
-    silent = {
+    annotations = {
         "$schema",
         "$id",
         "$comment",
@@ -135,5 +135,8 @@ def test_every_keyword_is_checked_or_says_nothing_about_a_value() -> None:
         "secret",
         "reload",
     }
-    parts = {"then", "else", "minContains", "maxContains"}  # of `if` and `contains`
-    assert KEYWORDS.keys() == _VALUE_KEYWORDS.keys() | _NESTED_KEYWORDS.keys() | silent | parts
+    modifiers = {"then", "else", "minContains", "maxContains"}  # These modify `if` and `contains`.
+    assert (
+        KEYWORDS.keys()
+        == _VALUE_KEYWORDS.keys() | _NESTED_KEYWORDS.keys() | annotations | modifiers
+    )

@@ -1,4 +1,7 @@
-"""Secrets are recognised by their names."""
+"""Tests for recognising secrets by their names.
+
+An internal secret is known only to the application, so Stead can generate its value.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from hart.config.secret_names import generate_secret, is_internal_secret, is_sec
         "PASSWORD_SALT",
     ],
 )
-def test_a_key_that_only_the_application_uses_can_have_any_value(name: str) -> None:
+def test_application_key_is_an_internal_secret(name: str) -> None:
     assert is_internal_secret(name)
 
 
@@ -36,13 +39,13 @@ def test_a_key_that_only_the_application_uses_can_have_any_value(name: str) -> N
         "SMTP_PASS",
     ],
 )
-def test_a_secret_that_others_know_cannot(name: str) -> None:
+def test_third_party_credential_is_secret_but_not_internal(name: str) -> None:
     assert is_secret(name)
     assert not is_internal_secret(name)
 
 
-def test_a_generated_key_has_the_form_that_its_framework_takes() -> None:
-    """Laravel refuses all but 32 bytes; Phoenix wants 64 characters, Django 50."""
+def test_generated_key_has_the_format_that_its_framework_requires() -> None:
+    """Laravel requires exactly 32 bytes. Phoenix needs at least 64 characters and Django 50."""
     for key in ("APP_KEY", "app_key", "env.APP_KEY"):
         kind, _, value = generate_secret(key).partition(":")
         assert (kind, len(b64decode(value, validate=True))) == ("base64", 32)
@@ -50,6 +53,6 @@ def test_a_generated_key_has_the_form_that_its_framework_takes() -> None:
     assert generate_secret() != generate_secret()
 
 
-def test_an_address_with_a_password_is_secret() -> None:
+def test_url_with_a_password_is_secret() -> None:
     assert is_secret("DATABASE", "postgres://me:word@db/shop")
     assert not is_secret("BASE_URL", "https://example.org")

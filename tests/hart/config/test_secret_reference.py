@@ -1,4 +1,7 @@
-"""hart/config/secret_reference.py: which values are references, and what a schema says of them."""
+"""Tests for secret references in configuration.
+
+A reference such as `{secret = "env:DB_PASSWORD"}` stands for a value that is fetched later.
+"""
 
 from __future__ import annotations
 
@@ -19,13 +22,13 @@ from hart.config.secret_reference import (
 from steadlib.errors import ConfigError
 
 PASSWORD = {"secret": "aws-sm:prod/db#password"}
-READ = SecretReference("aws-sm", "prod/db", "password")
+PARSED_REFERENCE = SecretReference("aws-sm", "prod/db", "password")
 
 
 @pytest.mark.parametrize(
     ("text", "reference"),
     [
-        ("aws-sm:prod/db#password", READ),
+        ("aws-sm:prod/db#password", PARSED_REFERENCE),
         ("aws-sm:prod/db", SecretReference("aws-sm", "prod/db")),
         (
             "aws-sm:arn:aws:secretsmanager:eu-west-1:123456789012:secret:db-AbCdEf#key",
@@ -38,7 +41,7 @@ READ = SecretReference("aws-sm", "prod/db", "password")
         ("env:DB_PASSWORD", SecretReference("env", "DB_PASSWORD")),
     ],
 )
-def test_a_table_with_secret_alone_is_a_reference(text: str, reference: SecretReference) -> None:
+def test_table_with_only_a_secret_key_is_a_reference(text: str, reference: SecretReference) -> None:
     assert reference_in({"secret": text}) == reference
     assert str(reference) == text
 
@@ -75,30 +78,33 @@ def test_other_values_are_ordinary_configuration(value: Any) -> None:
         "env:A B",
     ],
 )
-def test_a_malformed_reference_is_refused_by_its_key_and_not_quoted(text: str) -> None:
-    """Someone may have written the secret itself there."""
+def test_error_for_a_malformed_reference_shows_the_key_but_not_the_text(text: str) -> None:
+    """The user may have entered the secret itself by mistake."""
     with pytest.raises(ConfigError) as caught:
         references({"db": {"passwords": [{"secret": text}]}})
     assert caught.value.thing == "cfg.db.passwords[0]"
     assert text.partition(":")[2] not in f"{caught.value.cause}" or text.endswith(":")
 
 
-def test_values_take_the_place_of_their_references() -> None:
+def test_references_are_replaced_by_resolved_values() -> None:
     config = {"db": {"password": PASSWORD, "host": "a"}, "list": [PASSWORD, 1]}
-    assert references(config) == {("db", "password"): READ, ("list", 0): READ}
-    assert with_values(config, {READ: "s3"}) == {
+    assert references(config) == {
+        ("db", "password"): PARSED_REFERENCE,
+        ("list", 0): PARSED_REFERENCE,
+    }
+    assert with_values(config, {PARSED_REFERENCE: "s3"}) == {
         "db": {"password": "s3", "host": "a"},
         "list": ["s3", 1],
     }
     assert without_references(config) == {"db": {"host": "a"}, "list": [1]}
 
 
-def test_a_later_layer_replaces_a_value_by_a_reference_and_back() -> None:
+def test_later_layer_can_swap_a_literal_and_a_reference() -> None:
     assert merge({"password": "none"}, {"password": PASSWORD}) == {"password": PASSWORD}
     assert merge({"password": PASSWORD}, {"password": "none"}) == {"password": "none"}
 
 
-def test_redaction_shows_the_reference_which_is_no_secret() -> None:
+def test_redaction_keeps_valid_references_visible() -> None:
     config = {"db": {"password": PASSWORD, "key": "x"}}
     assert redact(config, {"db.password", "db.key"}) == {"db": {"password": PASSWORD, "key": "***"}}
     assert redact({"db": {"password": {"secret": "env:not a name"}}}, {"db.password"}) == {
@@ -121,10 +127,8 @@ SCHEMA = Schema.load(
 )
 
 
-def test_a_schema_checks_the_value_and_does_not_quote_it() -> None:
-    """The schema expects a text, and a reference becomes one. Until the value is known it satisfies
-    every rule.
-    """
+def test_schema_validates_the_resolved_value_without_revealing_it() -> None:
+    """A reference resolves to a string. Until then, it satisfies every rule."""
     config = {
         "password": PASSWORD,
         "port": PASSWORD,
@@ -135,10 +139,11 @@ def test_a_schema_checks_the_value_and_does_not_quote_it() -> None:
     assert [problem.key for problem in SCHEMA.check({"twice": [PASSWORD, PASSWORD, 1]})] == [
         "twice"
     ]
-    assert SCHEMA.check({"password": PASSWORD}, values={READ: "longenough"}) == []
-    (problem,) = SCHEMA.check({"password": PASSWORD}, values={READ: "Sho"})[:1]
+    assert SCHEMA.check({"password": PASSWORD}, values={PARSED_REFERENCE: "longenough"}) == []
+    (problem,) = SCHEMA.check({"password": PASSWORD}, values={PARSED_REFERENCE: "Sho"})[:1]
     assert "Sho" not in str(problem)
     assert problem.key == "password"
     assert [
-        str(problem) for problem in SCHEMA.check({"port": PASSWORD}, values={READ: "secret"})
+        str(problem)
+        for problem in SCHEMA.check({"port": PASSWORD}, values={PARSED_REFERENCE: "secret"})
     ] == ["cfg.port: the value is not an integer"]

@@ -1,4 +1,4 @@
-"""Lines of keys, for messages."""
+"""Tests for finding the line number of each TOML key, for use in error messages."""
 
 from __future__ import annotations
 
@@ -37,7 +37,6 @@ a.b.c = 1
 
 
 def test_keys_are_found_on_their_lines() -> None:
-    """Tables, keys, arrays of tables and what follows multi-line values."""
     lines = find_key_lines(TEXT)
     assert lines["package",] == 2
     assert lines["package", "name"] == 3
@@ -54,22 +53,22 @@ def test_keys_are_found_on_their_lines() -> None:
     assert lines["service", "ready", "a", "b", "c"] == 28
 
 
-def test_what_stands_inside_strings_and_arrays_is_no_key() -> None:
+def test_content_of_strings_and_arrays_is_not_parsed_as_keys() -> None:
     """A table header in a multi-line string belongs to the string."""
     lines = find_key_lines(TEXT)
     assert ("not", "a", "table") not in lines
     assert not any("fake" in path or "also" in path for path in lines)
 
 
-def test_a_key_without_a_line_takes_that_of_what_is_around_it() -> None:
-    """A missing key is reported at its table, a key of an inline table at its parent."""
+def test_unlocated_key_falls_back_to_the_line_of_its_parent() -> None:
+    """This applies to missing keys and to keys of inline tables."""
     lines = find_key_lines("[package]\nx = 1\nprobe = {a = 1}\n")
     assert find_line(lines, ("package", "version")) == 1
     assert find_line(lines, ("package", "probe", "a")) == 3
     assert find_line(lines, ("nowhere",)) is None
 
 
-def test_an_unclosed_string_ends_the_scan_without_harm() -> None:
-    """The scan is only used on accepted TOML, and must end on anything."""
+def test_scan_terminates_on_an_unclosed_string() -> None:
+    """The scanner normally sees only valid TOML, but must terminate on any input."""
     assert find_key_lines('a = "open\nb = 1\n')["a",] == 1
     assert find_key_lines("a = '''open\nb = 1\n")["a",] == 1

@@ -1,4 +1,8 @@
-"""The pure decisions about an image's data, owners, variables and network."""
+"""Tests for the pure functions behind running a container image as a service.
+
+They decide which written files are persistent data, and derive volumes, file owners, environment
+variables and DNS settings.
+"""
 
 import pytest
 
@@ -24,18 +28,18 @@ NEVER_DATA = """
 
 
 @pytest.mark.parametrize("is_after_start", [False, True])
-def test_data_is_told_from_other_writes(is_after_start) -> None:
+def test_persistent_data_is_distinguished_from_disposable_files(is_after_start) -> None:
     paths = (ALWAYS_DATA + DATA_AFTER_THE_START + NEVER_DATA).split()
     data = [path for path in paths if is_data(Write(path=path, is_after_start=is_after_start))]
     assert data == (ALWAYS_DATA + DATA_AFTER_THE_START * is_after_start).split()
 
 
-def test_patched_code_is_no_data() -> None:
+def test_modified_source_file_is_not_data() -> None:
     assert not is_data(Write(path="/app/main.py", is_new=False, is_after_start=True))
     assert is_data(Write(path="/app/config.php", is_new=False, is_after_start=True))
 
 
-def test_a_suggested_volume_hides_no_code() -> None:
+def test_suggested_volumes_do_not_cover_source_files() -> None:
     image = ["/app/main.py", "/app/db/schema.sql", "/app/data/sample.json", "/app/notes/.keep"]
     paths = ["/app/db/a.db-wal", "/app/data/a", "/app/notes/2026/a", "/var/lib/shop/a", "/tmp/a.db"]
 
@@ -56,13 +60,13 @@ def test_nested_and_disposable_volumes_are_dropped() -> None:
     assert combine_volumes(*parts, without=("/c",)) == Volumes(directories=("/a", "/ab"))
 
 
-def test_a_restored_file_keeps_its_owner_in_the_image() -> None:
+def test_restored_file_keeps_its_owner_inside_the_container() -> None:
     old, new = get_range_start(998), get_range_start(990)
     assert transfer_owner((old + 33, 997), (990, 980)) == (new + 33, 980)
     assert transfer_owner((0, old + 65534), (990, 980)) == (990, new + 65534)
 
 
-def test_the_image_gets_the_variables_of_the_hook_but_not_those_of_the_host() -> None:
+def test_container_inherits_hook_variables_but_not_host_variables() -> None:
     image = ImageSettings(root_digest="a", entrypoint=("/entry",), ports={"port": 80})
     initial = {"PATH": "/bin", "SSL_CERT_FILE": "/hab/ca.pem", "HOME": "/hab", "LEADER_TERM": "1"}
     exported = {"HOME": "/data", "EMPTY": "", "URL": "postgres://a:b@127.0.0.1:5433/a?b=c"}

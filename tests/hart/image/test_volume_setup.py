@@ -1,4 +1,8 @@
-"""Moving an image's data from its layers into volumes."""
+"""Tests for moving a container's data from its writable layers into volumes.
+
+Volumes live in the service's `data` directory. Single-file volumes are stored in `data/.files` and
+symlinked from the container. Displaced files are kept in `data/.replaced-*`.
+"""
 
 import itertools
 import os
@@ -22,12 +26,12 @@ def skip_flushes(monkeypatch) -> None:
     monkeypatch.setattr(volume_setup, "sync_file_system", lambda _: None)
 
 
-def read(directory: Path, pattern: str = "**/*") -> dict[str, str]:
+def read_files(directory: Path, pattern: str = "**/*") -> dict[str, str]:
     paths = filter(Path.is_file, directory.glob(pattern))
     return {str(path.relative_to(directory)): path.read_text() for path in paths}
 
 
-def set_up(service: Path, volumes: Volumes) -> None:
+def set_up_volumes(service: Path, volumes: Volumes) -> None:
     VolumeSetup(service, volumes, OWNER).apply("a")
 
 
@@ -36,6 +40,7 @@ class CrashError(BaseException):
 
 
 def crash_after(patch: pytest.MonkeyPatch, change_count: int) -> None:
+    """Raise CrashError from every rename or unlink after the first `change_count` calls."""
     counter = itertools.count()
     for name in ("rename", "replace", "unlink"):
 
@@ -47,7 +52,7 @@ def crash_after(patch: pytest.MonkeyPatch, change_count: int) -> None:
         patch.setattr(os, name, change)
 
 
-def test_the_live_files_win_wherever_the_setup_crashes(tmp_path) -> None:
+def test_live_files_survive_a_crash_at_any_step(tmp_path) -> None:
     volumes = Volumes(directories=("/data",), files=ONE_FILE.files)
     for change_count in itertools.count():
         service = create_service(
@@ -63,13 +68,13 @@ def test_the_live_files_win_wherever_the_setup_crashes(tmp_path) -> None:
         try:
             with pytest.MonkeyPatch.context() as patch:
                 crash_after(patch, change_count)
-                set_up(service, volumes)
+                set_up_volumes(service, volumes)
         except CrashError:
             has_crashed = True
-            set_up(service, volumes)
-        assert read(service / "data/data") == {"b.db": "live b", "c": "c", "sample": "seed"}
-        assert read(service / "data/.files/app") == {"a.db": "live a", "a.db-wal": "log"}
-        replaced = set(read(service / "data", ".replaced-*/**/*").values())
+            set_up_volumes(service, volumes)
+        assert read_files(service / "data/data") == {"b.db": "live b", "c": "c", "sample": "seed"}
+        assert read_files(service / "data/.files/app") == {"a.db": "live a", "a.db-wal": "log"}
+        replaced = set(read_files(service / "data", ".replaced-*/**/*").values())
         assert replaced >= {"stale", "stale log", "other", "other log"}
         assert not VolumeSetup(service, volumes, OWNER).is_needed()
         if not has_crashed:
@@ -77,27 +82,29 @@ def test_the_live_files_win_wherever_the_setup_crashes(tmp_path) -> None:
     assert change_count > 15
 
 
-def test_a_file_that_replaced_its_link_is_saved_but_does_not_undo_a_restore(tmp_path) -> None:
+def test_file_that_replaced_its_symlink_is_backed_up_but_does_not_override_a_restore(
+    tmp_path,
+) -> None:
     service = create_service(tmp_path / "shop")
-    set_up(service, ONE_FILE)
+    set_up_volumes(service, ONE_FILE)
     run_instance(service, {"app/a.db": "saved"})
     VolumeSetup(service, ONE_FILE, OWNER).copy_replaced_files()
     shutil.copytree(service / "data", tmp_path / "backup")
     run_instance(service, {"app/a.db": "later"})
     (service / "data").rename(tmp_path / "former")
     (tmp_path / "backup").rename(service / "data")
-    set_up(service, ONE_FILE)
-    assert read(service / "data/.files") == {"app/a.db": "saved"}
-    assert [*read(service / "data", ".replaced-*/**/*").values()] == ["later"]
+    set_up_volumes(service, ONE_FILE)
+    assert read_files(service / "data/.files") == {"app/a.db": "saved"}
+    assert [*read_files(service / "data", ".replaced-*/**/*").values()] == ["later"]
 
 
-def test_a_wider_volume_takes_over_the_narrower_ones(tmp_path) -> None:
+def test_parent_volume_absorbs_nested_volumes(tmp_path) -> None:
     service = create_service(tmp_path, image={"app/a.db": "seed", "app/media/b": "seed"})
-    set_up(service, Volumes(directories=("/app/media",), files=ONE_FILE.files))
+    set_up_volumes(service, Volumes(directories=("/app/media",), files=ONE_FILE.files))
     write(service / "data", {".files/app/a.db": "a", "app/media/b": "b"})
     (run_instance(service, {"app/c.db": "c"}) / "app/a.db").symlink_to("/.files/app/a.db")
-    set_up(service, Volumes(directories=("/app",)))
-    assert read(service / "data/app") == {"a.db": "a", "media/b": "b", "c.db": "c"}
+    set_up_volumes(service, Volumes(directories=("/app",)))
+    assert read_files(service / "data/app") == {"a.db": "a", "media/b": "b", "c.db": "c"}
     assert not list(service.glob("data/.replaced-*"))
 
 
@@ -107,11 +114,11 @@ def test_a_link_in_the_data_directory_is_not_followed(tmp_path, name) -> None:
     write(tmp_path / "outside", {"app/data/b": "b"})
     (service / "data" / name).symlink_to(tmp_path / "outside")
     with pytest.raises(NotADirectoryError):
-        set_up(service, Volumes(directories=("/app/data",), files=ONE_FILE.files))
-    assert read(tmp_path / "outside") == {"app/data/b": "b"}
+        set_up_volumes(service, Volumes(directories=("/app/data",), files=ONE_FILE.files))
+    assert read_files(tmp_path / "outside") == {"app/data/b": "b"}
 
 
-def test_new_variables_give_a_new_layer_unless_the_old_one_has_data(tmp_path) -> None:
+def test_changed_inputs_create_a_new_layer_unless_the_old_one_has_data(tmp_path) -> None:
     service = create_service(tmp_path)
     first = run_instance(service, {"etc/a/config": "1"}, inputs="1")
     assert run_instance(service, {}, inputs="1") == first

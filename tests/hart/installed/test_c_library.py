@@ -1,4 +1,4 @@
-"""A host whose C library is too old for a package."""
+"""Tests for rejecting a package that needs a newer glibc or libstdc++ than the host has."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from steadlib.errors import UsageError
 SHOP = Ident("acme", "shop", "1", "20260102030405")
 
 
-def test_only_the_manifest_itself_tells_the_version() -> None:
-    """The plan's text below it can have anything."""
+def test_required_version_is_read_only_from_the_manifest_header() -> None:
+    """The manifest also embeds the build plan, which can contain arbitrary text."""
     assert (
         parse_required_glibc(f"# acme / shop\n\n{MANIFEST_LINE.format('2.34')}\n\n# Plan\n\n")
         == "2.34"

@@ -1,4 +1,8 @@
-"""hart.installed.garbage and hart.installed.pins: which packages are removed and which stay."""
+"""Tests for deciding which installed packages can be removed.
+
+The supervisor pins the packages that its services use. It keeps a spec file for each loaded
+service, and a record of the running release. `ident.family` matches all releases of a package.
+"""
 
 from __future__ import annotations
 
@@ -17,38 +21,37 @@ from tests.support.packages.building import ident
 
 A, B, C, D, E = (ident(name) for name in "abcde")
 # a → b → c, a → d, e → d
-NEEDS: Needs = {A: [B, C, D], B: [C], C: [], D: [], E: [D]}
+DEPENDENCIES: Needs = {A: [B, C, D], B: [C], C: [], D: [], E: [D]}
 
 
-def test_what_only_the_package_needed_goes_with_it() -> None:
-    """Dependants before what they need; d stays for e."""
-    assert plan(NEEDS, [A]).remove == (A, B, C)
-    assert plan(NEEDS, [A], no_deps=True).remove == (A,)
+def test_unused_dependencies_are_removed_with_the_package() -> None:
+    """Dependants are removed before their dependencies. D stays because E needs it."""
+    assert plan(DEPENDENCIES, [A]).remove == (A, B, C)
+    assert plan(DEPENDENCIES, [A], no_deps=True).remove == (A,)
 
 
 def test_a_needed_package_stays_and_its_dependants_are_listed() -> None:
     """Direct and transitive dependants are listed."""
-    found = plan(NEEDS, [C])
-    assert found.remove == ()
-    assert [(kept.ident, kept.needed_by) for kept in found.kept] == [(C, (A, B))]
+    removal = plan(DEPENDENCIES, [C])
+    assert removal.remove == ()
+    assert [(kept.ident, kept.needed_by) for kept in removal.kept] == [(C, (A, B))]
 
 
-def test_pinned_and_excluded_packages_and_their_needs_stay() -> None:
-    """By a full ident, or by every release of a name."""
-    assert plan(NEEDS, [A], pinned=[B]).remove == (A,)
-    assert plan(NEEDS, [A], exclude=[B.family]).remove == (A,)
-    found = plan(NEEDS, [A], pinned=[A.family])
-    assert found.remove == ()
-    assert (found.kept[0].ident, found.kept[0].needed_by) == (A, ())
+def test_pinned_and_excluded_packages_are_kept_with_their_dependencies() -> None:
+    assert plan(DEPENDENCIES, [A], pinned=[B]).remove == (A,)
+    assert plan(DEPENDENCIES, [A], exclude=[B.family]).remove == (A,)
+    removal = plan(DEPENDENCIES, [A], pinned=[A.family])
+    assert removal.remove == ()
+    assert (removal.kept[0].ident, removal.kept[0].needed_by) == (A, ())
 
 
-def test_needs_that_are_not_installed_do_not_matter() -> None:
+def test_missing_dependencies_are_ignored() -> None:
     """A damaged tree can still be cleaned."""
     assert plan({A: [B, C], C: []}, [A]).remove == (A, C)
 
 
 def test_all_but_the_newest_are_outdated() -> None:
-    """By version, then release."""
+    """Releases are ordered by version and then by timestamp."""
     old, mid, new = (
         ident(version="1.9"),
         ident(version="1.10"),
@@ -66,28 +69,32 @@ GRAPHS = st.lists(st.sets(st.integers(0, 7), max_size=4), min_size=8, max_size=8
         for number, needed in enumerate(edges)
     }
 )
-SOME = st.sets(st.sampled_from(IDENTS), max_size=3)
+IDENT_SETS = st.sets(st.sampled_from(IDENTS), max_size=3)
 
 
-@given(needs=GRAPHS, targets=SOME, pinned=SOME, no_deps=st.booleans())
-def test_no_plan_ever_leaves_a_package_without_what_it_needs(
+@given(needs=GRAPHS, targets=IDENT_SETS, pinned=IDENT_SETS, no_deps=st.booleans())
+def test_removal_never_breaks_a_remaining_package(
     needs: dict[Ident, set[Ident]],
     targets: set[Ident],
     pinned: set[Ident],
     no_deps: bool,
 ) -> None:
-    """At every step, because a removal may be killed; pinned and unrelated packages stay."""
-    found = plan(needs, targets, pinned=pinned, no_deps=no_deps)
-    assert not set(found.remove) & reach(pinned, needs)
-    assert set(found.remove) <= reach(targets, needs)
-    assert set(found.remove) | {kept.ident for kept in found.kept} >= targets
-    left = set(needs)
-    for ident_ in found.remove:
-        left.remove(ident_)
-        assert all(needs[other] <= left for other in left)
+    """This holds after every step, because a removal can be interrupted.
+
+    Pinned and unrelated packages are kept.
+    """
+    removal = plan(needs, targets, pinned=pinned, no_deps=no_deps)
+    assert not set(removal.remove) & reach(pinned, needs)
+    assert set(removal.remove) <= reach(targets, needs)
+    assert set(removal.remove) | {kept.ident for kept in removal.kept} >= targets
+    remaining = set(needs)
+    for removed in removal.remove:
+        remaining.remove(removed)
+        assert all(needs[other] <= remaining for other in remaining)
 
 
-def specs(root: Root, **files: str) -> None:
+def write_state_files(root: Root, **files: str) -> None:
+    """Write supervisor state files. The keyword `specs__web_spec` means `specs/web.spec`."""
     for name, text in files.items():
         path = root.sup / name.replace("__", "/").replace("_", ".")
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -98,14 +105,11 @@ OLD, MID, NEW = (ident("web", version) for version in ("1.0", "2.0", "3.0"))
 
 
 def test_without_a_supervisor_nothing_is_pinned(tmp_path: Path) -> None:
-    """No directory of specs."""
     assert supervisor_pins(Root(tmp_path), [OLD]) == set()
 
 
-def test_an_unreadable_directory_of_specs_is_an_error(tmp_path: Path) -> None:
-    """The supervisor's state is on a disk that is not mounted: the packages of its services must
-    not be uninstalled.
-    """
+def test_unmounted_state_directory_is_an_error(tmp_path: Path) -> None:
+    """Treating the directory as empty would allow packages in use to be uninstalled."""
     root = Root(tmp_path)
     root.sup.parent.mkdir()
     root.sup.symlink_to(tmp_path / "not-mounted")
@@ -113,52 +117,51 @@ def test_an_unreadable_directory_of_specs_is_an_error(tmp_path: Path) -> None:
         supervisor_pins(root, [OLD])
 
 
-def test_a_closed_directory_of_specs_is_an_error(
+def test_unlistable_spec_directory_is_an_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A user may see it, but not list it."""
 
-    def closed(path: Path) -> None:
+    def deny_access(path: Path) -> None:
         raise PermissionError(13, "Permission denied", str(path))
 
     root = Root(tmp_path)
     (root.sup / "specs").mkdir(parents=True)
     with monkeypatch.context() as patched:
-        patched.setattr("os.scandir", closed)
-        patched.setattr("os.listdir", closed)
+        patched.setattr("os.scandir", deny_access)
+        patched.setattr("os.listdir", deny_access)
         with pytest.raises(StorageError, match="specs"):
             supervisor_pins(root, [OLD])
 
 
 def test_a_loaded_service_pins_its_running_next_and_previous_release(tmp_path: Path) -> None:
-    """According to its record; older releases may be removed."""
+    """Older releases that the record does not mention may be removed."""
     root = Root(tmp_path)
-    specs(
+    write_state_files(
         root,
         specs__web_spec='ident = "acme/web"\n',
         running__web_toml=f'release = "{MID}"\nbase = "{MID}"\nchoice = "{NEW}"\n',
     )
     assert supervisor_pins(root, [OLD, MID, NEW]) == {MID, NEW}
-    specs(root, running__web_toml=f'release = "{OLD}"\n')
+    write_state_files(root, running__web_toml=f'release = "{OLD}"\n')
     assert supervisor_pins(root, [OLD, MID, NEW]) == {OLD, NEW}
     assert supervisor_pins(root, []) == {OLD}
 
 
 def test_a_loaded_service_without_a_record_pins_every_release(tmp_path: Path) -> None:
-    """Too much rather than too little; also when the record or the spec cannot be read."""
+    """Keeping too much is the safe choice, also when the record or spec is unreadable."""
     root = Root(tmp_path)
-    specs(root, specs__web_spec='ident = "acme/web"\n')
+    write_state_files(root, specs__web_spec='ident = "acme/web"\n')
     assert supervisor_pins(root, [OLD, NEW]) == {OLD.family}
-    specs(root, running__web_toml="not = [toml")
+    write_state_files(root, running__web_toml="not = [toml")
     assert supervisor_pins(root, [OLD, NEW]) == {OLD.family}
-    specs(root, specs__web_spec="\x00 broken")
+    write_state_files(root, specs__web_spec="\x00 broken")
     assert supervisor_pins(root, [OLD, NEW]) == {OLD.family}
-    specs(root, specs__web_spec="ident = 5\n", specs__gone_spec="")
+    write_state_files(root, specs__web_spec="ident = 5\n", specs__gone_spec="")
     assert supervisor_pins(root, [OLD, NEW]) == {OLD.family}
 
 
 def test_only_the_last_release_of_a_package_runs_its_uninstall_hook() -> None:
-    """While one release stays, the result of its install hook stays, too."""
+    """The effects of the install hook must remain while any release is installed."""
     one, two, other = ident("web", "1.9"), ident("web", "1.10"), ident("db")
     assert last_of_their_name([one, two, other], [one, other]) == {other}
     assert last_of_their_name([one, two, other], [one, two]) == {two}

@@ -1,5 +1,7 @@
-"""hart.installed.staging and hart.installed.rename: directories that appear and vanish by one
-rename.
+"""Tests for staging directories, which make installing and removing a release atomic.
+
+A release is extracted into a locked staging directory and then renamed into place. `sweep` deletes
+staging directories that crashed processes left behind.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from hart.installed.rename import rename_directory, sync_tree
 from hart.installed.staging import STAGED, Staging, prune, remove_tree, sweep
 from steadlib.errors import NotFoundError
 from steadlib.files import fsync_dir
-from tests.support.packages.building import names, unprivileged
+from tests.support.packages.building import list_entry_names, unprivileged
 
 
 @pytest.fixture
@@ -23,7 +25,6 @@ def release(tmp_path: Path) -> Path:
 
 
 def test_a_staging_directory_is_private_and_becomes_the_release(release: Path) -> None:
-    """0700 while it is filled, 0755 under its final name."""
     with Staging.beside(release) as staging:
         assert stat.S_IMODE(staging.path.stat().st_mode) == 0o700
         assert staging.path.parent == release.parent
@@ -33,21 +34,21 @@ def test_a_staging_directory_is_private_and_becomes_the_release(release: Path) -
         assert staging.become(release)
     assert (release / "f").read_text() == "1"
     assert stat.S_IMODE(release.stat().st_mode) == 0o755
-    assert names(release.parent) == [release.name]
+    assert list_entry_names(release.parent) == [release.name]
 
 
-def test_a_name_that_is_taken_is_not_replaced(release: Path) -> None:
-    """Not even an empty directory; the staging directory goes."""
+def test_existing_release_directory_is_not_replaced(release: Path) -> None:
+    """Even an empty directory is kept, and the staging directory is deleted."""
     release.mkdir(parents=True)
     with Staging.beside(release) as staging:
         (staging.path / "f").touch()
         assert not staging.become(release)
-    assert names(release) == []
-    assert names(release.parent) == [release.name]
+    assert list_entry_names(release) == []
+    assert list_entry_names(release.parent) == [release.name]
 
 
-def test_an_error_while_filling_leaves_nothing(release: Path) -> None:
-    """Also where directories inside are read-only."""
+def test_error_removes_the_staging_directory(release: Path) -> None:
+    """Read-only subdirectories do not prevent the cleanup."""
 
     def fail() -> None:
         with Staging.beside(release) as staging:
@@ -56,21 +57,21 @@ def test_an_error_while_filling_leaves_nothing(release: Path) -> None:
 
     with pytest.raises(KeyboardInterrupt):
         fail()
-    assert names(release.parent) == []
+    assert list_entry_names(release.parent) == []
 
 
-def test_sweeping_removes_only_the_directories_of_ended_processes(release: Path) -> None:
+def test_sweep_removes_only_directories_of_dead_processes(release: Path) -> None:
     """A live process holds its lock. Other names, such as Habitat's temporary directories, stay."""
     with Staging.beside(release) as alive:
         dead = Staging.beside(release)
         (dead.path / "half").touch()
-        os.close(dead.fd)  # what the kernel does when the maker dies
+        os.close(dead.fd)  # Release the lock, as if the process had died.
         foreign = release.with_name(".hab-pkg-install-20260102030405Xy12Zw")
         foreign.mkdir()
         release.mkdir()
-        top = release.parents[3]
-        assert sweep(top) == [dead.path]
-        assert sweep(top) == []
+        base_dir = release.parents[3]
+        assert sweep(base_dir) == [dead.path]
+        assert sweep(base_dir) == []
         assert {path.name for path in release.parent.iterdir()} == {
             alive.path.name,
             foreign.name,
@@ -81,13 +82,12 @@ def test_sweeping_removes_only_the_directories_of_ended_processes(release: Path)
 def test_sweeping_prunes_parents_that_are_empty_now(release: Path) -> None:
     """A killed install of the only package leaves no empty tree."""
     os.close(Staging.beside(release).fd)
-    top = release.parents[3]
-    assert len(sweep(top)) == 1
-    assert names(top) == []
+    base_dir = release.parents[3]
+    assert len(sweep(base_dir)) == 1
+    assert list_entry_names(base_dir) == []
 
 
-def test_sweeping_follows_no_link(release: Path, tmp_path: Path) -> None:
-    """A link with the name of a staging directory may lead anywhere."""
+def test_sweep_does_not_follow_symlinks(release: Path, tmp_path: Path) -> None:
     (tmp_path / "canary").mkdir()
     (tmp_path / "canary" / "f").touch()
     release.parent.mkdir(parents=True)
@@ -98,8 +98,7 @@ def test_sweeping_follows_no_link(release: Path, tmp_path: Path) -> None:
     assert (tmp_path / "canary" / "f").exists()
 
 
-def test_taking_a_release_makes_it_vanish_at_once(release: Path) -> None:
-    """Its name is free before the first file is deleted; taking what is not there gives nothing."""
+def test_take_renames_the_release_before_deleting_it(release: Path) -> None:
     assert Staging.take(release) is None
     release.mkdir(parents=True)
     (release / "f").touch()
@@ -108,11 +107,12 @@ def test_taking_a_release_makes_it_vanish_at_once(release: Path) -> None:
     with taken:
         assert not release.exists()
         assert (taken.path / "f").exists()
-    assert names(release.parent) == []
+    assert list_entry_names(release.parent) == []
 
 
-def test_removing_follows_no_link_and_minds_no_mode(tmp_path: Path) -> None:
-    """Read-only directories go, what links point to stays."""
+def test_remove_tree_handles_read_only_directories_and_does_not_follow_symlinks(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "canary").touch()
     tree = tmp_path / "tree"
     (tree / "a" / "b").mkdir(parents=True)
@@ -121,26 +121,25 @@ def test_removing_follows_no_link_and_minds_no_mode(tmp_path: Path) -> None:
     (tree / "a" / "b").chmod(0o555)
     (tree / "a").chmod(0o500)
     remove_tree(tree)
-    assert names(tmp_path) == ["canary"]
+    assert list_entry_names(tmp_path) == ["canary"]
 
 
-def test_pruning_stops_at_what_is_not_empty_and_at_the_top(tmp_path: Path) -> None:
-    """Only empty directories, only below the top."""
+def test_prune_stops_at_a_non_empty_directory_and_at_the_base(tmp_path: Path) -> None:
     (tmp_path / "top" / "a" / "b").mkdir(parents=True)
     (tmp_path / "top" / "a" / "f").touch()
     prune(tmp_path / "top" / "a" / "b", tmp_path / "top")
-    assert names(tmp_path / "top" / "a") == ["f"]
+    assert list_entry_names(tmp_path / "top" / "a") == ["f"]
     (tmp_path / "top" / "a" / "f").unlink()
     prune(tmp_path / "top" / "a", tmp_path / "top")
-    assert names(tmp_path / "top") == []
+    assert list_entry_names(tmp_path / "top") == []
 
 
-@pytest.mark.parametrize("call", ["renameat2", None])
+@pytest.mark.parametrize("syscall", ["renameat2", None])
 def test_renaming_never_replaces(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str | None
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, syscall: str | None
 ) -> None:
-    """By the kernel's call, and by the fallback where there is none."""
-    if call is None:
+    """This holds both for renameat2 and for the fallback."""
+    if syscall is None:
         monkeypatch.setattr("hart.installed.rename.LIBC", object())
     for name in ("a", "taken"):
         (tmp_path / name).mkdir()
@@ -148,17 +147,16 @@ def test_renaming_never_replaces(
     with pytest.raises(FileExistsError):
         rename_directory(tmp_path / "a", tmp_path / "taken")
     rename_directory(tmp_path / "a", tmp_path / "b")
-    assert names(tmp_path) == ["b", "taken"]
+    assert list_entry_names(tmp_path) == ["b", "taken"]
     with pytest.raises(FileNotFoundError):
         rename_directory(tmp_path / "a", tmp_path / "c")
 
 
-@pytest.mark.parametrize("call", ["syncfs", None])
-def test_syncing_walks_where_the_kernel_has_no_call(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str | None
+@pytest.mark.parametrize("syscall", ["syncfs", None])
+def test_sync_tree_works_with_and_without_syncfs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, syscall: str | None
 ) -> None:
-    """Files, directories and links of any tree; what cannot be opened is an error, not skipped."""
-    if call is None:
+    if syscall is None:
         monkeypatch.setattr("hart.installed.rename.LIBC", object())
     (tmp_path / "d").mkdir()
     (tmp_path / "d" / "f").write_text("1")
@@ -168,7 +166,7 @@ def test_syncing_walks_where_the_kernel_has_no_call(
         sync_tree(fd, tmp_path)
     finally:
         os.close(fd)
-    if call is not None:
+    if syscall is not None:
         with pytest.raises(OSError, match="Bad file descriptor"):
             sync_tree(fd, tmp_path)
 
@@ -177,41 +175,39 @@ def test_parents_removed_by_another_install_are_created_again(
     release: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A failed or second install removes the empty parents, also while another one creates them."""
-    name_directory, cleared = release.parent.parent, []
+    name_directory, pruned = release.parent.parent, []
 
-    def cleared_once(path: Path) -> None:
+    def fsync_and_prune_once(path: Path) -> None:
         fsync_dir(path)
-        if path == name_directory.parent and not cleared:
-            cleared.append(path)
+        if path == name_directory.parent and not pruned:
+            pruned.append(path)
             prune(name_directory, release.parents[3])
 
-    monkeypatch.setattr("steadlib.files.fsync_dir", cleared_once)
+    monkeypatch.setattr("steadlib.files.fsync_dir", fsync_and_prune_once)
     with Staging.beside(release) as staging:
         assert staging.path.is_dir()
-    assert cleared
+    assert pruned
 
 
-def test_a_parent_that_cannot_be_made_is_named() -> None:
-    """Not a race, however often it is tried."""
+def test_uncreatable_parent_is_reported() -> None:
+    """A permanent failure must not be retried forever as if it were a race."""
     with pytest.raises(NotFoundError, match=r"^/proc/nothing"):
         Staging.beside(Path("/proc/nothing/acme/web/1.0/20260102030405"))
 
 
-def test_directories_that_their_author_closed_are_removed(tmp_path: Path) -> None:
-    """An install hook may leave them; root would not notice, another owner cannot even look into
-    them.
-    """
-    top = tmp_path / "top"
+def test_remove_tree_deletes_inaccessible_directories(tmp_path: Path) -> None:
+    """Install hooks can leave such directories. The test drops root, which ignores permissions."""
+    base_dir = tmp_path / "top"
     for mode in (0o000, 0o300, 0o500):
-        (top / f"{mode:o}" / "inner").mkdir(parents=True)
-        (top / f"{mode:o}" / "inner" / "f").touch()
-    (top / "link").symlink_to(tmp_path / "kept")
+        (base_dir / f"{mode:o}" / "inner").mkdir(parents=True)
+        (base_dir / f"{mode:o}" / "inner" / "f").touch()
+    (base_dir / "link").symlink_to(tmp_path / "kept")
     (tmp_path / "kept").mkdir(mode=0o500)
     with unprivileged(tmp_path):
         for mode in (0o000, 0o300, 0o500):
-            (top / f"{mode:o}" / "inner").chmod(mode)
-            (top / f"{mode:o}").chmod(mode)
-        top.chmod(0o000)
-        remove_tree(top)
-    assert names(tmp_path) == ["kept"]
+            (base_dir / f"{mode:o}" / "inner").chmod(mode)
+            (base_dir / f"{mode:o}").chmod(mode)
+        base_dir.chmod(0o000)
+        remove_tree(base_dir)
+    assert list_entry_names(tmp_path) == ["kept"]
     assert stat.S_IMODE((tmp_path / "kept").stat().st_mode) == 0o500

@@ -1,5 +1,8 @@
-"""hart.installed.tree: install, find, verify and remove packages; an attack leaves the tree
-unchanged.
+"""Tests for installing, finding, verifying, repairing and uninstalling packages.
+
+`InstalledTree` manages <root>/pkgs/ORIGIN/NAME/VERSION/RELEASE. An artifact is a signed package
+file. Metafiles such as IDENT hold its metadata, and FILES is its signed checksum list.
+`ident.family` matches all releases of a package, and an error's `next` is the hint for the user.
 """
 
 from __future__ import annotations
@@ -41,9 +44,9 @@ from tests.support.packages.building import (
     KEY,
     OTHER,
     ident,
+    list_entry_names,
     make_artifact,
     metadata,
-    names,
     trust,
     unprivileged,
     write_tree,
@@ -57,8 +60,8 @@ def tree(tmp_path: Path) -> InstalledTree:
     return InstalledTree(Root(tmp_path / "root"))
 
 
-def nothing_there(tree: InstalledTree) -> bool:
-    """No release and no leftover; empty parents and the lock do not count."""
+def is_empty(tree: InstalledTree) -> bool:
+    """Return whether the tree holds nothing but empty directories and its lock file."""
     return not any(
         (path.is_file() and path.name != ".lock") or STAGED.fullmatch(path.name)
         for path in tree.root.path.rglob("*")
@@ -78,7 +81,7 @@ def install(
 
 
 def test_an_artifact_becomes_an_installed_package(tree: InstalledTree, tmp_path: Path) -> None:
-    """At <root>/pkgs/O/N/V/R, with its metadata under this root, verified file by file."""
+    """Paths in the metadata are rewritten for this root, and every file passes verification."""
     meta = metadata(WEB, path=(f"/hab/pkgs/{WEB}/bin",), runtime_path=(f"/hab/pkgs/{WEB}/bin",))
     package = tree.install(make_artifact(tmp_path, meta), trust, expect=WEB.family)
     assert package.path == tmp_path / "root/pkgs/acme/web/1.0/20260102030405"
@@ -87,47 +90,45 @@ def test_an_artifact_becomes_an_installed_package(tree: InstalledTree, tmp_path:
     assert stat.S_IMODE(package.path.stat().st_mode) == 0o755
     assert tree.verify(package, trust) == []
     assert tree.list() == [package]
-    assert names(package.path.parent) == ["20260102030405"]
+    assert list_entry_names(package.path.parent) == ["20260102030405"]
 
 
 def test_installing_again_changes_nothing(tree: InstalledTree, tmp_path: Path) -> None:
-    """The release that is there stays the same directory."""
     artifact = make_artifact(tmp_path, metadata(WEB))
     before = tree.install(artifact, trust).path.stat()
     assert tree.install(artifact, trust).path.stat() == before
 
 
-@pytest.mark.parametrize("closed", [False, True], ids=["new", "closed by an earlier version"])
+@pytest.mark.parametrize(
+    "is_restricted", [False, True], ids=["new", "restricted by an earlier version"]
+)
 def test_a_strict_umask_does_not_hide_packages(
-    tree: InstalledTree, tmp_path: Path, *, closed: bool
+    tree: InstalledTree, tmp_path: Path, *, is_restricted: bool
 ) -> None:
-    """The users of services read them: every directory from pkgs down can be entered, with the
-    umask of a hardened host too.
-    """
+    """Service users must be able to enter every package directory, even on a hardened host."""
     artifact = make_artifact(tmp_path, metadata(WEB))
-    between = [tree.root.pkgs / part for part in (".", "acme", "acme/web", "acme/web/1.0")]
-    if closed:
+    parents = [tree.root.pkgs / part for part in (".", "acme", "acme/web", "acme/web/1.0")]
+    if is_restricted:
         tree.install(artifact, trust)
-        for directory in between:
+        for directory in parents:
             directory.chmod(0o700)
-    before = os.umask(0o077)
+    previous_umask = os.umask(0o077)
     try:
         package = tree.install(artifact, trust)
     finally:
-        os.umask(before)
+        os.umask(previous_umask)
     assert {
-        stat.S_IMODE(path.stat().st_mode) for path in (*between, package.path, package.path / "bin")
+        stat.S_IMODE(path.stat().st_mode) for path in (*parents, package.path, package.path / "bin")
     } == {0o755}
 
 
 def test_a_flipped_byte_anywhere_is_refused_before_anything_is_written(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """Header, signature, payload."""
     artifact = make_artifact(tmp_path, metadata(WEB), {"f": b"1"})
     good = artifact.read_bytes()
-    for at in range(0, len(good), 7):
-        artifact.write_bytes(good[:at] + bytes([good[at] ^ 0x20]) + good[at + 1 :])
+    for offset in range(0, len(good), 7):
+        artifact.write_bytes(good[:offset] + bytes([good[offset] ^ 0x20]) + good[offset + 1 :])
         with pytest.raises(SteadError):
             tree.install(artifact, trust)
     for cut in (0, 10, len(good) // 2, len(good) - 1):
@@ -141,13 +142,13 @@ def test_a_flipped_byte_anywhere_is_refused_before_anything_is_written(
 def test_a_payload_is_not_decompressed_before_it_is_verified(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """A bomb with a foreign signature is a matter of trust, not of limits."""
+    """A decompression bomb with a bad signature raises TrustError, not LimitError."""
     artifact = tmp_path / "bomb.hart"
     signed = sign_bytes(b"something else", KEY)
     artifact.write_bytes(
         signed[: signed.index(b"\n\n") + 2]
         + hostile_archives.archive(
-            hostile_archives.file(hostile_archives.HERE + "z", bytes(40 * 2**20))
+            hostile_archives.file(hostile_archives.RELEASE_DIR + "z", bytes(40 * 2**20))
         )
     )
     with pytest.raises(TrustError):
@@ -155,11 +156,11 @@ def test_a_payload_is_not_decompressed_before_it_is_verified(
 
 
 def test_a_key_of_another_origin_is_refused(tree: InstalledTree, tmp_path: Path) -> None:
-    """A good signature by a known key that may not sign for this origin."""
+    """The signature is valid and the key is known, but it belongs to another publisher."""
     artifact = make_artifact(tmp_path, metadata(WEB), key=OTHER)
     with pytest.raises(TrustError, match="cannot sign packages of origin acme"):
         tree.install(artifact, trust)
-    assert nothing_there(tree)
+    assert is_empty(tree)
 
 
 def test_an_unknown_key_is_refused(tree: InstalledTree, tmp_path: Path) -> None:
@@ -172,80 +173,82 @@ def test_an_unknown_key_is_refused(tree: InstalledTree, tmp_path: Path) -> None:
         tree.install(make_artifact(tmp_path, metadata(WEB)), without_keys)  # type: ignore[arg-type]
 
 
-def test_another_package_than_expected_is_refused(tree: InstalledTree, tmp_path: Path) -> None:
-    """A depot that answers with another package, even one of the same origin."""
+def test_unexpected_package_is_refused(tree: InstalledTree, tmp_path: Path) -> None:
+    """A depot must not be able to substitute another package, even from the same origin."""
     artifact = make_artifact(tmp_path, metadata(WEB))
     for wanted in (LIB.family, ident(version="2.0"), ident(release="20260102030406")):
         with pytest.raises(TrustError, match="a different package"):
             tree.install(artifact, trust, expect=wanted)
-    assert nothing_there(tree)
+    assert is_empty(tree)
 
 
-def test_an_archive_of_another_release_than_its_ident_is_refused(
+def test_archive_with_files_of_another_release_is_refused(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """IDENT of one package, files of another."""
     payload = hostile_archives.archive(
-        hostile_archives.file(hostile_archives.HERE + "TARGET", str(host_target()).encode()),
-        hostile_archives.file(hostile_archives.HERE + "RELOCATABLE", b"yes"),
+        hostile_archives.file(hostile_archives.RELEASE_DIR + "TARGET", str(host_target()).encode()),
+        hostile_archives.file(hostile_archives.RELEASE_DIR + "RELOCATABLE", b"yes"),
         hostile_archives.file(
-            hostile_archives.HERE + "IDENT", str(hostile_archives.IDENT).encode()
+            hostile_archives.RELEASE_DIR + "IDENT", str(hostile_archives.IDENT).encode()
         ),
         hostile_archives.file("hab/pkgs/core/glibc/2/20200101000000/lib/libc.so", b"evil"),
     )
     (tmp_path / "a.hart").write_bytes(sign_bytes(payload, KEY))
     with pytest.raises(FormatError, match="is outside"):
         tree.install(tmp_path / "a.hart", trust)
-    assert nothing_there(tree)
+    assert is_empty(tree)
 
 
-def test_another_target_is_refused(tree: InstalledTree, tmp_path: Path) -> None:
-    """It would not run."""
+def test_package_for_another_platform_is_refused(tree: InstalledTree, tmp_path: Path) -> None:
     other = next(target for target in Target if target != host_target())
     with pytest.raises(UsageError, match=f"is for {other}"):
         install(tree, tmp_path, metadata(WEB, target=other))
 
 
-def test_a_package_for_another_root_is_refused_with_the_way_out(
+def test_non_relocatable_package_installs_only_under_its_build_root(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """Its files name the root that it was built for."""
+    """Its files contain absolute paths under that root."""
     artifact = make_artifact(tmp_path, metadata(WEB, relocatable=False))
     with pytest.raises(UsageError, match="works only under the root /hab") as caught:
         tree.install(artifact, trust)
     assert "--root /hab" in caught.value.next
-    fitting = make_artifact(
+    built_for_root = make_artifact(
         tmp_path, metadata(LIB, relocatable=False, build_root=str(tree.root.path))
     )
-    assert tree.install(fitting, trust).ident == LIB
-    moving = make_artifact(
+    assert tree.install(built_for_root, trust).ident == LIB
+    relocatable = make_artifact(
         tmp_path,
         metadata(ident("m"), build_root="/elsewhere", path=(f"/elsewhere/pkgs/{ident('m')}/bin",)),
     )
-    package = tree.install(moving, trust)
+    package = tree.install(relocatable, trust)
     assert package.metadata.path == (f"{package.path}/bin",)
     assert tree.verify(package, trust) == []
 
 
 def test_missing_dependencies_are_named(tree: InstalledTree, tmp_path: Path) -> None:
-    """All of them, before anything is unpacked."""
-    needs = [LIB, ident("db")]
-    artifact = make_artifact(tmp_path, metadata(WEB, needs))
-    with pytest.raises(NotFoundError, match=f"{needs[0]}, {needs[1]}") as caught:
+    """All missing dependencies are reported before anything is extracted."""
+    dependencies = [LIB, ident("db")]
+    artifact = make_artifact(tmp_path, metadata(WEB, dependencies))
+    with pytest.raises(NotFoundError, match=f"{dependencies[0]}, {dependencies[1]}") as caught:
         tree.install(artifact, trust)
-    assert caught.value.data["missing"] == [str(need) for need in needs]
-    assert nothing_there(tree)
-    for need in needs:
-        install(tree, tmp_path, metadata(need))
-    assert [member.ident for member in tree.closure(tree.install(artifact, trust))] == [WEB, *needs]
+    assert caught.value.data["missing"] == [str(dependency) for dependency in dependencies]
+    assert is_empty(tree)
+    for dependency in dependencies:
+        install(tree, tmp_path, metadata(dependency))
+    assert [member.ident for member in tree.closure(tree.install(artifact, trust))] == [
+        WEB,
+        *dependencies,
+    ]
 
 
 @pytest.mark.parametrize("change", ["target", "root", "needs", "ident", "none"])
-def test_a_foreign_archive_is_judged_by_the_same_rules(
+def test_archive_from_another_tool_gets_the_same_checks(
     tree: InstalledTree, tmp_path: Path, change: str
 ) -> None:
-    """Its metafiles lie anywhere, so they are read from what was unpacked, which goes when it does
-    not fit.
+    """Its metafiles can be in any position, so they are checked after extraction.
+
+    A rejected package is then deleted.
     """
     files = {
         "bin/run": "x",
@@ -260,7 +263,7 @@ def test_a_foreign_archive_is_judged_by_the_same_rules(
     }
     payload = hostile_archives.archive(
         *[
-            hostile_archives.file(hostile_archives.HERE + name, text.encode())
+            hostile_archives.file(hostile_archives.RELEASE_DIR + name, text.encode())
             for name, text in files.items()
         ]
     )
@@ -268,32 +271,32 @@ def test_a_foreign_archive_is_judged_by_the_same_rules(
     if change == "none":
         assert tree.install(tmp_path / "a.hart", trust).ident == WEB
         return
-    why = {
+    messages = {
         "target": "is for",
         "root": "under the root /hab",
         "needs": "missing dependencies",
         "ident": "IDENT is",
     }
-    with pytest.raises(SteadError, match=why[change]):
+    with pytest.raises(SteadError, match=messages[change]):
         tree.install(tmp_path / "a.hart", trust)
-    assert nothing_there(tree)
+    assert is_empty(tree)
 
 
 def test_an_archive_without_a_release_is_refused(tree: InstalledTree, tmp_path: Path) -> None:
-    """Empty, for macOS, or with idents that no package has."""
+    """The cases are an empty archive, a macOS archive and an invalid ident."""
     for members in (
         [],
-        [hostile_archives.file("opt/" + hostile_archives.HERE + "IDENT")],
+        [hostile_archives.file("opt/" + hostile_archives.RELEASE_DIR + "IDENT")],
         [hostile_archives.file("hab/pkgs/acme/web/../20260102030405/x")],
     ):
         (tmp_path / "a.hart").write_bytes(sign_bytes(hostile_archives.archive(*members), KEY))
         with pytest.raises(FormatError):
             tree.install(tmp_path / "a.hart", trust)
-    assert nothing_there(tree)
+    assert is_empty(tree)
 
 
-def test_a_damaged_release_in_the_way_is_completed(tree: InstalledTree, tmp_path: Path) -> None:
-    """Empty, or without its IDENT: it does not count as installed. Files of others stay."""
+def test_incomplete_release_directory_is_repaired(tree: InstalledTree, tmp_path: Path) -> None:
+    """A directory without IDENT does not count as installed. Unrelated files in it are kept."""
     release = tree.root.package(WEB)
     release.mkdir(parents=True)
     (release / "orders.db").write_text("orders")
@@ -301,13 +304,13 @@ def test_a_damaged_release_in_the_way_is_completed(tree: InstalledTree, tmp_path
     package = install(tree, tmp_path, metadata(WEB))
     assert (release / "orders.db").read_text() == "orders"
     assert tree.list() == [package]
-    assert names(release.parent) == [release.name]
+    assert list_entry_names(release.parent) == [release.name]
 
 
-def test_a_release_of_another_target_in_the_way_is_a_conflict(
+def test_same_release_for_another_platform_is_a_conflict(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """It is complete, so it may be in use."""
+    """The existing release is complete, so it may be in use."""
     other = next(target for target in Target if target != host_target())
     release = tree.root.package(WEB)
     release.mkdir(parents=True)
@@ -318,8 +321,8 @@ def test_a_release_of_another_target_in_the_way_is_a_conflict(
         install(tree, tmp_path, metadata(WEB))
 
 
-def test_what_is_no_file_is_refused_without_waiting(tree: InstalledTree, tmp_path: Path) -> None:
-    """A pipe would block for ever."""
+def test_non_regular_file_is_refused_without_blocking(tree: InstalledTree, tmp_path: Path) -> None:
+    """Reading a FIFO would block forever."""
     os.mkfifo(tmp_path / "pipe.hart")
     for path, error in (
         (tmp_path / "pipe.hart", FormatError),
@@ -331,48 +334,48 @@ def test_what_is_no_file_is_refused_without_waiting(tree: InstalledTree, tmp_pat
 
 
 def test_removed_setuid_bits_are_reported(tree: InstalledTree, tmp_path: Path) -> None:
-    """It explains why sudo does not work."""
-    told: list[str] = []
+    """The warning tells the user why a program such as sudo does not work."""
+    warnings: list[str] = []
     payload = hostile_archives.archive(
         hostile_archives.file(
-            hostile_archives.HERE + "IDENT", str(hostile_archives.IDENT).encode()
+            hostile_archives.RELEASE_DIR + "IDENT", str(hostile_archives.IDENT).encode()
         ),
-        hostile_archives.file(hostile_archives.HERE + "TARGET", str(host_target()).encode()),
-        hostile_archives.file(hostile_archives.HERE + "RELOCATABLE", b"yes"),
-        hostile_archives.file(hostile_archives.HERE + "bin/sudo", mode=b"0004755\0"),
+        hostile_archives.file(hostile_archives.RELEASE_DIR + "TARGET", str(host_target()).encode()),
+        hostile_archives.file(hostile_archives.RELEASE_DIR + "RELOCATABLE", b"yes"),
+        hostile_archives.file(hostile_archives.RELEASE_DIR + "bin/sudo", mode=b"0004755\0"),
     )
     (tmp_path / "a.hart").write_bytes(sign_bytes(payload, KEY))
-    tree.install(tmp_path / "a.hart", trust, report=told.append)
-    assert told == [
+    tree.install(tmp_path / "a.hart", trust, report=warnings.append)
+    assert warnings == [
         f"{hostile_archives.IDENT}: removed setuid, setgid and sticky bits from bin/sudo"
     ]
 
 
 def test_a_changed_mode_is_reported(tree: InstalledTree, tmp_path: Path) -> None:
     """A file that only its owner could read becomes readable."""
-    told: list[str] = []
+    warnings: list[str] = []
     payload = hostile_archives.archive(
         hostile_archives.file(
-            hostile_archives.HERE + "IDENT", str(hostile_archives.IDENT).encode()
+            hostile_archives.RELEASE_DIR + "IDENT", str(hostile_archives.IDENT).encode()
         ),
-        hostile_archives.file(hostile_archives.HERE + "TARGET", str(host_target()).encode()),
-        hostile_archives.file(hostile_archives.HERE + "RELOCATABLE", b"yes"),
-        hostile_archives.file(hostile_archives.HERE + "etc/secret", b"x", mode=b"0000600\0"),
+        hostile_archives.file(hostile_archives.RELEASE_DIR + "TARGET", str(host_target()).encode()),
+        hostile_archives.file(hostile_archives.RELEASE_DIR + "RELOCATABLE", b"yes"),
+        hostile_archives.file(hostile_archives.RELEASE_DIR + "etc/secret", b"x", mode=b"0000600\0"),
     )
     (tmp_path / "a.hart").write_bytes(sign_bytes(payload, KEY))
-    tree.install(tmp_path / "a.hart", trust, report=told.append)
-    assert [line.partition("etc/secret ")[2] for line in told] == ["0600 → 0644"]
+    tree.install(tmp_path / "a.hart", trust, report=warnings.append)
+    assert [line.partition("etc/secret ")[2] for line in warnings] == ["0600 → 0644"]
 
 
-class Interrupted(InstalledTree):
+class TreeWithCallback(InstalledTree):
     """A tree in which a function runs between verification and extraction."""
 
-    def __init__(self, root: Root, act: Callable[[], object]) -> None:
+    def __init__(self, root: Root, callback: Callable[[], object]) -> None:
         super().__init__(root)
-        self.act = act
+        self.callback = callback
 
     def sweep_temporary(self) -> list[Path]:
-        self.act()
+        self.callback()
         return super().sweep_temporary()
 
 
@@ -380,7 +383,7 @@ def test_a_file_swapped_after_verification_is_not_the_one_that_is_unpacked(tmp_p
     """The path is opened once."""
     good = make_artifact(tmp_path / "good", metadata(WEB), {"f": b"good"})
     evil = make_artifact(tmp_path / "evil", metadata(WEB), {"f": b"evil"})
-    tree = Interrupted(Root(tmp_path / "root"), lambda: evil.replace(good))
+    tree = TreeWithCallback(Root(tmp_path / "root"), lambda: evil.replace(good))
     assert (tree.install(good, trust).path / "f").read_bytes() == b"good"
 
 
@@ -394,19 +397,19 @@ def test_a_file_rewritten_after_verification_is_refused(tmp_path: Path) -> None:
             out.write(evil)
             out.truncate()
 
-    tree = Interrupted(Root(tmp_path / "root"), rewrite)
+    tree = TreeWithCallback(Root(tmp_path / "root"), rewrite)
     with pytest.raises(TrustError, match="changed after it was verified"):
         tree.install(good, trust)
-    assert nothing_there(tree)
+    assert is_empty(tree)
 
 
 def test_a_dependency_removed_while_unpacking_is_noticed(tmp_path: Path) -> None:
-    """The last look is under the lock that an uninstall needs."""
+    """Dependencies are checked again under the lock that excludes uninstalls."""
     tree = InstalledTree(Root(tmp_path / "root"))
     install(tree, tmp_path, metadata(LIB))
     artifact = make_artifact(tmp_path, metadata(WEB, [LIB]))
 
-    class Late(InstalledTree):
+    class RacingTree(InstalledTree):
         def _commit_staging(
             self, staging: Staging, metadata: Metadata, *, reinstall: bool
         ) -> InstalledPackage:
@@ -414,91 +417,91 @@ def test_a_dependency_removed_while_unpacking_is_noticed(tmp_path: Path) -> None
             return super()._commit_staging(staging, metadata, reinstall=reinstall)
 
     with pytest.raises(NotFoundError, match="has missing dependencies"):
-        Late(tree.root).install(artifact, trust)
-    assert nothing_there(tree)
+        RacingTree(tree.root).install(artifact, trust)
+    assert is_empty(tree)
 
 
-def test_nothing_is_removed_while_dependencies_are_checked(
-    tree: InstalledTree, tmp_path: Path
-) -> None:
-    """Install holds the tree's lock shared from the check to the rename, uninstall alone: each
-    keeps the other out.
-    """
-    seen: list[str] = []
+def test_install_and_uninstall_exclude_each_other(tree: InstalledTree, tmp_path: Path) -> None:
+    """Install holds a shared lock from the check to the rename. Uninstall locks exclusively."""
+    operations: list[str] = []
 
-    def kept_out(mode: int) -> None:
+    def assert_lock_is_blocked(mode: int) -> None:
         with (tree.root.pkgs / ".lock").open("rb") as lock, pytest.raises(BlockingIOError):
             fcntl.flock(lock, mode | fcntl.LOCK_NB)
 
-    class Watched(InstalledTree):
+    class LockCheckingTree(InstalledTree):
         def _read_if_complete(self, ident: Ident) -> InstalledPackage | None:
             if self.root.package(ident).exists():
-                kept_out(fcntl.LOCK_EX)
-                seen.append("install")
+                assert_lock_is_blocked(fcntl.LOCK_EX)
+                operations.append("install")
             return super()._read_if_complete(ident)
 
         def _remove(self, ident: Ident) -> None:
-            kept_out(fcntl.LOCK_SH)
-            seen.append("uninstall")
+            assert_lock_is_blocked(fcntl.LOCK_SH)
+            operations.append("uninstall")
             super()._remove(ident)
 
-    watched = Watched(tree.root)
+    watched = LockCheckingTree(tree.root)
     watched.install(make_artifact(tmp_path, metadata(WEB)), trust)
     watched.uninstall(WEB)
-    assert seen == ["install", "uninstall"]
+    assert operations == ["install", "uninstall"]
 
 
 def test_a_refused_install_leaves_no_empty_parents(tree: InstalledTree, tmp_path: Path) -> None:
-    """Found out while unpacking, when they were made already."""
+    """The error occurs during extraction, after the parents have been created."""
     payload = hostile_archives.archive(
-        hostile_archives.file(hostile_archives.HERE + "IDENT", b"acme/other/1/20260102030405"),
+        hostile_archives.file(
+            hostile_archives.RELEASE_DIR + "IDENT", b"acme/other/1/20260102030405"
+        ),
         hostile_archives.file("hab/pkgs/x"),
     )
     (tmp_path / "x.hart").write_bytes(sign_bytes(payload, KEY))
     with pytest.raises(FormatError, match="is outside"):
         tree.install(tmp_path / "x.hart", trust)
-    assert names(tree.root.pkgs) == []
+    assert list_entry_names(tree.root.pkgs) == []
 
 
-def test_many_installs_of_one_package_at_once_agree(tree: InstalledTree, tmp_path: Path) -> None:
-    """One wins, the others use it; no leftovers, no errors."""
+def test_concurrent_installs_of_one_package_all_succeed(
+    tree: InstalledTree, tmp_path: Path
+) -> None:
+    """One thread installs the package, and the others use its result."""
     artifact = make_artifact(
         tmp_path, metadata(WEB), {f"d{number}/f": os.urandom(100) for number in range(50)}
     )
-    done: list[object] = []
+    outcomes: list[object] = []
 
-    def one() -> None:
+    def install_in_thread() -> None:
         try:
-            done.append(tree.install(artifact, trust).path)
-        except Exception as error:  # noqa: BLE001  whatever it is, the test shows it
-            done.append(error)
+            outcomes.append(tree.install(artifact, trust).path)
+        except Exception as error:  # noqa: BLE001  The assertion below reports it.
+            outcomes.append(error)
 
-    threads = [threading.Thread(target=one) for _ in range(6)]
+    threads = [threading.Thread(target=install_in_thread) for _ in range(6)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
-    assert done == [tree.root.package(WEB)] * 6
+    assert outcomes == [tree.root.package(WEB)] * 6
     assert tree.verify(tree.get(WEB), trust) == []
-    assert names(tree.root.package(WEB).parent) == [WEB.release]
+    assert list_entry_names(tree.root.package(WEB).parent) == [WEB.release]
 
 
 def test_leftovers_of_killed_installs_are_swept_by_the_next_one(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """Anywhere in the tree."""
-    left = tree.root.package(LIB).with_name(f".hab-pkg-install-{LIB.release}-{'a' * 12}.stead")
-    (left / "bin").mkdir(parents=True)
+    """The cleanup includes staging directories of other packages."""
+    leftover = tree.root.package(LIB).with_name(f".hab-pkg-install-{LIB.release}-{'a' * 12}.stead")
+    (leftover / "bin").mkdir(parents=True)
     assert tree.list() == []
     install(tree, tmp_path, metadata(WEB))
-    assert names(tree.root.pkgs / "acme") == ["web"]
+    assert list_entry_names(tree.root.pkgs / "acme") == ["web"]
 
 
-# --- looking
+# --- finding packages
 
 
-def test_the_newest_that_satisfies_is_found(tree: InstalledTree, tmp_path: Path) -> None:
-    """By version order, not by text; lists are oldest first."""
+def test_newest_matching_release_is_found(tree: InstalledTree, tmp_path: Path) -> None:
+    """Versions are compared numerically, and `list` returns the oldest first."""
     idents = [
         ident(version=version, release=release)
         for version, release in (
@@ -507,8 +510,8 @@ def test_the_newest_that_satisfies_is_found(tree: InstalledTree, tmp_path: Path)
             ("1.9", "20260103000000"),
         )
     ]
-    for of in idents:
-        install(tree, tmp_path, metadata(of))
+    for package_ident in idents:
+        install(tree, tmp_path, metadata(package_ident))
     assert tree.get(WEB.family).ident == idents[0]
     assert tree.get(Ident("acme", "web", "1.9")).ident == idents[2]
     assert [package.ident for package in tree.list()] == [idents[1], idents[2], idents[0]]
@@ -520,13 +523,11 @@ def test_the_newest_that_satisfies_is_found(tree: InstalledTree, tmp_path: Path)
 
 
 def test_other_files_in_the_tree_are_ignored(tree: InstalledTree) -> None:
-    """Files, odd names, a release with the IDENT of another, one with a directory instead of a
-    metafile.
-    """
+    """Stray files, invalid names and releases with broken metafiles are not listed."""
     pkgs = tree.root.pkgs
-    write = tree.root.package(WEB)
-    write.mkdir(parents=True)
-    write_tree(write, {}, metadata(LIB))
+    mislabelled = tree.root.package(WEB)
+    mislabelled.mkdir(parents=True)
+    write_tree(mislabelled, {}, metadata(LIB))
     (pkgs / "README").touch()
     damaged = tree.root.package(LIB)
     damaged.mkdir(parents=True)
@@ -540,14 +541,18 @@ def test_other_files_in_the_tree_are_ignored(tree: InstalledTree) -> None:
 
 def test_an_unreadable_directory_is_an_error(tree: InstalledTree, tmp_path: Path) -> None:
     """A skipped package could lose its dependencies."""
-    for closed in (tree.root.pkgs / "acme", tree.root.package(WEB).parent, tree.root.package(WEB)):
+    for directory in (
+        tree.root.pkgs / "acme",
+        tree.root.package(WEB).parent,
+        tree.root.package(WEB),
+    ):
         tree.root.package(WEB).mkdir(parents=True, exist_ok=True)
         with unprivileged(tmp_path):
-            closed.chmod(0o000)
-            for look in (tree.list, lambda: tree.find(WEB), lambda: tree.uninstall(WEB)):
+            directory.chmod(0o000)
+            for access in (tree.list, lambda: tree.find(WEB), lambda: tree.uninstall(WEB)):
                 with pytest.raises(StorageError, match="permission denied"):
-                    look()
-            closed.chmod(0o755)
+                    access()
+            directory.chmod(0o755)
 
 
 def test_others_cannot_take_the_lock_of_the_tree(tree: InstalledTree, tmp_path: Path) -> None:
@@ -556,8 +561,10 @@ def test_others_cannot_take_the_lock_of_the_tree(tree: InstalledTree, tmp_path: 
     assert stat.S_IMODE((tree.root.pkgs / ".lock").stat().st_mode) == 0o600
 
 
-def test_the_environment_of_an_old_package_is_composed(tree: InstalledTree, tmp_path: Path) -> None:
-    """Before RUNTIME_PATH there was PATH of the package and of all that it needs."""
+def test_path_of_a_legacy_package_includes_its_dependencies(
+    tree: InstalledTree, tmp_path: Path
+) -> None:
+    """Old packages lack RUNTIME_PATH, so it is assembled from the PATH metafiles."""
     install(tree, tmp_path, metadata(LIB, path=(f"/hab/pkgs/{LIB}/bin",)))
     web = install(
         tree,
@@ -604,7 +611,6 @@ def test_install_hooks_are_due_until_they_have_succeeded(
 def test_verifying_reports_changed_missing_and_extra_files(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """According to the package's signed list."""
     web = install(tree, tmp_path, metadata(WEB), {"bin/a": b"a", "bin/b": b"b"})
     (web.path / "bin/a").write_bytes(b"A")
     (web.path / "bin/b").unlink()
@@ -612,21 +618,20 @@ def test_verifying_reports_changed_missing_and_extra_files(
     assert [problem.path for problem in tree.verify(web, trust)] == ["bin/a", "bin/b", "bin/c"]
 
 
-def test_a_link_or_directory_in_the_place_of_the_list_is_a_problem(
+def test_verify_reports_a_checksum_list_that_is_not_a_regular_file(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """Like every other thing that happened to the files of a package."""
     package = install(tree, tmp_path, metadata(WEB))
-    listed = package.path / "FILES"
-    listed.rename(tmp_path / "FILES")
-    listed.symlink_to(tmp_path / "FILES")
+    checksum_list = package.path / "FILES"
+    checksum_list.rename(tmp_path / "FILES")
+    checksum_list.symlink_to(tmp_path / "FILES")
     assert tree.verify(package, trust) == [Problem("FILES", "is a link, but must be a file")]
-    listed.unlink()
-    listed.mkdir()
+    checksum_list.unlink()
+    checksum_list.mkdir()
     assert tree.verify(package, trust) == [Problem("FILES", "is a directory, but must be a file")]
 
 
-def test_a_missing_damaged_or_foreign_list_is_a_problem(
+def test_verify_reports_a_missing_or_tampered_checksum_list(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
     """A process that changes files could change the list, too."""
@@ -648,37 +653,35 @@ def test_a_missing_damaged_or_foreign_list_is_a_problem(
     ]
 
 
-def test_a_damaged_release_gets_its_files_again_and_keeps_what_a_program_wrote(
-    tree: InstalledTree, tmp_path: Path
-) -> None:
-    """A process that runs in its directory notices nothing: open files have their old content, and
-    relative names still work.
-    """
+def test_repair_restores_files_and_keeps_added_ones(tree: InstalledTree, tmp_path: Path) -> None:
+    """Running processes are unaffected. Open files keep their content and relative paths work."""
     artifact = make_artifact(tmp_path, metadata(WEB), {"bin/a": b"good"})
     web = tree.install(artifact, trust)
     (web.path / "bin/a").write_bytes(b"bad")
     (web.path / "bin/orders.db").write_text("orders")
     (web.path / "bin/__pycache__").mkdir()
     (web.path / "bin/__pycache__/a.pyc").touch()
-    inside = os.open(web.path / "bin", os.O_RDONLY)
+    directory_fd = os.open(web.path / "bin", os.O_RDONLY)
     with (web.path / "bin/a").open("rb") as running:
         assert tree.install(artifact, trust, expect=WEB, again=True) == web
         assert running.read() == b"bad"
-    with os.fdopen(os.open("a", os.O_RDONLY, dir_fd=inside), "rb") as reopened:
+    with os.fdopen(os.open("a", os.O_RDONLY, dir_fd=directory_fd), "rb") as reopened:
         assert reopened.read() == b"good"
-    os.close(inside)
+    os.close(directory_fd)
     assert tree.verify(web, trust) == [
         Problem("bin/orders.db", "is not in the signed list of files")
     ]
-    assert not list(web.path.rglob("*.pyc")), "it could be that of a changed file"
-    assert names(web.path.parent) == [web.path.name], "no staging directory"
+    assert not list(web.path.rglob("*.pyc")), "bytecode of a modified file must be removed"
+    assert list_entry_names(web.path.parent) == [web.path.name], (
+        "a staging directory was left behind"
+    )
 
 
-def test_what_a_program_has_written_into_a_file_of_its_package_is_kept(
-    tree: InstalledTree, tmp_path: Path
-) -> None:
-    """Beside the file, at its first repair. After that the file is the program's own. Programs and
-    hooks are put back each time.
+def test_repair_preserves_modified_data_files(tree: InstalledTree, tmp_path: Path) -> None:
+    """The first repair saves the modified file as NAME.changed, and later repairs leave the file
+    alone.
+
+    Executables and hooks are always restored.
     """
     files = {"app/notes.json": b"[]", "hooks/run": b"#!/bin/sh\n", "bin/tool": b"#!/bin/sh\n"}
     artifact = make_artifact(tmp_path, metadata(WEB), files)
@@ -688,14 +691,14 @@ def test_what_a_program_has_written_into_a_file_of_its_package_is_kept(
         for name in files:
             (web.path / name).write_text(text)
         tree.install(artifact, trust, again=True)
-    assert [(web.path / f"app/notes.json{more}").read_text() for more in ("", ".changed")] == [
+    assert [(web.path / f"app/notes.json{suffix}").read_text() for suffix in ("", ".changed")] == [
         "second",
         "first",
     ]
     assert [(web.path / name).read_bytes() for name in ("hooks/run", "bin/tool")] == [
         b"#!/bin/sh\n"
     ] * 2
-    assert names(web.path / "hooks") == ["run"]
+    assert list_entry_names(web.path / "hooks") == ["run"]
 
 
 def test_a_file_in_the_place_of_a_link_survives_a_repair(
@@ -715,12 +718,10 @@ def test_a_file_in_the_place_of_a_link_survives_a_repair(
     assert (release / "other.json").is_symlink()
 
 
-def test_a_repair_makes_room_where_a_file_has_become_a_directory(
+def test_repair_moves_aside_entries_of_the_wrong_file_type(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """Docker makes an empty directory for a mount whose file is missing. Where something is inside,
-    that is kept.
-    """
+    """Docker creates a directory when a mounted file is missing. Any content in it is preserved."""
     artifact = make_artifact(
         tmp_path, metadata(WEB), {"app/run": b"x", "app/empty": b"x", "data/a": b"x"}
     )
@@ -741,7 +742,7 @@ def test_a_repair_makes_room_where_a_file_has_become_a_directory(
 
 
 def test_missing_files_are_installed_again(tree: InstalledTree, tmp_path: Path) -> None:
-    """The whole release, or one of its metafiles."""
+    """Reinstalling works when the whole release or a single metafile is missing."""
     artifact = make_artifact(tmp_path, metadata(WEB), {"bin/a": b"a"})
     web = tree.install(artifact, trust, again=True)
     (web.path / "IDENT").unlink()
@@ -767,41 +768,37 @@ def test_a_background_check_can_pause_after_each_block(tree: InstalledTree, tmp_
     assert 1000 in sizes
 
 
-def test_the_cache_key_of_a_tree_changes_with_every_file(
-    tree: InstalledTree, tmp_path: Path
-) -> None:
-    """Files are then hashed again; an unchanged key means that nothing was written."""
+def test_tree_fingerprint_changes_with_any_file(tree: InstalledTree, tmp_path: Path) -> None:
+    """A changed fingerprint causes the files to be hashed again."""
     web = install(tree, tmp_path, metadata(WEB), {"bin/a": b"a", "bin/b": b"b"})
-    marks = [fingerprint_tree(web.path)]
-    assert fingerprint_tree(web.path) == marks[0]
+    fingerprints = [fingerprint_tree(web.path)]
+    assert fingerprint_tree(web.path) == fingerprints[0]
     (web.path / "bin/a").write_bytes(b"A")
-    marks.append(fingerprint_tree(web.path))
+    fingerprints.append(fingerprint_tree(web.path))
     (web.path / "bin/b").chmod(0o777)
-    marks.append(fingerprint_tree(web.path))
+    fingerprints.append(fingerprint_tree(web.path))
     (web.path / "bin/c").touch()
-    marks.append(fingerprint_tree(web.path))
+    fingerprints.append(fingerprint_tree(web.path))
     (web.path / "bin/c").unlink()
-    assert len({*marks}) == 4
+    assert len({*fingerprints}) == 4
 
 
 # --- removing
 
 
-def test_uninstalling_removes_what_only_that_package_needed(
-    tree: InstalledTree, tmp_path: Path
-) -> None:
-    """And the empty directories above, in an order that is safe to kill."""
+def test_uninstall_removes_unused_dependencies(tree: InstalledTree, tmp_path: Path) -> None:
+    """Dependants go first, so an interruption is safe. Empty parent directories are removed too."""
     install(tree, tmp_path, metadata(LIB))
     install(tree, tmp_path, metadata(ident("db")))
     install(tree, tmp_path, metadata(WEB, [LIB]))
     removed = tree.uninstall(WEB.family)
     assert removed.packages == (WEB, LIB)
     assert [package.ident for package in tree.list()] == [ident("db")]
-    assert names(tree.root.pkgs / "acme") == ["db"]
+    assert list_entry_names(tree.root.pkgs / "acme") == ["db"]
 
 
 def test_a_needed_package_is_not_uninstalled(tree: InstalledTree, tmp_path: Path) -> None:
-    """The error has the packages that depend on it."""
+    """The error lists the dependent packages."""
     install(tree, tmp_path, metadata(LIB))
     install(tree, tmp_path, metadata(WEB, [LIB]))
     with pytest.raises(ConflictError, match=f"is needed by {WEB}"):
@@ -811,7 +808,6 @@ def test_a_needed_package_is_not_uninstalled(tree: InstalledTree, tmp_path: Path
 
 
 def test_a_dry_run_removes_nothing(tree: InstalledTree, tmp_path: Path) -> None:
-    """It lists the packages."""
     install(tree, tmp_path, metadata(WEB))
     assert tree.uninstall(WEB, dry_run=True).packages == (WEB,)
     assert len(tree.list()) == 1
@@ -820,8 +816,8 @@ def test_a_dry_run_removes_nothing(tree: InstalledTree, tmp_path: Path) -> None:
 def test_keeping_the_latest_removes_the_older_ones(tree: InstalledTree, tmp_path: Path) -> None:
     """Needed and pinned ones are kept and listed."""
     releases = [ident(version=version) for version in ("1.0", "1.1", "1.2", "1.10")]
-    for of in releases:
-        install(tree, tmp_path, metadata(of))
+    for package_ident in releases:
+        install(tree, tmp_path, metadata(package_ident))
     install(tree, tmp_path, metadata(LIB, [releases[1]]))
     removed = tree.uninstall(WEB.family, keep_latest=1, pinned=[releases[0]])
     assert removed.packages == (releases[2],)
@@ -832,16 +828,14 @@ def test_keeping_the_latest_removes_the_older_ones(tree: InstalledTree, tmp_path
     assert tree.uninstall(WEB.family, keep_latest=9).packages == ()
 
 
-def test_files_that_did_not_come_from_a_package_are_not_deleted(
+def test_release_with_added_or_modified_files_is_not_uninstalled(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """Neither new ones nor changed ones, whoever asks. Byte code does not count. A dependency stays
-    for its own files.
-    """
+    """This also applies to dependencies and automatic cleanup. Python bytecode is ignored."""
     old, new = ident(version="1.0"), ident(version="1.1")
     lib = install(tree, tmp_path, metadata(LIB), {"notes.json": b"[]"})
-    for of in (old, new):
-        install(tree, tmp_path, metadata(of, [LIB]), {"app/run": b"x"})
+    for package_ident in (old, new):
+        install(tree, tmp_path, metadata(package_ident, [LIB]), {"app/run": b"x"})
     (tree.root.package(old) / "app/orders.db").write_text("orders")
     (tree.root.package(new) / "app/run.pyc").write_text("byte code")
     with pytest.raises(
@@ -849,25 +843,25 @@ def test_files_that_did_not_come_from_a_package_are_not_deleted(
     ) as caught:
         tree.uninstall(old)
     assert "--delete-added" in caught.value.next
-    found = tree.uninstall(WEB.family, keep_latest=0)
-    assert found.packages == (new,)
-    assert [(kept.ident, kept.files) for kept in found.kept] == [(old, ("app/orders.db",))]
+    removal = tree.uninstall(WEB.family, keep_latest=0)
+    assert removal.packages == (new,)
+    assert [(kept.ident, kept.files) for kept in removal.kept] == [(old, ("app/orders.db",))]
     assert tree.remove_unused([old]) == ()
     (lib.path / "notes.json").write_text('["changed"]')
-    found = tree.uninstall(old, delete_added=True, dry_run=True)
-    assert found.packages == (old, LIB)
+    removal = tree.uninstall(old, delete_added=True, dry_run=True)
+    assert removal.packages == (old, LIB)
     (tree.root.package(old) / "app/orders.db").unlink()
-    found = tree.uninstall(old)
-    assert (found.packages, [(kept.ident, kept.files) for kept in found.kept]) == (
+    removal = tree.uninstall(old)
+    assert (removal.packages, [(kept.ident, kept.files) for kept in removal.kept]) == (
         (old,),
         [(LIB, ("notes.json",))],
     )
 
 
-def test_without_a_list_files_newer_than_the_package_count(
+def test_added_files_are_detected_by_time_without_a_checksum_list(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """Packages of early versions of Habitat have none."""
+    """Packages from early Habitat versions have no FILES metafile."""
     web = install(tree, tmp_path, metadata(WEB), {"app/run": b"x"})
     (web.path / "FILES").unlink()
     assert find_added_files(web.path, WEB) == ()
@@ -878,7 +872,7 @@ def test_without_a_list_files_newer_than_the_package_count(
 def test_a_service_that_the_supervisor_runs_is_not_uninstalled(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """Its spec pins it, and what it needs."""
+    """The service's spec file pins the package and its dependencies."""
     install(tree, tmp_path, metadata(LIB))
     install(tree, tmp_path, metadata(WEB, [LIB]))
     specs = tree.root.sup / "specs"
@@ -892,35 +886,35 @@ def test_a_service_that_the_supervisor_runs_is_not_uninstalled(
 
 
 @pytest.mark.parametrize(
-    ("typed", "said", "following"),
+    ("query", "cause", "hint"),
     [
         ("acme/wep", "did you mean acme/web?", "stead pkg list"),
         ("acme/web/9.9", f"the installed release is {WEB}", "stead pkg install acme/web/9.9"),
         ("core/redis", "is not installed under", "stead pkg install core/redis"),
     ],
 )
-def test_what_is_not_installed_is_answered_with_what_is(
-    tree: InstalledTree, tmp_path: Path, typed: str, said: str, following: str
+def test_not_found_error_suggests_installed_alternatives(
+    tree: InstalledTree, tmp_path: Path, query: str, cause: str, hint: str
 ) -> None:
     with pytest.raises(NotFoundError, match="which contains no packages") as caught:
-        tree.get(Ident.parse(typed))
+        tree.get(Ident.parse(query))
     assert "STEAD_ROOT" in caught.value.next
     install(tree, tmp_path, metadata(WEB))
     with pytest.raises(NotFoundError) as caught:
-        tree.get(Ident.parse(typed))
-    assert (said in caught.value.cause, caught.value.next) == (True, following)
+        tree.get(Ident.parse(query))
+    assert (cause in caught.value.cause, caught.value.next) == (True, hint)
 
 
-def test_uninstalling_what_is_not_there(tree: InstalledTree) -> None:
-    """A typo, most of the time."""
+def test_uninstalling_a_missing_package_is_an_error(tree: InstalledTree) -> None:
+    """The usual cause is a typo."""
     with pytest.raises(NotFoundError, match="is not installed"):
         tree.uninstall(WEB.family)
     assert not tree.root.path.exists()
 
 
-# --- what can only be seen from outside
+# --- tests that need a child process
 
-CHILD = """
+CHILD_PREAMBLE = """
 import sys
 from pathlib import Path
 from hart.ident import Ident
@@ -931,15 +925,13 @@ tree = InstalledTree(Root(Path(sys.argv[1])))
 """
 
 
-def child(script: str, *arguments: object) -> list[str]:
-    return [sys.executable, "-c", CHILD + script, *map(str, arguments)]
+def make_child_command(script: str, *arguments: object) -> list[str]:
+    return [sys.executable, "-c", CHILD_PREAMBLE + script, *map(str, arguments)]
 
 
 @pytest.mark.slow
-def test_a_disk_that_refuses_more_leaves_no_part(tree: InstalledTree, tmp_path: Path) -> None:
-    """The largest file that may be written stands for a full disk; the package fits the moment
-    there is room.
-    """
+def test_full_disk_leaves_no_partial_install(tree: InstalledTree, tmp_path: Path) -> None:
+    """RLIMIT_FSIZE simulates a full disk. A retry without the limit succeeds."""
     artifact = make_artifact(tmp_path, metadata(WEB), {"a": b"small", "large": os.urandom(500_000)})
     script = """
 import resource
@@ -950,15 +942,15 @@ try:
 except StorageError as error:
     print("refused:", error.cause)
 """
-    done = subprocess.run(
-        child(script, tree.root.path, artifact),
+    result = subprocess.run(
+        make_child_command(script, tree.root.path, artifact),
         check=True,
         capture_output=True,
         text=True,
         timeout=60,
     )
-    assert done.stdout == "refused: no space left: the file size limit is exceeded\n"
-    assert nothing_there(tree)
+    assert result.stdout == "refused: no space left: the file size limit is exceeded\n"
+    assert is_empty(tree)
     assert tree.verify(tree.install(artifact, trust), trust) == []
 
 
@@ -968,12 +960,12 @@ except StorageError as error:
 def test_a_kill_at_any_moment_leaves_a_package_absent_or_whole(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """Kill -9 fifty times, while installing and while uninstalling; the next install sweeps."""
-    chance = random.Random(16)
+    """Kill 50 installs and uninstalls at random times. The next install removes the leftovers."""
+    rng = random.Random(16)
     artifact = make_artifact(
         tmp_path,
         metadata(WEB),
-        {f"d{number % 20}/f{number}": chance.randbytes(4000) for number in range(400)},
+        {f"d{number % 20}/f{number}": rng.randbytes(4000) for number in range(400)},
     )
     script = """
 act = {"install": lambda: tree.install(Path(sys.argv[3]), trust), "uninstall": lambda: tree.uninstall(Ident.parse("acme/web"))}[sys.argv[2]]
@@ -983,12 +975,10 @@ act()
 print("done", flush=True)
 """  # noqa: E501
 
-    def run(verb: str, delay_s: float | None) -> tuple[bool, float]:
-        """Whether it came to its end, and how long that took, before it was killed after
-        `delay_s`.
-        """
+    def run(operation: str, delay_s: float | None) -> tuple[bool, float]:
+        """Run an operation and kill it after `delay_s`. Return (has finished, elapsed seconds)."""
         with subprocess.Popen(
-            child(script, tree.root.path, verb, artifact),
+            make_child_command(script, tree.root.path, operation, artifact),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -1002,24 +992,24 @@ print("done", flush=True)
             if delay_s is not None:
                 time.sleep(delay_s)
                 process.kill()
-            ended = process.stdout.readline() == "done\n"
-            return ended, time.monotonic() - started
+            has_finished = process.stdout.readline() == "done\n"
+            return has_finished, time.monotonic() - started
 
-    took = {verb: run(verb, None)[1] for verb in ("install", "uninstall")}
+    durations = {operation: run(operation, None)[1] for operation in ("install", "uninstall")}
     outcomes: set[tuple[str, bool]] = set()
     for _ in range(50):
-        verb = "uninstall" if tree.find(WEB) else "install"
-        ended, _ = run(verb, chance.uniform(0, took[verb] * 1.1))
+        operation = "uninstall" if tree.find(WEB) else "install"
+        has_finished, _ = run(operation, rng.uniform(0, durations[operation] * 1.1))
         packages = tree.list()
         for package in packages:
             assert tree.verify(package, trust) == []
-        assert not ended or bool(packages) == (verb == "install")
-        outcomes.add((verb, ended))
+        assert not has_finished or bool(packages) == (operation == "install")
+        outcomes.add((operation, has_finished))
     assert ("install", False) in outcomes
     if tree.find(WEB):
         tree.uninstall(WEB)
     tree.install(artifact, trust)
-    assert names(tree.root.package(WEB).parent) == [WEB.release]
+    assert list_entry_names(tree.root.package(WEB).parent) == [WEB.release]
     assert not [path for path in tree.root.path.rglob("*") if STAGED.fullmatch(path.name)]
 
 
@@ -1027,15 +1017,13 @@ print("done", flush=True)
 @pytest.mark.timeout(900)
 @pytest.mark.long
 def test_memory_stays_constant_for_a_large_package(tree: InstalledTree, tmp_path: Path) -> None:
-    """Pack, sign, verify and install stay below 100 MB each, as the peak of a process with two
-    cores.
-    """
-    megabytes = 150  # a whole copy in memory would show; tests/e2e/test_memory.py has 300
+    """Packing (on two CPUs), signing, verifying and installing each peak below 100 MB."""
+    megabytes = 150  # Large enough to detect a full copy in memory.
     top = tmp_path / "tree"
     write_tree(top, {}, metadata(WEB), signed=False)
     with (top / "large").open("wb") as out:
         for number in range(megabytes):
-            if number % 5 == 0:  # five times the same: as compressible as programs are
+            if number % 5 == 0:  # Repeat each block to compress like real programs.
                 block = os.urandom(2**20)
             out.write(block)
     peak = """
@@ -1063,7 +1051,7 @@ sign_payload(Path(sys.argv[3]), Path(sys.argv[5]), KEY)
     }
     peaks = {}
     for name, step in steps.items():
-        command = child(
+        command = make_child_command(
             f"{peak}\n{step}\nprint(peak())",
             tree.root.path,
             top,

@@ -1,4 +1,8 @@
-"""Keys and the key cache (hart/keys/format.py, hart/keys/cache.py)."""
+"""Tests for the key file format and for the key cache, a directory of trusted keys.
+
+Keys are named NAME-REVISION, where the revision is a timestamp. Signing keys sign packages, box
+keys encrypt messages, and ring keys encrypt gossip. An error's `next` is the hint for the user.
+"""
 
 from __future__ import annotations
 
@@ -58,8 +62,8 @@ def cache(tmp_path: Path) -> KeyCache:
 
 
 @given(NAMES, st.from_regex(r"[0-9]{14}", fullmatch=True))
-def test_a_key_name_is_its_text(name: str, revision: str) -> None:
-    """Also for names with dashes and digits: all before the last dash is the name."""
+def test_key_name_round_trips(name: str, revision: str) -> None:
+    """The name may itself contain dashes. The revision follows the last one."""
     assert KeyName.parse(f"{name}-{revision}") == KeyName(name, revision)
     assert str(KeyName(name, revision)) == f"{name}-{revision}"
 
@@ -83,15 +87,14 @@ def test_a_key_name_is_its_text(name: str, revision: str) -> None:
         "a" * 100_000,
     ],
 )
-def test_a_key_name_that_is_no_file_name_is_refused(text: str) -> None:
-    """It becomes a path in the key cache, and comes from the headers of foreign files."""
+def test_invalid_key_name_is_refused(text: str) -> None:
+    """Key names come from untrusted file headers and become paths in the cache."""
     with pytest.raises(FormatError) as caught:
         KeyName.parse(text)
     assert len(str(caught.value)) < 400
 
 
-def test_the_parts_of_a_key_name_are_checked_too() -> None:
-    """A revision cannot hide in the name."""
+def test_key_name_constructor_validates_its_arguments() -> None:
     for name, revision in [
         ("acme", "2024"),
         ("a/b", REVISION),
@@ -103,29 +106,29 @@ def test_the_parts_of_a_key_name_are_checked_too() -> None:
 
 
 def test_the_longest_key_name_can_be_stored(cache: KeyCache) -> None:
-    """Name, revision and suffix are one file name."""
+    """The name, revision and suffix must fit in one file name."""
     key = generate_signing_pair("a" * 231, REVISION)
     assert cache.store(key).exists()
 
 
 def test_a_revision_is_the_time_in_utc() -> None:
-    """14 digits."""
     assert revision_at(0.0) == "19700101000000"
     assert revision_at(1461537827.9) == "20160424224347"
 
 
-# --- texts
+# --- file format
 
 
 @pytest.mark.parametrize("key", KEYS, ids=lambda key: key.kind.name)
-def test_a_key_is_its_text(key: Key) -> None:
-    """Tag, name, empty line, base64, and no newline at the end; a byte order mark, trailing blanks,
-    CRLF and lines behind are tolerated.
+def test_key_round_trips_through_text(key: Key) -> None:
+    """The format is a tag, the name, a blank line and base64.
+
+    The parser tolerates a byte order mark, trailing whitespace, other line endings and extra lines.
     """
     text = key.text()
     assert text.split("\n")[:3] == [key.kind.value, str(key.key), ""]
     assert not text.endswith("\n")
-    blanks = text.replace("\n", " \t\n") + "  "
+    with_trailing_spaces = text.replace("\n", " \t\n") + "  "
     for variant in (
         text,
         text + "\n",
@@ -135,7 +138,7 @@ def test_a_key_is_its_text(key: Key) -> None:
         "\ufeff" + text,
         f"\n\r\n{text}",
         text.replace("\n", "\r"),
-        blanks,
+        with_trailing_spaces,
     ):
         assert parse_key(variant) == key
         assert parse_key(variant.encode()) == key
@@ -160,20 +163,17 @@ def test_a_key_is_its_text(key: Key) -> None:
     ],
 )
 def test_a_malformed_key_is_refused_with_its_line(text: str | bytes, line: str) -> None:
-    """Unknown tag, bad name, base64 that is not canonical, wrong length."""
     with pytest.raises(FormatError, match=line):
         parse_key(text)
 
 
-def test_a_large_file_is_no_key() -> None:
-    """It is not even looked at."""
+def test_oversized_key_file_is_refused() -> None:
     with pytest.raises(LimitError):
         parse_key(SIGNING.text() + "\n" * 5000)
 
 
 @given(st.one_of(st.binary(max_size=200), st.text(max_size=200)))
-def test_any_bytes_are_a_key_or_refused(data: bytes | str) -> None:
-    """Never another exception."""
+def test_arbitrary_input_raises_input_error(data: bytes | str) -> None:
     with pytest.raises(InputError):
         parse_key(data)
 
@@ -186,13 +186,12 @@ def test_a_secret_key_with_another_public_half_is_refused() -> None:
 
 
 def test_a_secret_is_never_in_a_repr() -> None:
-    """Logs and tracebacks print those."""
+    """Reprs end up in logs and tracebacks."""
     for key in (SIGNING, BOX, RING):
         assert "raw" not in repr(key)
 
 
-def test_a_seed_makes_a_key_repeatable_and_none_makes_it_new() -> None:
-    """Tests and rehearsals use the one, people the other."""
+def test_key_generation_is_deterministic_only_with_a_seed() -> None:
     assert generate_signing_pair("acme", REVISION, bytes(32)) == SIGNING
     assert generate_signing_pair("acme", REVISION) != generate_signing_pair("acme", REVISION)
     assert generate_box_pair("acme", REVISION) != generate_box_pair("acme", REVISION)
@@ -200,7 +199,7 @@ def test_a_seed_makes_a_key_repeatable_and_none_makes_it_new() -> None:
 
 
 def test_a_service_key_is_named_for_service_group_and_organisation() -> None:
-    """Habitat's form."""
+    """The naming scheme is Habitat's."""
     key = generate_box_pair(service_key_name("redis", "default", "acme"), REVISION)
     assert key.key.file_name(key.kind) == "redis.default@acme-20240102030405.box.key"
     assert parse_key(key.text()) == key
@@ -210,20 +209,19 @@ def test_a_service_key_is_named_for_service_group_and_organisation() -> None:
 
 
 @given(st.binary(max_size=200))
-def test_opening_what_was_signed_gives_the_message(message: bytes) -> None:
-    """64 bytes of signature, then the message; the same every time."""
+def test_signed_message_round_trips(message: bytes) -> None:
+    """The output is a deterministic 64-byte signature followed by the message."""
     signed = SIGNING.sign(message)
     assert len(signed) == 64 + len(message)
     assert SIGNING.sign(message) == signed
     assert SIGNING.public.open(signed) == message
 
 
-def test_open_refuses_every_flipped_bit_and_every_cut() -> None:
-    """Nothing but the exact bytes."""
+def test_open_refuses_corrupted_or_truncated_messages() -> None:
     signed = SIGNING.sign(b"message")
     flipped = [
-        signed[:at] + bytes([signed[at] ^ 1 << bit]) + signed[at + 1 :]
-        for at in range(len(signed))
+        signed[:offset] + bytes([signed[offset] ^ 1 << bit]) + signed[offset + 1 :]
+        for offset in range(len(signed))
         for bit in range(8)
     ]
     for attempt in [*flipped, *(signed[:length] for length in range(len(signed))), signed + b"x"]:
@@ -231,15 +229,14 @@ def test_open_refuses_every_flipped_bit_and_every_cut() -> None:
             SIGNING.public.open(attempt)
 
 
-def test_open_refuses_another_key() -> None:
-    """Of the same name and revision, even."""
+def test_open_refuses_a_different_key_with_the_same_name() -> None:
     other = generate_signing_pair("acme", REVISION, bytes([1] * 32))
     with pytest.raises(TrustError, match="not valid"):
         other.public.open(SIGNING.sign(b"message"))
 
 
 def test_a_fingerprint_is_sha256_of_the_raw_public_key() -> None:
-    """As ordinary tools compute it, and the same for both halves."""
+    """Standard tools can compute the fingerprint. Both keys of a pair have the same one."""
     expected = base64.b64encode(hashlib.sha256(SIGNING.public.raw).digest()).decode().rstrip("=")
     assert SIGNING.fingerprint == SIGNING.public.fingerprint == f"SHA256:{expected}"
     assert BOX.fingerprint == BOX.public.fingerprint
@@ -254,13 +251,13 @@ def test_a_fingerprint_is_sha256_of_the_raw_public_key() -> None:
 
 
 def test_files_are_private_and_named_as_habitat_names_them(cache: KeyCache) -> None:
-    """0700 for the directory, 0400 for secrets, 0444 for public keys, whatever the umask."""
-    before = os.umask(0)
+    """The modes do not depend on the umask."""
+    previous_umask = os.umask(0)
     try:
         for key in (*cache.store_pair(SIGNING), cache.store(RING)):
             assert key.exists()
     finally:
-        os.umask(before)
+        os.umask(previous_umask)
     assert stat.S_IMODE(cache.path.stat().st_mode) == 0o700
     modes = {path.name: stat.S_IMODE(path.stat().st_mode) for path in cache.path.iterdir()}
     assert modes == {
@@ -272,12 +269,12 @@ def test_files_are_private_and_named_as_habitat_names_them(cache: KeyCache) -> N
 
 
 @pytest.mark.parametrize("key", KEYS, ids=lambda key: key.kind.name)
-def test_storing_a_key_again_is_no_change(cache: KeyCache, key: Key) -> None:
-    """Also when the file has the newline that editors add."""
+def test_storing_a_key_is_idempotent(cache: KeyCache, key: Key) -> None:
+    """A trailing newline added by an editor does not make it a different key."""
     path = cache.store(key)
-    written = path.stat()
+    original_stat = path.stat()
     assert cache.store(key) == path
-    assert path.stat().st_mtime_ns == written.st_mtime_ns
+    assert path.stat().st_mtime_ns == original_stat.st_mtime_ns
     path.chmod(0o600)
     path.write_text(key.text() + "\n")
     assert cache.store(key) == path
@@ -293,17 +290,20 @@ def test_storing_another_key_under_a_name_is_a_conflict(cache: KeyCache) -> None
 
 
 def test_a_pair_is_stored_only_when_both_names_are_free(cache: KeyCache) -> None:
-    """No half of it is left behind by a refusal."""
+    """A conflict must not leave half of the pair behind."""
     cache.store(SIGNING)
     with pytest.raises(ConflictError):
         cache.store_pair(generate_signing_pair("acme", REVISION, bytes([1] * 32)))
     assert [path.name for path in cache.path.iterdir()] == [f"acme-{REVISION}.sig.key"]
 
 
-def test_signing_and_encryption_of_one_second_conflict_and_a_free_revision_avoids_it(
+def test_signing_and_box_keys_with_the_same_revision_conflict(
     cache: KeyCache,
 ) -> None:
-    """They share the `.pub` name: Habitat overwrites or fails later."""
+    """Both use the `.pub` suffix, and `free_revision` avoids the clash.
+
+    Habitat overwrites the file or fails later.
+    """
     cache.store_pair(BOX)
     with pytest.raises(ConflictError, match="found BOX-PUB-1, expected SIG-PUB-1"):
         cache.store_pair(SIGNING)
@@ -312,15 +312,14 @@ def test_signing_and_encryption_of_one_second_conflict_and_a_free_revision_avoid
     assert cache.free_revision("acm", 1704164645.0) == REVISION
 
 
-def test_two_writers_of_the_same_key_agree_and_of_different_ones_conflict(cache: KeyCache) -> None:
-    """Whoever comes second sees what is there."""
+def test_concurrent_writers_conflict_only_if_their_keys_differ(cache: KeyCache) -> None:
     keys = [
         generate_signing_pair("acme", REVISION, bytes([number % 2] * 32)) for number in range(8)
     ]
-    gate, outcomes = threading.Barrier(len(keys)), []
+    barrier, outcomes = threading.Barrier(len(keys)), []
 
     def write(key: SecretSigningKey) -> None:
-        gate.wait()
+        barrier.wait()
         try:
             cache.store(key)
             outcomes.append((key.raw64, True))
@@ -337,7 +336,7 @@ def test_two_writers_of_the_same_key_agree_and_of_different_ones_conflict(cache:
     assert len(list(cache.path.iterdir())) == 1
 
 
-def test_the_latest_key_has_exactly_the_name(cache: KeyCache) -> None:
+def test_latest_key_lookup_matches_the_exact_name(cache: KeyCache) -> None:
     """Habitat's glob `foo-*` also finds the keys of foo-bar."""
     for name, revision in [
         ("foo", "20200101000000"),
@@ -363,8 +362,7 @@ def test_the_latest_signing_key_is_never_an_encryption_key(cache: KeyCache) -> N
         cache.public(KeyName("acme", "20210101000000"))
 
 
-def test_trust_is_exact(cache: KeyCache) -> None:
-    """Another revision of the same name is another key."""
+def test_other_revision_of_a_trusted_key_is_not_trusted(cache: KeyCache) -> None:
     cache.store(SIGNING.public)
     assert cache.public(SIGNING.key) == SIGNING.public
     with pytest.raises(NotFoundError) as caught:
@@ -373,7 +371,7 @@ def test_trust_is_exact(cache: KeyCache) -> None:
 
 
 def test_a_cache_that_does_not_exist_is_empty(cache: KeyCache) -> None:
-    """Reading makes nothing."""
+    """Reading does not create the directory."""
     assert cache.list() == []
     with pytest.raises(NotFoundError):
         cache.latest_secret("acme")
@@ -382,7 +380,7 @@ def test_a_cache_that_does_not_exist_is_empty(cache: KeyCache) -> None:
 
 @pytest.mark.parametrize("mode", [0o440, 0o404, 0o644, 0o410])
 def test_a_secret_key_that_others_can_read_is_refused(cache: KeyCache, mode: int) -> None:
-    """With the command that mends it."""
+    """The suggested command fixes the permissions."""
     path = cache.store(SIGNING)
     path.chmod(mode)
     with pytest.raises(TrustError) as caught:
@@ -393,7 +391,7 @@ def test_a_secret_key_that_others_can_read_is_refused(cache: KeyCache, mode: int
 
 
 def test_a_secret_key_that_is_a_symbolic_link_is_refused(cache: KeyCache, tmp_path: Path) -> None:
-    """The link's owner decides what is signed with."""
+    """Whoever controls the link could choose the signing key."""
     path = cache.store(SIGNING)
     path.rename(tmp_path / "elsewhere")
     path.symlink_to(tmp_path / "elsewhere")
@@ -402,15 +400,15 @@ def test_a_secret_key_that_is_a_symbolic_link_is_refused(cache: KeyCache, tmp_pa
 
 
 def test_a_key_file_that_contains_another_key_is_refused(cache: KeyCache) -> None:
-    """A renamed public key would make one origin's key another's."""
+    """Otherwise a renamed key file would be trusted for another origin."""
     cache.store(SIGNING.public)
     (cache.path / f"acme-{REVISION}.pub").rename(cache.path / f"victim-{REVISION}.pub")
     with pytest.raises(TrustError, match="contains a different key"):
         cache.public(KeyName("victim", REVISION))
 
 
-def test_a_shared_directory_is_not_advised_to_be_closed(cache: KeyCache) -> None:
-    """`chmod 0700 /tmp` would stop the whole host: another directory is the way out."""
+def test_hint_does_not_suggest_chmod_for_a_shared_directory(cache: KeyCache) -> None:
+    """`chmod 0700 /tmp` would break the host, so the hint suggests another directory."""
     cache.store(SIGNING.public)
     cache.path.chmod(0o1777)
     with pytest.raises(TrustError, match="other users can write") as caught:
@@ -432,7 +430,7 @@ def test_a_cache_that_others_can_write_to_is_refused(cache: KeyCache) -> None:
 
 @pytest.mark.timeout(20)
 def test_a_pipe_or_directory_in_place_of_a_key_is_refused(cache: KeyCache) -> None:
-    """Without waiting for a writer."""
+    """Opening the FIFO must not block."""
     cache.store(RING)
     os.mkfifo(cache.path / f"acme-{REVISION}.pub")
     (cache.path / f"acme-{REVISION}.sig.key").mkdir()
@@ -443,7 +441,7 @@ def test_a_pipe_or_directory_in_place_of_a_key_is_refused(cache: KeyCache) -> No
 
 
 def test_the_list_shows_every_key_and_what_is_wrong_with_it(cache: KeyCache) -> None:
-    """A damaged file is a row with a problem; files that are no keys are not rows."""
+    """A damaged key is listed with its problem. Unrelated files are skipped."""
     cache.store_pair(SIGNING)
     cache.store(RING)
     for name, text in [
@@ -454,11 +452,11 @@ def test_the_list_shows_every_key_and_what_is_wrong_with_it(cache: KeyCache) -> 
     cache.store(generate_signing_pair("pair", REVISION))
     (cache.path / "README").write_text("not a key")
     (cache.path / ".pair-20240102030405.pub").write_text("not a key")
-    shown = [
+    rows = [
         (str(entry.key), entry.kind, bool(entry.fingerprint), entry.problem[:26])
         for entry in cache.list()
     ]
-    assert shown == [
+    assert rows == [
         (f"acme-{REVISION}", KeyKind.SIGNING_PUBLIC, True, ""),
         (f"acme-{REVISION}", KeyKind.SIGNING_SECRET, True, ""),
         (f"home-{REVISION}", KeyKind.RING, True, ""),
@@ -469,7 +467,7 @@ def test_the_list_shows_every_key_and_what_is_wrong_with_it(cache: KeyCache) -> 
 
 
 @pytest.mark.parametrize(
-    ("damage", "why"),
+    ("damage", "message"),
     [
         (lambda key: key.split("\n")[3], "line 1: is not a known key type"),
         (lambda key: key.replace("\n", "\\n"), "line 1: contains literal"),
@@ -480,30 +478,26 @@ def test_the_list_shows_every_key_and_what_is_wrong_with_it(cache: KeyCache) -> 
         (lambda key: key.replace("\n", " "), "line 1: is not a known key type"),
     ],
 )
-def test_a_damaged_key_is_refused_without_a_part_of_it(
-    damage: Callable[[str], str], why: str
-) -> None:
-    """The message goes to terminals and logs. These are the ways in which variables and tools lose
-    lines.
-    """
+def test_parse_error_does_not_leak_key_material(damage: Callable[[str], str], message: str) -> None:
+    """Errors reach terminals and logs. The cases mimic how tools mangle multi-line values."""
     text = generate_ring_key("home", REVISION, bytes(range(32))).text()
     secret = text.split("\n")[3]
-    with pytest.raises(FormatError, match=why) as refused:
+    with pytest.raises(FormatError, match=message) as caught:
         parse_key(damage(text))
-    shown = "".join(traceback.format_exception(refused.value))
-    assert not any(secret[start : start + 8] in shown for start in range(len(secret) - 8))
+    traceback_text = "".join(traceback.format_exception(caught.value))
+    assert not any(secret[start : start + 8] in traceback_text for start in range(len(secret) - 8))
 
 
 def test_the_cache_is_chosen_by_option_then_environment_then_root() -> None:
     """Habitat's variable is used if Stead's is not set."""
-    root, both = Root(Path("/hab")), {"STEAD_KEYS": "/a", "HAB_CACHE_KEY_PATH": "/b"}
-    assert KeyCache.choose(root, both, "/c").path == Path("/c")
-    assert KeyCache.choose(root, both).path == Path("/a")
+    root, environ = Root(Path("/hab")), {"STEAD_KEYS": "/a", "HAB_CACHE_KEY_PATH": "/b"}
+    assert KeyCache.choose(root, environ, "/c").path == Path("/c")
+    assert KeyCache.choose(root, environ).path == Path("/a")
     assert KeyCache.choose(root, {"HAB_CACHE_KEY_PATH": "/b"}).path == Path("/b")
     assert KeyCache.choose(root, {}).path == Path("/hab/cache/keys")
 
 
 def test_a_public_key_has_32_bytes() -> None:
-    """Made from parts as well as from text."""
+    """The constructor checks the length, as the parser does."""
     with pytest.raises(FormatError, match="31 bytes"):
         PublicSigningKey(SIGNING.key, bytes(31))

@@ -1,4 +1,7 @@
-"""Encrypted messages (hart/keys/encrypted_message.py)."""
+"""Tests for messages encrypted with NaCl public-key boxes, in Habitat's text format.
+
+`seal` encrypts a message, and `Sealed.open` decrypts it.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,7 @@ REDIS = generate_box_pair("redis.default@acme", "20240102030405", bytes(range(32
 
 
 @given(st.binary(max_size=200))
-def test_only_the_receiver_opens_a_message_and_knows_its_sender(message: bytes) -> None:
-    """Through the text form and back."""
+def test_authenticated_message_round_trips(message: bytes) -> None:
     text = seal(message, REDIS.public, JANE).text()
     assert text.split("\n")[:3] == ["BOX-1", str(JANE.key), str(REDIS.key)]
     assert not text.endswith("\n")
@@ -28,14 +30,12 @@ def test_only_the_receiver_opens_a_message_and_knows_its_sender(message: bytes) 
 
 @given(st.binary(max_size=200))
 def test_an_anonymous_message_names_its_receiver_only(message: bytes) -> None:
-    """Three lines."""
     text = seal(message, REDIS.public).text()
     assert text.split("\n")[:2] == ["ANONYMOUS-BOX-1", str(REDIS.key)]
     assert Sealed.parse(text).open(REDIS) == message
 
 
-def test_the_same_nonce_gives_the_same_text_and_none_a_new_one() -> None:
-    """Ciphertext does not repeat by itself."""
+def test_ciphertext_is_deterministic_only_with_a_fixed_nonce() -> None:
     assert seal(b"x", REDIS.public, JANE, nonce=bytes(24)) == seal(
         b"x", REDIS.public, JANE, nonce=bytes(24)
     )
@@ -44,25 +44,22 @@ def test_the_same_nonce_gives_the_same_text_and_none_a_new_one() -> None:
 
 @pytest.mark.parametrize("sender", [None, JANE], ids=["anonymous", "signed"])
 def test_open_refuses_every_flipped_byte(sender: object) -> None:
-    """Of the whole text: names, nonce and box."""
     text = (
         seal(b"secret", REDIS.public, JANE if sender else None, nonce=bytes(24) if sender else None)
         .text()
         .encode()
     )
-    for at in range(len(text)):
-        changed = text[:at] + bytes([text[at] ^ 1]) + text[at + 1 :]
+    for offset in range(len(text)):
+        changed = text[:offset] + bytes([text[offset] ^ 1]) + text[offset + 1 :]
         with pytest.raises(SteadError):
             Sealed.parse(changed).open(REDIS, JANE.public if sender else None)
 
 
-def test_open_refuses_other_keys_than_the_message_names() -> None:
-    """Wrong receiver, wrong sender, no sender, a sender too many; and a key that has only the
-    name.
-    """
+def test_open_refuses_the_wrong_keys() -> None:
+    """An impostor's key fails even though it has the sender's name."""
     signed, anonymous = seal(b"x", REDIS.public, JANE), seal(b"x", REDIS.public)
     impostor = generate_box_pair("jane", "20240102030405", bytes(32))
-    for refused in (
+    for attempt in (
         lambda: signed.open(JANE, JANE.public),
         lambda: signed.open(REDIS, REDIS.public),
         lambda: signed.open(REDIS),
@@ -71,11 +68,11 @@ def test_open_refuses_other_keys_than_the_message_names() -> None:
         lambda: Sealed(sender=None, receiver=REDIS.key, nonce=None, box=b"short").open(REDIS),
     ):
         with pytest.raises(TrustError):
-            refused()
+            attempt()
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "cause"),
     [
         ("", "line 1"),
         ("BOX-2\na\nb\nc\nd", "line 1"),
@@ -87,21 +84,18 @@ def test_open_refuses_other_keys_than_the_message_names() -> None:
         (b"\xff\xfeB\0", "UTF-16"),
     ],
 )
-def test_a_malformed_message_is_refused(text: str | bytes, says: str) -> None:
-    """With its line."""
-    with pytest.raises(FormatError, match=says):
+def test_a_malformed_message_is_refused(text: str | bytes, cause: str) -> None:
+    with pytest.raises(FormatError, match=cause):
         Sealed.parse(text)
 
 
-def test_a_message_beyond_the_limit_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Before it is decoded."""
+def test_oversized_message_is_refused_before_decoding(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hart.keys.encrypted_message.SEALED_TEXT_MAX", 10)
     with pytest.raises(LimitError):
         Sealed.parse("BOX-1\n" + "A" * 10)
 
 
 @given(st.binary(max_size=100))
-def test_any_bytes_are_a_message_or_refused(data: bytes) -> None:
-    """Never another exception."""
+def test_arbitrary_body_raises_input_error(data: bytes) -> None:
     with pytest.raises(InputError):
         Sealed.parse(b"BOX-1\n" + base64.b64encode(data))

@@ -1,4 +1,4 @@
-"""The public folders of a package."""
+"""Tests for the `assets` table, which maps URL paths to a package's static file directories."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from hart.runtime.assets import parse_assets
 from steadlib.errors import FormatError
 
 
-def test_slashes_at_the_ends_do_not_count() -> None:
-    said = {"assets": {"/": "app/", "/_next/static/": "app/.next/static"}}
-    assert parse_assets(said, subject="service.toml") == {
+def test_trailing_slashes_are_stripped() -> None:
+    settings = {"assets": {"/": "app/", "/_next/static/": "app/.next/static"}}
+    assert parse_assets(settings, subject="service.toml") == {
         "/": "app",
         "/_next/static": "app/.next/static",
     }
@@ -29,6 +29,6 @@ def test_slashes_at_the_ends_do_not_count() -> None:
         ["app"],
     ],
 )
-def test_a_folder_is_in_the_package(table: object) -> None:
+def test_invalid_url_path_or_directory_outside_the_package_is_rejected(table: object) -> None:
     with pytest.raises(FormatError):
         parse_assets({"assets": table}, subject="service.toml")

@@ -1,6 +1,4 @@
-"""What a release that runs as another user takes over from the last one
-(hart/runtime/file_ownership.py).
-"""
+"""Tests for changing the owner of a service's files when a new release runs as another user."""
 
 from __future__ import annotations
 
@@ -31,23 +29,23 @@ FILES = {"run": b"r", "config/a": b"a"}
 
 
 def start(service: Path, account: Account) -> str:
-    """What a start does with the directory."""
+    """Prepare the directory as a service start does, and return the ownership change message."""
     make_directories(service, account)
-    told = change_owner(service, account)
+    message = change_owner(service, account)
     write_rendered_files(service, FILES, account, previous_paths=())
-    return told
+    return message
 
 
-def owner(path: Path) -> tuple[int, int]:
-    found = path.lstat()
-    return (found.st_uid, found.st_gid)
+def get_owner(path: Path) -> tuple[int, int]:
+    file_stat = path.lstat()
+    return (file_stat.st_uid, file_stat.st_gid)
 
 
-def write(path: Path, account: Account) -> Path:
+def write_as(path: Path, account: Account) -> Path:
     path.parent.mkdir(exist_ok=True)
     path.write_text("written by the service")
-    for each in (path.parent, path):
-        os.chown(each, account.uid or 0, account.gid or 0)
+    for target in (path.parent, path):
+        os.chown(target, account.uid or 0, account.gid or 0)
     return path
 
 
@@ -61,88 +59,87 @@ def service(tmp_path: Path) -> Path:
     [(ROOT, ANN), (ANN, BEN), (ANN, ROOT)],
     ids=["from root", "other user", "to root"],
 )
-def test_the_next_user_has_what_the_last_one_had(
+def test_files_are_transferred_to_the_new_user_and_back_on_rollback(
     service: Path, before: Account, after: Account
 ) -> None:
-    """Its directories with all that is in them, and back again when the release is rolled back."""
     assert start(service, before) == ""
-    file = write(service / "data" / "db" / "rows", before)
-    for account, last in ((after, before), (before, after)):
+    file = write_as(service / "data" / "db" / "rows", before)
+    for account, previous in ((after, before), (before, after)):
         assert (
-            f"files from {file_ownership.get_user_name(last.uid or 0)} to {account.user}"
+            f"files from {file_ownership.get_user_name(previous.uid or 0)} to {account.user}"
             in start(service, account)
         )
         ids = (account.uid or 0, account.gid or 0)
-        assert {owner(service / name) for name in USER_DIRECTORIES} == {ids}
-        assert {owner(path) for path in (file, file.parent, service / "config" / "a")} == {ids}
-        assert {owner(service / name)[0] for name in (".", "hooks", "run", "logs")} == {0}
+        assert {get_owner(service / name) for name in USER_DIRECTORIES} == {ids}
+        assert {get_owner(path) for path in (file, file.parent, service / "config" / "a")} == {ids}
+        assert {get_owner(service / name)[0] for name in (".", "hooks", "run", "logs")} == {0}
         assert find_differences(service, FILES, account) == {}
         assert start(service, account) == ""
 
 
-def test_an_earlier_version_has_left_no_record(service: Path) -> None:
-    """Then the owner of `config` shows the former user. A service that runs as root may have
-    changed owners itself, and keeps them.
+def test_previous_user_is_inferred_without_an_owner_record(service: Path) -> None:
+    """Older versions wrote no record, so the owner of `config` is used.
+
+    A root service's files are left alone, because it may have changed their owners itself.
     """
     make_directories(service, ROOT)
-    file = write(service / "data" / "rows", ROOT)
+    file = write_as(service / "data" / "rows", ROOT)
     assert change_owner(service, ANN) != ""
-    assert owner(file) == (12345, 12345)
+    assert get_owner(file) == (12345, 12345)
     (service / file_ownership.OWNER_FILE).unlink()
     assert change_owner(service, ROOT) == ""
-    assert owner(file) == (12345, 12345)
+    assert get_owner(file) == (12345, 12345)
 
 
-def test_what_root_gave_to_another_user_stays(service: Path) -> None:
-    """A program that starts as root and continues as its own user; the directories themselves can
-    be entered.
+def test_files_that_root_gave_to_a_third_user_keep_their_owner(service: Path) -> None:
+    """Some programs start as root and drop privileges.
+
+    Only the top-level directories change owner, so that the new user can enter them.
     """
     start(service, ROOT)
-    file = write(service / "data" / "rows", BEN)
+    file = write_as(service / "data" / "rows", BEN)
     assert start(service, ROOT) == ""
-    assert owner(file) == owner(service / "data") == (12346, 12346)
+    assert get_owner(file) == get_owner(service / "data") == (12346, 12346)
     start(service, ANN)
-    assert owner(file) == (12346, 12346)
-    assert owner(service / "data") == (12345, 12345)
+    assert get_owner(file) == (12346, 12346)
+    assert get_owner(service / "data") == (12345, 12345)
 
 
-def test_nothing_outside_changes_hands(service: Path, tmp_path: Path) -> None:
-    """Through a symbolic link, or by a hard link to a foreign file; hard links within the service's
-    directories do not matter.
-    """
+def test_links_do_not_change_the_owner_of_outside_files(service: Path, tmp_path: Path) -> None:
+    """A hard-linked file is transferred only if all its links are in the service's directories."""
     start(service, ANN)
-    outside = write(tmp_path / "outside" / "file", ANN)
+    outside = write_as(tmp_path / "outside" / "file", ANN)
     data = service / "data"
     (data / "link").symlink_to(outside)
     (data / "directory").symlink_to(outside.parent)
     (data / "second-name").hardlink_to(outside)
-    both = write(data / "one", ANN)
-    (service / "var" / "two").hardlink_to(both)
+    linked_file = write_as(data / "one", ANN)
+    (service / "var" / "two").hardlink_to(linked_file)
     assert "; skipped 1 with hard links" in start(service, BEN)
-    assert {owner(path) for path in (outside, outside.parent)} == {(12345, 12345)}
-    assert owner(both) == (12346, 12346)
+    assert {get_owner(path) for path in (outside, outside.parent)} == {(12345, 12345)}
+    assert get_owner(linked_file) == (12346, 12346)
 
 
-def test_a_group_of_the_services_choice_stays(service: Path) -> None:
-    """A socket's directory that a web server's group may enter."""
+def test_custom_group_is_preserved(service: Path) -> None:
+    """For example, a service may give a web server's group access to its socket directory."""
     start(service, ANN)
     os.chown(service / "var", -1, 33)
     start(service, BEN)
-    assert owner(service / "var") == (12346, 33)
+    assert get_owner(service / "var") == (12346, 33)
 
 
-def test_what_was_interrupted_goes_on(service: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also when the release was rolled back meanwhile: no file stays with the user of the release
-    that never ran.
-    """
+def test_interrupted_transfer_is_completed_on_the_next_start(
+    service: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a rollback, no file may still belong to the user of the failed release."""
     start(service, ANN)
-    files = [write(service / "data" / str(number), ANN) for number in range(5)]
+    files = [write_as(service / "data" / str(number), ANN) for number in range(5)]
     monkeypatch.setattr(file_ownership, "CHANGED_MAX", 3)
     with pytest.raises(StorageError, match="more than 3 files"):
         start(service, BEN)
     monkeypatch.undo()
-    assert len({owner(path) for path in [service / "config", *files]}) == 2
+    assert len({get_owner(path) for path in [service / "config", *files]}) == 2
     start(service, ANN)
-    assert {owner(path) for path in [*(service / name for name in USER_DIRECTORIES), *files]} == {
-        (12345, 12345)
-    }
+    assert {
+        get_owner(path) for path in [*(service / name for name in USER_DIRECTORIES), *files]
+    } == {(12345, 12345)}

@@ -1,4 +1,7 @@
-"""Time-outs of hooks: precedence and invalid values."""
+"""Tests for the timeouts of hooks, which are a package's lifecycle scripts.
+
+The package can set them in service.toml, and the operator can override them with HOOK=SECONDS.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from steadlib.errors import FormatError
 from steadlib.limits import HOOK_TIMEOUTS_S
 
 
-def test_the_operator_counts_before_the_package_and_that_before_the_default() -> None:
+def test_operator_overrides_package_which_overrides_default() -> None:
     assert resolve_timeout_s("reconfigure", {"reconfigure": 5.0}, {"reconfigure": 9.0}) == 5.0
     assert resolve_timeout_s("reconfigure", {}, {"reconfigure": 9.0}) == 9.0
     assert resolve_timeout_s("reconfigure", {}, {}) == HOOK_TIMEOUTS_S["reconfigure"]
@@ -26,13 +29,13 @@ def test_zero_is_no_limit_and_init_has_none_by_default() -> None:
     assert resolve_timeout_s("init", {}, {"init": 60.0}) == 60.0
 
 
-def test_every_hook_with_a_time_out_has_a_default() -> None:
-    """A new hook gets its row."""
+def test_every_hook_except_init_and_release_has_a_default_timeout() -> None:
+    """This fails if a new hook is missing from the table of defaults."""
     assert {name for name in TIMED_HOOKS if resolve_timeout_s(name) is None} == {"init", "release"}
     assert resolve_timeout_s("uninstall") == resolve_timeout_s("install")
 
 
-def test_an_operator_sets_and_takes_back() -> None:
+def test_override_can_be_set_and_cleared() -> None:
     assert update_timeouts({}, ["init=3600", "post-run=1.5"]) == {"init": 3600.0, "post-run": 1.5}
     assert update_timeouts({"init": 3600.0, "ready": 2.0}, ["init="]) == {"ready": 2.0}
 
@@ -41,7 +44,7 @@ def test_an_operator_sets_and_takes_back() -> None:
     "text",
     ["init", "run=5", "init=long", "init=-1", "init=nan", "init=inf", "init=1e9", "int=", "=5", ""],
 )
-def test_what_is_no_time_out_is_refused_with_an_example_or_the_names(text: str) -> None:
+def test_invalid_override_is_rejected(text: str) -> None:
     with pytest.raises(FormatError):
         update_timeouts({}, [text])
 
@@ -58,12 +61,12 @@ def test_what_is_no_time_out_is_refused_with_an_example_or_the_names(text: str) 
         {"init": float("nan")},
     ],
 )
-def test_a_package_table_is_checked(table: object) -> None:
+def test_invalid_timeouts_table_is_rejected(table: object) -> None:
     with pytest.raises(FormatError, match="timeouts"):
         parse_timeouts(table, subject="service.toml")
 
 
-def test_a_package_table_is_read() -> None:
+def test_timeouts_table_is_parsed() -> None:
     assert parse_timeouts({"init": 3600, "uninstall": 0}, subject="service.toml") == {
         "init": 3600.0,
         "uninstall": 0.0,

@@ -1,3 +1,5 @@
+"""Tests for parsing the host paths that a service may read or write."""
+
 import pytest
 
 from hart.runtime.host_paths import HostPaths, parse_host_paths

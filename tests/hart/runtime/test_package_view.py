@@ -1,4 +1,4 @@
-"""A package as templates see it."""
+"""Tests for the `pkg` variable that is available in templates."""
 
 from pathlib import Path
 
@@ -12,10 +12,8 @@ SSL = Ident("base", "ssl", "3.0", "20260101000002")
 LIBC = Ident("base", "libc", "2.36", "20260101000001")
 
 
-def test_templates_see_the_paths_and_the_user_of_a_package() -> None:
-    """Names, dependencies as objects, ports as text as Habitat has them, and every path of the
-    service.
-    """
+def test_pkg_context_has_paths_user_and_dependencies() -> None:
+    """As in Habitat, dependencies are objects and exposed ports are strings."""
     meta = Metadata(
         ident=APP,
         target=host_target(),
@@ -40,7 +38,7 @@ def test_templates_see_the_paths_and_the_user_of_a_package() -> None:
         "u",
     )
     assert [dependency["name"] for dependency in pkg["deps"]] == ["ssl", "libc"], (
-        "with those of dependencies, as Habitat's"
+        "transitive dependencies must be included, as in Habitat"
     )
     assert pkg["deps"][1] == {
         "origin": "base",

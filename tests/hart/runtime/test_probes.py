@@ -1,4 +1,4 @@
-"""Probe kinds: the table that plans and packages share, and the addresses in probes."""
+"""Tests for the kinds of readiness and health probes, and for parsing their addresses."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from hart.runtime.probes import (
 from steadlib.errors import FormatError
 
 
-def test_each_kind_is_asked_or_reported() -> None:
-    """A health check is always asked."""
+def test_every_probe_kind_is_polled_or_self_reported() -> None:
+    """Health checks allow only the polled kinds."""
     assert set(PROBES) == set(ProbeKind) == {*POLLED_KINDS, *SELF_REPORTED_KINDS}
     assert (get_allowed_kinds("ready"), get_allowed_kinds("health")) == (
         tuple(ProbeKind),
@@ -29,13 +29,13 @@ def test_each_kind_is_asked_or_reported() -> None:
     ("kind", "value"),
     [(ProbeKind.HTTP, "http://127.0.0.1/"), (ProbeKind.NOTIFY, True), (ProbeKind.FD, 3)],
 )
-def test_a_value_can_be_written_as_it_was_read(kind: ProbeKind, value: object) -> None:
+def test_probe_value_round_trips(kind: ProbeKind, value: object) -> None:
     rules = PROBES[kind]
     assert rules.value(rules.read(value) if rules.read is not None else value) == value
 
 
-def test_an_http_probe_takes_the_address_of_an_ipv6_host() -> None:
-    """sys.ip has no brackets."""
+def test_http_probe_accepts_an_ipv6_address_without_brackets() -> None:
+    """The template variable `sys.ip` renders IPv6 addresses without brackets."""
     assert parse_http_address("http://fd00::7:8080/ready?x=1") == parse_http_address(
         "http://[fd00::7]:8080/ready?x=1"
     )
@@ -46,7 +46,7 @@ def test_an_http_probe_takes_the_address_of_an_ipv6_host() -> None:
     assert parse_http_address("http://10.0.0.5:80/").host == "10.0.0.5"
 
 
-def test_addresses() -> None:
+def test_http_and_tcp_addresses_are_parsed_and_validated() -> None:
     assert parse_http_address("http://127.0.0.1:80/a?b=1") == parse_http_address(
         " http://127.0.0.1:80/a?b=1 "
     )

@@ -1,4 +1,7 @@
-"""Limits in a plan, a spec and on the command line, and their result."""
+"""Tests for parsing a service's resource limits.
+
+`build_containment` merges the package's limits and isolation settings with the operator's.
+"""
 
 from __future__ import annotations
 
@@ -44,16 +47,14 @@ from steadlib.limits import GIB, MIB
         ("nofile", 4096, 4096),
     ],
 )
-def test_an_amount_is_a_number_or_a_text_with_a_unit(
-    name: str, value: object, number: float
-) -> None:
+def test_amount_is_parsed_with_or_without_a_unit(name: str, value: object, number: float) -> None:
     assert parse_amount(name, value, subject="it") == number
 
 
 @pytest.mark.parametrize(
-    ("name", "value", "said"),
+    ("name", "value", "message"),
     [
-        ("memory", 512, "not between"),  # a forgotten unit
+        ("memory", 512, "not between"),  # The unit is missing.
         ("memory", "512 Mbit", "not a size"),
         ("memory", "512 iB", "not a size"),
         ("cpu", "500m", "not a number of cores"),
@@ -73,27 +74,29 @@ def test_an_amount_is_a_number_or_a_text_with_a_unit(
         ("disk", 3, "is not a known limit"),
     ],
 )
-def test_an_invalid_amount_has_an_example(name: str, value: object, said: str) -> None:
-    with pytest.raises(FormatError, match=said):
+def test_invalid_amount_is_rejected(name: str, value: object, message: str) -> None:
+    with pytest.raises(FormatError, match=message):
         parse_amount(name, value, subject="it")
 
 
 @given(st.sampled_from(LIMITS), st.floats(0, 1))
-def test_what_is_shown_is_read_again(name: str, share: float) -> None:
-    number = MINIMUMS[name] + share * (min(MAXIMUMS[name], 1e12) - MINIMUMS[name])
+def test_formatted_amount_round_trips(name: str, fraction: float) -> None:
+    number = MINIMUMS[name] + fraction * (min(MAXIMUMS[name], 1e12) - MINIMUMS[name])
     number = number if name == "cpu" else float(int(number))
-    again = (
+    parsed = (
         parse_amount(name, format_amount(name, number), subject="it")
         if name in ("memory", "core")
         else number
     )
-    assert again == pytest.approx(number, rel=1e-3)
+    assert parsed == pytest.approx(number, rel=1e-3)
 
 
-def test_an_operator_goes_before_the_package_and_that_before_the_defaults() -> None:
-    said = {"limits": {"memory": "64 MiB", "pids": 50}, "private_tmp": True}
-    found = build_containment(said, {"memory": 128.0 * MIB}, new_privileges=None, subject="it")
-    assert found == Containment(
+def test_operator_overrides_package_which_overrides_defaults() -> None:
+    settings = {"limits": {"memory": "64 MiB", "pids": 50}, "private_tmp": True}
+    containment = build_containment(
+        settings, {"memory": 128.0 * MIB}, new_privileges=None, subject="it"
+    )
+    assert containment == Containment(
         limits={**DEFAULTS, "memory": 128 * MIB, "pids": 50}, private_tmp=True
     )
     assert build_containment({}, {}, new_privileges=None, subject="it") == Containment()
@@ -115,7 +118,7 @@ def test_new_privileges_are_disabled_by_default() -> None:
 
 
 @pytest.mark.parametrize(
-    "said",
+    "settings",
     [
         {"private_tmp": 1},
         {"new_privileges": "yes"},
@@ -125,12 +128,12 @@ def test_new_privileges_are_disabled_by_default() -> None:
         {"logs": []},
     ],
 )
-def test_invalid_limits_in_service_toml_are_refused(said: dict[str, object]) -> None:
+def test_invalid_limits_in_service_toml_are_refused(settings: dict[str, object]) -> None:
     with pytest.raises(FormatError):
-        build_containment(said, {}, new_privileges=None, subject="it")
+        build_containment(settings, {}, new_privileges=None, subject="it")
 
 
-def test_a_table_of_limits() -> None:
+def test_limits_table_is_parsed() -> None:
     assert parse_limits({"memory": "1 GiB", "cpu": 2}, subject="it") == {"memory": GIB, "cpu": 2}
 
 

@@ -1,4 +1,8 @@
-"""A service's directories."""
+"""Tests for creating a service's directories and writing its rendered templates.
+
+The supervisor owns some subdirectories, such as `hooks`, and the service's user owns the others.
+Drift is a difference between a file on disk and what the supervisor rendered.
+"""
 
 import os
 import stat
@@ -19,12 +23,12 @@ from steadlib.linux.account import Account, get_current_account
 
 
 def test_directories_have_habitats_modes_with_any_umask(tmp_path: Path) -> None:
-    """0755 for the supervisor's files, 0770 for the service's."""
-    before = os.umask(0o077)
+    """The supervisor's directories get 0755, and the service's get 0770."""
+    previous_umask = os.umask(0o077)
     try:
         make_directories(tmp_path / "svc" / "web", get_current_account())
     finally:
-        os.umask(before)
+        os.umask(previous_umask)
     modes = {
         path.name: stat.S_IMODE(path.stat().st_mode)
         for path in (tmp_path / "svc" / "web").iterdir()
@@ -36,37 +40,35 @@ def test_directories_have_habitats_modes_with_any_umask(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root starts services as other users")
 def test_the_user_of_a_service_can_reach_it_and_its_packages(tmp_path: Path) -> None:
-    """Also where an earlier umask closed what lies above; without another user everything stays
-    closed.
-    """
+    """Private parent directories are opened up only if the service runs as another user."""
     service, release = (
         tmp_path / "root" / "svc" / "web",
         tmp_path / "root" / "pkgs" / "acme" / "web" / "1" / "20240102030405",
     )
     release.mkdir(parents=True)
     service.parent.mkdir()
-    above = [release.parent, *release.parents[1:5], service.parent]
-    for directory in above:
+    parents = [release.parent, *release.parents[1:5], service.parent]
+    for directory in parents:
         directory.chmod(0o700)
     make_directories(service, get_current_account(), packages=[release])
-    assert {stat.S_IMODE(path.stat().st_mode) for path in above} == {0o700}
+    assert {stat.S_IMODE(path.stat().st_mode) for path in parents} == {0o700}
     make_directories(
         service,
         Account(user="web", group="web", home="/", uid=12345, gid=12345),
         packages=[release],
     )
-    assert {stat.S_IMODE(path.stat().st_mode) for path in above} == {0o755}
+    assert {stat.S_IMODE(path.stat().st_mode) for path in parents} == {0o755}
 
 
-def test_what_exists_keeps_its_mode(tmp_path: Path) -> None:
-    """A service may have changed what is its own."""
+def test_existing_directory_keeps_its_mode(tmp_path: Path) -> None:
+    """The service may have changed the mode on purpose."""
     make_directories(tmp_path / "web", get_current_account())
     (tmp_path / "web" / "data").chmod(0o700)
     make_directories(tmp_path / "web", get_current_account())
     assert stat.S_IMODE((tmp_path / "web" / "data").stat().st_mode) == 0o700
 
 
-def test_what_a_kill_left_half_made_is_finished(tmp_path: Path) -> None:
+def test_interrupted_directory_creation_is_completed(tmp_path: Path) -> None:
     """A directory appears with its owner and mode or not at all."""
     (tmp_path / "web").mkdir()
     (tmp_path / "web" / ".data.new").mkdir(mode=0o700)
@@ -75,8 +77,8 @@ def test_what_a_kill_left_half_made_is_finished(tmp_path: Path) -> None:
     assert not list((tmp_path / "web").glob(".*"))
 
 
-def test_a_link_in_the_way_is_refused(tmp_path: Path) -> None:
-    """Whoever may write there must not move our writing elsewhere."""
+def test_symlink_in_place_of_a_directory_is_refused(tmp_path: Path) -> None:
+    """A symlink must not redirect the supervisor's writes."""
     (tmp_path / "web").mkdir()
     (tmp_path / "elsewhere").mkdir()
     (tmp_path / "web" / "config").symlink_to(tmp_path / "elsewhere")
@@ -84,56 +86,55 @@ def test_a_link_in_the_way_is_refused(tmp_path: Path) -> None:
         make_directories(tmp_path / "web", get_current_account())
 
 
-def test_what_is_the_same_is_not_written_and_what_vanished_is_removed(service: Path) -> None:
+def test_unchanged_files_are_skipped_and_obsolete_files_are_removed(service: Path) -> None:
     """A file that the service made itself stays."""
     account = get_current_account()
     write_rendered_files(service, {"config/a": b"1", "config/b": b"1"}, account, previous_paths=[])
     (service / "config" / "own").write_text("mine")
-    first = (service / "config" / "a").stat().st_ino
+    original_inode = (service / "config" / "a").stat().st_ino
     write_rendered_files(
         service,
         {"config/a": b"1"},
         account,
         previous_paths=["config/a", "config/b", "config/never/was"],
     )
-    assert (service / "config" / "a").stat().st_ino == first
+    assert (service / "config" / "a").stat().st_ino == original_inode
     assert sorted(path.name for path in (service / "config").iterdir()) == ["a", "own"]
 
 
 @pytest.fixture
 def service(tmp_path: Path) -> Path:
-    made = tmp_path / "svc" / "web"
-    make_directories(made, get_current_account())
-    return made
+    service_dir = tmp_path / "svc" / "web"
+    make_directories(service_dir, get_current_account())
+    return service_dir
 
 
-@pytest.mark.parametrize("theirs", ["config", "config_install"])
-def test_a_link_in_the_services_own_directory_leads_nowhere(
-    tmp_path: Path, service: Path, theirs: str
+@pytest.mark.parametrize("user_dir", ["config", "config_install"])
+def test_symlinks_in_a_user_owned_directory_are_not_followed(
+    tmp_path: Path, service: Path, user_dir: str
 ) -> None:
-    """The service's user owns it, and must not redirect writes of the supervisor."""
+    """The service's user must not be able to redirect the supervisor's writes."""
     outside = tmp_path / "etc"
     outside.mkdir()
     (outside / "passwd").write_text("root")
-    (service / theirs / "file").symlink_to(outside / "passwd")
-    (service / theirs / "sub").symlink_to(outside)
+    (service / user_dir / "file").symlink_to(outside / "passwd")
+    (service / user_dir / "sub").symlink_to(outside)
     write_rendered_files(
-        service, {f"{theirs}/file": b"evil"}, get_current_account(), previous_paths=[]
+        service, {f"{user_dir}/file": b"evil"}, get_current_account(), previous_paths=[]
     )
     assert (outside / "passwd").read_text() == "root"
-    assert (service / theirs / "file").read_bytes() == b"evil"
+    assert (service / user_dir / "file").read_bytes() == b"evil"
     with pytest.raises(StorageError):
         write_rendered_files(
-            service, {f"{theirs}/sub/passwd": b"evil"}, get_current_account(), previous_paths=[]
+            service, {f"{user_dir}/sub/passwd": b"evil"}, get_current_account(), previous_paths=[]
         )
     write_rendered_files(
-        service, {}, get_current_account(), previous_paths=[f"{theirs}/sub/passwd"]
+        service, {}, get_current_account(), previous_paths=[f"{user_dir}/sub/passwd"]
     )
     assert (outside / "passwd").read_text() == "root"
 
 
-def test_a_directory_in_the_place_of_a_file_is_named(service: Path) -> None:
-    """The whole path, not the last part of it or the number of a descriptor."""
+def test_directory_in_place_of_a_file_is_reported_with_its_full_path(service: Path) -> None:
     (service / "hooks" / "run").mkdir()
     with pytest.raises(StorageError) as caught:
         write_rendered_files(service, {"hooks/run": b"x"}, get_current_account(), previous_paths=[])
@@ -144,7 +145,6 @@ def test_a_directory_in_the_place_of_a_file_is_named(service: Path) -> None:
 
 
 def test_drift_is_reported_and_not_repaired(tmp_path: Path) -> None:
-    """Edited, deleted, opened to others, replaced by a link: each with what is the matter."""
     web, account = tmp_path / "web", get_current_account()
     rendered = {
         "run": b"r",
@@ -185,46 +185,47 @@ def test_drift_is_reported_and_not_repaired(tmp_path: Path) -> None:
     assert find_differences(tmp_path / "none", {"run": b"r"}, account) == {"run": "is missing"}
 
 
-def mode(path: Path) -> int:
+def get_mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
-@pytest.mark.parametrize("theirs", ["config", "config_install", "files"])
-def test_a_file_that_the_service_closed_further_stays_closed(service: Path, theirs: str) -> None:
-    """monit, libpq and ssh refuse a secret that others could read, so hooks make it 0600: no drift,
-    and kept by the next rendering.
+@pytest.mark.parametrize("user_dir", ["config", "config_install", "files"])
+def test_stricter_mode_set_by_the_service_is_preserved(service: Path, user_dir: str) -> None:
+    """monit, libpq and ssh reject secrets that others can read, so hooks set 0600 on them.
+
+    That is not drift, and it survives the next rendering.
     """
-    account, file = get_current_account(), service / theirs / "secret"
-    write_rendered_files(service, {f"{theirs}/secret": b"1"}, account, previous_paths=())
-    assert mode(file) == 0o740
+    account, file = get_current_account(), service / user_dir / "secret"
+    write_rendered_files(service, {f"{user_dir}/secret": b"1"}, account, previous_paths=())
+    assert get_mode(file) == 0o740
     for stricter in (0o600, 0o400, 0o700):
         file.chmod(stricter)
-        assert find_differences(service, {f"{theirs}/secret": b"1"}, account) == {}
+        assert find_differences(service, {f"{user_dir}/secret": b"1"}, account) == {}
         for content in (b"2", b"1"):
-            write_rendered_files(service, {f"{theirs}/secret": content}, account, previous_paths=())
-            assert (mode(file), file.read_bytes()) == (stricter, content)
+            write_rendered_files(
+                service, {f"{user_dir}/secret": content}, account, previous_paths=()
+            )
+            assert (get_mode(file), file.read_bytes()) == (stricter, content)
 
 
-@pytest.mark.parametrize("wider", [0o644, 0o666, 0o777, 0o4740, 0o040])
-def test_a_file_that_is_open_to_others_is_closed_again(service: Path, wider: int) -> None:
-    """By the look for drift and by the next rendering; so is one that its own user cannot read."""
+@pytest.mark.parametrize("bad_mode", [0o644, 0o666, 0o777, 0o4740, 0o040])
+def test_unsafe_mode_is_reported_and_reset(service: Path, bad_mode: int) -> None:
+    """A mode that prevents the owner from reading the file is reset too."""
     account, file = get_current_account(), service / "config" / "secret"
     write_rendered_files(service, {"config/secret": b"1"}, account, previous_paths=())
-    file.chmod(wider)
+    file.chmod(bad_mode)
     assert find_differences(service, {"config/secret": b"1"}, account) == {
-        "config/secret": f"has mode {wider:04o} instead of 0740"
+        "config/secret": f"has mode {bad_mode:04o} instead of 0740"
     }
     write_rendered_files(service, {"config/secret": b"1"}, account, previous_paths=())
-    assert mode(file) == 0o740
+    assert get_mode(file) == 0o740
 
 
 def test_only_the_services_user_reads_its_hooks(service: Path) -> None:
-    """They may contain passwords. The next rendering closes hooks that an earlier version left
-    readable.
-    """
+    """Hooks may contain passwords. Rendering restricts any that an older version left readable."""
     hooks = {"run": b"r", "hooks/init": b"i"}
     write_rendered_files(service, hooks, get_current_account(), previous_paths=())
-    assert {mode(service / path) for path in hooks} == {0o700}
+    assert {get_mode(service / path) for path in hooks} == {0o700}
     for path in hooks:
         (service / path).chmod(0o755)
     assert find_differences(service, hooks, get_current_account()) == dict.fromkeys(
@@ -235,19 +236,17 @@ def test_only_the_services_user_reads_its_hooks(service: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root starts services as other users")
-def test_hooks_of_another_user_are_run_through_its_group(service: Path) -> None:
-    """The user may run them and not change them; the next user's group takes the last one's
-    place.
-    """
+def test_hooks_are_owned_by_root_and_executable_by_the_service_group(service: Path) -> None:
+    """The service can run its hooks but not modify them. Their group follows the account's."""
     for gid in (12345, 12346):
         account = Account(user="web", group="web", home="/", uid=12345, gid=gid)
         write_rendered_files(
             service, {"run": b"r", "hooks/init": b"i", "config/a": b"a"}, account, previous_paths=()
         )
-        found = {path: (service / path).stat() for path in ("run", "hooks/init", "config/a")}
+        stats = {path: (service / path).stat() for path in ("run", "hooks/init", "config/a")}
         assert {
-            path: (each.st_uid, each.st_gid, stat.S_IMODE(each.st_mode))
-            for path, each in found.items()
+            path: (file_stat.st_uid, file_stat.st_gid, stat.S_IMODE(file_stat.st_mode))
+            for path, file_stat in stats.items()
         } == {
             "run": (0, gid, 0o750),
             "hooks/init": (0, gid, 0o750),

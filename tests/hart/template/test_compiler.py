@@ -1,5 +1,6 @@
-"""hart/template/compiler.py, scope.py and hart/template/runtime.py: what each construct renders
-to.
+"""Tests for the output of each Handlebars construct.
+
+Strict mode rejects undefined names. Lenient mode renders them as empty, as Habitat does.
 """
 
 from __future__ import annotations
@@ -45,16 +46,16 @@ CONTEXT: dict[str, Any] = {
 }
 
 
-def lenient(text: str, context: Any = CONTEXT) -> str:
+def render_lenient(text: str, context: Any = CONTEXT) -> str:
     return compile_template(text, name="t", strict=False).render(context)
 
 
-def strict(text: str, context: Any = CONTEXT) -> str:
+def render_strict(text: str, context: Any = CONTEXT) -> str:
     return compile_template(text, name="t", strict=True).render(context)
 
 
 @pytest.mark.parametrize(
-    ("text", "result"),
+    ("text", "expected"),
     [
         # values
         ("{{cfg.port}} {{cfg.ratio}} {{cfg.big}} {{cfg.tiny}}", "80 0.5 1e20 1e-7"),
@@ -150,45 +151,47 @@ def strict(text: str, context: Any = CONTEXT) -> str:
         ("a{{! b }}{{!-- {{c}} --}}d{{log cfg.port}}", "ad"),
     ],
 )
-def test_constructs(text: str, result: str) -> None:
-    """Strict and lenient templates agree on what is defined."""
-    assert lenient(text) == result
-    assert strict(text) == result
+def test_construct_renders_the_same_in_both_modes(text: str, expected: str) -> None:
+    assert render_lenient(text) == expected
+    assert render_strict(text) == expected
 
 
-def test_lenient_templates_write_nothing_for_what_is_missing() -> None:
-    """As Habitat: no error, wherever the name stands."""
+def test_lenient_mode_renders_undefined_names_as_empty() -> None:
     blocks = "{{#if x}}1{{/if}}{{#each x}}1{{/each}}{{#with x}}1{{/with}}{{#unless x}}2{{/unless}}"
     assert (
-        lenient(f"[{{{{cfg.x.y}}}}{blocks}{{{{cfg.list.[9]}}}}{{{{cfg.name.x}}}}{{{{@index}}}}]")
+        render_lenient(
+            f"[{{{{cfg.x.y}}}}{blocks}{{{{cfg.list.[9]}}}}{{{{cfg.name.x}}}}{{{{@index}}}}]"
+        )
         == "[2]"
     )
 
 
-def test_block_parameters_win_over_keys_but_not_over_this() -> None:
-    """A name is a parameter of the nearest block that has it; `this.x` never is."""
+def test_block_parameters_shadow_context_keys() -> None:
+    """A name resolves to the innermost block parameter. `this.x` always reads the context."""
     context = {"a": [{"v": "inner"}], "v": "outer"}
     assert (
-        strict("{{#each a as |v|}}{{v.v}} {{this.v}} {{../v}}{{/each}}", context)
+        render_strict("{{#each a as |v|}}{{v.v}} {{this.v}} {{../v}}{{/each}}", context)
         == "inner inner outer"
     )
     assert (
-        strict("{{#each a as |v|}}{{#with v as |w|}}{{v.v}}{{w.v}}{{/with}}{{/each}}", context)
+        render_strict(
+            "{{#each a as |v|}}{{#with v as |w|}}{{v.v}}{{w.v}}{{/with}}{{/each}}", context
+        )
         == "innerinner"
     )
 
 
-def test_too_many_steps_out_lead_to_the_root_in_lenient_templates() -> None:
-    """Plans written for an old Habitat climb further than they are nested, and mean the root."""
-    assert lenient("{{#with cfg}}{{../../../top}}{{/with}}") == "T"
+def test_excess_parent_segments_resolve_to_the_root_in_lenient_mode() -> None:
+    """Templates written for old Habitat versions use too many `../` and expect the root."""
+    assert render_lenient("{{#with cfg}}{{../../../top}}{{/with}}") == "T"
     with pytest.raises(TemplateError, match="further out"):
         compile_template("{{#with cfg}}{{../../top}}{{/with}}", name="t", strict=True)
 
 
-def test_lenient_templates_ignore_arguments_that_are_too_many() -> None:
-    """As Habitat, which looks at the first: `{{#with with cfg.x}}` is in a core plan."""
+def test_lenient_mode_ignores_extra_arguments() -> None:
+    """Habitat ignores them too, and one of its core plans contains `{{#with with cfg.x}}`."""
     assert (
-        lenient(
+        render_lenient(
             "[{{#with with cfg}}{{port}}{{/with}}{{toUppercase cfg.name 2}}{{len cfg.name x=1}}]"
         )
         == "[WEB3]"
@@ -203,7 +206,7 @@ def test_lenient_templates_ignore_arguments_that_are_too_many() -> None:
             compile_template(text, name="t", strict=True)
 
 
-@pytest.mark.parametrize("strictly", [True, False])
+@pytest.mark.parametrize("is_strict", [True, False])
 @pytest.mark.parametrize(
     "text",
     [
@@ -215,15 +218,14 @@ def test_lenient_templates_ignore_arguments_that_are_too_many() -> None:
         "{{#if (nope a)}}{{/if}}",
     ],
 )
-def test_unknown_helpers_and_wrong_counts_are_found_while_compiling(
-    text: str, strictly: bool
+def test_unknown_helper_or_wrong_argument_count_is_a_compile_error(
+    text: str, is_strict: bool
 ) -> None:
-    """No data is needed to know that a helper does not exist."""
     with pytest.raises(TemplateError):
-        compile_template(text, name="t", strict=strictly)
+        compile_template(text, name="t", strict=is_strict)
 
 
-class Nosy:
+class Opaque:
     """An object whose attributes must stay out of reach."""
 
     secret = "secret"
@@ -232,9 +234,9 @@ class Nosy:
         return self.secret
 
 
-def test_only_mappings_and_lists_are_looked_into() -> None:
-    """No attribute, method or index of any other object is ever reached."""
-    context = {"o": Nosy(), "s": "text", "n": 1, "d": {}, "l": [1]}
+def test_templates_cannot_access_python_attributes() -> None:
+    """Paths can index only mappings and lists."""
+    context = {"o": Opaque(), "s": "text", "n": 1, "d": {}, "l": [1]}
     for path in (
         "o.secret",
         "o.x",
@@ -248,39 +250,37 @@ def test_only_mappings_and_lists_are_looked_into() -> None:
         "l.-1",
         "l.__len__",
     ):
-        assert lenient(f"[{{{{{path}}}}}]", context) == "[]"
-    with pytest.raises(TemplateError, match="Nosy"):
-        lenient("{{o}}", context)
+        assert render_lenient(f"[{{{{{path}}}}}]", context) == "[]"
+    with pytest.raises(TemplateError, match="Opaque"):
+        render_lenient("{{o}}", context)
 
 
-def test_any_mapping_and_tuple_will_do() -> None:
-    """A view computed from records serves as well as a dict."""
+def test_context_accepts_any_mapping_and_tuples() -> None:
     context = UserDict({"a": UserDict({"b": (1, 2)})})
     assert (
-        strict("{{a.b.[1]}}{{#each a}}{{@key}}{{/each}}{{#with a}}{{b}}{{/with}}", context)
+        render_strict("{{a.b.[1]}}{{#each a}}{{@key}}{{/each}}{{#with a}}{{b}}{{/with}}", context)
         == "2b[1, 2]"
     )
 
 
 def test_loops_are_capped() -> None:
-    """Turns of all loops together, and what their bodies write."""
+    """Both the total number of iterations and the number of output fragments are limited."""
     with pytest.raises(LimitError, match="template t"):
-        strict("{{#each l}}{{#each @root.l}}x{{/each}}{{/each}}", {"l": list(range(200))})
+        render_strict("{{#each l}}{{#each @root.l}}x{{/each}}{{/each}}", {"l": list(range(200))})
     with pytest.raises(LimitError, match="fragments"):
-        strict("{{#each l}}" + "{{@index}}" * 300 + "{{/each}}", {"l": list(range(9000))})
+        render_strict("{{#each l}}" + "{{@index}}" * 300 + "{{/each}}", {"l": list(range(9000))})
     with pytest.raises(LimitError):
-        strict("{{#eachAlive l}}{{/eachAlive}}", {"l": [{"alive": True}] * 10_001})
+        render_strict("{{#eachAlive l}}{{/eachAlive}}", {"l": [{"alive": True}] * 10_001})
     with pytest.raises(LimitError):
-        strict("{{#l}}{{/l}}", {"l": [1] * 10_001})
+        render_strict("{{#l}}{{/l}}", {"l": [1] * 10_001})
 
 
 def test_output_is_capped_in_bytes() -> None:
-    """A rendered file has at most so many bytes, not characters."""
-    assert len(strict("{{a}}", {"a": "x" * 1024 * 1024})) == 1024 * 1024
+    assert len(render_strict("{{a}}", {"a": "x" * 1024 * 1024})) == 1024 * 1024
     with pytest.raises(LimitError, match="bytes"):
-        strict("{{a}}.", {"a": "x" * 1024 * 1024})
+        render_strict("{{a}}.", {"a": "x" * 1024 * 1024})
     with pytest.raises(LimitError, match="bytes"):
-        strict("{{a}}", {"a": "é" * 600 * 1024})
+        render_strict("{{a}}", {"a": "é" * 600 * 1024})
 
 
 def test_deep_data_is_capped() -> None:
@@ -289,10 +289,10 @@ def test_deep_data_is_capped() -> None:
     deep.append(deep)
     for text in ("{{a}}", "{{toJson a}}", "{{toYaml a}}", "{{toToml a}}", "{{strJoin a ','}}"):
         with pytest.raises(LimitError):
-            strict(text, {"a": deep})
+            render_strict(text, {"a": deep})
 
 
-def test_half_a_surrogate_pair_is_no_output() -> None:
-    """What cannot be written to a file is refused with the line of the result."""
+def test_lone_surrogate_in_the_output_is_an_error() -> None:
+    """A lone surrogate cannot be encoded. The error gives its line in the output."""
     with pytest.raises(TemplateError, match="line 2"):
-        strict("a\n{{a}}", {"a": "\ud800"})
+        render_strict("a\n{{a}}", {"a": "\ud800"})

@@ -1,9 +1,7 @@
-"""Every construct that Habitat's core plans use, in files of the kind that they are found in.
+"""Render sample files that cover every Handlebars construct in Habitat's core plans.
 
-Which constructs those are was counted over their 407 templates (configuration and hooks): `{{~
-~}}`, `#if`, `#unless`, `#each` with and without parameters, `#with`, `else`, `else if`,
-`eachAlive`, `pkgPathFor`, `@key @index @last`, `../`, triple braces, helpers of strings and
-formats. The files here are our own.
+The constructs come from a survey of the 407 configuration and hook templates in those plans
+(Habitat's standard packages). The samples themselves were written for these tests.
 """
 
 from __future__ import annotations
@@ -20,7 +18,7 @@ MEMBER = {
     "cfg": {"port": 5432, "user": "app"},
     "member_id": "m1",
 }
-AWAY = {
+DEAD_MEMBER = {
     "alive": False,
     "sys": {"ip": "10.0.0.2", "hostname": "h2"},
     "cfg": {"port": 5433},
@@ -45,12 +43,16 @@ CONTEXT: dict[str, Any] = {
         "path": "/hab/pkgs/o/x/1/20240101000000",
         "deps": [{"origin": "core", "name": "jre8", "version": "8", "release": "20240101000000"}],
     },
-    "svc": {"members": [MEMBER, AWAY], "leader": MEMBER, "me": {"follower": True, "leader": False}},
-    "bind": {"database": {"first": MEMBER, "members": [MEMBER, AWAY]}},
+    "svc": {
+        "members": [MEMBER, DEAD_MEMBER],
+        "leader": MEMBER,
+        "me": {"follower": True, "leader": False},
+    },
+    "bind": {"database": {"first": MEMBER, "members": [MEMBER, DEAD_MEMBER]}},
     "sys": {"ip": "10.0.0.9", "hostname": "here"},
 }
 
-FILES = {
+SAMPLES = {
     "a list with white space control": (
         "bind\n{{~#each cfg.bind}} {{this}}{{~/each}}\nport {{cfg.port}}\n",
         "bind 127.0.0.1 ::1\nport 6379\n",
@@ -77,9 +79,9 @@ FILES = {
         ),
         '["10.0.0.1"]',
     ),
-    # the tilde takes the newline before, and the tag alone on its line the one behind: so do the
-    # original and Habitat's crate since 2025
-    "all members, and the outside": (
+    # The tilde strips the preceding newline, and the standalone tag strips the following one.
+    # Handlebars.js does the same, as has Habitat's Rust implementation since 2025.
+    "all members with a parent reference": (
         (
             "{{~#each svc.members as |member|}}\n"
             "host {{../cfg.replication.name}} {{member.sys.ip}}\n{{~/each}}\nend\n"
@@ -104,7 +106,7 @@ FILES = {
         "{{~#with bind.database.first as |db| }}\nurl: {{db.sys.ip}}:{{db.cfg.port}}\n{{/with}}\n",
         "url: 10.0.0.1:5432\n",
     ),
-    "loops in loops": (
+    "nested loops": (
         (
             "{{#each cfg.services as |one|}}\n"
             "{{one.name}}:{{#each one.ports as |port|}} {{port}}{{else}} none{{/each}}\n{{/each}}\n"
@@ -142,7 +144,7 @@ FILES = {
         ),
         'level = "notice"\nfile = "/var/log/x"\nNOTICE 127.0.0.1,::1 _var_log_x\nenabled: false\n',
     ),
-    "index in a test": (
+    "index in a condition": (
         "{{#each cfg.bind}}{{#if @index}}, {{/if}}{{this}}{{#if @last ~}} . {{~/if}}{{/each}}",
         "127.0.0.1, ::1.",
     ),
@@ -150,9 +152,8 @@ FILES = {
 
 
 @pytest.mark.parametrize("strict", [True, False])
-@pytest.mark.parametrize("name", FILES)
-def test_a_file_of_the_core_plans_kind_renders(name: str, strict: bool) -> None:
-    """Parsed, compiled and rendered, with the same result in both modes."""
-    text, result = FILES[name]
-    assert compile_template(text, name=name, strict=strict).render(CONTEXT) == result
+@pytest.mark.parametrize("name", SAMPLES)
+def test_sample_renders_the_same_in_strict_and_lenient_mode(name: str, strict: bool) -> None:
+    text, expected = SAMPLES[name]
+    assert compile_template(text, name=name, strict=strict).render(CONTEXT) == expected
     unquoted_in_shell(text, name=name)

@@ -1,4 +1,8 @@
-"""hart/template/engine.py: strictness, errors, hooks, and that nothing else ever comes out."""
+"""Tests for the template engine's strict mode, error messages, limits and shell safety.
+
+Strict mode rejects undefined names. A hook is a templated shell script, in which values must be
+quoted with the `sh` helper. An error's `next` attribute is the hint shown to the user.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +25,13 @@ CONTEXT: dict[str, Any] = {
 }
 
 
-def strict(text: str, context: Any = CONTEXT, *, hook: bool = False) -> str:
+def render_strict(text: str, context: Any = CONTEXT, *, hook: bool = False) -> str:
     return compile_template(text, name="hooks/run", strict=True, hook=hook).render(context)
 
 
-def refused(text: str, *, hook: bool = False) -> TemplateError:
+def get_render_error(text: str, *, hook: bool = False) -> TemplateError:
     with pytest.raises(TemplateError) as caught:
-        strict(text, hook=hook)
+        render_strict(text, hook=hook)
     return caught.value
 
 
@@ -49,9 +53,9 @@ def refused(text: str, *, hook: bool = False) -> TemplateError:
         "{{sh cfg.prot}}",
     ],
 )
-def test_a_strict_template_refuses_what_is_not_defined_wherever_it_stands(text: str) -> None:
-    """The error has file, line, column, name, the line itself and what may have been meant."""
-    error = refused(f"first\n  {text}")
+def test_strict_mode_rejects_an_undefined_name_in_any_position(text: str) -> None:
+    """The error gives the location, the source line and a spelling suggestion."""
+    error = get_render_error(f"first\n  {text}")
     assert error.data["name"] == "hooks/run"
     assert error.data["line"] == 2
     assert error.data["column"] == 3 + text.index("cfg.prot")
@@ -60,42 +64,41 @@ def test_a_strict_template_refuses_what_is_not_defined_wherever_it_stands(text: 
     assert "did you mean cfg.port?" in error.next
 
 
-def test_what_may_be_absent_is_asked_for_with_lookup() -> None:
-    """`lookup` gives null for an entry that is not there."""
+def test_lookup_allows_optional_values() -> None:
+    """`lookup` returns null for a missing entry."""
     assert (
-        strict(
+        render_strict(
             '{{#if (lookup bind "db")}}1{{else}}2{{/if}}{{#with (lookup cfg "table") as '
             "|t|}}{{t.inner}}{{/with}}"
         )
         == "21"
     )
-    assert strict('{{lookup (lookup bind "db") "ip"}}{{lookup cfg.list 7}}') == ""
+    assert render_strict('{{lookup (lookup bind "db") "ip"}}{{lookup cfg.list 7}}') == ""
 
 
 def test_a_hint_lists_the_defined_names() -> None:
-    """First similar names, then the existing ones; inside of blocks, how to reach the root."""
-    assert "available keys: inner" in refused("{{cfg.table.zzz}}").next
-    assert "@root.cfg.port" in refused("{{#each cfg.list}}{{cfg.port}}{{/each}}").next
-    assert "2 entries" in refused("{{cfg.list.[2]}}").next
-    assert 'lookup cfg "prot"' in refused("{{cfg.prot}}").next
+    """The hint offers similar names, the available names, or `@root` inside a block."""
+    assert "available keys: inner" in get_render_error("{{cfg.table.zzz}}").next
+    assert "@root.cfg.port" in get_render_error("{{#each cfg.list}}{{cfg.port}}{{/each}}").next
+    assert "2 entries" in get_render_error("{{cfg.list.[2]}}").next
+    assert 'lookup cfg "prot"' in get_render_error("{{cfg.prot}}").next
 
 
-def test_each_in_a_strict_template_needs_something_to_loop_over() -> None:
-    """A string in place of a list is a mistake; null is an empty list."""
-    assert "a list or a table, not a number" in str(refused("{{#each cfg.port}}{{/each}}"))
-    assert strict("{{#each (lookup cfg 'x')}}{{else}}none{{/each}}") == "none"
+def test_strict_each_requires_a_list_or_table() -> None:
+    """Null counts as an empty list."""
+    assert "a list or a table, not a number" in str(get_render_error("{{#each cfg.port}}{{/each}}"))
+    assert render_strict("{{#each (lookup cfg 'x')}}{{else}}none{{/each}}") == "none"
 
 
-def test_locals_outside_of_loops_are_refused() -> None:
-    """@index means nothing where nothing is counted."""
-    assert "@index" in str(refused("{{@index}}"))
-    assert "@foo" in str(refused("{{#each cfg.list}}{{@foo}}{{/each}}"))
+def test_undefined_loop_variables_are_rejected() -> None:
+    assert "@index" in str(get_render_error("{{@index}}"))
+    assert "@foo" in str(get_render_error("{{#each cfg.list}}{{@foo}}{{/each}}"))
 
 
-def test_a_strict_hook_lets_plain_words_through_and_stops_everything_else() -> None:
-    """An unquoted value from outside the package may be a port or a path, and never shell."""
+def test_strict_hook_rejects_unquoted_values_with_shell_syntax() -> None:
+    """Simple values such as ports are allowed. Package values and triple braces are trusted."""
     assert (
-        strict("listen {{cfg.port}} {{#each cfg.list}}{{@index}}{{/each}}", hook=True)
+        render_strict("listen {{cfg.port}} {{#each cfg.list}}{{@index}}{{/each}}", hook=True)
         == "listen 80 01"
     )
     for text in (
@@ -105,19 +108,19 @@ def test_a_strict_hook_lets_plain_words_through_and_stops_everything_else() -> N
         "{{toJson cfg}}",
         "{{#each cfg.list}}{{this}}{{/each}}",
     ):
-        assert "the shell would interpret" in str(refused(text, hook=True))
-    assert strict("{{pkg.odd}} {{{cfg.motd}}}", hook=True) == "a b hello $(touch x)"
-    assert strict("echo {{cfg.motd}}") == "echo hello $(touch x)", (
-        "no hook: a file for another reader"
+        assert "the shell would interpret" in str(get_render_error(text, hook=True))
+    assert render_strict("{{pkg.odd}} {{{cfg.motd}}}", hook=True) == "a b hello $(touch x)"
+    assert render_strict("echo {{cfg.motd}}") == "echo hello $(touch x)", (
+        "only hooks are checked for shell syntax"
     )
 
 
-def test_a_strict_hook_stops_sh_inside_quotes_when_it_would_matter() -> None:
-    """Inside other quotes the quotes that sh adds are only text."""
-    assert strict('"{{sh cfg.port}}"', hook=True) == '"80"'
-    assert "inside other quotes" in str(refused('echo "{{sh cfg.motd}}"', hook=True))
-    assert "inside other quotes" in str(refused("echo '{{sh cfg.list}}'", hook=True))
-    assert strict("echo 'x' {{sh cfg.motd}}", hook=True) == "echo 'x' 'hello $(touch x)'"
+def test_strict_hook_rejects_sh_inside_quotes_if_the_value_needs_quoting() -> None:
+    """Inside other quotes, the quotes that `sh` adds would not protect the value."""
+    assert render_strict('"{{sh cfg.port}}"', hook=True) == '"80"'
+    assert "inside other quotes" in str(get_render_error('echo "{{sh cfg.motd}}"', hook=True))
+    assert "inside other quotes" in str(get_render_error("echo '{{sh cfg.list}}'", hook=True))
+    assert render_strict("echo 'x' {{sh cfg.motd}}", hook=True) == "echo 'x' 'hello $(touch x)'"
 
 
 def test_lenient_hooks_are_rendered_as_habitat_does() -> None:
@@ -129,20 +132,18 @@ def test_lenient_hooks_are_rendered_as_habitat_does() -> None:
     ] == ["{{cfg.motd}}"]
 
 
-def test_a_template_has_its_name_and_kind() -> None:
-    """Name, strictness, kind."""
+def test_template_exposes_its_name_and_options() -> None:
     template = compile_template("a", name="redis.conf", strict=True)
     assert (template.name, template.strict, template.hook) == ("redis.conf", True, False)
 
 
 def test_a_template_that_is_too_large_is_refused() -> None:
-    """Its size is looked at before anything else."""
     with pytest.raises(LimitError, match="larger"):
         compile_template("x" * (1024 * 1024 + 1), name="t", strict=True)
 
 
-def test_helpers_cannot_be_made_to_use_memory_without_end() -> None:
-    """Text is paid for before it is made."""
+def test_total_helper_output_is_limited() -> None:
+    """Output is counted against the limit before it is allocated."""
     big = {"a": "x" * 100_000, "l": ["y" * 1000] * 100}
     for text in (
         "{{len (strReplace a '' a)}}",
@@ -154,15 +155,15 @@ def test_helpers_cannot_be_made_to_use_memory_without_end() -> None:
         "{{#each l}}{{len (toUppercase @root.a)}}{{/each}}",
     ):
         with pytest.raises(LimitError, match="characters"):
-            strict(text, big)
+            render_strict(text, big)
 
 
-SCRAPS = (
+FRAGMENTS = (
     "{{ }} {{{ }}} {{# {{/ {{^ {{else if each with cfg . ../ @index [0] ( ) a ' \" | as|v| = ~ \\ "
     "!-- --}} {{{{raw}}}} {{{{/raw}}}} sh lookup toJson \0 é"
 )
-scraps = st.sampled_from([*SCRAPS.split(" "), " ", "\n", "#if ", " as |v|"])
-garbage = st.one_of(st.lists(scraps, max_size=25).map("".join), st.text(max_size=60))
+fragments = st.sampled_from([*FRAGMENTS.split(" "), " ", "\n", "#if ", " as |v|"])
+garbage = st.one_of(st.lists(fragments, max_size=25).map("".join), st.text(max_size=60))
 leaves = st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=8)
 data = st.recursive(
     leaves,
@@ -175,12 +176,11 @@ data = st.recursive(
 
 
 @given(garbage, st.booleans(), st.booleans(), st.fixed_dictionaries({"cfg": data, "a": data}))
-def test_whatever_the_text_only_our_errors_come_out(
-    text: str, strictly: bool, hook: bool, context: dict[str, Any]
+def test_arbitrary_source_raises_only_template_or_limit_errors(
+    text: str, is_strict: bool, hook: bool, context: dict[str, Any]
 ) -> None:
-    """Garbage is refused or rendered; nothing else ever happens."""
     with suppress(TemplateError, LimitError):
-        compile_template(text, name="t", strict=strictly, hook=hook).render(context)
+        compile_template(text, name="t", strict=is_strict, hook=hook).render(context)
     with suppress(TemplateError, LimitError):
         unquoted_in_shell(text, name="t")
 
@@ -191,14 +191,14 @@ EXPRESSIONS = (
     "toUppercase a, pkgPathFor a"
 )
 expressions = st.sampled_from(EXPRESSIONS.split(", "))
-heads = st.sampled_from(["if", "unless", "each", "with", "eachAlive"])
+block_helpers = st.sampled_from(["if", "unless", "each", "with", "eachAlive"])
 bodies = st.recursive(
     expressions.map(lambda text: f"{{{{{text}}}}}"),
     lambda inner: st.builds(
-        lambda head, subject, body, other: (
-            f"{{{{#{head} {subject}}}}}{body}{{{{else}}}}{other}{{{{/{head}}}}}"
+        lambda helper, subject, body, else_body: (
+            f"{{{{#{helper} {subject}}}}}{body}{{{{else}}}}{else_body}{{{{/{helper}}}}}"
         ),
-        heads,
+        block_helpers,
         st.sampled_from(["a", "cfg", "this", "../a", "a.v"]),
         st.lists(inner, max_size=3).map("".join),
         inner,
@@ -208,17 +208,15 @@ bodies = st.recursive(
 
 
 @given(bodies, st.booleans(), st.booleans(), st.fixed_dictionaries({"cfg": data, "a": data}))
-def test_whatever_the_data_only_our_errors_come_out(
-    text: str, strictly: bool, hook: bool, context: dict[str, Any]
+def test_arbitrary_context_raises_only_template_or_limit_errors(
+    text: str, is_strict: bool, hook: bool, context: dict[str, Any]
 ) -> None:
-    """A template that is one meets any data."""
     with suppress(TemplateError, LimitError):
-        compile_template(text, name="t", strict=strictly, hook=hook).render(context)
+        compile_template(text, name="t", strict=is_strict, hook=hook).render(context)
 
 
 @given(st.text().filter(lambda text: "{{" not in text and text.isprintable()))
 def test_text_without_tags_renders_to_itself(text: str) -> None:
-    """Nothing but tags has a meaning."""
     assert compile_template(text, name="t", strict=True).render({}) == text
 
 
@@ -230,17 +228,16 @@ def test_text_without_tags_renders_to_itself(text: str) -> None:
     )
 )
 def test_sh_gives_the_shell_exactly_the_value(values: list[str]) -> None:
-    """Quotes, newlines, `$(…)`: one word each, and a list gives several."""
+    """Any string becomes one shell word, and a list becomes one word per entry."""
     template = compile_template(
         "{{#each cfg.x}}{{sh this}} {{/each}}", name="run", strict=True, hook=True
     )
     assert shlex.split(template.render({"cfg": {"x": values}})) == values
-    together = compile_template("{{sh cfg.x}}", name="run", strict=True, hook=True)
-    assert shlex.split(together.render({"cfg": {"x": values}})) == values
+    list_template = compile_template("{{sh cfg.x}}", name="run", strict=True, hook=True)
+    assert shlex.split(list_template.render({"cfg": {"x": values}})) == values
 
 
-def test_attack_config_value_as_command_runs_in_no_strict_hook(tmp_path: Any) -> None:
-    """A value full of shell is written as itself by a real shell, and nothing is run."""
+def test_sh_prevents_command_injection_in_a_real_shell(tmp_path: Any) -> None:
     value = f"'; touch {tmp_path}/a; \"$(touch {tmp_path}/b)`touch {tmp_path}/c` {{{{x}}}}\n$HOME\\"
     script = compile_template("printf %s {{sh cfg.x}}", name="run", strict=True, hook=True).render(
         {"cfg": {"x": value}}
@@ -251,11 +248,11 @@ def test_attack_config_value_as_command_runs_in_no_strict_hook(tmp_path: Any) ->
     assert result.stdout == value
     assert list(tmp_path.iterdir()) == []
     with pytest.raises(TemplateError, match="NUL"):
-        strict("{{sh cfg.x}}", {"cfg": {"x": "a\0b"}}, hook=True)
+        render_strict("{{sh cfg.x}}", {"cfg": {"x": "a\0b"}}, hook=True)
 
 
-def test_attack_a_line_break_in_a_comment_runs_nothing() -> None:
-    """Behind a # the quotes of `sh` hold no lines together; a plain value may stand there."""
+def test_newline_in_a_value_inside_a_shell_comment_is_rejected() -> None:
+    """Quotes have no effect in a comment, so the text after the newline would be executed."""
     template = compile_template("echo a # for {{sh cfg.x}}\n", name="run", strict=True, hook=True)
     assert template.render({"cfg": {"x": "two words"}}) == "echo a # for 'two words'\n"
     with pytest.raises(TemplateError, match="line break"):
@@ -263,7 +260,7 @@ def test_attack_a_line_break_in_a_comment_runs_nothing() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "reads"),
+    ("text", "may_read"),
     [
         ("{{svc.me.ip}} {{cfg.members}} svc.members", False),
         ("{{#each cfg.list}}{{svc.members}}{{this}}{{/each}}", False),
@@ -280,12 +277,14 @@ def test_attack_a_line_break_in_a_comment_runs_nothing() -> None:
         ("{{#if cfg.off}}{{else}}{{len svc.members}}{{/if}}", True),
     ],
 )
-def test_a_template_knows_what_it_cannot_read(text: str, reads: bool) -> None:
-    """A service is not rendered again for such a value, so every way to it must count."""
+def test_may_read_detects_every_way_to_access_a_value(text: str, may_read: bool) -> None:
+    """A service is not rendered again for values that it cannot read, so no access may be
+    missed.
+    """
     template = compile_template(text, name="t", strict=False)
-    assert template.may_read("svc", "members") is reads
+    assert template.may_read("svc", "members") is may_read
     cfg = {"on": True, "off": False, "list": [1]}
     one, two = (
         {"cfg": cfg, "svc": {"members": [{"ip": count, "alive": True}] * count}} for count in (1, 2)
     )
-    assert reads or template.render(one) == template.render(two)
+    assert may_read or template.render(one) == template.render(two)

@@ -1,7 +1,8 @@
-"""hart/template/habitat.py: the same template for Habitat's engine.
+"""Tests for translating Stead's templates so that Habitat's engine can render them.
 
-Habitat's engine is not needed here: ours knows all that it does, so a translation is rendered as it
-is, without `restore`. The last test asks the real one where it is on PATH.
+`translate` replaces extensions such as the `sh` quoting helper, and `restore` reverses that.
+Stead's engine is a superset of Habitat's, so it stands in for Habitat here. The last test uses the
+real `hab` if it is on PATH.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from hypothesis import strategies as st
 from hart.template.engine import compile_template
 from hart.template.habitat import restore, translate
 
-# Every place of a script where a value can stand; `p` prints its arguments, each with an end of its
-# own.
+# This script uses a value in every shell quoting context. `p` prints each argument followed by a
+# separator byte.
 SCRIPT = """\
 #!/bin/sh
 p() { for it in "$@"; do printf '%s\\001' "$it"; done; }
@@ -63,8 +64,8 @@ VALUES: list[Any] = [
 ]
 
 
-def as_habitat(template: str, value: Any) -> str:
-    """What Habitat's engine makes of a translated template."""
+def render_as_habitat(template: str, value: Any) -> str:
+    """Translate a template and render it as Habitat would, without restoring the original."""
     text, obstacles = translate(template, name="run")
     assert obstacles == ()
     return compile_template(
@@ -72,50 +73,48 @@ def as_habitat(template: str, value: Any) -> str:
     ).render({"cfg": {"it": value}})
 
 
-def run(script: str) -> list[str]:
-    done = subprocess.run(
+def run_script(script: str) -> list[str]:
+    """Run a shell script and return the arguments that it printed."""
+    result = subprocess.run(
         ["sh", "-c", script],
         capture_output=True,
         check=True,
         text=True,
         env={"PATH": os.environ["PATH"]},
     )
-    assert done.stderr == ""
-    return done.stdout.split("\001")[:-1]
+    assert result.stderr == ""
+    return result.stdout.split("\001")[:-1]
 
 
-def said(value: Any) -> str:
+def format_value(value: Any) -> str:
     return value if isinstance(value, str) else json.dumps(value)
 
 
-def expected(text: str) -> list[str]:
+def build_expected_output(text: str) -> list[str]:
     return [text, f"<{text}>", f"<{text}>", text.rstrip("\n"), f"<{text}>", f"<{text}>"]
 
 
 @pytest.mark.parametrize("value", VALUES, ids=repr)
-def test_any_value_stays_the_same_wherever_it_stands(value: Any) -> None:
-    """As a word, in quotes of either kind, in a substitution, in here-documents; in a comment it
-    does nothing.
-    """
-    assert run(as_habitat(SCRIPT, value)) == expected(said(value))
+def test_value_is_preserved_in_every_quoting_context(value: Any) -> None:
+    assert run_script(render_as_habitat(SCRIPT, value)) == build_expected_output(
+        format_value(value)
+    )
 
 
 @given(st.text(st.characters(codec="utf-8", exclude_characters="\0\1\r"), max_size=12))
-def test_any_text_stays_the_same(text: str) -> None:
-    """Whatever an operator types."""
-    assert run(
-        as_habitat('p() { printf "%s\\001" "$@"; }\np {{sh cfg.it}} "{{sh cfg.it}}"', text)
+def test_arbitrary_text_is_preserved(text: str) -> None:
+    assert run_script(
+        render_as_habitat('p() { printf "%s\\001" "$@"; }\np {{sh cfg.it}} "{{sh cfg.it}}"', text)
     ) == [text, text]
 
 
 @pytest.mark.parametrize("value", [["a b", "it's", ""], [1, 2], ["one"], []])
-def test_a_list_is_a_word_for_each_entry(value: list[Any]) -> None:
-    """As with `sh` itself."""
-    assert run(
-        as_habitat(
+def test_list_expands_to_one_word_per_entry(value: list[Any]) -> None:
+    assert run_script(
+        render_as_habitat(
             'p() { for it in "$@"; do printf "%s\\001" "$it"; done; }\np {{sh cfg.it}}', value
         )
-    ) == list(map(said, value))
+    ) == list(map(format_value, value))
 
 
 @pytest.mark.parametrize(
@@ -128,14 +127,14 @@ def test_a_list_is_a_word_for_each_entry(value: list[Any]) -> None:
         "no {{cfg.it}} {{! nor }} this",
     ],
 )
-def test_the_authors_text_comes_back(text: str) -> None:
-    """So that our own engine renders it, with its messages, and rejects what it always did."""
+def test_restore_reverses_translate(text: str) -> None:
+    """Stead renders the original template, so its checks and error messages are unchanged."""
     assert restore(translate(text, name="run")[0]) == text
     assert restore(text) == text
 
 
-def test_our_engine_renders_what_the_author_wrote() -> None:
-    """A plain word gets no quotes, which a file that is no shell script may rely on."""
+def test_stead_renders_the_original_template() -> None:
+    """A simple value stays unquoted, which files other than shell scripts may rely on."""
     text, _ = translate("name={{sh cfg.it}}", name="env")
     assert (
         compile_template(text, name="env", strict=True).render({"cfg": {"it": "plain"}})
@@ -143,18 +142,18 @@ def test_our_engine_renders_what_the_author_wrote() -> None:
     )
 
 
-def test_white_space_control_stays() -> None:
-    """Habitat's comments have none, so something else stands for it."""
-    assert as_habitat("a {{~sh cfg.it~}} b", "x") == "a'x'b"
-    assert as_habitat("a {{sh cfg.it~}} b", "x") == "a 'x'b"
+def test_whitespace_control_is_preserved() -> None:
+    """Habitat does not support `~` on comments, so the translation has to emulate it."""
+    assert render_as_habitat("a {{~sh cfg.it~}} b", "x") == "a'x'b"
+    assert render_as_habitat("a {{sh cfg.it~}} b", "x") == "a 'x'b"
 
 
-def test_an_index_gets_its_dot() -> None:
-    """Habitat accepts only a.[0], Stead both."""
+def test_index_syntax_is_rewritten_with_a_dot() -> None:
+    """Habitat accepts only `a.[0]`, while Stead also accepts `a[0]`."""
     assert translate("{{cfg.a[0].b}} {{cfg.a.[0]}} {{sh cfg.a[1]}} x[0]", name="t")[0].startswith(
         "{{cfg.a.[0].b}} {{cfg.a.[0]}} "
     )
-    assert as_habitat("{{sh cfg.it[1]}}", ["x", "y z"]) == "'y z'"
+    assert render_as_habitat("{{sh cfg.it[1]}}", ["x", "y z"]) == "'y z'"
 
 
 @pytest.mark.parametrize(
@@ -176,8 +175,8 @@ def test_an_index_gets_its_dot() -> None:
         ("{{#with svc}}{{#if leader_term}}x{{/if}}{{/with}}", "leader_term"),
     ],
 )
-def test_what_habitat_does_not_know_is_named_with_its_line(text: str, message: str) -> None:
-    """So that a package can be labelled."""
+def test_untranslatable_construct_is_reported_with_its_line(text: str, message: str) -> None:
+    """The package can then be labelled as incompatible with Habitat."""
     (obstacle,) = translate(f"one\n{text}\n", name="t")[1]
     assert obstacle.line == 2
     assert message in obstacle.message
@@ -186,7 +185,7 @@ def test_what_habitat_does_not_know_is_named_with_its_line(text: str, message: s
 @pytest.mark.skipif(shutil.which("hab") is None, reason="Habitat's own program is not on PATH")
 @pytest.mark.parametrize("value", [*VALUES, ["a b", "it's", ""], [1, 2], []], ids=repr)
 def test_habitats_engine_renders_the_same(value: Any, tmp_path: Path) -> None:
-    """`hab plan render` has the supervisor's engine."""
+    """`hab plan render` uses the same engine as Habitat's supervisor."""
     (tmp_path / "run").write_text(translate(SCRIPT, name="run")[0])
     (tmp_path / "default.toml").write_text("")
     (tmp_path / "mock.json").write_text(json.dumps({"cfg": {"it": value}}))
@@ -198,4 +197,4 @@ def test_habitats_engine_renders_the_same(value: Any, tmp_path: Path) -> None:
         capture_output=True,
         env={**os.environ, "HAB_LICENSE": "accept-no-persist"},
     )
-    assert (tmp_path / "out" / "run").read_text() == as_habitat(SCRIPT, value)
+    assert (tmp_path / "out" / "run").read_text() == render_as_habitat(SCRIPT, value)

@@ -1,4 +1,7 @@
-"""hart/template/leader.py: values of a leader that may not be there."""
+"""Tests for the lint that finds unguarded uses of a service group's leader in templates.
+
+A group can be without a leader, so `svc.leader.*` needs a guard such as `{{#if svc.leader}}`.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +25,8 @@ from hart.template.engine import leader_of, untested_leaders
         "{{#if bind.db}}{{bind.db.leader.sys.ip}}{{/if}}",
     ],
 )
-def test_a_value_of_a_leader_needs_a_test(text: str) -> None:
-    """Else the rendered file keeps its last leader when there is none."""
+def test_unguarded_leader_access_is_reported(text: str) -> None:
+    """Without a guard, the rendered file would keep the previous leader while there is none."""
     ((line, path),) = untested_leaders(f"a\n{text}", name="t")
     assert line == 2
     assert "leader." in path
@@ -50,7 +53,7 @@ def test_a_value_of_a_leader_needs_a_test(text: str) -> None:
         "{{#if bind.leader}}{{bind.leader.first.sys.ip}}{{/if}}",
     ],
 )
-def test_what_is_tested_or_is_no_leader_is_fine(text: str) -> None:
+def test_guarded_or_unrelated_access_is_not_reported(text: str) -> None:
     """`svc.me.leader` and `svc.me.follower` are both false while there is no leader."""
     assert untested_leaders(text, name="t") == []
 
@@ -63,7 +66,7 @@ def test_what_is_tested_or_is_no_leader_is_fine(text: str) -> None:
         ("../leader.cfg", "../leader"),
     ],
 )
-def test_the_advice_tests_for_the_leader_that_is_used(value: str, leader: str) -> None:
-    """A test for the leader of another group does not help."""
+def test_suggested_guard_names_the_accessed_leader(value: str, leader: str) -> None:
+    """A guard on another group's leader would not help."""
     assert leader_of(value) == leader
     assert untested_leaders(f"{{{{#if {leader}}}}}{{{{{value}}}}}{{{{/if}}}}", name="t") == []

@@ -1,4 +1,4 @@
-"""hart/template/lexer.py: text and tags, white space, escapes, comments, raw blocks."""
+"""Tests for the Handlebars lexer: tags, whitespace control, escapes, comments and raw blocks."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from hart.template.source import TemplateSource
 from steadlib.errors import LimitError, TemplateError
 
 
-def texts(text: str) -> list[str]:
-    """The literal text that is left between the tags."""
+def lex_literals(text: str) -> list[str]:
+    """Return the literal text between the tags."""
     return [piece for piece in pieces(TemplateSource("t", text)) if isinstance(piece, str)]
 
 
-def kinds(text: str) -> list[TagKind]:
+def lex_tag_kinds(text: str) -> list[TagKind]:
     return [piece.kind for piece in pieces(TemplateSource("t", text)) if isinstance(piece, Tag)]
 
 
@@ -38,13 +38,12 @@ def kinds(text: str) -> list[TagKind]:
         ("{{/x}}", TagKind.CLOSE),
     ],
 )
-def test_each_form_of_tag_has_its_kind(text: str, kind: TagKind) -> None:
-    """The first characters of a tag determine it."""
-    assert kinds(text) == [kind]
+def test_tag_kind_is_recognised(text: str, kind: TagKind) -> None:
+    assert lex_tag_kinds(text) == [kind]
 
 
 @pytest.mark.parametrize(
-    ("text", "left"),
+    ("text", "expected"),
     [
         ("a \n {{~x~}} \n b", ["a", "b"]),
         ("a {{~x}} b", ["a", " b"]),
@@ -54,13 +53,12 @@ def test_each_form_of_tag_has_its_kind(text: str, kind: TagKind) -> None:
         ("a {{~#x~}} b {{~/x~}} c", ["a", "b", "c"]),
     ],
 )
-def test_a_tilde_takes_all_white_space_on_its_side(text: str, left: list[str]) -> None:
-    """White space control."""
-    assert texts(text) == left
+def test_tilde_strips_adjacent_whitespace(text: str, expected: list[str]) -> None:
+    assert lex_literals(text) == expected
 
 
 @pytest.mark.parametrize(
-    ("text", "left"),
+    ("text", "expected"),
     [
         ("a\n{{#x}}\nb\n{{/x}}\nc", ["a\n", "b\n", "c"]),
         ("a\n  {{#x}}  \nb\n\t{{/x}}\t\nc", ["a\n", "b\n", "c"]),
@@ -76,44 +74,42 @@ def test_a_tilde_takes_all_white_space_on_its_side(text: str, left: list[str]) -
         ("{{#x}}{{#y}}\na", ["\na"]),
     ],
 )
-def test_a_block_or_comment_alone_on_its_line_takes_the_line_with_it(
-    text: str, left: list[str]
+def test_line_with_a_standalone_block_tag_or_comment_is_removed(
+    text: str, expected: list[str]
 ) -> None:
-    """Standalone lines are removed whole; a mustache that writes something never is."""
-    assert texts(text) == left
+    """A line with an output tag is never removed."""
+    assert lex_literals(text) == expected
 
 
 def test_an_escaped_tag_is_text() -> None:
-    r"""`\{{` is a literal `{{`; the next live tag is live again."""
-    assert texts(r"a \{{x}} b {{y}}") == ["a {{x}} b "]
-    assert texts(r"\{{{{raw}}}}") == ["{{{{raw}}}}"]
+    r"""`\{{` is a literal `{{` and does not affect later tags."""
+    assert lex_literals(r"a \{{x}} b {{y}}") == ["a {{x}} b "]
+    assert lex_literals(r"\{{{{raw}}}}") == ["{{{{raw}}}}"]
 
 
 def test_one_of_two_backslashes_before_a_tag_is_removed() -> None:
     r"""`\\{{x}}` is a backslash and a value."""
-    assert texts("\\\\{{x}}") == ["\\"]
-    assert texts("\\\\\\{{x}}") == ["\\\\"]
+    assert lex_literals("\\\\{{x}}") == ["\\"]
+    assert lex_literals("\\\\\\{{x}}") == ["\\\\"]
 
 
-def test_a_comment_may_hold_braces_when_it_is_long() -> None:
-    """`{{!-- --}}` ends at its own end, `{{! }}` at the first braces."""
-    assert texts("a{{!-- {{x}} --}}b") == ["a", "b"]
-    assert texts("a{{! {{x}} b") == ["a", " b"]
-    assert texts("a{{!-- x }}b") == ["a", "b"], "without --}} it is a short comment"
+def test_long_comment_may_contain_braces() -> None:
+    """`{{!--` ends at `--}}`, whereas `{{!` ends at the first `}}`."""
+    assert lex_literals("a{{!-- {{x}} --}}b") == ["a", "b"]
+    assert lex_literals("a{{! {{x}} b") == ["a", " b"]
+    assert lex_literals("a{{!-- x }}b") == ["a", "b"], "without --}} it is a short comment"
 
 
-def test_a_raw_block_is_text_whatever_it_holds() -> None:
-    """Nothing inside of four braces is looked at."""
-    assert texts("a {{{{raw}}}} {{x}} {{{y}}} \\{{ {{{{/raw}}}} b") == [
+def test_raw_block_content_is_literal_text() -> None:
+    assert lex_literals("a {{{{raw}}}} {{x}} {{{y}}} \\{{ {{{{/raw}}}} b") == [
         "a ",
         " {{x}} {{{y}}} \\{{ ",
         " b",
     ]
 
 
-def test_strings_may_hold_braces() -> None:
-    """The end of a tag is the first one outside of strings."""
-    assert texts("""{{f "}}" '}}'}}b""") == ["b"]
+def test_string_argument_may_contain_closing_braces() -> None:
+    assert lex_literals("""{{f "}}" '}}'}}b""") == ["b"]
 
 
 @pytest.mark.parametrize(
@@ -133,15 +129,13 @@ def test_strings_may_hold_braces() -> None:
         ("{{a {{b}}", "next one opens"),
     ],
 )
-def test_what_is_no_tag_is_refused_with_its_line(text: str, cause: str) -> None:
-    """With the reason and the place."""
+def test_malformed_tag_is_reported_with_its_line(text: str, cause: str) -> None:
     with pytest.raises(TemplateError, match=cause) as caught:
         pieces(TemplateSource("t", text))
     assert caught.value.data["line"] == text.count("\n") + 1
 
 
-def test_words_are_capped() -> None:
-    """A template cannot make the compiler work without end."""
+def test_token_count_is_limited() -> None:
     with pytest.raises(LimitError, match="tokens"):
         pieces(TemplateSource("t", "{{a}}" * 60_000))
 
@@ -156,9 +150,7 @@ def test_words_are_capped() -> None:
         "\\{{" * 100_000,
     ],
 )
-def test_hostile_text_takes_time_in_proportion(text: str) -> None:
-    """No construct makes the lexer look at the same text again and again (the test's timeout is the
-    judge).
-    """
+def test_pathological_input_is_lexed_in_linear_time(text: str) -> None:
+    """Quadratic behaviour would show as a test timeout."""
     with suppress(TemplateError):
         pieces(TemplateSource("t", text))

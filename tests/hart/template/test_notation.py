@@ -1,4 +1,4 @@
-"""hart/template/notation.py: JSON, TOML and YAML that read back as the same value."""
+"""Tests for the serialisers behind the `toJson`, `toToml` and `toYaml` template helpers."""
 
 from __future__ import annotations
 
@@ -29,22 +29,21 @@ values = st.recursive(
 
 
 @given(values)
-def test_json_reads_back(value: Any) -> None:
-    """toJson is JSON."""
+def test_json_round_trips(value: Any) -> None:
     assert json.loads(to_json(value)) == value
 
 
 @given(values)
-def test_toml_reads_back(value: Any) -> None:
-    """toToml of a table is a document, of anything else a value."""
+def test_toml_round_trips(value: Any) -> None:
+    """A table is written as a document, and anything else as an inline value."""
     if isinstance(value, dict):
         assert tomllib.loads(to_toml(value)) == value
     else:
         assert tomllib.loads(f"x = {to_toml(value)}") == {"x": value}
 
 
-def test_dates_are_themselves_in_toml_and_text_elsewhere() -> None:
-    """JSON and YAML have no dates that all readers share."""
+def test_dates_are_native_in_toml_and_strings_in_json_and_yaml() -> None:
+    """JSON and YAML have no portable date type."""
     data = {"d": date(2024, 1, 2), "t": time(3, 4), "m": datetime(2024, 1, 2, tzinfo=UTC)}
     assert tomllib.loads(to_toml(data)) == data
     assert to_toml([data["d"]]) == "[2024-01-02]"
@@ -56,16 +55,16 @@ def test_dates_are_themselves_in_toml_and_text_elsewhere() -> None:
     assert to_yaml(data) == "d: '2024-01-02'\nt: '03:04:00'\nm: '2024-01-02T00:00:00Z'\n"
 
 
-def test_numbers_without_end() -> None:
-    """NaN and infinities: null in JSON, words in YAML and TOML."""
+def test_nan_and_infinity_are_serialised() -> None:
+    """JSON cannot represent them, so they become null there."""
     data = [float("nan"), float("inf"), float("-inf")]
     assert json.loads(to_json(data)) == [None, None, None]
     assert to_yaml(data) == "- .nan\n- .inf\n- -.inf\n"
     assert to_toml(data) == "[nan, inf, -inf]"
 
 
-def test_yaml_of_nested_values() -> None:
-    """Block style, lists at their key's indent, the empty ones in flow style."""
+def test_nested_yaml_uses_block_style() -> None:
+    """Lists are not indented below their key. Empty collections use flow style."""
     data = {
         "web": {
             "ports": [80, 443],
@@ -86,7 +85,7 @@ def test_yaml_of_nested_values() -> None:
 
 
 @pytest.mark.parametrize(
-    ("value", "written"),
+    ("value", "expected"),
     [
         ("plain", "plain"),
         ("two words", "two words"),
@@ -117,16 +116,13 @@ def test_yaml_of_nested_values() -> None:
         ("é", "'é'"),
     ],
 )
-def test_a_yaml_string_is_quoted_unless_no_reader_could_mistake_it(
-    value: str, written: str
-) -> None:
-    """What looks like another type, or like syntax, is in quotes."""
-    assert yaml_string(value) == written
+def test_ambiguous_yaml_string_is_quoted(value: str, expected: str) -> None:
+    """A string is ambiguous if it resembles another type or YAML syntax."""
+    assert yaml_string(value) == expected
 
 
-def test_what_is_no_data_is_refused() -> None:
-    """Objects, keys that are no strings, null in TOML, keys that YAML wants in another form."""
-    for write, value in (
+def test_unrepresentable_value_is_rejected() -> None:
+    for serialize, value in (
         (to_json, object()),
         (to_json, {1: 2}),
         (to_toml, {"a": [None]}),
@@ -134,10 +130,10 @@ def test_what_is_no_data_is_refused() -> None:
         (to_yaml, {"k" * 200: 1}),
     ):
         with pytest.raises(HelperError):
-            write(value)
+            serialize(value)
 
 
 @given(values | st.lists(text) | st.none())
-def test_json_is_that_of_the_standard_library(value: Any) -> None:
-    """Byte for byte: another form would change the files of running services."""
+def test_json_matches_the_standard_library_byte_for_byte(value: Any) -> None:
+    """Any change in formatting would rewrite the files of running services."""
     assert to_json(value) == json.dumps(value, indent=2, ensure_ascii=False)

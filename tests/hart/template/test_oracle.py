@@ -1,7 +1,7 @@
-"""The compiled template against an obviously right, slow reading of the same tree.
+"""Compare the template compiler with a simple reference interpreter.
 
-The tree is made here, written as a template, and rendered twice: by the engine, and by `expected`,
-which keeps a list of contexts and follows the rules of Handlebars word by word.
+Hypothesis generates a syntax tree. The engine renders the tree's source text, while `interpret`
+applies the Handlebars rules directly to the tree, using a stack of contexts.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from hart.template.engine import compile_template
 
 
 @dataclass(frozen=True)
-class Name:
-    """A path: so many `../`, then keys."""
+class VariablePath:
+    """A variable path that consists of `up` times `../`, followed by keys."""
 
     up: int
     keys: tuple[str, ...]
@@ -27,42 +27,41 @@ class Name:
 
 
 @dataclass(frozen=True)
-class Say:
-    words: str
+class TextNode:
+    text: str
 
 
 @dataclass(frozen=True)
-class Put:
-    name: Name
+class OutputNode:
+    name: VariablePath
 
 
 @dataclass(frozen=True)
-class Part:
-    """A block: head, subject, body, else."""
+class BlockNode:
+    """A block such as `{{#if name}}body{{else}}else_body{{/if}}`."""
 
-    head: str
-    name: Name
+    helper: str
+    name: VariablePath
     body: tuple[Any, ...]
-    other: tuple[Any, ...] | None
+    else_body: tuple[Any, ...] | None
 
 
-def written(nodes: tuple[Any, ...]) -> str:
+def to_source(nodes: tuple[Any, ...]) -> str:
     out = ""
     for node in nodes:
-        if isinstance(node, Say):
-            out += node.words
-        elif isinstance(node, Put):
+        if isinstance(node, TextNode):
+            out += node.text
+        elif isinstance(node, OutputNode):
             out += f"{{{{{node.name}}}}}"
         else:
-            other = "" if node.other is None else "{{else}}" + written(node.other)
-            out += (
-                f"{{{{#{node.head} {node.name}}}}}{written(node.body)}{other}{{{{/{node.head}}}}}"
-            )
+            else_body = "" if node.else_body is None else "{{else}}" + to_source(node.else_body)
+            out += f"{{{{#{node.helper} {node.name}}}}}"
+            out += f"{to_source(node.body)}{else_body}{{{{/{node.helper}}}}}"
     return out
 
 
-def found(name: Name, contexts: list[Any]) -> Any:
-    """None for what is not there, which looks the same in lenient templates."""
+def resolve(name: VariablePath, contexts: list[Any]) -> Any:
+    """Look up a path. Return None if it is undefined, which lenient mode treats like null."""
     value = contexts[max(len(contexts) - 1 - name.up, 0)]
     for key in name.keys:
         if isinstance(value, dict):
@@ -74,33 +73,37 @@ def found(name: Name, contexts: list[Any]) -> Any:
     return value
 
 
-def shown(value: Any) -> str:
+def format_value(value: Any) -> str:
     if value is None:
         return ""
     if isinstance(value, bool):
         return {True: "true", False: "false"}[value]
     if isinstance(value, list):
-        return "[" + ", ".join(shown(entry) for entry in value) + "]"
+        return "[" + ", ".join(format_value(entry) for entry in value) + "]"
     return "[object]" if isinstance(value, dict) else str(value)
 
 
-def expected(nodes: tuple[Any, ...], contexts: list[Any]) -> str:
+def interpret(nodes: tuple[Any, ...], contexts: list[Any]) -> str:
     out = ""
     for node in nodes:
-        if isinstance(node, Say):
-            out += node.words
+        if isinstance(node, TextNode):
+            out += node.text
             continue
-        value = found(node.name, contexts)
-        if isinstance(node, Put):
-            out += shown(value)
+        value = resolve(node.name, contexts)
+        if isinstance(node, OutputNode):
+            out += format_value(value)
             continue
-        other = node.other or ()
-        if node.head == "if":
-            out += expected(node.body if value else other, contexts)
-        elif node.head == "unless":
-            out += expected(other if value else node.body, contexts)
-        elif node.head == "with":
-            out += expected(node.body, [*contexts, value]) if value else expected(other, contexts)
+        else_body = node.else_body or ()
+        if node.helper == "if":
+            out += interpret(node.body if value else else_body, contexts)
+        elif node.helper == "unless":
+            out += interpret(else_body if value else node.body, contexts)
+        elif node.helper == "with":
+            out += (
+                interpret(node.body, [*contexts, value])
+                if value
+                else interpret(else_body, contexts)
+            )
         else:
             entries = (
                 value
@@ -110,22 +113,22 @@ def expected(nodes: tuple[Any, ...], contexts: list[Any]) -> str:
                 else []
             )
             for entry in entries:
-                out += expected(node.body, [*contexts, entry])
+                out += interpret(node.body, [*contexts, entry])
             if not entries:
-                out += expected(other, contexts)
+                out += interpret(else_body, contexts)
     return out
 
 
 keys = st.sampled_from(["a", "b", "0", "1"])
-names = st.builds(Name, st.integers(0, 3), st.lists(keys, max_size=2).map(tuple)).filter(
+names = st.builds(VariablePath, st.integers(0, 3), st.lists(keys, max_size=2).map(tuple)).filter(
     # `{{0}}` is a number
     lambda name: name.up == 0 if not name.keys else name.up > 0 or not name.keys[0].isdigit()
 )
-says = st.builds(Say, st.text("xy, -", min_size=1, max_size=4))
+text_nodes = st.builds(TextNode, st.text("xy, -", min_size=1, max_size=4))
 nodes = st.recursive(
-    says | st.builds(Put, names),
+    text_nodes | st.builds(OutputNode, names),
     lambda inner: st.builds(
-        Part,
+        BlockNode,
         st.sampled_from(["if", "unless", "each", "with"]),
         names,
         st.lists(inner, max_size=3).map(tuple),
@@ -143,9 +146,8 @@ contexts = st.dictionaries(keys, data, max_size=4)
 
 
 @given(st.lists(nodes, max_size=5).map(tuple), contexts)
-def test_compiled_and_read_slowly_are_the_same(
+def test_compiled_template_matches_the_reference_interpreter(
     tree: tuple[Any, ...], context: dict[str, Any]
 ) -> None:
-    """The compiler's scopes, tests and loops follow the rules."""
-    template = compile_template(written(tree), name="t", strict=False)
-    assert template.render(context) == expected(tree, [context])
+    template = compile_template(to_source(tree), name="t", strict=False)
+    assert template.render(context) == interpret(tree, [context])

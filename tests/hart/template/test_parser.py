@@ -1,4 +1,4 @@
-"""hart/template/parser.py: the tree, and complaints that name both places."""
+"""Tests for the Handlebars parser's syntax tree and error messages."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from hart.template.source import TemplateSource
 from steadlib.errors import LimitError, TemplateError
 
 
-def only(text: str) -> Output | Block:
+def parse_single_node(text: str) -> Output | Block:
     (node,) = parse(TemplateSource("t", text))
     assert isinstance(node, Output | Block)
     return node
 
 
-def expression(text: str) -> Expression:
-    node = only(f"{{{{{text}}}}}")
+def parse_expression(text: str) -> Expression:
+    node = parse_single_node(f"{{{{{text}}}}}")
     assert isinstance(node, Output)
     return node.expression
 
@@ -50,11 +50,10 @@ def expression(text: str) -> Expression:
         ("@root.a.b", ("a", "b"), 0, False, True, False),
     ],
 )
-def test_paths(
+def test_path_syntax_is_parsed(
     text: str, keys: tuple[str, ...], up: int, local: bool, root: bool, here: bool
 ) -> None:
-    """Every way to write a path."""
-    path = expression(text)
+    path = parse_expression(text)
     assert isinstance(path, Path)
     assert (path.keys, path.up, path.local, path.root, path.here) == (keys, up, local, root, here)
 
@@ -62,10 +61,9 @@ def test_paths(
 @pytest.mark.parametrize(
     "text", ["a..b", "a.", "a/../b", "[a]b", "@", "@root.", "a.[", "a[0]b", "...", "/a"]
 )
-def test_what_is_no_path_is_refused(text: str) -> None:
-    """A path that leads to no key is an error, not nothing."""
+def test_malformed_path_is_rejected(text: str) -> None:
     with pytest.raises(TemplateError):
-        expression(text)
+        parse_expression(text)
 
 
 @pytest.mark.parametrize(
@@ -85,9 +83,9 @@ def test_what_is_no_path_is_refused(text: str) -> None:
         ("null", None),
     ],
 )
-def test_literals(text: str, value: object) -> None:
-    """Strings with the escapes of JSON, numbers, words."""
-    call = expression(f"f {text}")
+def test_literal_is_parsed(text: str, value: object) -> None:
+    """Strings use JSON escapes."""
+    call = parse_expression(f"f {text}")
     assert isinstance(call, HelperCall)
     (literal,) = call.arguments
     assert isinstance(literal, Literal)
@@ -96,24 +94,22 @@ def test_literals(text: str, value: object) -> None:
 
 
 @pytest.mark.parametrize("text", [r'f "\q"', r'f "\ud800"', "f 1e999", "f " + "9" * 50])
-def test_a_literal_that_means_nothing_is_refused(text: str) -> None:
-    """An escape that JSON does not know, half a character, a number without end."""
+def test_invalid_literal_is_rejected(text: str) -> None:
+    """The cases are an unknown escape, a lone surrogate and numbers that are too large."""
     with pytest.raises(TemplateError):
-        expression(text)
+        parse_expression(text)
 
 
-def test_a_helper_takes_values_then_named_ones_and_nests() -> None:
-    """`helper a (helper b) name=c`."""
-    call = expression("f a.b (g 'x' (h)) n=1 m=(g)")
+def test_helper_call_has_positional_named_and_nested_arguments() -> None:
+    call = parse_expression("f a.b (g 'x' (h)) n=1 m=(g)")
     assert isinstance(call, HelperCall)
     assert call.name == "f"
     assert [type(argument) for argument in call.arguments] == [Path, HelperCall]
     assert [name for name, _ in call.hash] == ["n", "m"]
 
 
-def test_blocks_nest_and_know_their_parts() -> None:
-    """Body, else, parameters."""
-    block = only("{{#each a as |v k|}}x{{else}}y{{/each}}")
+def test_block_has_parameters_a_body_and_an_else_branch() -> None:
+    block = parse_single_node("{{#each a as |v k|}}x{{else}}y{{/each}}")
     assert isinstance(block, Block)
     assert (block.helper, block.params, len(block.body), block.inverse is not None) == (
         "each",
@@ -124,8 +120,8 @@ def test_blocks_nest_and_know_their_parts() -> None:
 
 
 def test_an_else_with_a_helper_chains() -> None:
-    """`{{else if}}` is a block in the inverse that ends with its parent."""
-    block = only("{{#if a}}1{{else if b}}2{{else unless c}}3{{else}}4{{/if}}")
+    """`{{else if}}` opens a nested block in the else branch, which closes with its parent."""
+    block = parse_single_node("{{#if a}}1{{else if b}}2{{else unless c}}3{{else}}4{{/if}}")
     assert isinstance(block, Block)
     assert block.inverse is not None
     (second,) = block.inverse
@@ -138,16 +134,14 @@ def test_an_else_with_a_helper_chains() -> None:
 
 
 def test_a_caret_is_else_or_opens_an_inverted_section() -> None:
-    """`{{^}}` is else; `{{^name}}` is an inverted section; with a block helper's name inside a
-    block it continues that block.
-    """
-    with_else = only("{{#if a}}1{{^}}2{{/if}}")
+    """`{{^}}` means else, `{{^name}}` inverts a section, and `{{^if}}` in a block means else if."""
+    with_else = parse_single_node("{{#if a}}1{{^}}2{{/if}}")
     assert isinstance(with_else, Block)
     assert with_else.inverse is not None
-    inverted = only("{{^a}}1{{/a}}")
+    inverted = parse_single_node("{{^a}}1{{/a}}")
     assert isinstance(inverted, Block)
     assert (inverted.helper, inverted.inverted) == (None, True)
-    chained = only("{{#if a}}1{{^if b}}2{{/if}}")
+    chained = parse_single_node("{{#if a}}1{{^if b}}2{{/if}}")
     assert isinstance(chained, Block)
     assert chained.inverse is not None
 
@@ -176,8 +170,8 @@ def test_a_caret_is_else_or_opens_an_inverted_section() -> None:
         ("{{#(f)}}{{/f}}", "a block needs a name", 1),
     ],
 )
-def test_a_complaint_names_the_places(text: str, cause: str, line: int) -> None:
-    """Unclosed and mismatched blocks name both places."""
+def test_syntax_error_reports_its_line(text: str, cause: str, line: int) -> None:
+    """An unclosed or mismatched block reports both where it starts and where the error occurs."""
     with pytest.raises(TemplateError, match=cause) as caught:
         parse(TemplateSource("t", text))
     assert caught.value.data["line"] == line
@@ -185,7 +179,7 @@ def test_a_complaint_names_the_places(text: str, cause: str, line: int) -> None:
 
 
 def test_depth_and_counts_are_capped() -> None:
-    """Nothing that follows can recurse far."""
+    """The parser's limits also bound recursion in the compiler."""
     for text in (
         "{{#if a}}" * 17 + "{{/if}}" * 17,
         "{{#if a}}" + "{{else if a}}" * 101 + "{{/if}}",

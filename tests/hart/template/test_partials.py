@@ -1,4 +1,4 @@
-"""A configuration template can include other templates of its directory."""
+"""Tests for partials (`{{> name}}`), with which one configuration template includes another."""
 
 import pytest
 
@@ -62,7 +62,7 @@ def test_the_expansion_is_limited(text, error):
         compile_with_partials(text)
 
 
-def test_a_hook_has_no_partials():
+def test_hooks_cannot_use_partials():
     with pytest.raises(TemplateError):
         compile_template("{{> port}}", name="run", strict=True, hook=True)
 

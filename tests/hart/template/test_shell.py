@@ -1,4 +1,7 @@
-"""hart/template/shell.py: what a hook writes into shell."""
+"""Tests for the lint that finds unquoted template values in hooks, which are shell scripts.
+
+Values from outside the package can inject commands unless the `sh` helper quotes them.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from hart.template.engine import unquoted_in_shell
 from steadlib.errors import TemplateError
 
 
-def found(text: str) -> list[str]:
+def find_unquoted(text: str) -> list[str]:
     return [finding.expression for finding in unquoted_in_shell(text, name="run")]
 
 
@@ -28,9 +31,9 @@ def found(text: str) -> list[str]:
         "{{@root.cfg.x}}",
     ],
 )
-def test_values_from_outside_the_package_are_found(expression: str) -> None:
-    """Configuration, binds, the service's and the host's facts, however they are written."""
-    assert found(f"a\n{expression} {{{{sh cfg.y}}}}") == [expression]
+def test_unquoted_external_value_is_reported(expression: str) -> None:
+    """Configuration, binds, and service or host data all come from outside the package."""
+    assert find_unquoted(f"a\n{expression} {{{{sh cfg.y}}}}") == [expression]
 
 
 @pytest.mark.parametrize(
@@ -50,29 +53,31 @@ def test_values_from_outside_the_package_are_found(expression: str) -> None:
         "{{#each pkg.deps as |dep|}}{{dep.name}}{{/each}}",
     ],
 )
-def test_what_cannot_carry_shell_is_left_alone(text: str) -> None:
-    """Quoted values, the package's own facts, tests, places in a loop, arguments of blocks."""
-    assert found(text) == []
+def test_safe_expression_is_not_reported(text: str) -> None:
+    """Quoted values, package data, comparisons, loop indexes and block arguments are safe."""
+    assert find_unquoted(text) == []
 
 
 def test_values_are_followed_through_blocks() -> None:
-    """Where a block's value comes from decides for what is inside of it."""
-    assert found("{{#each cfg.list}}{{this}}{{@key}}{{../pkg.path}}{{/each}}") == [
+    """A value inside a block is trusted only if the block's subject is trusted."""
+    assert find_unquoted("{{#each cfg.list}}{{this}}{{@key}}{{../pkg.path}}{{/each}}") == [
         "{{this}}",
         "{{@key}}",
     ]
-    assert found("{{#with pkg as |p|}}{{p.path}}{{../cfg.x}}{{else}}{{cfg.y}}{{/with}}") == [
+    assert find_unquoted(
+        "{{#with pkg as |p|}}{{p.path}}{{../cfg.x}}{{else}}{{cfg.y}}{{/with}}"
+    ) == [
         "{{../cfg.x}}",
         "{{cfg.y}}",
     ]
-    assert found(
+    assert find_unquoted(
         "{{#eachAlive svc.members as |m|}}{{m.ip}}{{/eachAlive}}{{#bind.x}}{{ip}}{{/bind.x}}"
     ) == ["{{m.ip}}", "{{ip}}"]
-    assert found("{{^cfg.x}}{{cfg.y}}{{/cfg.x}}") == ["{{cfg.y}}"]
+    assert find_unquoted("{{^cfg.x}}{{cfg.y}}{{/cfg.x}}") == ["{{cfg.y}}"]
 
 
 @pytest.mark.parametrize(
-    ("text", "inside"),
+    ("text", "is_inside_quotes"),
     [
         ('echo "{{sh cfg.x}}"', True),
         ("echo '{{sh cfg.x}}'", True),
@@ -83,17 +88,16 @@ def test_values_are_followed_through_blocks() -> None:
         ("'\n{{sh cfg.x}}", False),
     ],
 )
-def test_sh_inside_quotes_is_found(text: str, inside: bool) -> None:
-    """The quotes that sh adds protect only outside of others."""
+def test_sh_inside_quotes_is_reported(text: str, is_inside_quotes: bool) -> None:
+    """The quotes that `sh` adds have no effect inside other quotes."""
     assert [
         finding.expression
         for finding in unquoted_in_shell(text, name="run")
         if "cfg" in finding.expression
-    ] == (["{{sh cfg.x}}"] if inside else [])
+    ] == (["{{sh cfg.x}}"] if is_inside_quotes else [])
 
 
-def test_a_finding_has_the_place_and_a_suggestion() -> None:
-    """Line, reason, suggestion."""
+def test_finding_has_a_line_a_reason_and_a_suggestion() -> None:
     first, second, third = unquoted_in_shell(
         "a\n{{cfg.x}} {{toJson cfg.y}}\n'{{sh cfg.z}}'", name="run"
     )
@@ -103,7 +107,6 @@ def test_a_finding_has_the_place_and_a_suggestion() -> None:
     assert "interpret" in first.reason
 
 
-def test_a_hook_that_is_no_template_is_refused() -> None:
-    """The same errors as when it is compiled."""
+def test_template_syntax_error_is_raised() -> None:
     with pytest.raises(TemplateError):
         unquoted_in_shell("{{#if x}}", name="run")

@@ -1,4 +1,4 @@
-"""hart/template/shellplace.py: where in a script a text would stand."""
+"""Tests for detecting the quoting context (`ShellPlace`) of a template tag in a shell script."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ import pytest
 from hart.template.shellplace import ShellPlace, places
 
 
-def found(text: str) -> list[ShellPlace]:
+def find_tag_contexts(text: str) -> list[ShellPlace]:
     return list(places(text, [match.span() for match in re.finditer("{{.*?}}", text)]).values())
 
 
 @pytest.mark.parametrize(
-    ("text", "place"),
+    ("text", "expected"),
     [
         ("echo {{x}}", ShellPlace.WORD),
         ("echo '{{x}}'", ShellPlace.SINGLE),
@@ -42,11 +42,13 @@ def found(text: str) -> list[ShellPlace]:
         ("echo $((1 << b))\n{{x}}", ShellPlace.WORD),
     ],
 )
-def test_a_place_is_what_the_shell_makes_of_it(text: str, place: ShellPlace) -> None:
-    """Over lines, with command substitutions and here-documents."""
-    assert found(text) == [place]
+def test_quoting_context_is_detected(text: str, expected: ShellPlace) -> None:
+    assert find_tag_contexts(text) == [expected]
 
 
-def test_tags_are_opaque() -> None:
-    """Quotes in a tag are the template's, not the shell's."""
-    assert found("{{'}} '{{\"}}' {{x}}") == [ShellPlace.WORD, ShellPlace.SINGLE, ShellPlace.WORD]
+def test_quotes_inside_tags_are_ignored() -> None:
+    assert find_tag_contexts("{{'}} '{{\"}}' {{x}}") == [
+        ShellPlace.WORD,
+        ShellPlace.SINGLE,
+        ShellPlace.WORD,
+    ]

@@ -1,4 +1,8 @@
-"""hart/template/vocabulary.py: each helper by its table."""
+"""Tests for the built-in Handlebars helpers.
+
+`pkgPathFor` returns the installation directory of a dependency, and `sh` quotes a value for the
+shell.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ def render(text: str, *, strict: bool = True) -> str:
 
 
 @pytest.mark.parametrize(
-    ("call", "result"),
+    ("call", "expected"),
     [
         ("lookup table key", "[1]"),
         ("lookup list 1", "1"),
@@ -88,9 +92,8 @@ def render(text: str, *, strict: bool = True) -> str:
         ("sh table.b", "1"),
     ],
 )
-def test_helpers(call: str, result: str) -> None:
-    """What each gives, as output and inside of a test."""
-    assert render(f"{{{{{call}}}}}") == result
+def test_helper_returns_the_expected_output(call: str, expected: str) -> None:
+    assert render(f"{{{{{call}}}}}") == expected
 
 
 @pytest.mark.parametrize(
@@ -107,22 +110,20 @@ def test_helpers(call: str, result: str) -> None:
         ("toToml (lookup list 99)", "cannot serialize null as TOML"),
     ],
 )
-def test_what_a_helper_cannot_use_is_an_error_at_its_place(call: str, cause: str) -> None:
-    """The helper and the reason, with line and column."""
+def test_invalid_argument_is_reported_with_line_and_column(call: str, cause: str) -> None:
     with pytest.raises(TemplateError, match=cause) as caught:
         render(f"a\n{{{{{call}}}}}")
     assert (caught.value.data["line"], caught.value.data["column"]) == (2, 3)
 
 
-def test_the_error_for_a_missing_dependency_lists_those_that_there_are() -> None:
-    """The next act is to add it to the plan."""
+def test_unknown_dependency_error_lists_the_declared_dependencies() -> None:
     with pytest.raises(TemplateError) as caught:
         render("{{pkgPathFor 'core/zlib'}}")
     assert "core/glibc, core/openssl" in caught.value.next
 
 
-def test_lenient_helpers_take_what_is_missing_for_nothing() -> None:
-    """As templates that Habitat would render half-way."""
+def test_lenient_helpers_treat_missing_values_as_empty() -> None:
+    """Habitat would render such templates only in part."""
     assert (
         render(
             "[{{pkgPathFor 'core/zlib'}}{{toUppercase x}}{{strJoin x ','}}{{strConcat x}}{{lookup "

@@ -1,4 +1,7 @@
-"""Small packages for tests: a tree on the disk, its metafiles, the signed artifact."""
+"""Build small test packages: a directory tree, its metafiles and the signed artifact.
+
+Metafiles, such as IDENT and TDEPS, hold a package's metadata. An artifact is a `.hart` file.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ OTHER = generate_signing_pair("evil", RELEASE, seed=bytes([1]) * 32)
 
 
 def trust(key: KeyName) -> PublicSigningKey:
-    """A key cache that has the keys of acme and evil."""
+    """Return the public key of the origin `acme` or `evil`, as a key cache would."""
     for secret in (KEY, OTHER):
         if secret.key == key:
             return secret.public
@@ -39,7 +42,7 @@ def ident(name: str = "web", version: str = "1.0", release: str = RELEASE) -> Id
 
 
 def metadata(of: Ident, tdeps: Sequence[Ident] = (), **fields: object) -> Metadata:
-    """Relocatable and for this host by default."""
+    """Return package metadata. By default, the package is relocatable and targets this host."""
     meta = Metadata(
         ident=of, target=host_target(), deps=tuple(tdeps), tdeps=tuple(tdeps), relocatable=True
     )
@@ -49,8 +52,10 @@ def metadata(of: Ident, tdeps: Sequence[Ident] = (), **fields: object) -> Metada
 def write_tree(
     tree: Path, files: Mapping[str, bytes | str], meta: Metadata, *, signed: bool = True
 ) -> None:
-    """Write files (`bytes`) and links (`str`) below `tree`; what lies in bin/ is executable. FILES
-    is signed by acme's key.
+    """Write a package's metafiles and content into the directory `tree`.
+
+    In `files`, a bytes value is file content and a string is a symlink target. Files in bin/ and
+    hooks/ are executable. If `signed` is true, add a FILES checksum list signed with acme's key.
     """
     for name, content in {**metafiles.render(meta), **files}.items():
         path = tree / name
@@ -64,7 +69,8 @@ def write_tree(
         (tree / "FILES").write_bytes(sign_bytes(files_list(tree, meta.prefix), KEY))
 
 
-def payload_of(tree: Path, of: Ident, *, root: str | None = None) -> bytes:
+def pack_payload(tree: Path, of: Ident, *, root: str | None = None) -> bytes:
+    """Pack `tree` into an unsigned, xz-compressed tar archive."""
     out = io.BytesIO()
     extract.pack(tree, of, out, mtime=1_700_000_000, level=0, root=root)
     return out.getvalue()
@@ -78,19 +84,20 @@ def make_artifact(
     key: object = KEY,
     name: str = "",
 ) -> Path:
-    """A signed artifact of a package in `directory`."""
+    """Write a signed artifact into `directory` and return its path."""
     tree = directory / f"tree-{meta.ident.name}-{meta.ident.version}-{meta.ident.release}"
     tree.mkdir(parents=True)
     write_tree(tree, {"bin/run": b"#!/bin/sh\nexit 0\n"} if files is None else files, meta)
     path = directory / (name or meta.ident.archive_name(meta.target))
-    path.write_bytes(sign_bytes(payload_of(tree, meta.ident), key))  # type: ignore[arg-type]
+    path.write_bytes(sign_bytes(pack_payload(tree, meta.ident), key))  # type: ignore[arg-type]
     return path
 
 
 @contextmanager
 def unprivileged(directory: Path) -> Iterator[None]:
-    """Run as user nobody, who owns everything below `directory` and can reach it. Without root
-    rights: as the current user.
+    """Give `directory` to the user `nobody` and run the block as that user.
+
+    Do nothing if the current user is not root.
     """
     if os.geteuid() != 0:
         yield
@@ -107,6 +114,6 @@ def unprivileged(directory: Path) -> Iterator[None]:
         os.setegid(0)
 
 
-def names(directory: Path) -> list[str]:
-    """What is in a directory."""
+def list_entry_names(directory: Path) -> list[str]:
+    """Return the sorted names of a directory's entries."""
     return sorted(path.name for path in directory.iterdir())

@@ -1,4 +1,4 @@
-"""An image with a small web server, made from the programs of this machine."""
+"""Build a container image with a small web server from the test host's own programs."""
 
 from pathlib import Path
 
@@ -16,7 +16,7 @@ PROGRAMS = (
     *("sh", "bash", "perl", "setpriv", "unshare", "getent", "timeout", "sleep", "grep", "sed"),
     *("cat", "chown", "id", "ls", "mkdir", "mv", "rm", "stat", "printenv"),
 )
-# It starts as root, edits /etc and then changes its user, as many entry points do.
+# Like many real entry points, this one starts as root, edits /etc and then drops privileges.
 ENTRY_POINT = b"""#!/bin/sh
 set -e
 echo "$GREETING" >/etc/greeting
@@ -24,7 +24,7 @@ echo started >/dev/stdout
 eval "$SETUP"
 exec setpriv --reuid=33 --regid=33 --clear-groups "$@"
 """
-# It responds with its version and the client's address. It needs none of Perl's modules.
+# The server responds with its version, or with the client's address. It needs no Perl modules.
 SERVER = rb"""
 $| = 1;
 $SIG{QUIT} = sub { print "got QUIT\n"; exit };

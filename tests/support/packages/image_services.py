@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Build, install and query packages that run a container image as a service."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hart.root import Root
 from tests.support.packages.image_application import write_application
 from tests.support.supervisor.real_supervisor import STEAD
 
-# The users are real, so their names must not collide with those of another test process.
+# Each service gets a real system user, so the names must be unique to this test process.
 SHOP, BLOG = (f"{name}{os.getpid()}" for name in ("shop", "blog"))
 PORTS = {SHOP: 8080, BLOG: 8081}
 PLAN = """
@@ -31,15 +31,20 @@ archive = "image.tar"
 """
 
 
-def stead(root: Root, *words: str, **options) -> subprocess.CompletedProcess[str]:
+def stead(root: Root, *args: str, **options) -> subprocess.CompletedProcess[str]:
+    """Run the `stead` command against `root` and capture its output."""
     env = os.environ | {"STEAD_ROOT": str(root.path)}
     options = {"input": "", "timeout": 200, **options}
     return subprocess.run(
-        [*STEAD, *words], env=env, capture_output=True, text=True, check=False, **options
+        [*STEAD, *args], env=env, capture_output=True, text=True, check=False, **options
     )
 
 
 def build(root: Root, version: int, plan: str = "", name: str = SHOP, members=(), **config) -> str:
+    """Build and install the sample application, and return its ident.
+
+    `plan` is appended to plan.toml. `members` and `config` extend the image.
+    """
     directory = root.path.with_name("plan")
     directory.mkdir(exist_ok=True)
     write_application(directory / "image.tar", str(version), *members, **config)
@@ -58,6 +63,7 @@ def build_and_install(root: Root, directory: Path) -> None:
 
 
 def get(port: int = PORTS[SHOP], path: str = "/", address: str = "127.0.0.1") -> str:
+    """Send a GET request and return the response body, or the exception's name on failure."""
     connection = http.client.HTTPConnection(address, port, timeout=30)
     try:
         connection.request("GET", path)

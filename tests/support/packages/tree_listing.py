@@ -1,11 +1,12 @@
-"""DESCRIBE ME."""
+"""Take snapshots of directory trees so that tests can compare them."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 
-def listing(top: Path) -> dict[str, object]:
+def snapshot_tree(top: Path) -> dict[str, object]:
+    """Map each relative path to its mode, mtime, and content or symlink target."""
     return {
         str(path.relative_to(top)): (
             path.lstat().st_mode,

@@ -1,4 +1,4 @@
-"""Check files: the ten usual checks are one line each, and all problems are reported at once."""
+"""Tests for parsing checks.toml, which declares the smoke tests for a service."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from hart.checks.core.check_file import GivenBind, read_checks
 from steadlib.errors import PlanError
 
 
-def only(text: str):
+def parse_single_check(text: str):
+    """Parse a file with one check, and return its kind, subject and expectations."""
     (check,) = read_checks(text, thing="checks.toml").checks
     return check.kind, check.subject, check.expected
 
@@ -41,15 +42,15 @@ def only(text: str):
         ('group.web.members = ["ann"]', ("group", "web", {"exists": True, "members": ("ann",)})),
     ],
 )
-def test_the_usual_checks_are_one_line_each(line, expected):
-    assert only(line) == expected
+def test_one_line_shorthand_is_expanded(line, expected):
+    assert parse_single_check(line) == expected
 
 
-def test_a_title_has_its_subject_in_the_table():
-    """So that one address can be asked in several ways."""
-    assert only('[http]\n"a visitor signs" = { http = "/", send = "name=Ada", status = 201 }\n')[
-        :2
-    ] == ("http", "/")
+def test_titled_check_takes_its_subject_from_the_table():
+    """Titles allow several checks of the same URL."""
+    assert parse_single_check(
+        '[http]\n"a visitor signs" = { http = "/", send = "name=Ada", status = 201 }\n'
+    )[:2] == ("http", "/")
 
 
 def test_all_problems_are_reported_at_once_with_their_lines():
@@ -68,27 +69,27 @@ def test_all_problems_are_reported_at_once_with_their_lines():
 [binds]
 redis = 6379
 """
-    with pytest.raises(PlanError) as refused:
+    with pytest.raises(PlanError) as caught:
         read_checks(text, thing="tests/checks.toml")
-    found = {problem["line"]: problem["message"] for problem in refused.value.data["problems"]}
-    assert list(found) == [2, 5, 6, 8, 9, 11, 12, 14]
-    assert found[2] == "unknown key 'port', did you mean 'tcp'?"
-    assert found[6] == "unknown key 'stauts', did you mean 'status'?"
-    assert "tests/checks.toml:8: mode must be a string of octal digits" in str(refused.value)
+    messages = {problem["line"]: problem["message"] for problem in caught.value.data["problems"]}
+    assert list(messages) == [2, 5, 6, 8, 9, 11, 12, 14]
+    assert messages[2] == "unknown key 'port', did you mean 'tcp'?"
+    assert messages[6] == "unknown key 'stauts', did you mean 'status'?"
+    assert "tests/checks.toml:8: mode must be a string of octal digits" in str(caught.value)
 
 
-def test_text_that_is_not_toml_is_one_problem_with_its_line():
+def test_toml_syntax_error_is_reported_with_its_line():
     with pytest.raises(PlanError, match=r"checks.toml:2: .*"):
         read_checks("[http]\n/ = 200\n", thing="checks.toml")
 
 
-def test_binds_are_given_a_plan_or_an_address():
-    found = read_checks(
+def test_bind_accepts_a_plan_path_or_an_address():
+    check_file = read_checks(
         '[binds]\nredis = "../redis"\ndb = "127.0.0.1:5432"\n[config]\ntitle = "Test"\n',
         thing="checks.toml",
     )
-    assert found.binds == {
+    assert check_file.binds == {
         "redis": GivenBind(plan="../redis"),
         "db": GivenBind(address="127.0.0.1:5432"),
     }
-    assert found.config == {"title": "Test"}
+    assert check_file.config == {"title": "Test"}

@@ -1,4 +1,4 @@
-"""What is expected and what was found make a result."""
+"""Tests for evaluating a smoke test from checks.toml against observed values ("facts")."""
 
 from __future__ import annotations
 
@@ -9,19 +9,20 @@ from hart.checks.core.compare import CheckOutcome, evaluate_check
 from hart.checks.core.rendering import render_check, service_url
 
 
-def result(line: str, **facts):
+def find_mismatch(line: str, **facts):
+    """Evaluate one check. Return (expected, actual) if it fails, or None if it passes."""
     (check,) = read_checks(line, thing="checks.toml").checks
-    found = evaluate_check(
+    result = evaluate_check(
         render_check(
             check, {"cfg": {"port": 81, "title": "Our guests"}}, thing="checks.toml", strict=True
         ),
         facts,
     )
-    return (found.expected, found.found) if found.outcome is CheckOutcome.FAILED else None
+    return (result.expected, result.found) if result.outcome is CheckOutcome.FAILED else None
 
 
 @pytest.mark.parametrize(
-    ("line", "facts", "differs"),
+    ("line", "facts", "mismatch"),
     [
         ('http."/" = 200', {"status": 200}, None),
         (
@@ -92,26 +93,26 @@ def result(line: str, **facts):
         ('user.ann = {uid = "{{cfg.port}}"}', {"exists": True, "uid": 81}, None),
     ],
 )
-def test_a_check_passes_or_names_its_difference(line, facts, differs):
-    assert result(line, **facts) == differs
+def test_check_passes_or_reports_the_mismatch(line, facts, mismatch):
+    assert find_mismatch(line, **facts) == mismatch
 
 
-def test_a_passed_check_says_what_it_expects():
+def test_passed_check_describes_its_expectations():
     (check,) = read_checks(
         'http."/" = {status = 200, header = {Content-Type = "json"}, body = "a"}',
         thing="checks.toml",
     ).checks
-    found = evaluate_check(
+    result = evaluate_check(
         check, {"status": 200, "header": {"content-type": "application/json"}, "body": "a"}
     )
-    assert (found.outcome, found.expected) == (
+    assert (result.outcome, result.expected) == (
         CheckOutcome.PASSED,
         "status 200; header content-type contains json; body contains a",
     )
 
 
-def test_paths_are_asked_where_the_package_is_probed():
-    """So that a check holds for every address and port that a host configures."""
+def test_service_url_comes_from_the_readiness_probe_or_exported_port():
+    """A check with only a path then works with any configured address and port."""
     context = {"cfg": {"host": "10.0.0.1", "port": 81}, "pkg": {"exports": {"http": "port"}}}
     probe = {"ready": {"http": "http://{{cfg.host}}:{{cfg.port}}/ready"}}
     assert service_url(probe, context, (80,), {"port": 80}) == "http://10.0.0.1:81"

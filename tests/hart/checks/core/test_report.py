@@ -1,4 +1,4 @@
-"""Reports for people and for CI."""
+"""Tests for the text and JUnit reports of a service's smoke tests."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ RESULTS = [
 
 
 def test_a_failed_check_shows_what_was_expected_and_found():
-    shown = list(format_results(RESULTS, lambda text, _: text))
-    assert shown[0] == "  passed  http /"
-    assert [line.strip() for line in shown[2:4]] == [
+    lines = list(format_results(RESULTS, lambda text, _: text))
+    assert lines[0] == "  passed  http /"
+    assert [line.strip() for line in lines[2:4]] == [
         "expected: exit_code 0",
         "found:    exit_code 1: \x1b[31m]]>&",
     ]
     assert summarize_results(RESULTS) == "1 passed, 1 failed, 1 skipped"
 
 
-def test_junit_counts_and_quotes():
-    """Whatever a program has written, the report stays XML."""
+def test_junit_report_counts_outcomes_and_escapes_output():
+    """The report must be valid XML regardless of what a program printed."""
     (suite,) = ET.fromstring(format_junit("web", {"default": RESULTS}).encode())
     assert suite.attrib == {
         "name": "default",
