@@ -1,4 +1,4 @@
-"""Hosts remove the releases that they no longer need, and only those."""
+"""Tests of the automatic removal of unused package releases, on a simulated fleet."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -41,6 +41,7 @@ def launch(fleet: Fleet, strategy: str = "at-once", **settings: Any) -> FleetHos
 
 
 def update(fleet: Fleet, first: int, last: int) -> None:
+    """Publish and deploy versions `first` to `last`, then wait for the cleanup."""
     for version in range(first, last + 1):
         fleet.until_serving(release=publish(fleet, version))
         fleet.wait(3 * POLL_S)
@@ -51,7 +52,7 @@ def list_versions(host: FleetHost, name: str = "web") -> list[int]:
     return sorted(int(path.name) for path in (host.root.pkgs / "t" / name).glob("*"))
 
 
-def test_why_does_not_take_the_cleanup_for_an_unloaded_service(fleet: Fleet) -> None:
+def test_why_does_not_mistake_the_cleanup_for_an_unloaded_service(fleet: Fleet) -> None:
     host = launch(fleet)
     update(fleet, 2, 5)
     assert "removed" in host.stead("why", "cleanup").stdout
@@ -92,12 +93,12 @@ def test_100_rollouts_use_bounded_space_and_roll_back_without_the_depot(fleet: F
         ({"keep_latest_packages": 0}, [5]),
     ],
 )
-def test_only_habitats_option_removes_what_the_user_installed(
+def test_only_keep_latest_packages_removes_manually_installed_releases(
     fleet: Fleet, settings: dict[str, Any], versions: list[int]
 ) -> None:
     host = launch(fleet, **settings)
-    own = lay_package(host.root, f"t/web/0/{TIMESTAMP}", files=PACKAGE)
-    (host.root.package(own) / "IDENT").touch()
+    manual_release = lay_package(host.root, f"t/web/0/{TIMESTAMP}", files=PACKAGE)
+    (host.root.package(manual_release) / "IDENT").touch()
     update(fleet, 2, 5)
     assert list_versions(host) == versions
 

@@ -1,4 +1,4 @@
-"""What runs beside the services."""
+"""Tests of host parts: the supervisor's background tasks, such as monitors."""
 
 from __future__ import annotations
 
@@ -15,22 +15,20 @@ from tests.support.supervisor.simulated_supervisor import simulated
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_part_that_fails_begins_again_and_the_others_go_on(tmp_path: Path) -> None:
-    """The supervisor would otherwise end, and again after its restart: nobody could manage its
-    services.
-    """
-    async with fake_host(tmp_path) as made:
-        begun: list[str] = []
+async def test_failed_part_is_restarted(tmp_path: Path) -> None:
+    """Otherwise, the supervisor would crash repeatedly and its services could not be managed."""
+    async with fake_host(tmp_path) as fake:
+        starts: list[str] = []
 
         async def fail_once() -> None:
-            begun.append("disk report")
-            if len(begun) < 2:
+            starts.append("disk report")
+            if len(starts) < 2:
                 raise ValueError("planted")
-            made.changed.notify_all()
+            fake.changed.notify_all()
 
-        daemon.start_parts(made.host, [FunctionPart("disk report", fail_once)])
-        assert await made.changed.wait_until(lambda: len(begun) == 2, 20)
-        assert "internal error in disk report: ValueError: planted" in made.journal.path.read_text()
+        daemon.start_parts(fake.host, [FunctionPart("disk report", fail_once)])
+        assert await fake.changed.wait_until(lambda: len(starts) == 2, 20)
+        assert "internal error in disk report: ValueError: planted" in fake.journal.path.read_text()
 
 
 def test_a_part_is_found_by_its_class() -> None:

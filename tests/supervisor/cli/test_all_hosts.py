@@ -1,4 +1,4 @@
-"""`stead --on all`: which commands go to many hosts at once, and what is printed."""
+"""Tests of `stead --on all`, which runs a command on every host of the cluster."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from steadlib.errors import DeniedError
 from supervisor.cli.fleet import all_hosts
 from supervisor.cli.fleet.parallel import MAX_THREADS
 
-NAMES = [f"h{number:03}" for number in range(2 * MAX_THREADS)]
-VERBS = ("sup status", "svc restart")
+HOST_NAMES = [f"h{number:03}" for number in range(2 * MAX_THREADS)]
+COMMANDS = ("sup status", "svc restart")
 
 
 @pytest.fixture(autouse=True)
@@ -23,28 +23,28 @@ def _ring(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -
     monkeypatch.setattr(
         all_hosts,
         "list_members",
-        lambda _: [SimpleNamespace(name=name, member=name, health="alive") for name in NAMES],
+        lambda _: [SimpleNamespace(name=name, member=name, health="alive") for name in HOST_NAMES],
     )
 
 
-def test_many_are_asked_at_once_and_their_lines_do_not_mix(
+def test_queries_run_in_parallel_without_interleaving_output(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    together = threading.Barrier(MAX_THREADS, timeout=60)
+    barrier = threading.Barrier(MAX_THREADS, timeout=60)
 
-    def run(words: list[str]) -> int:
-        show_lines([f"{words[0]} begins"])
-        together.wait()
-        show_lines([f"{words[0]} ends"])
-        return 12 * (words[0] == "h007")
+    def run(args: list[str]) -> int:
+        show_lines([f"{args[0]} begins"])
+        barrier.wait()
+        show_lines([f"{args[0]} ends"])
+        return 12 * (args[0] == "h007")
 
-    assert all_hosts.run_on_all(["sup", "status", "--wait=60"], run, VERBS) == 12
+    assert all_hosts.run_on_all(["sup", "status", "--wait=60"], run, COMMANDS) == 12
     assert sorted(capsys.readouterr().out.split("== ")[1:]) == [
-        f"{name}\n{name} begins\n{name} ends\n" for name in NAMES
+        f"{name}\n{name} begins\n{name} ends\n" for name in HOST_NAMES
     ]
 
 
-def test_a_host_that_hangs_is_named_and_the_list_keeps_its_order(
+def test_hanging_host_times_out_and_results_keep_their_order(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(all_hosts, "QUICK_TIMEOUT_S", 1.0)
@@ -53,22 +53,22 @@ def test_a_host_that_hangs_is_named_and_the_list_keeps_its_order(
         "list_members",
         lambda _: [SimpleNamespace(name=name, member=name, health="alive") for name in "abc"],
     )
-    over = threading.Event()
+    test_finished = threading.Event()
 
-    def run(words: list[str]) -> int:
-        if words[0] == "a":
-            over.wait()
+    def run(args: list[str]) -> int:
+        if args[0] == "a":
+            test_finished.wait()
             return 0
-        if words[0] == "b":
+        if args[0] == "b":
             raise DeniedError("b", "refuses")
         say("c is here")
         show_json({"from": "c"})
         return 0
 
     try:
-        assert all_hosts.run_on_all(["sup", "status", "--json"], run, VERBS) == 8
+        assert all_hosts.run_on_all(["sup", "status", "--json"], run, COMMANDS) == 8
     finally:
-        over.set()
+        test_finished.set()
     printed = capsys.readouterr()
     assert [row.get("cause") or row["result"] for row in json.loads(printed.out)] == [
         "host a: did not respond within 1 s",
@@ -78,15 +78,15 @@ def test_a_host_that_hangs_is_named_and_the_list_keeps_its_order(
     assert printed.err == "c is here\n"
 
 
-def test_a_change_goes_to_one_host_after_the_other() -> None:
-    asked = list[tuple[str, threading.Thread]]()
+def test_mutating_command_runs_on_one_host_at_a_time() -> None:
+    calls = list[tuple[str, threading.Thread]]()
 
-    def run(words: list[str]) -> int:
-        asked.append((words[0], threading.current_thread()))
+    def run(args: list[str]) -> int:
+        calls.append((args[0], threading.current_thread()))
         return 0
 
-    all_hosts.run_on_all(["svc", "restart", "web"], run, VERBS)
-    assert asked == [(name, threading.current_thread()) for name in NAMES]
+    all_hosts.run_on_all(["svc", "restart", "web"], run, COMMANDS)
+    assert calls == [(name, threading.current_thread()) for name in HOST_NAMES]
 
 
 def test_the_help_is_shown_once_without_a_ring(capsys: pytest.CaptureFixture[str]) -> None:

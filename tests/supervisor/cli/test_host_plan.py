@@ -1,5 +1,7 @@
-"""The steps from the present state of a host to the state in a file, and the export of such a
-file.
+"""Tests of the planner behind `stead apply` and of `stead export`.
+
+A host file declares services and their configuration. A plan lists the steps from the host's
+current state to the declared state.
 """
 
 from __future__ import annotations
@@ -35,8 +37,8 @@ from supervisor.model.messages.service import LoadSpec
 from supervisor.model.spec.spec import Bind, DesiredState, ServiceGroup, ServiceSpec, Strategy
 
 WEB, REDIS = ServiceGroup("web", "default"), ServiceGroup("redis", "default")
-SPEC = ServiceSpec(ident=Ident("t", "web"), binds=(Bind("redis", "redis.default"),))
-FEED = ServiceSpec(ident=Ident("t", "redis"))
+WEB_SPEC = ServiceSpec(ident=Ident("t", "web"), binds=(Bind("redis", "redis.default"),))
+REDIS_SPEC = ServiceSpec(ident=Ident("t", "redis"))
 DOCUMENT = """
 [service.web]
 ident = "t/web"
@@ -48,38 +50,35 @@ port = 8080
 """
 
 
-def wanted(text: str) -> DesiredHost:
+def parse_host_file(text: str) -> DesiredHost:
     return parse(text, thing="host.toml")
 
 
-def here(*specs: ServiceSpec, **config: AppliedConfig) -> CurrentHost:
+def make_host(*specs: ServiceSpec, **config: AppliedConfig) -> CurrentHost:
     return CurrentHost(
         services={spec.name: spec for spec in specs},
         config={ServiceGroup(name, "default"): applied for name, applied in config.items()},
     )
 
 
-def acts(found: HostPlan) -> list[tuple[str, str]]:
-    return [(str(step.action), step.subject) for step in found.steps]
+def list_actions(plan: HostPlan) -> list[tuple[str, str]]:
+    return [(str(step.action), step.subject) for step in plan.steps]
 
 
-def test_an_empty_host_gets_configuration_first_and_producers_before_consumers() -> None:
-    """The first start has its configuration, and no service waits for one that is loaded after
-    it.
-    """
-    found = build_plan(wanted(DOCUMENT), here())
-    assert acts(found) == [("configure", "web.default"), ("load", "redis"), ("load", "web")]
-    assert found.steps[0].expected_version == 0
-    assert found.steps[2].spec == SPEC
+def test_plan_applies_configuration_first_and_loads_dependencies_before_dependents() -> None:
+    plan = build_plan(parse_host_file(DOCUMENT), make_host())
+    assert list_actions(plan) == [("configure", "web.default"), ("load", "redis"), ("load", "web")]
+    assert plan.steps[0].expected_version == 0
+    assert plan.steps[2].spec == WEB_SPEC
 
 
-def test_applied_again_there_is_nothing_to_do() -> None:
-    present = here(SPEC, FEED, web=AppliedConfig(version=3, table={"port": 8080}))
-    assert build_plan(wanted(DOCUMENT), present) == HostPlan()
+def test_plan_is_empty_if_the_host_matches_the_file() -> None:
+    current = make_host(WEB_SPEC, REDIS_SPEC, web=AppliedConfig(version=3, table={"port": 8080}))
+    assert build_plan(parse_host_file(DOCUMENT), current) == HostPlan()
 
 
 @pytest.mark.parametrize(
-    ("changes", "act", "because"),
+    ("changes", "action", "reason"),
     [
         ({"channel": "dev"}, HostAction.CHANGE, "channel differs; no restart is needed"),
         ({"binds": ()}, HostAction.CHANGE, "binds differs; the service will be restarted"),
@@ -97,56 +96,69 @@ def test_applied_again_there_is_nothing_to_do() -> None:
         ({"other": {"of": "another program"}}, None, ""),
     ],
 )
-def test_a_changed_field_has_its_effect(
-    changes: dict[str, Any], act: HostAction | None, because: str
+def test_changed_field_produces_the_matching_step(
+    changes: dict[str, Any], action: HostAction | None, reason: str
 ) -> None:
-    """Missing keys return to their default; fields of other programs in a spec file stay."""
-    found = build_plan(
-        wanted(DOCUMENT),
-        here(replace(SPEC, **changes), FEED, web=AppliedConfig(version=3, table={"port": 8080})),
+    """Omitted keys revert to their defaults. Fields that other programs added are ignored."""
+    plan = build_plan(
+        parse_host_file(DOCUMENT),
+        make_host(
+            replace(WEB_SPEC, **changes),
+            REDIS_SPEC,
+            web=AppliedConfig(version=3, table={"port": 8080}),
+        ),
     )
-    assert [(step.action, step.reason) for step in found.steps] == ([(act, because)] if act else [])
-
-
-def test_a_service_that_is_to_be_down_is_stopped_and_stays_loaded() -> None:
-    found = build_plan(
-        wanted('[service.redis]\nident = "t/redis"\ndesired_state = "down"\n'), here(FEED)
+    assert [(step.action, step.reason) for step in plan.steps] == (
+        [(action, reason)] if action else []
     )
-    assert acts(found) == [("stop", "redis")]
 
 
-def test_other_services_are_reported_and_unloaded_only_on_request() -> None:
-    """Consumers before producers, and after the services that replace them are loaded."""
+def test_service_declared_as_down_is_stopped_but_not_unloaded() -> None:
+    plan = build_plan(
+        parse_host_file('[service.redis]\nident = "t/redis"\ndesired_state = "down"\n'),
+        make_host(REDIS_SPEC),
+    )
+    assert list_actions(plan) == [("stop", "redis")]
+
+
+def test_unlisted_services_are_unloaded_only_with_prune() -> None:
+    """New services are loaded first, and dependents are unloaded before their dependencies."""
     other = ServiceSpec(ident=Ident("t", "old"))
-    assert build_plan(wanted(""), here(SPEC, FEED)) == HostPlan(unlisted_services=("redis", "web"))
-    found = build_plan(
-        wanted('[service.new]\nident = "t/new"\n'), here(SPEC, FEED, other), prune=True
+    assert build_plan(parse_host_file(""), make_host(WEB_SPEC, REDIS_SPEC)) == HostPlan(
+        unlisted_services=("redis", "web")
     )
-    assert acts(found) == [
+    plan = build_plan(
+        parse_host_file('[service.new]\nident = "t/new"\n'),
+        make_host(WEB_SPEC, REDIS_SPEC, other),
+        prune=True,
+    )
+    assert list_actions(plan) == [
         ("load", "new"),
         ("unload", "old"),
         ("unload", "web"),
         ("unload", "redis"),
     ]
-    assert not found.unlisted_services
+    assert not plan.unlisted_services
 
 
-def test_several_instances_and_their_order() -> None:
+def test_instances_of_one_package_are_loaded_in_dependency_order() -> None:
     text = (
         '[service.web-a]\nident = "t/web"\nafter = ["web-b"]\n[service.web-b]\nident = "t/web"\n'
         'requires_ready = ["db"]\n'
     )
-    found = build_plan(wanted(text), here())
-    assert acts(found) == [("load", "web-b"), ("load", "web-a")]
-    assert found.notes == ("web-b requires db, which is not loaded and not in the file",)
-    assert build_plan(wanted(text), here(ServiceSpec(ident=Ident("t", "db")))).notes == ()
+    plan = build_plan(parse_host_file(text), make_host())
+    assert list_actions(plan) == [("load", "web-b"), ("load", "web-a")]
+    assert plan.notes == ("web-b requires db, which is not loaded and not in the file",)
+    assert (
+        build_plan(parse_host_file(text), make_host(ServiceSpec(ident=Ident("t", "db")))).notes
+        == ()
+    )
 
 
-def test_configuration_is_the_whole_and_is_replaced_only_as_it_was_seen() -> None:
-    """Compare-and-set: `expect` is the version that the plan was made from."""
+def test_configuration_is_replaced_entirely_with_compare_and_set() -> None:
     (step,) = build_plan(
-        wanted('[config."web.default"]\nport = 1\n'),
-        here(web=AppliedConfig(version=7, table={"port": 2, "word": "x"})),
+        parse_host_file('[config."web.default"]\nport = 1\n'),
+        make_host(web=AppliedConfig(version=7, table={"port": 2, "word": "x"})),
     ).steps
     assert (step.expected_version, step.config_table) == (7, {"port": 1})
     assert [(row.key, row.before, row.after) for row in step.changes] == [
@@ -156,18 +168,19 @@ def test_configuration_is_the_whole_and_is_replaced_only_as_it_was_seen() -> Non
 
 
 @pytest.mark.parametrize(
-    ("now", "then"), [(1, 1.0), (1, True), ("1", 1), ([1], [1, 1]), ({}, {"a": {}})]
+    ("left", "right"), [(1, 1.0), (1, True), ("1", 1), ([1], [1, 1]), ({}, {"a": {}})]
 )
-def test_values_of_another_kind_differ(now: Any, then: Any) -> None:
-    assert not values_equal(now, then)
-    assert values_equal({"a": now, "b": then}, {"b": then, "a": now}), (
-        "the order of keys is nobody's business"
+def test_values_of_different_types_or_shapes_are_not_equal(left: Any, right: Any) -> None:
+    assert not values_equal(left, right)
+    assert values_equal({"a": left, "b": right}, {"b": right, "a": left}), (
+        "key order must not matter"
     )
 
 
 def test_a_configuration_that_cannot_be_read_is_replaced() -> None:
     (step,) = build_plan(
-        wanted('[config."web.default"]\n'), here(web=AppliedConfig(version=2, table=None))
+        parse_host_file('[config."web.default"]\n'),
+        make_host(web=AppliedConfig(version=2, table=None)),
     ).steps
     assert step.reason == "version 2 cannot be read"
 
@@ -181,38 +194,41 @@ SECRET = AppliedConfig(
 
 def test_secrets_are_never_shown_in_a_plan() -> None:
     text = '[config."web.default"]\nport = 1\ndb.host = "h"\ndb.password = "hunter3"\n'
-    (step,) = build_plan(wanted(text), here(web=SECRET)).steps
-    shown = str(step.to_json_row())
-    assert "hunter" not in shown
+    (step,) = build_plan(parse_host_file(text), make_host(web=SECRET)).steps
+    output = str(step.to_json_row())
+    assert "hunter" not in output
     assert [row.key for row in step.changes] == ["db.password", "port"]
-    (unknown,) = build_plan(wanted(text), here()).steps
+    (unknown,) = build_plan(parse_host_file(text), make_host()).steps
     assert "hunter" not in str(unknown.to_json_row()), (
-        "nobody knows yet what of a package that is not here is secret"
+        "without the package's schema, any value could be a secret"
     )
 
 
 def test_kept_keys_stay_and_missing_ones_are_reported() -> None:
-    keeping = (
+    host_toml = (
         '[config."web.default"]\nport = 8080\ndb.host = "h"\n[keep]\n'
         '"web.default" = ["db.password"]\n'
     )
-    assert build_plan(wanted(keeping), here(web=SECRET)).steps == ()
-    (step,) = build_plan(wanted(keeping.replace("8080", "1")), here(web=SECRET)).steps
+    assert build_plan(parse_host_file(host_toml), make_host(web=SECRET)).steps == ()
+    (step,) = build_plan(
+        parse_host_file(host_toml.replace("8080", "1")), make_host(web=SECRET)
+    ).steps
     assert step.config_table == {"port": 1, "db": {"host": "h", "password": "hunter2"}}
-    fresh = build_plan(wanted(keeping), here())
+    fresh = build_plan(parse_host_file(host_toml), make_host())
     assert "db.password to keep" in fresh.notes[0]
     (step,) = build_plan(
-        wanted(keeping.replace('"h"', '"h"\ndb.password = "given"')), here(web=SECRET)
+        parse_host_file(host_toml.replace('"h"', '"h"\ndb.password = "given"')),
+        make_host(web=SECRET),
     ).steps
     assert step.config_table is not None
-    assert step.config_table["db"]["password"] == "given", "what the file gives counts"
+    assert step.config_table["db"]["password"] == "given", "the file takes precedence"
 
 
 @pytest.mark.parametrize("secrets", [True, False])
 def test_an_export_describes_the_present_state(secrets: bool) -> None:
     """`stead export > h.toml; stead apply h.toml` finds nothing to do, with secrets or without."""
-    strange = replace(
-        SPEC,
+    customized = replace(
+        WEB_SPEC,
         instance="web-a",
         group="blue",
         url="https://d.test",
@@ -230,16 +246,16 @@ def test_an_export_describes_the_present_state(secrets: bool) -> None:
         table={"users": [{"name": "ann", "token": "t0p"}], "n": 1},
         secret_keys=frozenset({"users.*.token"}),
     )
-    present = here(
-        SPEC,
-        FEED,
-        strange,
+    current = make_host(
+        WEB_SPEC,
+        REDIS_SPEC,
+        customized,
         web=SECRET,
         redis=listed,
         elsewhere=AppliedConfig(version=9, table={"x": 1}),
     )
-    text, left_out = render_host_file(present, secrets=secrets)
-    assert build_plan(parse(text, thing="export"), present) == HostPlan()
+    text, left_out = render_host_file(current, secrets=secrets)
+    assert build_plan(parse(text, thing="export"), current) == HostPlan()
     assert ("hunter2" in text, "t0p" in text) == (secrets, secrets)
     assert left_out == ([] if secrets else ["redis.default: users", "web.default: db.password"])
     assert "elsewhere" not in text
@@ -247,7 +263,7 @@ def test_an_export_describes_the_present_state(secrets: bool) -> None:
 
 
 def test_an_export_has_no_defaults() -> None:
-    assert render_host_file(here(FEED), secrets=False) == (
+    assert render_host_file(make_host(REDIS_SPEC), secrets=False) == (
         '[service.redis]\nident = "t/redis"\n',
         [],
     )
@@ -278,18 +294,18 @@ VALUES = st.recursive(
 def test_any_configuration_can_be_exported_and_applied(
     table: Mapping[str, Any], secrets: set[str]
 ) -> None:
-    present = here(
-        SPEC,
+    current = make_host(
+        WEB_SPEC,
         web=AppliedConfig(
             version=1, table=loads(dumps(dict(table)), thing="it"), secret_keys=frozenset(secrets)
         ),
     )
-    text, _ = render_host_file(present, secrets=False)
-    assert build_plan(parse(text, thing="export"), present) == HostPlan()
+    text, _ = render_host_file(current, secrets=False)
+    assert build_plan(parse(text, thing="export"), current) == HostPlan()
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("[services.web]\n", "did you mean service?"),
         ("service = 1\n", "[service.web]"),
@@ -322,65 +338,65 @@ def test_any_configuration_can_be_exported_and_applied(
         ("= 1", "host.toml"),
     ],
 )
-def test_an_invalid_file_is_refused_with_the_reason(text: str, said: str) -> None:
+def test_an_invalid_file_is_refused_with_the_reason(text: str, message: str) -> None:
     with pytest.raises(InputError) as caught:
-        wanted(text)
-    assert said in f"{caught.value} {caught.value.next}"
+        parse_host_file(text)
+    assert message in f"{caught.value} {caught.value.next}"
 
 
 def test_a_failed_step_is_reported_with_finished_and_remaining_steps(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The next apply continues there, because finished steps are no longer differences."""
-    asked = []
+    """A second apply resumes at the failed step, because finished steps drop out of the plan."""
+    commands = []
 
     def send(_root: str | None, request: Request[Any]) -> None:
-        asked.append(request.command_name())
+        commands.append(request.command_name())
         if isinstance(request, LoadSpec) and request.spec.startswith('ident = "t/redis"'):
             raise StorageError("disk", "no space left on the device", next="free some space")
 
     monkeypatch.setattr(host_file, "send", send)
     with pytest.raises(StorageError) as caught:
-        host_file.apply_plan(None, build_plan(wanted(DOCUMENT), here()), "host.toml")
-    assert asked == ["config apply", "load"]
+        host_file.apply_plan(None, build_plan(parse_host_file(DOCUMENT), make_host()), "host.toml")
+    assert commands == ["config apply", "load"]
     assert caught.value.data == {
         "done": ["configure web.default"],
         "failed": "load redis",
         "not_done": ["load web"],
     }
     assert caught.value.next == "free some space; then run stead apply host.toml to resume"
-    told = capsys.readouterr().err
-    assert "done: configure web.default\nfailed: load redis; not done: load web\n" in told
+    stderr = capsys.readouterr().err
+    assert "done: configure web.default\nfailed: load redis; not done: load web\n" in stderr
 
 
-def test_jobs_are_declared_as_they_are_loaded() -> None:
-    """The notation of a duration does not matter; a single run is no state."""
+def test_job_schedules_are_normalized_and_validated() -> None:
+    """`run_once` is rejected because it is an action rather than a state."""
     text = '[service.sweep]\nident = "t/sweep"\nevery = "90m"\noverlap = "queue"\n'
-    wanted = parse(text, thing="it")
-    assert wanted.services["sweep"].schedule is not None
-    assert wanted.services == parse(text.replace("90m", "1h30m"), thing="it").services
+    desired = parse(text, thing="it")
+    assert desired.services["sweep"].schedule is not None
+    assert desired.services == parse(text.replace("90m", "1h30m"), thing="it").services
     with pytest.raises(FormatError, match="is not a duration"):
         parse(text.replace("90m", "often"), thing="it")
     with pytest.raises(FormatError, match="run_once is not allowed"):
         parse('[service.once]\nident = "t/once"\nrun_once = "0123456789"\n', thing="it")
 
 
-def test_more_services_than_a_host_can_have_are_refused_before_the_first_step() -> None:
+def test_plan_that_exceeds_the_service_limit_is_rejected() -> None:
     """Services to be unloaded still exist while the others are loaded."""
-    here = CurrentHost(
+    current = CurrentHost(
         services={
             f"s{number}": ServiceSpec(ident=Ident("t", f"s{number}"))
             for number in range(SERVICES_MAX)
         }
     )
-    wanted = parse('[service.web]\nident = "t/web"\n', thing="it")
+    desired = parse('[service.web]\nident = "t/web"\n', thing="it")
     for prune in (False, True):
         with pytest.raises(LimitError, match=f"would have {SERVICES_MAX + 1} services"):
-            build_plan(wanted, here, prune=prune)
+            build_plan(desired, current, prune=prune)
 
 
 @pytest.mark.parametrize("text", ["", "# as a failed download\n", "[service]\n"])
-def test_an_empty_file_unloads_nothing(text: str) -> None:
+def test_empty_file_is_rejected_with_prune(text: str) -> None:
     with pytest.raises(FormatError, match="is empty, and --prune would unload all services"):
         refuse_empty(parse(text, thing="host.toml"), "host.toml")
     refuse_empty(parse('[config."web.default"]\nport = 1\n', thing="host.toml"), "host.toml")

@@ -1,4 +1,4 @@
-"""Setting up a host, in a temporary directory and with stand-ins for the system's programs."""
+"""Tests of installing the supervisor's systemd unit and user, with fake system commands."""
 
 import grp
 import re
@@ -27,7 +27,7 @@ def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SystemPaths:
     return make_system(tmp_path, monkeypatch)
 
 
-def test_a_host_without_needrestart_is_set_up_once(system: SystemPaths) -> None:
+def test_setup_is_idempotent(system: SystemPaths) -> None:
     assert set_up_host(UNIT, system)
     assert (system.unit.read_text(), system.needrestart.read_text()) == (UNIT, NEEDRESTART_CONFIG)
     assert read_commands(system)[0].startswith("useradd --system")
@@ -43,9 +43,9 @@ def test_the_user_joins_an_existing_group(system, monkeypatch, groups, option) -
 
 
 def test_under_selinux_the_depot_starts_through_env(system, monkeypatch, capsys) -> None:
-    switch = system.locate("/sys/fs/selinux/enforce")
-    switch.parent.mkdir(parents=True)
-    switch.write_text("1")
+    enforce_file = system.locate("/sys/fs/selinux/enforce")
+    enforce_file.parent.mkdir(parents=True)
+    enforce_file.write_text("1")
     monkeypatch.setattr(sup, "SYSTEM", system)
     monkeypatch.setattr(sup, "get_own_program", lambda: "/hab/bin/stead")
     sup.unit.callback(root="/hab", url=None, depot=True)
@@ -78,11 +78,11 @@ def test_no_unit_is_written_if_the_user_cannot_be_created(system: SystemPaths) -
 
 @pytest.mark.parametrize("mode", ["0", "1"])
 def test_under_selinux_the_unit_starts_through_env(system: SystemPaths, mode: str) -> None:
-    """A permissive host counts too, and an upgrade only changes the program."""
+    """This includes permissive mode. An upgrade only changes the program's path."""
     set_up_host(UNIT, system)
-    switch = system.locate("/sys/fs/selinux/enforce")
-    switch.parent.mkdir(parents=True)
-    switch.write_text(mode)
+    enforce_file = system.locate("/sys/fs/selinux/enforce")
+    enforce_file.parent.mkdir(parents=True)
+    enforce_file.write_text(mode)
     assert set_up_host(UNIT, system)
     assert not set_up_host(system.unit.read_text(), system)
     assert set_up_host(replace_program(system.unit.read_text(), "/hab/bin/stead"), system)

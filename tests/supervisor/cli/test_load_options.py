@@ -1,4 +1,4 @@
-"""The output of `svc load --help` and `sup run --help`."""
+"""Tests of the options and help text of `svc load` and `sup run`."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ import stead
 from steadlib.errors import FormatError
 from supervisor.cli.sections import COMMON_SECTION, OTHER_SECTION
 
-# a default that the text has in other words, or a flag that is off
-SAID_OTHERWISE = {"--root", "--json", "--force"}
+# These options are flags or describe their default in prose.
+EXEMPT_OPTIONS = {"--root", "--json", "--force"}
 
 
-def shown(command: str) -> str:
+def get_help(command: str) -> str:
     loaded = stead.load(command)
     return loaded.get_help(click.Context(loaded, info_name=f"stead {command}", terminal_width=80))
 
 
-def visible(command: str) -> list[click.Option]:
+def list_visible_options(command: str) -> list[click.Option]:
     return [
-        each
-        for each in stead.load(command).params
-        if isinstance(each, click.Option) and not each.hidden
+        param
+        for param in stead.load(command).params
+        if isinstance(param, click.Option) and not param.hidden
     ]
 
 
 def test_the_help_of_load_begins_with_the_common_options() -> None:
     """One screen is enough for most users."""
-    text = shown("svc load")
+    text = get_help("svc load")
     sections = re.findall(r"^(\w.*):$", text, re.MULTILINE)
     assert (sections[0], sections[-1]) == (COMMON_SECTION, OTHER_SECTION)
     first_screen = "\n".join(text.splitlines()[:40])
@@ -40,11 +40,11 @@ def test_the_help_of_load_begins_with_the_common_options() -> None:
 
 
 @pytest.mark.parametrize("command", ["svc load", "sup run"])
-def test_every_option_has_its_default(command: str) -> None:
-    """In brackets at the end of its text, unless it is a flag."""
-    for option in visible(command):
+def test_every_option_documents_its_default(command: str) -> None:
+    """The default appears in brackets. Flags and repeatable options are exempt."""
+    for option in list_visible_options(command):
         if (
-            not SAID_OTHERWISE.intersection(option.opts)
+            not EXEMPT_OPTIONS.intersection(option.opts)
             and not option.is_flag
             and "may be repeated" not in (option.help or "")
         ):
@@ -53,24 +53,27 @@ def test_every_option_has_its_default(command: str) -> None:
             )
 
 
-def test_the_help_of_run_has_its_own_options_and_names_the_others() -> None:
+def test_sup_run_help_refers_to_svc_load_for_service_options() -> None:
     """`sup run` accepts the options of `svc load` without listing them."""
-    text = shown("sup run")
+    text = get_help("sup run")
     assert "stead svc load" in " ".join(text.split())
-    others = {option for each in visible("svc load") for option in each.opts} - {
+    load_options = {
+        option for param in list_visible_options("svc load") for option in param.opts
+    } - {
         "--root",
         "-u",
         "--url",
     }
     assert not [
         option
-        for option in others
+        for option in load_options
         if re.search(rf"(?<![\w-]){option}(?![\w-])", text.partition("Common options:")[2])
     ]
-    known = {option for each in stead.load("sup run").params for option in each.opts}
+    run_options = {option for param in stead.load("sup run").params for option in param.opts}
     assert (
-        others - {"--wait", "--no-wait", "-f", "--force", "--with-needs", "--share-with", "--json"}
-        <= known
+        load_options
+        - {"--wait", "--no-wait", "-f", "--force", "--with-needs", "--share-with", "--json"}
+        <= run_options
     )
 
 

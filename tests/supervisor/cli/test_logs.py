@@ -1,4 +1,4 @@
-"""`stead svc logs` without a supervisor (supervisor/cli/logs.py)."""
+"""Tests of `stead svc logs`, which reads log files directly."""
 
 from __future__ import annotations
 
@@ -12,124 +12,130 @@ import pytest
 from hart.root import Root
 from tests.support.supervisor.real_command import STEAD, stead
 
-NASTY = "grün \x1b[31mred\x1b[0m \x1b]0;owned\x07 \x1b[2J\x9b1A back\rslash\r\n"
+ESCAPE_SEQUENCES = "grün \x1b[31mred\x1b[0m \x1b]0;owned\x07 \x1b[2J\x9b1A back\rslash\r\n"
 
 
-def write(root: Root, name: str, text: str, log: str = "run") -> Path:
+def write_log(root: Root, name: str, text: str, log: str = "run") -> Path:
     path = root.service(name) / "logs" / f"{log}.log"
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(text.encode())
     return path
 
 
-def stamped(*texts: str) -> str:
+def add_timestamps(*texts: str) -> str:
     return "".join(
         f"2026-01-31T23:59:{number % 60:02d}.000Z {text}" for number, text in enumerate(texts)
     )
 
 
-def at_a_terminal(root: Root, *arguments: str) -> str:
-    """The output on a terminal."""
-    ours, theirs = os.openpty()
-    clean = {
+def run_on_terminal(root: Root, *arguments: str) -> str:
+    """Run `stead` on a pseudo-terminal and return its output."""
+    master_fd, terminal_fd = os.openpty()
+    environ = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
     with subprocess.Popen(
         [STEAD, *arguments, f"--root={root.path}"],
-        stdout=theirs,
-        stderr=theirs,
-        stdin=theirs,
-        env=clean,
+        stdout=terminal_fd,
+        stderr=terminal_fd,
+        stdin=terminal_fd,
+        env=environ,
     ) as process:
-        os.close(theirs)
-        shown = b""
+        os.close(terminal_fd)
+        output = b""
         try:
-            while block := os.read(ours, 4096):
-                shown += block
-                if "-f" in arguments and b"last" in shown:
+            while block := os.read(master_fd, 4096):
+                output += block
+                if "-f" in arguments and b"last" in output:
                     process.terminate()
         except OSError:  # the other side is closed
             pass
         process.wait(60)
-    os.close(ours)
-    return shown.decode()
+    os.close(master_fd)
+    return output.decode()
 
 
 @pytest.mark.parametrize(
     "options", [[], ["--failed"], ["--hook", "init"], ["--all"], ["--since", "2026-01-01"], ["-f"]]
 )
 def test_a_log_cannot_control_the_terminal(tmp_path: Path, options: list[str]) -> None:
-    """Remote clients control parts of a log, such as the User-Agent: colours are removed, other
-    control characters are escaped.
+    """Colors are removed and other control characters are escaped.
+
+    Remote clients control parts of a log, such as the User-Agent.
     """
     root = Root(tmp_path)
     for log in ("run", "failed", "init"):
-        write(root, "web", stamped(NASTY, "last\n"), log)
-    shown = at_a_terminal(root, "svc", "logs", "web", *options)
-    assert not set(shown) & {"\x1b", "\x07", "\x9b"}
-    assert "grün red \\x1b]0;owned\\x07 \\x1b[2J\\x9b1A back\\rslash\r\n" in shown
+        write_log(root, "web", add_timestamps(ESCAPE_SEQUENCES, "last\n"), log)
+    output = run_on_terminal(root, "svc", "logs", "web", *options)
+    assert not set(output) & {"\x1b", "\x07", "\x9b"}
+    assert "grün red \\x1b]0;owned\\x07 \\x1b[2J\\x9b1A back\\rslash\r\n" in output
 
 
 @pytest.mark.slow
-def test_a_program_gets_the_bytes_of_the_log(tmp_path: Path) -> None:
-    """Nothing is changed in a pipe; as JSON it is one object a line."""
-    write(Root(tmp_path), "web", stamped(NASTY))
-    done = subprocess.run(
+def test_piped_and_json_output_preserve_the_log_content(tmp_path: Path) -> None:
+    write_log(Root(tmp_path), "web", add_timestamps(ESCAPE_SEQUENCES))
+    result = subprocess.run(
         [STEAD, "svc", "logs", "web", f"--root={tmp_path}"],
         capture_output=True,
         timeout=60,
         check=True,
     )
-    assert done.stdout == stamped(NASTY).encode()
-    done = subprocess.run(
+    assert result.stdout == add_timestamps(ESCAPE_SEQUENCES).encode()
+    result = subprocess.run(
         [STEAD, "svc", "logs", "web", f"--root={tmp_path}", "--json"],
         capture_output=True,
         timeout=60,
         check=True,
     )
-    assert json.loads(done.stdout)["text"] == NASTY.removesuffix("\n")
-    assert "grün" in done.stdout.decode()
+    assert json.loads(result.stdout)["text"] == ESCAPE_SEQUENCES.removesuffix("\n")
+    assert "grün" in result.stdout.decode()
 
 
 @pytest.mark.slow
-def test_since_shows_every_line_however_many(tmp_path: Path) -> None:
-    """Without a limit on the number of lines."""
-    root, lines = Root(tmp_path), 102_000
-    log = write(
-        root, "web", "".join(f"2026-01-31T23:59:59.000Z {number}\n" for number in range(lines // 2))
-    )
-    log.replace(log.with_name("run.log.1"))
-    write(
+def test_since_has_no_line_limit(tmp_path: Path) -> None:
+    root, line_count = Root(tmp_path), 102_000
+    log = write_log(
         root,
         "web",
-        "".join(f"2026-02-01T00:00:00.000Z {number}\n" for number in range(lines // 2, lines)),
+        "".join(f"2026-01-31T23:59:59.000Z {number}\n" for number in range(line_count // 2)),
     )
-    shown = stead(root, "svc", "logs", "web", "--since", "2026-01-31").stdout.splitlines()
-    assert (len(shown), shown[0].split()[1], shown[-1].split()[1]) == (lines, "0", str(lines - 1))
+    log.replace(log.with_name("run.log.1"))
+    write_log(
+        root,
+        "web",
+        "".join(
+            f"2026-02-01T00:00:00.000Z {number}\n" for number in range(line_count // 2, line_count)
+        ),
+    )
+    output = stead(root, "svc", "logs", "web", "--since", "2026-01-31").stdout.splitlines()
+    assert (len(output), output[0].split()[1], output[-1].split()[1]) == (
+        line_count,
+        "0",
+        str(line_count - 1),
+    )
     assert len(stead(root, "svc", "logs", "web", "-n", "101000").stdout.splitlines()) == 101_000
     assert len(stead(root, "svc", "logs", "web").stdout.splitlines()) == 50
     assert (
         stead(root, "svc", "logs", "web", "--since", "2026-01-31", "-n", "2").stdout.splitlines()
-        == shown[-2:]
+        == output[-2:]
     )
 
 
 @pytest.mark.slow
-def test_a_missing_log_has_a_command_that_shows_another_one(tmp_path: Path) -> None:
-    """An option always has its value, and the suggested log exists."""
+def test_missing_log_suggests_a_command_for_an_existing_one(tmp_path: Path) -> None:
     root = Root(tmp_path)
-    write(root, "web", "x\n", "failed")
-    done = stead(root, "svc", "logs", "web")
-    assert (done.returncode, done.stderr.splitlines()[-1]) == (
+    write_log(root, "web", "x\n", "failed")
+    result = stead(root, "svc", "logs", "web")
+    assert (result.returncode, result.stderr.splitlines()[-1]) == (
         5,
         "  next: stead svc logs web --failed",
     )
-    write(root, "db", "x\n", "init")
+    write_log(root, "db", "x\n", "init")
     assert "next: stead svc logs db --hook init" in stead(root, "svc", "logs", "db").stderr
     assert (
         "next: stead svc logs db --hook init" in stead(root, "svc", "logs", "db", "--failed").stderr
     )
-    write(root, "api", "x\n")
+    write_log(root, "api", "x\n")
     assert (
         stead(root, "svc", "logs", "api", "--hook", "init").stderr.splitlines()[-1]
         == "  next: stead svc logs api"
@@ -137,8 +143,8 @@ def test_a_missing_log_has_a_command_that_shows_another_one(tmp_path: Path) -> N
     (root.sup / "specs").mkdir(parents=True)
     (root.sup / "specs" / "new.spec").write_text('ident = "t/new"\n')
     assert stead(root, "svc", "logs", "new").stderr.splitlines()[-1] == "  next: stead why new"
-    done = stead(root, "svc", "logs", "ap")
-    assert (done.returncode, "did you mean api?" in done.stderr) == (5, True), done.stderr
+    result = stead(root, "svc", "logs", "ap")
+    assert (result.returncode, "did you mean api?" in result.stderr) == (5, True), result.stderr
 
 
 @pytest.mark.slow
@@ -150,14 +156,16 @@ def test_without_a_log_the_reason_of_the_failed_start_is_shown(tmp_path: Path) -
     lay_package(root, "t/web/1.0/20260101000000", files={"hooks/run": "#!/opt/nothing/bin/sh\n"})
     with supervised(root) as host:
         host.load("t/web", wait_s=0)
-        host.until("it has failed", lambda: host.row("web")["failures"] > 0)
-        done = stead(root, "svc", "logs", "web")
-        assert (done.returncode, "could not be started" in done.stderr) == (5, True), done.stderr
-        following = done.stderr.splitlines()[-1].removeprefix("  next: stead ").split()
-        assert stead(root, *following).returncode == 0
+        host.until("the service has failed", lambda: host.row("web")["failures"] > 0)
+        result = stead(root, "svc", "logs", "web")
+        assert (result.returncode, "could not be started" in result.stderr) == (5, True), (
+            result.stderr
+        )
+        suggested_args = result.stderr.splitlines()[-1].removeprefix("  next: stead ").split()
+        assert stead(root, *suggested_args).returncode == 0
 
 
-def test_the_option_that_does_not_go_with_the_last_failure_is_named(tmp_path: Path) -> None:
+def test_failed_option_conflicts_with_process_option(tmp_path: Path) -> None:
     failed = stead(Root(tmp_path), "svc", "logs", "web", "--failed", "--process", "worker")
     assert failed.returncode == 2
     assert "next: omit --process" in failed.stderr

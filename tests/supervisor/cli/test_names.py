@@ -1,4 +1,4 @@
-"""Names that come from the user or the host, whatever these are called."""
+"""Tests of converting arbitrary login names and hostnames to names that Stead accepts."""
 
 from __future__ import annotations
 
@@ -14,34 +14,31 @@ from supervisor.cli.options import get_login_name
 from supervisor.model.settings import Settings, check_name
 
 
-def no_name() -> str:
+def raise_unknown_uid() -> str:
     raise KeyError("getpwuid(): uid not found: 12345")
 
 
 @pytest.mark.parametrize(
-    ("user", "name"),
+    ("getuser", "name"),
     [
-        (no_name, f"uid-{os.getuid()}"),
+        (raise_unknown_uid, f"uid-{os.getuid()}"),
         (lambda: "CORP\\\\ann", "CORP-ann"),
         (lambda: "ann smith", "ann-smith"),
         (lambda: "ann@corp", "ann@corp"),
     ],
 )
-def test_every_user_can_create_a_token_without_a_name(
-    user: object, name: str, monkeypatch: pytest.MonkeyPatch
+def test_login_name_is_converted_to_a_valid_operator_name(
+    getuser: object, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In a container the user may have no name, and one of a directory has characters that names do
-    not have.
-    """
-    monkeypatch.setattr("getpass.getuser", user)
+    """A container user may have no name, and directory services allow additional characters."""
+    monkeypatch.setattr("getpass.getuser", getuser)
     assert get_login_name() == name
     assert OPERATOR_NAME_PATTERN.fullmatch(get_login_name())
 
 
-def test_a_host_joins_under_any_name_that_the_system_has(
+def test_system_hostname_is_converted_to_a_valid_host_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As one that --hostname accepts."""
     for system, name in (
         ("web-1.example.org", "web-1.example.org"),
         ("Ann's PC", "Ann-s-PC"),

@@ -1,4 +1,4 @@
-"""`stead ring key …`: create a key on one host, and import it on another."""
+"""Tests of generating a ring key (a cluster's encryption key) and copying it to another host."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 
-def stead(root: Path, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+def stead(root: Path, *args: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "stead", *words, "--root", str(root)],
+        [sys.executable, "-m", "stead", *args, "--root", str(root)],
         input=stdin,
         capture_output=True,
         text=True,
@@ -22,14 +22,15 @@ def stead(root: Path, *words: str, stdin: str = "") -> subprocess.CompletedProce
 
 
 @pytest.mark.slow
-def test_a_key_goes_from_host_to_host(tmp_path: Path) -> None:
-    """generate, export, import, list: the same fingerprint on both, and the file is private."""
-    made = json.loads(stead(tmp_path / "a", "ring", "key", "generate", "prod", "--json").stdout)
+def test_imported_key_has_the_same_fingerprint_and_private_permissions(tmp_path: Path) -> None:
+    generated = json.loads(
+        stead(tmp_path / "a", "ring", "key", "generate", "prod", "--json").stdout
+    )
     text = stead(tmp_path / "a", "ring", "key", "export", "prod").stdout
     assert text.startswith("SYM-SEC-1\nprod-")
     assert stead(tmp_path / "b", "ring", "key", "import", stdin=text).returncode == 0
     listed = json.loads(stead(tmp_path / "b", "ring", "key", "list", "--json").stdout)
-    assert [row["fingerprint"] for row in listed] == [made["fingerprint"]]
+    assert [row["fingerprint"] for row in listed] == [generated["fingerprint"]]
     assert Path(listed[0]["path"]).stat().st_mode & 0o077 == 0
 
 
@@ -37,6 +38,6 @@ def test_a_missing_key_and_an_invalid_name_are_errors(tmp_path: Path) -> None:
     missing = stead(tmp_path, "ring", "key", "export", "prod")
     assert (missing.returncode, missing.stdout) == (5, "")
     assert "stead ring key generate prod" in missing.stderr
-    wrong = stead(tmp_path, "ring", "key", "generate", "../x")
-    assert wrong.returncode == 3
-    assert "Traceback" not in wrong.stderr
+    invalid = stead(tmp_path, "ring", "key", "generate", "../x")
+    assert invalid.returncode == 3
+    assert "Traceback" not in invalid.stderr

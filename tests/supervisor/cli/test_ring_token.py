@@ -1,6 +1,4 @@
-"""Wrong options of `stead ring token` and `stead ring join-rules` end before a supervisor is
-asked.
-"""
+"""Tests of client-side validation in `stead ring token` and `stead ring join-rules`."""
 
 from pathlib import Path
 
@@ -14,19 +12,19 @@ from supervisor.cli.options import get_login_name
 from supervisor.ring.admission.core.tokens import JoinToken
 
 
-@pytest.mark.parametrize("valid", ["1x", "", "0s", "900d"])
-def test_a_token_has_a_duration(valid: str) -> None:
-    done = CliRunner().invoke(ring_token.create, ["--for", valid])
-    assert isinstance(done.exception, UsageError)
-    assert "is not a duration from 1 second to 90 days" in str(done.exception)
+@pytest.mark.parametrize("lifetime", ["1x", "", "0s", "900d"])
+def test_invalid_token_lifetime_is_rejected(lifetime: str) -> None:
+    result = CliRunner().invoke(ring_token.create, ["--for", lifetime])
+    assert isinstance(result.exception, UsageError)
+    assert "is not a duration from 1 second to 90 days" in str(result.exception)
 
 
 @pytest.mark.parametrize("options", [[], ["3f9c", "--all"]])
-def test_one_token_or_all_are_revoked(options: list[str]) -> None:
+def test_revoke_requires_either_an_id_or_all(options: list[str]) -> None:
     assert isinstance(CliRunner().invoke(ring_token.revoke, options).exception, UsageError)
 
 
-def test_a_token_is_revoked_by_itself_without_sending_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_revoking_by_token_text_sends_only_the_token_id(monkeypatch: pytest.MonkeyPatch) -> None:
     token, sent = JoinToken("prod", "0" * 32, b"s" * 16), []
     monkeypatch.setattr(
         "supervisor.base.control.client.send_raw",
@@ -38,13 +36,13 @@ def test_a_token_is_revoked_by_itself_without_sending_it(monkeypatch: pytest.Mon
     assert sent == [
         {"command": "ring token revoke", "by": get_login_name(), "id": token.signing_key.id.hex()}
     ]
-    cut = CliRunner().invoke(ring_token.revoke, [token.text()[:-1]]).exception
-    assert str(cut) == "ID: is not a valid join token, or is incomplete"
+    error = CliRunner().invoke(ring_token.revoke, [token.text()[:-1]]).exception
+    assert str(error) == "ID: is not a valid join token, or is incomplete"
 
 
-def test_wrong_rules_are_not_sent(tmp_path: Path) -> None:
+def test_invalid_join_rules_are_rejected_locally(tmp_path: Path) -> None:
     file = tmp_path / "rules.toml"
     file.write_text("[[host]]\nacount = 1")
-    done = CliRunner().invoke(ring_join_rules.apply, [str(file)])
-    assert isinstance(done.exception, FormatError)
-    assert str(done.exception) == f"{file}: line 2: unknown key acount; did you mean account?"
+    result = CliRunner().invoke(ring_join_rules.apply, [str(file)])
+    assert isinstance(result.exception, FormatError)
+    assert str(result.exception) == f"{file}: line 2: unknown key acount; did you mean account?"

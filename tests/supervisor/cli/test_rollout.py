@@ -15,16 +15,21 @@ from supervisor.base.control import client
 from supervisor.cli import rollout
 from supervisor.model.messages.deploy import GetRollout
 
-OPEN: dict[str, Any] = {"group": "web.default", "result": "turning back", "open": True, "rows": []}
+RUNNING_ROLLBACK: dict[str, Any] = {
+    "group": "web.default",
+    "result": "turning back",
+    "open": True,
+    "rows": [],
+}
 
 
 @pytest.mark.parametrize("option", ["--release", "--to"])
 @pytest.mark.parametrize("command", ["deploy start", "rehearse"])
-def test_a_release_is_named_in_the_same_way_everywhere(
+def test_deploy_and_rehearse_accept_the_same_release_options(
     command: str, option: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A rehearsal becomes the rollout by changing its first words."""
-    send = Mock(return_value=GetRollout.read_reply(OPEN))
+    """A user can turn a rehearsal into a real rollout by changing only the command name."""
+    send = Mock(return_value=GetRollout.read_reply(RUNNING_ROLLBACK))
     monkeypatch.setattr(rollout, "send", send)
     CliRunner().invoke(
         stead.load(command),
@@ -36,32 +41,38 @@ def test_a_release_is_named_in_the_same_way_everywhere(
 
 def test_a_user_without_a_name_can_control_rollouts(monkeypatch: pytest.MonkeyPatch) -> None:
     """In a container the uid may have no entry in passwd."""
-    asked: list[dict[str, Any]] = []
-    monkeypatch.setattr(client, "send_raw", lambda _path, fields, *_: asked.append(fields) or OPEN)
+    requests: list[dict[str, Any]] = []
+    monkeypatch.setattr(
+        client, "send_raw", lambda _path, fields, *_: requests.append(fields) or RUNNING_ROLLBACK
+    )
     monkeypatch.setattr(
         getpass, "getuser", Mock(side_effect=KeyError("getpwuid(): uid not found: 12345"))
     )
     CliRunner().invoke(stead.load("deploy pause"), ["web.default"], catch_exceptions=False)
-    assert [fields["by"] for fields in asked] == [f"uid-{os.getuid()}"]
+    assert [fields["by"] for fields in requests] == [f"uid-{os.getuid()}"]
 
 
-@pytest.mark.parametrize(("still", "said"), [(True, True), (False, False)])
-def test_an_unfinished_rollback_has_the_command_to_watch_it(
-    still: bool, said: bool, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("is_running", "expects_hint"), [(True, True), (False, False)])
+def test_unfinished_rollback_prints_the_watch_command(
+    is_running: bool, expects_hint: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The command returns before the members are back, unless --wait is given."""
-    monkeypatch.setattr(client, "send_raw", lambda *_, **__: {**OPEN, "open": still})
-    done = CliRunner().invoke(
+    """Without --wait, the command returns before the rollback finishes."""
+    monkeypatch.setattr(
+        client, "send_raw", lambda *_, **__: {**RUNNING_ROLLBACK, "open": is_running}
+    )
+    result = CliRunner().invoke(
         stead.load("deploy rollback"), ["web.default"], catch_exceptions=False
     )
     assert (
         "the rollout is still running; to follow it: stead rollout status web.default --watch"
-        in done.output
-    ) == said
+        in result.output
+    ) == expects_hint
 
 
-def test_fields_for_programs_are_printed_only_as_json(capsys: pytest.CaptureFixture[str]) -> None:
-    status = GetRollout.read_reply({**OPEN, "can_skip": True, "is_manual_rollback": True})
+def test_machine_readable_fields_appear_only_in_json(capsys: pytest.CaptureFixture[str]) -> None:
+    status = GetRollout.read_reply(
+        {**RUNNING_ROLLBACK, "can_skip": True, "is_manual_rollback": True}
+    )
     rollout.show_rollout(status, as_json=False)
     assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == [
         "group",

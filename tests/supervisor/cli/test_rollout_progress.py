@@ -1,4 +1,4 @@
-"""A rollout prints one line per host, and explains itself only when it is stuck."""
+"""Tests of a rollout's progress output: one line per host, with details only when it is stuck."""
 
 import threading
 
@@ -8,7 +8,7 @@ from supervisor.cli import rollout_progress
 from supervisor.cli.rollout_progress import format_bar, show_progress
 
 
-def switching(host, finished, updating, **fields):
+def make_progress(host, finished, updating, **fields):
     event = RolloutEvent(
         state="rolling",
         host=host,
@@ -25,10 +25,10 @@ def test_each_host_gets_one_line(capsys):
     with show_progress(console.say) as show:
         show("an ordinary message")
         show(Progress("paused: this text is misleading", RolloutEvent(state="preparing")))
-        show(switching("web1", 0, {"web1": 1}, reason="draining"))
-        show(switching("web1", 0, {"web1": 1}, in_health_check=True))
-        show(switching("web2", 1, {"web2": 2, "web3": 3}))
-        show(switching("web3", 2, {"web3": 3}))
+        show(make_progress("web1", 0, {"web1": 1}, reason="draining"))
+        show(make_progress("web1", 0, {"web1": 1}, in_health_check=True))
+        show(make_progress("web2", 1, {"web2": 2, "web3": 3}))
+        show(make_progress("web3", 2, {"web3": 3}))
     assert capsys.readouterr().err.splitlines() == [
         "an ordinary message",
         "web1: updating (1/3)",
@@ -37,7 +37,7 @@ def test_each_host_gets_one_line(capsys):
     ]
 
 
-def test_what_needs_an_operator_is_printed_immediately(capsys):
+def test_events_that_need_attention_are_printed_immediately(capsys):
     with show_progress(indent="  ") as show:
         show("an ordinary message")
         show(
@@ -56,7 +56,7 @@ def test_what_needs_an_operator_is_printed_immediately(capsys):
     ]
 
 
-def test_the_text_of_an_old_supervisor_is_shortened_too(capsys):
+def test_plain_text_progress_from_an_older_supervisor_is_shortened(capsys):
     with show_progress() as show:
         show("rolling: web1 is switching: draining: 1 s")
         show("rolling: web1 is switching: health-check period")
@@ -90,7 +90,7 @@ def test_a_terminal_gets_a_bar_that_is_erased_at_the_end(monkeypatch):
     monkeypatch.setattr(console, "supports_color", lambda _: True)
     monkeypatch.setattr(live_line, "write", lambda text: (written.append(text), has_drawn.set()))
     with show_progress() as show:
-        show(switching("web2", 1, {"web2": 2}))
+        show(make_progress("web2", 1, {"web2": 2}))
         assert has_drawn.wait(30)
     assert "] 1/3 hosts" in written[0]
     assert (written[-1], console.erase_sequence) == (live_line.ERASE, "")

@@ -1,4 +1,4 @@
-"""The evaluation and format of `svc status` (supervisor/cli/status_format.py)."""
+"""Tests of how `stead svc status` classifies services and formats its output."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from supervisor.cli.status_format import (
     summarize_service,
 )
 
-WELL: dict[str, Any] = {
+HEALTHY: dict[str, Any] = {
     "service": "web",
     "desired": "up",
     "state": "ready",
@@ -30,7 +30,7 @@ WELL: dict[str, Any] = {
     "why": [],
 }
 JOB: dict[str, Any] = {
-    **WELL,
+    **HEALTHY,
     "state": "scheduled",
     "health": "unknown",
     "schedule": "every 1h",
@@ -38,20 +38,21 @@ JOB: dict[str, Any] = {
 }
 
 
-def read(fields: dict[str, Any]) -> TableRow:
+def parse_row(fields: dict[str, Any]) -> TableRow:
     return from_plain({"host_name": fields.get("host", ""), **fields}, TableRow, thing="row")
 
 
-def test_load_balancers_have_a_line_each() -> None:
-    """What one that not sending traffic says is in `degraded`."""
+def test_each_load_balancer_gets_one_line() -> None:
+    """The reason why a load balancer sends no traffic is shown separately, under `degraded`."""
     balancers = [
         {"load_balancer": "b", "ok": True, "because": "i-1:80 is healthy"},
         {"load_balancer": "a", "ok": False, "because": "x"},
         {"load_balancer": "c"},
     ]
-    row = {**WELL, "since": "", "load_balancers": balancers, "hooks": {}}
+    row = {**HEALTHY, "since": "", "load_balancers": balancers, "hooks": {}}
     lines = [
-        line.strip() for line in format_service_detail(read(row), 100, 0.0, lambda word, _: word)
+        line.strip()
+        for line in format_service_detail(parse_row(row), 100, 0.0, lambda word, _: word)
     ]
     assert [line for line in lines if "load balancers" in line] == [
         "load balancers  b: i-1:80 is healthy"
@@ -62,7 +63,7 @@ def test_load_balancers_have_a_line_each() -> None:
     ]
 
 
-def run(outcome: str, *, ended: bool = True) -> dict[str, Any]:
+def make_job_run(outcome: str, *, ended: bool = True) -> dict[str, Any]:
     return {
         "id": "1",
         "because": "",
@@ -98,13 +99,13 @@ def run(outcome: str, *, ended: bool = True) -> dict[str, Any]:
         ({"available": "me/web/1.1/20260101000000"}, StatusLevel.NOTICE),
     ],
 )
-def test_a_service_is_judged_by_its_state_health_release_and_spec(
+def test_service_level_depends_on_state_health_release_and_spec(
     changes: dict[str, Any], expected: StatusLevel
 ) -> None:
     """`--check` succeeds for working and for stopped services."""
-    row = read({**WELL, **changes})
+    row = parse_row({**HEALTHY, **changes})
     assert get_service_level(row) is expected
-    assert bool(describe_problems([read(WELL), row])) == (
+    assert bool(describe_problems([parse_row(HEALTHY), row])) == (
         expected in (StatusLevel.FAILED, StatusLevel.PENDING)
     )
 
@@ -113,22 +114,31 @@ def test_a_service_is_judged_by_its_state_health_release_and_spec(
     ("changes", "expected"),
     [
         ({}, StatusLevel.WELL),
-        ({"state": "running", "runs": [run("ok"), run("begun", ended=False)]}, StatusLevel.WELL),
-        ({"runs": [run("failed"), run("ok")]}, StatusLevel.WELL),
-        ({"runs": [run("stopped")]}, StatusLevel.WELL),
-        ({"runs": [run("ok"), run("failed")]}, StatusLevel.FAILED),
         (
-            {"state": "running", "runs": [run("timed out"), run("begun", ended=False)]},
+            {"state": "running", "runs": [make_job_run("ok"), make_job_run("begun", ended=False)]},
+            StatusLevel.WELL,
+        ),
+        ({"runs": [make_job_run("failed"), make_job_run("ok")]}, StatusLevel.WELL),
+        ({"runs": [make_job_run("stopped")]}, StatusLevel.WELL),
+        ({"runs": [make_job_run("ok"), make_job_run("failed")]}, StatusLevel.FAILED),
+        (
+            {
+                "state": "running",
+                "runs": [make_job_run("timed out"), make_job_run("begun", ended=False)],
+            },
             StatusLevel.FAILED,
         ),
-        ({"runs": [run("unknown")]}, StatusLevel.FAILED),
+        ({"runs": [make_job_run("unknown")]}, StatusLevel.FAILED),
         ({"state": "waiting"}, StatusLevel.PENDING),
-        ({"desired": "down", "state": "down", "runs": [run("failed")]}, StatusLevel.STOPPED),
+        (
+            {"desired": "down", "state": "down", "runs": [make_job_run("failed")]},
+            StatusLevel.STOPPED,
+        ),
     ],
 )
-def test_a_job_is_judged_by_its_last_run(changes: dict[str, Any], expected: StatusLevel) -> None:
+def test_job_level_depends_on_its_last_run(changes: dict[str, Any], expected: StatusLevel) -> None:
     """Between its runs a job is not ready, which is normal."""
-    assert get_service_level(read({**JOB, **changes})) is expected
+    assert get_service_level(parse_row({**JOB, **changes})) is expected
 
 
 def test_a_host_without_services_has_no_problems() -> None:
@@ -138,22 +148,22 @@ def test_a_host_without_services_has_no_problems() -> None:
 # --- the table on a terminal
 
 NOW = 1_766_000_000.0  # 2025-12-17T19:33:20Z
-WHY = "the process exited with code 1, 5 times in 13 s; next start in 12.4 s"
-LAST = [
+CRASH_REASON = "the process exited with code 1, 5 times in 13 s; next start in 12.4 s"
+LAST_LINES = [
     "serving /srv/hab/pkgs/me/gosite/1.0.0/20261218150612/share/public",
     "listen tcp 127.0.0.1:8900: bind: address already in use",
 ]
 
 
 def row(name: str, **changes: Any) -> TableRow:
-    facts = {
+    defaults = {
         "pid": 31603,
         "since": "2025-12-17T19:28:20Z",
         "because": "healthy",
         "release": f"me/{name}/1.0.0/20261218150409",
         "why": [],
     }
-    return read({**WELL, **facts, "service": name, "hooks": {}, **changes})
+    return parse_row({**HEALTHY, **defaults, "service": name, "hooks": {}, **changes})
 
 
 ROWS = [
@@ -163,8 +173,8 @@ ROWS = [
         state="crash-looping",
         health="unknown",
         pid=None,
-        because=f"{WHY}; last lines: {' | '.join(LAST)}; degraded: no redis",
-        last_lines=LAST,
+        because=f"{CRASH_REASON}; last lines: {' | '.join(LAST_LINES)}; degraded: no redis",
+        last_lines=LAST_LINES,
         degraded="no redis",
         failures=5,
     ),
@@ -180,13 +190,13 @@ ROWS = [
 ]
 
 
-def plain(word: str, _: str) -> str:
+def no_color(word: str, _: str) -> str:
     return word
 
 
 def test_the_table_shows_problems_first() -> None:
-    """Failed, starting, with a notice, healthy, stopped; each with its reasons below."""
-    lines = format_status_table(ROWS, 80, NOW, plain)
+    """The order is: failed, starting, with a notice, healthy, stopped."""
+    lines = format_status_table(ROWS, 80, NOW, no_color)
     assert lines == [
         "service              state          since  pid    release",
         "gosite               crash-looping  5m     -      1.0.0/20261218150409",
@@ -208,15 +218,15 @@ def test_the_table_shows_problems_first() -> None:
     ]
 
 
-def test_the_processes_of_a_service_stand_below_it() -> None:
-    """A failed job among them is a problem, though the service works."""
+def test_extra_processes_are_listed_below_their_service() -> None:
+    """A failed job counts as a problem even if the main process is healthy."""
     nightly = {
         **JOB,
         "process": "nightly",
         "since": "",
         "pid": None,
         "restarts": 0,
-        "runs": [run("failed")],
+        "runs": [make_job_run("failed")],
         "because": "exited with code 3",
     }
     shop = row(
@@ -233,7 +243,7 @@ def test_the_processes_of_a_service_stand_below_it() -> None:
             },
         ],
     )
-    lines = format_status_table([row("web"), shop], 120, 0.0, plain)
+    lines = format_status_table([row("web"), shop], 120, 0.0, no_color)
     assert [line[:11].rstrip() for line in lines if "next:" not in line] == [
         "service",
         "shop",
@@ -246,16 +256,14 @@ def test_the_processes_of_a_service_stand_below_it() -> None:
     assert describe_problems([shop]) == ["shop, process nightly: exited with code 3"]
 
 
-def test_releases_of_one_version_differ_in_a_terminal_of_80_columns() -> None:
-    """All first releases have version 0.1.0. Names that are too long for it get a line of their
-    own.
-    """
+def test_releases_of_one_version_are_distinguishable_in_80_columns() -> None:
+    """Many releases share the default version 0.1.0, so their timestamps must stay visible."""
     for name in ("invoices", "a-service-with-quite-a-long-name"):
         rows = [
             row(name, release=f"me/{name}/0.1.0/{release}")
             for release in ("20261221065834", "20261221071118")
         ]
-        lines = format_status_table(rows, 80, NOW, plain)
+        lines = format_status_table(rows, 80, NOW, no_color)
         assert all(display_width(line) <= 80 for line in lines)
         assert len({line.split()[-1] for line in lines if "0.1.0" in line}) == 2
 
@@ -266,7 +274,7 @@ def test_services_of_several_hosts_have_a_column_for_the_host() -> None:
         row("web", host="web-1"),
         row("db", host="db-1", state="crash-looping", because="exit code 1", pid=None),
     ]
-    assert format_status_table(rows, 80, NOW, plain) == [
+    assert format_status_table(rows, 80, NOW, no_color) == [
         "service  state          host   since  pid    release",
         "db       crash-looping  db-1   5m     -      me/db/1.0.0/20261218150409",
         "    exit code 1",
@@ -278,25 +286,25 @@ def test_services_of_several_hosts_have_a_column_for_the_host() -> None:
 
 def test_a_notice_of_many_services_is_shown_once() -> None:
     """Without the user hab every service has the same notice."""
-    root = "runs as root: user hab does not exist on this host"
+    notice = "runs as root: user hab does not exist on this host"
     names = ("web", "shop", "mail")
     lines = format_status_table(
         [
-            *(row(name, notice=root) for name in names),
-            row("idle", desired="down", state="down", notice=root),
+            *(row(name, notice=notice) for name in names),
+            row("idle", desired="down", state="down", notice=notice),
         ],
         80,
         NOW,
-        plain,
+        no_color,
     )
     assert lines[5:] == [
         "notice: runs as root: user hab does not exist on this host: mail, shop, web"
     ]
     assert [
         line
-        for line in format_status_table([row("web", notice=root)], 80, NOW, plain)
+        for line in format_status_table([row("web", notice=notice)], 80, NOW, no_color)
         if "notice" in line
-    ] == [f"    notice: {root}"]
+    ] == [f"    notice: {notice}"]
 
 
 def test_a_release_that_is_held_back_from_the_group_is_shown() -> None:
@@ -305,12 +313,13 @@ def test_a_release_that_is_held_back_from_the_group_is_shown() -> None:
     """
     held = "me/web/2 is quarantined until channel stable has a different release: it failed on h1"
     rolled_back = row("web", held_back=held, available="me/web/2", update=held)
-    assert format_status_table([rolled_back], 120, NOW, plain)[2:] == [
+    assert format_status_table([rolled_back], 120, NOW, no_color)[2:] == [
         f"    update held back: {held}"
     ]
     assert (
         sum(
-            "is quarantined" in line for line in format_service_detail(rolled_back, 100, NOW, plain)
+            "is quarantined" in line
+            for line in format_service_detail(rolled_back, 100, NOW, no_color)
         )
         == 1
     )
@@ -330,40 +339,40 @@ def test_a_release_that_failed_on_this_host_is_shown_in_the_table() -> None:
         ],
         120,
         NOW,
-        plain,
+        no_color,
     )
     assert lines[2:3] == [
         f"    quarantine: {bad} is quarantined until channel stable has a different release"
     ]
 
 
-def test_the_conclusion_of_why_has_the_reason_and_the_last_output() -> None:
-    """`stead why gosite | tail -n 1` is enough."""
-    failing, sick, well = (
-        next(each for each in ROWS if each.service.startswith(name))
+def test_summary_includes_the_reason_and_the_last_log_line() -> None:
+    """The last line of `stead why` must explain the problem by itself."""
+    failing, unhealthy, healthy = (
+        next(service for service in ROWS if service.service.startswith(name))
         for name in ("gosite", "sick", "fastshop")
     )
     assert (
         summarize_service(failing)
-        == f"crash-looping: {WHY}; last log line: {LAST[-1]}; degraded: no redis"
+        == f"crash-looping: {CRASH_REASON}; last log line: {LAST_LINES[-1]}; degraded: no redis"
     )
-    assert summarize_service(sick) == "unhealthy: HTTP 500"
-    assert summarize_service(well) == "ready: healthy"
+    assert summarize_service(unhealthy) == "unhealthy: HTTP 500"
+    assert summarize_service(healthy) == "ready: healthy"
 
 
 @pytest.mark.parametrize("width", [50, 60, 80, 100, 132, 200])
-def test_the_columns_are_the_same_in_every_width(width: int) -> None:
-    """The columns stay when a window is resized: the release is shortened, and long reasons
-    wrap.
-    """
-    lines = format_status_table(ROWS, width, NOW, plain)
+def test_columns_are_the_same_at_every_terminal_width(width: int) -> None:
+    """In a narrow terminal, the release is shortened and long reasons wrap."""
+    lines = format_status_table(ROWS, width, NOW, no_color)
     assert lines[0].split() == ["service", "state", "since", "pid", "release"]
     assert all(display_width(line) <= width or len(line.split()) <= 2 for line in lines), (
-        "but for a word that is longer than the line"
+        "only an unbreakable word may exceed the width"
     )
-    where = lines[0].index("state")
+    state_column = lines[0].index("state")
     assert [
-        line[where:].split()[0] for line in lines if line.startswith(("gosite", "slow", "idle"))
+        line[state_column:].split()[0]
+        for line in lines
+        if line.startswith(("gosite", "slow", "idle"))
     ] == [
         "crash-looping",
         "starting",
@@ -372,9 +381,9 @@ def test_the_columns_are_the_same_in_every_width(width: int) -> None:
     assert ("me/gosite/1.0.0/20261218150409" in "\n".join(lines)) == (width >= 100)
 
 
-def test_a_name_that_leaves_no_room_has_a_line_of_its_own() -> None:
+def test_very_long_name_gets_its_own_line() -> None:
     name = "a-service-with-a-name-that-nobody-wants-to-type-at-three-in-the-morning"
-    header, first, second, *_ = format_status_table([row(name), row("web")], 80, NOW, plain)
+    header, first, second, *_ = format_status_table([row(name), row("web")], 80, NOW, no_color)
     assert first == name
     assert second.split() == ["ready", "5m", "31603", "1.0.0/…18150409"]
     assert second.index("ready") == header.index("state")
@@ -387,7 +396,7 @@ def test_failures_are_red_and_healthy_services_have_no_colour() -> None:
 
 
 @pytest.mark.parametrize(
-    ("seconds", "shown"),
+    ("seconds", "expected"),
     [
         (-3, "0s"),
         (0, "0s"),
@@ -399,25 +408,22 @@ def test_failures_are_red_and_healthy_services_have_no_colour() -> None:
         (3e8, "3472d"),
     ],
 )
-def test_a_time_is_one_number_with_its_unit(seconds: float, shown: str) -> None:
-    assert format_short_duration(seconds) == shown
+def test_durations_are_formatted_compactly(seconds: float, expected: str) -> None:
+    assert format_short_duration(seconds) == expected
 
 
-def test_one_service_shows_its_state_and_reason_first_and_repetitions_once() -> None:
-    """An hour of a crash loop is one line with the number of repetitions; empty values are left
-    out.
-    """
-    turn = [
+def test_detail_view_starts_with_the_state_and_collapses_repeated_events() -> None:
+    crash_cycle = [
         ("waiting", "the wait after failure 7 is over"),
         ("crash-looping", "exited with code 1"),
     ]
     why = [
-        {"at": f"2025-12-17T19:{minute}:00Z", "state": state, "because": said}
+        {"at": f"2025-12-17T19:{minute}:00Z", "state": state, "because": reason}
         for minute in range(10, 20)
-        for state, said in turn
+        for state, reason in crash_cycle
     ]
     lines = format_service_detail(
-        read(
+        parse_row(
             {
                 **to_plain(ROWS[1]),
                 "why": why,
@@ -428,9 +434,9 @@ def test_one_service_shows_its_state_and_reason_first_and_repetitions_once() -> 
         ),
         80,
         NOW,
-        plain,
+        no_color,
     )
-    assert lines[:2] == ["gosite: crash-looping, 5m", f"    {WHY}"]
+    assert lines[:2] == ["gosite: crash-looping, 5m", f"    {CRASH_REASON}"]
     assert "channel    stable" in lines
     assert "hooks      init: exited with code 0" in lines
     assert not any("binds" in line for line in lines)
@@ -439,8 +445,8 @@ def test_one_service_shows_its_state_and_reason_first_and_repetitions_once() -> 
     assert all(display_width(line) <= 80 for line in lines)
 
 
-def test_a_healthy_service_has_the_reason_why_it_is_ready() -> None:
-    assert format_service_detail(row("web", because="the ready probe passed"), 80, NOW, plain)[
+def test_detail_view_shows_why_a_service_is_ready() -> None:
+    assert format_service_detail(row("web", because="the ready probe passed"), 80, NOW, no_color)[
         :2
     ] == [
         "web: ready, 5m",
@@ -448,7 +454,7 @@ def test_a_healthy_service_has_the_reason_why_it_is_ready() -> None:
     ]
 
 
-def test_a_restarting_service_has_the_reason_of_its_last_failure() -> None:
+def test_restarting_service_shows_its_last_failure() -> None:
     """Between two starts the state alone does not explain the failure."""
     why = [
         {
@@ -457,7 +463,7 @@ def test_a_restarting_service_has_the_reason_of_its_last_failure() -> None:
             "because": "exited with code 1, 5 times",
         }
     ]
-    again = row(
+    restarting = row(
         "web",
         state="spawning",
         health="unknown",
@@ -466,14 +472,12 @@ def test_a_restarting_service_has_the_reason_of_its_last_failure() -> None:
         why=why,
     )
     assert "the previous start failed: exited with code 1, 5 times" in " ".join(
-        " ".join(format_status_table([again], 80, NOW, plain)).split()
+        " ".join(format_status_table([restarting], 80, NOW, no_color)).split()
     )
 
 
-def test_the_table_of_habitat_has_its_columns_and_words() -> None:
-    """Scripts parse them: package type desired state elapsed pid group, with `<none>` without a
-    pid.
-    """
+def test_habitat_format_matches_the_habitat_table() -> None:
+    """Existing scripts parse these columns, and expect `<none>` for a missing PID."""
     rows = [
         row("redis", group="redis.default", ident="core/redis"),
         row(
@@ -511,8 +515,8 @@ def test_the_summary_replaces_the_full_reason_whatever_its_wording() -> None:
     assert describe_problems([failing]) == ["web: exit 1; | oops"]
 
 
-def test_the_next_command_has_the_name_of_a_host_and_not_its_label() -> None:
+def test_suggested_command_uses_the_host_name_instead_of_its_label() -> None:
     failing = row("web", state="backoff", host="web-1 (0a1b2c3d)", host_name="web-1")
-    assert format_status_table([failing], 100, NOW, plain)[-1].startswith(
+    assert format_status_table([failing], 100, NOW, no_color)[-1].startswith(
         "next: stead --on web-1 why web"
     )

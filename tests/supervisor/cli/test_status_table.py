@@ -1,4 +1,4 @@
-"""The table of `stead --on all svc status`."""
+"""Tests of merging the responses of all hosts in `stead --on all svc status`."""
 
 from __future__ import annotations
 
@@ -11,14 +11,16 @@ from supervisor.cli.fleet.all_hosts import HostResponse, collect_errors, collect
 from supervisor.cli.status_format import TableRow
 
 
-def prints(*rows: dict[str, object], code: int = 0) -> int:
+def print_rows(*rows: dict[str, object], code: int = 0) -> int:
     print(json.dumps(rows))
     return code
 
 
-def test_the_rows_of_a_host_have_its_name() -> None:
-    found = collect_response("web-1", lambda: prints({"service": "web", "state": "ready"}, code=12))
-    assert (found.rows, found.exit_code, found.error) == (
+def test_rows_are_labeled_with_their_host() -> None:
+    response = collect_response(
+        "web-1", lambda: print_rows({"service": "web", "state": "ready"}, code=12)
+    )
+    assert (response.rows, response.exit_code, response.error) == (
         [TableRow(host="web-1", host_name="web-1", service="web", state="ready")],
         12,
         None,
@@ -26,43 +28,43 @@ def test_the_rows_of_a_host_have_its_name() -> None:
 
 
 def test_a_host_that_fails_does_not_hide_the_others() -> None:
-    lost = UnavailableError("host web-2", "does not answer")
+    error = UnavailableError("host web-2", "does not answer")
 
-    def fails() -> int:
-        raise lost
+    def fail() -> int:
+        raise error
 
-    answers = [
-        collect_response("web-1", lambda: prints({"service": "web", "state": "ready"})),
-        collect_response("web-2", fails),
+    responses = [
+        collect_response("web-1", lambda: print_rows({"service": "web", "state": "ready"})),
+        collect_response("web-2", fail),
     ]
-    assert collect_errors(answers) == [lost]
+    assert collect_errors(responses) == [error]
 
 
-def missing(name: str) -> HostResponse:
-    """As a host answers that was asked for one service, which it does not have."""
+def make_not_found_response(name: str) -> HostResponse:
+    """Return the response of a host on which the service is not loaded."""
 
-    def fails() -> int:
+    def fail() -> int:
         raise NotFoundError(f"service {name}", "is not loaded")
 
-    return collect_response("web-1", fails)
+    return collect_response("web-1", fail)
 
 
 @pytest.mark.parametrize(
-    ("answers", "things"),
+    ("responses", "error_subjects"),
     [
         (
             [
-                missing("web"),
-                collect_response("web-2", lambda: prints({"service": "web", "state": "ready"})),
+                make_not_found_response("web"),
+                collect_response("web-2", lambda: print_rows({"service": "web", "state": "ready"})),
             ],
             [],
         ),
-        ([missing("web"), missing("web")], ["service web"]),
+        ([make_not_found_response("web"), make_not_found_response("web")], ["service web"]),
         (
             [
                 collect_response(
                     "web-1",
-                    lambda: prints(
+                    lambda: print_rows(
                         {
                             "service": "wbe",
                             "error": "NotFoundError",
@@ -77,22 +79,25 @@ def missing(name: str) -> HostResponse:
             ["service wbe"],
         ),
         (
-            [missing("web"), HostResponse("web-2", error=UnavailableError("host web-2", "is off"))],
+            [
+                make_not_found_response("web"),
+                HostResponse("web-2", error=UnavailableError("host web-2", "is off")),
+            ],
             ["host web-2", "service web"],
         ),
     ],
 )
-def test_a_service_is_missing_where_no_host_has_it(
-    answers: list[HostResponse], things: list[str]
+def test_service_is_reported_missing_only_if_no_host_has_it(
+    responses: list[HostResponse], error_subjects: list[str]
 ) -> None:
-    found: list[SteadError] = collect_errors(answers)
-    assert [error.thing for error in found] == things
+    errors: list[SteadError] = collect_errors(responses)
+    assert [error.thing for error in errors] == error_subjects
 
 
 def test_a_missing_service_is_recognized_by_its_error_code() -> None:
-    def fails() -> int:
+    def fail() -> int:
         raise NotFoundError(
             "any", "wording", error_code=ErrorCode.SERVICE_NOT_LOADED, service="web"
         )
 
-    assert collect_response("web-1", fails).missing_services == ["web"]
+    assert collect_response("web-1", fail).missing_services == ["web"]

@@ -1,4 +1,4 @@
-"""Warnings of `stead svc …` (supervisor/cli/svc.py)."""
+"""Tests of the client side of `stead svc`: warnings, options and reply parsing."""
 
 from __future__ import annotations
 
@@ -29,24 +29,26 @@ from supervisor.model.messages.supervisor import GetSupervisorStatus
 
 
 @pytest.mark.parametrize("options", [[], ["--json"]])
-def test_a_notice_about_the_data_of_a_loaded_service_is_a_warning(
+def test_data_notice_is_printed_as_a_warning(
     options: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In JSON it is a value of the result."""
+    """With --json, the notice is part of the result instead."""
     notice = (
         "started without files that acme/web/1.0/20260101000000 has written into its package: "
         "orders.db"
     )
     row: dict[str, Any] = {"service": "web", "state": "ready", "because": "healthy", "data": notice}
     monkeypatch.setattr(svc, "send", lambda _, request: request.read_reply(row))
-    done = CliRunner().invoke(stead.load("svc load"), ["me/web", *options], catch_exceptions=False)
-    assert done.exit_code == 0
-    assert (f"web {notice}" in done.stderr) == (not options)
-    assert (notice in done.stdout) == bool(options)
+    result = CliRunner().invoke(
+        stead.load("svc load"), ["me/web", *options], catch_exceptions=False
+    )
+    assert result.exit_code == 0
+    assert (f"web {notice}" in result.stderr) == (not options)
+    assert (notice in result.stdout) == bool(options)
 
 
 @pytest.mark.parametrize(
-    ("words", "wait_s"),
+    ("options", "wait_s"),
     [(["--no-wait"], 0), (["--wait", "5"], 5), ([], None)],
 )
 @pytest.mark.parametrize(
@@ -60,27 +62,27 @@ def test_a_notice_about_the_data_of_a_loaded_service_is_a_warning(
         "sup term",
     ],
 )
-def test_every_command_for_services_can_wait_or_not(
-    command: str, words: list[str], wait_s: float | None, monkeypatch: pytest.MonkeyPatch
+def test_service_commands_accept_wait_and_no_wait(
+    command: str, options: list[str], wait_s: float | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The table in docs/reference/services.md promises it."""
-    asked: list[Any] = []
+    """docs/reference/services.md documents these options for every command."""
+    requests: list[Any] = []
 
     def send(_: object, request: Request[Any]) -> object:
         if isinstance(request, GetSupervisorStatus):
             return SimpleNamespace(holder_pid=0)
-        asked.append(request)
+        requests.append(request)
         return request.read_reply(
             {"service": "web", "state": "ready", "because": "", "stopped": []}
         )
 
     group, name, *rest = command.split()
     monkeypatch.setattr(f"supervisor.cli.{group}.send", send)
-    done = CliRunner().invoke(
-        stead.load(f"{group} {name}"), [*rest, *words], catch_exceptions=False
+    result = CliRunner().invoke(
+        stead.load(f"{group} {name}"), [*rest, *options], catch_exceptions=False
     )
     default_s = 0 if name == "load" else COMMAND_WAIT_S
-    assert (done.exit_code, asked[-1].wait_s) == (0, default_s if wait_s is None else wait_s)
+    assert (result.exit_code, requests[-1].wait_s) == (0, default_s if wait_s is None else wait_s)
 
 
 def test_every_load_option_is_a_field_of_the_request() -> None:

@@ -1,4 +1,4 @@
-"""The unit files: as documented, and as `stead sup unit` prints them."""
+"""Tests of the systemd units that are shipped, documented and printed by `stead sup unit`."""
 
 from __future__ import annotations
 
@@ -25,16 +25,17 @@ DOCUMENTED = dict(
 def test_the_documentation_has_the_shipped_unit_files(name: str) -> None:
     shipped = iter((TEMPLATE_DIR / name).read_text().splitlines())
     assert all(line in shipped for line in DOCUMENTED[name].splitlines()), (
-        "every line, in the same order"
+        "the documented lines must appear in the unit in the same order"
     )
     assert {file.name for file in TEMPLATE_DIR.iterdir() if file.suffix == ".service"} == set(
         DOCUMENTED
     )
 
 
-def test_services_survive_the_holder_and_keep_its_cgroups() -> None:
-    """Any other KillMode would end the services with the holder; without Delegate systemd would
-    move the holder's cgroups.
+def test_unit_keeps_services_alive_and_delegates_cgroups() -> None:
+    """Any other KillMode would kill the services when their parent process (the holder) exits.
+
+    Without Delegate, systemd would move the holder's cgroups.
     """
     lines = (TEMPLATE_DIR / "stead.service").read_text().splitlines()
     assert {
@@ -45,9 +46,10 @@ def test_services_survive_the_holder_and_keep_its_cgroups() -> None:
     } <= set(lines)
 
 
-def test_the_journal_keeps_every_line_and_schedules_wait_for_the_clock() -> None:
-    """All services log through one unit, so a rate limit would drop lines. Without a battery clock
-    a host boots in 1970.
+def test_unit_disables_log_rate_limiting_and_waits_for_time_sync() -> None:
+    """All services log through one unit, so a rate limit would drop lines.
+
+    A host without a hardware clock boots in 1970.
     """
     lines = (TEMPLATE_DIR / "stead.service").read_text().splitlines()
     assert "LogRateLimitIntervalSec=0" in lines[lines.index("[Service]") :]
@@ -55,9 +57,7 @@ def test_the_journal_keeps_every_line_and_schedules_wait_for_the_clock() -> None
 
 
 def test_the_depot_sees_empty_home_directories() -> None:
-    """libpq accepts a missing client certificate in the home directory, but not an inaccessible
-    one.
-    """
+    """libpq tolerates a missing client certificate in $HOME, but not an inaccessible one."""
     assert "ProtectHome=tmpfs" in (TEMPLATE_DIR / "stead-depot.service").read_text().splitlines()
 
 
@@ -71,14 +71,14 @@ def test_a_unit_is_printed_with_the_paths_of_the_host() -> None:
     )
     assert "ExecStart=/s depot serve" in render_unit(depot=True, program="/s", root="/r", url="")
     assert PROGRAM_PLACEHOLDER not in text
-    by_role = render_unit(
+    with_token = render_unit(
         depot=False, program="/s", root="/r", url="https://d.test/", token="aws-sts"
     )
-    assert "STEAD_DEPOT_URL=https://d.test/ STEAD_TOKEN=aws-sts\n" in by_role
-    chosen = render_unit(
+    assert "STEAD_DEPOT_URL=https://d.test/ STEAD_TOKEN=aws-sts\n" in with_token
+    with_options = render_unit(
         depot=False, program="/s", root="/r", url="", options=("--join", "ec2:tag:ring=prod")
     )
-    assert "ExecStart=/s sup run --join ec2:tag:ring=prod\n" in chosen
+    assert "ExecStart=/s sup run --join ec2:tag:ring=prod\n" in with_options
 
 
 @pytest.mark.parametrize("root", ["/a b", "/a\nExecStart=/bin/evil", "/a%n", "/a$b", "/a'b"])
@@ -98,20 +98,20 @@ def test_the_depot_is_confined() -> None:
         "--threshold=20",
         str(TEMPLATE_DIR / "stead-depot.service"),
     ]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 @pytest.mark.slow
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
 @pytest.mark.parametrize("depot", [False, True])
-def test_systemd_accepts_what_is_printed(depot: bool, tmp_path: Path) -> None:
-    """One setting needs systemd 254, as the unit's comment explains."""
+def test_rendered_unit_passes_systemd_analyze_verify(depot: bool, tmp_path: Path) -> None:
+    """DelegateSubgroup requires systemd 254, so the warning of older versions is ignored."""
     file = tmp_path / ("stead-depot.service" if depot else "stead.service")
     file.write_text(
         render_unit(depot=depot, program="/bin/true", root="/hab", url="https://depot.test")
     )
-    done = subprocess.run(
+    result = subprocess.run(
         ["systemd-analyze", "verify", str(file)],
         capture_output=True,
         text=True,
@@ -123,10 +123,10 @@ def test_systemd_accepts_what_is_printed(depot: bool, tmp_path: Path) -> None:
             ["systemd-analyze", "--version"], capture_output=True, text=True, timeout=60, check=True
         ).stdout.split()[1]
     )
-    newer = "Unknown key 'DelegateSubgroup'" if version < 254 else "?"
-    ours = [
+    ignored_warning = "Unknown key 'DelegateSubgroup'" if version < 254 else "?"
+    warnings = [
         line
-        for line in (done.stdout + done.stderr).splitlines()
-        if file.name in line and newer not in line
+        for line in (result.stdout + result.stderr).splitlines()
+        if file.name in line and ignored_warning not in line
     ]
-    assert (done.returncode, ours) == (0, []), done.stderr
+    assert (result.returncode, warnings) == (0, []), result.stderr

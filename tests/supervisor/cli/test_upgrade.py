@@ -1,4 +1,4 @@
-"""An upgrade notices a systemd unit that would undo it."""
+"""Tests of detecting a systemd unit that would start the old version after an upgrade."""
 
 from hart.root import Root
 from supervisor.cli.systemd.host_setup import SystemPaths

@@ -1,6 +1,4 @@
-"""The calls to AWS of one host in an hour, as docs/reference/aws-integration.md has them. The loops
-run in virtual time.
-"""
+"""Tests that a host's hourly AWS call counts match docs/reference/aws-integration.md."""
 
 from __future__ import annotations
 
@@ -29,16 +27,16 @@ HOUR_S = 3600.0
 START = 1_800_000_000.0  # seconds since the epoch
 
 
-class OverError(Exception):
-    """The time is over."""
+class TimeUpError(Exception):
+    """Raised to stop a polling loop when the simulated time is up."""
 
 
-class Time:
-    """The clock of the supervisor: it goes on when a loop sleeps. `meanwhile` is called then."""
+class VirtualClock:
+    """A clock that advances when a loop sleeps, and then calls `on_sleep`."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now, self.end = 0.0, HOUR_S
-        self.meanwhile: Callable[[], None] = lambda: None
+        self.on_sleep: Callable[[], None] = lambda: None
         monkeypatch.setattr(clock, "now", lambda: self.now)
         monkeypatch.setattr(clock, "wall", lambda: START + self.now)
         monkeypatch.setattr(asyncio, "sleep", self.sleep)
@@ -46,37 +44,40 @@ class Time:
     async def sleep(self, seconds: float) -> None:
         self.now += seconds
         if self.now >= self.end:
-            raise OverError
-        self.meanwhile()
+            raise TimeUpError
+        self.on_sleep()
 
     def run(self, loop: Coroutine[Any, Any, None], hours: float = 1.0) -> None:
         self.end = hours * HOUR_S
-        with pytest.raises(OverError):
+        with pytest.raises(TimeUpError):
             asyncio.run(loop)
 
 
 @pytest.fixture
-def time(monkeypatch: pytest.MonkeyPatch) -> Time:
-    return Time(monkeypatch)
+def virtual_clock(monkeypatch: pytest.MonkeyPatch) -> VirtualClock:
+    return VirtualClock(monkeypatch)
 
 
-def test_alarms_are_read_every_30_seconds_by_one_member(time: Time) -> None:
-    place = Place()
-    time.run(place.reader.run())
-    assert 110 <= place.calls <= 120
+def test_alarms_are_read_every_30_seconds_by_one_member(virtual_clock: VirtualClock) -> None:
+    alarms = Place()
+    virtual_clock.run(alarms.reader.run())
+    assert 110 <= alarms.calls <= 120
 
 
 @pytest.mark.parametrize(
     ("text", "calls"), [("", 60), ("a line\n", 60 + 720), (f"{'x' * 1000}\n" * 600, 60 + 2 * 720)]
 )
-def test_logs_and_metrics(time: Time, tmp_path: Path, text: str, calls: int) -> None:
-    """Without output there are only metrics. Above 100 KiB each second one call is not enough. Six
-    minutes stand for the hour.
+def test_cloudwatch_call_count_depends_on_log_volume(
+    virtual_clock: VirtualClock, tmp_path: Path, text: str, calls: int
+) -> None:
+    """An idle service only sends metrics, and more than 100 KiB/s needs two calls per batch.
+
+    The test simulates a tenth of an hour.
     """
-    found = Counter[str]()
+    call_counts = Counter[str]()
 
     async def call(_: str, operation: str, **__: object) -> dict[str, Any]:
-        found[operation] += 1
+        call_counts[operation] += 1
         return {}
 
     root = Root(tmp_path)
@@ -106,19 +107,19 @@ def test_logs_and_metrics(time: Time, tmp_path: Path, text: str, calls: int) -> 
         with log.open("a") as out:
             out.write(text)
 
-    time.meanwhile = write
-    forwarded = CloudWatch(host, "/stead/prod")
-    time.run(forwarded.run(), hours=0.1)
-    forwarded._logs.close()
-    assert found["PutLogEvents"] == pytest.approx(calls / 10, abs=2)
+    virtual_clock.on_sleep = write
+    forwarder = CloudWatch(host, "/stead/prod")
+    virtual_clock.run(forwarder.run(), hours=0.1)
+    forwarder._logs.close()
+    assert call_counts["PutLogEvents"] == pytest.approx(calls / 10, abs=2)
 
 
-class Watched:
-    """A host that watches one other, which is lost after a while. `said`: its journal."""
+class NotifyingHost:
+    """A host that monitors one peer and counts its attempts to send events."""
 
-    def __init__(self, trouble: SteadError | None = None) -> None:
-        self.calls, self.said, self.trouble = 0, list[str](), trouble
-        self.other = SimpleNamespace(
+    def __init__(self, error: SteadError | None = None) -> None:
+        self.calls, self.journal, self.error = 0, list[str](), error
+        self.peer = SimpleNamespace(
             id=b"2" * 16,
             announcement=SimpleNamespace(name="h2"),
             health_changed_at=0.0,
@@ -135,44 +136,48 @@ class Watched:
             ),
             settings=SimpleNamespace(http=SimpleNamespace(key="")),
             group_configs=SimpleNamespace(list_group_names=list),
-            ring=SimpleNamespace(members=[self.other]),
+            ring=SimpleNamespace(members=[self.peer]),
             records=SimpleNamespace(get=lambda _: None, find_members_with_fact=lambda _: set()),
             census=SimpleNamespace(groups={}),
-            journal=SimpleNamespace(write=lambda _, __, because, **___: self.said.append(because)),
+            journal=SimpleNamespace(
+                write=lambda _, __, because, **___: self.journal.append(because)
+            ),
         )
         observed: Any = SimpleNamespace(list_groups=list)
         self.notifier = Notifier(host, observed, "eventbridge", self.send)
 
     async def send(self, events: list[Event]) -> tuple[list[Event], SteadError | None]:
         self.calls += 1
-        return ([], self.trouble) if self.trouble is not None else (events, None)
+        return ([], self.error) if self.error is not None else (events, None)
 
-    def lose(self) -> None:
-        self.other.health = MemberHealth.DEAD
+    def lose_peer(self) -> None:
+        self.peer.health = MemberHealth.DEAD
 
 
-def test_an_event_is_one_call(time: Time) -> None:
-    host = Watched()
-    time.meanwhile = host.lose
-    time.run(host.notifier.run())
-    assert (host.calls, host.said) == (1, [])
+def test_event_costs_one_call(virtual_clock: VirtualClock) -> None:
+    host = NotifyingHost()
+    virtual_clock.on_sleep = host.lose_peer
+    virtual_clock.run(host.notifier.run())
+    assert (host.calls, host.journal) == (1, [])
 
 
 @pytest.mark.slow
-def test_a_refused_event_is_sent_every_30_seconds_and_given_up_after_an_hour(time: Time) -> None:
-    """Both is reported once, with the next command."""
-    host = Watched(
+def test_denied_event_is_retried_every_30_seconds_and_dropped_after_an_hour(
+    virtual_clock: VirtualClock,
+) -> None:
+    """The first failure and the drop are each logged once, with the suggested fix."""
+    host = NotifyingHost(
         DeniedError(
             "AWS events:PutEvents",
             "this host's role may not call it",
             next="allow events:PutEvents",
         )
     )
-    time.meanwhile = host.lose
-    time.run(host.notifier.run(), hours=3.0)
+    virtual_clock.on_sleep = host.lose_peer
+    virtual_clock.run(host.notifier.run(), hours=3.0)
     assert 110 <= host.calls <= 121
-    assert len(host.said) == 2
-    assert all(each.endswith("next: allow events:PutEvents") for each in host.said)
-    assert host.said[1].startswith(
+    assert len(host.journal) == 2
+    assert all(line.endswith("next: allow events:PutEvents") for line in host.journal)
+    assert host.journal[1].startswith(
         "host lost (h2 (32323232)): dropped because delivery did not succeed within 1h"
     )

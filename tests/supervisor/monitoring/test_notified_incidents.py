@@ -1,6 +1,4 @@
-"""Three real supervisors notify of incidents: each once for the whole ring, with what a person
-needs, and nothing in normal operation.
-"""
+"""An end-to-end test of incident notifications in a cluster of three real supervisors."""
 
 from __future__ import annotations
 
@@ -38,21 +36,23 @@ JOB = {
 }
 
 
-def test_incidents_are_told_once_with_reason_change_and_remedy(
+def test_each_incident_is_sent_once_with_its_reason_last_change_and_remedy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A start, a rollout, a restart and a stop are none."""
+    """Normal operations, such as a start, a rollout or a restart, must not raise incidents."""
     monkeypatch.setattr(incidents, "UNHEALTHY_DELAY_S", 1.0)
     monkeypatch.setattr(incidents, "GROUP_DOWN_DELAY_S", 1.0)
     monkeypatch.setattr(notifier, "NOTIFY_POLL_S", 0.3)
     monkeypatch.setattr(incidents, "RESOLVE_AFTER_S", dict.fromkeys(IncidentKind, 1.0))
-    told, hook = tmp_path / "told", tmp_path / "hook"
-    hook.write_text(f"#!/bin/sh\n(cat; echo) >>{told}\n")
+    message_file, hook = tmp_path / "told", tmp_path / "hook"
+    hook.write_text(f"#!/bin/sh\n(cat; echo) >>{message_file}\n")
     hook.chmod(0o755)
 
-    def messages(*left_out: str) -> list[dict[str, Any]]:
-        lines = told.read_text().splitlines() if told.exists() else []
-        return [message for line in lines if (message := json.loads(line))["type"] not in left_out]
+    def read_messages(*ignored_types: str) -> list[dict[str, Any]]:
+        lines = message_file.read_text().splitlines() if message_file.exists() else []
+        return [
+            message for line in lines if (message := json.loads(line))["type"] not in ignored_types
+        ]
 
     with ExitStack() as stack:
         port, hosts = free_port(), list[Supervised]()
@@ -60,7 +60,7 @@ def test_incidents_are_told_once_with_reason_change_and_remedy(
             root = Root(tmp_path / f"h{number}")
             lay_package(root, OLD, files=HEALTH)
             lay_package(root, "t/backup/1.0/20260101000000", files=JOB)
-            beside = (
+            gossip_options = (
                 (f"--listen-gossip=127.0.0.1:{free_port()}", f"--peer=127.0.0.1:{port}")
                 if hosts
                 else (f"--listen-gossip=127.0.0.1:{port}",)
@@ -72,82 +72,84 @@ def test_incidents_are_told_once_with_reason_change_and_remedy(
                 f"--hostname=h{number}",
                 f"--notify=exec:{hook}",
             )
-            hosts.append(stack.enter_context(supervised(root, *beside, *options)))
-        last = hosts[-1]
+            hosts.append(stack.enter_context(supervised(root, *gossip_options, *options)))
+        last_host = hosts[-1]
         hosts[0].ask("incident rules", group_wait_s=0)
         reports = "/notifications/"
-        last.until(
-            "all watch",
+        last_host.until(
+            "all hosts are monitoring",
             lambda: (
                 sum(
                     reports in row["key"]
-                    for row in last.ask("ring records", prefix="member/")["rows"]
+                    for row in last_host.ask("ring records", prefix="member/")["rows"]
                 )
                 == 3
             ),
         )
 
-        def put(name: str, file: str, *, on: list[Supervised], there: bool = True) -> None:
+        def set_marker(name: str, file: str, *, on: list[Supervised], exists: bool = True) -> None:
+            """Create or delete the marker file that makes a service fail."""
             for host in on:
                 path = host.root.service(name) / "data" / file
-                path.touch() if there else path.unlink()
+                path.touch() if exists else path.unlink()
 
-        def until(*wanted: tuple[str, Mapping[str, str]]) -> list[dict[str, Any]]:
-            """The messages, when there are exactly these, by type and a part of their data."""
+        def expect_messages(*expected: tuple[str, Mapping[str, str]]) -> list[dict[str, Any]]:
+            """Wait until exactly these (type, partial data) messages were sent, and return them."""
 
-            def fits() -> bool:
-                found = messages("rollout started", "rollout done")
-                return len(found) == len(wanted) and all(
+            def all_match() -> bool:
+                received = read_messages("rollout started", "rollout done")
+                return len(received) == len(expected) and all(
                     any(
-                        kind == each["type"] and data.items() <= each["data"].items()
-                        for each in found
+                        kind == entry["type"] and data.items() <= entry["data"].items()
+                        for entry in received
                     )
-                    for kind, data in wanted
+                    for kind, data in expected
                 )
 
-            last.until(f"{wanted}, not {messages()}", fits)
-            return messages("rollout started", "rollout done")
+            last_host.until(f"{expected}, not {read_messages()}", all_match)
+            return read_messages("rollout started", "rollout done")
 
-        def run() -> None:
-            """The job, once."""
-            forked.stead("svc", "run-once", "backup", "--root", str(last.root.path))
+        def run_backup() -> None:
+            forked.stead("svc", "run-once", "backup", "--root", str(last_host.root.path))
 
         policy = {"min_healthy_time": "0.5s"}
         for host in hosts:
             host.load("t/web", strategy="rolling", policy=policy)
             lay_package(host.root, NEW, files=HEALTH)
-        last.ask("deploy start", group="web.default", release=NEW, by="ann", wait_s=60)
-        last.ask("restart", name="web")
-        last.load("t/backup", every="1h")
-        run()
-        last.until(
-            "the rollout was told",
-            lambda: [each["type"] for each in messages()] == ["rollout started", "rollout done"],
+        last_host.ask("deploy start", group="web.default", release=NEW, by="ann", wait_s=60)
+        last_host.ask("restart", name="web")
+        last_host.load("t/backup", every="1h")
+        run_backup()
+        last_host.until(
+            "the rollout notifications are sent",
+            lambda: (
+                [entry["type"] for entry in read_messages()] == ["rollout started", "rollout done"]
+            ),
         )
 
-        put("web", "sick", on=hosts[:1])
-        sick = (
+        set_marker("web", "sick", on=hosts[:1])
+        unhealthy = (
             "unhealthy",
             {"group": "web.default", "host": "h0", "next": "stead --on h0 why web"},
         )
-        (message,) = until(sick)
+        (message,) = expect_messages(unhealthy)
         assert message["data"]["changed"] == f"release {NEW} (was {OLD})"
         assert "the probe command exited with code 1" in message["text"]
-        put("web", "sick", on=hosts[1:])
+        set_marker("web", "sick", on=hosts[1:])
         down = (
             "group down",
             {"group": "web.default", "next": "stead rollout rollback web.default"},
         )
-        until(sick, down)
-        put("web", "sick", on=hosts, there=False)
-        ends = [
+        expect_messages(unhealthy, down)
+        set_marker("web", "sick", on=hosts, exists=False)
+        resolutions = [
             ("resolved", {"event": "unhealthy", "host": "h0"}),
             ("resolved", {"event": "group down", "group": "web.default"}),
         ]
-        until(sick, down, *ends)
+        expect_messages(unhealthy, down, *resolutions)
 
-        put("backup", "full", on=[last])
-        run()
+        set_marker("backup", "full", on=[last_host])
+        run_backup()
         failed = (
             "job failed",
             {
@@ -156,7 +158,13 @@ def test_incidents_are_told_once_with_reason_change_and_remedy(
                 "because": "exited with code 3; last output: no room",
             },
         )
-        until(sick, down, *ends, failed)
-        put("backup", "full", on=[last], there=False)
-        run()
-        until(sick, down, *ends, failed, ("resolved", {"event": "job failed", "host": "h2"}))
+        expect_messages(unhealthy, down, *resolutions, failed)
+        set_marker("backup", "full", on=[last_host], exists=False)
+        run_backup()
+        expect_messages(
+            unhealthy,
+            down,
+            *resolutions,
+            failed,
+            ("resolved", {"event": "job failed", "host": "h2"}),
+        )

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A Playwright helper for dashboard buttons that ask for confirmation."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from playwright.async_api import Page, expect
 
 
 async def press(page: Page, label: str, question: str) -> None:
-    """Open a button's question, and answer it."""
-    asked = page.locator("details.confirm").filter(
+    """Click a button, check its confirmation question and confirm."""
+    dialog = page.locator("details.confirm").filter(
         has=page.locator("summary").get_by_text(label, exact=True)
     )
-    await asked.locator("summary").click()
-    await expect(asked.get_by_text(question)).to_be_visible()
-    await asked.get_by_role("button", name=label, exact=True).click()
+    await dialog.locator("summary").click()
+    await expect(dialog.get_by_text(question)).to_be_visible()
+    await dialog.get_by_role("button", name=label, exact=True).click()

@@ -1,4 +1,4 @@
-"""A client for tests of the control API of the gateway."""
+"""Operator tokens for tests of the gateway's control API."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from supervisor.ring.remote_commands.operators import TOKEN_FORMAT, OperatorToke
 from tests.support.gateway.fake_host import FakeHost
 
 
-def operator(found: FakeHost, role: OperatorRole = OperatorRole.VIEW) -> str:
-    """A token that the ring knows."""
+def operator(host: FakeHost, role: OperatorRole = OperatorRole.VIEW) -> str:
+    """Register an operator token in the host's ring and return its text."""
     text = TOKEN_FORMAT.mint(secrets.token_bytes(10), secrets.token_bytes(32))
     presented = TOKEN_FORMAT.present(text)
     assert presented is not None
-    made = OperatorToken(
+    token = OperatorToken(
         name="ann", role=role, digest=presented.digest, expires_at=round(clock.wall() + 600)
     )
-    found.ring.put(operators.DOCUMENT, operators.encode_tokens({presented.public_id: made}))
+    host.ring.put(operators.DOCUMENT, operators.encode_tokens({presented.public_id: token}))
     return text

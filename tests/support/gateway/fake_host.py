@@ -1,8 +1,7 @@
-"""A host as the gateway and the ring's commands see it: real services of real packages, real
-members and records; no process, no packet.
+"""A fake supervisor host for tests of the HTTP gateway and the `stead ring` commands.
 
-The ring's driver is left out: what is heard is put into the table of members with real, signed
-announcements.
+Its services, packages, ring members and records are real objects, but it starts no processes and
+sends no packets. Tests add members to the ring (the cluster of supervisors) directly.
 """
 
 from __future__ import annotations
@@ -91,10 +90,10 @@ class FakeHost:
     can_switch_user: bool = False
     traffic: Traffic = Traffic.ALL
     shutdown_reason: str = ""
-    holder: HolderClient | None = None  # no process, so nobody asks it
+    holder: HolderClient | None = None  # Unused, because no process is started.
     services: dict[str, Service] = field(default_factory=dict)
     spec_errors: dict[str, str] = field(default_factory=dict)
-    others: list[GroupMember] = field(default_factory=list)
+    remote_members: list[GroupMember] = field(default_factory=list)
     changed: ChangeCondition = field(default_factory=ChangeCondition)
     census_cache: CensusCache = field(default_factory=CensusCache)
     local_timeline: OwnEntries = field(default_factory=OwnEntries)
@@ -152,13 +151,13 @@ class FakeHost:
 
     @property
     def census(self) -> Census:
-        own = [
+        local_members = [
             member
-            for each in self.services.values()
-            if (member := each.published.member) is not None
+            for service in self.services.values()
+            if (member := service.published.member) is not None
         ]
         return self.census_cache.refresh(
-            [*own, *self.others],
+            [*local_members, *self.remote_members],
             self.ring.members.me.id,
             self.records,
             self.ring.get_member_health,
@@ -177,7 +176,7 @@ class FakeHost:
         default: str = "",
         exports: str = "",
     ) -> Service:
-        """A service that is down, with its real package and configuration."""
+        """Install a package and add it as a configured service that is not running."""
         files = {"config.schema.json": SCHEMA} if secret else {}
         if default:
             files["default.toml"] = default
@@ -200,7 +199,7 @@ class FakeHost:
         self.services[spec.name] = service
         return service
 
-    def other(
+    def add_remote_member(
         self,
         group: str,
         member_id: str,
@@ -209,12 +208,12 @@ class FakeHost:
         presence: MemberHealth = MemberHealth.ALIVE,
         **exports: object,
     ) -> None:
-        """A member of a group on another host."""
+        """Add a service group member that runs on another host."""
         sys = Sys(version="1", member_id=member_id, ip="192.0.2.9", hostname="other")
-        some = next(iter(self.services.values()))
-        assert some.run.prepared is not None
-        parsed, pkg = ServiceGroup.parse(group), some.run.prepared.package.ident
-        self.others.append(
+        local_service = next(iter(self.services.values()))
+        assert local_service.run.prepared is not None
+        parsed, pkg = ServiceGroup.parse(group), local_service.run.prepared.package.ident
+        self.remote_members.append(
             GroupMember(
                 group=parsed,
                 pkg=pkg,
@@ -239,7 +238,7 @@ class FakeSync(SimpleNamespace):
 
 
 class FakeRing:
-    """A real node; what a driver would tell it is called by hand."""
+    """A ring with a real gossip node but no network. It records joins and departures."""
 
     membership_epoch = 0
     propagation_s = 0.0
@@ -254,8 +253,8 @@ class FakeRing:
         self.discovery_statuses: list[DiscoveryStatus] = []
         self.health_change_reasons: dict[MemberId, str] = {}
         self.key = MemberKey(b"m" * 32)
-        self.asked: list[tuple[Any, ...]] = []
-        self.met: list[tuple[int, str]] = []  # who answers when somebody joins
+        self.calls: list[tuple[Any, ...]] = []
+        self.join_responders: list[tuple[int, str]] = []  # The members that respond to a join.
         self.node = Node(
             key=self.key,
             generation=4,
@@ -281,14 +280,16 @@ class FakeRing:
         return self.node.members
 
     def get_responsive_member_ids(self) -> frozenset[MemberId]:
-        return frozenset(each.id for each in self.node.members if each.health is MemberHealth.ALIVE)
+        return frozenset(
+            member.id for member in self.node.members if member.health is MemberHealth.ALIVE
+        )
 
     def get_member_health(self, member: MemberId) -> MemberHealth | None:
-        found = self.members.get(member)
-        return found.health if found is not None else None
+        entry = self.members.get(member)
+        return entry.health if entry is not None else None
 
     def put(self, key: str, body: bytes) -> None:
-        """A document, as it is when it has been told."""
+        """Store a replicated document on the local node."""
         now = clock.now()
         self.node.adopt(self.node.draft(key, body, expect=None, now=now), now)
 
@@ -301,12 +302,10 @@ class FakeRing:
         because: str = "",
         address: Address | None = None,
     ) -> RingMember:
-        """Another member, by its own signed announcement, and what is held of it. `address`: a test
-        that connects needs a real one.
-        """
+        """Add a ring member. Pass a real `address` if the test connects to the member."""
         key = MemberKey(bytes([number]) * 31 + b"\0")
         host, port = address or (f"192.0.2.{number}", 9638)
-        said = announce(
+        announcement = announce(
             key,
             ring=self.keyring.ring_id,
             generation=1,
@@ -317,16 +316,16 @@ class FakeRing:
             name=name,
         )
         now = clock.now()
-        member = self.node.members.admit(key.id, said, MemberHealth.ALIVE, now)
+        member = self.node.members.admit(key.id, announcement, MemberHealth.ALIVE, now)
         assert member is not None
         if health is not MemberHealth.ALIVE:
             self.node.members.set_health(member, health, 0, now - 125)
         self.health_change_reasons[key.id] = because
         return member
 
-    def refuse(self, reason: str, times: int) -> None:
-        """Let the node drop packets for this reason."""
-        sealed = {
+    def receive_invalid_packets(self, reason: str, times: int) -> None:
+        """Deliver invalid packets that the node drops for the given reason."""
+        packets = {
             "magic": b"GET / HTTP/1.1\r\nHost: somebody\r\n\r\n",
             "tag": self.keyring.seal(b"x", purpose=UDP, nonce=bytes(24))[:-1] + b"?",
             "key": Keyring(RING, b"x" * 32).seal(b"x", purpose=UDP, nonce=bytes(24)),
@@ -334,29 +333,29 @@ class FakeRing:
             "ring": Keyring("other", KEYS[0]).seal(b"x", purpose=UDP, nonce=bytes(24)),
         }
         for _ in range(times):
-            self.node.receive(sealed[reason], ("192.0.2.66", 9638), clock.now())
+            self.node.receive(packets[reason], ("192.0.2.66", 9638), clock.now())
 
     def join(self, addresses: Iterable[Address]) -> None:
-        self.asked.append(("join", *addresses))
-        for number, name in self.met:
-            if all(each.announcement.name != name for each in self.node.members):
+        self.calls.append(("join", *addresses))
+        for number, name in self.join_responders:
+            if all(member.announcement.name != name for member in self.node.members):
                 self.meet(number, name)
 
     async def rejoin(self) -> None:
         if self.departure_reason:
-            self.asked.append(("come back",))
+            self.calls.append(("come back",))
         self.departure_reason = ""
 
     async def depart(self, because: str) -> None:
-        self.asked.append(("depart", because))
+        self.calls.append(("depart", because))
         self.departure_reason = because
 
     async def remove_member(self, member: MemberId, why: str) -> None:
-        self.asked.append(("dismiss", member.hex(), why))
+        self.calls.append(("dismiss", member.hex(), why))
 
 
-class Over(Exception):  # noqa: N818  no error: ends the tasks of a host
-    """The test is done."""
+class StopHost(Exception):  # noqa: N818  This is not an error.
+    """Raised at the end of a test to cancel the host's tasks."""
 
 
 @asynccontextmanager
@@ -374,29 +373,29 @@ async def fake_host(path: Path, *, encrypted: bool = True) -> AsyncIterator[Fake
                 tasks=tasks,
                 ring=FakeRing(encrypted=encrypted),
             )
-            raise Over  # what a failed test left running must not be waited for
-    except BaseExceptionGroup as group:  # a failed assertion is shown as itself
-        if not isinstance(group.exceptions[0], Over):
+            raise StopHost  # Cancel any tasks that are still running.
+    except BaseExceptionGroup as group:  # Unwrap the test's own exception.
+        if not isinstance(group.exceptions[0], StopHost):
             raise group.exceptions[0] from None
 
 
 def become_ready(service: Service) -> None:
-    """Through the states that a start goes through."""
+    """Drive the service's state machine through a successful start."""
     prepared = service.run.prepared
     assert prepared is not None
-    for happened in (
+    for event in (
         ServiceEvent(event=Event.WANTED_UP, reason="loaded"),
         ServiceEvent(event=Event.PREPARED, plan=prepared.plan),
         ServiceEvent(event=Event.STARTED, reason="process 7"),
         ServiceEvent(event=Event.READY_OK, reason="the probe passed"),
     ):
-        service.machine.handle(happened, clock.now())
+        service.machine.handle(event, clock.now())
     service.machine.plan = prepared.plan
     assert service.machine.state is ServiceState.READY
 
 
-def check(service: Service, result: Check, times: int = 1) -> None:
-    """Results of its health check."""
+def record_health_check(service: Service, result: Check, times: int = 1) -> None:
+    """Feed health check results to the service's state machine."""
     for _ in range(times):
         service.machine.handle(
             ServiceEvent(event=Event.HEALTH, check=result, reason=f"the check said {result}"),

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A sample deployment history for tests of the dashboard's project page."""
 
 from __future__ import annotations
 

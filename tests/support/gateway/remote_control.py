@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A ring of two real supervisors, for tests that control one host from the other."""
 
 from __future__ import annotations
 
@@ -20,20 +20,21 @@ SCHEMA = '{"properties": {"word": {"type": "string"}}, "additionalProperties": t
 
 
 class Fleet:
-    """Two hosts; the second one runs a service. Commands are typed on the first."""
+    """Two hosts: commands run on the first, and the service runs on the second."""
 
-    def __init__(self, here: Supervised, there: Supervised) -> None:
-        self.here, self.there = here, there
+    def __init__(self, local: Supervised, remote: Supervised) -> None:
+        self.here, self.there = local, remote
         self.tokens = {
-            role: here.ask("sup token create", name=f"ann-{role}", role=role)["token"]
+            role: local.ask("sup token create", name=f"ann-{role}", role=role)["token"]
             for role in ("view", "operate", "administer")
         }
-        self.far = status(there)["member"]
+        self.far = status(remote)["member"]
 
     def run(
         self, *arguments: str, role: str = "administer", stdin: str = "", **environ: str
     ) -> subprocess.CompletedProcess[str]:
-        clean = {
+        """Run `stead` on the first host with an operator token for `role`."""
+        base_environ = {
             name: value
             for name, value in os.environ.items()
             if not name.startswith(("STEAD_", "HAB_", "LINES"))
@@ -41,12 +42,13 @@ class Fleet:
         token = {"STEAD_SUP_TOKEN": self.tokens[role]} if role else {}
         return forked.stead(
             *arguments,
-            env={**clean, "STEAD_ROOT": str(self.here.root.path), **token, **environ},
+            env={**base_environ, "STEAD_ROOT": str(self.here.root.path), **token, **environ},
             stdin=stdin,
             timeout_s=90,
         )
 
     def url(self, host: Supervised) -> str:
+        """Return the gateway URL that the host last wrote to its journal."""
         return [
             line["because"].removeprefix("listening on ")
             for line in journal(host)
@@ -61,21 +63,21 @@ def two_hosts(path: Path) -> Iterator[Fleet]:
         KeyCache(Root(path / name).keys).store(key)
     lay_package(Root(path / "h2"), WEB, files={"config.schema.json": SCHEMA})
     with ExitStack() as stack:
-        here = stack.enter_context(
+        local = stack.enter_context(
             supervised(Root(path / "h1"), *OWN_PORTS, "--no-mdns", "--hostname=h1")
         )
-        there = stack.enter_context(
+        remote = stack.enter_context(
             supervised(Root(path / "h2"), *OWN_PORTS, "--no-mdns", "--hostname=h2", WEB)
         )
-        there.until_listed("web", "ready")
-        there.ask("ring join", addresses=[status(here)["address"]])
-        here.until("both are alive", lambda: status(here)["counts"]["alive"] == 2)
-        made = Fleet(here, there)
-        there.until("the tokens are there", lambda: len(there.ask("sup token list")) == 3)
-        yield made
+        remote.until_listed("web", "ready")
+        remote.ask("ring join", addresses=[status(local)["address"]])
+        local.until("both hosts are alive", lambda: status(local)["counts"]["alive"] == 2)
+        hosts = Fleet(local, remote)
+        remote.until("the tokens are replicated", lambda: len(remote.ask("sup token list")) == 3)
+        yield hosts
 
 
 @pytest.fixture(scope="module")
 def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
-    with two_hosts(tmp_path_factory.mktemp("fleet")) as made:
-        yield made
+    with two_hosts(tmp_path_factory.mktemp("fleet")) as hosts:
+        yield hosts

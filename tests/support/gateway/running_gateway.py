@@ -24,52 +24,59 @@ SECRET = "hunter2-the-secret"
 async def served(
     path: Path, token: str = "", tls: TlsFiles | None = None
 ) -> AsyncIterator[tuple[FakeHost, Gateway]]:
-    async with fake_host(path) as found:
-        made = Gateway(found.host, LOOPBACK, token, tls)
-        await made.start()
+    """Start a gateway on a fake host and yield both."""
+    async with fake_host(path) as host:
+        gateway = Gateway(host.host, LOOPBACK, token, tls)
+        await gateway.start()
         try:
-            yield found, made
+            yield host, gateway
         finally:
-            await made.close()
+            await gateway.close()
 
 
-def url(made: Gateway, path: str, scheme: str = "http") -> str:
-    return f"{scheme}://127.0.0.1:{made.address[1]}{path}"
+def url(gateway: Gateway, path: str, scheme: str = "http") -> str:
+    return f"{scheme}://127.0.0.1:{gateway.address[1]}{path}"
 
 
-async def get(made: Gateway, path: str, **options: Any) -> tuple[int, Any]:
+async def get(gateway: Gateway, path: str, **options: Any) -> tuple[int, Any]:
+    """Send a GET request and return the status and the JSON body."""
     async with (
         aiohttp.ClientSession() as session,
-        session.get(url(made, path), **options) as response,
+        session.get(url(gateway, path), **options) as response,
     ):
         assert response.headers["Server"] == "stead"
         return response.status, await response.json(content_type=None)
 
 
-async def raw(made: Gateway, data: bytes) -> bytes:
-    """The whole answer to these bytes, with nothing sent after them."""
-    reader, writer = await asyncio.open_connection(*made.address)
+async def send_raw(gateway: Gateway, data: bytes) -> bytes:
+    """Send raw bytes and return the complete raw response."""
+    reader, writer = await asyncio.open_connection(*gateway.address)
     writer.write(data)
-    answer = await reader.read()
+    response = await reader.read()
     writer.close()
-    return answer
+    return response
 
 
-async def scraped(made: Gateway) -> list[Any]:
-    async with aiohttp.ClientSession() as session, session.get(url(made, "/metrics")) as response:
+async def scrape_metrics(gateway: Gateway) -> list[Any]:
+    """Scrape `/metrics` and return all samples."""
+    async with (
+        aiohttp.ClientSession() as session,
+        session.get(url(gateway, "/metrics")) as response,
+    ):
         assert response.headers["Content-Type"].startswith("text/plain; version=0.0.4")
         return [
-            found
+            metric
             for family in text_string_to_metric_families(await response.text())
-            for found in family.samples
+            for metric in family.samples
         ]
 
 
-async def sample(made: Gateway, name: str, **labels: str) -> float:
-    (found,) = [
-        each.value
-        for each in await scraped(made)
-        if each.name == name and labels.items() <= each.labels.items()
+async def read_metric(gateway: Gateway, name: str, **labels: str) -> float:
+    """Return the value of the only metric with this name and these labels."""
+    (value,) = [
+        metric.value
+        for metric in await scrape_metrics(gateway)
+        if metric.name == name and labels.items() <= metric.labels.items()
     ]
-    assert isinstance(found, float)
-    return found
+    assert isinstance(value, float)
+    return value

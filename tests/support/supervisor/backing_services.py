@@ -1,4 +1,7 @@
-"""DESCRIBE ME."""
+"""Package files for an application (`shop`) and the Redis service that it can bind to.
+
+Each package renders its connection settings to `config/needs.json`, where tests read them.
+"""
 
 from __future__ import annotations
 

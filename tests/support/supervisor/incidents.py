@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Sample states of service group members, for tests of incident detection."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ DRAINS = {"state": "draining", "health": "healthy"}
 
 
 def census(*members: Mapping[str, Any]) -> Census:
+    """Build a census (member list) of `web.default` with hosts h1, h2, ... in these states."""
     member = GroupMember(
         group=ServiceGroup.parse("web.default"),
         pkg=Ident.parse_full("me/web/2/20260101000000"),

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""One sample event of each kind and a signing secret, for webhook tests."""
 
 from __future__ import annotations
 

@@ -67,7 +67,7 @@ def test_other_packages_of_the_same_name_get_their_newest_release(tmp_path):
     assert str(package.ident) == newest
 
 
-def test_no_command_moves_a_server_to_the_version_of_its_neighbor(tmp_path):
+def test_svc_commands_keep_a_database_on_its_version_when_a_newer_one_is_loaded(tmp_path):
     root = Root(tmp_path)
     old, new = install(root, "postgresql", "15"), install(root, "postgresql", "18.6", "78")
     write_data(root, {"pgdata/PG_VERSION": 15})
@@ -86,7 +86,7 @@ def test_no_command_moves_a_server_to_the_version_of_its_neighbor(tmp_path):
         assert host.row("staging")["release"] == new
 
 
-def test_a_refresh_starts_its_own_release_and_reverts_a_broken_one(tmp_path):
+def test_switch_release_starts_the_given_release_and_reverts_a_broken_one(tmp_path):
     root = Root(tmp_path)
     old, new, broken, _ = (install(root, "mariadb", v) for v in ("10.1", "10.2", "10.3", "11"))
     (root.package(Ident.parse(broken)) / "hooks/init").write_text("#!/bin/sh\n")
@@ -112,7 +112,7 @@ def test_a_refresh_starts_its_own_release_and_reverts_a_broken_one(tmp_path):
         assert (row["release"], row["ident"], row["state"]) == (new, "me/mariadb", "ready")
 
 
-def test_a_cleanup_keeps_the_releases_that_open_an_unloaded_server_s_data(tmp_path):
+def test_cleanup_keeps_releases_needed_by_the_data_of_an_unloaded_database(tmp_path):
     root = Root(tmp_path)
     needed = {install(root, "postgresql", "15"), install(root, "redis", "7.0.15")}
     install(root, "postgresql", "18.6", "78")
@@ -128,10 +128,10 @@ def test_a_cleanup_keeps_the_releases_that_open_an_unloaded_server_s_data(tmp_pa
     assert not tree.list_directories()
 
 
-def test_a_server_does_not_take_a_newer_release_that_lacks_its_extension(tmp_path):
+def test_newer_release_without_a_required_extension_is_not_chosen(tmp_path):
     root = Root(tmp_path)
-    own, _ = (Ident.parse(install(root, "postgresql", v, "78")) for v in ("18.4", "18.6"))
-    (root.package(own) / "STEAD_EXTENSIONS").write_text("postgis vector\n")
+    current, _ = (Ident.parse(install(root, "postgresql", v, "78")) for v in ("18.4", "18.6"))
+    (root.package(current) / "STEAD_EXTENSIONS").write_text("postgis vector\n")
     files = {"PG_VERSION": 18, "STEAD_COLLATION": 78, "STEAD_EXTENSIONS": "vector"}
     write_data(root, {f"pgdata/{name}": text for name, text in files.items()})
-    assert find_release_for_data(InstalledTree(root), own.family, "db").ident == own
+    assert find_release_for_data(InstalledTree(root), current.family, "db").ident == current

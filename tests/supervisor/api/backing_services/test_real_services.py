@@ -1,5 +1,6 @@
-"""Applications that need Redis, PostgreSQL and MariaDB, from their folder to stored data, with one
-command for all services.
+"""End-to-end tests of `svc load --with-needs` with real Redis, PostgreSQL and MariaDB servers.
+
+The option also loads the database that an application needs.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 APPLICATIONS = {"chat": ("node", "npm"), "notes": ("python3",), "orders": ("php",)}
 
 
-def environment(root: Root) -> dict[str, str]:
+def build_environ(root: Root) -> dict[str, str]:
     clean = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
@@ -36,39 +37,39 @@ def environment(root: Root) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("name", APPLICATIONS)
-def test_an_application_stores_and_reads_after_one_command(name: str, tmp_path: Path) -> None:
-    """Its password is generated, and stands in no log and no command line. What it stores is there
-    after a restart of all services.
-    """
+def test_application_stores_data_in_its_automatically_loaded_database(
+    name: str, tmp_path: Path
+) -> None:
+    """The data survives a restart. The generated password appears in no log or command line."""
     if missing := [
         program for program in (*APPLICATIONS[name], "apt-get") if shutil.which(program) is None
     ]:
         pytest.skip(f"{', '.join(missing)} not found on PATH")
-    folder, root = tmp_path / name, Root(tmp_path / "root")
-    shutil.copytree(PROJECT / "tests/builder/applications" / name, folder)
+    directory, root = tmp_path / name, Root(tmp_path / "root")
+    shutil.copytree(PROJECT / "tests/builder/applications" / name, directory)
 
-    def stead(*words: str, given: str = "") -> str:
-        command = [*another_user(), *STEAD, *words]
-        done = subprocess.run(
+    def stead(*args: str, stdin: str = "") -> str:
+        command = [*another_user(), *STEAD, *args]
+        result = subprocess.run(
             command,
-            cwd=folder,
-            env=environment(root),
-            input=given,
+            cwd=directory,
+            env=build_environ(root),
+            input=stdin,
             capture_output=True,
             text=True,
             check=False,
         )
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout + done.stderr
+        assert result.returncode == 0, result.stdout + result.stderr
+        return result.stdout + result.stderr
 
     stead("origin", "key", "generate", "me")
     stead("plan", "init")
     stead("pkg", "build")
-    stead("pkg", "install", *map(str, (folder / "results").glob("*.hart")))
+    stead("pkg", "install", *map(str, (directory / "results").glob("*.hart")))
     with supervised(root, "--http-disable", within=another_user()) as host:
-        port = free_port()  # the usual one may belong to another test
-        stead("config", "apply", f"{name}.default", given=f"port = {port}")
-        told = stead("svc", "load", f"me/{name}", "--with-needs", "--wait", "600")
+        port = free_port()  # Another test may use the default port.
+        stead("config", "apply", f"{name}.default", stdin=f"port = {port}")
+        load_output = stead("svc", "load", f"me/{name}", "--with-needs", "--wait", "600")
         with urlopen(
             Request(
                 f"http://127.0.0.1:{port}/", data=b"stored", headers={"Content-Type": "text/plain"}
@@ -76,13 +77,13 @@ def test_an_application_stores_and_reads_after_one_command(name: str, tmp_path: 
             timeout=20,
         ):
             pass
-        # the application connects when it starts
+        # Restart the database first, because the application connects at startup.
         services = sorted((row["service"] for row in host.ask("status")), reverse=True)
         assert len(services) == 2
         stead("svc", "restart", *services)
         host.until_state(name, "ready")
-        with urlopen(f"http://127.0.0.1:{port}/", timeout=20) as answer:
-            assert json.load(answer) == ["stored"]
+        with urlopen(f"http://127.0.0.1:{port}/", timeout=20) as response:
+            assert json.load(response) == ["stored"]
         (password,) = set(
             re.findall(r"\b[0-9a-f]{64}\b", (root.service(name) / "hooks/run").read_text())
         )
@@ -92,7 +93,7 @@ def test_an_application_stores_and_reads_after_one_command(name: str, tmp_path: 
         logs = "".join(stead("svc", "logs", service) for service in services)
         assert (
             password
-            not in told
+            not in load_output
             + commands
             + logs
             + host.log()

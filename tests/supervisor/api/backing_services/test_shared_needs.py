@@ -1,4 +1,4 @@
-"""A service that an application needs, for two hosts of its group."""
+"""Tests of `svc load --with-needs --share-with`, which lets two hosts use one Redis service."""
 
 from __future__ import annotations
 
@@ -22,28 +22,28 @@ from tests.support.supervisor.real_supervisor import Supervised, lay_package
 pytestmark = pytest.mark.slow
 
 
-def lay(root: Root) -> None:
+def install_packages(root: Root) -> None:
     lay_package(root, REDIS, files=REDIS_FILES)
     lay_package(root, SHOP, files=SHOP_FILES)
 
 
-def load(host: Supervised, *words: str, code: int = 0) -> str:
-    done = forked.stead(
-        "svc", "load", "me/shop", "--with-needs", "--wait", "60", *words, f"--root={host.root.path}"
+def load_shop(host: Supervised, *args: str, code: int = 0) -> str:
+    result = forked.stead(
+        "svc", "load", "me/shop", "--with-needs", "--wait", "60", *args, f"--root={host.root.path}"
     )
-    assert done.returncode == code, done.stderr
-    return done.stdout + done.stderr
+    assert result.returncode == code, result.stderr
+    return result.stdout + result.stderr
 
 
-def login(host: Supervised) -> str:
-    found: dict[str, str] = json.loads(
+def read_redis_url(host: Supervised) -> str:
+    config: dict[str, str] = json.loads(
         (host.root.service("shop") / "config/needs.json").read_text()
     )
-    return found["url"]
+    return config["url"]
 
 
-def finds(host: Supervised) -> bool | None:
-    """Whether it finds the service; None: another host has it for itself."""
+def can_use_redis(host: Supervised) -> bool | None:
+    """Return whether Redis exists for this host, or None if it is private to another host."""
     try:
         (need,) = host.ask("needs", ident="me/shop", options={})["needs"]
     except ConflictError:
@@ -51,22 +51,24 @@ def finds(host: Supervised) -> bool | None:
     return bool(need["exists"])
 
 
-@pytest.mark.parametrize("later", [False, True])
-def test_one_command_shares_it(tmp_path: Path, later: bool) -> None:
-    """With the first load, or as the refusal on the other host says."""
-    with two_hosts(tmp_path, lay) as (one, two):
-        share = ("--share-with", two.ask("sup status")["member_id"])
-        load(one, *(() if later else share))
-        if later:
-            two.until("it knows the service", lambda: finds(two) is None)
-            told = load(two, code=6)
-            assert f"stead svc load me/shop --with-needs --share-with {share[1][:8]}" in told
-            load(one, *share)
-        two.until("it may use the service", lambda: finds(two))
-        load(two)
-        assert login(one) == login(two) != ""
-        assert [row["service"] for row in two.ask("status")] == ["shop"]
+@pytest.mark.parametrize("shares_later", [False, True])
+def test_share_with_gives_a_second_host_access_to_redis(tmp_path: Path, shares_later: bool) -> None:
+    """Sharing works at the first load, or later with the command that the error suggests."""
+    with two_hosts(tmp_path, install_packages) as (first, second):
+        share_option = ("--share-with", second.ask("sup status")["member_id"])
+        load_shop(first, *(() if shares_later else share_option))
+        if shares_later:
+            second.until("the second host discovers Redis", lambda: can_use_redis(second) is None)
+            output = load_shop(second, code=6)
+            assert (
+                f"stead svc load me/shop --with-needs --share-with {share_option[1][:8]}" in output
+            )
+            load_shop(first, *share_option)
+        second.until("the second host may use Redis", lambda: can_use_redis(second))
+        load_shop(second)
+        assert read_redis_url(first) == read_redis_url(second) != ""
+        assert [row["service"] for row in second.ask("status")] == ["shop"]
         assert (
-            one.ask("config show", target="shop-redis.default", applied=True)["config"]["bind"]
+            first.ask("config show", target="shop-redis.default", applied=True)["config"]["bind"]
             == "0.0.0.0"
         )

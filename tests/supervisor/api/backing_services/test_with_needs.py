@@ -1,5 +1,7 @@
-"""`stead svc load --with-needs`: an application gets services of its own, with passwords that
-nobody has to type.
+"""Tests of `stead svc load --with-needs`.
+
+The option loads a dedicated instance of each backing service (here, Redis), generates its password
+and binds the application to it.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from tests.support.supervisor.real_supervisor import lay_package
 from tests.support.supervisor.simulated_depot import SimulatedDepot
 from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
-NEEDED = (
+REQUIRED_ENV_SCHEMA = (
     '{"properties": {"env": {"required": ["JWT_SECRET", "SITE"], "additionalProperties": '
     'true}}, "additionalProperties": true}'
 )
@@ -34,78 +36,80 @@ def host(tmp_path: Path) -> Iterator[Simulated]:
     root = Root(tmp_path / "root")
     lay_package(root, REDIS, files=REDIS_FILES)
     lay_package(root, SHOP, files=SHOP_FILES)
-    with simulated(root, in_ring=True) as found:
-        yield found
+    with simulated(root, in_ring=True) as supervisor:
+        yield supervisor
 
 
-def rendered(host: Simulated, name: str) -> dict[str, str]:
-    found: dict[str, str] = json.loads((host.root.service(name) / "config/needs.json").read_text())
-    return found
+def read_rendered_config(host: Simulated, name: str) -> dict[str, str]:
+    config: dict[str, str] = json.loads((host.root.service(name) / "config/needs.json").read_text())
+    return config
 
 
-def test_one_command_loads_and_binds_what_a_service_needs(host: Simulated) -> None:
-    """A second application gets its own one."""
-    done = host.stead("svc", "load", "me/shop")
+def test_each_application_gets_a_dedicated_redis_with_a_generated_password(host: Simulated) -> None:
+    result = host.stead("svc", "load", "me/shop")
     assert (
         "shop can use Redis but has no bind configured; to load and bind a dedicated instance, "
-        "run: stead svc load me/shop --with-needs" in done.stderr
+        "run: stead svc load me/shop --with-needs" in result.stderr
     )
-    done = host.stead("svc", "load", "me/shop", "--with-needs", "--wait", "60")
-    assert done.returncode == 0, done.stderr
-    password = rendered(host, "shop-redis")["password"]
+    result = host.stead("svc", "load", "me/shop", "--with-needs", "--wait", "60")
+    assert result.returncode == 0, result.stderr
+    password = read_rendered_config(host, "shop-redis")["password"]
     assert len(password) == 64
-    port = rendered(host, "shop")["url"].removeprefix(f"{password}@")
+    port = read_rendered_config(host, "shop")["url"].removeprefix(f"{password}@")
     assert int(port) >= 6379
-    assert password not in done.stdout + done.stderr + host.log()
+    assert password not in result.stdout + result.stderr + host.log()
     assert (
         host.stead(
             "svc", "load", "me/shop", "--name", "other", "--with-needs", "--wait", "60"
         ).returncode
         == 0
     )
-    assert rendered(host, "other-redis")["password"] != password
-    assert not rendered(host, "other")["url"].endswith(f"@{port}")
+    assert read_rendered_config(host, "other-redis")["password"] != password
+    assert not read_rendered_config(host, "other")["url"].endswith(f"@{port}")
 
 
-def test_it_can_be_repeated(host: Simulated) -> None:
-    """The service keeps its data and password."""
+def test_repeated_load_keeps_the_password_and_port(host: Simulated) -> None:
     assert host.stead("svc", "load", "me/shop", "--with-needs", "--wait", "60").returncode == 0
-    before = rendered(host, "shop")
-    done = host.stead("svc", "load", "me/shop", "--with-needs", "--wait", "60")
-    assert done.returncode == 0, done.stderr
-    assert rendered(host, "shop") == before
+    before = read_rendered_config(host, "shop")
+    result = host.stead("svc", "load", "me/shop", "--with-needs", "--wait", "60")
+    assert result.returncode == 0, result.stderr
+    assert read_rendered_config(host, "shop") == before
 
 
-def test_values_without_which_a_program_ends_are_named_before_its_first_start(
+def test_missing_required_settings_are_reported_before_the_first_start(
     host: Simulated,
 ) -> None:
-    """With the command that sets them; secrets of the application itself can be generated."""
-    lay_package(host.root, SHOP, files=SHOP_FILES | {"config.schema.json": NEEDED})
-    done = host.stead("svc", "load", "me/shop")
-    assert done.returncode == 3
+    """The error suggests a command that sets the value or generates the secret."""
+    lay_package(host.root, SHOP, files=SHOP_FILES | {"config.schema.json": REQUIRED_ENV_SCHEMA})
+    result = host.stead("svc", "load", "me/shop")
+    assert result.returncode == 3
     assert (
-        "env.JWT_SECRET: is required but missing; env.SITE: is required but missing" in done.stderr
+        "env.JWT_SECRET: is required but missing; env.SITE: is required but missing"
+        in result.stderr
     )
-    assert "next: stead config apply --secret shop.default env.JWT_SECRET --generate" in done.stderr
+    assert (
+        "next: stead config apply --secret shop.default env.JWT_SECRET --generate" in result.stderr
+    )
     assert (
         host.stead(
             "config", "apply", "--secret", "shop.default", "env.JWT_SECRET", "--generate"
         ).returncode
         == 0
     )
-    done = host.stead("svc", "load", "me/shop")
-    assert """next: echo 'env.SITE = "VALUE"' | stead config apply shop.default""" in done.stderr
+    result = host.stead("svc", "load", "me/shop")
+    assert """next: echo 'env.SITE = "VALUE"' | stead config apply shop.default""" in result.stderr
     assert (
         host.stead("config", "apply", "shop.default", stdin='env.SITE = "example.org"').returncode
         == 0
     )
     assert host.stead("svc", "load", "me/shop", "--wait", "60").returncode == 0
-    assert "example.org" in str(rendered(host, "shop")["env"])
+    assert "example.org" in str(read_rendered_config(host, "shop")["env"])
 
 
-def test_a_secret_that_everybody_can_read_in_the_code_is_replaced(host: Simulated) -> None:
-    """At the first start only: later it may have encrypted data. One that an operator has set
-    stays.
+def test_publicly_known_default_secret_is_replaced_by_a_generated_one(host: Simulated) -> None:
+    """This only happens at the first start, because the secret may later have encrypted data.
+
+    A value that an operator has set is kept.
     """
     names = {
         name: {"type": "string", "secret": True}
@@ -119,7 +123,7 @@ def test_a_secret_that_everybody_can_read_in_the_code_is_replaced(host: Simulate
     )
     for _ in range(2):
         assert host.stead("svc", "load", "me/shop", "--with-needs", "--wait", "60").returncode == 0
-        values = dict(rendered(host, "shop")["env"])
+        values = dict(read_rendered_config(host, "shop")["env"])
         assert (values.keys(), values["JWT_SECRET"], len(values["SECRET_KEY"])) == (
             {"JWT_SECRET", "SECRET_KEY"},
             "own",
@@ -127,13 +131,13 @@ def test_a_secret_that_everybody_can_read_in_the_code_is_replaced(host: Simulate
         )
 
 
-def test_a_bind_that_is_given_replaces_the_one_before(host: Simulated) -> None:
+def test_explicit_bind_replaces_the_automatic_one(host: Simulated) -> None:
     assert host.stead("svc", "load", "me/shop", "--with-needs", "--wait", "60").returncode == 0
     assert host.stead("svc", "load", "me/redis", "--name", "shared", "--wait", "60").returncode == 0
-    done = host.stead(
+    result = host.stead(
         "svc", "load", "me/shop", "--with-needs", "--bind", "redis:shared.default", "--wait", "60"
     )
-    assert done.returncode == 0, done.stderr
+    assert result.returncode == 0, result.stderr
     assert host.row("shop")["binds"] == ["redis:shared.default"]
 
 
@@ -142,7 +146,7 @@ def test_needed_services_come_from_the_depot_and_channel_of_the_application(tmp_
     depot.publish(SHOP, "beta", files=SHOP_FILES)
     depot.publish(REDIS, "beta", files=REDIS_FILES)
     with simulated(Root(tmp_path), in_ring=True, depot=depot) as host:
-        words = (
+        options = (
             "--with-needs",
             "--channel",
             "beta",
@@ -151,8 +155,8 @@ def test_needed_services_come_from_the_depot_and_channel_of_the_application(tmp_
             "--wait",
             "60",
         )
-        done = host.stead("svc", "load", "me/shop", *words)
-        assert done.returncode == 0, done.stderr
+        result = host.stead("svc", "load", "me/shop", *options)
+        assert result.returncode == 0, result.stderr
         specs = [SpecDir(host.settings.specs_dir).require(name) for name in ("shop", "shop-redis")]
         assert [(spec.channel, spec.url) for spec in specs] == [
             ("beta", "https://depot.example")
@@ -160,14 +164,14 @@ def test_needed_services_come_from_the_depot_and_channel_of_the_application(tmp_
 
 
 @pytest.mark.asyncio
-async def test_the_service_of_another_host_is_not_taken(tmp_path: Path) -> None:
-    """It listens there only, and its password can be read there only."""
-    async with fake_host(tmp_path) as found:
-        found.load(SHOP)
-        found.other("shop-redis.default", "ab" * 16)
+async def test_private_backing_service_of_another_host_is_not_reused(tmp_path: Path) -> None:
+    """The service only listens on that host, and only that host can read its password."""
+    async with fake_host(tmp_path) as local_host:
+        local_host.load(SHOP)
+        local_host.add_remote_member("shop-redis.default", "ab" * 16)
         with pytest.raises(ConflictError, match="runs on other"):
             describe_need(
-                found.host,
+                local_host.host,
                 ServiceGroup.parse("shop.default"),
                 Ident.parse("me/shop"),
                 BACKING_SERVICES["redis"],
@@ -175,5 +179,5 @@ async def test_the_service_of_another_host_is_not_taken(tmp_path: Path) -> None:
             )
 
 
-def test_a_port_that_nothing_has() -> None:
+def test_find_free_port_skips_reserved_and_busy_ports() -> None:
     assert find_free_port(6379, {6380}, lambda port: port != 6379) == 6381

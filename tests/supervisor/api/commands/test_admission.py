@@ -1,4 +1,4 @@
-"""What `svc load` changes in a spec: what was given, and nothing else."""
+"""Tests of how `svc load` options update a service's spec (its stored settings)."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from supervisor.model.spec.spec import ReconcileAction, ServiceSpec, reconcile
 WEB = ServiceSpec(ident=Ident("t", "web"))
 
 
-def loaded(spec: ServiceSpec, **options: Any) -> ServiceSpec:
+def apply_options(spec: ServiceSpec, **options: Any) -> ServiceSpec:
     return with_options(spec, from_plain(options, LoadOptions, thing="request"))
 
 
-def test_restarts_after_failed_checks_and_time_outs_of_hooks_are_the_operators() -> None:
-    """They leave a process that runs alone, and its file gives them back."""
-    spec = loaded(WEB, restart_after=3, hook_timeouts=["init=3600", "post-run=5"])
+def test_restart_threshold_and_hook_timeouts_can_be_set_and_cleared() -> None:
+    """Changing them does not restart the service, and they round-trip through the spec file."""
+    spec = apply_options(WEB, restart_after=3, hook_timeouts=["init=3600", "post-run=5"])
     assert (spec.restart_after, spec.hook_timeouts) == (3, {"init": 3600.0, "post-run": 5.0})
     assert reconcile(WEB, spec).action is ReconcileAction.ADOPT_SPEC
     assert ServiceSpec.parse(spec.render(), thing="spec") == spec
-    again = loaded(spec, restart_after=0, hook_timeouts=["init="])
-    assert (again.restart_after, again.hook_timeouts) == (0, {"post-run": 5.0})
-    assert loaded(again, channel="unstable").restart_after == 0
+    updated = apply_options(spec, restart_after=0, hook_timeouts=["init="])
+    assert (updated.restart_after, updated.hook_timeouts) == (0, {"post-run": 5.0})
+    assert apply_options(updated, channel="unstable").restart_after == 0
 
 
 @pytest.mark.parametrize(
@@ -41,28 +41,28 @@ def test_restarts_after_failed_checks_and_time_outs_of_hooks_are_the_operators()
         {"hook_timeouts": ["run=5"]},
     ],
 )
-def test_what_is_no_number_or_no_hook_is_refused(options: dict[str, Any]) -> None:
+def test_invalid_restart_threshold_or_hook_name_is_rejected(options: dict[str, Any]) -> None:
     with pytest.raises(FormatError):
-        loaded(WEB, **options)
+        apply_options(WEB, **options)
 
 
 @pytest.mark.parametrize(
     "line",
     ["restart_after = -1", "restart_after = '3'", "hook_timeouts = 5", "[hook_timeouts]\nrun = 5"],
 )
-def test_a_spec_file_is_checked_too(line: str) -> None:
+def test_invalid_values_in_a_spec_file_are_rejected(line: str) -> None:
     with pytest.raises(FormatError):
         ServiceSpec.parse(f'ident = "t/web"\n{line}\n', thing="web.spec")
 
 
-def test_the_depot_is_asked_for_a_newly_chosen_channel_only() -> None:
+def test_channel_change_is_detected_only_for_a_newly_chosen_channel() -> None:
     default, chosen = (
         ServiceSpec(ident=WEB.ident),
         ServiceSpec(ident=WEB.ident, channel="production"),
     )
     assert [
-        follows_other_channel(*each)
-        for each in ((default, None), (chosen, None), (chosen, chosen), (default, chosen))
+        follows_other_channel(*specs)
+        for specs in ((default, None), (chosen, None), (chosen, chosen), (default, chosen))
     ] == [
         False,
         True,

@@ -1,4 +1,4 @@
-"""Bundles on a host: loaded, stopped, started, changed and unloaded as one."""
+"""Tests of bundles: packages that list several services, which are managed together."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from steadlib.errors import ConflictError, FormatError, NotFoundError, ServiceEr
 from tests.support.supervisor.real_supervisor import lay_package
 from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
-NOTHING = {
+NO_SERVICE_FILES = {
     "service.py": "",
     "hooks/run": "",
     "config/service.json": "",
     "service.toml": "",
     "default.toml": "",
 }
-SHOP = """
+SHOP_BUNDLE = """
 [service.shop-db]
 ident = "t/db"
 [service.shop-web]
@@ -35,58 +35,66 @@ def root(tmp_path: Path) -> Root:
     return Root(tmp_path / "root")
 
 
-def lay_shop(root: Root, release: int, text: str) -> None:
+def install_bundle(root: Root, release: int, text: str) -> None:
     lay_package(
-        root, f"t/shop/1.0/2026010{release}000000", files=NOTHING, metafiles={"bundle.toml": text}
+        root,
+        f"t/shop/1.0/2026010{release}000000",
+        files=NO_SERVICE_FILES,
+        metafiles={"bundle.toml": text},
     )
 
 
-def states(host: Simulated) -> dict[str, str]:
+def get_states(host: Simulated) -> dict[str, str]:
     return {row["service"]: row["state"] for row in host.ask("status")}
 
 
 def test_a_bundle_is_loaded_stopped_started_and_unloaded_as_one(root: Root) -> None:
     for name in ("web", "db"):
         lay_package(root, f"t/{name}/1.0/20260101000000")
-    lay_shop(root, 1, SHOP)
-    up = {"shop-db": "ready", "shop-sweep": "scheduled", "shop-web": "ready"}
+    install_bundle(root, 1, SHOP_BUNDLE)
+    running_states = {"shop-db": "ready", "shop-sweep": "scheduled", "shop-web": "ready"}
     with simulated(root) as host:
         row = host.load("t/shop")
         assert (
             row["service"],
-            {name: found["state"] for name, found in row["services"].items()},
-        ) == ("shop", up)
-        assert states(host) == up
+            {name: service["state"] for name, service in row["services"].items()},
+        ) == ("shop", running_states)
+        assert get_states(host) == running_states
         with pytest.raises(ConflictError, match="bundle t/shop: is already loaded"):
             host.load("t/shop")
         with pytest.raises(ServiceError, match="is a bundle, not a service"):
             host.load("t/shop", name="other")
         with pytest.raises(UsageError, match="does not accept binds"):
             host.load("t/shop", force=True, binds=["a:b.c"])
-        done = host.stead("svc", "status", "shop")
-        assert (done.returncode, all(name in done.stdout for name in up)) == (0, True)
+        result = host.stead("svc", "status", "shop")
+        assert (result.returncode, all(name in result.stdout for name in running_states)) == (
+            0,
+            True,
+        )
         assert host.ask("stop", name="shop")["state"] == "down"
-        assert set(states(host).values()) == {"down"}
+        assert set(get_states(host).values()) == {"down"}
         assert host.ask("start", name="t/shop")["services"]["shop-web"]["state"] == "ready"
-        lay_shop(
-            root, 2, SHOP.partition("[service.shop-sweep]")[0] + '[service.extra]\nident = "t/db"\n'
+        install_bundle(
+            root,
+            2,
+            SHOP_BUNDLE.partition("[service.shop-sweep]")[0] + '[service.extra]\nident = "t/db"\n',
         )
         host.load("t/shop", force=True)
         host.until(
-            "what it has not any more is gone",
-            lambda: states(host) == {"extra": "ready", "shop-db": "ready", "shop-web": "ready"},
+            "the dropped service is unloaded",
+            lambda: get_states(host) == {"extra": "ready", "shop-db": "ready", "shop-web": "ready"},
         )
         assert host.notes("shop-web") == ["start first", "term", "start first"], (
-            "what is as it was goes on"
+            "an unchanged service must not restart"
         )
         assert host.ask("unload", name="shop")["state"] == "down"
-        host.until("it is forgotten", lambda: states(host) == {})
+        host.until("all services are unloaded", lambda: get_states(host) == {})
         with pytest.raises(NotFoundError):
             host.ask("unload", name="shop")
 
 
 @pytest.mark.parametrize(
-    ("bad", "error", "why"),
+    ("invalid_entry", "error", "message"),
     [
         ('[service.bad]\nident = "t/db"\nbinds = ["x:web.default"]\n', Exception, "has no bind x"),
         ('[service.bad]\nident = "t/db"\nevery = "often"\n', FormatError, "is not a duration"),
@@ -102,14 +110,14 @@ def test_a_bundle_is_loaded_stopped_started_and_unloaded_as_one(root: Root) -> N
         ),
     ],
 )
-def test_a_bundle_of_which_one_cannot_be_loaded_loads_nothing(
-    root: Root, bad: str, error: type[Exception], why: str
+def test_bundle_with_one_invalid_service_loads_nothing(
+    root: Root, invalid_entry: str, error: type[Exception], message: str
 ) -> None:
     for name in ("web", "db"):
         lay_package(root, f"t/{name}/1.0/20260101000000")
-    lay_shop(root, 1, SHOP + bad)
+    install_bundle(root, 1, SHOP_BUNDLE + invalid_entry)
     with simulated(root) as host:
         host.load("t/web")
-        with pytest.raises(error, match=why):
+        with pytest.raises(error, match=message):
             host.load("t/shop")
-        assert states(host) == {"web": "ready"}
+        assert get_states(host) == {"web": "ready"}

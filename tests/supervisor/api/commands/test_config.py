@@ -1,4 +1,7 @@
-"""What `config apply` makes of the document that counts and of what is given."""
+"""Tests of how `config apply` merges an edit into a service group's stored configuration.
+
+The last tests cover `config show --why`, which lists a key's value in each configuration layer.
+"""
 
 from __future__ import annotations
 
@@ -19,55 +22,53 @@ from supervisor.api.commands.config_view import list_layer_values
 from supervisor.model.groups.config import ConfigDocument
 from tests.support.ring.records import WEB
 
-BEFORE = ConfigDocument(4, 'port = 1 # ours\n[http]\nhost = "a"\n')
+STORED = ConfigDocument(4, 'port = 1 # ours\n[http]\nhost = "a"\n')
 
 
-def made(
-    raw: str, before: ConfigDocument | None = BEFORE, current: int = 4, **order: Any
+def apply_edit(
+    raw: str, before: ConfigDocument | None = STORED, current: int = 4, **options: Any
 ) -> ConfigDocument:
     return compose_document(
-        ConfigEdit(group=WEB, body=raw.encode(), by="ann", reason="so", **order), before, current
+        ConfigEdit(group=WEB, body=raw.encode(), by="ann", reason="so", **options), before, current
     )
 
 
-def test_what_is_given_is_merged_into_what_is_there() -> None:
-    """Demand 6: the second apply does not wipe the first."""
-    document = made("[http]\nproxy = true\n")
+def test_edit_is_merged_into_the_stored_configuration() -> None:
+    document = apply_edit("[http]\nproxy = true\n")
     assert document.parse_table(WEB) == {"port": 1, "http": {"host": "a", "proxy": True}}
     assert (document.version, document.author, document.reason) == (5, "ann", "so")
-    assert made("x = 1", None, 0).text == "x = 1", "the first one stays as it was written"
+    assert apply_edit("x = 1", None, 0).text == "x = 1", "the first version is stored verbatim"
 
 
-def test_the_whole_can_be_replaced() -> None:
-    assert made("port = 2 # new\n", replaces_all=True).text == "port = 2 # new\n"
+def test_replace_discards_the_stored_configuration() -> None:
+    assert apply_edit("port = 2 # new\n", replaces_all=True).text == "port = 2 # new\n"
 
 
 @pytest.mark.parametrize(
-    ("unset", "left"),
+    ("unset", "remaining"),
     [(("port",), {"http": {"host": "a"}}), (("http.host",), {"port": 1}), (("http",), {"port": 1})],
 )
-def test_keys_can_be_taken_away_and_tables_do_not_stay_empty(
-    unset: tuple[str, ...], left: dict[str, Any]
+def test_unset_removes_keys_and_prunes_empty_tables(
+    unset: tuple[str, ...], remaining: dict[str, Any]
 ) -> None:
-    assert made("", unset_keys=unset).parse_table(WEB) == left
+    assert apply_edit("", unset_keys=unset).parse_table(WEB) == remaining
 
 
-def test_a_key_that_is_not_there_cannot_be_taken_away() -> None:
+def test_unsetting_a_missing_key_fails() -> None:
     for key in ("nothing", "http.nothing", "port.deeper"):
         with pytest.raises(NotFoundError):
-            made("", unset_keys=(key,))
+            apply_edit("", unset_keys=(key,))
     with pytest.raises(NotFoundError):
-        made("", None, 0, unset_keys=("port",))
+        apply_edit("", None, 0, unset_keys=("port",))
 
 
 @pytest.mark.parametrize("raw", ["", "port = 1", '[http]\nhost = "a"\n'])
-def test_what_is_not_new_is_no_new_version(raw: str) -> None:
-    """Demand 15: the same apply twice changes nothing."""
-    assert made(raw) is BEFORE
+def test_edit_without_changes_creates_no_new_version(raw: str) -> None:
+    assert apply_edit(raw) is STORED
 
 
 @pytest.mark.parametrize(
-    ("raw", "order", "said"),
+    ("raw", "options", "expected"),
     [
         (
             "",
@@ -80,46 +81,46 @@ def test_what_is_not_new_is_no_new_version(raw: str) -> None:
         ("port = 2", {"replaces_all": True}, ""),
     ],
 )
-def test_an_input_without_keys_is_mentioned(raw: str, order: dict[str, Any], said: str) -> None:
-    """As a failed command in front of the pipe leaves it."""
-    found = describe_empty_input(
-        ConfigEdit(group=WEB, body=raw.encode(), by="ann", reason="", **order), BEFORE
+def test_empty_input_produces_a_warning(raw: str, options: dict[str, Any], expected: str) -> None:
+    """Empty input often means that an earlier command in the pipeline failed."""
+    warning = describe_empty_input(
+        ConfigEdit(group=WEB, body=raw.encode(), by="ann", reason="", **options), STORED
     )
-    assert said in found if said else not found
+    assert expected in warning if expected else not warning
 
 
 @pytest.mark.parametrize("raw", ["port = 1.0", "port = true", 'port = "1"'])
-def test_a_value_of_another_kind_is_new(raw: str) -> None:
-    """Python holds 1, 1.0 and true for equal; templates and schemas do not."""
-    assert made(raw).version == 5
+def test_changing_the_type_of_a_value_creates_a_new_version(raw: str) -> None:
+    """Python treats 1, 1.0 and True as equal, but templates and schemas do not."""
+    assert apply_edit(raw).version == 5
 
 
-def test_a_chosen_version_must_be_newer_and_is_taken_as_it_is() -> None:
-    assert made("port = 1", version=9).version == 9
+def test_explicit_version_must_be_newer_than_the_current_one() -> None:
+    assert apply_edit("port = 1", version=9).version == 9
     with pytest.raises(ConflictError, match="not newer than the current version 4") as caught:
-        made("port = 2", version=4)
+        apply_edit("port = 2", version=4)
     assert caught.value.data == {"current": 4}
 
 
-def test_who_expects_another_version_is_refused_with_the_one_that_counts() -> None:
-    assert made("port = 2", expected_version=4).version == 5
+def test_wrong_expected_version_is_rejected_and_reports_the_current_one() -> None:
+    assert apply_edit("port = 2", expected_version=4).version == 5
     with pytest.raises(ConflictError, match="the current version is 4") as caught:
-        made("port = 2", expected_version=3)
+        apply_edit("port = 2", expected_version=3)
     assert caught.value.data == {"current": 4}
 
 
-def test_nothing_is_merged_into_what_cannot_be_read() -> None:
+def test_unreadable_configuration_can_be_replaced_but_not_merged() -> None:
     broken = ConfigDocument(4, "", read_error="cannot be read: it has no text")
     with pytest.raises(FormatError) as caught:
-        made("port = 2", broken)
+        apply_edit("port = 2", broken)
     assert "--replace" in caught.value.next
-    assert made("port = 2", broken, replaces_all=True).text == "port = 2"
+    assert apply_edit("port = 2", broken, replaces_all=True).text == "port = 2"
 
 
 @pytest.mark.parametrize("raw", ["port = ", "\udc00", "a = 1\na = 2"])
-def test_what_is_no_toml_is_refused(raw: str) -> None:
+def test_invalid_toml_is_rejected(raw: str) -> None:
     with pytest.raises((InputError, UnicodeEncodeError)):
-        made(raw)
+        apply_edit(raw)
 
 
 @pytest.mark.parametrize(
@@ -131,29 +132,29 @@ def test_what_is_no_toml_is_refused(raw: str) -> None:
         ("1", ["1"]),
     ],
 )
-def test_keys_are_written_as_in_toml(key: str, path: list[str]) -> None:
+def test_key_paths_use_toml_syntax(key: str, path: list[str]) -> None:
     assert key_path(key) == path
 
 
 @pytest.mark.parametrize(
     "key", ["", ".", "a b", "a = 1", "a\nb", "a.", "[a]", "#", "a=1#", ".".join("a" * 99)]
 )
-def test_what_is_no_key_is_refused(key: str) -> None:
+def test_invalid_key_path_is_rejected(key: str) -> None:
     with pytest.raises(InputError):
         key_path(key)
 
 
-def test_a_secret_below_a_table_can_be_taken_away() -> None:
+def test_deeply_nested_key_can_be_removed() -> None:
     assert remove_keys({"a": {"b": {"c": 1}}, "d": 2}, ("a.b.c",), WEB) == {"d": 2}
 
 
-REFERS = ConfigDocument(
+WITH_REFERENCES = ConfigDocument(
     4, 'password = { secret = "env:A" }\nword = "a"\n[db]\ntokens = [{ secret = "env:B" }]\n'
 )
 
 
 @pytest.mark.parametrize(
-    ("raw", "order"),
+    ("raw", "options"),
     [
         ('word = { secret = "env:A" }', {}),
         ('word = { secret = "env:A" }', {"unset_keys": ("password",)}),
@@ -163,30 +164,35 @@ REFERS = ConfigDocument(
         ('word = { secret = "env:A" }', {"replaces_all": True}),
     ],
 )
-def test_a_reference_to_a_secret_is_added_or_moved_by_administrators_only(
-    raw: str, order: dict[str, Any]
+def test_only_administrators_can_add_or_move_a_secret_reference(
+    raw: str, options: dict[str, Any]
 ) -> None:
-    """Another key may be one that the service writes into its log."""
-    assert made(raw, REFERS, privileged=True, **order).version == 5
+    """Otherwise, an operator could move a secret to a key that the service logs."""
+    assert apply_edit(raw, WITH_REFERENCES, privileged=True, **options).version == 5
     with pytest.raises(DeniedError, match="requires the administer role"):
-        made(raw, REFERS, **order)
+        apply_edit(raw, WITH_REFERENCES, **options)
     with pytest.raises(DeniedError):
-        made(raw, None, 0)
+        apply_edit(raw, None, 0)
 
 
-def test_references_can_be_kept_and_taken_away_by_everybody_who_may_configure() -> None:
-    assert made('word = "b"', REFERS).version == 5
+def test_any_operator_can_keep_or_remove_a_secret_reference() -> None:
+    assert apply_edit('word = "b"', WITH_REFERENCES).version == 5
     assert (
-        made('word = "b"\npassword = { secret = "env:A" }', REFERS, replaces_all=True).version == 5
+        apply_edit(
+            'word = "b"\npassword = { secret = "env:A" }', WITH_REFERENCES, replaces_all=True
+        ).version
+        == 5
     )
-    assert made("", REFERS, unset_keys=("password", "db")).parse_table(WEB) == {"word": "a"}
+    assert apply_edit("", WITH_REFERENCES, unset_keys=("password", "db")).parse_table(WEB) == {
+        "word": "a"
+    }
 
 
-def test_a_reference_that_appears_when_another_key_is_taken_away_is_a_new_one() -> None:
-    """A table with more keys is ordinary configuration."""
-    before = made('word = { secret = "env:A", x = 1 }', None, 0)
+def test_unset_cannot_turn_a_table_into_a_secret_reference() -> None:
+    """A table is only a reference if `secret` is its sole key."""
+    before = apply_edit('word = { secret = "env:A", x = 1 }', None, 0)
     with pytest.raises(DeniedError):
-        made("", before, before.version, unset_keys=("word.x",))
+        apply_edit("", before, before.version, unset_keys=("word.x",))
 
 
 LAYERS: list[tuple[str, dict[str, Any]]] = [
@@ -195,11 +201,11 @@ LAYERS: list[tuple[str, dict[str, Any]]] = [
     ("user.toml", {"port": 2, "http": {"token": "y"}}),
     ("version 3 of web.default", {"port": 3}),
 ]
-CFG = {"port": 3, "http": {"host": "a", "token": "y"}}
+MERGED_CONFIG = {"port": 3, "http": {"host": "a", "token": "y"}}
 
 
-def test_why_shows_what_each_layer_says_and_which_one_wins() -> None:
-    rows = list_layer_values("port", LAYERS, CFG, dict)
+def test_why_lists_the_value_of_each_layer_and_marks_the_winner() -> None:
+    rows = list_layer_values("port", LAYERS, MERGED_CONFIG, dict)
     assert [(row.layer, row.value, row.wins) for row in rows] == [
         ("version 3 of web.default", 3, True),
         ("user.toml", 2, False),
@@ -208,26 +214,32 @@ def test_why_shows_what_each_layer_says_and_which_one_wins() -> None:
     ]
 
 
-def test_why_hides_what_is_secret_in_every_layer() -> None:
+def test_why_redacts_secrets_in_every_layer() -> None:
     for key in ("http.token", "http"):
-        rows = list_layer_values(key, LAYERS, CFG, partial(redact, secrets={"http.token"}))
+        rows = list_layer_values(
+            key, LAYERS, MERGED_CONFIG, partial(redact, secrets={"http.token"})
+        )
         assert "'x'" not in str(rows)
         assert "'y'" not in str(rows)
         assert "***" in str(rows)
     assert (
-        list_layer_values("http.token", LAYERS, CFG, partial(redact, secrets={"http"}))[0].value
+        list_layer_values("http.token", LAYERS, MERGED_CONFIG, partial(redact, secrets={"http"}))[
+            0
+        ].value
         == "***"
     )
 
 
-def test_why_of_a_table_has_every_layer_that_gives_to_it() -> None:
-    assert [row.layer for row in list_layer_values("http", LAYERS, CFG, dict) if row.wins] == [
+def test_why_marks_every_layer_that_contributes_to_a_table() -> None:
+    assert [
+        row.layer for row in list_layer_values("http", LAYERS, MERGED_CONFIG, dict) if row.wins
+    ] == [
         "user.toml",
         "package",
     ]
 
 
-def test_why_of_a_misspelt_key_says_what_may_be_meant() -> None:
+def test_why_suggests_a_correction_for_a_misspelled_key() -> None:
     with pytest.raises(NotFoundError) as caught:
-        list_layer_values("http.hots", LAYERS, CFG, dict)
+        list_layer_values("http.hots", LAYERS, MERGED_CONFIG, dict)
     assert "http.host" in caught.value.next

@@ -1,4 +1,4 @@
-"""The validation that applies even to a group without services."""
+"""Tests of configuration validation that applies even when no service or schema is loaded."""
 
 import pytest
 

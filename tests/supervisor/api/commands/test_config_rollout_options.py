@@ -1,4 +1,4 @@
-"""`config apply` with the options of a rollout."""
+"""Tests of `config apply` with rollout options such as `--max-unavailable`."""
 
 from __future__ import annotations
 
@@ -9,22 +9,23 @@ from tests.support.supervisor.real_supervisor import lay_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 
-def test_options_of_a_rollout_are_refused_where_none_follows(tmp_path: Path) -> None:
-    """All members would restart at once, although the caller has asked for a limit. Without members
-    nothing restarts.
+def test_rollout_options_are_rejected_if_the_change_starts_no_rollout(tmp_path: Path) -> None:
+    """All members would restart at once, although the user requested a limit.
+
+    A group without members only gets a warning, because nothing restarts.
     """
     lay_package(Root(tmp_path), "t/web/1.0/20260101000000")
     with simulated(Root(tmp_path), in_ring=True) as host:
         host.load("t/web")
-        for words in (
+        for args in (
             ["word=new", "--max-unavailable", "2"],
             ["--secret", "word", "--generate", "--min-healthy-time", "5s"],
         ):
-            refused = host.stead("config", "apply", "web.default", *words)
-            assert (refused.returncode, "does not start a rollout" in refused.stderr) == (
+            result = host.stead("config", "apply", "web.default", *args)
+            assert (result.returncode, "does not start a rollout" in result.stderr) == (
                 6,
                 True,
-            ), refused.stderr
+            ), result.stderr
         assert not host.inside.records.keys("group/")
         assert (
             "have no effect"

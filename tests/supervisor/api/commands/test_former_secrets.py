@@ -1,5 +1,7 @@
-"""A supervisor knows only the secrets of its own time, so it cannot hide a former one in an old
-line of a log.
+"""Tests of log redaction after a secret is rotated.
+
+A restarted supervisor no longer knows the old secret and cannot redact it, so it withholds old log
+lines entirely.
 """
 
 from __future__ import annotations
@@ -13,14 +15,14 @@ from tests.support.supervisor.real_supervisor import lay_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 
-def test_old_lines_are_withheld_from_others_once_a_secret_was_replaced(tmp_path):
+def test_old_log_lines_are_withheld_after_a_secret_is_rotated(tmp_path):
     root = Root(tmp_path)
     lay_package(root, "t/web/1.0/20260101000000")
 
-    def logged(text):
+    def make_log_line(text):
         return next(parse_log_lines([format_timestamp(clock.wall()) + text + b"\n"], "run"))
 
-    def shown(line):
+    def redact(line):
         return (
             make_line_redactor(host.inside.services["web"])(line).decode().partition(" ")[2].strip()
         )
@@ -38,9 +40,9 @@ def test_old_lines_are_withheld_from_others_once_a_secret_was_replaced(tmp_path)
             ).returncode
             == 0
         )
-        old = logged(b"with first-secret at postgres://ann:other@db")
+        old_line = make_log_line(b"with first-secret at postgres://ann:other@db")
         restart()
-        assert shown(old) == "with *** at postgres://ann:***@db"
+        assert redact(old_line) == "with *** at postgres://ann:***@db"
         assert (
             host.stead(
                 "config", "apply", "--secret", "web.default", "word", stdin="second-secret"
@@ -48,4 +50,7 @@ def test_old_lines_are_withheld_from_others_once_a_secret_was_replaced(tmp_path)
             == 0
         )
         restart()
-        assert (shown(old), shown(logged(b"with second-secret"))) == (WITHHELD_NOTICE, "with ***")
+        assert (redact(old_line), redact(make_log_line(b"with second-secret"))) == (
+            WITHHELD_NOTICE,
+            "with ***",
+        )

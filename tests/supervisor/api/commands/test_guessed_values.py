@@ -1,4 +1,4 @@
-"""A dry run tells an operator without a right to secrets nothing about a hidden value."""
+"""Tests that an unprivileged operator cannot use `config apply --dry-run` to guess a secret."""
 
 from __future__ import annotations
 
@@ -26,7 +26,8 @@ FILES = {
 }
 
 
-def answer(root: Root, applied: str, *, loaded: bool, **fields: Any) -> Any:
+def run_dry_run(root: Root, applied: str, *, loaded: bool, **fields: Any) -> Any:
+    """Store `applied`, then return the response and messages of an operator's dry run."""
     lay_package(root, "t/web/1.0/20260101000000", files=FILES)
     with simulated(root, in_ring=True) as host:
         host.ask("config apply", group="web.default", body=applied.encode(), wait_s=0)
@@ -48,18 +49,18 @@ def answer(root: Root, applied: str, *, loaded: bool, **fields: Any) -> Any:
         ('users = [{{pin = "{}"}}]', {"body": b'users = [{pin = "0000"}]'}),
     ],
 )
-def test_a_right_guess_gets_the_answer_of_a_wrong_one(
+def test_correct_and_incorrect_guesses_get_the_same_response(
     tmp_path: Path, applied: str, guess: dict[str, Any], loaded: bool
 ) -> None:
     right, wrong = (
-        answer(Root(tmp_path / pin), applied.format(pin), loaded=loaded, **guess)
+        run_dry_run(Root(tmp_path / pin), applied.format(pin), loaded=loaded, **guess)
         for pin in ("0000", "4711")
     )
     assert right == wrong
 
 
 def test_visible_values_are_still_compared(tmp_path: Path) -> None:
-    found, _ = answer(
+    response, _ = run_dry_run(
         Root(tmp_path), 'word = "same"\npin = "4711"', loaded=True, body=b'word = "same"'
     )
-    assert (found["changed"], found["effects"][0]["effect"]) == (False, "nothing")
+    assert (response["changed"], response["effects"][0]["effect"]) == (False, "nothing")

@@ -1,4 +1,4 @@
-"""Requests, their handlers and their replies agree."""
+"""Consistency checks for the control API's request types, handlers and reply types."""
 
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import get_args, get_origin, get_type_hints
@@ -25,13 +25,13 @@ def test_a_handler_returns_the_reply_that_its_request_declares(name):
         assert declared == (
             type(None) if get_origin(returned) in (AsyncGenerator, AsyncIterator) else returned
         )
-        # Its request chooses among them.
+        # The request picks a member of this union, so check each one separately.
         replies = get_args(declared) if declared == ServiceResult else [declared]
-        # It rejects unsupported types.
+        # Creating a decoder fails for unsupported types.
         msgspec.msgpack.Decoder(tuple[handler.request_type, *replies])
 
 
-def test_requests_with_one_wire_name_are_told_apart_by_their_fields():
+def test_requests_with_the_same_command_name_are_distinguished_by_their_fields():
     assert find_handler({"command": "lease status"}).request_type is ListElections
     assert find_handler({"command": "lease status", "group": "db"}).request_type is GetElection
 

@@ -1,4 +1,8 @@
-"""`stead lease …` on the supervisor's side."""
+"""Tests of the supervisor's handlers for `stead lease`.
+
+A lease is the time-limited right to lead a service group. The electorate is the set of hosts that
+vote on it.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +25,11 @@ from tests.support.gateway.fake_host import FakeHost, fake_host
 GROUP = ServiceGroup("web", "default")
 
 
-async def declare(found: FakeHost, preset: str, *hosts: str) -> float:
-    """Declare the electorate on a host with this preset; the duration of its leases."""
-    found.settings = replace(found.settings, ring=RingSettings(preset=preset))
+async def set_electorate(host: FakeHost, preset: str, *hosts: str) -> float:
+    """Set the electorate from a host with this timing preset and return the lease duration."""
+    host.settings = replace(host.settings, ring=RingSettings(preset=preset))
     row = await table.dispatch_request(
-        found.host,
+        host.host,
         {"command": "lease electorate", "group": str(GROUP), "hosts": list(hosts)},
         lambda _: None,
     )
@@ -34,24 +38,29 @@ async def declare(found: FakeHost, preset: str, *hosts: str) -> float:
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize(
-    ("first", "then", "lease_s"), [("local", "lan", 8.0), ("lan", "local", 20.0)]
+    ("first_preset", "second_preset", "lease_s"), [("local", "lan", 8.0), ("lan", "local", 20.0)]
 )
 async def test_the_first_electorate_sets_the_duration_of_leases(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: str, then: str, lease_s: float
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    first_preset: str,
+    second_preset: str,
+    lease_s: float,
 ) -> None:
-    """A change on a host with another preset keeps it: a restarted elector may have accepted a
-    lease of that duration.
+    """A later change from a host with another preset keeps the duration.
+
+    A restarted elector may already have accepted a lease of that length.
     """
-    async with fake_host(tmp_path) as found:
-        ring, put = found.ring, found.ring.put
+    async with fake_host(tmp_path) as host:
+        ring, put = host.ring, host.ring.put
 
         async def put_document(key: str, body: bytes, **_) -> None:
             put(key, body)
 
         monkeypatch.setattr(ring, "put", put_document)
         ring.meet(2, "h2")
-        assert await declare(found, first, "h1") == lease_s
-        electorate = found.leases.electorate(GROUP)
+        assert await set_electorate(host, first_preset, "h1") == lease_s
+        electorate = host.leases.electorate(GROUP)
         assert electorate is not None
         ring.node.publish(
             {
@@ -61,23 +70,23 @@ async def test_the_first_electorate_sets_the_duration_of_leases(
             },
             clock.now(),
         )
-        assert await declare(found, then, "h1", "h2") == lease_s
+        assert await set_electorate(host, second_preset, "h1", "h2") == lease_s
 
 
 @pytest.mark.asyncio
-async def test_a_host_that_may_soon_end_is_not_promoted(tmp_path: Path) -> None:
-    """It would hand over again at once. A pin is an order that it follows."""
-    async with fake_host(tmp_path) as found:
-        found.ring.put(
+async def test_host_at_risk_of_termination_is_not_promoted(tmp_path: Path) -> None:
+    """The host would give up leadership immediately, so the error suggests pinning it instead."""
+    async with fake_host(tmp_path) as host:
+        host.ring.put(
             documents.electorate_key(GROUP),
-            documents.encode_electorate((found.ring.members.me.id,)),
+            documents.encode_electorate((host.ring.members.me.id,)),
         )
-        found.ring.node.publish({at_risk.FACT_NAME: encode_risk_fact("it may end")}, clock.now())
+        host.ring.node.publish({at_risk.FACT_NAME: encode_risk_fact("it may end")}, clock.now())
         with pytest.raises(
             ConflictError, match="would immediately give up leadership: it may end"
         ) as raised:
             await table.dispatch_request(
-                found.host,
+                host.host,
                 {"command": "lease promote", "group": str(GROUP), "host": "h1"},
                 lambda _: None,
             )

@@ -1,5 +1,5 @@
-"""The form for a group's configuration, sent as a browser without scripts does, to a real
-supervisor.
+"""Tests of the dashboard's configuration form, submitted to a real supervisor without
+JavaScript.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ pytestmark = pytest.mark.slow
 
 SECRET = "hunter2-the-secret"
 LONG = "x" * 3000
-DECLARED = {
+PROPERTIES = {
     "word": {"type": "string", "maxLength": 9},
     "long": {"type": "string"},
     "password": {"type": "string", "secret": True},
 }
-SCHEMA = json.dumps({"properties": DECLARED, "additionalProperties": True})
+SCHEMA = json.dumps({"properties": PROPERTIES, "additionalProperties": True})
 
 
 class Form:
-    """The page of one operator. `text`: the last answer."""
+    """One operator's form. `status` and `text` hold the last response."""
 
     def __init__(self, host: Supervised, group: str, role: str = "operate") -> None:
         self.base = next(
@@ -56,30 +56,30 @@ class Form:
             {"Cookie": f"{COOKIE}={self.token}", "Origin": self.base},
         )
         try:
-            answer = urllib.request.build_opener().open(request, timeout=60)
+            response = urllib.request.build_opener().open(request, timeout=60)
         except urllib.error.HTTPError as error:
-            answer = error
-        with answer:
-            self.status, self.text = answer.status, answer.read().decode()
+            response = error
+        with response:
+            self.status, self.text = response.status, response.read().decode()
         assert SECRET not in self.text
         return self.status, self.text
 
     def fields(self, button: str) -> dict[str, str]:
-        """Of the form with this button, as the page has filled them."""
+        """Return the prefilled fields of the form that contains this button."""
         form = next(
-            each for each in self.text.split("<form") if f">{button}</button>" in each
+            markup for markup in self.text.split("<form") if f">{button}</button>" in markup
         ).partition("</form>")[0]
-        found = re.findall(r'<input [^>]*name="([^"]*)"[^>]* value="([^"]*)"', form)
-        found += re.findall(
+        pairs = re.findall(r'<input [^>]*name="([^"]*)"[^>]* value="([^"]*)"', form)
+        pairs += re.findall(
             r'<textarea [^>]*name="([^"]*)"[^>]*>\n(.*?)</textarea>', form, re.DOTALL
         )
         return {
-            html.unescape(name): html.unescape(value).replace("\n", "\r\n") for name, value in found
+            html.unescape(name): html.unescape(value).replace("\n", "\r\n") for name, value in pairs
         }
 
-    def review(self, **typed: str) -> int:
+    def preview(self, **inputs: str) -> int:
         return self.send(
-            self.fields("Preview changes") | {f"value:{key}": text for key, text in typed.items()}
+            self.fields("Preview changes") | {f"value:{key}": text for key, text in inputs.items()}
         )[0]
 
 
@@ -88,59 +88,61 @@ def host(tmp_path: Path) -> Iterator[Supervised]:
     root = Root(tmp_path)
     lay_package(root, "t/app/1.0/20260101000000", files={"config.schema.json": SCHEMA})
     lay_package(root, "t/plain/1.0/20260101000000")
-    with supervised(root, *OWN_PORTS, "--no-mdns") as made:
+    with supervised(root, *OWN_PORTS, "--no-mdns") as supervisor:
         for name in ("app", "plain"):
-            made.ask(
+            supervisor.ask(
                 "config apply",
                 group=f"{name}.default",
                 body=f'password = "{SECRET}"\nlong = "{LONG}"'.encode(),
                 wait_s=0,
             )
-            made.load(f"t/{name}")
-        yield made
+            supervisor.load(f"t/{name}")
+        yield supervisor
 
 
-def stored(host: Supervised, name: str) -> dict[str, Any]:
-    found: dict[str, Any] = host.ask(
+def get_stored_config(host: Supervised, name: str) -> dict[str, Any]:
+    config: dict[str, Any] = host.ask(
         "config show", target=f"{name}.default", applied=True, reveal=True
     )["config"]
-    return found
+    return config
 
 
-def test_a_change_is_shown_first_applied_once_and_leaves_hidden_values(host: Supervised) -> None:
+def test_change_is_previewed_applied_once_and_preserves_secrets(host: Supervised) -> None:
     assert Form(host, "app.default", "view").status == 403
-    form, before = Form(host, "app.default"), stored(host, "app")
-    assert form.review() == 200
+    form, before = Form(host, "app.default"), get_stored_config(host, "app")
+    assert form.preview() == 200
     assert "There are no changes" in form.text
-    assert form.review(word="much too long") == 400
+    assert form.preview(word="much too long") == 400
     assert form.fields("Preview changes")["value:word"] == "much too long"
-    form.review(word="", long=f"{LONG}-the-end")
+    form.preview(word="", long=f"{LONG}-the-end")
     assert "-the-end" in form.text.partition('id="changes"')[2].partition("</table>")[0]
-    form.review(word="second", long=LONG)
+    form.preview(word="second", long=LONG)
     assert re.findall(r'<td class="wide"><code>(\w+)', form.text) == ["word"]
-    assert stored(host, "app") == before
-    applying = form.fields("Apply")
+    assert get_stored_config(host, "app") == before
+    apply_fields = form.fields("Apply")
     for _ in range(2):
-        assert "Done: the new configuration of app.default is saved" in form.send(applying)[1]
-    assert stored(host, "app") == {"password": SECRET, "long": LONG, "word": "second"}
+        assert "Done: the new configuration of app.default is saved" in form.send(apply_fields)[1]
+    assert get_stored_config(host, "app") == {"password": SECRET, "long": LONG, "word": "second"}
     assert [
         row["by"].partition("@")[0]
         for row in host.ask("config history", group="app.default")["rows"]
     ][:-1] == ["ann"]
 
-    text = Form(host, "plain.default")
-    text.review(**{"": 'added = "\\u202e"\r\n' + text.fields("Preview changes")["value:"]})
-    text.send(text.fields("Apply"))
-    assert stored(host, "plain") == {"password": SECRET, "long": LONG, "added": "\u202e"}
+    toml_form = Form(host, "plain.default")
+    toml_form.preview(
+        **{"": 'added = "\\u202e"\r\n' + toml_form.fields("Preview changes")["value:"]}
+    )
+    toml_form.send(toml_form.fields("Apply"))
+    assert get_stored_config(host, "plain") == {"password": SECRET, "long": LONG, "added": "\u202e"}
 
 
-def test_a_change_meanwhile_is_not_undone_and_what_was_typed_stays(host: Supervised) -> None:
+def test_concurrent_change_causes_a_conflict_and_keeps_the_user_input(host: Supervised) -> None:
     form = Form(host, "app.default")
     host.ask("config apply", group="app.default", body=b'long = "theirs"', wait_s=0)
-    assert form.review(word="mine") == 409
-    shown = form.fields("Preview changes")
-    assert (shown["value:word"], shown["value:long"]) == ("mine", "theirs")
-    assert form.review() == 200
+    assert form.preview(word="mine") == 409
+    fields = form.fields("Preview changes")
+    assert (fields["value:word"], fields["value:long"]) == ("mine", "theirs")
+    assert form.preview() == 200
     host.ask(
         "config apply",
         group="app.default",
@@ -148,10 +150,10 @@ def test_a_change_meanwhile_is_not_undone_and_what_was_typed_stays(host: Supervi
         wait_s=0,
     )
     assert form.send(form.fields("Apply"))[0] == 409
-    assert "word" not in stored(host, "app")
+    assert "word" not in get_stored_config(host, "app")
 
 
-def test_dates_stay_dates_in_a_list_that_is_edited(host: Supervised) -> None:
+def test_editing_a_list_preserves_date_values(host: Supervised) -> None:
     host.ask(
         "config apply",
         group="app.default",
@@ -162,7 +164,7 @@ def test_dates_stay_dates_in_a_list_that_is_edited(host: Supervised) -> None:
         form = Form(host, "app.default", "administer")
         form.address += address
         form.send(None)
-        form.review(
+        form.preview(
             **{
                 field: form.fields("Preview changes")[f"value:{field}"].replace(
                     '"2026-12-25"', '"2026-12-25", 1'

@@ -1,4 +1,4 @@
-"""`POST /v1/control`: which requests are carried out."""
+"""Tests of authentication, roles and error handling in the gateway's `POST /v1/control` API."""
 
 from __future__ import annotations
 
@@ -28,23 +28,25 @@ from tests.support.gateway.running_gateway import served, url
 from tests.support.supervisor.real_supervisor import lay_package
 
 
-async def ask(made: Gateway, token: str, command: str, **fields: Any) -> Any:
-    """As `stead --on URL` does."""
+async def send_command(gateway: Gateway, token: str, command: str, **fields: Any) -> Any:
+    """Send a command the way `stead --on URL` does."""
     environ, request = {"STEAD_SUP_TOKEN": token}, {"command": command, **fields}
     return await asyncio.to_thread(
-        run_on_host, url(made, ""), request, Path("none"), environ, print, print
+        run_on_host, url(gateway, ""), request, Path("none"), environ, print, print
     )
 
 
 @pytest.mark.asyncio
-async def test_a_command_of_an_operator_is_carried_out(tmp_path: Path) -> None:
-    async with served(tmp_path) as (found, made):
-        token = operator(found)
-        assert [row["name"] for row in (await ask(made, token, "ring members"))["rows"]] == ["h1"]
+async def test_command_runs_only_if_the_operator_has_the_required_role(tmp_path: Path) -> None:
+    async with served(tmp_path) as (host, gateway):
+        token = operator(host)
+        assert [
+            row["name"] for row in (await send_command(gateway, token, "ring members"))["rows"]
+        ] == ["h1"]
         with pytest.raises(
             DeniedError, match="has the role view, but stop requires the role operate"
         ):
-            await ask(made, token, "stop", name="web")
+            await send_command(gateway, token, "stop", name="web")
 
 
 @pytest.mark.asyncio
@@ -52,16 +54,14 @@ async def test_a_command_of_an_operator_is_carried_out(tmp_path: Path) -> None:
 async def test_only_an_administrator_sees_values_that_no_schema_declares(
     tmp_path: Path, installed: bool
 ) -> None:
-    """By each way to them, for a package without a schema and for one that this host does not
-    have.
-    """
-    async with served(tmp_path) as (found, made):
+    """This applies both to a package without a schema and to one that is not installed."""
+    async with served(tmp_path) as (host, gateway):
         for version, word in enumerate(("first", "second"), start=1):
-            found.ring.put(
+            host.ring.put(
                 "group/db.default/config",
                 encode({"text": f'password = "hunter-{word}"\n[log]\nlevel = "{word}"\n'}),
             )
-            assert found.group_configs.current_version(ServiceGroup("db", "default")) == version
+            assert host.group_configs.current_version(ServiceGroup("db", "default")) == version
         requests: list[tuple[str, dict[str, Any]]] = [
             ("config show", {"target": "db.default"}),
             ("config show", {"target": "db.default", "why": "password"}),
@@ -69,27 +69,27 @@ async def test_only_an_administrator_sees_values_that_no_schema_declares(
             ("config diff", {"group": "db.default"}),
         ]
         if installed:
-            lay_package(found.root, "t/db/1.0/20260101000000")
+            lay_package(host.root, "t/db/1.0/20260101000000")
             requests += [
                 ("config show", {"target": "t/db"}),
                 ("config show", {"target": "t/db", "why": "log.level"}),
             ]
         for role in OperatorRole:
-            token = operator(found, role)
+            token = operator(host, role)
             for command, fields in requests:
-                answer = await ask(made, token, command, **fields, unprivileged=False)
-                assert "log" in str(answer)
-                assert ("second" in str(answer)) is (role is OperatorRole.ADMINISTER), answer
-                assert "why" in fields or ("administer" in (answer["notice"] or "")) is (
+                response = await send_command(gateway, token, command, **fields, unprivileged=False)
+                assert "log" in str(response)
+                assert ("second" in str(response)) is (role is OperatorRole.ADMINISTER), response
+                assert "why" in fields or ("administer" in (response["notice"] or "")) is (
                     role is not OperatorRole.ADMINISTER
                 )
 
 
 @pytest.mark.asyncio
-async def test_without_a_token_in_the_ring_nothing_is_accepted(tmp_path: Path) -> None:
-    async with served(tmp_path) as (_, made):
+async def test_unknown_token_is_rejected(tmp_path: Path) -> None:
+    async with served(tmp_path) as (_, gateway):
         with pytest.raises(DeniedError, match="unknown to this ring") as caught:
-            await ask(made, TOKEN_FORMAT.mint(bytes(10), bytes(32)), "status")
+            await send_command(gateway, TOKEN_FORMAT.mint(bytes(10), bytes(32)), "status")
         assert "stead sup token create" in caught.value.next
 
 
@@ -104,13 +104,13 @@ async def test_without_a_token_in_the_ring_nothing_is_accepted(tmp_path: Path) -
         ("POST", bytes(300_000), 413),
     ],
 )
-async def test_other_requests_get_a_problem(
+async def test_malformed_request_gets_a_problem_json_response(
     tmp_path: Path, method: str, body: bytes, status: int
 ) -> None:
-    async with served(tmp_path) as (found, made), aiohttp.ClientSession() as session:
-        headers = {"Authorization": f"Bearer {operator(found)}"}
+    async with served(tmp_path) as (host, gateway), aiohttp.ClientSession() as session:
+        headers = {"Authorization": f"Bearer {operator(host)}"}
         async with session.request(
-            method, url(made, "/v1/control"), data=body, headers=headers
+            method, url(gateway, "/v1/control"), data=body, headers=headers
         ) as response:
             assert (response.status, response.content_type) == (status, "application/problem+json")
 
@@ -119,7 +119,9 @@ async def test_other_requests_get_a_problem(
     ("remote", "secure", "allowed"),
     [("127.0.0.1", False, True), ("192.0.2.1", True, True), ("192.0.2.1", False, False)],
 )
-def test_a_token_comes_by_tls_or_from_this_host(remote: str, secure: bool, allowed: bool) -> None:
+def test_token_is_accepted_only_over_tls_or_loopback(
+    remote: str, secure: bool, allowed: bool
+) -> None:
     request = cast(web.BaseRequest, SimpleNamespace(remote=remote, secure=secure))
     if allowed:
         require_private_connection(request)
@@ -129,29 +131,29 @@ def test_a_token_comes_by_tls_or_from_this_host(remote: str, secure: bool, allow
 
 
 @pytest.mark.parametrize("token", ["", "other"])
-def test_where_only_operators_are_answered_each_request_needs_their_token(token: str) -> None:
+def test_operators_only_mode_requires_an_operator_token(token: str) -> None:
     access = AccessControl(
         token,
         requires_loopback_host=False,
         operators_only=True,
-        is_operator=lambda given: given == "ann",
+        is_operator=lambda credential: credential == "ann",
     )
     access.check("GET", {"Authorization": "Bearer ann"})
-    for given in ("", "Bearer ", "Bearer bob"):
+    for credential in ("", "Bearer ", "Bearer bob"):
         with pytest.raises(DeniedError):
-            access.check("GET", {"Authorization": given})
+            access.check("GET", {"Authorization": credential})
 
 
 @pytest.mark.parametrize(
-    ("text", "url_"),
+    ("text", "expected"),
     [
         ("https://web-1", "https://web-1:9631"),
         ("http://127.0.0.1:1/", "http://127.0.0.1:1"),
         ("https://[::1]:2", "https://[::1]:2"),
     ],
 )
-def test_a_gateway_has_a_url(text: str, url_: str) -> None:
-    assert GatewayAddress.parse(text).url == url_
+def test_gateway_url_is_normalized(text: str, expected: str) -> None:
+    assert GatewayAddress.parse(text).url == expected
 
 
 @pytest.mark.parametrize(
@@ -165,27 +167,27 @@ def test_a_gateway_has_a_url(text: str, url_: str) -> None:
         "https://[::1",
     ],
 )
-def test_other_urls_get_no_token(text: str) -> None:
+def test_insecure_or_malformed_gateway_url_is_rejected(text: str) -> None:
     with pytest.raises(SteadError):
         GatewayAddress.parse(text)
 
 
-class CutOff(BaseHTTPRequestHandler):
-    """A gateway that is lost after the first line of a log."""
+class DisconnectingHandler(BaseHTTPRequestHandler):
+    """A gateway that closes the connection after the first log line."""
 
-    asked = 0
+    request_count = 0
 
     def do_POST(self) -> None:
-        type(self).asked += 1
+        type(self).request_count += 1
         self.rfile.read(int(self.headers["Content-Length"]))
         self.send_response(200)
         self.end_headers()
         self.wfile.write(encode_frame({"part": "a line"}))
 
 
-def test_a_log_whose_connection_is_lost_is_not_shown_twice() -> None:
+def test_log_request_is_not_retried_after_the_connection_is_lost() -> None:
     lines = list[str]()
-    with HTTPServer(("127.0.0.1", 0), CutOff) as gateway:
+    with HTTPServer(("127.0.0.1", 0), DisconnectingHandler) as gateway:
         Thread(target=gateway.serve_forever, daemon=True).start()
         address = f"http://127.0.0.1:{gateway.server_port}"
         try:
@@ -200,10 +202,10 @@ def test_a_log_whose_connection_is_lost_is_not_shown_twice() -> None:
                 )
         finally:
             gateway.shutdown()
-    assert (lines, CutOff.asked) == (["a line"], 1)
+    assert (lines, DisconnectingHandler.request_count) == (["a line"], 1)
 
 
-def test_a_port_where_nothing_listens_is_named() -> None:
+def test_refused_connection_reports_that_no_supervisor_is_listening() -> None:
     with pytest.raises(UnavailableError, match="no supervisor is listening at this address"):
         run_on_host(
             "http://127.0.0.1:1",

@@ -1,4 +1,4 @@
-"""Graphs on pages, with other hosts that answer, are older, or are away."""
+"""Tests of the dashboard's metric graphs. The control API calls metrics `figures`."""
 
 from __future__ import annotations
 
@@ -17,56 +17,60 @@ from supervisor.monitoring.metrics.store import add_sample
 from supervisor.ring.remote_commands import control, permissions
 from tests.support.gateway.control_client import operator
 from tests.support.gateway.fake_host import become_ready
-from tests.support.gateway.pages import page
+from tests.support.gateway.pages import fetch_page
 from tests.support.gateway.running_gateway import served
 from tests.support.ring.large_ring import many_members
 
 pytestmark = pytest.mark.asyncio
 
 
-def labels(text: str) -> list[str]:
-    """The text alternatives of the graphs."""
+def find_graph_labels(text: str) -> list[str]:
+    """Return the ARIA labels of the graphs on a page."""
     return re.findall(r'<svg [^>]*role="img" aria-label="([^"]*)"', text)
 
 
-async def test_ring_host_service_and_group_have_graphs_with_their_values_in_words(
+async def test_ring_host_service_and_group_pages_have_labeled_graphs(
     tmp_path: Path,
 ) -> None:
-    async with served(tmp_path) as (found, made):
-        found.sys = replace(found.sys, member_id=found.ring.key.id.hex())
-        become_ready(found.load("t/app/1.0/20260101000000"))
-        token, own = operator(found), f"/hosts/{found.sys.member_id}"
-        assert "No metrics for the last hour" in await page(made, token, own)
+    async with served(tmp_path) as (host, gateway):
+        host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
+        become_ready(host.load("t/app/1.0/20260101000000"))
+        token, host_path = operator(host), f"/hosts/{host.sys.member_id}"
+        assert "No metrics for the last hour" in await fetch_page(gateway, token, host_path)
         sample = {"ring": {"failing": 2}, "host": {"disk": 1024}, "app.default": {"restarts": 3}}
-        add_sample(found.settings.metrics_path, clock.wall() - 7200, sample)
-        for path, said in {
+        add_sample(host.settings.metrics_path, clock.wall() - 7200, sample)
+        for path, expected in {
             "/": "Failing services over the last day: no current data, peak 2 at",
-            own: "Disk over the last day: no current data, peak 1 KiB at",
-            f"{own}/services/app": "Restarts over the last day: 3 total",
+            host_path: "Disk over the last day: no current data, peak 1 KiB at",
+            f"{host_path}/services/app": "Restarts over the last day: 3 total",
             "/groups/app.default": "Restarts over the last day: 3 total",
         }.items():
-            assert labels(await page(made, token, f"{path}?span=day"))[0].startswith(said)
-        assert '<td class="number">1 KiB</td>' in await page(made, token, f"{own}?table=week")
+            assert find_graph_labels(await fetch_page(gateway, token, f"{path}?span=day"))[
+                0
+            ].startswith(expected)
+        assert '<td class="number">1 KiB</td>' in await fetch_page(
+            gateway, token, f"{host_path}?table=week"
+        )
 
 
-async def test_a_group_asks_some_hosts_once_and_names_those_without_figures(
+async def test_group_page_queries_a_limited_number_of_hosts_once_and_lists_failures(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    asked = list[str]()
+    queried_hosts = list[str]()
 
-    async def ask_member(member: RingMember, _: object, call: dict[str, Any], __: object) -> Any:
+    async def run_on_member(member: RingMember, _: object, call: dict[str, Any], __: object) -> Any:
         if call["request"]["command"] != "figures":
             raise UnavailableError(member.display_name, "is away")
-        asked.append(member.announcement.name)
-        if len(asked) == 1:
+        queried_hosts.append(member.announcement.name)
+        if len(queried_hosts) == 1:
             permissions.get_required_role(
                 call["request"], {}
-            )  # as a Stead without this command refuses it
-        if len(asked) == 2:
+            )  # Raise the error of an older version that lacks this command.
+        if len(queried_hosts) == 2:
             raise UnavailableError(member.display_name, "refused the connection")
         window = {"span": "hour", "from": "2026-01-01T00:00:00Z", "step_s": 60}
         return {
-            "host": asked[-1],
+            "host": queried_hosts[-1],
             "of": "app-0.default",
             **window,
             "figures": {"memory": [1024] * 60},
@@ -74,32 +78,36 @@ async def test_a_group_asks_some_hosts_once_and_names_those_without_figures(
             "trouble": None,
         }
 
-    monkeypatch.setattr(control, "run_on_member", ask_member)
-    async with served(tmp_path) as (found, made):
-        found.sys = replace(found.sys, member_id=found.ring.key.id.hex())
-        many_members(found, 20, 1)
-        token = operator(found)
-        await page(made, token, "/")
-        assert asked == [], "the first page asks no other host"
+    monkeypatch.setattr(control, "run_on_member", run_on_member)
+    async with served(tmp_path) as (host, gateway):
+        host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
+        many_members(host, 20, 1)
+        token = operator(host)
+        await fetch_page(gateway, token, "/")
+        assert queried_hosts == [], "the home page must not query other hosts"
         for _ in range(2):
-            text = await page(made, token, "/groups/app-0.default")
-        assert len(asked) == QUERIED_HOSTS_MAX
+            text = await fetch_page(gateway, token, "/groups/app-0.default")
+        assert len(queried_hosts) == QUERIED_HOSTS_MAX
         assert "Sum of 14 of 19 reachable members" in text
-        assert labels(text)[0].startswith("Memory over the last hour: 14 KiB")
-        assert f"from {asked[0]}: this version of Stead does not record metrics" in text
-        assert f"from {asked[1]}: refused the connection" in text
+        assert find_graph_labels(text)[0].startswith("Memory over the last hour: 14 KiB")
+        assert f"from {queried_hosts[0]}: this version of Stead does not record metrics" in text
+        assert f"from {queried_hosts[1]}: refused the connection" in text
 
 
-async def test_a_service_whose_spec_cannot_be_read_has_a_page_without_figures(
+async def test_page_of_a_service_with_an_unreadable_spec_has_no_graphs(
     tmp_path: Path,
 ) -> None:
-    async with served(tmp_path) as (found, made):
-        found.sys = replace(found.sys, member_id=found.ring.key.id.hex())
-        found.spec_errors["app"] = "is not TOML"
-        text = await page(made, operator(found), f"/hosts/{found.sys.member_id}/services/app")
+    async with served(tmp_path) as (host, gateway):
+        host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
+        host.spec_errors["app"] = "is not TOML"
+        text = await fetch_page(
+            gateway, operator(host), f"/hosts/{host.sys.member_id}/services/app"
+        )
         assert "is not TOML" in text
         assert 'id="figures"' not in text
-        assert "is not TOML" in await page(made, operator(found), f"/hosts/{found.sys.member_id}")
+        assert "is not TOML" in await fetch_page(
+            gateway, operator(host), f"/hosts/{host.sys.member_id}"
+        )
 
 
 async def test_an_unknown_command_is_recognized_by_its_code_or_by_the_text_of_an_old_host() -> None:

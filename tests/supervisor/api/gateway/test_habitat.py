@@ -1,5 +1,7 @@
-"""The gateway as monitoring that was written for Habitat's supervisor sees it: names, types and
-status codes.
+"""Tests that the gateway is compatible with Chef Habitat's HTTP API.
+
+Existing monitoring relies on its field names, types and status codes. `/census` lists the members
+of service groups, and `/butterfly` shows the gossip state.
 """
 
 from __future__ import annotations
@@ -21,11 +23,11 @@ from supervisor.model.lifecycle.events import Check, ServiceState
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.storage.spec_store import SpecDir
 from tests.support.gateway.control_client import operator
-from tests.support.gateway.running_gateway import SECRET, WEB, get, raw, served
+from tests.support.gateway.running_gateway import SECRET, WEB, get, send_raw, served
 
 pytestmark = pytest.mark.asyncio
 
-SERVICE = {  # each field that scripts may read, and its type
+SERVICE_FIELDS = {  # each field that scripts may read, and its type
     "all_pkg_binds": list,
     "binding_mode": str,
     "binds": list,
@@ -57,63 +59,67 @@ SERVICE = {  # each field that scripts may read, and its type
     "update_strategy": str,
     "user_config_updated": bool,
 }
-PACKAGE = {
+PACKAGE_FIELDS = {
     "ident", "origin", "name", "version", "release", "deps", "dependencies", "env", "exposes",
     "exports", "path", "svc_path", "svc_config_path", "svc_config_install_path", "svc_data_path",
     "svc_files_path", "svc_static_path", "svc_var_path", "svc_pid_file", "svc_run", "svc_user",
     "svc_group", "shutdown_signal", "shutdown_timeout",
 }  # fmt: skip
-BUTTERFLY = {
+BUTTERFLY_FIELDS = {
     "member", "membership", "service", "services", "service_config", "latest_service_config",
     "service_file", "service_files", "election", "latest_election", "election_update",
     "latest_election_update", "departure", "departed_members",
 }  # fmt: skip
 
 
-def is_a(value: Any, kind: type | None) -> bool:
+def has_type(value: Any, kind: type | None) -> bool:
     return value is None if kind is None else type(value) is kind
 
 
-async def test_a_service_has_all_fields_with_their_types(tmp_path: Path) -> None:
-    """By its group, and in the list; without what is secret."""
-    async with served(tmp_path) as (found, made):
-        each = found.load(WEB, secret=SECRET, health=True)
+async def test_service_has_all_habitat_fields_and_no_secrets(tmp_path: Path) -> None:
+    async with served(tmp_path) as (host, gateway):
+        service = host.load(WEB, secret=SECRET, health=True)
         for state in (ServiceState.DOWN, ServiceState.READY):
-            each.machine.state = state
-            status, one = await get(made, "/services/web/default")
-            assert (status, (await get(made, "/services"))[1]) == (200, [one])
-            assert {name: is_a(one[name], kind) for name, kind in SERVICE.items()} == dict.fromkeys(
-                one, True
-            )
-        assert set(one["pkg"]) == PACKAGE
-        assert (one["service_group"], one["desired_state"], one["process"]["state"]) == (
+            service.machine.state = state
+            status, body = await get(gateway, "/services/web/default")
+            assert (status, (await get(gateway, "/services"))[1]) == (200, [body])
+            assert {
+                name: has_type(body[name], kind) for name, kind in SERVICE_FIELDS.items()
+            } == dict.fromkeys(body, True)
+        assert set(body["pkg"]) == PACKAGE_FIELDS
+        assert (body["service_group"], body["desired_state"], body["process"]["state"]) == (
             "web.default",
             "Up",
             "down",
         )
-        assert one["spec_ident"] == {"origin": "t", "name": "web", "version": None, "release": None}
-        assert one["cfg"]["password"] == REDACTED
-        assert SECRET not in str(one)
-        assert await get(made, "/services/web/default/config") == (200, one["cfg"])
+        assert body["spec_ident"] == {
+            "origin": "t",
+            "name": "web",
+            "version": None,
+            "release": None,
+        }
+        assert body["cfg"]["password"] == REDACTED
+        assert SECRET not in str(body)
+        assert await get(gateway, "/services/web/default/config") == (200, body["cfg"])
 
 
-async def test_the_spec_file_is_the_one_that_exists(tmp_path: Path) -> None:
-    async with served(tmp_path) as (found, made):
-        specs = SpecDir(found.host.settings.specs_dir)
-        specs.write(found.load(WEB).spec)
-        _, one = await get(made, "/services/web/default")
-        assert Path(one["spec_file"]).is_file()  # noqa: ASYNC240  a file of the test
+async def test_spec_file_field_points_to_an_existing_file(tmp_path: Path) -> None:
+    async with served(tmp_path) as (host, gateway):
+        specs = SpecDir(host.host.settings.specs_dir)
+        specs.write(host.load(WEB).spec)
+        _, body = await get(gateway, "/services/web/default")
+        assert Path(body["spec_file"]).is_file()  # noqa: ASYNC240  a file of the test
 
 
-async def test_a_service_that_has_never_been_prepared_is_shown_too(tmp_path: Path) -> None:
-    """It waits for its binds, and monitoring wants to know of it."""
-    async with served(tmp_path) as (found, made):
-        each = found.load(WEB)
-        each.run.prepared = each.run.cfg = None
-        status, one = await get(made, "/services/web/default")
-        assert (status, set(one["pkg"]), one["cfg"], one["initialized"]) == (
+async def test_unprepared_service_is_listed(tmp_path: Path) -> None:
+    """Monitoring must also see a service that is still waiting for its dependencies."""
+    async with served(tmp_path) as (host, gateway):
+        service = host.load(WEB)
+        service.run.prepared = service.run.cfg = None
+        status, body = await get(gateway, "/services/web/default")
+        assert (status, set(body["pkg"]), body["cfg"], body["initialized"]) == (
             200,
-            PACKAGE,
+            PACKAGE_FIELDS,
             {},
             False,
         )
@@ -133,15 +139,15 @@ async def test_a_service_that_has_never_been_prepared_is_shown_too(tmp_path: Pat
         "/butterfly/x",
     ],
 )
-async def test_what_is_not_loaded_is_not_found(tmp_path: Path, path: str) -> None:
-    """No service is of an organisation."""
-    async with served(tmp_path) as (found, made):
-        found.load(WEB)
-        assert (await get(made, path))[0] == 404
+async def test_unknown_service_or_path_returns_404(tmp_path: Path, path: str) -> None:
+    """Services never belong to an organization, so paths with one (`acme`) match nothing."""
+    async with served(tmp_path) as (host, gateway):
+        host.load(WEB)
+        assert (await get(gateway, path))[0] == 404
 
 
 @pytest.mark.parametrize(
-    ("state", "check", "status", "said"),
+    ("state", "check", "status", "label"),
     [
         (ServiceState.READY, Check.OK, 200, "OK"),
         (ServiceState.READY, Check.WARNING, 200, "WARNING"),
@@ -151,45 +157,47 @@ async def test_what_is_not_loaded_is_not_found(tmp_path: Path, path: str) -> Non
         (ServiceState.DOWN, None, 500, "UNKNOWN"),
     ],
 )
-async def test_health_is_a_status_code_and_the_words_of_the_last_check(
-    tmp_path: Path, state: ServiceState, check: Check | None, status: int, said: str
+async def test_health_returns_the_status_and_output_of_the_last_check(
+    tmp_path: Path, state: ServiceState, check: Check | None, status: int, label: str
 ) -> None:
-    async with served(tmp_path) as (found, made):
-        each = found.load(WEB, health=True)
-        assert each.run.prepared is not None
-        each.machine.state, each.machine.plan = state, each.run.prepared.plan
+    async with served(tmp_path) as (host, gateway):
+        service = host.load(WEB, health=True)
+        assert service.run.prepared is not None
+        service.machine.state, service.machine.plan = state, service.run.prepared.plan
         if check is not None:
-            each.machine.checks = each.machine.checks.add_result(check, failures=1, successes=1)
-        each.hooks.results["health-check"], each.hooks.outputs["health-check"] = (
+            service.machine.checks = service.machine.checks.add_result(
+                check, failures=1, successes=1
+            )
+        service.hooks.results["health-check"], service.hooks.outputs["health-check"] = (
             "exited with code 0",
             "requests 42\nerrors 0\n",
         )
-        assert await get(made, "/services/web/default/health") == (
+        assert await get(gateway, "/services/web/default/health") == (
             status,
-            {"status": said, "stdout": "requests 42\nerrors 0\n", "stderr": ""},
+            {"status": label, "stdout": "requests 42\nerrors 0\n", "stderr": ""},
         )
 
 
-async def test_without_a_check_a_service_that_is_up_is_well(tmp_path: Path) -> None:
-    async with served(tmp_path) as (found, made):
-        found.load(WEB).machine.state = ServiceState.READY
-        assert (await get(made, "/services/web/default/health"))[0] == 200
+async def test_ready_service_without_a_health_check_is_healthy(tmp_path: Path) -> None:
+    async with served(tmp_path) as (host, gateway):
+        host.load(WEB).machine.state = ServiceState.READY
+        assert (await get(gateway, "/services/web/default/health"))[0] == 200
 
 
 async def test_the_census_has_groups_with_their_population_and_leader(tmp_path: Path) -> None:
-    async with served(tmp_path) as (found, made):
-        found.load(WEB, secret=SECRET, exports="word=word")
-        found.other("web.default", "ab" * 16, word="there")
-        found.ring.put(
+    async with served(tmp_path) as (host, gateway):
+        host.load(WEB, secret=SECRET, exports="word=word")
+        host.add_remote_member("web.default", "ab" * 16, word="there")
+        host.ring.put(
             documents.electorate_key(ServiceGroup("web", "default")),
-            documents.encode_electorate((found.ring.key.id,)),
+            documents.encode_electorate((host.ring.key.id,)),
         )
-        found.ring.put(
+        host.ring.put(
             "group/web.default/file/a.pem",
             encode({"data": SECRET.encode(), "by": "ann", "at": 1.0}),
         )
-        status, seen = await get(made, "/census")
-        group = seen["census_groups"]["web.default"]
+        status, body = await get(gateway, "/census")
+        group = body["census_groups"]["web.default"]
         other = group["population"]["ab" * 16]
         assert (status, group["election_status"], group["leader_id"]) == (
             200,
@@ -205,70 +213,76 @@ async def test_the_census_has_groups_with_their_population_and_leader(tmp_path: 
         assert group["service_files"] == {
             "a.pem": {"filename": "a.pem", "incarnation": 1, "body": []}
         }
-        assert all(type(seen[name]) is int for name in seen if name.endswith("_counter"))
+        assert all(type(body[name]) is int for name in body if name.endswith("_counter"))
 
 
-async def test_butterfly_has_members_and_what_the_ring_carries_by_name(tmp_path: Path) -> None:
-    """Under the present names and under those of before; what files and documents say is nobody's
-    to read here.
-    """
-    async with served(tmp_path) as (found, made):
-        found.load(WEB, exports="word=word")
-        found.ring.meet(2, "h2")
-        gone = found.ring.meet(3, "h3", health=MemberHealth.DEPARTED).id.hex()
-        found.ring.put(
+async def test_butterfly_lists_members_and_documents_without_their_content(tmp_path: Path) -> None:
+    """The response has both Habitat's current and its legacy field names."""
+    async with served(tmp_path) as (host, gateway):
+        host.load(WEB, exports="word=word")
+        host.ring.meet(2, "h2")
+        departed_id = host.ring.meet(3, "h3", health=MemberHealth.DEPARTED).id.hex()
+        host.ring.put(
             "group/web.default/config",
             encode({"text": f'password = "{SECRET}"\n', "by": "ann", "at": 1.0, "why": ""}),
         )
-        found.ring.put(
+        host.ring.put(
             "group/web.default/file/a.pem",
             encode({"data": SECRET.encode(), "by": "ann", "at": 1.0}),
         )
-        status, seen = await get(made, "/butterfly")
-        assert (status, set(seen), seen["departed_members"]) == (200, BUTTERFLY, [gone])
-        assert sorted(each["health"] for each in seen["membership"].values()) == [
+        status, body = await get(gateway, "/butterfly")
+        assert (status, set(body), body["departed_members"]) == (
+            200,
+            BUTTERFLY_FIELDS,
+            [departed_id],
+        )
+        assert sorted(member["health"] for member in body["membership"].values()) == [
             "Alive",
             "Departed",
         ]
-        assert seen["member"]["members"][gone]["departed"] is True
-        assert seen["latest_service_config"]["web.default"]["incarnation"] == 1
-        assert seen["service_file"]["list"]["web.default"]["a.pem"]["filename"] == "a.pem"
-        assert SECRET not in str(seen)
+        assert body["member"]["members"][departed_id]["departed"] is True
+        assert body["latest_service_config"]["web.default"]["incarnation"] == 1
+        assert body["service_file"]["list"]["web.default"]["a.pem"]["filename"] == "a.pem"
+        assert SECRET not in str(body)
 
 
-async def test_an_answer_is_bounded_however_many_members_there_are(tmp_path: Path) -> None:
-    async with served(tmp_path) as (found, made):
-        found.load(WEB)
+async def test_response_size_is_bounded_in_a_large_ring(tmp_path: Path) -> None:
+    async with served(tmp_path) as (host, gateway):
+        host.load(WEB)
         for number in range(1500):
-            found.other("web.default", f"{number:032x}", word="x" * 4000)
+            host.add_remote_member("web.default", f"{number:032x}", word="x" * 4000)
         for path in ("/census", "/butterfly"):
             assert (
-                len(await raw(made, f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()))
+                len(
+                    await send_raw(
+                        gateway, f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()
+                    )
+                )
                 < RESPONSE_MAX_BYTES + 100_000
             )
 
 
-async def test_a_browser_gets_a_page_and_a_program_the_same_paths(tmp_path: Path) -> None:
-    async with served(tmp_path) as (_, made):
-        page = await raw(
-            made, b"GET / HTTP/1.1\r\nHost: localhost\r\nAccept: text/html,*/*;q=0.8\r\n\r\n"
+async def test_index_lists_the_same_paths_as_html_and_json(tmp_path: Path) -> None:
+    async with served(tmp_path) as (_, gateway):
+        page = await send_raw(
+            gateway, b"GET / HTTP/1.1\r\nHost: localhost\r\nAccept: text/html,*/*;q=0.8\r\n\r\n"
         )
-        paths = (await get(made, "/"))[1]["paths"]
+        paths = (await get(gateway, "/"))[1]["paths"]
         assert b"Content-Type: text/html" in page
         assert all(path.encode() in page for path in paths)
 
 
-async def test_without_the_token_none_of_it_is_told(tmp_path: Path) -> None:
-    async with served(tmp_path, token="good") as (found, made):
-        found.load(WEB)
+async def test_endpoints_require_the_configured_token(tmp_path: Path) -> None:
+    async with served(tmp_path, token="good") as (host, gateway):
+        host.load(WEB)
         for path in ("/services", "/services/web/default/config", "/census", "/butterfly"):
-            assert (await get(made, path))[0] == 401
+            assert (await get(gateway, path))[0] == 401
 
 
 async def test_without_a_schema_only_exported_ports_are_shown(tmp_path: Path) -> None:
-    """Its package declares nothing harmless, whatever the keys are called."""
-    async with served(tmp_path) as (found, made):
-        found.load(
+    """Without a schema, any value could be a secret, regardless of its key."""
+    async with served(tmp_path) as (host, gateway):
+        host.load(
             WEB,
             default=(
                 f'requirepass = "{SECRET}"\n[srv]\nport = 8080\nworkers = 4\nurls = ["{SECRET}"]\n'
@@ -279,20 +293,20 @@ async def test_without_a_schema_only_exported_ports_are_shown(tmp_path: Path) ->
             "requirepass": REDACTED,
             "srv": {"port": 8080, "workers": REDACTED, "urls": REDACTED},
         }
-        assert await get(made, "/services/web/default/config") == (200, hidden)
-        assert (await get(made, "/services/web/default"))[1]["cfg"] == hidden
+        assert await get(gateway, "/services/web/default/config") == (200, hidden)
+        assert (await get(gateway, "/services/web/default"))[1]["cfg"] == hidden
         for path in ("/services", "/census", "/butterfly", "/v1/census", "/v1/services"):
-            assert SECRET not in str(await get(made, path))
+            assert SECRET not in str(await get(gateway, path))
 
 
-async def test_an_administrators_token_shows_what_the_schema_does_not_mark(tmp_path: Path) -> None:
-    async with served(tmp_path) as (found, made):
-        found.load(WEB, default='note = "for-administrators"\n')
-        found.load("t/db/1.0/20260101000000", secret=SECRET)
+async def test_administrator_sees_values_that_are_not_marked_secret(tmp_path: Path) -> None:
+    async with served(tmp_path) as (host, gateway):
+        host.load(WEB, default='note = "for-administrators"\n')
+        host.load("t/db/1.0/20260101000000", secret=SECRET)
         for role in OperatorRole:
-            token = {"Authorization": f"Bearer {operator(found, role)}"}
+            token = {"Authorization": f"Bearer {operator(host, role)}"}
             configs = [
-                (await get(made, f"/services/{name}/default/config", headers=token))[1]
+                (await get(gateway, f"/services/{name}/default/config", headers=token))[1]
                 for name in ("web", "db")
             ]
             assert configs[0]["note"] == (
@@ -302,22 +316,25 @@ async def test_an_administrators_token_shows_what_the_schema_does_not_mark(tmp_p
 
 
 @pytest.mark.parametrize("path", ["/census", "/butterfly", "/v1/census"])
-async def test_exports_of_another_host_are_shown_as_that_host_says(
+async def test_remote_host_decides_which_of_its_exports_are_public(
     tmp_path: Path, path: str
 ) -> None:
-    """This one does not run the group, and has no schema of it. A member of an earlier version says
-    nothing.
+    """The local host has no schema for the group.
+
+    Older versions declare no public exports, so only their ports are shown.
     """
-    async with served(tmp_path) as (found, made):
-        found.load(WEB)
-        found.other("db.default", "ab" * 16, password=SECRET, port=5432, word="harmless-word")
-        assert SECRET not in (seen := str(await get(made, path)))
-        assert (": 5432" in seen, "harmless-word" in seen) == (True, False)
-        (member,) = found.others
-        found.others = [replace(member, public_exports=frozenset({"word"}))]
-        assert SECRET not in (seen := str(await get(made, path)))
-        assert (": 5432" in seen, "harmless-word" in seen) == (False, True)
+    async with served(tmp_path) as (host, gateway):
+        host.load(WEB)
+        host.add_remote_member(
+            "db.default", "ab" * 16, password=SECRET, port=5432, word="harmless-word"
+        )
+        assert SECRET not in (body := str(await get(gateway, path)))
+        assert (": 5432" in body, "harmless-word" in body) == (True, False)
+        (member,) = host.remote_members
+        host.remote_members = [replace(member, public_exports=frozenset({"word"}))]
+        assert SECRET not in (body := str(await get(gateway, path)))
+        assert (": 5432" in body, "harmless-word" in body) == (False, True)
 
 
-async def test_a_duration_has_whole_seconds() -> None:
+async def test_duration_is_serialized_as_seconds_and_nanoseconds() -> None:
     assert habitat.serialize_duration(1.5) == {"secs": 1, "nanos": 500_000_000}

@@ -1,4 +1,4 @@
-"""The log of a service by text and time, on a page and as a file."""
+"""Tests of searching and downloading a service's log in the dashboard."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from supervisor.api.gateway.pages import logs
 from supervisor.base.control.messages import OperatorRole
 from tests.support.gateway.control_client import operator
-from tests.support.gateway.pages import page
+from tests.support.gateway.pages import fetch_page
 from tests.support.gateway.running_gateway import SECRET, served
 
 pytestmark = pytest.mark.asyncio
@@ -23,29 +23,30 @@ LOG = f"""2026-01-01T10:00:00.000Z started
 
 
 @asynccontextmanager
-async def reading(
+async def serve_log(
     path: Path, role: OperatorRole = OperatorRole.VIEW
 ) -> AsyncIterator[Callable[[str], Awaitable[str]]]:
-    async with served(path) as (found, made):
-        found.sys = replace(found.sys, member_id=found.ring.key.id.hex())
-        found.load("t/app/1.0/20260101000000", secret=SECRET)
-        (folder := found.root.service("app") / "logs").mkdir(parents=True)
-        (folder / "run.log").write_text(LOG)
-        token = operator(found, role)
-        yield lambda rest: page(
-            made, token, f"/hosts/{found.sys.member_id}/services/app/lines{rest}"
+    """Serve `LOG` and yield a function that fetches the log page with a URL suffix."""
+    async with served(path) as (host, gateway):
+        host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
+        host.load("t/app/1.0/20260101000000", secret=SECRET)
+        (directory := host.root.service("app") / "logs").mkdir(parents=True)
+        (directory / "run.log").write_text(LOG)
+        token = operator(host, role)
+        yield lambda suffix: fetch_page(
+            gateway, token, f"/hosts/{host.sys.member_id}/services/app/lines{suffix}"
         )
 
 
-async def test_lines_are_chosen_by_text_and_time(tmp_path: Path) -> None:
-    async with reading(tmp_path, OperatorRole.ADMINISTER) as read:
+async def test_lines_are_filtered_by_text_and_time(tmp_path: Path) -> None:
+    async with serve_log(tmp_path, OperatorRole.ADMINISTER) as read:
         assert await read("/download") == LOG
         assert (
             await read("/download?text=error&until=2026-01-01T11:30")
             == LOG.splitlines(keepends=True)[1]
         )
-        shown = await read("?text=Error&since=2026-01-01T10:30")
-        assert ("2 lines" in shown, "&lt;b&gt;early" in shown, "started" in shown) == (
+        html = await read("?text=Error&since=2026-01-01T10:30")
+        assert ("2 lines" in html, "&lt;b&gt;early" in html, "started" in html) == (
             True,
             True,
             False,
@@ -53,8 +54,8 @@ async def test_lines_are_chosen_by_text_and_time(tmp_path: Path) -> None:
         assert "since yesterday: is not a valid time" in await read("?since=yesterday")
 
 
-async def test_a_hidden_value_is_neither_shown_nor_found(tmp_path: Path) -> None:
-    async with reading(tmp_path) as read:
+async def test_secret_is_neither_shown_nor_searchable(tmp_path: Path) -> None:
+    async with serve_log(tmp_path) as read:
         for text in (await read("/download"), await read("?text=refused")):
             assert "was refused" in text
             assert SECRET not in text
@@ -62,12 +63,12 @@ async def test_a_hidden_value_is_neither_shown_nor_found(tmp_path: Path) -> None
         assert "No matching lines" in await read(f"?text={SECRET[:6]}")
 
 
-async def test_a_page_says_that_it_has_only_a_part(
+async def test_page_reports_truncated_results(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(logs, "SEARCHED_LINES_MAX", 2)
     monkeypatch.setattr(logs, "SHOWN_LINES_MAX", 1)
-    async with reading(tmp_path) as read:
+    async with serve_log(tmp_path) as read:
         assert "Only the last 2 lines in this time range were searched" in await read(
             "?text=started"
         )
@@ -77,7 +78,7 @@ async def test_a_page_says_that_it_has_only_a_part(
         assert "started" in await read("/download?text=started")
 
 
-async def test_a_download_without_lines_is_an_empty_file(tmp_path: Path) -> None:
-    async with reading(tmp_path) as read:
+async def test_missing_log_downloads_as_an_empty_file(tmp_path: Path) -> None:
+    async with serve_log(tmp_path) as read:
         next(tmp_path.rglob("run.log")).unlink()  # noqa: ASYNC240  the directory is small
         assert await read("/download") == ""

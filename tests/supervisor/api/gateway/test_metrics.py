@@ -1,4 +1,4 @@
-"""What the metrics count, and what they need of their library."""
+"""Tests of the gateway's Prometheus metrics."""
 
 from __future__ import annotations
 
@@ -17,11 +17,13 @@ from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.status import ROLLOUT_STATES
 from supervisor.gossip.messages import MemberHealth
 from tests.support.certificates.loopback import needs_openssl, self_signed
-from tests.support.gateway.running_gateway import WEB, sample, served, url
+from tests.support.gateway.running_gateway import WEB, read_metric, served, url
 
 
-def test_metrics_need_no_name_that_older_libraries_lack(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Distributions have 0.21, which has no name for the content type: /metrics answered 500."""
+def test_metrics_work_with_older_prometheus_client_versions(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Distributions ship version 0.21, which lacks the content type constant."""
     monkeypatch.delattr(prometheus_client, "CONTENT_TYPE_PLAIN_0_0_4")
     monkeypatch.delattr(prometheus_client.exposition, "CONTENT_TYPE_PLAIN_0_0_4")
     monkeypatch.delitem(sys.modules, "supervisor.api.gateway.metrics", raising=False)
@@ -31,34 +33,34 @@ def test_metrics_need_no_name_that_older_libraries_lack(monkeypatch: pytest.Monk
 
 
 @pytest.mark.asyncio
-async def test_members_on_lost_hosts_do_not_serve_and_those_that_have_left_are_none(
+async def test_dead_members_count_as_not_serving_and_departed_ones_are_excluded(
     tmp_path: Path,
 ) -> None:
-    """A host that is lost has said last that its service serves."""
-    async with served(tmp_path) as (found, made):
-        found.load(WEB)
-        found.other("web.default", "01" * 16)
-        found.other("web.default", "02" * 16, presence=MemberHealth.DEAD)
-        found.other("web.default", "03" * 16, presence=MemberHealth.DEPARTED)
-        assert await sample(made, "stead_group_members", serving="yes") == 1
-        assert await sample(made, "stead_group_members", serving="no") == 1
+    """The last state that a dead host published still claims that its service is serving."""
+    async with served(tmp_path) as (host, gateway):
+        host.load(WEB)
+        host.add_remote_member("web.default", "01" * 16)
+        host.add_remote_member("web.default", "02" * 16, presence=MemberHealth.DEAD)
+        host.add_remote_member("web.default", "03" * 16, presence=MemberHealth.DEPARTED)
+        assert await read_metric(gateway, "stead_group_members", serving="yes") == 1
+        assert await read_metric(gateway, "stead_group_members", serving="no") == 1
 
 
 @needs_openssl
 @pytest.mark.asyncio
-async def test_the_end_of_the_certificate_is_a_metric(tmp_path: Path) -> None:
+async def test_certificate_expiry_is_exported(tmp_path: Path) -> None:
     tls = self_signed(tmp_path, "server")
-    trusting = ssl.create_default_context(cafile=tls.certificate)
+    ssl_context = ssl.create_default_context(cafile=tls.certificate)
     async with (
-        served(tmp_path, tls=tls) as (_, made),
+        served(tmp_path, tls=tls) as (_, gateway),
         aiohttp.ClientSession() as session,
-        session.get(url(made, "/metrics", "https"), ssl=trusting) as response,
+        session.get(url(gateway, "/metrics", "https"), ssl=ssl_context) as response,
     ):
-        (end,) = re.findall(
+        (expiry,) = re.findall(
             r"^stead_gateway_certificate_end_seconds (.*)$", await response.text(), re.MULTILINE
         )
-    assert float(end) == read_expiry(tls.certificate) > 0
+    assert float(expiry) == read_expiry(tls.certificate) > 0
 
 
-def test_every_result_of_a_rollout_is_a_state_in_the_metrics() -> None:
+def test_metrics_cover_every_rollout_result() -> None:
     assert {str(result) for result in Result if result} <= set(ROLLOUT_STATES)

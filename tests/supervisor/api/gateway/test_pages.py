@@ -1,4 +1,4 @@
-"""The pages of a ring whose other members are simulated: hostile texts, and very many hosts."""
+"""Tests of the dashboard's HTML pages, including untrusted text and very large clusters."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.service.workers.process import ExtraProcess
 from tests.support.gateway.control_client import operator
 from tests.support.gateway.fake_host import become_ready
-from tests.support.gateway.pages import page
+from tests.support.gateway.pages import fetch_page
 from tests.support.gateway.running_gateway import served
 from tests.support.ring.large_ring import many_members
 
@@ -25,14 +25,14 @@ MARKUP = "<img src=x onerror=alert(1)>"
 
 
 @pytest.mark.asyncio
-async def test_what_hosts_say_is_shown_as_text_and_not_endless(tmp_path: Path) -> None:
-    async with served(tmp_path) as (found, made):
-        token = operator(found)
-        hostile = found.ring.meet(
+async def test_text_from_other_hosts_is_escaped_and_truncated(tmp_path: Path) -> None:
+    async with served(tmp_path) as (host, gateway):
+        token = operator(host)
+        hostile = host.ring.meet(
             2, MARKUP, health=MemberHealth.DEAD, because=f"{MARKUP}\x1b[31m\x07" + "x" * 1_000_000
         )
         for path in ("/", f"/hosts/{hostile.id.hex()}"):
-            text = await page(made, token, path)
+            text = await fetch_page(gateway, token, path)
             assert "<img src=x" not in text
             assert "&lt;img src=x" in text
             assert "\x1b" not in text
@@ -41,35 +41,39 @@ async def test_what_hosts_say_is_shown_as_text_and_not_endless(tmp_path: Path) -
 
 
 @pytest.mark.asyncio
-async def test_the_page_of_a_lost_host_has_the_ways_on(
+async def test_page_of_a_dead_host_suggests_next_steps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pages, "find_blocked_rollouts", lambda *_: ["web.default"])
-    async with served(tmp_path) as (found, made):
-        lost = found.ring.meet(2, "h2", health=MemberHealth.DEAD)
-        text = await page(made, operator(found, OperatorRole.OPERATE), f"/hosts/{lost.id.hex()}")
-        for way in (
+    async with served(tmp_path) as (host, gateway):
+        lost = host.ring.meet(2, "h2", health=MemberHealth.DEAD)
+        text = await fetch_page(
+            gateway, operator(host, OperatorRole.OPERATE), f"/hosts/{lost.id.hex()}"
+        )
+        for suggestion in (
             "Continue the rollout of web.default without h2?",
             "check the network",
             "stead ring depart",
         ):
-            assert way in text
-        found.ring.meet(3, "h3", health=MemberHealth.SUSPECT)
-        text = await page(made, operator(found), f"/hosts/{lost.id.hex()}")
+            assert suggestion in text
+        host.ring.meet(3, "h3", health=MemberHealth.SUSPECT)
+        text = await fetch_page(gateway, operator(host), f"/hosts/{lost.id.hex()}")
         assert ("can reach only 1 of 3 hosts" in text, "stead ring depart" in text) == (True, False)
 
 
 @pytest.mark.asyncio
 async def test_the_page_of_a_service_shows_its_processes(tmp_path: Path) -> None:
-    async with served(tmp_path) as (found, made):
-        found.sys = replace(found.sys, member_id=found.ring.key.id.hex())
-        service = found.load("t/app/1.0/20260101000000")
+    async with served(tmp_path) as (host, gateway):
+        host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
+        service = host.load("t/app/1.0/20260101000000")
         become_ready(service)
         service.processes["worker"] = ExtraProcess(service, "worker")
-        found.journal.write(
+        host.journal.write(
             "service", "app.worker", "the process exited with code 1", state="backoff"
         )
-        text = await page(made, operator(found), f"/hosts/{found.sys.member_id}/services/app")
+        text = await fetch_page(
+            gateway, operator(host), f"/hosts/{host.sys.member_id}/services/app"
+        )
         rows = text.partition("<h2>Processes</h2>")[2].partition("</table>")[0]
         assert ">worker</td>" in rows
         assert "not started yet" in rows
@@ -81,18 +85,18 @@ async def test_the_page_of_a_service_shows_its_processes(tmp_path: Path) -> None
 async def test_the_page_of_a_group_without_rollouts_shows_its_update(
     tmp_path: Path, choice: dict[str, Ident]
 ) -> None:
-    async with served(tmp_path) as (found, made):
-        service = found.load("t/app/1.1/20260102000000")
+    async with served(tmp_path) as (host, gateway):
+        service = host.load("t/app/1.1/20260102000000")
         become_ready(service)
         service.records.save(
             choice=ReleaseChoice(release=Ident.parse("t/app/1.1/20260102000000"), **choice)
         )
-        text = await page(made, operator(found), "/groups/app.default")
+        text = await fetch_page(gateway, operator(host), "/groups/app.default")
         assert "update on this host" in text
         assert "Try again" not in text
 
 
-def test_a_value_of_a_page_is_readable() -> None:
+def test_text_helpers_escape_and_truncate() -> None:
     assert sanitize_text("web-1") == "web-1"
     assert sanitize_text("a\x1b[0m\nb") == "a\\x1b[0m\nb"
     assert len(sanitize_text("\x00" * 1_000_000)) < 5 * TEXT_MAX
@@ -103,13 +107,13 @@ def test_a_value_of_a_page_is_readable() -> None:
 @pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_thousand_hosts_fit_on_pages_of_less_than_a_megabyte(tmp_path: Path) -> None:
-    async with served(tmp_path) as (found, made):
-        many_members(found, 1000, 2)
-        token = operator(found)
-        first = await page(made, token, "/")
-        assert "1001 hosts" in first
-        assert "20 unreachable" in first
-        assert "1 to 100 of 1001" in first
-        group = await page(made, token, "/groups/app-1.default")
-        assert "1 to 100 of 1000" in group
-        assert max(len(first), len(group)) < 1_000_000
+    async with served(tmp_path) as (host, gateway):
+        many_members(host, 1000, 2)
+        token = operator(host)
+        home_page = await fetch_page(gateway, token, "/")
+        assert "1001 hosts" in home_page
+        assert "20 unreachable" in home_page
+        assert "1 to 100 of 1001" in home_page
+        group_page = await fetch_page(gateway, token, "/groups/app-1.default")
+        assert "1 to 100 of 1000" in group_page
+        assert max(len(home_page), len(group_page)) < 1_000_000

@@ -21,7 +21,7 @@ from supervisor.monitoring.metrics.core.spans import HOUR
 from supervisor.ring.remote_commands import operators
 from tests.support.gateway.control_client import operator
 from tests.support.gateway.fake_host import become_ready
-from tests.support.gateway.pages import page
+from tests.support.gateway.pages import fetch_page
 from tests.support.gateway.project_record import write_project
 from tests.support.gateway.running_gateway import served
 
@@ -34,10 +34,10 @@ async def test_the_page_shows_the_commit_the_log_and_the_backups(tmp_path):
         host.sys = dataclasses.replace(host.sys, member_id=host.ring.key.id.hex())
         write_project(host.root.path, "app", [RELEASE])
         token = operator(host)
-        assert 'href="/projects/app"' in await page(gateway, token, "/")
-        assert ">not serving<" in await page(gateway, token, "/projects/app")
+        assert 'href="/projects/app"' in await fetch_page(gateway, token, "/")
+        assert ">not serving<" in await fetch_page(gateway, token, "/projects/app")
         become_ready(host.load(RELEASE))
-        text = await page(gateway, token, "/projects/app")
+        text = await fetch_page(gateway, token, "/projects/app")
         for expected in (">healthy<", "1111111", "ann@example.org", "/var/backups", "data-log="):
             assert expected in text
         assert "fffffff" in text, "the failed deployment is listed"
@@ -73,7 +73,7 @@ async def test_stead_open_gets_a_session_and_a_page_that_exists(
         ({"generation": 2}, False),
     ],
 )
-def test_the_button_reverts_only_a_change_of_code_or_variables(change, expected):
+def test_rollback_button_is_offered_only_after_a_change_of_code_or_variables(change, expected):
     previous = State(command="up", deployment=Deployment(release=RELEASE), rollout_id="earlier")
     last = structs.replace(previous, **{"rollout_id": "latest", **change})
     status = SimpleNamespace(result=RolloutState.DONE, rollout_id="latest")
@@ -81,7 +81,7 @@ def test_the_button_reverts_only_a_change_of_code_or_variables(change, expected)
 
 
 @pytest.mark.asyncio
-async def test_the_cause_the_remedy_and_the_backup_precede_the_rest(tmp_path, monkeypatch):
+async def test_root_cause_remedy_and_backup_appear_at_the_top(tmp_path, monkeypatch):
     async with served(tmp_path) as (host, gateway):
         write_project(host.root.path, "app", [RELEASE])
         failure = ServiceFailure(reason="it fails", since=1)
@@ -94,7 +94,7 @@ async def test_the_cause_the_remedy_and_the_backup_precede_the_rest(tmp_path, mo
         )
         crash = replace(disk, kind=IncidentKind.CRASH_LOOP, group="app.default")
         monkeypatch.setattr(project, "list_symptoms", lambda _: [crash, disk])
-        top = (await page(gateway, operator(host), "/projects/app")).partition("<h2>")[0]
+        top = (await fetch_page(gateway, operator(host), "/projects/app")).partition("<h2>")[0]
         assert top.count("data-check=") == 1
         for expected in ('data-check="disk"', "du -a", "/var/backups"):
             assert expected in top
@@ -105,13 +105,13 @@ def test_only_rollouts_within_a_graph_are_marked():
 
 
 @pytest.mark.asyncio
-async def test_the_page_shows_data_that_has_no_copy(tmp_path):
+async def test_page_warns_about_data_without_a_second_copy(tmp_path):
     async with served(tmp_path) as (host, gateway):
         host.sys = dataclasses.replace(host.sys, member_id=host.ring.key.id.hex())
         write_project(host.root.path, "app", [RELEASE])
         hosts = {"1": {"login": "me@web1", "member": host.sys.member_id}}
         record = {"hosts": hosts, "backup_host": "1", "backup_at": "@hourly"}
         (host.root.path / "projects/app/record.json").write_text(json.dumps(record))
-        text = await page(gateway, operator(host), "/projects/app")
+        text = await fetch_page(gateway, operator(host), "/projects/app")
         assert 'data-check="copy"' in text
         assert 'data-kind="files"' in text

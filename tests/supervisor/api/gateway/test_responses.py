@@ -1,4 +1,4 @@
-"""The HTTP status of an error."""
+"""Tests of the mapping from error classes to HTTP status codes."""
 
 import pytest
 
@@ -10,7 +10,5 @@ from supervisor.api.gateway.responses import build_problem_response
     ("error_class", "status"),
     [(UsageError, 400), (ConflictError, 409), (UnavailableError, 503), (StorageError, 500)],
 )
-def test_only_a_fault_of_this_host_is_an_internal_error(
-    error_class: type[SteadError], status: int
-) -> None:
+def test_only_local_faults_map_to_status_500(error_class: type[SteadError], status: int) -> None:
     assert build_problem_response(error_class("thing", "cause")).status == status

@@ -1,4 +1,4 @@
-"""The gateway over real sockets, in front of real services, members and records."""
+"""Tests of the gateway (the supervisor's HTTP server) over real sockets, on a fake host."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ from supervisor.model.template_rendering.secret_values import list_quoted_forms,
 from supervisor.model.template_rendering.secrets import list_secret_texts
 from tests.support import deadlines
 from tests.support.certificates.loopback import needs_openssl, self_signed
-from tests.support.gateway.fake_host import become_ready, check, fake_host
+from tests.support.gateway.fake_host import become_ready, fake_host, record_health_check
 from tests.support.gateway.running_gateway import (
     SECRET,
     WEB,
     get,
-    raw,
-    sample,
-    scraped,
+    read_metric,
+    scrape_metrics,
+    send_raw,
     served,
     url,
 )
@@ -42,7 +42,7 @@ from tests.support.waiting import until_async
 PROBLEM = "application/problem+json"
 
 
-# --- who may ask
+# --- authentication
 
 
 @pytest.mark.asyncio
@@ -50,49 +50,50 @@ PROBLEM = "application/problem+json"
     "path", ["/", "/v1/ring", "/metrics", "/nowhere", "/v1/services/web/health"]
 )
 @pytest.mark.parametrize(
-    "given", [None, "Bearer ", "Bearer wrong", "Basic good", "good", "Bearer good2", "Bearer \xff"]
+    "authorization",
+    [None, "Bearer ", "Bearer wrong", "Basic good", "good", "Bearer good2", "Bearer \xff"],
 )
-async def test_without_the_token_nothing_is_told_not_even_which_paths_there_are(
-    tmp_path: Path, path: str, given: str | None
+async def test_missing_or_wrong_token_returns_401_for_every_path(
+    tmp_path: Path, path: str, authorization: str | None
 ) -> None:
-    async with served(tmp_path, token="good") as (_, made):
+    async with served(tmp_path, token="good") as (_, gateway):
         lines = [
             f"GET {path} HTTP/1.1",
             "Host: h",
-            *([f"Authorization: {given}"] if given else []),
+            *([f"Authorization: {authorization}"] if authorization else []),
             "",
             "",
         ]
-        answer = await raw(made, "\r\n".join(lines).encode("latin-1"))
-        assert answer.startswith(b"HTTP/1.1 401 ")
-        assert b'WWW-Authenticate: Bearer realm="stead"' in answer
-        assert b"see /" not in answer
+        response = await send_raw(gateway, "\r\n".join(lines).encode("latin-1"))
+        assert response.startswith(b"HTTP/1.1 401 ")
+        assert b'WWW-Authenticate: Bearer realm="stead"' in response
+        assert b"see /" not in response
 
 
 @pytest.mark.asyncio
-async def test_the_token_opens_in_any_case_of_its_scheme_and_comes_before_the_method(
+async def test_auth_scheme_is_case_insensitive_and_checked_before_the_method(
     tmp_path: Path,
 ) -> None:
-    async with served(tmp_path, token="good") as (_, made):
-        assert (await get(made, "/", headers={"Authorization": "bearer good"}))[0] == 200
-        assert (await raw(made, b"DELETE /v1/ring HTTP/1.1\r\nHost: h\r\n\r\n")).startswith(
+    async with served(tmp_path, token="good") as (_, gateway):
+        assert (await get(gateway, "/", headers={"Authorization": "bearer good"}))[0] == 200
+        assert (await send_raw(gateway, b"DELETE /v1/ring HTTP/1.1\r\nHost: h\r\n\r\n")).startswith(
             b"HTTP/1.1 401 "
         )
 
 
 @pytest.mark.asyncio
-async def test_a_name_that_a_web_page_could_have_chosen_is_refused_without_a_token(
+async def test_foreign_host_header_is_rejected_when_no_token_is_configured(
     tmp_path: Path,
 ) -> None:
-    """DNS rebinding: the browser sends the page's own name as Host."""
-    async with served(tmp_path) as (_, made):
-        assert (await get(made, "/v1/services", headers={"Host": "evil.example:9631"}))[0] == 403
+    """This prevents DNS rebinding, in which a browser sends the attacker's domain as `Host`."""
+    async with served(tmp_path) as (_, gateway):
+        assert (await get(gateway, "/v1/services", headers={"Host": "evil.example:9631"}))[0] == 403
         for name in ("localhost", "localhost:9631", "127.0.0.1", "[::1]:9631"):
-            assert (await get(made, "/v1/services", headers={"Host": name}))[0] == 200
+            assert (await get(gateway, "/v1/services", headers={"Host": name}))[0] == 200
 
 
 @pytest.mark.parametrize(
-    ("name", "is_ours"),
+    ("name", "expected"),
     [
         ("127.0.0.1:1", True),
         ("127.9.9.9", True),
@@ -104,23 +105,23 @@ async def test_a_name_that_a_web_page_could_have_chosen_is_refused_without_a_tok
         ("localhost.evil", False),
     ],
 )
-def test_only_loopback_is_a_name_of_loopback(name: str, is_ours: bool) -> None:
-    assert is_loopback_name(name) is is_ours
+def test_loopback_names_are_recognized(name: str, expected: bool) -> None:
+    assert is_loopback_name(name) is expected
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("address", [("0.0.0.0", 0), ("192.0.2.1", 9631), ("::", 0)])
-async def test_beyond_loopback_a_token_is_needed_or_the_word_that_it_is_meant(
+async def test_non_loopback_address_requires_a_token_tls_or_http_open(
     tmp_path: Path, address: tuple[str, int]
 ) -> None:
-    async with fake_host(tmp_path) as found:
+    async with fake_host(tmp_path) as host:
         with pytest.raises(UsageError, match="without authentication") as refused:
-            Gateway(found.host, address)
+            Gateway(host.host, address)
         assert "--http-open" in refused.value.next
-        Gateway(found.host, address, "token")
-        Gateway(found.host, address, allow_open=True)
-        # for operators of the ring only
-        Gateway(found.host, address, tls=TlsFiles(key=Path("key"), certificate=Path("certs")))
+        Gateway(host.host, address, "token")
+        Gateway(host.host, address, allow_open=True)
+        # With TLS alone, only operator tokens are accepted.
+        Gateway(host.host, address, tls=TlsFiles(key=Path("key"), certificate=Path("certs")))
     with pytest.raises(UsageError):
         access.check_gateway_settings(HttpSettings(listen=address, listen_fixed=True), {})
     assert (
@@ -131,20 +132,20 @@ async def test_beyond_loopback_a_token_is_needed_or_the_word_that_it_is_meant(
     )
 
 
-# --- what may be asked
+# --- request validation
 
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE", "PATCH", "OPTIONS", "TRACE"])
-async def test_nothing_can_be_changed(tmp_path: Path, method: str) -> None:
-    async with served(tmp_path) as (_, made):
-        answer = await raw(
-            made,
+async def test_methods_other_than_get_and_head_return_405(tmp_path: Path, method: str) -> None:
+    async with served(tmp_path) as (_, gateway):
+        response = await send_raw(
+            gateway,
             (
                 f"{method} /v1/services HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nx"
             ).encode(),
         )
-        head, _, body = answer.partition(b"\r\n\r\n")
+        head, _, body = response.partition(b"\r\n\r\n")
         assert head.startswith(b"HTTP/1.1 405 ")
         assert b"Allow: GET, HEAD" in head
         assert PROBLEM.encode() in head
@@ -152,22 +153,22 @@ async def test_nothing_can_be_changed(tmp_path: Path, method: str) -> None:
 
 
 @pytest.mark.asyncio
-async def test_every_refusal_has_one_shape(tmp_path: Path) -> None:
-    """Also what the HTTP parser refuses, of which nothing is quoted."""
-    async with served(tmp_path) as (_, made):
-        status, body = await get(made, "/v1/nowhere")
+async def test_all_errors_use_the_problem_json_format(tmp_path: Path) -> None:
+    """This includes errors from the HTTP parser, which must not echo the request."""
+    async with served(tmp_path) as (_, gateway):
+        status, body = await get(gateway, "/v1/nowhere")
         assert (status, set(body)) == (404, {"type", "title", "status", "detail", "next"})
         for hostile in (
             b"NOT HTTP\r\n\r\n",
             b"GET / HTTP/1.1\r\nHost: a\r\nX: " + b"a" * 9000 + b"\r\n\r\n",
             b"GET /\x00evil HTTP/1.1\r\n\r\n",
         ):
-            answer = await raw(made, hostile)
-            head, _, text = answer.partition(b"\r\n\r\n")
-            assert b" 400 " in head.splitlines()[0], answer
+            response = await send_raw(gateway, hostile)
+            head, _, text = response.partition(b"\r\n\r\n")
+            assert b" 400 " in head.splitlines()[0], response
             assert b"Server: stead" in head
-            assert b"aiohttp" not in answer
-            assert b"evil" not in answer
+            assert b"aiohttp" not in response
+            assert b"evil" not in response
             assert json.loads(text)["status"] == 400
 
 
@@ -175,31 +176,31 @@ async def test_every_refusal_has_one_shape(tmp_path: Path) -> None:
 async def test_head_is_get_without_a_body_and_each_connection_carries_one_request(
     tmp_path: Path,
 ) -> None:
-    async with served(tmp_path) as (_, made):
-        answer = await raw(
-            made,
+    async with served(tmp_path) as (_, gateway):
+        response = await send_raw(
+            gateway,
             b"HEAD /v1/ring HTTP/1.1\r\nHost: localhost\r\n\r\nGET / HTTP/1.1\r\n"
             b"Host: localhost\r\n\r\n",
         )
-        assert answer.startswith(b"HTTP/1.1 200 OK")
-        assert answer.endswith(b"\r\n\r\n")
-        assert answer.count(b"HTTP/1.1") == 1
+        assert response.startswith(b"HTTP/1.1 200 OK")
+        assert response.endswith(b"\r\n\r\n")
+        assert response.count(b"HTTP/1.1") == 1
 
 
-# --- what is answered
+# --- responses
 
 
 @pytest.mark.asyncio
-async def test_services_are_shown_as_svc_status_shows_them_without_secrets(tmp_path: Path) -> None:
-    """A hook that prints a password prints it into the reason; nobody reads it here."""
-    async with served(tmp_path) as (found, made):
-        web = found.load(WEB, secret=SECRET)
+async def test_service_endpoints_redact_secrets(tmp_path: Path) -> None:
+    """A password that a hook prints ends up in the status text, so that text is redacted too."""
+    async with served(tmp_path) as (host, gateway):
+        web = host.load(WEB, secret=SECRET)
         become_ready(web)
         web.reconfiguration.last_error = (
             f"reconfigure exited with code 1: cannot log in as {SECRET}"
         )
         web.hooks.results["reconfigure"] = f"exited with code 1: {SECRET}"
-        status, rows = await get(made, "/v1/services")
+        status, rows = await get(gateway, "/v1/services")
         assert (status, [row["service"] for row in rows]) == (200, ["web"])
         assert (rows[0]["state"], rows[0]["ready"], rows[0]["serving"], rows[0]["release"]) == (
             "ready",
@@ -216,17 +217,20 @@ async def test_services_are_shown_as_svc_status_shows_them_without_secrets(tmp_p
             "/v1/census",
             "/metrics",
         ):
-            async with aiohttp.ClientSession() as session, session.get(url(made, path)) as response:
+            async with (
+                aiohttp.ClientSession() as session,
+                session.get(url(gateway, path)) as response,
+            ):
                 assert response.status == 200
                 assert SECRET not in await response.text(), path
-        assert (await get(made, "/v1/services/web.other"))[0] == 404
+        assert (await get(gateway, "/v1/services/web.other"))[0] == 404
 
 
 @pytest.mark.asyncio
-async def test_of_a_secret_with_several_lines_each_is_one(tmp_path: Path) -> None:
-    """A key's last line alone is what a hook's last line quotes."""
-    async with fake_host(tmp_path) as found:
-        web = found.load(WEB, secret=r"-----BEGIN-----\nMIIBOg IBAAJB\n=\n-----END-----")
+async def test_each_line_of_a_multiline_secret_is_redacted(tmp_path: Path) -> None:
+    """A status may quote only the last line of a hook's output."""
+    async with fake_host(tmp_path) as host:
+        web = host.load(WEB, secret=r"-----BEGIN-----\nMIIBOg IBAAJB\n=\n-----END-----")
         assert {"-----BEGIN-----", "MIIBOg IBAAJB", "-----END-----"} < set(
             list_secret_texts(web.run)
         )
@@ -235,7 +239,7 @@ async def test_of_a_secret_with_several_lines_each_is_one(tmp_path: Path) -> Non
         )
 
 
-def test_a_secret_is_recognized_in_json_and_in_an_address() -> None:
+def test_json_escaped_and_url_encoded_secrets_are_redacted() -> None:
     texts = sorted(list_quoted_forms(['pa"ss/wörd']), key=len, reverse=True)
     for quoted in (
         '{"p": "pa\\"ss/w\\u00f6rd"}',
@@ -247,14 +251,13 @@ def test_a_secret_is_recognized_in_json_and_in_an_address() -> None:
 
 
 @pytest.mark.asyncio
-async def test_health_has_a_status_for_load_balancers(tmp_path: Path) -> None:
-    """200 ok or warning, 503 critical or not ready, 500 unknown, 404 not loaded."""
-    async with served(tmp_path) as (found, made):
-        plain, checked = found.load(WEB), found.load("t/api/1.0/20260101000000", health=True)
-        assert await verdict(made, "web") == (503, "not ready")
-        assert await verdict(made, "none") == (404, None)
+async def test_health_maps_to_status_codes_for_load_balancers(tmp_path: Path) -> None:
+    async with served(tmp_path) as (host, gateway):
+        plain, checked = host.load(WEB), host.load("t/api/1.0/20260101000000", health=True)
+        assert await get_health(gateway, "web") == (503, "not ready")
+        assert await get_health(gateway, "none") == (404, None)
         become_ready(plain)
-        assert await verdict(made, "web") == (200, "ok")
+        assert await get_health(gateway, "web") == (200, "ok")
         become_ready(checked)
         for result, expected in [
             (None, (500, "unknown")),
@@ -264,25 +267,25 @@ async def test_health_has_a_status_for_load_balancers(tmp_path: Path) -> None:
             (Check.OK, (200, "ok")),
             (Check.UNKNOWN, (500, "unknown")),
             (Check.UNKNOWN, (500, "unknown")),
-            (Check.UNKNOWN, (503, "critical")),  # the third bad one in a row: unhealthy
+            (Check.UNKNOWN, (503, "critical")),  # The third consecutive failure.
         ]:
             if result is not None:
-                check(checked, result)
-            assert await verdict(made, "api") == expected, result
+                record_health_check(checked, result)
+            assert await get_health(gateway, "api") == expected, result
 
 
-async def verdict(made: Gateway, name: str) -> tuple[int, str | None]:
-    status, body = await get(made, f"/v1/services/{name}/health")
+async def get_health(gateway: Gateway, name: str) -> tuple[int, str | None]:
+    status, body = await get(gateway, f"/v1/services/{name}/health")
     assert (status == 200) == (body.get("serving", False) and status == 200)
     return status, body["status"] if status != 404 else None
 
 
 @pytest.mark.asyncio
-async def test_the_ring_is_shown_with_who_is_away_and_why_and_no_bodies(tmp_path: Path) -> None:
-    async with served(tmp_path) as (found, made):
-        ring = found.ring
+async def test_ring_endpoint_shows_unreachable_members_but_no_record_bodies(tmp_path: Path) -> None:
+    async with served(tmp_path) as (host, gateway):
+        ring = host.ring
         ring.meet(2, "h2")
-        gone = ring.meet(
+        dead_member = ring.meet(
             3,
             "h3",
             health=MemberHealth.DEAD,
@@ -291,13 +294,13 @@ async def test_the_ring_is_shown_with_who_is_away_and_why_and_no_bodies(tmp_path
         ring.discovery_statuses.append(
             DiscoveryStatus(source="dns:web.example", error="no such name", addresses=[])
         )
-        ring.refuse("tag", 3)
+        ring.receive_invalid_packets("tag", 3)
         ring.drop_counts["budget"] = 7
         record = ring.node.draft(
             "group/web.default/config", b'password = "in the body"', expect=None, now=clock.now()
         )
         ring.node.adopt(record, clock.now())
-        status, body = await get(made, "/v1/ring")
+        status, body = await get(gateway, "/v1/ring")
         assert status == 200
         assert (body["ring"], body["encrypted"], body["member"], body["name"]) == (
             "prod",
@@ -308,9 +311,9 @@ async def test_the_ring_is_shown_with_who_is_away_and_why_and_no_bodies(tmp_path
         assert body["counts"] == {"alive": 2, "suspect": 0, "dead": 1, "departed": 0}
         (away,) = body["away"]
         assert (away["member"], away["health"], away["because"]) == (
-            gone.id.hex(),
+            dead_member.id.hex(),
             "dead",
-            ring.health_change_reasons[gone.id],
+            ring.health_change_reasons[dead_member.id],
         )
         assert away["for_s"] == pytest.approx(125, abs=5)
         assert [row["name"] for row in body["members"]] == ["h1", "h2", "h3"]
@@ -324,19 +327,19 @@ async def test_the_ring_is_shown_with_who_is_away_and_why_and_no_bodies(tmp_path
 
 
 @pytest.mark.asyncio
-async def test_the_census_shows_exports_but_not_what_their_schema_calls_secret(
+async def test_census_redacts_secret_exports(
     tmp_path: Path,
 ) -> None:
-    async with served(tmp_path) as (found, made):
-        web = found.load(WEB, secret=SECRET, exports="word=word\nlogin=password\n")
+    async with served(tmp_path) as (host, gateway):
+        web = host.load(WEB, secret=SECRET, exports="word=word\nlogin=password\n")
         become_ready(web)
-        found.other("web.default", "a" * 32, word="far", login="their own")
-        _, body = await get(made, "/v1/census")
+        host.add_remote_member("web.default", "a" * 32, word="far", login="their own")
+        _, body = await get(gateway, "/v1/census")
         group = body["groups"]["web.default"]
         assert group["leader"] is None
-        assert {each["presence"] for each in group["members"]} == {"alive"}
+        assert {member["presence"] for member in group["members"]} == {"alive"}
         assert [
-            (each["member"], each["serving"], each["exports"]) for each in group["members"]
+            (member["member"], member["serving"], member["exports"]) for member in group["members"]
         ] == [
             ("a" * 32, True, {"word": "far", "login": "***"}),
             ("f0" * 16, True, {"word": "first", "login": "***"}),
@@ -344,31 +347,31 @@ async def test_the_census_shows_exports_but_not_what_their_schema_calls_secret(
 
 
 @pytest.mark.asyncio
-async def test_a_bug_in_one_answer_is_one_500_and_a_line_in_the_journal(tmp_path: Path) -> None:
-    async with served(tmp_path) as (found, made):
-        found.services["web"] = None  # type: ignore[assignment]  # not what a host has
-        status, body = await get(made, "/v1/services")
+async def test_unhandled_exception_returns_500_and_is_logged(tmp_path: Path) -> None:
+    async with served(tmp_path) as (host, gateway):
+        host.services["web"] = None  # type: ignore[assignment]  # Provoke an exception.
+        status, body = await get(gateway, "/v1/services")
         assert (status, body["detail"]) == (
             500,
             "internal error; see the supervisor's journal for details",
         )
-        assert "bug: AttributeError" in found.journal.path.read_text()
-        assert (await get(made, "/"))[0] == 200
+        assert "bug: AttributeError" in host.journal.path.read_text()
+        assert (await get(gateway, "/"))[0] == 200
 
 
 # --- metrics
 
 
 @pytest.mark.asyncio
-async def test_metrics_are_read_from_the_host_at_the_scrape(tmp_path: Path) -> None:
-    async with served(tmp_path) as (found, made):
-        web = found.load(WEB, health=True)
-        assert (await sample(made, "stead_service_ready", service="web")) == 0
+async def test_metrics_reflect_the_host_state_at_scrape_time(tmp_path: Path) -> None:
+    async with served(tmp_path) as (host, gateway):
+        web = host.load(WEB, health=True)
+        assert (await read_metric(gateway, "stead_service_ready", service="web")) == 0
         become_ready(web)
-        check(web, Check.OK)
-        found.ring.meet(2, "h2", health=MemberHealth.DEAD)
-        found.ring.refuse("ring", 5)
-        found.aws.call_counts["ec2:DescribeInstances"] += 2
+        record_health_check(web, Check.OK)
+        host.ring.meet(2, "h2", health=MemberHealth.DEAD)
+        host.ring.receive_invalid_packets("ring", 5)
+        host.aws.call_counts["ec2:DescribeInstances"] += 2
         for name, labels, value in [
             ("stead_service_ready", {"service": "web", "group": "web.default"}, 1),
             ("stead_service_up", {"service": "web"}, 1),
@@ -385,8 +388,8 @@ async def test_metrics_are_read_from_the_host_at_the_scrape(tmp_path: Path) -> N
             ("stead_info", {"version": "9.9"}, 1),
             ("stead_aws_calls_total", {"permission": "ec2:DescribeInstances"}, 2),
         ]:
-            assert await sample(made, name, **labels) == value, (name, labels)
-        assert await sample(made, "process_resident_memory_bytes") > 1e6
+            assert await read_metric(gateway, name, **labels) == value, (name, labels)
+        assert await read_metric(gateway, "process_resident_memory_bytes") > 1e6
 
 
 RELEASED_METRICS = [
@@ -421,11 +424,11 @@ RELEASED_METRICS = [
 @pytest.mark.asyncio
 async def test_released_metrics_keep_their_names(tmp_path: Path) -> None:
     """Dashboards and alerts would go blank without an error."""
-    async with served(tmp_path) as (found, made):
-        found.load(WEB)
+    async with served(tmp_path) as (host, gateway):
+        host.load(WEB)
         async with (
             aiohttp.ClientSession() as session,
-            session.get(url(made, "/metrics")) as response,
+            session.get(url(gateway, "/metrics")) as response,
         ):
             families = {
                 line.split()[2].removesuffix("_total")
@@ -436,16 +439,16 @@ async def test_released_metrics_keep_their_names(tmp_path: Path) -> None:
 
 
 @pytest.mark.asyncio
-async def test_no_client_makes_a_label_of_its_own(tmp_path: Path) -> None:
-    """A scanner's paths would be a series each, for ever."""
-    async with served(tmp_path) as (_, made):
+async def test_request_paths_do_not_become_metric_labels(tmp_path: Path) -> None:
+    """Otherwise, every path that a scanner tries would create a permanent time series."""
+    async with served(tmp_path) as (_, gateway):
         for number in range(20):
-            await get(made, f"/v1/scan-{number}")
-            await get(made, f"/v1/services/scan-{number}")
+            await get(gateway, f"/v1/scan-{number}")
+            await get(gateway, f"/v1/services/scan-{number}")
         routes = {
-            (each.labels["route"], each.labels["status"])
-            for each in await scraped(made)
-            if each.name == "stead_gateway_requests_total"
+            (metric.labels["route"], metric.labels["status"])
+            for metric in await scrape_metrics(gateway)
+            if metric.name == "stead_gateway_requests_total"
         }
         assert routes == {("unknown", "404"), ("service", "404")}
 
@@ -454,30 +457,30 @@ async def test_no_client_makes_a_label_of_its_own(tmp_path: Path) -> None:
 
 
 @pytest.mark.asyncio
-async def test_silent_clients_take_their_places_and_lose_them_again(
+async def test_idle_clients_count_toward_the_connection_limit_until_they_time_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(server, "GATEWAY_CONNECTIONS", 3)
-    async with served(tmp_path) as (_, made):
-        silent = [await asyncio.open_connection(*made.address) for _ in range(3)]
-        silent[0][1].write(b"GET / HTTP/1.1\r\nHost: loc")  # slow, not silent
+    async with served(tmp_path) as (_, gateway):
+        silent = [await asyncio.open_connection(*gateway.address) for _ in range(3)]
+        silent[0][1].write(b"GET / HTTP/1.1\r\nHost: loc")  # An incomplete request.
         for reader, _ in silent:
             assert not reader.at_eof()
         try:
-            refused = await raw(made, b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            refused = await send_raw(gateway, b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
         except ConnectionError:
             refused = b""
         assert refused == b""
-        assert made.counts.refused == 1
+        assert gateway.counts.refused == 1
         with monkeypatch.context() as patch:
             deadlines.pass_when(patch, lambda: True)
             for reader, writer in silent:
-                assert await ended(reader)
+                assert await is_closed(reader)
                 writer.close()
-        assert (await get(made, "/"))[0] == 200
+        assert (await get(gateway, "/"))[0] == 200
 
 
-async def ended(reader: asyncio.StreamReader) -> bool:
+async def is_closed(reader: asyncio.StreamReader) -> bool:
     try:
         return await reader.read() == b""
     except ConnectionError:
@@ -486,19 +489,19 @@ async def ended(reader: asyncio.StreamReader) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_client_that_does_not_read_is_cut_off_and_holds_up_nobody(
+async def test_client_that_does_not_read_is_disconnected_without_blocking_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("supervisor.api.gateway.connection.GATEWAY_CONNECTION_S", 1.0)
-    async with served(tmp_path) as (found, made):
+    async with served(tmp_path) as (host, gateway):
         for number in range(20, 220):
-            # 8 MB: more than a socket takes
-            found.ring.meet(number, f"host-{number}", because="x" * 40_000)
-        connection = socket.create_connection(made.address)
+            # The response totals 8 MB, which exceeds the socket buffers.
+            host.ring.meet(number, f"host-{number}", because="x" * 40_000)
+        connection = socket.create_connection(gateway.address)
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         connection.sendall(b"GET /v1/ring HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        assert (await get(made, "/"))[0] == 200
-        await until_async("the connection is closed", lambda: not made._connections)
+        assert (await get(gateway, "/"))[0] == 200
+        await until_async("the connection is closed", lambda: not gateway._connections)
         connection.close()
 
 
@@ -506,43 +509,46 @@ async def test_a_client_that_does_not_read_is_cut_off_and_holds_up_nobody(
 
 
 @pytest.mark.asyncio
-async def test_a_taken_port_gives_way_to_the_next(tmp_path: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as holder:
-        taken = holder.getsockname()
-        async with fake_host(tmp_path) as found:
-            made = Gateway(found.host, taken, fixed=False)
-            await made.start()
-            assert taken[1] < made.address[1] < taken[1] + 100
-            assert f"port {taken[1]} is in use" in found.journal.path.read_text()
-            assert (await get(made, "/"))[0] == 200
-            await made.close()
+async def test_busy_default_port_falls_back_to_a_higher_one(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        busy_address = listener.getsockname()
+        async with fake_host(tmp_path) as host:
+            gateway = Gateway(host.host, busy_address, fixed=False)
+            await gateway.start()
+            assert busy_address[1] < gateway.address[1] < busy_address[1] + 100
+            assert f"port {busy_address[1]} is in use" in host.journal.path.read_text()
+            assert (await get(gateway, "/"))[0] == 200
+            await gateway.close()
 
 
 @pytest.mark.asyncio
-async def test_a_port_that_was_asked_for_is_an_error_for_people_and_waited_for_by_the_supervisor(
+async def test_busy_explicit_port_fails_validation_but_is_retried_at_runtime(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever types the command is told; a supervisor that the holder starts again goes on with its
-    services.
+    """The user who starts the supervisor gets an error.
+
+    After an automatic restart, the supervisor must keep managing its services.
     """
     monkeypatch.setattr(server, "GATEWAY_RETRY_S", 0.05)
-    async with fake_host(tmp_path) as found:
-        with socket.create_server(("127.0.0.1", 0)) as holder:
-            taken = holder.getsockname()
+    async with fake_host(tmp_path) as host:
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            busy_address = listener.getsockname()
             with pytest.raises(UnavailableError, match="address already in use"):
-                access.check_gateway_settings(HttpSettings(listen=taken, listen_fixed=True), {})
-            made = Gateway(found.host, taken, fixed=True)
-            await made.start()
-            assert "address already in use" in made.last_error
-        await until_async("the gateway listens", lambda: not made.last_error)
-        assert (await get(made, "/"))[0] == 200
-        assert made.address == taken
-        assert found.journal.path.read_text().count("retrying every") == 1
-        await made.close()
+                access.check_gateway_settings(
+                    HttpSettings(listen=busy_address, listen_fixed=True), {}
+                )
+            gateway = Gateway(host.host, busy_address, fixed=True)
+            await gateway.start()
+            assert "address already in use" in gateway.last_error
+        await until_async("the gateway listens", lambda: not gateway.last_error)
+        assert (await get(gateway, "/"))[0] == 200
+        assert gateway.address == busy_address
+        assert host.journal.path.read_text().count("retrying every") == 1
+        await gateway.close()
 
 
-def test_ports_of_others_are_not_taken_in_passing() -> None:
-    """Beside a gateway on 9631 the next one must not sit on the ring's port."""
+def test_port_fallback_skips_reserved_ports() -> None:
+    """A second gateway on the same host must not take the gossip port."""
     with port.listen(("127.0.0.1", 9632), fixed=False) as listening:
         assert listening.getsockname()[1] not in port.RESERVED_PORTS
 
@@ -552,22 +558,22 @@ def test_ports_of_others_are_not_taken_in_passing() -> None:
 
 @needs_openssl
 @pytest.mark.asyncio
-async def test_with_authorities_only_their_clients_come_in_and_a_handshake_that_never_ends_blocks_nobody(  # noqa: E501
+async def test_mutual_tls_requires_a_client_certificate_and_tolerates_a_stalled_handshake(
     tmp_path: Path,
 ) -> None:
     files, client = self_signed(tmp_path, "server"), self_signed(tmp_path, "client")
     async with served(tmp_path, tls=replace(files, client_authorities=client.certificate)) as (
         _,
-        made,
+        gateway,
     ):
-        silent = socket.create_connection(made.address)  # and no handshake ever
-        trusting = ssl.create_default_context(cafile=files.certificate)
+        silent = socket.create_connection(gateway.address)  # This client never starts a handshake.
+        anonymous_context = ssl.create_default_context(cafile=files.certificate)
         async with aiohttp.ClientSession() as session:
             with pytest.raises((aiohttp.ClientError, ConnectionError)):
-                await (await session.get(url(made, "/", "https"), ssl=trusting)).read()
-            known = ssl.create_default_context(cafile=files.certificate)
-            known.load_cert_chain(client.certificate, client.key)
-            async with session.get(url(made, "/", "https"), ssl=known) as response:
+                await (await session.get(url(gateway, "/", "https"), ssl=anonymous_context)).read()
+            client_context = ssl.create_default_context(cafile=files.certificate)
+            client_context.load_cert_chain(client.certificate, client.key)
+            async with session.get(url(gateway, "/", "https"), ssl=client_context) as response:
                 assert response.status == 200
         silent.close()
 
@@ -575,19 +581,21 @@ async def test_with_authorities_only_their_clients_come_in_and_a_handshake_that_
 @needs_openssl
 @pytest.mark.asyncio
 async def test_a_renewed_certificate_is_served_to_the_next_connection(tmp_path: Path) -> None:
-    """Nobody restarts a supervisor every ninety days."""
+    """Renewing a certificate must not require a supervisor restart."""
     tls, new = self_signed(tmp_path, "server"), self_signed(tmp_path, "renewed")
-    async with served(tmp_path, tls=tls) as (host, made):
+    async with served(tmp_path, tls=tls) as (host, gateway):
         for old, renewed in ((tls.key, new.key), (tls.certificate, new.certificate)):
             renewed.replace(old)
-            shown = await asyncio.to_thread(ssl.get_server_certificate, made.address)
-        assert shown.strip() == tls.certificate.read_text().strip()
-        told = host.journal.path.read_text()
-        assert "keeping the previous certificate until the files change again" in told
-        assert "reloaded the changed certificate files" in told
+            served_certificate = await asyncio.to_thread(
+                ssl.get_server_certificate, gateway.address
+            )
+        assert served_certificate.strip() == tls.certificate.read_text().strip()
+        journal = host.journal.path.read_text()
+        assert "keeping the previous certificate until the files change again" in journal
+        assert "reloaded the changed certificate files" in journal
 
 
-@pytest.mark.parametrize("given", [{"key": "k"}, {"certs": "c"}, {"ca_certs": "a"}])
-def test_a_key_without_its_certificate_is_refused(given: dict[str, str]) -> None:
+@pytest.mark.parametrize("options", [{"key": "k"}, {"certs": "c"}, {"ca_certs": "a"}])
+def test_incomplete_tls_options_are_rejected(options: dict[str, str]) -> None:
     with pytest.raises(UsageError, match="TLS requires --key and --certs"):
-        access.get_tls_files(HttpSettings(**given))
+        access.get_tls_files(HttpSettings(**options))

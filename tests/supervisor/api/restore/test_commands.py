@@ -1,4 +1,7 @@
-"""`stead deploy restore` on a simulated supervisor."""
+"""Tests of `stead deploy restore`, which returns service groups to their state at a past time.
+
+The `env` fixture wraps a simulated supervisor that runs release 1 of the service `api`.
+"""
 
 from __future__ import annotations
 
@@ -31,63 +34,63 @@ from tests.support.supervisor.simulated_programs import fails
 
 
 @pytest.fixture
-def made(tmp_path: Path) -> Iterator[Scene]:
-    with scene(tmp_path) as found:
-        found.load("api")
-        yield found
+def env(tmp_path: Path) -> Iterator[Scene]:
+    with scene(tmp_path) as environment:
+        environment.load("api")
+        yield environment
 
 
-def two_changed(made: Scene) -> str:
-    """Both groups go from release 1 to 2, and the first by name is bound to the other. Returns the
-    moment before.
-    """
-    made.load("admin", binds="api")
-    at = made.moment()
-    made.deploy("api", 2)
-    made.deploy("admin", 2, binds="api")
-    return at
+def upgrade_both_groups(env: Scene) -> str:
+    """Upgrade `api` and its dependent `admin` to release 2, and return the time before that."""
+    env.load("admin", binds="api")
+    past_time = env.moment()
+    env.deploy("api", 2)
+    env.deploy("admin", 2, binds="api")
+    return past_time
 
 
-def releases(made: Scene) -> tuple[int, int]:
-    return made.running("api").release, made.running("admin").release
+def get_releases(env: Scene) -> tuple[int, int]:
+    return env.running("api").release, env.running("admin").release
 
 
-def test_the_difference_is_shown_first_then_restored_and_undone(made: Scene) -> None:
-    made.configure("api", 'word = "old"\nweb.domains = ["old.example.org"]\n')
-    at = made.moment()
-    made.deploy("api", 2, body=b'word = "new"\nweb.domains = ["new.example.org"]\n')
-    new, stead = made.running("api"), made.host.stead
-    assert stead("deploy", "restore", "--at", at, "--dry-run").stdout.splitlines()[1:] == [
+def test_restore_can_be_previewed_applied_and_undone(env: Scene) -> None:
+    env.configure("api", 'word = "old"\nweb.domains = ["old.example.org"]\n')
+    past_time = env.moment()
+    env.deploy("api", 2, body=b'word = "new"\nweb.domains = ["new.example.org"]\n')
+    new, stead = env.running("api"), env.host.stead
+    assert stead("deploy", "restore", "--at", past_time, "--dry-run").stdout.splitlines()[1:] == [
         "api.default: rollout on 1 host, stage 1",
         f"  release  {ident('api', 2)} → {ident('api', 1)}",
         '  config   word: "new" → "old"',
         "  routes   new.example.org/ → old.example.org/",
         "service data, group files and secret values are not restored",
     ]
-    unasked = stead("deploy", "restore", "--at", at)
-    assert (unasked.returncode, made.running("api")) == (6, new)
-    assert "--yes" in unasked.stderr
+    unconfirmed = stead("deploy", "restore", "--at", past_time)
+    assert (unconfirmed.returncode, env.running("api")) == (6, new)
+    assert "--yes" in unconfirmed.stderr
     assert (
         json.loads(
-            stead("deploy", "restore", "api", "--at", at, "--yes", "--wait", "60", "--json").stdout
+            stead(
+                "deploy", "restore", "api", "--at", past_time, "--yes", "--wait", "60", "--json"
+            ).stdout
         )["result"]
         == "done"
     )
-    assert made.running("api") == Running(1, "old", ("old.example.org",))
-    for _ in range(2):  # a repeated undo is no redo
+    assert env.running("api") == Running(1, "old", ("old.example.org",))
+    for _ in range(2):  # A second undo must not redo the restore.
         assert stead("deploy", "restore", "--undo", "--yes", "--wait", "60").returncode == 0
-        assert made.running("api") == new
+        assert env.running("api") == new
 
 
 @pytest.mark.simulation
-def test_a_moment_without_a_known_state_changes_nothing(made: Scene) -> None:
-    made.load("web")
-    made.moment()
-    made.deploy("api", 2, wait_s=0, policy={"min_healthy_time": "3s"})
-    made.host.wait(2)
+def test_restore_to_a_time_with_unknown_state_changes_nothing(env: Scene) -> None:
+    env.load("web")
+    env.moment()
+    env.deploy("api", 2, wait_s=0, policy={"min_healthy_time": "3s"})
+    env.host.wait(2)
     during = clock.format_timestamp(clock.wall())
-    made.host.wait(3)
-    made.deploy("web", 2)
+    env.host.wait(3)
+    env.deploy("web", 2)
     with pytest.raises(
         ConflictError,
         match=(
@@ -95,29 +98,29 @@ def test_a_moment_without_a_known_state_changes_nothing(made: Scene) -> None:
             r"last time before it: .*, first time after it: "
         ),
     ):
-        made.restore(during)
+        env.restore(during)
     with pytest.raises(ConflictError, match="the group's history starts at"):
-        made.restore("1h")
-    assert made.running("web").release == 2
-    made.restore(during, without="api")
-    assert (made.running("api").release, made.running("web").release) == (2, 1)
+        env.restore("1h")
+    assert env.running("web").release == 2
+    env.restore(during, without="api")
+    assert (env.running("api").release, env.running("web").release) == (2, 1)
 
 
-def test_a_later_group_stays_and_one_that_is_not_rolling_gets_only_its_configuration(
-    made: Scene,
+def test_newer_group_is_kept_and_non_rolling_group_restores_only_its_configuration(
+    env: Scene,
 ) -> None:
-    made.load("cache", strategy="none")
-    at = made.moment()
-    made.load("later")
-    made.configure("cache", 'word = "new"\n')
-    assert {name: row["action"] for name, row in made.difference(at).items()} == {
+    env.load("cache", strategy="none")
+    past_time = env.moment()
+    env.load("later")
+    env.configure("cache", 'word = "new"\n')
+    assert {name: row["action"] for name, row in env.difference(past_time).items()} == {
         "api": "unchanged",
         "cache": "at once",
         "later": "left as it is",
     }
-    made.restore(at)
-    assert made.running("cache") == Running(1, "first")
-    made.host.load(lay(made.host.root, "cache", 2), force=True)
+    env.restore(past_time)
+    assert env.running("cache") == Running(1, "first")
+    env.host.load(lay(env.host.root, "cache", 2), force=True)
     with pytest.raises(
         ConflictError,
         match=(
@@ -125,16 +128,17 @@ def test_a_later_group_stays_and_one_that_is_not_rolling_gets_only_its_configura
             f"stead svc load {ident('cache', 1)} --force"
         ),
     ):
-        made.restore(at)
+        env.restore(past_time)
 
 
 @pytest.mark.simulation
-def test_a_failure_stops_later_groups_and_says_what_runs_where(made: Scene) -> None:
-    at = two_changed(made)
-    made.host.does("api", "run", fails(1))
-    made.restore(at, wait_s=0)
-    made.host.until(
-        "it is rolled back", lambda: made.host.ask("deploy restore status")["result"] == "stopped"
+def test_failure_stops_later_groups_and_reports_their_releases(env: Scene) -> None:
+    past_time = upgrade_both_groups(env)
+    env.host.does("api", "run", fails(1))
+    env.restore(past_time, wait_s=0)
+    env.host.until(
+        "the restore has stopped",
+        lambda: env.host.ask("deploy restore status")["result"] == "stopped",
     )
     with pytest.raises(
         ServiceError,
@@ -143,114 +147,116 @@ def test_a_failure_stops_later_groups_and_says_what_runs_where(made: Scene) -> N
             rf"{ident('admin', 2)} on 1"
         ),
     ):
-        made.host.ask("deploy restore status", wait_s=1)
+        env.host.ask("deploy restore status", wait_s=1)
     with pytest.raises(ConflictError, match="--despite-quarantine"):
-        made.restore(at)
-    quarantine = made.host.ask("deploy status", group="api")["quarantine"]
+        env.restore(past_time)
+    quarantine = env.host.ask("deploy status", group="api")["quarantine"]
     assert [row["release"] for row in quarantine] == [ident("api", 1)], (
         "the release that still runs is not in quarantine"
     )
 
 
 @pytest.mark.simulation
-def test_repeating_the_command_joins_what_is_under_way(made: Scene) -> None:
-    at = two_changed(made)
-    made.restore(at, wait_s=0, policy={"min_healthy_time": "3s"})
-    made.host.until("the first group has it", lambda: releases(made) == (1, 2))
-    made.host.kill_supervisor()
-    starts = len(made.host.started("api"))
-    found = made.restore(at)
-    assert (found["result"], releases(made), len(made.host.started("api"))) == (
+def test_repeated_command_attaches_to_the_running_restore(env: Scene) -> None:
+    past_time = upgrade_both_groups(env)
+    env.restore(past_time, wait_s=0, policy={"min_healthy_time": "3s"})
+    env.host.until("the first group is restored", lambda: get_releases(env) == (1, 2))
+    env.host.kill_supervisor()
+    starts = len(env.host.started("api"))
+    response = env.restore(past_time)
+    assert (response["result"], get_releases(env), len(env.host.started("api"))) == (
         "done",
         (1, 1),
         starts,
     )
-    made.restore(undo=True)
-    assert releases(made) == (2, 2)
+    env.restore(undo=True)
+    assert get_releases(env) == (2, 2)
 
 
 @pytest.mark.simulation
-def test_what_others_change_meanwhile_is_not_overwritten(made: Scene) -> None:
-    at = two_changed(made)
-    digest = made.host.ask("deploy restore difference", at=at)["digest"]
-    made.configure("admin", 'word = "new"\n')
+def test_concurrent_changes_are_not_overwritten(env: Scene) -> None:
+    past_time = upgrade_both_groups(env)
+    digest = env.host.ask("deploy restore difference", at=past_time)["digest"]
+    env.configure("admin", 'word = "new"\n')
     with pytest.raises(ConflictError, match="has changed since the preview"):
-        made.restore(at, digest=digest)
-    made.restore(at, wait_s=0)
+        env.restore(past_time, digest=digest)
+    env.restore(past_time, wait_s=0)
     with pytest.raises(ConflictError, match=r"has not reached admin\.default"):
-        made.restore(at, groups="api")
-    made.deploy("admin", 3, binds="api", wait_s=0, by="bob")
+        env.restore(past_time, groups="api")
+    env.deploy("admin", 3, binds="api", wait_s=0, by="bob")
     with pytest.raises(ServiceError, match=r"bob@.* started a rollout"):
-        made.host.ask("deploy restore status", wait_s=60)
-    assert releases(made) == (1, 3)
+        env.host.ask("deploy restore status", wait_s=60)
+    assert get_releases(env) == (1, 3)
 
 
 @pytest.mark.simulation
-def test_a_freeze_blocks_it_unless_it_is_urgent_and_it_replaces_a_waiting_rollout(
-    made: Scene,
+def test_only_an_urgent_restore_overrides_a_freeze_and_replaces_a_waiting_rollout(
+    env: Scene,
 ) -> None:
-    at = made.moment()
-    made.deploy("api", 2)
-    made.host.ask("deploy hold")
-    made.deploy("api", 3, wait_s=0, body=b'word = "new"\n')
+    past_time = env.moment()
+    env.deploy("api", 2)
+    env.host.ask("deploy hold")
+    env.deploy("api", 3, wait_s=0, body=b'word = "new"\n')
     with pytest.raises(ConflictError, match=r"everything is frozen.*--now"):
-        made.restore(at)
-    made.restore(at, now=True)
-    assert made.running("api") == Running(1, "first")
+        env.restore(past_time)
+    env.restore(past_time, now=True)
+    assert env.running("api") == Running(1, "first")
 
 
 @pytest.mark.simulation
 @pytest.mark.parametrize("promoted", ["before its rollout", "after its rollout"])
-def test_the_channel_does_not_bring_the_newer_release_back(tmp_path: Path, promoted: str) -> None:
-    """Also when no host knows the head of the channel during the restore. A later release is rolled
-    out as usual.
+def test_channel_update_does_not_undo_a_restore(tmp_path: Path, promoted: str) -> None:
+    """This holds even if the depot is unreachable during the restore.
+
+    A later release is rolled out as usual.
     """
     depot = SimulatedDepot()
     depot.publish(ident("api", 1))
-    with scene(tmp_path, depot) as made:
-        made.load("api")
-        at = made.moment()
-        made.deploy("api", 2) if promoted == "after its rollout" else lay(made.host.root, "api", 2)
+    with scene(tmp_path, depot) as env:
+        env.load("api")
+        past_time = env.moment()
+        env.deploy("api", 2) if promoted == "after its rollout" else lay(env.host.root, "api", 2)
         depot.publish(ident("api", 2))
-        made.host.wait(15)
-        assert made.running("api").release == 2
+        env.host.wait(15)
+        assert env.running("api").release == 2
         depot.answers = False
-        made.host.kill_supervisor()
-        made.restore(at)
+        env.host.kill_supervisor()
+        env.restore(past_time)
         depot.answers = True
-        made.host.wait(30)
-        assert made.running("api").release == 1
-        assert made.difference("", undo=True)["api"]["action"] == "rollout"
-        depot.publish(lay(made.host.root, "api", 3))
-        made.host.until("the channel is followed", lambda: made.running("api").release == 3)
+        env.host.wait(30)
+        assert env.running("api").release == 1
+        assert env.difference("", undo=True)["api"]["action"] == "rollout"
+        depot.publish(lay(env.host.root, "api", 3))
+        env.host.until("the channel is followed", lambda: env.running("api").release == 3)
 
 
-def test_a_reader_sees_what_both_releases_declare_and_brings_back_no_secret(
+def test_unprivileged_roles_can_neither_see_nor_restore_secrets(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """A viewer only sees values that the schemas of both releases declare as not secret."""
     monkeypatch.setenv("PLANTED", "value")
     text = {"type": "string"}
-    with scene(tmp_path, allowed_secrets=("env:PLANTED",)) as made:
-        made.load(
+    with scene(tmp_path, allowed_secrets=("env:PLANTED",)) as env:
+        env.load(
             "api",
             schema={
                 "properties": {"word": text, "pin": {**text, "secret": True}},
                 "additionalProperties": True,
             },
         )
-        made.configure(
+        env.configure(
             "api",
             'word = "old"\npin = "old-pin"\nother = "old-other"\n'
             'key = { secret = "env:PLANTED" }\n',
         )
-        at = made.moment()
+        past_time = env.moment()
         release = lay(
-            made.host.root,
+            env.host.root,
             "api",
             2,
             schema={"properties": {"word": text, "pin": text}, "additionalProperties": True},
         )
-        made.host.ask(
+        env.host.ask(
             "deploy start",
             group="api",
             release=release,
@@ -259,21 +265,29 @@ def test_a_reader_sees_what_both_releases_declare_and_brings_back_no_secret(
             wait_s=60,
         )
 
-        def then(found: dict[str, list[dict[str, list[dict[str, str]]]]]) -> list[str]:
+        def list_past_values(
+            response: dict[str, list[dict[str, list[dict[str, str]]]]],
+        ) -> list[str]:
             return [
                 row["then"]
-                for row in found["groups"][0]["config"]
+                for row in response["groups"][0]["config"]
                 if not row["key"].startswith("key")
             ]
 
-        viewer, operator = Operator(made.host, "view"), Operator(made.host, "operate")
-        assert then(viewer.ask("deploy restore difference", at=at)) == ["***", "***", "old"]
-        assert then(made.host.ask("deploy restore difference", at=at)) == [
+        viewer, operator = Operator(env.host, "view"), Operator(env.host, "operate")
+        assert list_past_values(viewer.ask("deploy restore difference", at=past_time)) == [
+            "***",
+            "***",
+            "old",
+        ]
+        assert list_past_values(env.host.ask("deploy restore difference", at=past_time)) == [
             "old-other",
             "***",
             "old",
         ]
-        assert then(made.host.ask("deploy restore difference", at=at, reveal=True)) == [
+        assert list_past_values(
+            env.host.ask("deploy restore difference", at=past_time, reveal=True)
+        ) == [
             "old-other",
             "old-pin",
             "old",
@@ -283,168 +297,172 @@ def test_a_reader_sees_what_both_releases_declare_and_brings_back_no_secret(
             (operator, "deploy restore difference", {"reveal": True}),
         ):
             with pytest.raises(DeniedError):
-                denied.ask(command, at=at, **fields)
+                denied.ask(command, at=past_time, **fields)
         with pytest.raises(
             ConflictError,
             match="restoring the secret reference in key requires the administer role",
         ):
-            operator.ask("deploy restore", at=at)
-        shutil.rmtree(made.host.root.package(Ident.parse(ident("api", 1))))
-        assert then(made.host.ask("deploy restore difference", at=at)) == ["***", "***", "***"]
+            operator.ask("deploy restore", at=past_time)
+        shutil.rmtree(env.host.root.package(Ident.parse(ident("api", 1))))
+        assert list_past_values(env.host.ask("deploy restore difference", at=past_time)) == [
+            "***",
+            "***",
+            "***",
+        ]
 
 
 @pytest.mark.simulation
-def test_a_configuration_that_was_lost_with_its_host_is_stored_again(made: Scene) -> None:
-    """The rollout that names it has reached the ring. Its members would prepare for ever."""
-    at = made.moment()
-    made.configure("api", 'word = "new"\n')
+def test_a_configuration_that_was_lost_with_its_host_is_stored_again(env: Scene) -> None:
+    """The rollout was replicated but its configuration was not, so members would wait forever."""
+    past_time = env.moment()
+    env.configure("api", 'word = "new"\n')
     with patch("supervisor.api.restore.driver.store_for_release", return_value=2):
-        made.restore(at, wait_s=10)
-    assert made.running("api") == Running(1, "first")
+        env.restore(past_time, wait_s=10)
+    assert env.running("api") == Running(1, "first")
 
 
-def test_a_secret_that_was_removed_blocks_it(tmp_path: Path) -> None:
+def test_deleted_secret_blocks_the_restore(tmp_path: Path) -> None:
     """Otherwise the restore would stop halfway, at this group."""
-    with scene(tmp_path) as made:
-        made.configure("api.default", 'key = { secret = "ring:api.default/key" }\n')
-        made.configure("api.default", "", replace=True)
+    with scene(tmp_path) as env:
+        env.configure("api.default", 'key = { secret = "ring:api.default/key" }\n')
+        env.configure("api.default", "", replace=True)
         group = ServiceGroup("api", "default")
         present = CurrentGroup(
-            group=group, history=read_history(made.host.inside, group), members=[]
+            group=group, history=read_history(env.host.inside, group), members=[]
         )
         plan = GroupPlan(
             current=present, verdict=Verdict.ROLLOUT, past_state=RolloutTarget(None, 1)
         )
         assert (
             "key refers to ring:api.default/key, which no longer exists in the ring"
-            in find_secrets_obstacle(made.host.inside, plan, privileged=True)
+            in find_secrets_obstacle(env.host.inside, plan, privileged=True)
         )
 
 
-def test_releases_stay_installed_for_it_and_a_missing_one_is_named_first(made: Scene) -> None:
-    at, tree, first = (
-        made.moment(),
-        made.host.inside.installed_packages,
+def test_past_releases_stay_installed_and_the_preview_reports_missing_ones(env: Scene) -> None:
+    past_time, tree, first = (
+        env.moment(),
+        env.host.inside.installed_packages,
         Ident.parse(ident("api", 1)),
     )
     for number in (2, 3):
-        made.deploy("api", number)
-    made.moment()
+        env.deploy("api", number)
+    env.moment()
     assert not tree.uninstall(first.family, keep_latest=1, delete_added=True).packages
-    assert not made.difference(at)["api"]["notes"]
+    assert not env.difference(past_time)["api"]["notes"]
     assert tree.uninstall(first, delete_added=True).packages == (first,)
-    made.moment()
-    assert f"{first} is not installed on " in made.difference(at)["api"]["notes"][0]
+    env.moment()
+    assert f"{first} is not installed on " in env.difference(past_time)["api"]["notes"][0]
     with patch("supervisor.api.restore.core.history.HISTORY_RELEASES", 2):
         assert (
             "is older than the releases that hosts retain"
-            in made.difference(at)["api"]["notes"][-1]
+            in env.difference(past_time)["api"]["notes"][-1]
         )
 
 
 @pytest.mark.simulation
-def test_the_history_is_longer_than_that_of_rollouts_and_configurations(made: Scene) -> None:
-    made.configure("api", 'word = "old"\n')
-    at = made.moment()
+def test_restore_reaches_further_back_than_the_configuration_history(env: Scene) -> None:
+    env.configure("api", 'word = "old"\n')
+    past_time = env.moment()
     for number in range(RING_CONFIG_KEPT + 1):
-        made.configure("api", f'word = "w{number}"\n')
-    made.host.kill_supervisor()
-    assert 1 not in made.host.ask("config show", target="api")["versions"]
-    made.restore(at)
-    assert made.running("api") == Running(1, "old")
+        env.configure("api", f'word = "w{number}"\n')
+    env.host.kill_supervisor()
+    assert 1 not in env.host.ask("config show", target="api")["versions"]
+    env.restore(past_time)
+    assert env.running("api") == Running(1, "old")
 
 
 @pytest.mark.simulation
 def test_random_moments_are_restored_exactly(tmp_path: Path) -> None:
-    """benchmarks/restore/simulated.py does a thousand."""
+    """benchmarks/restore/simulated.py runs the same check a thousand times."""
     assert restore_moments(tmp_path, 1, changes=5, moments=3)["differed"]
 
 
 @pytest.mark.simulation
-def test_the_reason_of_a_failure_quotes_no_hidden_value(tmp_path: Path) -> None:
-    with scene(tmp_path) as made:
+def test_failure_reason_does_not_leak_hidden_values(tmp_path: Path) -> None:
+    with scene(tmp_path) as env:
         text = {"type": "string"}
-        made.load(
+        env.load(
             "api",
             schema={
                 "properties": {"word": text, "python": text},
                 "additionalProperties": {"type": ["integer", "boolean"]},
             },
         )
-        at = made.moment()
-        made.deploy("api", 2, body=b'word = "new"\n')
-        own = made.host.root.user_config("api")
-        own.parent.mkdir(parents=True, exist_ok=True)
-        own.write_text('other = "hidden-value"\n')
+        past_time = env.moment()
+        env.deploy("api", 2, body=b'word = "new"\n')
+        user_toml = env.host.root.user_config("api")
+        user_toml.parent.mkdir(parents=True, exist_ok=True)
+        user_toml.write_text('other = "hidden-value"\n')
         with pytest.raises(ServiceError, match="other"):
-            made.restore(at)
-        assert "hidden-value" not in str(Operator(made.host, "view").ask("deploy restore status"))
+            env.restore(past_time)
+        assert "hidden-value" not in str(Operator(env.host, "view").ask("deploy restore status"))
 
 
 @pytest.mark.simulation
-def test_an_operator_keeps_no_secret_that_a_rollout_is_removing(
+def test_operator_cannot_restore_a_secret_that_a_rollout_is_removing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """That rollout may be done before the step of its group begins."""
+    """The rollout may finish before the restore reaches that group."""
     monkeypatch.setenv("PLANTED", "value")
-    with scene(tmp_path, allowed_secrets=("env:PLANTED",)) as made:
-        made.load("api")
-        made.configure("api", 'key = { secret = "env:PLANTED" }\n')
-        at = made.moment()
-        made.configure(
+    with scene(tmp_path, allowed_secrets=("env:PLANTED",)) as env:
+        env.load("api")
+        env.configure("api", 'key = { secret = "env:PLANTED" }\n')
+        past_time = env.moment()
+        env.configure(
             "api", 'word = "new"\n', replace=True, wait_s=0, policy={"min_healthy_time": "3s"}
         )
         with pytest.raises(ConflictError, match="requires the administer role"):
-            Operator(made.host, "operate").ask("deploy restore", at=at)
+            Operator(env.host, "operate").ask("deploy restore", at=past_time)
 
 
-def test_a_history_that_the_ring_refuses_does_not_hold_up_the_others(made: Scene) -> None:
-    ring, put = made.host.inside.ring, made.host.inside.ring.put
+def test_failure_to_store_one_history_does_not_block_other_groups(env: Scene) -> None:
+    ring, put = env.host.inside.ring, env.host.inside.ring.put
 
-    async def refusing(key: str, body: bytes | None, **how: Any) -> Record:
+    async def put_or_fail(key: str, body: bytes | None, **options: Any) -> Record:
         if key == "ring/history/api.default":
             raise LimitError("documents of the ring", "are too many")
-        return await put(key, body, **how)
+        return await put(key, body, **options)
 
-    with patch.object(ring, "put", refusing):
-        made.load("web")
-        made.deploy("api", 2)
-        made.moment()
-    assert "ring/history/web.default" in made.host.inside.records.keys("ring/history/")
+    with patch.object(ring, "put", put_or_fail):
+        env.load("web")
+        env.deploy("api", 2)
+        env.moment()
+    assert "ring/history/web.default" in env.host.inside.records.keys("ring/history/")
 
 
 @pytest.mark.simulation
-def test_a_host_that_returns_much_later_begins_no_further_group(made: Scene) -> None:
-    at = two_changed(made)
+def test_step_that_is_not_started_in_time_fails_the_restore(env: Scene) -> None:
+    past_time = upgrade_both_groups(env)
     with patch.object(RestoreDriver, "_is_driver", return_value=False):
-        made.restore(at, wait_s=0)
-        made.host.wait(10)
+        env.restore(past_time, wait_s=0)
+        env.host.wait(10)
     with (
         patch("supervisor.api.restore.driver.STEP_START_TIMEOUT_S", 5),
         pytest.raises(ServiceError, match="no host started this step within 5 s"),
     ):
-        made.host.ask("deploy restore status", wait_s=60)
-    assert releases(made) == (2, 2)
-    # the time of an earlier stage does not count
+        env.host.ask("deploy restore status", wait_s=60)
+    assert get_releases(env) == (2, 2)
+    # Time spent in an earlier stage does not count toward the timeout.
     with patch("supervisor.api.restore.driver.STEP_START_TIMEOUT_S", 2):
-        made.restore(at, policy={"min_healthy_time": "3s", "deadline": "20s"})
-    assert releases(made) == (1, 1)
+        env.restore(past_time, policy={"min_healthy_time": "3s", "deadline": "20s"})
+    assert get_releases(env) == (1, 1)
 
 
 @pytest.mark.simulation
-def test_no_group_begins_after_a_restored_one_was_changed_again(made: Scene) -> None:
-    at = two_changed(made)
-    made.restore(at, wait_s=0, policy={"min_healthy_time": "3s"})
-    made.host.until("the first group has it", lambda: releases(made) == (1, 2))
+def test_restore_stops_if_a_restored_group_is_changed_again(env: Scene) -> None:
+    past_time = upgrade_both_groups(env)
+    env.restore(past_time, wait_s=0, policy={"min_healthy_time": "3s"})
+    env.host.until("the first group is restored", lambda: get_releases(env) == (1, 2))
     with patch.object(RestoreDriver, "_is_driver", return_value=False):
-        made.host.wait(6)
-        made.deploy("api", 3, by="bob")
+        env.host.wait(6)
+        env.deploy("api", 3, by="bob")
     with pytest.raises(ServiceError, match=r"bob@.* changed api.default after it was restored"):
-        made.host.ask("deploy restore status", wait_s=60)
-    assert releases(made) == (3, 2)
+        env.host.ask("deploy restore status", wait_s=60)
+    assert get_releases(env) == (3, 2)
 
 
-def test_another_host_takes_over_from_one_that_went_back_to_an_earlier_version(made: Scene) -> None:
-    host, record = made.host.inside, Record(RESTORE_KEY, RecordVersion(1, 0), bytes(32), b"", b"")
+def test_another_host_takes_over_the_restore_from_a_downgraded_host(env: Scene) -> None:
+    host, record = env.host.inside, Record(RESTORE_KEY, RecordVersion(1, 0), bytes(32), b"", b"")
     with patch.object(host.ring, "get_member_health", return_value=MemberHealth.ALIVE):
         assert RestoreDriver(host)._is_driver(record)

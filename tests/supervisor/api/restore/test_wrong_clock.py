@@ -1,4 +1,4 @@
-"""A group's history keeps its order when some of its times come from a wrong clock."""
+"""Tests of a service group's restore history when some timestamps come from a wrong clock."""
 
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ from tests.support.rollouts.history_records import rollout, state
 DAY_S = 86_400.0
 START = 1000 * DAY_S
 NOW, AHEAD, BEHIND = START + 1000, START + 200 * DAY_S, 0.0
-FIRST = GroupHistory(sightings=(Sighting(START + 50, state(0).release),))
+INITIAL_HISTORY = GroupHistory(sightings=(Sighting(START + 50, state(0).release),))
 
 
-def shift(number: int, offset_s: float = START, config: int = 0) -> list[Rollout]:
+def make_shifted_rollout(number: int, offset_s: float = START, config: int = 0) -> list[Rollout]:
+    """Return the revisions of rollout `number` with `offset_s` added to their timestamps."""
     return [
         replace(
             revision,
@@ -30,21 +31,30 @@ def shift(number: int, offset_s: float = START, config: int = 0) -> list[Rollout
     ]
 
 
-def read_back(history: GroupHistory) -> GroupHistory:
+def trim_and_correct(history: GroupHistory) -> GroupHistory:
     return correct_times(history.trim_to_limits(NOW), NOW)
 
 
-def test_correct_times_stay() -> None:
-    history = FIRST.with_entries(
-        [*shift(1), *shift(2), shift(3)[0]], [ConfigDocument(1, "a = 1\n", applied_at=START + 60)]
+def test_correct_timestamps_are_unchanged() -> None:
+    history = INITIAL_HISTORY.with_entries(
+        [*make_shifted_rollout(1), *make_shifted_rollout(2), make_shifted_rollout(3)[0]],
+        [ConfigDocument(1, "a = 1\n", applied_at=START + 60)],
     )
     assert correct_times(history, NOW) == history
 
 
 @pytest.mark.parametrize("wrong_s", [AHEAD, BEHIND])
 def test_only_the_moments_around_a_wrongly_dated_rollout_are_unknown(wrong_s: float) -> None:
-    history = read_back(
-        FIRST.with_entries([*shift(1), *shift(2, wrong_s), *shift(3), *shift(4)], [])
+    history = trim_and_correct(
+        INITIAL_HISTORY.with_entries(
+            [
+                *make_shifted_rollout(1),
+                *make_shifted_rollout(2, wrong_s),
+                *make_shifted_rollout(3),
+                *make_shifted_rollout(4),
+            ],
+            [],
+        )
     )
     assert [history.state_at(START + at) for at in (60, 350, 450)] == [state(0), state(3), state(4)]
     assert isinstance(history.state_at(START + 250), UnknownState)
@@ -55,33 +65,37 @@ def test_only_the_moments_around_a_wrongly_dated_rollout_are_unknown(wrong_s: fl
 
 def test_a_first_release_and_configuration_from_the_future_do_not_hide_later_rollouts() -> None:
     first = GroupHistory(sightings=(Sighting(AHEAD, state(0).release),))
-    history = read_back(
+    history = trim_and_correct(
         first.with_entries(
-            [*shift(1, config=1), *shift(2, config=1)],
+            [*make_shifted_rollout(1, config=1), *make_shifted_rollout(2, config=1)],
             [ConfigDocument(1, "a = 1\n", applied_at=AHEAD)],
         )
     )
     assert history.state_at(START + 250) == state(2, 1)
 
 
-def test_a_configuration_from_the_future_is_not_taken_for_one_that_is_yet_to_come() -> None:
+def test_configuration_with_a_future_timestamp_is_ordered_by_its_version() -> None:
     documents = [
         ConfigDocument(version, f"a = {version}\n", applied_at=at)
         for version, at in ((3, START + 300), (2, AHEAD), (1, START + 100))
     ]
-    history = read_back(FIRST.with_entries([], documents))
+    history = trim_and_correct(INITIAL_HISTORY.with_entries([], documents))
     assert isinstance(history.state_at(START + 250), UnknownState)
     assert history.state_at(START + 350) == state(0, 3)
 
 
 def test_a_history_that_was_pruned_while_the_clock_was_ahead_grows_again() -> None:
-    history = FIRST.with_entries([*shift(1), *shift(2, AHEAD)], []).trim_to_limits(AHEAD + 300)
+    history = INITIAL_HISTORY.with_entries(
+        [*make_shifted_rollout(1), *make_shifted_rollout(2, AHEAD)], []
+    ).trim_to_limits(AHEAD + 300)
     assert history.starts_at == AHEAD + 300 - HISTORY_RETENTION_S
     for number in (3, 4, 5):
         history = (
-            history.with_corrected_start(NOW).with_entries(shift(number), []).trim_to_limits(NOW)
+            history.with_corrected_start(NOW)
+            .with_entries(make_shifted_rollout(number), [])
+            .trim_to_limits(NOW)
         )
-    assert [read_back(history).state_at(START + at) for at in (350, 450, 550)] == [
+    assert [trim_and_correct(history).state_at(START + at) for at in (350, 450, 550)] == [
         state(3),
         state(4),
         state(5),
@@ -89,7 +103,7 @@ def test_a_history_that_was_pruned_while_the_clock_was_ahead_grows_again() -> No
 
 
 def test_an_entry_from_the_future_expires_with_its_neighbours() -> None:
-    history = FIRST.with_entries([*shift(1, AHEAD), *shift(2), *shift(3)], []).trim_to_limits(
-        NOW + 2 * HISTORY_RETENTION_S
-    )
+    history = INITIAL_HISTORY.with_entries(
+        [*make_shifted_rollout(1, AHEAD), *make_shifted_rollout(2), *make_shifted_rollout(3)], []
+    ).trim_to_limits(NOW + 2 * HISTORY_RETENTION_S)
     assert [past.id for past in history.rollouts] == ["r3"]

@@ -1,4 +1,8 @@
-"""A snapshot in a file carries a ring's state to a new host, and never overrides newer state."""
+"""Tests of `stead ring snapshot save` and `restore`.
+
+A snapshot is an encrypted backup of the state of a ring (a cluster of supervisors). Restoring it
+never overwrites newer state.
+"""
 
 from unittest.mock import AsyncMock
 
@@ -16,17 +20,17 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def saved(tmp_path):
+def snapshot_file(tmp_path):
     with new_host(tmp_path / "old") as host:
         set_up_web(host)
         run(host, "ring", "snapshot", "save", tmp_path / "snapshot")
     return tmp_path / "snapshot"
 
 
-def test_a_new_host_gets_the_release_configuration_files_and_secrets(saved, tmp_path):
-    assert b"first-value" not in saved.read_bytes()
+def test_a_new_host_gets_the_release_configuration_files_and_secrets(snapshot_file, tmp_path):
+    assert b"first-value" not in snapshot_file.read_bytes()
     with new_host(tmp_path / "new", NEWER) as host:
-        assert "restored web.default" in run(host, "ring", "snapshot", "restore", saved)
+        assert "restored web.default" in run(host, "ring", "snapshot", "restore", snapshot_file)
         host.kill_supervisor()
         host.load("t/web", strategy="rolling")
         assert read_web(host) == (WEB, "saved", "first-value")
@@ -34,36 +38,40 @@ def test_a_new_host_gets_the_release_configuration_files_and_secrets(saved, tmp_
         assert "restored from a ring snapshot" in run(host, "deploy", "status", "web.default")
 
 
-def test_an_outdated_snapshot_changes_nothing(saved, tmp_path):
+def test_an_outdated_snapshot_changes_nothing(snapshot_file, tmp_path):
     with new_host(tmp_path / "new") as host:
-        run(host, "ring", "snapshot", "restore", saved)
+        run(host, "ring", "snapshot", "restore", snapshot_file)
         run(host, "config", "apply", "web.default", "word=later")
         run(host, "config", "apply", "--secret", "web.default", "password", stdin="second-value")
         run(host, "file", "remove", "web.default", "motd")
-        assert "nothing was restored" in run(host, "ring", "snapshot", "restore", saved)
+        assert "nothing was restored" in run(host, "ring", "snapshot", "restore", snapshot_file)
         host.load("t/web", strategy="rolling")
         assert read_web(host) == (WEB, "later", "second-value")
         assert not (host.root.service("web") / "files/motd").exists()
 
 
-def test_a_ring_that_was_set_up_anew_neither_takes_nor_replaces_the_snapshot(saved, tmp_path):
-    """Its revision 1 is newer than revision 2 in the snapshot."""
-    content = saved.read_bytes()
+def test_unrelated_ring_neither_restores_nor_overwrites_the_snapshot(snapshot_file, tmp_path):
+    """Revision numbers are not comparable: the new ring's 1 is newer than the snapshot's 2."""
+    content = snapshot_file.read_bytes()
     with new_host(tmp_path / "new") as host:
         run(host, "config", "apply", "web.default", "word=anew")
-        assert "shares no history" in run(host, "ring", "snapshot", "restore", saved, code=6)
-        run(host, "ring", "snapshot", "save", saved, code=6)
+        assert "shares no history" in run(
+            host, "ring", "snapshot", "restore", snapshot_file, code=6
+        )
+        run(host, "ring", "snapshot", "save", snapshot_file, code=6)
         host.load("t/web")
         assert read_web(host) == (WEB, "anew", "none")
-    assert saved.read_bytes() == content
+    assert snapshot_file.read_bytes() == content
 
 
-def test_another_key_and_a_damaged_file_are_refused(saved, tmp_path):
+def test_wrong_key_and_corrupt_file_are_rejected(snapshot_file, tmp_path):
     with new_host(tmp_path / "other", key=generate_ring_key("t", "20260101000000")) as host:
-        assert "stead ring key import" in run(host, "ring", "snapshot", "restore", saved, code=4)
-    saved.write_bytes(saved.read_bytes()[:-1])
+        assert "stead ring key import" in run(
+            host, "ring", "snapshot", "restore", snapshot_file, code=4
+        )
+    snapshot_file.write_bytes(snapshot_file.read_bytes()[:-1])
     with new_host(tmp_path / "new") as host:
-        assert "is corrupt" in run(host, "ring", "snapshot", "restore", saved, code=3)
+        assert "is corrupt" in run(host, "ring", "snapshot", "restore", snapshot_file, code=3)
 
 
 def test_a_rollout_that_has_lost_all_its_hosts_continues_on_a_new_host(tmp_path):
@@ -75,14 +83,16 @@ def test_a_rollout_that_has_lost_all_its_hosts_continues_on_a_new_host(tmp_path)
     with new_host(tmp_path / "new", NEWER) as host:
         run(host, "ring", "snapshot", "restore", tmp_path / "snapshot")
         host.load("t/web", strategy="rolling")
-        host.until("it has finished", lambda: not host.ask("deploy status", group="web")["open"])
+        host.until(
+            "the rollout has finished", lambda: not host.ask("deploy status", group="web")["open"]
+        )
         assert read_web(host) == (NEWER, "saved", "first-value")
 
 
-def test_a_snapshot_of_a_ring_that_has_continued_separately_is_refused(saved, tmp_path):
+def test_snapshot_of_a_diverged_ring_is_rejected(snapshot_file, tmp_path):
     for name in ("one", "other"):
         with new_host(tmp_path / name) as host:
-            run(host, "ring", "snapshot", "restore", saved)
+            run(host, "ring", "snapshot", "restore", snapshot_file)
             run(host, "config", "apply", "web.default", f"word={name}")
             run(host, "ring", "snapshot", "save", tmp_path / f"{name}.snapshot")
     with new_host(tmp_path / "one") as host:
@@ -91,7 +101,7 @@ def test_a_snapshot_of_a_ring_that_has_continued_separately_is_refused(saved, tm
         )
 
 
-def test_a_restore_of_a_missing_or_newly_created_object_fails(tmp_path, monkeypatch):
+def test_restore_from_a_missing_or_empty_s3_snapshot_fails(tmp_path, monkeypatch):
     with simulated_fleet(tmp_path, snapshot=True) as fleet:
         host = fleet.add_host()
         fleet.until("a first boot saves the snapshot", lambda: fleet.aws.snapshot)

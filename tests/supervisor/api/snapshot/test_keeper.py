@@ -1,4 +1,7 @@
-"""Hosts save and restore the snapshot by themselves. The tests run in virtual time."""
+"""Tests of `SnapshotKeeper`, which saves a cluster's state to S3 and restores it on new hosts.
+
+The tests run in virtual time. Reusing the directory `old` restarts the original host.
+"""
 
 import asyncio
 from dataclasses import replace
@@ -31,7 +34,9 @@ PARTS = [lambda host: SnapshotKeeper(host, "s3://bucket/t.snapshot")]
 NEWEST = "t/web/3.0/20260103000000"
 
 
-class Store:
+class FakeStore:
+    """An in-memory S3 object with conditional writes."""
+
     data, writes, is_down = b"", 0, False
 
     async def read(self, limit):
@@ -48,7 +53,7 @@ class Store:
 @pytest.fixture
 def store(tmp_path, monkeypatch):
     """Return a store with the snapshot of a host that was lost without notice."""
-    store = Store()
+    store = FakeStore()
     monkeypatch.setattr(AwsCloud, "stored_object", lambda *_: store)
     with new_host(tmp_path / "old", parts=PARTS) as host:
         host.wait(1)
@@ -79,9 +84,7 @@ def test_an_empty_host_starts_nothing_until_it_can_restore(
         assert read_web(host) == (WEB, "saved", "first-value")
 
 
-def test_replaced_hosts_do_not_accumulate_as_readers_and_an_idle_ring_writes_nothing(
-    store, tmp_path
-):
+def test_replaced_hosts_lose_secret_access_and_an_idle_ring_writes_nothing(store, tmp_path):
     for name in ("second", "third"):
         with new_host(tmp_path / name, parts=PARTS) as host:
             host.wait(20)
@@ -101,7 +104,7 @@ def test_a_stopped_host_starts_without_the_store_and_then_catches_up(store, tmp_
         host.until_state("web", "ready")
         store.is_down = False
         host.until(
-            "it has the later secret", lambda: read_web(host) == (WEB, "saved", "second-value")
+            "the host has the new secret", lambda: read_web(host) == (WEB, "saved", "second-value")
         )
 
 
@@ -148,7 +151,7 @@ def test_a_host_with_old_state_converges_in_an_empty_fleet(store, tmp_path, monk
         assert not host.ask("deploy status", group="web.default")["open"]
 
 
-def test_a_host_with_old_state_cannot_outnumber_the_revisions_of_the_snapshot(store, tmp_path):
+def test_restarted_host_rejects_changes_until_it_has_read_the_snapshot(store, tmp_path):
     store.is_down = True
     with new_host(tmp_path / "old", parts=PARTS) as host:
         host.until_state("web", "ready")
@@ -184,7 +187,7 @@ def test_a_damaged_snapshot_does_not_block_changes_after_a_reboot(store, tmp_pat
 
 
 def test_saving_continues_after_the_response_to_the_first_write_is_lost(tmp_path, monkeypatch):
-    class LossyStore(Store):
+    class LossyStore(FakeStore):
         async def write(self, data, *, replacing):
             await super().write(data, replacing=replacing)
             if self.writes == 1:
@@ -206,7 +209,7 @@ def test_saving_continues_after_the_response_to_the_first_write_is_lost(tmp_path
         )
 
 
-def test_an_interrupted_restore_still_holds_the_services(store, tmp_path, monkeypatch):
+def test_interrupted_restore_keeps_services_from_starting(store, tmp_path, monkeypatch):
     adopt = Ring.adopt
 
     async def adopt_one(ring, record):
@@ -245,7 +248,7 @@ def test_hosts_that_cannot_reach_each_other_stop_rewriting_secrets(store, tmp_pa
         )
 
 
-def test_a_lasting_error_is_an_incident(store, tmp_path):
+def test_persistent_store_error_becomes_an_incident(store, tmp_path):
     keepers = []
 
     def create_keeper(host):

@@ -1,4 +1,7 @@
-"""When a snapshot is restored, and what that does to an open rollout."""
+"""Tests of the rules for restoring a snapshot of a ring's (cluster's) state.
+
+An unfinished rollout is orphaned if none of its hosts is left. `ROLLBACK` runs on host `a`.
+"""
 
 import dataclasses
 
@@ -24,15 +27,15 @@ SNAPSHOT = Snapshot(
     records=frozenset({Record(LINEAGE_KEY, RecordVersion(1, 0), b"author", b"", b"1")})
 )
 CONFIG = Record("group/web.default/config", RecordVersion(1, 0), b"me", b"", b"")
-EMPTY = RingView(
+EMPTY_RING = RingView(
     records=set(),
     members={b"me"},
     is_serving=False,
     is_serving_elsewhere=False,
     incomplete_reason="",
 )
-RELATED = replace(EMPTY, records=SNAPSHOT.records)
-EVERYTHING = RestorePlan(
+RELATED_RING = replace(EMPTY_RING, records=SNAPSHOT.records)
+FULL_RESTORE = RestorePlan(
     Verdict.MERGE, restores_releases=True, restores_secrets=True, removes_former_hosts=True
 )
 
@@ -40,25 +43,33 @@ EVERYTHING = RestorePlan(
 @pytest.mark.parametrize(
     ("ring", "progress", "expected"),
     [
-        (EMPTY, {"is_new": True}, EVERYTHING),
-        (replace(EMPTY, incomplete_reason="b"), {}, RestorePlan(Verdict.WAIT)),
-        (replace(RELATED, incomplete_reason="b"), {"is_new": True}, RestorePlan(Verdict.WAIT)),
-        (replace(RELATED, incomplete_reason="b"), {}, RestorePlan(Verdict.MERGE)),
+        (EMPTY_RING, {"is_new": True}, FULL_RESTORE),
+        (replace(EMPTY_RING, incomplete_reason="b"), {}, RestorePlan(Verdict.WAIT)),
+        (replace(RELATED_RING, incomplete_reason="b"), {"is_new": True}, RestorePlan(Verdict.WAIT)),
+        (replace(RELATED_RING, incomplete_reason="b"), {}, RestorePlan(Verdict.MERGE)),
         (
-            replace(RELATED, incomplete_reason="b", is_serving=True),
+            replace(RELATED_RING, incomplete_reason="b", is_serving=True),
             {},
             RestorePlan(Verdict.MERGE, restores_secrets=True),
         ),
-        (replace(EMPTY, is_serving=True), {}, RestorePlan(Verdict.UNRELATED)),
-        (replace(EMPTY, records={CONFIG}), {}, RestorePlan(Verdict.UNRELATED)),
-        (replace(EMPTY, is_serving=True, members={b"me", b"author"}), {}, EVERYTHING),
-        (replace(EMPTY, records={CONFIG}, members={b"author"}), {}, EVERYTHING),
-        (RELATED, {"is_stopping": True}, RestorePlan(Verdict.MERGE)),
-        (RELATED, {"has_restored_releases": True}, replace(EVERYTHING, restores_releases=False)),
-        (RELATED, {"has_restored_secrets": True}, replace(EVERYTHING, removes_former_hosts=False)),
+        (replace(EMPTY_RING, is_serving=True), {}, RestorePlan(Verdict.UNRELATED)),
+        (replace(EMPTY_RING, records={CONFIG}), {}, RestorePlan(Verdict.UNRELATED)),
+        (replace(EMPTY_RING, is_serving=True, members={b"me", b"author"}), {}, FULL_RESTORE),
+        (replace(EMPTY_RING, records={CONFIG}, members={b"author"}), {}, FULL_RESTORE),
+        (RELATED_RING, {"is_stopping": True}, RestorePlan(Verdict.MERGE)),
+        (
+            RELATED_RING,
+            {"has_restored_releases": True},
+            replace(FULL_RESTORE, restores_releases=False),
+        ),
+        (
+            RELATED_RING,
+            {"has_restored_secrets": True},
+            replace(FULL_RESTORE, removes_former_hosts=False),
+        ),
     ],
 )
-def test_what_a_host_restores(ring, progress, expected):
+def test_restore_plan_depends_on_ring_state_and_progress(ring, progress, expected):
     assert plan_restore(SNAPSHOT, ring, RestoreProgress(**progress)) == expected
 
 
@@ -66,8 +77,10 @@ def test_what_a_host_restores(ring, progress, expected):
     ("error", "is_serving_elsewhere", "expected"),
     [(UnavailableError, False, True), (UnavailableError, True, False), (DeniedError, False, False)],
 )
-def test_only_a_lone_host_waits_and_only_for_an_outage(error, is_serving_elsewhere, expected):
-    ring = replace(RELATED, is_serving_elsewhere=is_serving_elsewhere)
+def test_host_waits_for_the_store_only_during_an_outage_while_no_other_host_serves(
+    error, is_serving_elsewhere, expected
+):
+    ring = replace(RELATED_RING, is_serving_elsewhere=is_serving_elsewhere)
     assert must_await_store(error("S3", "failed"), ring) is expected
 
 

@@ -1,4 +1,4 @@
-"""supervisor.cli.backup.entries: the tables of a backup, and what of them is restored."""
+"""Tests of serializing the entries of a host backup and choosing which ones to restore."""
 
 from __future__ import annotations
 
@@ -26,11 +26,14 @@ KEY, DOCUMENT = (
     EntryId(EntryKind.KEY, "", "acme-20260101000000.pub"),
     EntryId(EntryKind.DOCUMENT, "", "ring/operators"),
 )
-ACCOUNT, OWN = EntryId(EntryKind.ACCOUNT, "", "redis"), EntryId(EntryKind.USER_TOML, "", "web")
-ALL: dict[EntryId, Value] = {
+ACCOUNT, USER_TOML = (
+    EntryId(EntryKind.ACCOUNT, "", "redis"),
+    EntryId(EntryKind.USER_TOML, "", "web"),
+)
+ENTRIES: dict[EntryId, Value] = {
     KEY: "SIG-PUB-1\n",
     ACCOUNT: {"uid": 990, "group": "redis"},
-    OWN: b'# mine\nword = "a"\r\n',
+    USER_TOML: b'# mine\nword = "a"\r\n',
     DOCUMENT: b"\x81\xa6",
     FILE: b"text\n",
     PHOTO: bytes(range(256)),
@@ -38,14 +41,16 @@ ALL: dict[EntryId, Value] = {
 }
 
 
-def test_a_file_gives_back_what_was_written() -> None:
-    """Byte for byte. Text stays readable, and keys and users come before what needs them."""
-    text = dumps(render_entries(ALL))
-    assert parse(loads(text, thing="host.toml"), "host.toml") == ALL
+def test_entries_round_trip_through_toml() -> None:
+    """Text stays readable, and keys and accounts precede the entries that depend on them."""
+    text = dumps(render_entries(ENTRIES))
+    assert parse(loads(text, thing="host.toml"), "host.toml") == ENTRIES
     assert '"tls.crt" = "text\\n"' in text
-    latin = {OWN: 'word = "J\xfcrgen"'.encode("latin-1")}
+    latin = {USER_TOML: 'word = "J\xfcrgen"'.encode("latin-1")}
     assert parse(loads(dumps(render_entries(latin)), thing="host.toml"), "host.toml") == latin
-    assert [place.kind for place in parse(loads(text, thing="host.toml"), "host.toml")][:3] == [
+    assert [entry_id.kind for entry_id in parse(loads(text, thing="host.toml"), "host.toml")][
+        :3
+    ] == [
         "key",
         "account",
         "user_toml",
@@ -66,17 +71,24 @@ def test_a_damaged_table_is_an_error(table: str) -> None:
         parse(loads(table, thing="host.toml"), "host.toml")
 
 
-def test_what_differs_is_restored_and_what_others_use_is_left() -> None:
-    """Keys, users and documents are never replaced. A secret that only other hosts can read is
-    theirs.
+def test_only_changed_or_missing_entries_are_restored() -> None:
+    """Existing keys, accounts and documents are never replaced.
+
+    A secret that only other hosts can read is skipped.
     """
     notes: list[str] = []
     present = HostEntries(
-        values={KEY: "another", ACCOUNT: {}, DOCUMENT: b"", FILE: b"old\n", OWN: ALL[OWN]},
+        values={
+            KEY: "another",
+            ACCOUNT: {},
+            DOCUMENT: b"",
+            FILE: b"old\n",
+            USER_TOML: ENTRIES[USER_TOML],
+        },
         read_errors={SECRET: "is not for this host"},
     )
-    found = list(plan_restorations(ALL, present, notes))
-    assert [(each.entry_id, each.reason) for each in found] == [
+    restorations = list(plan_restorations(ENTRIES, present, notes))
+    assert [(restoration.entry_id, restoration.reason) for restoration in restorations] == [
         (FILE, "has different content"),
         (PHOTO, "is missing"),
     ]
@@ -87,8 +99,8 @@ def test_what_differs_is_restored_and_what_others_use_is_left() -> None:
     )
 
 
-def test_what_is_left_out_is_named() -> None:
-    assert describe_entries(ALL) == (
+def test_entries_are_described_by_kind_and_name() -> None:
+    assert describe_entries(ENTRIES) == (
         "account: redis; document: ring/operators; file: web.default/photo.png, "
         "web.default/tls.crt; key: acme-20260101000000.pub; secret: web.default/db.password; "
         "user.toml: web"

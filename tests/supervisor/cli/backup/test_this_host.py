@@ -1,4 +1,4 @@
-"""supervisor.cli.backup.this_host: keys, files and users of this host."""
+"""Tests of backing up and restoring a host's local keys, files and user accounts."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from supervisor.cli.backup.entries import EntryId, EntryKind, Restoration, Value
 from supervisor.cli.backup.this_host import build_account_commands, read_local_entries, restore
 
 
-def test_a_user_keeps_its_numbers_where_they_are_free() -> None:
-    """The files of its services have them. Groups that the host lacks are left out, but for its
-    own.
+def test_restored_account_keeps_its_uid_and_gid_if_they_are_free() -> None:
+    """Service files are owned by these IDs.
+
+    A missing primary group is created, but missing supplementary groups are skipped.
     """
     table = {
         "uid": 990,
@@ -40,37 +41,37 @@ def test_a_user_keeps_its_numbers_where_they_are_free() -> None:
     ]
 
 
-def test_keys_and_user_toml_move_to_another_root(
+def test_keys_and_user_toml_are_restored_into_another_root(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With safe modes. A revoked key stays revoked."""
+    """Restored files get restrictive permissions, and a revoked key stays revoked."""
     for name in ("STEAD_KEYS", "HAB_CACHE_KEY_PATH"):
         monkeypatch.delenv(name, raising=False)
     old, new = Root(tmp_path / "old"), Root(tmp_path / "new")
-    pair, gone = (
+    pair, revoked = (
         generate_signing_pair("acme", "20260101000000"),
         generate_signing_pair("acme", "20250101000000"),
     )
     KeyCache(old.keys).store_pair(pair)
-    KeyCache(old.keys).store(gone.public)
-    KeyCache(old.keys).revoke(gone.key)
+    KeyCache(old.keys).store(revoked.public)
+    KeyCache(old.keys).revoke(revoked.key)
     old.user_config("web").parent.mkdir(parents=True)
     old.user_config("web").write_text('password = "hunter2"\n')
     old.user_config("old").parent.mkdir(parents=True)
-    # no service can use it, and the backup is made all the same
+    # A file that is not valid UTF-8 must not prevent the backup.
     old.user_config("old").write_bytes('word = "J\xfcrgen"'.encode("latin-1"))
-    for folder in (old.keys / "channels/depot.example.org", old.channels):
-        folder.mkdir(parents=True)
-        (folder / "acme.stable.json").write_text("{}")
-    found: dict[EntryId, Value] = read_local_entries(old, [])
-    assert [place.name for place in found if place.kind is EntryKind.CHANNEL_STATE] == [
+    for directory in (old.keys / "channels/depot.example.org", old.channels):
+        directory.mkdir(parents=True)
+        (directory / "acme.stable.json").write_text("{}")
+    entries: dict[EntryId, Value] = read_local_entries(old, [])
+    assert [entry_id.name for entry_id in entries if entry_id.kind is EntryKind.CHANNEL_STATE] == [
         "signed/depot.example.org/acme.stable.json",
         "followed/acme.stable.json",
     ]
-    assert len([place for place in found if place.kind is EntryKind.KEY]) == 4
-    for place, value in found.items():
-        restore(new, Restoration(place, value, "is missing"))
-    assert read_local_entries(new, []) == found
+    assert len([entry_id for entry_id in entries if entry_id.kind is EntryKind.KEY]) == 4
+    for entry_id, value in entries.items():
+        restore(new, Restoration(entry_id, value, "is missing"))
+    assert read_local_entries(new, []) == entries
     assert (new.keys / "channels/depot.example.org/acme.stable.json").read_text() == "{}"
     with pytest.raises(FormatError):
         restore(

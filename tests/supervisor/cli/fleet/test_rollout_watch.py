@@ -1,4 +1,4 @@
-"""The live view states each fact once, and survives a restart of the supervisor."""
+"""Tests of the live view of `stead rollout status --watch`."""
 
 from collections.abc import Callable
 from typing import Any
@@ -19,28 +19,28 @@ from supervisor.model.messages.deploy import RolloutStatus
 from tests.support.sim.fleet.traffic import visited_site
 
 
-def failing(times: int) -> Callable[[], dict[str, Any]]:
-    left = iter(range(times))
+def make_flaky_poll(times: int) -> Callable[[], dict[str, Any]]:
+    remaining_failures = iter(range(times))
 
-    def look() -> dict[str, Any]:
-        for _ in left:
+    def poll() -> dict[str, Any]:
+        for _ in remaining_failures:
             raise UnavailableError("supervisor", "does not answer")
         return {"open": False}
 
-    return look
+    return poll
 
 
-def test_a_restarting_supervisor_is_awaited() -> None:
-    slept: list[float] = []
-    assert add_retries(failing(3), sleep=slept.append)() == {"open": False}
-    assert slept == [REFRESH_S] * 3
+def test_poll_is_retried_while_the_supervisor_restarts() -> None:
+    sleeps: list[float] = []
+    assert add_retries(make_flaky_poll(3), sleep=sleeps.append)() == {"open": False}
+    assert sleeps == [REFRESH_S] * 3
 
 
-def test_a_missing_supervisor_is_an_error_in_the_end() -> None:
-    slept: list[float] = []
+def test_poll_fails_after_the_outage_timeout() -> None:
+    sleeps: list[float] = []
     with pytest.raises(UnavailableError):
-        add_retries(failing(10_000), sleep=slept.append)()
-    assert sum(slept) == OUTAGE_S
+        add_retries(make_flaky_poll(10_000), sleep=sleeps.append)()
+    assert sum(sleeps) == OUTAGE_S
 
 
 @pytest.mark.simulation

@@ -1,4 +1,4 @@
-"""Reading a host's capabilities, from file trees that are laid out like other distributions."""
+"""Tests of detecting host capabilities, using file trees that imitate Linux distributions."""
 
 import asyncio
 import os
@@ -20,7 +20,7 @@ def probe(root, files):
     return probes.probe_host(root)
 
 
-def test_an_ubuntu_host(tmp_path) -> None:
+def test_ubuntu_capabilities_are_detected(tmp_path) -> None:
     files = {
         **UNIT,
         "etc/needrestart/needrestart.conf": "",
@@ -39,7 +39,7 @@ def test_an_ubuntu_host(tmp_path) -> None:
     assert probe(tmp_path, {"etc/ufw/ufw.conf": "ENABLED=no\n"}).firewall is None
 
 
-def test_a_red_hat_host(tmp_path, monkeypatch) -> None:
+def test_red_hat_capabilities_are_detected(tmp_path, monkeypatch) -> None:
     labels = {"/hab/bin/stead": b"unconfined_u:object_r:default_t:s0\0"}
     monkeypatch.setattr(os, "getxattr", lambda path, _: labels[path])
     files = {**UNIT, "sys/fs/selinux/enforce": "1", "boot/vmlinuz-5.14.0": ""}

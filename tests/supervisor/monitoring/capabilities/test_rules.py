@@ -1,4 +1,4 @@
-"""The comparison of a host's capabilities with what is requested of it."""
+"""Tests of comparing a host's capabilities with the requirements of its services."""
 
 import pytest
 from msgspec.structs import replace
@@ -39,7 +39,7 @@ NO_CGROUPS = dict.fromkeys(("pids", "memory", "cpu"), "no cgroups")
         ({"address": "100.64.0.4"}, {"needs_private_network": True}, []),
     ],
 )
-def test_only_an_unmet_request_is_reported(host, requested, failed_checks) -> None:
+def test_only_unmet_requirements_are_reported(host, requested, failed_checks) -> None:
     findings = compare(HostCapabilities(**host), Requirements(**requested))
     failures = [finding for finding in findings if finding.level is not FindingLevel.OK]
     assert [finding.check for finding in failures] == failed_checks

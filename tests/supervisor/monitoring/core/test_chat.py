@@ -1,4 +1,8 @@
-"""Each chat service receives the payload that its documentation requires."""
+"""Tests of webhook payloads for chat services.
+
+Each `accept_*` function checks a payload against the service's documented rules and returns the
+text that it would display.
+"""
 
 from __future__ import annotations
 
@@ -71,7 +75,7 @@ def accept_google_chat(payload: dict[str, Any], size: int, query: Query) -> str:
 
 
 @asynccontextmanager
-async def serving(
+async def serve(
     handle: Callable[[web.BaseRequest], Awaitable[web.Response]],
 ) -> AsyncIterator[str]:
     runner = web.ServerRunner(web.Server(handle))
@@ -94,16 +98,16 @@ async def serving(
         ("/v1/spaces/A/messages?key=k#format=google-chat", accept_google_chat),
     ],
 )
-async def test_a_chat_accepts_every_event_and_a_long_one_keeps_its_end(
+async def test_every_event_is_accepted_and_truncation_keeps_the_next_step(
     path: str, accept: Callable[..., str]
 ) -> None:
-    shown = []
+    messages = []
 
     async def handle(request: web.BaseRequest) -> web.Response:
         body = await request.read()
         try:
             assert request.content_type == "application/json"
-            shown.append(accept(json.loads(body), len(body), dict(request.query)))
+            messages.append(accept(json.loads(body), len(body), dict(request.query)))
         except (AssertionError, KeyError) as error:
             return web.Response(status=400, text=repr(error))
         return web.Response(text="ok")
@@ -113,11 +117,11 @@ async def test_a_chat_accepts_every_event_and_a_long_one_keeps_its_end(
         replace(crash, detail={**DETAIL, "because": filler * 40_000, "page": "https://p/"})
         for filler in (MENTIONS, "🔥", "&")
     ]
-    async with serving(handle) as server:
+    async with serve(handle) as server:
         for event in (*EVENTS, *long_events):
             await Webhook(server + path, SECRET, ring="prod")(event)
-    assert shown[0] == "The rollout of web.default to t/web/2 was started by ann."
-    for text in shown[len(EVENTS) :]:
+    assert messages[0] == "The rollout of web.default to t/web/2 was started by ann."
+    for text in messages[len(EVENTS) :]:
         assert text.startswith("web.default has been crashing repeatedly")
         assert text.endswith("Next: stead why web\nhttps://p/")
 
@@ -158,7 +162,7 @@ def test_an_unknown_format_is_refused_without_quoting_the_address() -> None:
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("padding", [0, 140, 4040, 1 << 20])
-async def test_an_error_quotes_the_refusal_without_the_address(padding: int) -> None:
+async def test_error_quotes_the_response_but_redacts_the_webhook_url(padding: int) -> None:
     async def handle(request: web.BaseRequest) -> web.Response:
         echo = (
             f"{request.raw_path} {request.raw_path.replace('/', '%2F').upper()} "
@@ -166,7 +170,7 @@ async def test_an_error_quotes_the_refusal_without_the_address(padding: int) -> 
         )
         return web.Response(status=400, text=f"Unknown\nchannel\x1b {' ' * padding}{echo}")
 
-    async with serving(handle) as server:
+    async with serve(handle) as server:
         with pytest.raises(UnavailableError) as raised:
             await Webhook(
                 f"{server}/in/Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7?token=Zq7Zq7Zq7%3D",

@@ -1,4 +1,4 @@
-"""Events of a ring: what has happened."""
+"""Tests of deriving notification events from two successive states of a cluster."""
 
 from __future__ import annotations
 
@@ -12,41 +12,50 @@ from supervisor.monitoring.notifications.core.events import (
 )
 from supervisor.monitoring.notifications.message import describe_event
 
-NEWS = RolloutSnapshot(
+ROLLOUT = RolloutSnapshot(
     rollout_id="x", status="rolling", reason="", target="t/web/2", started_by="ann"
 )
 
 
-def kinds(before: RingState, now: RingState) -> list[str]:
+def detect_kinds(before: RingState, now: RingState) -> list[str]:
     return [str(event.kind) for event in detect_events(before, now, 100.0)]
 
 
-def rollout(word: str, change: str = "x") -> RingState:
-    return RingState(rollouts={"web.default": replace(NEWS, status=word, rollout_id=change)})
+def make_state(status: str, rollout_id: str = "x") -> RingState:
+    return RingState(
+        rollouts={"web.default": replace(ROLLOUT, status=status, rollout_id=rollout_id)}
+    )
 
 
-def test_a_rollout_is_told_from_its_start_to_its_end() -> None:
-    """Nothing is told twice, and an end between two looks is not missed."""
-    assert kinds(RingState(), rollout("preparing")) == ["rollout started"]
-    assert kinds(rollout("preparing"), rollout("rolling")) == []
-    assert kinds(rollout("rolling"), rollout("halted")) == ["rollout halted"]
-    assert kinds(rollout("rolling"), rollout("failed")) == ["rollout failed"]
-    assert kinds(rollout("halted"), rollout("halted")) == []
-    assert kinds(rollout("turning back"), rollout("rolled back")) == ["rollout rolled back"]
-    assert kinds(rollout("done", "w"), rollout("done")) == ["rollout started", "rollout done"]
+def test_each_rollout_transition_produces_its_event_once() -> None:
+    """A rollout that starts and finishes between two polls produces both events."""
+    assert detect_kinds(RingState(), make_state("preparing")) == ["rollout started"]
+    assert detect_kinds(make_state("preparing"), make_state("rolling")) == []
+    assert detect_kinds(make_state("rolling"), make_state("halted")) == ["rollout halted"]
+    assert detect_kinds(make_state("rolling"), make_state("failed")) == ["rollout failed"]
+    assert detect_kinds(make_state("halted"), make_state("halted")) == []
+    assert detect_kinds(make_state("turning back"), make_state("rolled back")) == [
+        "rollout rolled back"
+    ]
+    assert detect_kinds(make_state("done", "w"), make_state("done")) == [
+        "rollout started",
+        "rollout done",
+    ]
 
 
-def test_a_rollback_does_not_announce_the_release_that_it_takes_back() -> None:
+def test_rollback_event_names_the_release_being_rolled_back() -> None:
     (event,) = detect_events(
-        RingState(), RingState(rollouts={"web.default": replace(NEWS, is_rollback=True)}), 100.0
+        RingState(), RingState(rollouts={"web.default": replace(ROLLOUT, is_rollback=True)}), 100.0
     )
     assert describe_event(event) == "The rollback of web.default from t/web/2 was started by ann."
 
 
-def test_a_configuration_that_failed_is_told_once_with_the_page_of_its_group() -> None:
-    undone = RingState(config_rollbacks={"web.default": (3, "version 2 failed on h1: exit code 1")})
-    (event,) = detect_events(RingState(), undone, 100.0)
-    assert kinds(undone, undone) == kinds(undone, RingState()) == []
+def test_configuration_rollback_is_reported_once_with_a_link_to_its_group() -> None:
+    rolled_back = RingState(
+        config_rollbacks={"web.default": (3, "version 2 failed on h1: exit code 1")}
+    )
+    (event,) = detect_events(RingState(), rolled_back, 100.0)
+    assert detect_kinds(rolled_back, rolled_back) == detect_kinds(rolled_back, RingState()) == []
     assert describe_event(add_page_link(event, "https://h1:9631")).splitlines() == [
         (
             "The configuration of web.default was rolled back: version 2 failed on h1: "

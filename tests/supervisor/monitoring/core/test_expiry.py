@@ -1,30 +1,36 @@
-"""Certificates and tokens that end soon."""
+"""Tests of warnings about expiring certificates and tokens."""
 
 from __future__ import annotations
 
 from supervisor.monitoring.notifications.core.events import RingState, detect_events
 from supervisor.monitoring.notifications.core.expiry import DAY_S, iter_expiring
 
-UNTIL = 1_800_000_000.0
+EXPIRES_AT = 1_800_000_000.0
 
 
-def test_each_warning_comes_once() -> None:
-    seen = [
+def test_warnings_are_issued_once_at_14_and_2_days_before_expiry() -> None:
+    warning_days = [
         day
         for day in range(30, -2, -1)
-        for _ in iter_expiring({"x": UNTIL}, UNTIL - (day + 1) * DAY_S, UNTIL - day * DAY_S)
-    ]  # one look a day
-    assert seen == [14, 2]
+        for _ in iter_expiring(
+            {"x": EXPIRES_AT}, EXPIRES_AT - (day + 1) * DAY_S, EXPIRES_AT - day * DAY_S
+        )
+    ]  # Poll once a day.
+    assert warning_days == [14, 2]
 
 
-def test_what_lasts_for_a_short_time_or_was_renewed_is_no_event() -> None:
-    before = RingState(expiry_times={"token": UNTIL}, at=UNTIL - 15 * DAY_S)
-    now = UNTIL - 14 * DAY_S
+def test_renewed_or_short_lived_credential_produces_no_event() -> None:
+    before = RingState(expiry_times={"token": EXPIRES_AT}, at=EXPIRES_AT - 15 * DAY_S)
+    now = EXPIRES_AT - 14 * DAY_S
     assert [
         event.detail["until"]
-        for event in detect_events(before, RingState(expiry_times={"token": UNTIL}, at=now), now)
+        for event in detect_events(
+            before, RingState(expiry_times={"token": EXPIRES_AT}, at=now), now
+        )
     ] == ["2027-01-15"]
-    assert detect_events(before, RingState(expiry_times={"token": UNTIL + 1}, at=now), now) == []
+    assert (
+        detect_events(before, RingState(expiry_times={"token": EXPIRES_AT + 1}, at=now), now) == []
+    )
     assert (
         detect_events(RingState(at=now), RingState(expiry_times={"new": now + DAY_S}, at=now), now)
         == []

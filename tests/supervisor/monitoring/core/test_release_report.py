@@ -1,4 +1,4 @@
-"""What the depot is told about the releases that a ring runs, and when."""
+"""Tests of the report that tells the depot (package registry) which releases a cluster runs."""
 
 from __future__ import annotations
 
@@ -20,21 +20,23 @@ from tests.support.ring.records import ME, PEER, member
 WEB, DB = "t/web/1.0/20260101000000", "t/db/1.0/20260101000000"
 
 
-def test_what_runs_is_told_with_the_hosts() -> None:
-    """Also of a host that cannot be reached: its services probably run."""
-    lost = replace(member(PEER, hostname="b"), host_health=MemberHealth.DEAD)
-    left = replace(member(PEER, "db", hostname="b"), host_health=MemberHealth.DEPARTED)
+def test_running_releases_are_listed_with_their_hosts() -> None:
+    """Unreachable hosts are included, because their services are probably still running."""
+    dead = replace(member(PEER, hostname="b"), host_health=MemberHealth.DEAD)
+    departed = replace(member(PEER, "db", hostname="b"), host_health=MemberHealth.DEPARTED)
     assert collect_running_releases(
-        build_census([replace(member(ME, hostname="a"), state_changed_at=7), lost, left])
+        build_census([replace(member(ME, hostname="a"), state_changed_at=7), dead, departed])
     ) == {WEB: {"a": 7, "b": 0}}
-    same = collect_running_releases(
+    with_duplicate_names = collect_running_releases(
         build_census([member(ME, hostname="a"), member(PEER, hostname="a")])
     )
-    assert sorted(same[WEB]) == sorted(f"a {key.id.hex()[:8]}" for key in (ME, PEER))
+    assert sorted(with_duplicate_names[WEB]) == sorted(
+        f"a {key.id.hex()[:8]}" for key in (ME, PEER)
+    )
 
 
-def test_a_report_follows_each_change_after_a_pause_and_each_day() -> None:
-    """Whichever host has sent the last one. A service that restarts is no change."""
+def test_report_is_due_daily_and_after_a_change_with_a_minimum_interval() -> None:
+    """The last report of any host counts. A service restart is not a change."""
     before, after = hash_releases({WEB: {"a": 1}}), hash_releases({WEB: {"a": 1}, DB: {"a": 1}})
     assert before == hash_releases({WEB: {"a": 9}})
     assert is_due(before, [SenderReport(monitoring_since=0.0)], 1.0)

@@ -1,4 +1,6 @@
-"""The checks of `stead doctor`, one row for what each may find; and the probes, on this host."""
+"""Tests of `stead doctor`: probes collect facts about the host, and checks turn them into
+findings.
+"""
 
 from __future__ import annotations
 
@@ -37,11 +39,11 @@ from tests.support.supervisor.real_command import stead
 from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 NOON = 1_767_268_800.0  # 2026-01-01T12:00:00Z
-FREE = tuple(
+FREE_PORTS = tuple(
     Port(number=number, protocol=protocol, owner="", is_stead_process=False)
     for number, protocol in PORTS
 )
-WELL = Facts(
+HEALTHY_HOST = Facts(
     now=NOON,
     newest_mtime=NOON - 1,
     is_clock_synchronized=True,
@@ -54,7 +56,7 @@ WELL = Facts(
     cgroup_version="v2",
     cgroup_writable=True,
     socket_path="/hab/sup/default/control.sock",
-    ports=FREE,
+    ports=FREE_PORTS,
     key_cache="/hab/cache/keys",
     key_cache_mode=0o700,
     keys=(KeyFile(path="/hab/cache/keys/a-1.sig.key", secret=True, mode=0o400, problem=""),),
@@ -72,11 +74,11 @@ WELL = Facts(
 )
 
 
-def disk(**changes: Any) -> dict[str, Any]:
-    return {"disks": (replace(WELL.disks[0], **changes),)}
+def with_disk(**changes: Any) -> dict[str, Any]:
+    return {"disks": (replace(HEALTHY_HOST.disks[0], **changes),)}
 
 
-def taken(number: int, protocol: str, **changes: Any) -> dict[str, Any]:
+def with_busy_port(number: int, protocol: str, **changes: Any) -> dict[str, Any]:
     return {
         "ports": (
             replace(
@@ -88,17 +90,17 @@ def taken(number: int, protocol: str, **changes: Any) -> dict[str, Any]:
 
 
 def key(**changes: Any) -> dict[str, Any]:
-    return {"keys": (replace(WELL.keys[0], **changes),)}
+    return {"keys": (replace(HEALTHY_HOST.keys[0], **changes),)}
 
 
-def test_a_host_that_is_well_has_nothing_but_ok() -> None:
-    found = run_checks(WELL)
-    assert {finding.level for finding in found} == {FindingLevel.OK}
-    assert len({finding.check for finding in found}) >= 12
+def test_healthy_host_passes_all_checks() -> None:
+    findings = run_checks(HEALTHY_HOST)
+    assert {finding.level for finding in findings} == {FindingLevel.OK}
+    assert len({finding.check for finding in findings}) >= 12
 
 
 @pytest.mark.parametrize(
-    ("changes", "check", "level", "said"),
+    ("changes", "check", "level", "text"),
     [
         ({"now": 0.0, "newest_mtime": None}, "clock", FindingLevel.BAD, "is implausible"),
         ({"now": 1e300, "newest_mtime": None}, "clock", FindingLevel.BAD, "is implausible"),
@@ -110,7 +112,7 @@ def test_a_host_that_is_well_has_nothing_but_ok() -> None:
             FindingLevel.OK,
             "synchronization status unknown",
         ),
-        (disk(free_bytes=500 * MIB), "disk", FindingLevel.WARN, "500 MiB free"),
+        (with_disk(free_bytes=500 * MIB), "disk", FindingLevel.WARN, "500 MiB free"),
         (
             {"ring_limits": (("web.default has 950 members", "refused", "stead svc load"),)},
             "ring",
@@ -123,9 +125,9 @@ def test_a_host_that_is_well_has_nothing_but_ok() -> None:
             FindingLevel.WARN,
             "can reach only 1 of 3 hosts",
         ),
-        (disk(free_bytes=MIB), "disk", FindingLevel.BAD, "1 MiB free"),
-        (disk(free_inodes=10_000), "disk", FindingLevel.WARN, "10000 inodes"),
-        (disk(free_inodes=5), "disk", FindingLevel.BAD, "5 inodes"),
+        (with_disk(free_bytes=MIB), "disk", FindingLevel.BAD, "1 MiB free"),
+        (with_disk(free_inodes=10_000), "disk", FindingLevel.WARN, "10000 inodes"),
+        (with_disk(free_inodes=5), "disk", FindingLevel.BAD, "5 inodes"),
         (
             {"missing_time_zones": ("nightly: US/Pacific",)},
             "time zones",
@@ -185,8 +187,8 @@ def test_a_host_that_is_well_has_nothing_but_ok() -> None:
             FindingLevel.OK,
             "/hab",
         ),
-        (disk(free_inodes=None), "disk", FindingLevel.OK, "free"),
-        (disk(read_only=True), "disk", FindingLevel.BAD, "read-only"),
+        (with_disk(free_inodes=None), "disk", FindingLevel.OK, "free"),
+        (with_disk(read_only=True), "disk", FindingLevel.BAD, "read-only"),
         ({"nofile": 256}, "open files", FindingLevel.WARN, "256"),
         ({"nproc": 100}, "processes", FindingLevel.WARN, "100"),
         ({"has_pidfd": False}, "kernel", FindingLevel.BAD, "does not support pidfd"),
@@ -200,12 +202,22 @@ def test_a_host_that_is_well_has_nothing_but_ok() -> None:
             "no permission to create child cgroups",
         ),
         ({"socket_path": "/" + "a" * 120}, "socket", FindingLevel.WARN, "121 bytes"),
-        (taken(9631, "tcp"), "port", FindingLevel.WARN, "9631/tcp is in use: nginx (9)"),
-        (taken(9638, "udp"), "port", FindingLevel.BAD, "9638/udp is in use"),
-        (taken(9638, "tcp", owner="?"), "port", FindingLevel.BAD, "no permission to inspect it"),
-        ({**taken(9638, "tcp"), "ring_names": ()}, "port", FindingLevel.WARN, "9638/tcp is in use"),
+        (with_busy_port(9631, "tcp"), "port", FindingLevel.WARN, "9631/tcp is in use: nginx (9)"),
+        (with_busy_port(9638, "udp"), "port", FindingLevel.BAD, "9638/udp is in use"),
         (
-            taken(9638, "tcp", is_stead_process=True),
+            with_busy_port(9638, "tcp", owner="?"),
+            "port",
+            FindingLevel.BAD,
+            "no permission to inspect it",
+        ),
+        (
+            {**with_busy_port(9638, "tcp"), "ring_names": ()},
+            "port",
+            FindingLevel.WARN,
+            "9638/tcp is in use",
+        ),
+        (
+            with_busy_port(9638, "tcp", is_stead_process=True),
             "port",
             FindingLevel.OK,
             "is used by nginx (9)",
@@ -249,7 +261,10 @@ def test_a_host_that_is_well_has_nothing_but_ok() -> None:
             "not running with root /hab",
         ),
         (
-            {**taken(9631, "tcp", owner="supervisor.run (9)"), "other_running_roots": ("/srv",)},
+            {
+                **with_busy_port(9631, "tcp", owner="supervisor.run (9)"),
+                "other_running_roots": ("/srv",),
+            },
             "port",
             FindingLevel.OK,
             "is used by supervisor.run (9)",
@@ -287,21 +302,21 @@ def test_a_host_that_is_well_has_nothing_but_ok() -> None:
         ),
     ],
 )
-def test_what_is_wrong_is_found_with_what_helps(
-    changes: dict[str, Any], check: str, level: FindingLevel, said: str
+def test_each_condition_produces_its_finding(
+    changes: dict[str, Any], check: str, level: FindingLevel, text: str
 ) -> None:
-    found = [
+    findings = [
         finding
-        for finding in run_checks(replace(WELL, **changes))
-        if finding.check == check and said in finding.description
+        for finding in run_checks(replace(HEALTHY_HOST, **changes))
+        if finding.check == check and text in finding.description
     ]
-    assert [finding.level for finding in found] == [level]
+    assert [finding.level for finding in findings] == [level]
     if level is FindingLevel.BAD:
-        assert all(finding.impact and finding.fix for finding in found)
+        assert all(finding.impact and finding.fix for finding in findings)
 
 
-def test_what_could_not_be_found_out_is_no_fault() -> None:
-    """A probe that the system refuses must not cry wolf."""
+def test_unknown_facts_are_not_failures() -> None:
+    """A probe that lacks permission must not cause a false alarm."""
     levels = {
         finding.check: finding.level
         for finding in run_checks(Facts(now=NOON, key_cache="/k", root="/r"))
@@ -310,8 +325,9 @@ def test_what_could_not_be_found_out_is_no_fault() -> None:
     assert len(CHECKS) == 16
 
 
-def test_the_probes_find_what_is_here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each on this host; none changes anything under the root."""
+def test_probes_collect_facts_without_modifying_the_root(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     root = Root(tmp_path / "root")
     cache = KeyCache.choose(root, {})
     secret = generate_signing_pair("acme", "20260101000000")
@@ -330,39 +346,44 @@ def test_the_probes_find_what_is_here(tmp_path: Path, monkeypatch: pytest.Monkey
     assert facts.disks[0].free_bytes > 0
     assert facts.depot_problem
     assert facts.ca_problem
-    said = [
+    descriptions = [
         finding.description
         for finding in run_checks(facts)
         if finding.level is FindingLevel.BAD and finding.check == "keys"
     ]
-    assert any("acme-20260101000000.sig.key" in what for what in said)
+    assert any("acme-20260101000000.sig.key" in description for description in descriptions)
 
 
-def test_a_disk_without_inodes_is_helped_by_looking_at_inodes() -> None:
-    """Removing large packages frees bytes, of which there are enough."""
-    (found,) = [
+def test_inode_shortage_suggests_checking_inodes() -> None:
+    """Removing large packages would not help, because there is enough free space."""
+    (disk_finding,) = [
         finding
-        for finding in run_checks(replace(WELL, **disk(free_inodes=5)))
+        for finding in run_checks(replace(HEALTHY_HOST, **with_disk(free_inodes=5)))
         if finding.check == "disk"
     ]
-    assert found.fix.startswith("df -i /")
+    assert disk_finding.fix.startswith("df -i /")
 
 
 def test_missing_inodes_are_not_blamed_for_another_full_disk() -> None:
-    disks = (replace(WELL.disks[0], free_inodes=5), replace(WELL.disks[0], free_bytes=1))
-    findings = [item for item in run_checks(replace(WELL, disks=disks)) if item.check == "disk"]
+    disks = (
+        replace(HEALTHY_HOST.disks[0], free_inodes=5),
+        replace(HEALTHY_HOST.disks[0], free_bytes=1),
+    )
+    findings = [
+        item for item in run_checks(replace(HEALTHY_HOST, disks=disks)) if item.check == "disk"
+    ]
     assert ["without free inodes" in str(finding) for finding in findings] == [True, False]
 
 
-def test_no_second_supervisor_is_advised_where_only_the_root_is_not_set(
+def test_supervisor_under_another_root_suggests_setting_stead_root(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """Its next command is the root of the one that runs."""
+    """Suggesting `stead sup run` would start a second supervisor."""
     monkeypatch.setattr(doctor_probes, "find_running_roots", lambda: ["/srv/stead"])
     monkeypatch.setattr(doctor_probes, "DEFAULT_ROOT", tmp_path)
-    found = run_checks(doctor_probes.collect_facts(Root(tmp_path), {}))
-    assert found[0].fix == "export STEAD_ROOT=/srv/stead"
-    assert "stead sup run" not in [finding.fix for finding in found]
+    findings = run_checks(doctor_probes.collect_facts(Root(tmp_path), {}))
+    assert findings[0].fix == "export STEAD_ROOT=/srv/stead"
+    assert "stead sup run" not in [finding.fix for finding in findings]
     assert (
         doctor_probes.collect_facts(
             Root(tmp_path), {"STEAD_ROOT": str(tmp_path)}
@@ -371,11 +392,11 @@ def test_no_second_supervisor_is_advised_where_only_the_root_is_not_set(
     )
 
 
-def test_what_is_found_is_broken_at_words_and_its_fix_is_not() -> None:
-    finding = run_checks(
-        replace(WELL, inaccessible_directories=("/srv/" + "a" * 40, "/srv/" + "b" * 40))
+def test_description_is_wrapped_but_the_fix_command_is_not() -> None:
+    findings = run_checks(
+        replace(HEALTHY_HOST, inaccessible_directories=("/srv/" + "a" * 40, "/srv/" + "b" * 40))
     )
-    (root,) = [each for each in finding if each.check == "root"]
+    (root,) = [finding for finding in findings if finding.check == "root"]
     lines = format_finding(root, 60)
     assert max(map(len, lines[:-1])) <= 60
     assert lines[-1].strip() == f"fix: {root.fix}"
@@ -383,7 +404,7 @@ def test_what_is_found_is_broken_at_words_and_its_fix_is_not() -> None:
 
 
 def test_directories_that_services_cannot_enter_are_found(tmp_path: Path) -> None:
-    """Above the root, the root itself, and below."""
+    """The probe checks the root, its parents and its subdirectories."""
     root = Root(tmp_path / "closed" / "root")
     root.pkgs.mkdir(parents=True)
     (tmp_path / "closed").chmod(0o700)
@@ -394,8 +415,8 @@ def test_directories_that_services_cannot_enter_are_found(tmp_path: Path) -> Non
     assert str(root.path) not in set(doctor_probes.find_inaccessible_directories(root))
 
 
-def test_time_zones_that_loaded_services_need_are_looked_up(tmp_path: Path) -> None:
-    """The distribution moves old names to another package; small containers have none."""
+def test_missing_time_zones_of_scheduled_jobs_are_detected(tmp_path: Path) -> None:
+    """Distributions package legacy zone names separately, and small containers have no zones."""
     root = Root(tmp_path / "root")
     specs = SpecDir(root.sup / "specs")
     for name, zone in (("ends", "Mars/Olympus"), ("works", "UTC")):
@@ -411,7 +432,7 @@ def test_time_zones_that_loaded_services_need_are_looked_up(tmp_path: Path) -> N
     )
 
 
-def test_who_listens_at_a_port_is_named() -> None:
+def test_owner_of_a_listening_port_is_identified() -> None:
     with socket.socket() as listening:
         listening.bind(("127.0.0.1", 0))
         listening.listen(1)
@@ -422,7 +443,7 @@ def test_who_listens_at_a_port_is_named() -> None:
 
 
 @pytest.mark.parametrize(
-    ("cmdline", "shown"),
+    ("cmdline", "expected"),
     [
         (b"/usr/sbin/nginx\0-g\0daemon off;\0", "nginx daemon off;"),
         (b"/opt/bin/python3\0-P\0-m\0supervisor.run\0--root=/hab\0", "supervisor.run"),
@@ -431,46 +452,47 @@ def test_who_listens_at_a_port_is_named() -> None:
         (b"", "?"),
     ],
 )
-def test_a_process_is_named_as_people_know_it(cmdline: bytes, shown: str) -> None:
-    assert doctor_probes.shorten_command(cmdline) == shown
+def test_command_line_is_shortened_to_a_recognizable_name(cmdline: bytes, expected: str) -> None:
+    assert doctor_probes.shorten_command(cmdline) == expected
 
 
-def test_doctor_is_for_people_and_for_programs(
+def test_doctor_prints_json_or_text_and_exits_with_12_on_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Exit code 12 where something is bad; every finding in the JSON."""
     for name in ("STEAD_DEPOT_URL", "HAB_BLDR_URL", "SSL_CERT_FILE", "STEAD_RING"):
         monkeypatch.delenv(name, raising=False)
     root = tmp_path / "root"
     root.mkdir(mode=0o755)
     root.chmod(0o777)
-    done = CliRunner().invoke(doctor, ["--root", str(root), "--json"], standalone_mode=False)
-    assert done.return_value == 12
+    json_result = CliRunner().invoke(doctor, ["--root", str(root), "--json"], standalone_mode=False)
+    assert json_result.return_value == 12
     assert {"check": "root", "level": "bad"}.items() <= next(
-        row for row in json.loads(done.stdout) if row["check"] == "root"
+        row for row in json.loads(json_result.stdout) if row["check"] == "root"
     ).items()
-    people = CliRunner().invoke(doctor, ["--root", str(root), "-q"], standalone_mode=False)
-    assert f"fix: chmod o-w {root}" in people.stdout
-    assert "\nok " not in people.stdout
+    text_result = CliRunner().invoke(doctor, ["--root", str(root), "-q"], standalone_mode=False)
+    assert f"fix: chmod o-w {root}" in text_result.stdout
+    assert "\nok " not in text_result.stdout
 
 
 @pytest.mark.slow
-def test_doctor_names_the_services_that_run_as_root_for_want_of_a_user(tmp_path: Path) -> None:
-    """As their rows do: it asks the supervisor that runs."""
+def test_doctor_lists_services_that_run_as_root_because_their_user_is_missing(
+    tmp_path: Path,
+) -> None:
+    """The finding comes from the running supervisor and matches the notice in `svc status`."""
     root = Root(tmp_path / "root")
     lay_package(root, "t/web/1.0/20260101000000")
     with supervised(root, "--verify-period=0") as host:
         loaded = stead(root, "svc", "load", "t/web", "--wait", "30").stderr.splitlines()
         notice = host.row("web")["notice"]
-        found = json.loads(stead(root, "doctor", "--json").stdout)
-        said = [finding["what"] for finding in found if finding["check"] == "users"]
+        findings = json.loads(stead(root, "doctor", "--json").stdout)
+        descriptions = [finding["what"] for finding in findings if finding["check"] == "users"]
         assert bool(notice) == (os.geteuid() == 0 and not has_user("hab"))
         if notice:
-            assert said == [f"web {notice.partition('; create it')[0]}"]
-            assert loaded[0] == f"warning: web {notice}", "before anything runs as root"
+            assert descriptions == [f"web {notice.partition('; create it')[0]}"]
+            assert loaded[0] == f"warning: web {notice}", "the warning must come first"
             assert notice.endswith("create it: useradd --system --user-group hab")
         else:
-            assert said == []
+            assert descriptions == []
 
 
 def has_user(name: str) -> bool:

@@ -1,4 +1,4 @@
-"""What counts as drift, and when a file is given up."""
+"""Tests of drift repair, which restores installed or rendered files that were modified on disk."""
 
 from __future__ import annotations
 
@@ -23,54 +23,57 @@ from supervisor.monitoring.drift.rules import (
     exit_code,
 )
 
-CHANGED, MORE, UNSIGNED = (
+CHANGED, EXTRA, UNSIGNED = (
     Problem("bin/a", "has different content"),
     Problem("x.pyc", EXTRA_FILE_MESSAGE),
     Problem("FILES", NO_LIST_MESSAGE),
 )
 
 
-def test_a_package_is_installed_again_for_what_was_changed_and_not_for_what_came_in_addition() -> (
-    None
-):
-    """Byte code that an interpreter wrote is no reason to replace a package every five minutes."""
+def test_modified_files_require_a_reinstall_but_extra_files_do_not() -> None:
+    """Bytecode that an interpreter writes must not trigger a reinstall every five minutes."""
     assert (
-        classify_problems([CHANGED, MORE]).needs_reinstall,
-        classify_problems([CHANGED, MORE]).report_only,
-    ) == ((CHANGED,), (MORE,))
-    assert classify_problems([MORE]).needs_reinstall == ()
-    assert classify_problems([UNSIGNED]).needs_reinstall == (), "nothing to compare with"
+        classify_problems([CHANGED, EXTRA]).needs_reinstall,
+        classify_problems([CHANGED, EXTRA]).report_only,
+    ) == ((CHANGED,), (EXTRA,))
+    assert classify_problems([EXTRA]).needs_reinstall == ()
+    assert classify_problems([UNSIGNED]).needs_reinstall == (), (
+        "there is no file list to compare with"
+    )
     assert classify_problems(
         [Problem("FILES", "is not signed by an authorised key")]
     ).needs_reinstall
     assert classify_problems([]) == classify_problems(iter([]))
 
 
-def test_a_file_that_a_program_changes_again_is_its_own() -> None:
-    """Its former content was kept at the first repair."""
-    kept = Problem("bin/a.changed", EXTRA_FILE_MESSAGE)
-    assert classify_problems([CHANGED, kept]) == DriftVerdict(
-        (), (kept,), (Problem("bin/a", REWRITTEN_REASON),)
+def test_file_modified_again_after_a_repair_is_not_reinstalled() -> None:
+    """The `.changed` copy from the first repair shows that a program keeps rewriting the file."""
+    saved_copy = Problem("bin/a.changed", EXTRA_FILE_MESSAGE)
+    assert classify_problems([CHANGED, saved_copy]) == DriftVerdict(
+        (), (saved_copy,), (Problem("bin/a", REWRITTEN_REASON),)
     )
 
 
-def test_many_problems_are_told_as_the_first_and_a_number() -> None:
+def test_long_problem_list_is_truncated() -> None:
     assert describe_problems([CHANGED]) == "bin/a has different content"
     assert describe_problems([CHANGED] * 10).endswith("and 7 more")
 
 
-def test_a_file_that_its_service_writes_again_and_again_is_left_alone() -> None:
-    """Nobody wins a fight over a file; one that is quiet for once is forgiven."""
-    tries = RepairCounter()
+def test_repairs_stop_after_the_consecutive_limit() -> None:
+    """The counter resets when one check finds the file unchanged."""
+    counter = RepairCounter()
     for _ in range(MAX_CONSECUTIVE_REPAIRS):
-        assert tries.filter_repairable("web", ["config/a", "config/b"]) == {"config/a", "config/b"}
-        tries.record_repairs("web", ["config/a", "config/b"], ["config/a", "config/b"])
-    assert tries.filter_repairable("web", ["config/a"]) == set()
-    assert tries.filter_repairable("db", ["config/a"]) == {"config/a"}
-    tries.record_repairs("web", [], ["config/b"])
-    assert tries.filter_repairable("web", ["config/a", "config/b"]) == {"config/a"}
-    tries.forget("web")
-    assert tries.filter_repairable("web", ["config/b"]) == {"config/b"}
+        assert counter.filter_repairable("web", ["config/a", "config/b"]) == {
+            "config/a",
+            "config/b",
+        }
+        counter.record_repairs("web", ["config/a", "config/b"], ["config/a", "config/b"])
+    assert counter.filter_repairable("web", ["config/a"]) == set()
+    assert counter.filter_repairable("db", ["config/a"]) == {"config/a"}
+    counter.record_repairs("web", [], ["config/b"])
+    assert counter.filter_repairable("web", ["config/a", "config/b"]) == {"config/a"}
+    counter.forget("web")
+    assert counter.filter_repairable("web", ["config/b"]) == {"config/b"}
 
 
 @pytest.mark.parametrize(
@@ -81,7 +84,7 @@ def test_a_file_that_its_service_writes_again_and_again_is_left_alone() -> None:
         ([RepairOutcome.REPAIRED, RepairOutcome.NOT_REPAIRED], 12),
     ],
 )
-def test_only_what_is_left_as_it_should_not_be_is_an_exit_code(
+def test_only_unrepaired_drift_causes_a_nonzero_exit_code(
     outcomes: list[RepairOutcome], code: int
 ) -> None:
     findings = [
@@ -97,7 +100,7 @@ def test_only_what_is_left_as_it_should_not_be_is_an_exit_code(
     )
 
 
-def test_a_look_has_a_budget_and_ends_when_nobody_wants_it_any_more() -> None:
+def test_hashing_budget_can_be_exhausted_or_cancelled() -> None:
     budget = HashingBudget(100, share=1.0)
     budget.throttle(60)
     assert not budget.is_exhausted
@@ -109,18 +112,17 @@ def test_a_look_has_a_budget_and_ends_when_nobody_wants_it_any_more() -> None:
         budget.throttle(1)
 
 
-def test_work_aside_gives_its_result_or_its_error() -> None:
-    """In a thread of its own, which nobody waits for when the loop ends."""
+def test_run_in_thread_returns_the_result_or_raises_the_error() -> None:
 
-    async def story() -> tuple[bool, str]:
-        inside = await run_in_thread(
+    async def run_both() -> tuple[bool, str]:
+        ran_in_thread = await run_in_thread(
             lambda: threading.current_thread() is not threading.main_thread(), name="inside"
         )
         try:
             await run_in_thread(lambda: 1 // 0, name="wrong")
         except ZeroDivisionError as error:
-            return inside, str(error)
-        return inside, ""
+            return ran_in_thread, str(error)
+        return ran_in_thread, ""
 
-    inside, said = asyncio.run(story())
-    assert (inside, "division" in said) == (True, True)
+    ran_in_thread, message = asyncio.run(run_both())
+    assert (ran_in_thread, "division" in message) == (True, True)

@@ -1,4 +1,7 @@
-"""From a configuration to a form, and from what was typed to a change."""
+"""Tests of building a web form from a configuration, and of turning user input into an edit.
+
+`***` is the placeholder for a redacted value.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from supervisor.monitoring.fleet.config_form import (
     format_config,
 )
 
-DECLARED = {
+PROPERTIES = {
     "port": {"type": "integer", "minimum": 1, "description": "Where it listens"},
     "level": {"enum": ["info", "debug"]},
     "cache": {"type": "boolean"},
@@ -39,7 +42,7 @@ DECLARED = {
     "tls": {"secret": True, "properties": {"key": {"type": "string"}}},
     "token": {"type": "string"},
 }
-SHOWN: dict[str, Any] = {
+REDACTED_CONFIG: dict[str, Any] = {
     "port": 80,
     "level": "info",
     "word": "10",
@@ -51,13 +54,15 @@ SHOWN: dict[str, Any] = {
     "odd.key": "***",
 }
 FIELDS = build_form_fields(
-    Schema.load(json.dumps({"properties": DECLARED}), thing="schema").document, SHOWN
+    Schema.load(json.dumps({"properties": PROPERTIES}), thing="schema").document, REDACTED_CONFIG
 )
-OWN = ["port", "db.url", "db.password"]
+APPLIED_KEYS = ["port", "db.url", "db.password"]
 
 
 def test_each_value_gets_the_field_for_its_type() -> None:
-    assert {each.key: (each.kind, each.text, each.hidden, each.choices) for each in FIELDS} == {
+    assert {
+        field.key: (field.kind, field.text, field.hidden, field.choices) for field in FIELDS
+    } == {
         "port": ("toml", "80", False, []),
         "level": ("choice", '"info"', False, ['"info"', '"debug"']),
         "cache": ("choice", "", False, ["true", "false", ""]),
@@ -74,8 +79,8 @@ def test_each_value_gets_the_field_for_its_type() -> None:
     assert (FIELDS[0].description, FIELDS[0].rules) == ("Where it listens", "integer, at least 1")
 
 
-def test_typed_fields_get_their_types_and_nothing_else_is_sent() -> None:
-    typed = {
+def test_input_is_converted_to_the_field_type_and_unknown_fields_are_ignored() -> None:
+    inputs = {
         "word": "11",
         "cache": "true",
         "db.password": "new",
@@ -84,7 +89,7 @@ def test_typed_fields_get_their_types_and_nothing_else_is_sent() -> None:
         "unknown": "1",
     }
     values = {"word": "11", "cache": True, "db": {"password": "new"}, "odd.key": 7}
-    assert build_edit_from_fields(FIELDS, typed, ["db.url"], OWN) == ConfigEdit(
+    assert build_edit_from_fields(FIELDS, inputs, ["db.url"], APPLIED_KEYS) == ConfigEdit(
         values=values, unset=["db.url", "port"]
     )
 
@@ -100,19 +105,19 @@ def test_typed_fields_get_their_types_and_nothing_else_is_sent() -> None:
         ("level", "", "comes from the package"),
     ],
 )
-def test_a_field_that_would_do_harm_is_refused_by_its_name(key: str, text: str, cause: str) -> None:
+def test_invalid_input_is_rejected_with_the_field_name(key: str, text: str, cause: str) -> None:
     with pytest.raises(FormatError, match=f"{key}: .*{cause}"):
-        build_edit_from_fields(FIELDS, {key: text}, [], OWN)
+        build_edit_from_fields(FIELDS, {key: text}, [], APPLIED_KEYS)
 
 
-def test_of_a_text_only_the_changed_keys_are_sent() -> None:
-    text = format_config(SHOWN)
-    assert not build_edit_from_text(SHOWN, f"# a comment\n{text}", OWN)
-    assert build_edit_from_text(SHOWN, text.replace("port = 80", "new = 1"), OWN) == ConfigEdit(
-        values={"new": 1}, unset=["port"]
-    )
+def test_toml_editor_sends_only_changed_keys() -> None:
+    text = format_config(REDACTED_CONFIG)
+    assert not build_edit_from_text(REDACTED_CONFIG, f"# a comment\n{text}", APPLIED_KEYS)
+    assert build_edit_from_text(
+        REDACTED_CONFIG, text.replace("port = 80", "new = 1"), APPLIED_KEYS
+    ) == ConfigEdit(values={"new": 1}, unset=["port"])
     with pytest.raises(FormatError, match=r"db\.pass: contains \*\*\*"):
-        build_edit_from_text(SHOWN, text.replace("password =", "pass ="), OWN)
+        build_edit_from_text(REDACTED_CONFIG, text.replace("password =", "pass ="), APPLIED_KEYS)
 
 
 @pytest.mark.parametrize(
@@ -140,7 +145,7 @@ def test_a_table_can_be_emptied_or_replaced(
         ({"anyOf": [{"pattern": "^[0-9]+s$"}, {"enum": ["auto"]}]}, []),
     ],
 )
-def test_choices_are_all_the_permitted_values_or_none(
+def test_choices_are_offered_only_if_they_cover_all_valid_values(
     declared: dict[str, Any], choices: list[str]
 ) -> None:
     (field,) = build_form_fields(
@@ -159,7 +164,7 @@ def test_choices_are_all_the_permitted_values_or_none(
         ({"db": 1}, "[db]"),
     ],
 )
-def test_what_is_stored_is_what_was_typed(before: dict[str, Any], text: str) -> None:
+def test_applying_the_edit_yields_the_submitted_toml(before: dict[str, Any], text: str) -> None:
     edit = build_edit_from_text(before, text, [*map(dotted, flatten_leaves(before))])
     assert remove_keys(
         merge(before, edit.values), (*edit.unset,), ServiceGroup.parse("a.b")

@@ -1,4 +1,4 @@
-"""Groups of the ring at a glance: what needs an operator, and which release waits for approval."""
+"""Tests of the dashboard's summary of a service group: its status and pending approvals."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from supervisor.monitoring.fleet.service_level import StatusLevel
 from tests.support.ring.records import ME, PEER, member
 from tests.support.rollouts.situations import CHANGE
 
-HEAD = "t/web/2.0/20260201000000"
-POLLS = replace(
+LATEST_RELEASE = "t/web/2.0/20260201000000"
+AWAITING_APPROVAL = replace(
     member(PEER, state="ready", health="healthy"),
-    channel_head=HEAD,
+    channel_head=LATEST_RELEASE,
     update_blocked_reason="it waits for a person",
     followed_channel="stable",
     policy=Policy(approve=True),
@@ -31,43 +31,52 @@ POLLS = replace(
 
 
 def test_a_release_waits_for_approval_until_it_runs_or_fails() -> None:
-    found = find_pending_release([member(ME), POLLS], None)
-    assert found is not None
-    assert (found.release, found.channel, found.member_id) == (HEAD, "stable", PEER.id.hex())
-    assert find_pending_release([replace(POLLS, policy=Policy())], None) is None, (
-        "nobody has to approve it"
+    pending = find_pending_release([member(ME), AWAITING_APPROVAL], None)
+    assert pending is not None
+    assert (pending.release, pending.channel, pending.member_id) == (
+        LATEST_RELEASE,
+        "stable",
+        PEER.id.hex(),
     )
-    assert find_pending_release([replace(POLLS, host_health=MemberHealth.DEAD)], None) is None
-    assert find_pending_release([POLLS], CHANGE) is None, "a rollout is under way"
+    assert find_pending_release([replace(AWAITING_APPROVAL, policy=Policy())], None) is None, (
+        "the policy requires no approval"
+    )
+    assert (
+        find_pending_release([replace(AWAITING_APPROVAL, host_health=MemberHealth.DEAD)], None)
+        is None
+    )
+    assert find_pending_release([AWAITING_APPROVAL], CHANGE) is None, "a rollout is under way"
     ended = CHANGE.with_result(Result.DONE, [])
-    assert find_pending_release([POLLS], ended) is not None
+    assert find_pending_release([AWAITING_APPROVAL], ended) is not None
     failed = replace(
-        ended, quarantine=(QuarantinedRelease(Ident.parse_full(HEAD), "it crashed", 0.0),)
+        ended, quarantine=(QuarantinedRelease(Ident.parse_full(LATEST_RELEASE), "it crashed", 0.0),)
     )
-    assert find_pending_release([POLLS], failed) is None
+    assert find_pending_release([AWAITING_APPROVAL], failed) is None
 
 
-def test_a_group_is_as_well_as_its_worst_member_and_its_rollout() -> None:
-    well = member(ME, state="ready", health="healthy")
+def test_group_level_is_the_worst_of_its_members_and_rollout() -> None:
+    healthy = member(ME, state="ready", health="healthy")
     status = RolloutSummary(
         group="web.default", members=1, serving=1, result="done", to="", blocked_by=None, reason=""
     )
-    assert build_group_line(status, [well], None).level is StatusLevel.WELL
+    assert build_group_line(status, [healthy], None).level is StatusLevel.WELL
     assert (
-        build_group_line(status, [well, replace(well, state="starting", failing=True)], None).level
+        build_group_line(
+            status, [healthy, replace(healthy, state="starting", failing=True)], None
+        ).level
         is StatusLevel.FAILED
     )
-    assert build_group_line(status, [POLLS], None).level is StatusLevel.PENDING
+    assert build_group_line(status, [AWAITING_APPROVAL], None).level is StatusLevel.PENDING
     assert (
-        build_group_line(structs.replace(status, result="halted"), [well], None).level
+        build_group_line(structs.replace(status, result="halted"), [healthy], None).level
         is StatusLevel.FAILED
     )
-    assert build_group_line(status, [well, POLLS], None).releases == [
-        (shorten_release(str(well.pkg), "web.default"), 2)
+    assert build_group_line(status, [healthy, AWAITING_APPROVAL], None).releases == [
+        (shorten_release(str(healthy.pkg), "web.default"), 2)
     ]
 
 
-def test_a_release_is_shortened_only_where_its_group_says_the_rest() -> None:
-    assert shorten_release(HEAD, "web.default") == "2.0/20260201000000"
-    assert shorten_release(HEAD, "shop.default") == HEAD
+def test_release_is_shortened_only_if_the_group_has_the_package_name() -> None:
+    assert shorten_release(LATEST_RELEASE, "web.default") == "2.0/20260201000000"
+    assert shorten_release(LATEST_RELEASE, "shop.default") == LATEST_RELEASE
     assert shorten_release("configuration 3", "web.default") == "configuration 3"

@@ -1,4 +1,4 @@
-"""The incidents on the pages: one line for each group, with the page that helps."""
+"""Tests of the dashboard's incident list, which has one line per service group."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from supervisor.model.spec.spec import ServiceGroup
 from tests.support.ring.records import ME, PEER, THIRD, member
 
 
-def test_the_worst_comes_first_and_each_leads_to_a_page_that_exists() -> None:
+def test_incidents_are_sorted_by_severity_and_link_to_their_pages() -> None:
     crashes = {"serving": False, "state": "crash-looping", "failing": True}
     census = build_census(
         [

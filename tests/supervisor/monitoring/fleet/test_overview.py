@@ -1,4 +1,7 @@
-"""Hosts and services at a glance, from what one member knows."""
+"""Tests of the dashboard's overview of hosts and services.
+
+The overview is built from the census, which lists the members of every service group.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +29,8 @@ from tests.support.ring.records import ME, PEER, THIRD, member
 NAMES = {ME.id.hex(): "web-1", PEER.id.hex(): "web-2", THIRD.id.hex(): "db-1"}
 
 
-def host(key: MemberKey, health: MemberHealth = MemberHealth.ALIVE) -> RingMember:
-    said = announce(
+def make_host(key: MemberKey, health: MemberHealth = MemberHealth.ALIVE) -> RingMember:
+    announcement = announce(
         key,
         ring=bytes(8),
         generation=1,
@@ -37,67 +40,73 @@ def host(key: MemberKey, health: MemberHealth = MemberHealth.ALIVE) -> RingMembe
         port=9638,
         name=NAMES[key.id.hex()],
     )
-    return RingMember(key.id, said, health, 0)
+    return RingMember(key.id, announcement, health, 0)
 
 
-def zone(identity: str) -> Sys | None:
+def get_system_info(member_id: str) -> Sys | None:
     return Sys(
         version="1",
-        member_id=identity,
+        member_id=member_id,
         ip="",
         hostname="",
-        zone="a" if NAMES[identity].startswith("web") else "b",
+        zone="a" if NAMES[member_id].startswith("web") else "b",
     )
 
 
-def test_hosts_with_problems_come_first_and_none_is_forgotten() -> None:
+def test_failing_hosts_are_listed_first_and_counted() -> None:
     census = build_census(
         [member(ME, state="ready", health="healthy"), member(PEER, state="backoff", serving=False)]
     )
-    found = summarize_hosts([host(ME), host(PEER), host(THIRD, MemberHealth.DEAD)], census, zone)
-    assert [(each.name, each.level, len(each.services)) for each in found] == [
+    summaries = summarize_hosts(
+        [make_host(ME), make_host(PEER), make_host(THIRD, MemberHealth.DEAD)],
+        census,
+        get_system_info,
+    )
+    assert [(summary.name, summary.level, len(summary.services)) for summary in summaries] == [
         ("db-1", StatusLevel.FAILED, 0),
         ("web-2", StatusLevel.FAILED, 1),
         ("web-1", StatusLevel.WELL, 1),
     ]
-    counted = compute_totals(found, census)
+    totals = compute_totals(summaries, census)
     assert (
-        counted.hosts,
-        counted.unreachable,
-        counted.services,
-        counted.failing,
-        counted.groups,
+        totals.hosts,
+        totals.unreachable,
+        totals.services,
+        totals.failing,
+        totals.groups,
     ) == (3, 1, 2, 1, 1)
     assert count_services(census) == (1, 1)
-    assert summarize_hosts([host(ME, MemberHealth.DEPARTED)], census, zone) == []
+    assert summarize_hosts([make_host(ME, MemberHealth.DEPARTED)], census, get_system_info) == []
 
 
-def test_a_job_stands_for_its_process_and_fails_its_host() -> None:
-    runs = member(ME, state="ready")
+def test_failed_job_replaces_its_process_and_marks_the_host_as_failed() -> None:
+    process = member(ME, state="ready")
     job = JobReport(
-        group=runs.group,
-        release=runs.pkg,
+        group=process.group,
+        release=process.pkg,
         schedule="daily",
         failure=ServiceFailure(reason="exit code 1", since=1),
     )
-    (found,) = summarize_hosts([host(ME)], build_census([runs]), zone, lambda _: [job])
-    assert (found.level, [each.state for each in found.services]) == (
+    (summary,) = summarize_hosts(
+        [make_host(ME)], build_census([process]), get_system_info, lambda _: [job]
+    )
+    assert (summary.level, [service.state for service in summary.services]) == (
         StatusLevel.FAILED,
         ["failed"],
     )
 
 
-def test_leaving_out_members_that_are_well_changes_no_incident() -> None:
-    well = [member(key, state="ready", health="healthy") for key in (ME, PEER, THIRD)]
-    assert len(collapse_healthy_members(build_census(well)).members(well[0].group)) == 1
+def test_collapsing_healthy_members_does_not_change_incidents() -> None:
+    healthy = [member(key, state="ready", health="healthy") for key in (ME, PEER, THIRD)]
+    assert len(collapse_healthy_members(build_census(healthy)).members(healthy[0].group)) == 1
     states = [
         [
-            each,
-            replace(each, failure=ServiceFailure(reason="500", since=1)),
-            replace(each, state="crash-looping", serving=False),
-            replace(each, host_health=MemberHealth.DEAD),
+            instance,
+            replace(instance, failure=ServiceFailure(reason="500", since=1)),
+            replace(instance, state="crash-looping", serving=False),
+            replace(instance, host_health=MemberHealth.DEAD),
         ]
-        for each in well
+        for instance in healthy
     ]
     for members in product(*states):
         census = build_census(members)
@@ -106,20 +115,22 @@ def test_leaving_out_members_that_are_well_changes_no_incident() -> None:
         ) == build_incident_lines(census, [], {}, 9)
 
 
-def test_a_filter_finds_by_words_zone_and_need() -> None:
+def test_hosts_are_filtered_by_text_zone_and_attention_flag() -> None:
     census = build_census([member(ME, state="ready"), member(PEER, "cache", state="ready")])
-    found = summarize_hosts(map(host, (ME, PEER, THIRD)), census, zone)
-    for chosen, names in {
+    summaries = summarize_hosts(map(make_host, (ME, PEER, THIRD)), census, get_system_info)
+    for host_filter, names in {
         HostFilter(): ["db-1", "web-1", "web-2"],
         HostFilter(text="WEB"): ["web-1", "web-2"],
         HostFilter(text="cache 1.0"): ["web-2"],
         HostFilter(zone="b"): ["db-1"],
         HostFilter(needs_attention=True): [],
     }.items():
-        assert sorted(each.name for each in found if chosen.matches(each)) == names
+        assert (
+            sorted(summary.name for summary in summaries if host_filter.matches(summary)) == names
+        )
 
 
-def test_a_service_is_judged_by_what_its_host_says() -> None:
+def test_service_level_follows_its_published_state() -> None:
     base = member(state="ready", health="healthy")
     for change, level in {
         (): StatusLevel.WELL,

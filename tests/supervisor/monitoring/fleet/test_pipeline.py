@@ -1,4 +1,6 @@
-"""The way of a package's releases: what the depot knows, joined with what the ring runs."""
+"""Tests of the release pipeline view, which joins published releases with the hosts that run
+them.
+"""
 
 from __future__ import annotations
 
@@ -30,34 +32,38 @@ STABLE = PipelineChannel(
 )
 
 
-def test_services_of_all_groups_are_found_with_the_time_of_their_state() -> None:
-    here = replace(member(ME, hostname="a"), state="ready", health="unhealthy", state_changed_at=60)
-    there = replace(member(PEER, hostname="b"), state="ready", host_health=MemberHealth.DEAD)
-    found = list_running_releases(
-        build_census([there, here, member(PEER, "db")]), Ident("t", "web"), format_timestamp
+def test_running_releases_are_listed_with_their_state_and_its_timestamp() -> None:
+    local = replace(
+        member(ME, hostname="a"), state="ready", health="unhealthy", state_changed_at=60
     )
-    assert [(row.host, row.state, row.since, row.reachable) for row in found] == [
+    remote = replace(member(PEER, hostname="b"), state="ready", host_health=MemberHealth.DEAD)
+    rows = list_running_releases(
+        build_census([remote, local, member(PEER, "db")]), Ident("t", "web"), format_timestamp
+    )
+    assert [(row.host, row.state, row.since, row.reachable) for row in rows] == [
         ("a", "unhealthy", "1970-01-01T00:01:00Z", True),
         ("b", "ready", None, False),
     ]
 
 
-def service(release: str, host: str, **more: Any) -> RunningRelease:
-    said = {
+def make_running(release: str, host: str, **overrides: Any) -> RunningRelease:
+    defaults = {
         "group": "web.default",
         "state": "ready",
         "since": "2026-02-02T00:00:00Z",
         "reachable": True,
     }
-    return RunningRelease(release, host=host, member=host, **(said | more))
+    return RunningRelease(release, host=host, member=host, **(defaults | overrides))
 
 
-def test_each_release_has_its_hosts_and_one_that_runs_is_never_left_out() -> None:
+def test_merged_releases_list_their_hosts_and_include_unpublished_running_ones() -> None:
     rows = merge_releases(
         [PipelineRelease(package=NEW, tests="passed", channels=[STABLE])],
-        [service(OLD, "a"), service(NEW, "b")],
+        [make_running(OLD, "a"), make_running(NEW, "b")],
     )
-    assert [(row.package, row.tests, [each.host for each in row.hosts]) for row in rows] == [
+    assert [
+        (row.package, row.tests, [instance.host for instance in row.hosts]) for row in rows
+    ] == [
         (NEW, "passed", ["b"]),
         (OLD, None, ["a"]),
     ]
@@ -67,11 +73,11 @@ def test_each_release_has_its_hosts_and_one_that_runs_is_never_left_out() -> Non
     ] == [NEW, OLD]
 
 
-def test_a_row_for_people() -> None:
-    hosts = [service(NEW, name) for name in "abcd"]
+def test_release_row_is_formatted_for_display() -> None:
+    hosts = [make_running(NEW, name) for name in "abcd"]
     hosts += [
-        service(NEW, "e", state="crash-looping", since="2026-02-03T01:02:03Z"),
-        service(NEW, "f", reachable=False),
+        make_running(NEW, "e", state="crash-looping", since="2026-02-03T01:02:03Z"),
+        make_running(NEW, "f", reachable=False),
     ]
     (row,) = merge_releases(
         [
@@ -99,6 +105,8 @@ def test_a_row_for_people() -> None:
     }
 
 
-def test_several_instances_of_a_host_have_their_names() -> None:
-    (row,) = merge_releases([], [service(NEW, "a"), service(NEW, "a", group="second.default")])
+def test_multiple_instances_on_one_host_are_labeled() -> None:
+    (row,) = merge_releases(
+        [], [make_running(NEW, "a"), make_running(NEW, "a", group="second.default")]
+    )
     assert format_release_row(row)["runs on"] == "a, a (second): ready since 2026-02-02 00:00"

@@ -1,4 +1,4 @@
-"""Problems of certificates and projects are notified. The tests run in virtual time."""
+"""Tests of notifications about certificate, backup and project problems, in virtual time."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 pytestmark = pytest.mark.slow
 
 
-class Watched:
+class MonitoredHost:
     """A host with the service `web`, and the notifications that it sends."""
 
     host: Simulated
@@ -55,13 +55,13 @@ class Watched:
         self._events += events
         return list(events), None
 
-    def notified(self, seconds: float = 100) -> list[str]:
-        """Return the messages that are sent until this time has passed."""
+    def collect_messages(self, seconds: float = 100) -> list[str]:
+        """Advance the clock and return the messages sent since the previous call."""
         self.host.wait(seconds)
         events, self._events = self._events, []
         return [f"{event.kind}: {describe_event(event)}" for event in events]
 
-    def store(self, name: str, **fields: Any) -> None:
+    def write_project_file(self, name: str, **fields: Any) -> None:
         """Write a file of the project `web`."""
         (self.root.path / "projects/web").mkdir(parents=True, exist_ok=True)
         (self.root.path / "projects/web" / name).write_text(json.dumps(fields))
@@ -72,58 +72,58 @@ class Watched:
 
 
 @pytest.fixture
-def watched(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Watched]:
+def monitor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MonitoredHost]:
     monkeypatch.setattr(finding_watch, "TRANSIENT_DELAY_S", 200.0)
-    watched = Watched(Root(tmp_path))
+    monitor = MonitoredHost(Root(tmp_path))
     exports = {"EXPORTS": "port=port\n"}
     lay_package(
-        watched.root,
+        monitor.root,
         "t/web/1.0/20260101000000",
         files={"default.toml": f"port = 8080\n{DEFAULT}"},
         metafiles=exports,
     )
     parts = [
         SymptomWatch,
-        lambda host: CertificateKeeper(host, watched.authority.begin),
-        lambda host: Notifier(host, host.rollouts, "test", watched.send),
+        lambda host: CertificateKeeper(host, monitor.authority.begin),
+        lambda host: Notifier(host, host.rollouts, "test", monitor.send),
     ]
-    with simulated(watched.root, in_ring=True, parts=parts) as watched.host:
-        watched.host.load("t/web")
-        yield watched
+    with simulated(monitor.root, in_ring=True, parts=parts) as monitor.host:
+        monitor.host.load("t/web")
+        yield monitor
 
 
-def test_a_failed_renewal_is_notified_and_resolved(watched: Watched) -> None:
-    typed(watched.host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
-    typed(watched.host, "add", "web", NAME)
-    assert watched.notified() == []
-    watched.authority.errors = [WRONG]
-    typed(watched.host, "renew", "web", NAME, code=7)
-    (message,) = watched.notified()
+def test_a_failed_renewal_is_reported_and_resolved(monitor: MonitoredHost) -> None:
+    typed(monitor.host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
+    typed(monitor.host, "add", "web", NAME)
+    assert monitor.collect_messages() == []
+    monitor.authority.errors = [WRONG]
+    typed(monitor.host, "renew", "web", NAME, code=7)
+    (message,) = monitor.collect_messages()
     assert message.startswith(f"certificate problem: Certificate problem for {NAME}")
     assert f"NXDOMAIN. Next: point {NAME} to the hosts" in message
-    assert "certificate problem" in watched.host.stead("incident", "list").stdout
-    typed(watched.host, "renew", "web", NAME)
-    assert [message.partition(":")[0] for message in watched.notified()] == ["resolved"]
+    assert "certificate problem" in monitor.host.stead("incident", "list").stdout
+    typed(monitor.host, "renew", "web", NAME)
+    assert [message.partition(":")[0] for message in monitor.collect_messages()] == ["resolved"]
 
 
-def test_an_unreachable_authority_is_notified_only_if_it_stays_so(watched: Watched) -> None:
-    typed(watched.host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
-    watched.authority.errors = [{**WRONG, "type": "away"}] * 9
-    typed(watched.host, "add", "web", NAME, code=7)
-    assert watched.notified(150) == []
-    (message,) = watched.notified(150)
+def test_unreachable_ca_is_reported_only_if_the_outage_persists(monitor: MonitoredHost) -> None:
+    typed(monitor.host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
+    monitor.authority.errors = [{**WRONG, "type": "away"}] * 9
+    typed(monitor.host, "add", "web", NAME, code=7)
+    assert monitor.collect_messages(150) == []
+    (message,) = monitor.collect_messages(150)
     assert "has not been issued, and the last request failed: the CA is not responding" in message
 
 
-def test_a_supplied_certificate_is_notified_before_it_expires(
-    watched: Watched, tmp_path: Path
+def test_a_supplied_certificate_is_reported_before_it_expires(
+    monitor: MonitoredHost, tmp_path: Path
 ) -> None:
     key = new_key()
     (tmp_path / "key").write_bytes(key)
     for name, days in (("soon.example.com", 10), ("later.example.com", 60)):
         (tmp_path / "chain").write_bytes(certificate_for(name, key=key, days=days))
         typed(
-            watched.host,
+            monitor.host,
             "add",
             "web",
             name,
@@ -132,7 +132,7 @@ def test_a_supplied_certificate_is_notified_before_it_expires(
             "--key",
             str(tmp_path / "key"),
         )
-    (message,) = watched.notified()
+    (message,) = monitor.collect_messages()
     assert (
         "is not renewed automatically. Next: stead certificate add web.default 'soon.example.com' "
         "--chain" in message
@@ -144,72 +144,84 @@ def test_a_supplied_certificate_is_notified_before_it_expires(
     [(3, 3), (0, None), (0, 20)],
     ids=["overdue", "never tested", "tested long ago"],
 )
-def test_a_backup_problem_is_notified(
-    watched: Watched, saved_days: int, tested_days: int | None
+def test_a_backup_problem_is_reported(
+    monitor: MonitoredHost, saved_days: int, tested_days: int | None
 ) -> None:
     now = clock.wall()
-    watched.load("web-backup", cron="0 0 1 1 *" if not saved_days else "17 3 * * *", wait_s=0)
-    watched.store("record.json")
-    watched.store("backup.json", place="/b", since=now - 30 * DAY, saved=now, tested=now)
-    assert watched.notified() == []
+    monitor.load("web-backup", cron="0 0 1 1 *" if not saved_days else "17 3 * * *", wait_s=0)
+    monitor.write_project_file("record.json")
+    monitor.write_project_file(
+        "backup.json", place="/b", since=now - 30 * DAY, saved=now, tested=now
+    )
+    assert monitor.collect_messages() == []
     tested = 0 if tested_days is None else now - tested_days * DAY
-    watched.store(
+    monitor.write_project_file(
         "backup.json", place="/b", since=now - 30 * DAY, saved=now - saved_days * DAY, tested=tested
     )
-    (message,) = watched.notified()
+    (message,) = monitor.collect_messages()
     assert message.startswith("backup problem: The backups of web.default")
 
 
-def test_a_backup_that_is_dated_in_the_future_is_notified(watched: Watched) -> None:
-    watched.load("web-backup", cron="0 0 1 1 *", wait_s=0)
-    watched.store("record.json")
-    watched.store(
+def test_a_backup_that_is_dated_in_the_future_is_reported(monitor: MonitoredHost) -> None:
+    monitor.load("web-backup", cron="0 0 1 1 *", wait_s=0)
+    monitor.write_project_file("record.json")
+    monitor.write_project_file(
         "backup.json", place="/b", saved=clock.wall() + 200 * DAY, tested=clock.wall() + 200 * DAY
     )
-    (message,) = watched.notified()
+    (message,) = monitor.collect_messages()
     assert "is dated in the future" in message
 
 
-def test_a_backup_job_that_was_unloaded_is_notified(watched: Watched) -> None:
-    watched.store("record.json", backup_at="17 3 * * *")
-    watched.store("backup.json", place="/b", since=clock.wall())
-    (message,) = watched.notified(CHANGE_GRACE_S + 60)
+def test_a_backup_job_that_was_unloaded_is_reported(monitor: MonitoredHost) -> None:
+    monitor.write_project_file("record.json", backup_at="17 3 * * *")
+    monitor.write_project_file("backup.json", place="/b", since=clock.wall())
+    (message,) = monitor.collect_messages(CHANGE_GRACE_S + 60)
     assert "web-backup is not loaded" in message
 
 
-def test_backups_that_could_not_be_set_up_are_notified(watched: Watched) -> None:
-    owner = {"login": "web1", "member": watched.host.ask("sup status")["member_id"]}
-    watched.store("record.json", backup_at="17 3 * * *", data_host="id", hosts={"id": owner})
-    (message,) = watched.notified(CHANGE_GRACE_S + 60)
+def test_backups_that_could_not_be_set_up_are_reported(monitor: MonitoredHost) -> None:
+    owner = {"login": "web1", "member": monitor.host.ask("sup status")["member_id"]}
+    monitor.write_project_file(
+        "record.json", backup_at="17 3 * * *", data_host="id", hosts={"id": owner}
+    )
+    (message,) = monitor.collect_messages(CHANGE_GRACE_S + 60)
     assert "web-backup is not loaded" in message
 
 
-def test_a_failed_backup_job_is_notified_once(watched: Watched) -> None:
-    watched.host.does("web-backup", "run", fails(1))
-    watched.load("web-backup", every="1m", wait_s=0)
-    watched.host.until("it has failed", lambda: watched.host.row("web-backup")["last_run"])
-    watched.store("record.json")
-    watched.store("backup.json", place="/b", since=clock.wall(), problem="no space left")
-    assert [message.partition(":")[0] for message in watched.notified(200)] == ["job failed"]
+def test_a_failed_backup_job_is_reported_once(monitor: MonitoredHost) -> None:
+    monitor.host.does("web-backup", "run", fails(1))
+    monitor.load("web-backup", every="1m", wait_s=0)
+    monitor.host.until(
+        "the backup job has failed", lambda: monitor.host.row("web-backup")["last_run"]
+    )
+    monitor.write_project_file("record.json")
+    monitor.write_project_file(
+        "backup.json", place="/b", since=clock.wall(), problem="no space left"
+    )
+    assert [message.partition(":")[0] for message in monitor.collect_messages(200)] == [
+        "job failed"
+    ]
 
 
-def test_a_stopped_service_is_notified_unless_the_project_is_down(watched: Watched) -> None:
-    watched.load("web-redis")
-    watched.store("record.json")
-    watched.host.stead("svc", "restart", "web-redis")
-    assert watched.notified() == []
-    watched.host.stead("svc", "stop", "web-redis")
-    (message,) = watched.notified(CHANGE_GRACE_S + 60)
+def test_a_stopped_service_is_reported_unless_the_project_is_down(monitor: MonitoredHost) -> None:
+    monitor.load("web-redis")
+    monitor.write_project_file("record.json")
+    monitor.host.stead("svc", "restart", "web-redis")
+    assert monitor.collect_messages() == []
+    monitor.host.stead("svc", "stop", "web-redis")
+    (message,) = monitor.collect_messages(CHANGE_GRACE_S + 60)
     assert (message.partition(":")[0], "web-redis is down" in message) == ("degraded", True)
-    watched.host.stead("svc", "unload", "web")
-    assert [message.partition(":")[0] for message in watched.notified()] == ["resolved"]
+    monitor.host.stead("svc", "unload", "web")
+    assert [message.partition(":")[0] for message in monitor.collect_messages()] == ["resolved"]
 
 
-def test_a_backup_job_that_was_stopped_before_its_first_run_is_notified(watched: Watched) -> None:
-    watched.load("web-backup", cron="0 0 1 1 *", wait_s=0)
-    watched.store("record.json")
-    watched.host.stead("svc", "stop", "web-backup")
-    (message,) = watched.notified(CHANGE_GRACE_S + 60)
+def test_a_backup_job_that_was_stopped_before_its_first_run_is_reported(
+    monitor: MonitoredHost,
+) -> None:
+    monitor.load("web-backup", cron="0 0 1 1 *", wait_s=0)
+    monitor.write_project_file("record.json")
+    monitor.host.stead("svc", "stop", "web-backup")
+    (message,) = monitor.collect_messages(CHANGE_GRACE_S + 60)
     assert "web-backup is down: it was stopped. Next: stead up" in message
 
 
@@ -225,34 +237,34 @@ def test_a_backup_job_that_was_stopped_before_its_first_run_is_notified(watched:
         ({"certificates": "letsencrypt"}, "no certificate was requested for shop.example.org"),
     ],
 )
-def test_other_problems_of_a_project_are_notified(
-    watched: Watched, record: dict[str, Any], expected: str
+def test_other_problems_of_a_project_are_reported(
+    monitor: MonitoredHost, record: dict[str, Any], expected: str
 ) -> None:
-    watched.load("web-postgresql")
+    monitor.load("web-postgresql")
     assert (
-        watched.host.stead("config", "apply", "web", "web.domains=shop.example.org").returncode == 0
+        monitor.host.stead("config", "apply", "web", "web.domains=shop.example.org").returncode == 0
     )
-    watched.store("record.json", **record)
-    (message,) = watched.notified(CHANGE_GRACE_S + 60)
+    monitor.write_project_file("record.json", **record)
+    (message,) = monitor.collect_messages(CHANGE_GRACE_S + 60)
     assert expected in message
 
 
-def test_many_long_findings_fit_into_a_fact() -> None:
-    trouble = ServiceFailure(reason="é" * 1000, since=1)
-    signs = [
+def test_encoded_symptoms_stay_within_the_gossip_record_limit() -> None:
+    failure = ServiceFailure(reason="é" * 1000, since=1)
+    symptoms = [
         Symptom(
             kind=IncidentKind.CERTIFICATE,
             group="a.b",
             topic=f"{n}.test",
-            failure=trouble,
+            failure=failure,
             next_step="x" * 1000,
         )
         for n in range(200)
     ]
-    body = findings.encode_symptoms(signs, "h1")
+    body = findings.encode_symptoms(symptoms, "h1")
     assert len(body) <= RING_FACT_MAX
-    assert [sign.key for sign in findings.decode_symptoms(body, "h1")][:8] == [
-        sign.key for sign in signs[:8]
+    assert [symptom.key for symptom in findings.decode_symptoms(body, "h1")][:8] == [
+        symptom.key for symptom in symptoms[:8]
     ]
 
 
@@ -265,38 +277,44 @@ def test_many_long_findings_fit_into_a_fact() -> None:
     ],
 )
 def test_missing_isolation_is_a_failure_only_if_it_voids_a_restriction(
-    watched: Watched, monkeypatch: pytest.MonkeyPatch, rule: str, address: str, expected: object
+    monitor: MonitoredHost,
+    monkeypatch: pytest.MonkeyPatch,
+    rule: str,
+    address: str,
+    expected: object,
 ) -> None:
-    watched.load("web-server")
-    watched.host.stead("config", "apply", "web", "web.domains=shop.example.org")
+    monitor.load("web-server")
+    monitor.host.stead("config", "apply", "web", "web.domains=shop.example.org")
     table = "[sites.web]\n{} = '{}'\n".format(*rule.split("="))
-    watched.host.ask("config apply", group="web-server.default", body=table.encode())
+    monitor.host.ask("config apply", group="web-server.default", body=table.encode())
     listener = SimpleNamespace(port=8080, address=address)
     with monkeypatch.context() as patch:
         patch.setattr(sock_diag, "iter_sockets", lambda *_: [listener])
-        (symptom,) = check_protection(watched.host.inside, "web", Record())
+        (symptom,) = check_protection(monitor.host.inside, "web", Record())
     assert (symptom.topic, symptom.level) == expected
 
 
 @pytest.mark.parametrize("fault", ["", "not loaded", "frozen", "failing", "silent"])
-def test_an_archive_that_does_not_advance_is_notified_within_five_minutes(
-    watched: Watched, fault: str
+def test_an_archive_that_does_not_advance_is_reported_within_five_minutes(
+    monitor: MonitoredHost, fault: str
 ) -> None:
-    member_id = json.loads(watched.host.stead("ring", "status", "--json").stdout)["member"]
-    watched.load("web-backup", cron="0 0 1 1 *", wait_s=0)
+    member_id = json.loads(monitor.host.stead("ring", "status", "--json").stdout)["member"]
+    monitor.load("web-backup", cron="0 0 1 1 *", wait_s=0)
     if fault != "not loaded":
-        watched.load("web-archiver")
+        monitor.load("web-archiver")
     hosts = {"1": {"login": "me@web1", "member": member_id}}
     servers, started_at = {"postgresql": "t/postgresql"}, clock.wall()
-    watched.store("backup.json", place="/b", saved=started_at, tested=started_at)
-    watched.store("record.json", hosts=hosts, data_host="1", backup_at="@yearly", servers=servers)
-    watched.store(HEARTBEAT_FILE)
+    monitor.write_project_file("backup.json", place="/b", saved=started_at, tested=started_at)
+    monitor.write_project_file(
+        "record.json", hosts=hosts, data_host="1", backup_at="@yearly", servers=servers
+    )
+    monitor.write_project_file(HEARTBEAT_FILE)
     messages = []
     for _ in range(10):
         now_s = started_at if fault == "frozen" else clock.wall()
-        os.utime(watched.root.path / "projects/web" / HEARTBEAT_FILE, (now_s, now_s))
+        os.utime(monitor.root.path / "projects/web" / HEARTBEAT_FILE, (now_s, now_s))
         until = started_at if fault == "silent" else now_s
         problem = "the disk is full" if fault == "failing" else ""
-        watched.store("log.json", until=until, updated=now_s, problem=problem)
-        messages += watched.notified(30)
+        monitor.write_project_file("log.json", until=until, updated=now_s, problem=problem)
+        messages += monitor.collect_messages(30)
     assert [text.partition(":")[0] for text in messages] == (["backup problem"] if fault else [])

@@ -1,4 +1,4 @@
-"""A full disk, a lack of memory and a changed clock are incidents. In virtual time."""
+"""Tests of incidents for a full disk, low memory and clock jumps, in virtual time."""
 
 from __future__ import annotations
 
@@ -27,16 +27,18 @@ from tests.support.supervisor.real_supervisor import lay_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 
-def test_a_trouble_ends_at_twice_of_its_limit():
-    def full(free, size, *, was=False, inodes=None):
-        return bool(describe_low_disk("/", free=free, size=size, inodes=inodes, was_low=was))
+def test_low_resource_thresholds_have_hysteresis():
+    """A shortage is only resolved when twice the threshold is available."""
+
+    def is_full(free, size, *, was_low=False, inodes=None):
+        return bool(describe_low_disk("/", free=free, size=size, inodes=inodes, was_low=was_low))
 
     assert [
-        full(200 * MIB, 10 * GIB),
-        full(400 * MIB, 10 * GIB),
-        full(400 * MIB, 10 * GIB, was=True),
+        is_full(200 * MIB, 10 * GIB),
+        is_full(400 * MIB, 10 * GIB),
+        is_full(400 * MIB, 10 * GIB, was_low=True),
     ] == [True, False, True]
-    assert [full(2 * GIB, 1000 * GIB), full(5 * GIB, 10 * GIB, inodes=3)] == [False, True]
+    assert [is_full(2 * GIB, 1000 * GIB), is_full(5 * GIB, 10 * GIB, inodes=3)] == [False, True]
     assert (
         describe_low_memory(available=20 * MIB, size=GIB, was_low=False)
         == "20 MiB of 1 GiB are available"
@@ -44,7 +46,7 @@ def test_a_trouble_ends_at_twice_of_its_limit():
 
 
 @pytest.mark.slow
-def test_each_is_one_message_within_a_minute_and_can_be_silenced(tmp_path, monkeypatch):
+def test_host_problem_sends_one_message_within_a_minute_and_can_be_silenced(tmp_path, monkeypatch):
     sent, disk = (
         [],
         SimpleNamespace(f_bavail=10 * GIB, f_blocks=20 * GIB, f_frsize=1, f_files=0, f_flag=0),
@@ -54,10 +56,10 @@ def test_each_is_one_message_within_a_minute_and_can_be_silenced(tmp_path, monke
         sent.extend(map(describe_event, events))
         return list(events), None
 
-    def after_a_minute():
+    def collect_for_a_minute():
         host.wait(60)
-        found, sent[:] = sent[:], []
-        return found
+        messages, sent[:] = sent[:], []
+        return messages
 
     monkeypatch.setattr(os, "statvfs", lambda _: disk)
     monkeypatch.setattr(host_watch, "check_memory", lambda was_low: "")
@@ -67,21 +69,21 @@ def test_each_is_one_message_within_a_minute_and_can_be_silenced(tmp_path, monke
         simulated(Root(tmp_path), in_ring=True, parts=parts) as host,
         monkeypatch.context() as patch,
     ):
-        assert after_a_minute() == []
+        assert collect_for_a_minute() == []
         disk.f_bavail = MIB
-        (message,) = after_a_minute()
+        (message,) = collect_for_a_minute()
         assert "has 1 MiB of 20 GiB free. Next: stead --on " in message
         assert "disk full" in host.stead("incident", "list").stdout
         disk.f_bavail = 10 * GIB
-        assert ["no longer reported as full" in each for each in after_a_minute()] == [True]
-        made = host.stead("incident", "silence", "event=clock changed", "--for=1d").stderr
+        assert ["no longer reported as full" in text for text in collect_for_a_minute()] == [True]
+        silence_output = host.stead("incident", "silence", "event=clock changed", "--for=1d").stderr
         patch.setattr(clock, "wall", lambda wall=clock.wall: wall() - 600)
-        assert after_a_minute() == []
+        assert collect_for_a_minute() == []
         assert "clock changed, silenced" in host.stead("incident", "list").stdout
-        assert host.stead("incident", "unsilence", made.split()[-1]).returncode == 0
-        assert ["jumped back by 10 min" in each for each in after_a_minute()] == [True]
+        assert host.stead("incident", "unsilence", silence_output.split()[-1]).returncode == 0
+        assert ["jumped back by 10 min" in text for text in collect_for_a_minute()] == [True]
         patch.setattr(host_watch, "is_clock_synchronized", lambda: True)
-        assert ["no longer reported as wrong" in each for each in after_a_minute()] == [True]
+        assert ["no longer reported as wrong" in text for text in collect_for_a_minute()] == [True]
         assert host.stead("incident", "rules", "--repeat-interval=1m").returncode == 2
 
 
@@ -90,7 +92,7 @@ def test_each_is_one_message_within_a_minute_and_can_be_silenced(tmp_path, monke
     ("cause", "cause_code", "is_oom"),
     [("any wording", "oom", True), ("out of memory (limit 64 MiB)", "", True), ("", "", False)],
 )
-def test_an_oom_kill_is_recognized_by_its_code_or_by_the_text_of_an_old_holder(
+def test_oom_kill_is_recognized_by_its_code_or_by_legacy_text(
     tmp_path, monkeypatch, cause, cause_code, is_oom
 ):
     monkeypatch.setattr(host_watch, "check_memory", lambda was_low: "")
@@ -101,7 +103,7 @@ def test_an_oom_kill_is_recognized_by_its_code_or_by_the_text_of_an_old_holder(
     with simulated(Root(tmp_path), in_ring=True, parts=[HostWatch]) as host:
         host.load("t/web")
         host.exit("web", signal=9)
-        host.until("the trouble is published", lambda: host.member("web").failure)
+        host.until("the failure is published", lambda: host.member("web").failure)
         published = {"trouble": encode_failure(host.member("web").failure)}
         assert parse_failure(published, "fact").out_of_memory == is_oom
         host.wait(60)

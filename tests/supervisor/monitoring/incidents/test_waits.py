@@ -1,4 +1,8 @@
-"""Every wait names what it waits for, becomes an incident, and has a command that ends it."""
+"""Tests that a blocked restore, service or rollout becomes an incident and can be unblocked.
+
+The tests use a simulated AWS fleet, whose new hosts restore the cluster's state from a snapshot
+before they start services.
+"""
 
 import pytest
 
@@ -30,15 +34,17 @@ def replace_fleet(fleet, lifecycle_state):
     return fleet.add_hosts(2, load=False)
 
 
-def is_held(host):
+def is_awaiting_restore(host):
     return bool(host.inside.sync.hold_reason)
 
 
 def assert_restored(fleet, within_s):
     fleet.until(
-        "a host has restored", lambda: not all(map(is_held, fleet.hosts)), within_s=within_s
+        "a host has restored",
+        lambda: not all(map(is_awaiting_restore, fleet.hosts)),
+        within_s=within_s,
     )
-    for host in sorted(fleet.hosts, key=is_held):
+    for host in sorted(fleet.hosts, key=is_awaiting_restore):
         host.load("t/web", strategy="rolling")
     fleet.until_serving(word="saved")
 
@@ -62,7 +68,7 @@ def test_a_restore_does_not_wait_for_an_instance_that_has_never_been_in_service(
 def test_a_restore_waits_for_an_instance_in_service_until_it_is_forced(fleet):
     hosts = replace_fleet(fleet, "InService")
     fleet.wait(150)
-    assert all(map(is_held, hosts))
+    assert all(map(is_awaiting_restore, hosts))
     assert any(SILENT in incident["because"] for incident in list_incidents(hosts[0]))
     assert hosts[0].stead("ring", "snapshot", "restore").returncode == 7
     assert hosts[0].stead("ring", "snapshot", "restore", "--force").returncode == 0
@@ -70,14 +76,16 @@ def test_a_restore_waits_for_an_instance_in_service_until_it_is_forced(fleet):
 
 
 @pytest.mark.parametrize(
-    ("options", "outage", "way_out"),
+    ("options", "outage", "unblocking_options"),
     [
         ({"requires_ready": ["db"]}, "", ("--requires-ready", "")),
         ({"topology": "leader"}, "", ("--topology", "standalone")),
         ({"load_balancers": [BALANCER]}, "elbv2", ("--load-balancer", "")),
     ],
 )
-def test_a_long_wait_of_a_service_is_an_incident_until_it_ends(fleet, options, outage, way_out):
+def test_a_long_wait_of_a_service_is_an_incident_until_it_ends(
+    fleet, options, outage, unblocking_options
+):
     fleet.aws.outages.add(outage)
     fleet.load("t/web", **options)
     host = fleet.add_host()
@@ -90,24 +98,24 @@ def test_a_long_wait_of_a_service_is_an_incident_until_it_ends(fleet, options, o
         ("degraded", "stead.ring"),
     }
     assert REDACTED not in [row["because"] for row in list_incidents(host)]
-    assert host.stead("svc", "load", "--force", "t/web", *way_out).returncode == 0
+    assert host.stead("svc", "load", "--force", "t/web", *unblocking_options).returncode == 0
     fleet.until("the incidents end", lambda: not list_incidents(host), within_s=90)
 
 
 def test_a_halted_rollout_is_an_incident_until_it_is_aborted(fleet):
     fleet.load("t/web", strategy="rolling")
-    a, b = fleet.add_hosts(2)
+    survivor, lost_host = fleet.add_hosts(2)
     fleet.until_serving()
-    b.power_off()
-    a.apply("web.default", 1, 'word = "second"', wait_s=0)
+    lost_host.power_off()
+    survivor.apply("web.default", 1, 'word = "second"', wait_s=0)
 
     def is_reported():
-        return any(row.get("topic") == "rollout" for row in list_incidents(a))
+        return any(row.get("topic") == "rollout" for row in list_incidents(survivor))
 
     assert not is_reported()
     fleet.wait(630)
     assert is_reported()
-    assert a.stead("rollout", "abort", "web.default").returncode == 0
+    assert survivor.stead("rollout", "abort", "web.default").returncode == 0
     fleet.until("the incident ends", lambda: not is_reported(), within_s=60)
 
 

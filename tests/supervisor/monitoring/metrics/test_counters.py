@@ -1,4 +1,4 @@
-"""Counters of real processes, and the files of the web server."""
+"""Tests of reading process usage, host usage and the reverse proxy's request counters."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 from steadlib.limits import MIB
 from supervisor.monitoring.metrics.counters import UsageReader, read_host_usage, read_request_counts
 
-FAMILY = """
+FORKING_SCRIPT = """
 import os, sys, time
 if not os.fork():
     while time.process_time() < 0.1: pass
@@ -29,27 +29,27 @@ os.wait()
 
 
 @pytest.mark.slow
-def test_a_start_has_the_memory_of_its_children_and_the_time_of_those_that_have_ended() -> None:
+def test_usage_includes_memory_of_live_children_and_cpu_time_of_exited_ones() -> None:
     reader = UsageReader()
     with subprocess.Popen(
-        [sys.executable, "-S", "-c", FAMILY], stdin=subprocess.PIPE, stdout=subprocess.PIPE
-    ) as main:
-        assert main.stdout is not None
-        main.stdout.readline()
-        usage = reader.read({"start": main.pid})["start"]
+        [sys.executable, "-S", "-c", FORKING_SCRIPT], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        usage = reader.read({"start": process.pid})["start"]
     assert usage.cpu_s >= 0.08
     assert 30 * MIB < usage.memory < 60 * MIB
-    assert reader.read({"start": main.pid}) == {}
+    assert reader.read({"start": process.pid}) == {}
 
 
-def test_a_host_uses_a_part_of_what_it_has(tmp_path: Path) -> None:
+def test_host_usage_is_below_capacity(tmp_path: Path) -> None:
     used, capacity = read_host_usage(tmp_path)
     assert 0 < used["memory"] < capacity["memory"]
     assert used["disk"] < capacity["disk"]
     assert "disk" not in read_host_usage(tmp_path / "missing")[0]
 
 
-def test_only_counts_are_read_from_the_folder_of_a_web_server(tmp_path: Path) -> None:
+def test_malformed_request_counter_files_are_ignored(tmp_path: Path) -> None:
     counts = {"requests": 3, "errors": 1, "waited_us": 500_000}
     groups = {
         "shop.default": counts,

@@ -1,4 +1,4 @@
-"""A supervisor in virtual time samples its services, and `stead figures` shows them."""
+"""Tests of metrics sampling and of `stead figures`, which prints the metrics, in virtual time."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.support.supervisor.real_supervisor import lay_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 
-def test_restarts_are_counted_and_kept_over_the_end_of_the_supervisor(tmp_path: Path) -> None:
+def test_restart_count_survives_a_supervisor_restart(tmp_path: Path) -> None:
     root = Root(tmp_path)
     lay_package(root, "t/web/1.0/20260101000000")
     with simulated(root, parts=[lambda host: host.parts[Sampler]]) as host:
@@ -22,8 +22,11 @@ def test_restarts_are_counted_and_kept_over_the_end_of_the_supervisor(tmp_path: 
         host.wait(61)
         host.kill_supervisor()
         host.wait(64)
-        shown = json.loads(host.stead("figures", "web", "--json", "--span", "week").stdout)
-        assert (shown["of"], sum(filter(None, shown["figures"]["restarts"]))) == ("web.default", 1)
+        report = json.loads(host.stead("figures", "web", "--json", "--span", "week").stdout)
+        assert (report["of"], sum(filter(None, report["figures"]["restarts"]))) == (
+            "web.default",
+            1,
+        )
         assert "restarts\t1 total" in host.stead("figures", "web").stdout
         assert "serving\t1\t" in host.stead("figures", "--ring").stdout
         assert [line.split("\t")[0] for line in host.stead("figures").stdout.splitlines()] == [
@@ -34,7 +37,7 @@ def test_restarts_are_counted_and_kept_over_the_end_of_the_supervisor(tmp_path: 
         assert "is not loaded" in host.stead("figures", "db").stderr
 
 
-def test_a_file_that_cannot_be_written_is_reported_once_and_tried_again(tmp_path: Path) -> None:
+def test_write_failure_is_logged_once_and_retried(tmp_path: Path) -> None:
     with simulated(Root(tmp_path), parts=[lambda host: host.parts[Sampler]]) as host:
         host.settings.metrics_path.symlink_to(tmp_path / "missing" / "figures")
         host.wait(125)
@@ -46,7 +49,7 @@ def test_a_file_that_cannot_be_written_is_reported_once_and_tried_again(tmp_path
         assert "memory" in host.ask("figures")["figures"]
 
 
-def test_what_a_web_server_counts_is_a_figure_of_the_group_that_got_the_requests(
+def test_proxy_request_counts_are_attributed_to_the_backend_group(
     tmp_path: Path,
 ) -> None:
     root = Root(tmp_path)
@@ -54,28 +57,28 @@ def test_what_a_web_server_counts_is_a_figure_of_the_group_that_got_the_requests
     with simulated(root, parts=[lambda host: host.parts[Sampler]]) as host:
         host.load("t/front")
         host.wait(61)
-        (folder := root.service("front") / "var" / "requests").mkdir(parents=True)
-        (folder / "1-1.json").write_text(
+        (directory := root.service("front") / "var" / "requests").mkdir(parents=True)
+        (directory / "1-1.json").write_text(
             '{"shop.default": {"requests": 120, "errors": 3, "waited_us": 6000000}}'
         )
         host.wait(125)
-        found = host.ask("figures", name="shop.default")["figures"]
-        assert {name: max(filter(None, values)) for name, values in found.items()} == {
+        metrics = host.ask("figures", name="shop.default")["figures"]
+        assert {name: max(filter(None, values)) for name, values in metrics.items()} == {
             "requests": 2,
             "errors": 3,
             "latency": 0.05,
         }
 
 
-def test_counts_that_could_not_be_read_for_a_while_are_not_counted_again(tmp_path: Path) -> None:
+def test_temporarily_unreadable_counters_are_not_counted_twice(tmp_path: Path) -> None:
     root = Root(tmp_path)
     lay_package(root, "t/front/1.0/20260101000000", metafiles={"service.toml": "routes = true\n"})
     with simulated(root, parts=[lambda host: host.parts[Sampler]]) as host:
         host.load("t/front")
         host.wait(61)
-        (folder := root.service("front") / "var" / "requests").mkdir(parents=True)
+        (directory := root.service("front") / "var" / "requests").mkdir(parents=True)
         counts = '{"shop.default": {"requests": 120, "errors": 3, "waited_us": 0}}'
         for text in (counts, "damaged", counts):
-            (folder / "1-1.json").write_text(text)
+            (directory / "1-1.json").write_text(text)
             host.wait(64)
         assert sum(filter(None, host.ask("figures", name="shop.default")["figures"]["errors"])) == 3

@@ -1,4 +1,7 @@
-"""The file of figures: its size, and what damage, a full disk and a clock that jumps do to it."""
+"""Tests of the fixed-size file that stores metrics.
+
+The file has a circular buffer for each span (hour, day and week), with one row per time step.
+"""
 
 from __future__ import annotations
 
@@ -20,19 +23,19 @@ from supervisor.monitoring.metrics.core.spans import (
 )
 from supervisor.monitoring.metrics.store import FILE_SIZE, add_sample, read_cells
 
-NOON = 1_800_000_000.0  # at the beginning of a step of each span
+NOON = 1_800_000_000.0  # This time is on a step boundary of every span.
 WEB = "web.default"
 
 
-def memory(path: Path, span: Span, wall: float) -> list[float | None]:
-    """As it is shown shortly after the sample of the minute that begins at `wall`."""
+def read_memory(path: Path, span: Span, wall: float) -> list[float | None]:
+    """Return the memory series as displayed just after the minute that starts at `wall`."""
     return [
         cell.get("memory")
         for cell in read_cells(path, span, span.get_visible_steps(wall + 65), WEB)
     ]
 
 
-def test_a_step_adds_up_events_and_keeps_the_highest_memory(tmp_path: Path) -> None:
+def test_step_sums_counters_and_keeps_peak_memory(tmp_path: Path) -> None:
     path = tmp_path / "figures"
     for minute, used in enumerate((5, 9, 7)):
         add_sample(
@@ -40,7 +43,7 @@ def test_a_step_adds_up_events_and_keeps_the_highest_memory(tmp_path: Path) -> N
             NOON + 60 * minute,
             {WEB: {"memory": used, "restarts": 1}, "db.default": {"memory": 100}},
         )
-    assert memory(path, HOUR, NOON + 120)[-4:] == [None, 5, 9, 7]
+    assert read_memory(path, HOUR, NOON + 120)[-4:] == [None, 5, 9, 7]
     for span in (DAY, WEEK):
         assert read_cells(path, span, span.get_visible_steps(NOON + 185), WEB)[-2:] == [
             {},
@@ -48,7 +51,7 @@ def test_a_step_adds_up_events_and_keeps_the_highest_memory(tmp_path: Path) -> N
         ]
 
 
-def test_the_file_keeps_its_size_and_forgets_what_is_older_than_a_span(tmp_path: Path) -> None:
+def test_file_size_is_constant_and_old_samples_expire(tmp_path: Path) -> None:
     path = tmp_path / "figures"
     for hours in range(0, 9 * 24, 2):
         add_sample(
@@ -57,24 +60,22 @@ def test_the_file_keeps_its_size_and_forgets_what_is_older_than_a_span(tmp_path:
             {WEB: {"memory": hours}, f"gone-{hours}.default": {"memory": 1}},
         )
         assert path.stat().st_size == FILE_SIZE
-    assert path.stat().st_blocks * 512 >= FILE_SIZE, (
-        "a disk that fills up later has given it its space"
-    )
-    assert memory(path, WEEK, NOON + 3600 * 214) == list(range(48, 216, 2))
-    assert memory(path, HOUR, NOON + 3600 * 215) == [None] * 60
+    assert path.stat().st_blocks * 512 >= FILE_SIZE, "the file must be preallocated"
+    assert read_memory(path, WEEK, NOON + 3600 * 214) == list(range(48, 216, 2))
+    assert read_memory(path, HOUR, NOON + 3600 * 215) == [None] * 60
 
 
 @pytest.mark.parametrize("jump_s", [10 * 365 * 86_400, -86_400, -NOON - 5])
-def test_a_clock_that_jumps_and_returns_costs_one_step(tmp_path: Path, jump_s: float) -> None:
+def test_temporary_clock_jump_loses_only_one_step(tmp_path: Path, jump_s: float) -> None:
     path = tmp_path / "figures"
     for minute in range(3):
         add_sample(path, NOON + 60 * minute, {WEB: {"memory": 1}})
     add_sample(path, NOON + jump_s, {WEB: {"memory": 2}})
     add_sample(path, NOON + 180, {WEB: {"memory": 1}})
-    assert memory(path, HOUR, NOON + 180)[-4:] == [None, 1, 1, 1]
+    assert read_memory(path, HOUR, NOON + 180)[-4:] == [None, 1, 1, 1]
 
 
-def test_damage_costs_the_rows_that_it_touches(tmp_path: Path) -> None:
+def test_corruption_loses_only_the_affected_rows(tmp_path: Path) -> None:
     path = tmp_path / "figures"
     for minute in range(3):
         add_sample(path, NOON + 60 * minute, {WEB: {"memory": 1}})
@@ -82,15 +83,15 @@ def test_damage_costs_the_rows_that_it_touches(tmp_path: Path) -> None:
         file.seek(METRICS_ROW_MAX + 31)
         file.write(b"\x42")
         file.truncate(3 * METRICS_ROW_MAX + 5)
-    assert memory(path, HOUR, NOON + 120)[-3:] == [1, None, 1]
+    assert read_memory(path, HOUR, NOON + 120)[-3:] == [1, None, 1]
     add_sample(path, NOON + 180, {WEB: {"memory": 1}})
-    assert (memory(path, HOUR, NOON + 180)[-4:], path.stat().st_size) == (
+    assert (read_memory(path, HOUR, NOON + 180)[-4:], path.stat().st_size) == (
         [1, None, 1, 1],
         FILE_SIZE,
     )
 
 
-def test_the_file_does_not_take_the_last_space_of_a_disk(
+def test_file_is_not_allocated_on_a_nearly_full_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     add_sample(tmp_path / "earlier", NOON, {})
@@ -99,17 +100,17 @@ def test_the_file_does_not_take_the_last_space_of_a_disk(
         add_sample(tmp_path / "new", NOON, {})
     assert (tmp_path / "new").stat().st_size == 0
     add_sample(tmp_path / "earlier", NOON, {WEB: {"memory": 1}})
-    assert memory(tmp_path / "earlier", HOUR, NOON)[-1] == 1
+    assert read_memory(tmp_path / "earlier", HOUR, NOON)[-1] == 1
 
 
-def test_a_row_has_room_for_all_services_and_drops_the_last_of_too_many() -> None:
+def test_row_fits_the_service_limit_and_drops_excess_entries() -> None:
     row = merge_sample(b"", 7, {f"s{number}.default": {"memory": number} for number in range(1000)})
     assert len(row) <= METRICS_ROW_MAX
     assert find_cell(row, 7, f"s{SERVICES_MAX + 2}.default") == {"memory": SERVICES_MAX + 2}
     assert find_cell(row, 7, f"s{CELLS_MAX}.default") == {}
 
 
-def test_spans_are_what_their_names_say_and_samples_are_due_at_the_full_minute() -> None:
+def test_span_lengths_match_their_names_and_sampling_aligns_to_the_minute() -> None:
     assert {name: span.steps * span.step_s for name, span in SPANS.items()} == {
         "hour": 3600,
         "day": 86_400,

@@ -1,4 +1,4 @@
-"""Notifications about a project name its commit, its deployer and a command for its directory."""
+"""Tests of adding a project's commit, deployer and `--env` option to notifications."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Notifications follow the address that the ring stores. In virtual time."""
+"""Tests of the webhook whose URL is stored as a cluster secret, in virtual time."""
 
 from __future__ import annotations
 
@@ -24,9 +24,10 @@ from tests.support.supervisor.simulated_supervisor import simulated
 
 
 @pytest.mark.slow
-def test_a_new_address_gets_the_incidents_that_go_on_and_a_removed_one_nothing(
+def test_notifications_follow_the_url_as_it_is_set_changed_and_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The first URL also receives the incidents that are already in progress."""
     root, sent = Root(tmp_path), list[tuple[str, str]]()
 
     async def send(webhook: Webhook, event: Event) -> None:
@@ -40,7 +41,7 @@ def test_a_new_address_gets_the_incidents_that_go_on_and_a_removed_one_nothing(
         parts=[lambda host: StoredWebhook(host, host.rollouts)],
     ) as host:
 
-        def store(name: str, value: str) -> None:
+        def store_secret(name: str, value: str) -> None:
             assert (
                 host.stead(
                     "config", "apply", "--secret", SECRETS_GROUP, name, stdin=value
@@ -48,25 +49,25 @@ def test_a_new_address_gets_the_incidents_that_go_on_and_a_removed_one_nothing(
                 == 0
             )
 
-        def crash(name: str) -> None:
+        def load_crashing_service(name: str) -> None:
             lay_package(root, f"t/{name}/1.0/20260101000000")
             host.does(name, "run", fails(1))
             host.load(f"t/{name}", wait_s=0)
             host.wait(20)
 
-        crash("first")
-        store(URL_SECRET_NAME, "https://a.example/T0K3N")
+        load_crashing_service("first")
+        store_secret(URL_SECRET_NAME, "https://a.example/T0K3N")
         host.wait(5)
         assert (
             "this host cannot send notifications: secret ring:stead.notifications/signing_secret: "
             "is not set" in host.log()
         )
-        store(SIGNING_SECRET_NAME, "x")
+        store_secret(SIGNING_SECRET_NAME, "x")
         host.wait(20)
-        store(URL_SECRET_NAME, "https://b.example/T0K3N")
-        crash("second")
+        store_secret(URL_SECRET_NAME, "https://b.example/T0K3N")
+        load_crashing_service("second")
         host.stead("config", "secret-readers", SECRETS_GROUP, f"--forget={URL_SECRET_NAME}")
-        crash("third")
+        load_crashing_service("third")
         assert sent == [
             ("https://a.example/T0K3N", "group down first.default"),
             ("https://b.example/T0K3N", "group down second.default"),
@@ -83,7 +84,7 @@ def test_a_new_address_gets_the_incidents_that_go_on_and_a_removed_one_nothing(
         "https://a.example/T0K3N b",
     ],
 )
-def test_only_a_web_address_is_accepted_and_none_is_quoted(text: str) -> None:
+def test_invalid_url_is_rejected_without_being_quoted(text: str) -> None:
     with pytest.raises(FormatError) as raised:
         validate_webhook_url(text)
     assert "T0K3N" not in str(raised.value)

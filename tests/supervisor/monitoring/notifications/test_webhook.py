@@ -1,4 +1,4 @@
-"""Events as signed web requests and as runs of a program."""
+"""Tests of delivering events to signed webhooks and to command hooks."""
 
 from __future__ import annotations
 
@@ -34,30 +34,32 @@ HOST_LOST = next(event for event in EVENTS if event.kind is EventKind.HOST_LOST)
 
 
 @asynccontextmanager
-async def receiver(*answers: int) -> AsyncIterator[tuple[str, list[tuple[dict[str, str], bytes]]]]:
-    """A server on loopback that gives these answers; what it got."""
-    got, left = list[tuple[dict[str, str], bytes]](), iter(answers)
+async def run_receiver(
+    *statuses: int,
+) -> AsyncIterator[tuple[str, list[tuple[dict[str, str], bytes]]]]:
+    """Serve these HTTP statuses in order, and yield the URL and the list of received requests."""
+    requests, remaining = list[tuple[dict[str, str], bytes]](), iter(statuses)
 
     async def handle(request: web.BaseRequest) -> web.Response:
-        got.append((dict(request.headers), await request.read()))
-        return web.Response(status=next(left), headers={"Location": "http://127.0.0.1:1/"})
+        requests.append((dict(request.headers), await request.read()))
+        return web.Response(status=next(remaining), headers={"Location": "http://127.0.0.1:1/"})
 
     runner = web.ServerRunner(web.Server(handle))
     await runner.setup()
     site = web.TCPSite(runner, "127.0.0.1", 0)
     await site.start()
     try:
-        yield f"http://127.0.0.1:{runner.addresses[0][1]}/hook", got
+        yield f"http://127.0.0.1:{runner.addresses[0][1]}/hook", requests
     finally:
         await runner.cleanup()
 
 
 @pytest.mark.asyncio
-async def test_a_receiver_can_check_who_has_sent_what() -> None:
-    """As the specification of Standard Webhooks computes it: HMAC-SHA256 over id, time and body."""
-    async with receiver(200, 204) as (url, got):
+async def test_request_has_a_standard_webhooks_signature() -> None:
+    """The signature is an HMAC-SHA256 of the ID, the timestamp and the body."""
+    async with run_receiver(200, 204) as (url, requests):
         assert await send_each(Webhook(url, SECRET, ring="prod"), EVENTS[:2]) == (EVENTS[:2], None)
-    headers, content = got[0]
+    headers, content = requests[0]
     signed_content = f"{headers['webhook-id']}.{headers['webhook-timestamp']}.".encode() + content
     assert (
         headers["webhook-signature"]
@@ -73,26 +75,28 @@ async def test_a_receiver_can_check_who_has_sent_what() -> None:
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("status", [302, 404, 429, 500])
-async def test_what_is_refused_is_not_accepted_and_keeps_its_id(status: int) -> None:
-    async with receiver(200, status, 200) as (url, got):
-        accepted, trouble = await send_each(Webhook(url, SECRET, ring="prod"), EVENTS)
+async def test_failed_delivery_is_retried_with_the_same_id(status: int) -> None:
+    async with run_receiver(200, status, 200) as (url, requests):
+        accepted, error = await send_each(Webhook(url, SECRET, ring="prod"), EVENTS)
         assert accepted == EVENTS[:1]
-        assert str(trouble) == f"webhook: returned HTTP {status}"
-        assert classify_error(trouble) is (
+        assert str(error) == f"webhook: returned HTTP {status}"
+        assert classify_error(error) is (
             Recovery.TRANSIENT if status in (429, 500) else Recovery.PERMANENT
-        ), "then another host may succeed"
+        ), "after a permanent error, another host may still succeed"
         assert (await send_each(Webhook(url, SECRET, ring="prod"), EVENTS[1:2]))[0] == EVENTS[1:2]
-    assert got[1][0]["webhook-id"] == got[2][0]["webhook-id"] != got[0][0]["webhook-id"]
+    assert (
+        requests[1][0]["webhook-id"] == requests[2][0]["webhook-id"] != requests[0][0]["webhook-id"]
+    )
 
 
 @pytest.mark.asyncio
-async def test_an_address_where_nothing_answers_is_trouble() -> None:
-    accepted, trouble = await send_each(Webhook("http://127.0.0.1:1/", SECRET, ring=""), EVENTS)
+async def test_unreachable_url_returns_an_error() -> None:
+    accepted, error = await send_each(Webhook("http://127.0.0.1:1/", SECRET, ring=""), EVENTS)
     assert accepted == []
-    assert "cannot be reached" in str(trouble)
+    assert "cannot be reached" in str(error)
 
 
-def test_every_event_has_a_sentence() -> None:
+def test_every_event_kind_has_a_message_template() -> None:
     assert {*TEMPLATES, EventKind.RESOLVED} == set(EventKind)
     assert set(RESOLVED_TEMPLATES) == {
         EventKind.HOST_LOST,
@@ -116,7 +120,7 @@ def test_a_problem_of_a_whole_group_is_described_without_a_host(kind: EventKind)
 
 
 @pytest.mark.parametrize(
-    ("secret", "found"),
+    ("secret", "expected_keys"),
     [
         (SECRET, [b"k" * 24]),
         (SECRET.removeprefix("whsec_"), [SECRET.removeprefix("whsec_").encode(), b"k" * 24]),
@@ -127,59 +131,59 @@ def test_a_problem_of_a_whole_group_is_described_without_a_host(kind: EventKind)
         ("gr\u00fc\u00dfe", ["gr\u00fc\u00dfe".encode()]),
     ],
 )
-def test_a_secret_that_was_copied_without_its_prefix_verifies(
-    secret: str, found: list[bytes]
+def test_signing_keys_are_derived_with_or_without_the_whsec_prefix(
+    secret: str, expected_keys: list[bytes]
 ) -> None:
-    """Libraries decode it with and without the prefix, and accept a message if one of its
-    signatures is right.
-    """
-    assert derive_signing_keys(secret) == found
+    """Receiver libraries decode both forms, and accept a message if any signature matches."""
+    assert derive_signing_keys(secret) == expected_keys
     assert len(
         build_signature_headers(secret, "a", 1.0, b"")["webhook-signature"].split(" ")
-    ) == len(found)
+    ) == len(expected_keys)
 
 
 @pytest.mark.asyncio
-async def test_a_reason_calls_nobody_in_a_chat() -> None:
-    """Slack reads `<!channel>` as a call, and `<b>` as a link. Programs get the reason as it is."""
+async def test_chat_markup_is_escaped_in_the_text_but_not_in_the_data() -> None:
+    """Slack treats `<!channel>` as a mention and `<b>` as a link."""
     event = replace(
         EVENTS[0], kind=EventKind.HALTED, detail={**DETAIL, "because": "<!channel> a && b"}
     )
-    async with receiver(200) as (url, got):
+    async with run_receiver(200) as (url, requests):
         await send_each(Webhook(url, SECRET, ring=""), [event])
-    value = json.loads(got[0][1])
+    value = json.loads(requests[0][1])
     assert value["text"].endswith("is halted: &lt;!channel&gt; a &amp;&amp; b")
     assert value["data"]["because"] == "<!channel> a && b"
     assert json.loads(build_body(event, ""))["text"].endswith("is halted: <!channel> a && b")
 
 
 @pytest.mark.asyncio
-async def test_a_program_gets_the_message(tmp_path: Path) -> None:
+async def test_command_hook_receives_the_event_on_stdin(tmp_path: Path) -> None:
     hook = tmp_path / "hook"
     hook.write_text(
         '#!/bin/sh\nif [ "$STEAD_EVENT" = "host lost" ]; then echo "no pager" >&2; exit 3; fi\n'
         f"cat >> {tmp_path}/got\n"
     )
     hook.chmod(0o755)
-    accepted, trouble = await send_each(
+    accepted, error = await send_each(
         CommandHook(str(hook), ring="prod"), [EVENTS[0], HOST_LOST, EVENTS[1]]
     )
-    assert (accepted, str(trouble)) == (EVENTS[:1], f"{hook}: exited with code 3: no pager")
+    assert (accepted, str(error)) == (EVENTS[:1], f"{hook}: exited with code 3: no pager")
     assert (tmp_path / "got").read_bytes() == build_body(EVENTS[0], "prod")
     assert message_id(EVENTS[0]) == message_id(EVENTS[0])
-    _, trouble = await send_each(CommandHook(str(tmp_path / "none"), ring=""), EVENTS)
-    assert "cannot be started: No such file" in str(trouble)
+    _, error = await send_each(CommandHook(str(tmp_path / "none"), ring=""), EVENTS)
+    assert "cannot be started: No such file" in str(error)
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_a_program_can_leave_its_mail_to_a_mailer_in_the_background(tmp_path: Path) -> None:
-    """As mailx, s-nail and dma do. Also one that says what it does, and after an error of the
-    program itself.
+async def test_background_process_of_a_command_hook_keeps_running(tmp_path: Path) -> None:
+    """mailx, s-nail and dma deliver mail in the background.
+
+    The process must survive even if it prints output or the hook fails.
     """
-    hook, go = tmp_path / "hook", tmp_path / "go"
+    hook, trigger = tmp_path / "hook", tmp_path / "go"
     mailer = (
-        f"until test -e {go}; do sleep 0.02; done; echo sends; mv {tmp_path}/mail {tmp_path}/sent"
+        f"until test -e {trigger}; do sleep 0.02; done; echo sends; "
+        f"mv {tmp_path}/mail {tmp_path}/sent"
     )
     hook.write_text(
         f'#!/bin/sh\ncat > {tmp_path}/mail\n({mailer}) &\n[ "$STEAD_EVENT" != "host lost" ]\n'
@@ -188,17 +192,17 @@ async def test_a_program_can_leave_its_mail_to_a_mailer_in_the_background(tmp_pa
     for event in (EVENTS[0], HOST_LOST):
         accepted, _ = await send_each(CommandHook(str(hook), ring="prod"), [event])
         assert accepted == [event][: event is EVENTS[0]]
-        go.touch()
+        trigger.touch()
         await until_async("the hook has run", (tmp_path / "sent").exists)
         assert (tmp_path / "sent").read_bytes() == build_body(event, "prod")
-        go.unlink()
+        trigger.unlink()
         (tmp_path / "sent").unlink()
 
 
 @pytest.mark.asyncio
-async def test_a_receiver_beyond_the_proxy_is_reached(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Many hosts have no other way out."""
-    async with receiver(200) as (url, got):
+async def test_webhook_uses_the_http_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Many hosts can only reach the internet through a proxy."""
+    async with run_receiver(200) as (url, requests):
         with forward_proxy() as proxy:
             proxy.names["hooks.invalid"] = (
                 "127.0.0.1",
@@ -209,9 +213,9 @@ async def test_a_receiver_beyond_the_proxy_is_reached(monkeypatch: pytest.Monkey
                 Webhook("http://hooks.invalid/secret", SECRET, ring="prod"), EVENTS[:1]
             ) == (EVENTS[:1], None)
             monkeypatch.setenv("HTTP_PROXY", "socks5://ann:secret@h")
-            _, trouble = await send_each(
+            _, error = await send_each(
                 Webhook("http://hooks.invalid/secret", SECRET, ring="prod"), EVENTS[:1]
             )
-    assert len(got) == 1
-    assert "HTTP_PROXY is not a valid HTTP proxy URL" in str(trouble)
-    assert "secret" not in str(trouble)
+    assert len(requests) == 1
+    assert "HTTP_PROXY is not a valid HTTP proxy URL" in str(error)
+    assert "secret" not in str(error)

@@ -1,4 +1,7 @@
-"""The order and the progress of a restore."""
+"""Tests of the order and progress of a point-in-time restore.
+
+A restore has one step (a rollout) per service group, and runs these steps in numbered stages.
+"""
 
 from __future__ import annotations
 
@@ -24,55 +27,57 @@ STEP = RestoreStep(
 )
 
 
-def test_a_group_comes_after_those_that_it_is_bound_to() -> None:
-    """Also through a group that does not change. A cycle has one stage."""
+def test_group_is_restored_after_its_dependencies() -> None:
+    """Dependencies through an unchanged group count too. Groups in a cycle share a stage."""
     binds = {"web": {"proxy"}, "proxy": {"api"}, "api": {"db", "queue"}, "queue": {"api"}}
-    found = assign_stages(
-        {name: frozenset(each) for name, each in binds.items()},
+    stages = assign_stages(
+        {name: frozenset(dependencies) for name, dependencies in binds.items()},
         ["web", "queue", "api", "db", "mail"],
     )
-    assert found == {"db": 1, "mail": 1, "api": 2, "queue": 2, "web": 3}
+    assert stages == {"db": 1, "mail": 1, "api": 2, "queue": 2, "web": 3}
 
 
 def test_no_step_begins_before_its_stage_or_after_a_failure() -> None:
-    def restore(*states: StepState) -> Restore:
+    def make_restore(*states: StepState) -> Restore:
         return Restore(
             id="a",
             target_time=1,
             steps=tuple(
-                replace(STEP, stage=n, state=each)
-                for n, each in zip((1, 1, 2), states, strict=True)
+                replace(STEP, stage=n, state=step_state)
+                for n, step_state in zip((1, 1, 2), states, strict=True)
             ),
         )
 
     waiting, running, done, failed = StepState
-    assert [step.stage for step in restore(waiting, waiting, waiting).due_steps] == [1, 1]
-    assert not restore(done, running, waiting).due_steps
-    assert [step.stage for step in restore(done, done, waiting).due_steps] == [2]
-    assert [restore(failed, each, waiting).result for each in (running, waiting, done)] == [
+    assert [step.stage for step in make_restore(waiting, waiting, waiting).due_steps] == [1, 1]
+    assert not make_restore(done, running, waiting).due_steps
+    assert [step.stage for step in make_restore(done, done, waiting).due_steps] == [2]
+    assert [
+        make_restore(failed, step_state, waiting).result for step_state in (running, waiting, done)
+    ] == [
         "under way",
         "stopped",
         "stopped",
     ]
-    made = replace(
-        restore(done, failed, waiting),
+    document = replace(
+        make_restore(done, failed, waiting),
         previous_states={GROUP: state(1)},
         policy={"max_unavailable": "2"},
         urgent=True,
     )
-    assert parse_restore(record(made.body())) == made
+    assert parse_restore(record(document.body())) == document
 
 
 def test_a_step_has_the_state_of_its_rollout() -> None:
-    before, own = rollout(1), rollout(2)
+    before, step_rollout = rollout(1), rollout(2)
     assert derive_step_state(STEP, before)[0] is StepState.WAITING
-    assert derive_step_state(STEP, [*before, own[0]])[0] is StepState.RUNNING
-    assert derive_step_state(STEP, [*before, *own, *rollout(3)])[0] is StepState.DONE
+    assert derive_step_state(STEP, [*before, step_rollout[0]])[0] is StepState.RUNNING
+    assert derive_step_state(STEP, [*before, *step_rollout, *rollout(3)])[0] is StepState.DONE
     assert derive_step_state(STEP, [*before, *rollout(2, Result.ABORTED)])[0] is StepState.FAILED
-    assert derive_step_state(STEP, [*before, own[0], *rollout(3)])[0] is StepState.FAILED
+    assert derive_step_state(STEP, [*before, step_rollout[0], *rollout(3)])[0] is StepState.FAILED
 
 
-def test_a_proposal_that_lost_to_the_end_of_the_rollout_before_is_repeated() -> None:
+def test_step_waits_again_if_its_rollout_lost_a_race_with_the_previous_one() -> None:
     revisions = [
         rollout(1)[0],
         rollout(2)[0],
@@ -82,7 +87,7 @@ def test_a_proposal_that_lost_to_the_end_of_the_rollout_before_is_repeated() -> 
     assert find_intervening_rollout(STEP, revisions) is None
 
 
-def test_only_a_person_or_a_channel_changes_a_group_meanwhile() -> None:
+def test_rollout_by_stead_itself_does_not_count_as_intervening() -> None:
     other = dataclasses.replace(rollout(3)[0], author="bob@h1")
     assert find_intervening_rollout(STEP, [*rollout(1), other]) is other
     assert (

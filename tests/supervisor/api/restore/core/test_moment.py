@@ -1,4 +1,4 @@
-"""The moment that a person names."""
+"""Tests of parsing the time in `stead deploy restore --at`."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ NOW = datetime.fromisoformat("2026-10-25T14:30:00.7Z").timestamp()
 
 
 @pytest.mark.parametrize(
-    ("text", "meant"),
+    ("text", "expected"),
     [
         ("14:05", "2026-10-25T14:05:00Z"),
         ("9:05:30", "2026-10-25T09:05:30Z"),
         ("15:05+01:00", "2026-10-25T14:05:00Z"),
         ("15:05 Europe/Berlin", "2026-10-25T14:05:00Z"),
-        ("00:05+10:00", "2026-10-25T14:05:00Z"),  # there it is tomorrow
+        ("00:05+10:00", "2026-10-25T14:05:00Z"),  # It is already the next day in that zone.
         ("2026-10-24 15:05 Europe/Berlin", "2026-10-24T13:05:00Z"),
         ("2026-10-24T15:05:00Z", "2026-10-24T15:05:00Z"),
         ("2h", "2026-10-25T12:30:00Z"),
     ],
 )
-def test_a_time_without_a_zone_is_utc(text: str, meant: str) -> None:
-    assert clock.format_timestamp(parse_moment(text, NOW)) == meant
+def test_time_is_parsed_and_defaults_to_utc(text: str, expected: str) -> None:
+    assert clock.format_timestamp(parse_moment(text, NOW)) == expected
 
 
 @pytest.mark.parametrize(
@@ -43,6 +43,6 @@ def test_a_time_without_a_zone_is_utc(text: str, meant: str) -> None:
         ("1960-01-01T00:00", "before 1970"),
     ],
 )
-def test_an_ambiguous_time_is_refused(text: str, cause: str) -> None:
+def test_invalid_or_ambiguous_time_is_rejected(text: str, cause: str) -> None:
     with pytest.raises(UsageError, match=cause):
         parse_moment(text, NOW)

@@ -1,4 +1,4 @@
-"""The symptoms of faulty tunnel links and rejected connections."""
+"""Tests of the symptoms reported for broken tunnels between hosts and for firewall rejections."""
 
 import dataclasses
 
@@ -36,7 +36,7 @@ def test_a_fallback_is_a_risk_and_a_link_of_another_project_is_ignored() -> None
     assert (symptom.topic, symptom.level) == (network_problems.TUNNEL_FALLBACK_TOPIC, Level.AT_RISK)
 
 
-def test_a_role_ends_the_report_of_metadata_requests() -> None:
+def test_rejected_metadata_requests_are_reported_only_without_an_aws_role() -> None:
     rejections = [Rejection("169.254.169.254", 80, is_to_metadata=True)]
     (symptom,) = CHECK.check_rejections(SHOP, rejections)
     assert (symptom.topic, symptom.level) == (
@@ -46,7 +46,7 @@ def test_a_role_ends_the_report_of_metadata_requests() -> None:
     assert not list(CHECK.check_rejections(dataclasses.replace(SHOP, aws_role="arn"), rejections))
 
 
-def test_the_remedy_for_a_database_keeps_the_application_admitted() -> None:
+def test_suggested_command_for_a_database_keeps_the_application_allowed() -> None:
     text = 'ident = "shop/shop-redis"\nisolate = true\npublish = ["shop.default"]'
     (symptom,) = CHECK.check_rejections(read_spec(text, subject="spec"), [Rejection("::1", 6379)])
     assert symptom.level is Level.AT_RISK

@@ -1,4 +1,7 @@
-"""A project's outage has one cause and one remedy, in its checks and in its alerts."""
+"""Tests of root cause analysis: an outage yields one cause, one suggested command and one alert.
+
+The sample project `shop` keeps its database on web1. Host web4 has left the project.
+"""
 
 import dataclasses
 from random import Random
@@ -32,7 +35,7 @@ PROJECT = ProjectView(
 )
 
 
-def build(kind, service="", host="", next_step="stead why", **fields):
+def make_symptom(kind, service="", host="", next_step="stead why", **fields):
     return Symptom(
         kind=kind,
         group=service and f"{service}.default",
@@ -43,60 +46,70 @@ def build(kind, service="", host="", next_step="stead why", **fields):
     )
 
 
-LOST_DATA = build(Kind.HOST_LOST, host="web1", down_groups=("shop-postgresql.default",))
-DATABASE_DOWN = build(Kind.GROUP_DOWN, "shop-postgresql")
-FULL_DISK = build(Kind.DISK_FULL, host="web1")
-ERRORS = build(Kind.DEGRADED, "shop", "web2", topic="responses")
-ARCHIVE = build(Kind.BACKUP, "shop-archiver", "web2", report_after_s=90)
-CLIENTS = [
+LOST_DATA = make_symptom(Kind.HOST_LOST, host="web1", down_groups=("shop-postgresql.default",))
+DATABASE_DOWN = make_symptom(Kind.GROUP_DOWN, "shop-postgresql")
+FULL_DISK = make_symptom(Kind.DISK_FULL, host="web1")
+ERRORS = make_symptom(Kind.DEGRADED, "shop", "web2", topic="responses")
+ARCHIVE = make_symptom(Kind.BACKUP, "shop-archiver", "web2", report_after_s=90)
+CLIENT_SYMPTOMS = [
     ERRORS,
-    build(Kind.DEGRADED, "shop", "web3", topic="crashes"),
-    build(Kind.DEGRADED, "shop", "web2", topic="shop", report_after_s=600),
-    build(Kind.CRASH_LOOP, "shop", "web3"),
-    build(Kind.JOB_FAILED, "shop", "web2", process="digest"),
+    make_symptom(Kind.DEGRADED, "shop", "web3", topic="crashes"),
+    make_symptom(Kind.DEGRADED, "shop", "web2", topic="shop", report_after_s=600),
+    make_symptom(Kind.CRASH_LOOP, "shop", "web3"),
+    make_symptom(Kind.JOB_FAILED, "shop", "web2", process="digest"),
 ]
-BLAMED_RELEASE = build(Kind.GROUP_DOWN, "shop", next_step="stead rollout rollback shop.default")
-SHUT_DOWN = build(Kind.DEGRADED, "shop", topic="me@web1", report_after_s=600)
+BLAMED_RELEASE = make_symptom(
+    Kind.GROUP_DOWN, "shop", next_step="stead rollout rollback shop.default"
+)
+SHUT_DOWN = make_symptom(Kind.DEGRADED, "shop", topic="me@web1", report_after_s=600)
 # The kind of the cause, the start of its command, its symptom, and the consequences.
 OUTAGES = [
     (
         "data host",
         "stead restore --host me@web2",
         LOST_DATA,
-        [DATABASE_DOWN, ARCHIVE, BLAMED_RELEASE, *CLIENTS],
+        [DATABASE_DOWN, ARCHIVE, BLAMED_RELEASE, *CLIENT_SYMPTOMS],
     ),
-    ("data host", "stead restore --host me@web2", SHUT_DOWN, CLIENTS),
+    ("data host", "stead restore --host me@web2", SHUT_DOWN, CLIENT_SYMPTOMS),
     ("database", "stead why", DATABASE_DOWN, [ARCHIVE]),
-    ("host", "stead host remove me@web3", build(Kind.HOST_LOST, host="web3"), []),
+    ("host", "stead host remove me@web3", make_symptom(Kind.HOST_LOST, host="web3"), []),
     (
         "returned host",
         "stead up",
-        build(Kind.DEGRADED, "shop", "web4", topic="returned host"),
-        [build(Kind.UNHEALTHY, "shop-postgresql", "web4"), build(Kind.CRASH_LOOP, "shop", "web4")],
+        make_symptom(Kind.DEGRADED, "shop", "web4", topic="returned host"),
+        [
+            make_symptom(Kind.UNHEALTHY, "shop-postgresql", "web4"),
+            make_symptom(Kind.CRASH_LOOP, "shop", "web4"),
+        ],
     ),
-    ("disk", "ssh -t me@web1", FULL_DISK, [build(Kind.CRASH_LOOP, "shop-redis", "web1"), *CLIENTS]),
+    (
+        "disk",
+        "ssh -t me@web1",
+        FULL_DISK,
+        [make_symptom(Kind.CRASH_LOOP, "shop-redis", "web1"), *CLIENT_SYMPTOMS],
+    ),
     (
         "port",
         "ssh -t me@web2 'sudo ufw allow 443/tcp'",
-        build(Kind.DEGRADED, "shop", "web2", topic="closed port"),
+        make_symptom(Kind.DEGRADED, "shop", "web2", topic="closed port"),
         [],
     ),
     (
         "tunnel",
         "stead up",
-        build(Kind.DEGRADED, "shop", topic="broken tunnel", next_step="stead up"),
+        make_symptom(Kind.DEGRADED, "shop", topic="broken tunnel", next_step="stead up"),
         [
-            build(
+            make_symptom(
                 Kind.DEGRADED,
                 "private-network",
                 "web2",
                 topic="private-network",
                 report_after_s=600,
             ),
-            *CLIENTS,
+            *CLIENT_SYMPTOMS,
         ],
     ),
-    ("release", "stead rollback", BLAMED_RELEASE, CLIENTS),
+    ("release", "stead rollback", BLAMED_RELEASE, CLIENT_SYMPTOMS),
 ]
 
 
@@ -105,7 +118,7 @@ def list_causes(symptoms, project=PROJECT):
 
 
 def list_alerts(periods, rules=DEFAULT_RULES, get_project=lambda now: PROJECT):
-    """Return the alerts for symptoms that are present from one time to another."""
+    """Return the alerts for `periods`, which maps each symptom to its start and end time."""
     incidents, alerts, sent = {}, {}, []
     for now in range(0, 1000, 5):
         symptoms = [symptom for symptom, (start, end) in periods.items() if start <= now < end]
@@ -131,8 +144,8 @@ def test_an_outage_has_one_cause_and_one_alert(kind, command, cause, effects):
     assert alert.at - 1e6 <= 120
 
 
-def test_a_symptom_that_outlasts_its_hosts_membership_is_not_announced_again():
-    returned = build(Kind.DEGRADED, "shop", "web4", topic="returned host")
+def test_symptom_is_not_alerted_again_after_its_host_leaves():
+    returned = make_symptom(Kind.DEGRADED, "shop", "web4", topic="returned host")
     later = replace(PROJECT, hostnames={"1": "web1"})
     alerts = list_alerts(
         {returned: (0, 105)}, get_project=lambda now: later if now >= 90 else PROJECT
@@ -141,30 +154,35 @@ def test_a_symptom_that_outlasts_its_hosts_membership_is_not_announced_again():
 
 
 def test_an_unrelated_failure_is_not_hidden():
-    for other in (build(Kind.HOST_LOST, host="web3"), build(Kind.DISK_FULL, host="web3")):
+    for other in (
+        make_symptom(Kind.HOST_LOST, host="web3"),
+        make_symptom(Kind.DISK_FULL, host="web3"),
+    ):
         assert len(list_causes([other, ERRORS])) == 2
         assert len(list_alerts({other: (0, 900), ERRORS: (0, 900)})) == 2
 
 
-def test_a_failure_that_outlasts_its_cause_or_long_follows_a_shortage_is_announced():
+def test_failure_that_outlasts_its_cause_or_starts_much_later_gets_its_own_alert():
     assert len(list_alerts({LOST_DATA: (0, 100), ERRORS: (0, 900)})) == 2
     assert len(list_alerts({FULL_DISK: (0, 900), ERRORS: (600, 900)})) == 2
 
 
 def test_a_second_cause_does_not_wait_for_the_alert_of_the_first():
-    port = build(Kind.DEGRADED, "shop", "web2", topic="closed port")
-    returned = build(Kind.DEGRADED, "shop", "web4", topic="returned host")
+    port = make_symptom(Kind.DEGRADED, "shop", "web2", topic="closed port")
+    returned = make_symptom(Kind.DEGRADED, "shop", "web4", topic="returned host")
     _, second = list_alerts({port: (0, 900), returned: (50, 900)})
     assert (second.detail["command"], second.at - 1e6) == ("stead up", 60)
 
 
-def test_no_symptom_on_a_returned_host_keeps_its_own_remedy():
-    returned = build(Kind.DEGRADED, "shop", "web4", topic="returned host")
-    database = build(Kind.UNHEALTHY, "shop-postgresql", "web4", "stead config secret-readers")
+def test_all_symptoms_on_a_returned_host_suggest_stead_up():
+    returned = make_symptom(Kind.DEGRADED, "shop", "web4", topic="returned host")
+    database = make_symptom(
+        Kind.UNHEALTHY, "shop-postgresql", "web4", "stead config secret-readers"
+    )
     assert {item.command for item in link_causes([database, returned], [PROJECT])} == {"stead up"}
 
 
-def test_an_old_shortage_does_not_excuse_a_bad_release():
+def test_old_disk_shortage_does_not_hide_a_bad_release():
     release = replace(BLAMED_RELEASE, failure=ServiceFailure(reason="crash", since=86_400))
     assert [check.kind for check in list_causes([FULL_DISK, release])] == ["disk", "release"]
     coinciding = [replace(FULL_DISK, host="web2"), BLAMED_RELEASE]
@@ -176,8 +194,8 @@ def test_a_host_that_may_be_cut_off_recommends_no_restore():
     assert check.command == "stead status"
 
 
-def test_a_passing_notice_neither_fails_the_project_nor_hides_an_outage():
-    notice = build(Kind.DEGRADED, "private-network", topic="conflict", report_after_s=30)
+def test_transient_notice_neither_fails_the_project_nor_hides_an_outage():
+    notice = make_symptom(Kind.DEGRADED, "private-network", topic="conflict", report_after_s=30)
     assert judge_project(list_causes([notice])) is Level.UNVERIFIED
     assert len(list_alerts({notice: (0, 900), ERRORS: (0, 900)})) == 2
 
@@ -197,24 +215,26 @@ def test_the_restore_names_the_environment_and_needs_a_copy_of_lost_backups():
 
 
 @pytest.mark.parametrize("level", [Level.AT_RISK, Level.UNVERIFIED])
-def test_a_doubt_changes_the_verdict_but_raises_no_alert(level):
-    doubt = build(Kind.DEGRADED, "shop", "web2", topic="doubt", level=level)
-    assert findings.decode_symptoms(findings.encode_symptoms([doubt], "web1"), "web1") == (doubt,)
-    assert judge_project(list_causes([doubt])) is level
-    assert list_alerts({doubt: (0, 900)}) == []
+def test_warning_changes_the_project_level_without_an_alert(level):
+    warning = make_symptom(Kind.DEGRADED, "shop", "web2", topic="doubt", level=level)
+    assert findings.decode_symptoms(findings.encode_symptoms([warning], "web1"), "web1") == (
+        warning,
+    )
+    assert judge_project(list_causes([warning])) is level
+    assert list_alerts({warning: (0, 900)}) == []
 
 
 @pytest.mark.parametrize(
     ("symptom", "count"),
     [
-        (build(Kind.DEGRADED, "shop", topic="DATABASE_URL"), 1),
-        (build(Kind.BACKUP, "shop", "web2"), 1),
-        (build(Kind.JOB_FAILED, "shop-backup", "web2"), 1),
-        (build(Kind.CERTIFICATE, "web-server", topic="shop.test"), 1),
-        (build(Kind.CERTIFICATE, "web-server", topic="other.test"), 0),
-        (build(Kind.DISK_FULL, host="other"), 0),
-        (build(Kind.GROUP_DOWN, "shop-staging"), 0),
-        (build(Kind.CRASH_LOOP, "web-server", "other"), 0),
+        (make_symptom(Kind.DEGRADED, "shop", topic="DATABASE_URL"), 1),
+        (make_symptom(Kind.BACKUP, "shop", "web2"), 1),
+        (make_symptom(Kind.JOB_FAILED, "shop-backup", "web2"), 1),
+        (make_symptom(Kind.CERTIFICATE, "web-server", topic="shop.test"), 1),
+        (make_symptom(Kind.CERTIFICATE, "web-server", topic="other.test"), 0),
+        (make_symptom(Kind.DISK_FULL, host="other"), 0),
+        (make_symptom(Kind.GROUP_DOWN, "shop-staging"), 0),
+        (make_symptom(Kind.CRASH_LOOP, "web-server", "other"), 0),
     ],
 )
 def test_only_the_symptoms_of_the_project_and_its_hosts_count(symptom, count):

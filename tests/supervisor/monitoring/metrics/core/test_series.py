@@ -1,4 +1,4 @@
-"""Figures for readers: rates, sums of hosts, words and graphs."""
+"""Tests of metric time series: rates, sums across hosts, text summaries and graphs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from supervisor.monitoring.metrics.core.series import (
 )
 
 
-def test_rates_are_of_the_measured_time_and_a_step_without_requests_has_no_latency() -> None:
+def test_rates_use_the_measured_duration_and_idle_steps_have_no_latency() -> None:
     cells = [
         {"seconds": 30.0, "processor_s": 15, "requests": 60, "waited_s": 3},
         {},
@@ -26,7 +26,7 @@ def test_rates_are_of_the_measured_time_and_a_step_without_requests_has_no_laten
     }
 
 
-def test_hosts_add_up_and_their_latency_is_weighted_by_requests() -> None:
+def test_series_are_summed_and_latency_is_weighted_by_requests() -> None:
     hosts = [
         {"memory": [1.0, None], "requests": [9.0, 0.0], "latency": [1.0, None]},
         {"requests": [1.0, None], "latency": [11.0, None]},
@@ -38,17 +38,17 @@ def test_hosts_add_up_and_their_latency_is_weighted_by_requests() -> None:
     }
 
 
-def test_what_is_no_measurement_in_an_answer_is_left_out() -> None:
-    said = {
+def test_invalid_values_and_unknown_metrics_in_a_response_are_dropped() -> None:
+    response = {
         "memory": [1, "x", float("nan"), -1, 1e300],
         "disk": [1],
         "errors": None,
         "of a later version": [1] * 5,
     }
-    assert from_wire(said, 5) == {"memory": [1, None, None, None, None]}
+    assert from_wire(response, 5) == {"memory": [1, None, None, None, None]}
 
 
-def test_words_have_units_and_an_old_value_is_not_the_present_one() -> None:
+def test_summary_has_units_and_does_not_show_a_stale_value_as_current() -> None:
     assert summarize_series("processor", [0.0021, 0.35], 2).current == "0.35 cores of 2 cores"
     assert summarize_series("restarts", [2, None, 1]).current == "3 total"
     assert summarize_series("latency", [0.0123]).current == "12.3 ms"
@@ -69,7 +69,7 @@ def test_a_graph_has_gaps_and_shows_a_single_value() -> None:
     assert render_sparkline([0, None, 5, 10], "_-#") == "_ -#"
 
 
-def test_the_scale_ends_at_what_the_host_has_and_only_real_errors_are_marked() -> None:
+def test_graph_scales_to_capacity_and_flags_only_nonzero_errors() -> None:
     memory, restarts, errors = build_graphs(
         {"memory": [1024], "restarts": [0], "errors": [1]}, {"memory": 4096}, ["12:00"]
     )
@@ -77,8 +77,8 @@ def test_the_scale_ends_at_what_the_host_has_and_only_real_errors_are_marked() -
     assert (memory.has_problem, restarts.has_problem, errors.has_problem) == (False, False, True)
 
 
-def test_answers_are_kept_for_a_while_and_not_without_end() -> None:
-    recent = ResponseCache()
+def test_response_cache_is_limited_by_size_and_ttl() -> None:
+    cache = ResponseCache()
     for number in range(MAX_ENTRIES + 1):
-        recent.keep(number, "answer", 0)
-    assert [recent.get(0, 1), recent.get(1, 1), recent.get(1, TTL_S)] == [None, "answer", None]
+        cache.keep(number, "answer", 0)
+    assert [cache.get(0, 1), cache.get(1, 1), cache.get(1, TTL_S)] == [None, "answer", None]
