@@ -1,4 +1,4 @@
-"""AWS on loopback, as for the supervisor."""
+"""Fixtures that provide a fake AWS API and instance metadata service on loopback."""
 
 from tests.support.aws.fixtures import aws, front, imds
 

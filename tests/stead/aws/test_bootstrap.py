@@ -1,5 +1,6 @@
-"""`stead aws bootstrap` on a host whose `systemctl` and `useradd` are stand-ins: the first starts
-what the unit file says.
+"""Tests for `stead aws bootstrap`, which sets up a supervisor on a new EC2 instance.
+
+`systemctl` and `useradd` are stubs. The `systemctl` stub runs the unit's command.
 """
 
 import json
@@ -32,7 +33,7 @@ WEB, DB = "t/web/1.0/20260101000000", "t/db/1.0/20260101000000"
 
 @pytest.fixture
 def host(tmp_path, monkeypatch, aws, imds):
-    """Its root. The key of ring prod is in Parameter Store."""
+    """Prepare a fake instance and yield its Stead root directory."""
     imds.be("i-1", region="eu-west-1")
     imds.values["meta-data/tags/instance/aws:autoscaling:groupName"] = "fleet-HostScaling-1"
     (tmp_path / "bin").mkdir()
@@ -50,9 +51,9 @@ def host(tmp_path, monkeypatch, aws, imds):
     forked.stead("sup", "term")
 
 
-def bare(host):
-    """Options that ask for nothing."""
-    nothing = DesiredHost()
+def make_minimal_settings(host):
+    """Return bootstrap settings without services or optional steps."""
+    empty_host = DesiredHost()
     return BootstrapSettings(
         root=str(host.path),
         ring="prod",
@@ -61,8 +62,8 @@ def bare(host):
         url="",
         token="aws-sts",
         options=(),
-        file=nothing,
-        services=nothing,
+        file=empty_host,
+        services=empty_host,
         wait_s=1.0,
     )
 
@@ -80,7 +81,7 @@ def address():
     return f"127.0.0.1:{free_port()}"
 
 
-def bootstrap(*more):
+def bootstrap(*extra_options):
     options = [
         "--ring",
         "prod",
@@ -91,18 +92,18 @@ def bootstrap(*more):
         "--service",
         "t/web",
     ]
-    own = ["--own-user", "--no-mdns", "--listen-gossip", address(), "--http-disable"]
-    return forked.stead("aws", "bootstrap", *options, *more, "--", *own)
+    supervisor_options = ["--own-user", "--no-mdns", "--listen-gossip", address(), "--http-disable"]
+    return forked.stead("aws", "bootstrap", *options, *extra_options, "--", *supervisor_options)
 
 
-def test_a_host_is_set_up_once(host, tmp_path, aws):
-    """The second time nothing is left to do, and the service is not touched."""
+def test_bootstrap_is_idempotent(host, tmp_path, aws):
+    """The second run does not restart the service."""
     lay_package(host, WEB)
     put_key(generate_ring_key("prod", "20260101000000").text())
     aws.complete_lifecycle_actions()
-    done = bootstrap("--role-for-root", "--json")
-    assert done.returncode == 0, done.stderr
-    assert json.loads(done.stdout) == [
+    result = bootstrap("--role-for-root", "--json")
+    assert result.returncode == 0, result.stderr
+    assert json.loads(result.stdout) == [
         {"step": "user", "result": "hab created"},
         {"step": "ring key", "result": "prod-20260101000000 from aws-ssm:/stead/prod/ring-key"},
         {"step": "unit", "result": f"{tmp_path}/etc/systemd/system/stead.service written"},
@@ -116,8 +117,8 @@ def test_a_host_is_set_up_once(host, tmp_path, aws):
     assert "nft add rule" in (tmp_path / "etc/systemd/system/stead-metadata.service").read_text()
     assert SystemPaths(tmp_path).needrestart.exists()
     pid = json.loads(forked.stead("svc", "status", "--json").stdout)[0]["pid"]
-    again = {row["step"]: row["result"] for row in json.loads(bootstrap("--json").stdout)}
-    assert (again["ring key"], again["unit"]) == (
+    second_run = {row["step"]: row["result"] for row in json.loads(bootstrap("--json").stdout)}
+    assert (second_run["ring key"], second_run["unit"]) == (
         "already in the key cache",
         f"{tmp_path}/etc/systemd/system/stead.service is up to date",
     )
@@ -126,8 +127,9 @@ def test_a_host_is_set_up_once(host, tmp_path, aws):
 
 
 def test_the_supervisor_knows_all_services_before_the_first_is_loaded(host, tmp_path, aws):
-    """Of the file and of the options: else its Auto Scaling group would not wait for the later
-    ones. The file's settings count.
+    """Services from both --file and --service are announced, so Auto Scaling waits for all.
+
+    If both name the same service, the file's settings take precedence.
     """
     file = tmp_path / "host.toml"
     file.write_text(
@@ -136,14 +138,14 @@ def test_the_supervisor_knows_all_services_before_the_first_is_loaded(host, tmp_
     put_key(generate_ring_key("prod", "20260101000000").text())
     lay_package(host, WEB)
     lay_package(host, DB)
-    done = bootstrap("--file", str(file))
-    assert done.returncode == 0, done.stderr
+    result = bootstrap("--file", str(file))
+    assert result.returncode == 0, result.stderr
     assert (tmp_path / "announced").read_text() == "db\nweb\n"
     assert read_announced_services(host.sup) == frozenset()
     assert 'group = "blue"' in (host.sup / "specs" / "web.spec").read_text()
 
 
-def test_the_file_of_a_host_does_not_undo_a_later_configuration(host, tmp_path):
+def test_host_file_does_not_overwrite_a_later_configuration(host, tmp_path):
     file = tmp_path / "host.toml"
     file.write_text('[config."web.default"]\nword = "initial"\n')
     lay_package(host, WEB)
@@ -155,47 +157,48 @@ def test_the_file_of_a_host_does_not_undo_a_later_configuration(host, tmp_path):
 
 def test_a_package_that_appears_later_is_loaded(host, monkeypatch):
     """The package arrives during the pause after the first attempt."""
-    arrival = SimpleNamespace(
+    fake_time = SimpleNamespace(
         time=time.time,  # noqa: TID251  for the name of the ring key
         monotonic=time.monotonic,
         sleep=lambda pause_s: (
             lay_package(host, WEB) if pause_s == RETRY_DELAY_S else time.sleep(pause_s)
         ),
     )
-    monkeypatch.setattr("stead.aws.cli.bootstrap.time", arrival)
-    done = bootstrap("--create-ring-key")
-    assert (done.returncode, "retrying" in done.stderr) == (0, True), done.stderr
+    monkeypatch.setattr("stead.aws.cli.bootstrap.time", fake_time)
+    result = bootstrap("--create-ring-key")
+    assert (result.returncode, "retrying" in result.stderr) == (0, True), result.stderr
 
 
-def test_a_wrong_file_is_refused_before_anything_changes(host, tmp_path):
+def test_invalid_host_file_is_rejected_before_any_change(host, tmp_path):
     file = tmp_path / "host.toml"
     file.write_text("[services.web]\n")
-    done = bootstrap("--file", str(file))
-    assert (done.returncode, (tmp_path / "log").exists()) == (3, False)
+    result = bootstrap("--file", str(file))
+    assert (result.returncode, (tmp_path / "log").exists()) == (3, False)
 
 
-def test_the_failed_step_is_named_with_what_is_left(host, aws):
-    """The role may not read the key."""
+def test_failure_reports_the_failed_step_and_the_remaining_steps(host, aws):
     aws.refuse("GetParameter", json_error("AccessDeniedException"))
-    done = bootstrap()
-    assert done.returncode == 8
-    assert "failed: ring key; remaining steps: unit, supervisor, services" in done.stderr
+    result = bootstrap()
+    assert result.returncode == 8
+    assert "failed: ring key; remaining steps: unit, supervisor, services" in result.stderr
     assert (
         "next: allow ssm:GetParameter in the role's policy; then run the same command again to "
-        "resume" in done.stderr
+        "resume" in result.stderr
     )
 
 
 def test_the_first_host_of_a_ring_creates_its_key(host, tmp_path):
-    """Only on request. A host that comes later gets the same one."""
-    done = bootstrap()
-    assert (done.returncode, "next: pass --create-ring-key for a new ring" in done.stderr) == (
+    """The key is created only with --create-ring-key, and later hosts get the same key."""
+    result = bootstrap()
+    assert (result.returncode, "next: pass --create-ring-key for a new ring" in result.stderr) == (
         5,
         True,
     )
-    new = replace(bare(host), ring_key="aws-ssm:/stead/prod/ring-key", new_key=True)
-    made = install_ring_key(new)
-    assert re.fullmatch(r"prod-\d{14} created in aws-ssm:/stead/prod/ring-key", made)
+    settings = replace(
+        make_minimal_settings(host), ring_key="aws-ssm:/stead/prod/ring-key", new_key=True
+    )
+    message = install_ring_key(settings)
+    assert re.fullmatch(r"prod-\d{14} created in aws-ssm:/stead/prod/ring-key", message)
     stored = with_aws(
         lambda aws: aws.call(
             "ssm", "GetParameter", Name="/stead/prod/ring-key", WithDecryption=True
@@ -204,18 +207,18 @@ def test_the_first_host_of_a_ring_creates_its_key(host, tmp_path):
     (file,) = host.keys.glob("prod-*.sym.key")
     assert (stored["Type"], stored["Value"]) == ("SecureString", file.read_text())
     shutil.rmtree(host.keys)
-    assert install_ring_key(new) == made.replace("created in", "from")
+    assert install_ring_key(settings) == message.replace("created in", "from")
     assert file.read_text() == stored["Value"]
 
 
-def test_the_first_host_of_a_ring_waits_for_no_other(host, tmp_path, aws):
-    """No other host can have a last good state, whatever `--join` finds."""
+def test_first_host_of_a_ring_does_not_wait_for_peers(host, tmp_path, aws):
+    """In a new ring, no peer can have a deployed state to share, whatever `--join` finds."""
     aws.refuse("DescribeInstances", query_error("UnauthorizedOperation", status=403))
     lay_package(host, WEB)
     file = tmp_path / "host.toml"
     file.write_text('[service.web]\nident = "t/web"\nupdate_strategy = "rolling"\n')
-    done = bootstrap("--create-ring-key", "--file", str(file))
-    assert done.returncode == 0, done.stderr
+    result = bootstrap("--create-ring-key", "--file", str(file))
+    assert result.returncode == 0, result.stderr
     journal = (host.sup / "journal.jsonl").read_text()
     assert "waiting for the last good state" not in journal
     assert not (host.sup / "created-ring").exists()
@@ -223,25 +226,32 @@ def test_the_first_host_of_a_ring_waits_for_no_other(host, tmp_path, aws):
 
 def test_another_rings_key_is_refused(host):
     put_key(generate_ring_key("test", "20260101000000").text())
-    done = bootstrap()
-    assert done.returncode == 4
-    assert "is not a key of ring prod" in done.stderr
+    result = bootstrap()
+    assert result.returncode == 4
+    assert "is not a key of ring prod" in result.stderr
 
 
-def test_a_program_that_fails_is_named(host, tmp_path):
+def test_failing_system_command_is_reported(host, tmp_path):
     put_key(generate_ring_key("prod", "20260101000000").text())
     (tmp_path / "bin" / "systemctl").write_text("#!/bin/sh\necho 'Access denied' >&2\nexit 4\n")
-    done = bootstrap()
-    assert (done.returncode, "systemctl daemon-reload: Access denied" in done.stderr) == (11, True)
-
-
-def test_options_with_their_value_in_one_word(host, tmp_path):
-    """The given zone stays, and a ring key that comes from a member is not looked for."""
-    wanted = replace(bare(host), options=("--ring", "prod", "--zone=rack-1", "--join-with=aws-sts"))
-    assert (
-        install_ring_key(wanted) == "will be fetched from a ring member when the supervisor starts"
+    result = bootstrap()
+    assert (result.returncode, "systemctl daemon-reload: Access denied" in result.stderr) == (
+        11,
+        True,
     )
-    write_unit(wanted)
+
+
+def test_supervisor_options_in_key_equals_value_form_are_recognized(host, tmp_path):
+    """An explicit --zone is kept, and --join-with skips the ring key lookup."""
+    settings = replace(
+        make_minimal_settings(host),
+        options=("--ring", "prod", "--zone=rack-1", "--join-with=aws-sts"),
+    )
+    assert (
+        install_ring_key(settings)
+        == "will be fetched from a ring member when the supervisor starts"
+    )
+    write_unit(settings)
     text = (tmp_path / "etc/systemd/system/stead.service").read_text()
     assert ("--zone=rack-1" in text, "eu-west-1a" in text, "STEAD_TOKEN=aws-sts" in text) == (
         True,

@@ -1,4 +1,4 @@
-"""The comparison of a fleet's packages with its image."""
+"""Tests that `stead aws template` detects packages that need a newer glibc than the image has."""
 
 import pytest
 from click.testing import CliRunner
@@ -23,7 +23,7 @@ from tests.support.depot.simulator import ident, make_package
         ("2.41", "acme/web", "/stead/prod/image", "ok"),
     ],
 )
-def test_the_last_build_is_compared_with_the_image(
+def test_glibc_requirement_of_the_latest_build_is_checked_against_the_image(
     tmp_path, monkeypatch, needed, service, image, outcome
 ) -> None:
     warnings = []

@@ -1,5 +1,6 @@
-"""`shelf` is a second cloud, added as docs/internals/architecture.md says: a folder, and a row in
-the table.
+"""A fixture that registers `shelf`, a fake cloud provider backed by a directory.
+
+It is added as docs/internals/architecture.md describes: with a package and an entry in `CLOUDS`.
 """
 
 import re
@@ -11,12 +12,12 @@ import supervisor.clouds
 from hart.config.secret_reference import FORMS
 from steadlib.clouds.registry import CLOUDS, Feature
 
-MADE_UP = Path(__file__).with_name("made_up")
-ROW = {
+FAKE_PROVIDERS_DIR = Path(__file__).with_name("made_up")
+SHELF_FEATURES = {
     Feature.ALARMS: ("shelf-alarm",),
     Feature.BALANCERS: ("shelf-balancer",),
     Feature.DISCOVERY: ("shelf",),
-    # these options have the name of a product: here they are the shelf's
+    # Some options are named after AWS products. The fake provider takes them over.
     Feature.EVENTS: ("eventbridge",),
     Feature.IDENTITY: ("shelf-id",),
     Feature.LIFECYCLE: ("auto-scaling",),
@@ -27,13 +28,17 @@ ROW = {
 
 @pytest.fixture
 def shelf(tmp_path, monkeypatch):
-    """Its directory."""
-    monkeypatch.setattr(supervisor.clouds, "__path__", [*supervisor.clouds.__path__, str(MADE_UP)])
-    others = {
-        cloud: {feature: names for feature, names in row.items() if ROW.get(feature) != names}
+    """Register the fake provider and return its state directory."""
+    monkeypatch.setattr(
+        supervisor.clouds, "__path__", [*supervisor.clouds.__path__, str(FAKE_PROVIDERS_DIR)]
+    )
+    other_clouds = {
+        cloud: {
+            feature: names for feature, names in row.items() if SHELF_FEATURES.get(feature) != names
+        }
         for cloud, row in CLOUDS.items()
     }
-    for cloud, row in (others | {"shelf": ROW}).items():
+    for cloud, row in (other_clouds | {"shelf": SHELF_FEATURES}).items():
         monkeypatch.setitem(CLOUDS, cloud, row)
     monkeypatch.setitem(FORMS, "shelf-secret", re.compile("[a-z]+"))
     monkeypatch.setenv("SHELF", str(tmp_path / "shelf"))

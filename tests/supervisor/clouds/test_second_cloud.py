@@ -1,5 +1,6 @@
-"""A cloud that the supervisor does not know: everything goes through the interfaces of
-supervisor/model/cloud.py.
+"""Tests that a new cloud provider needs only the interfaces in supervisor/model/cloud.py.
+
+The `shelf` fixture registers a fake provider and returns the directory that holds its state.
 """
 
 import asyncio
@@ -26,25 +27,25 @@ from tests.support.supervisor.real_supervisor import lay_package, supervised
 ME, DEAD = bytes([1]) * 16, bytes([2]) * 16
 
 
-def test_a_load_balancer_is_named_like_any_other(shelf):
+def test_load_balancer_type_of_the_provider_is_parsed(shelf):
     assert LoadBalancer.parse("shelf-balancer:web,port=80").drain_s == 5.0
     with pytest.raises(FormatError, match="unknown key 'zone' for shelf-balancer"):
         LoadBalancer.parse("shelf-balancer:web,zone=a")
-    with pytest.raises(FormatError) as refused:
+    with pytest.raises(FormatError) as caught:
         LoadBalancer.parse("shelf:web")
-    assert refused.value.next.startswith(
+    assert caught.value.next.startswith(
         "use one of aws-target-group, aws-route53, aws-cloud-map, shelf-balancer; for example aws-"
     )
 
 
-def test_targets_of_a_host_that_has_ended_are_removed(shelf):
-    """Only then: a host that the ring cannot reach may still serve."""
+def test_targets_are_removed_only_after_their_instance_is_terminated(shelf):
+    """A host that the ring cannot reach may still be serving requests."""
     targets = shelf / "balancers" / "web"
     targets.mkdir(parents=True)
     (shelf / "instances").mkdir()
     for target in ("one:80", "two:80"):
         (targets / target).write_text("healthy")
-    said = HostTargets(
+    dead_host_targets = HostTargets(
         instance="two", account="shelf", region="here", targets=(("shelf-balancer:web", "two:80"),)
     )
     record = SimpleNamespace(targets={"shelf-balancer:web,port=80": "one:80"})
@@ -58,18 +59,18 @@ def test_targets_of_a_host_that_has_ended_are_removed(shelf):
                 SimpleNamespace(id=DEAD, health=MemberHealth.DEAD),
             ]
         ),
-        records={f"member/{DEAD.hex()}/targets": SimpleNamespace(body=said.body())},
+        records={f"member/{DEAD.hex()}/targets": SimpleNamespace(body=dead_host_targets.body())},
         journal=SimpleNamespace(write=lambda *_, **__: None),
     )
-    left = StaleTargetCleaner(host)
+    cleaner = StaleTargetCleaner(host)
     host.records |= {
         f"member/{ME.hex()}/{name}": SimpleNamespace(body=body)
-        for name, body in left.facts().items()
+        for name, body in cleaner.facts().items()
     }
-    for state, kept in (("running", {"one:80", "two:80"}), ("ended", {"one:80"})):
+    for state, expected in (("running", {"one:80", "two:80"}), ("ended", {"one:80"})):
         (shelf / "instances" / "two").write_text(state)
-        asyncio.run(left.refresh())
-        assert {each.name for each in targets.iterdir()} == kept
+        asyncio.run(cleaner.refresh())
+        assert {file.name for file in targets.iterdir()} == expected
 
 
 @pytest.mark.slow
@@ -79,7 +80,7 @@ def test_a_service_is_registered_when_it_is_ready_and_drained_before_it_stops(tm
     with supervised(root) as host:
         host.load("t/web", load_balancers=["shelf-balancer:web,port=80"])
         host.until(
-            "it is registered",
+            "the service is registered",
             lambda: [row.get("ok") for row in host.row("web")["load_balancers"]] == [True],
         )
         assert target.exists()
@@ -109,7 +110,8 @@ def test_a_new_host_finds_a_member_and_gets_the_key_by_its_identity(tmp_path, sh
             env={"INSTANCE": "two"},
         ) as second:
             second.until(
-                "it is in the ring", lambda: second.ask("ring status")["counts"]["alive"] == 2
+                "the new host has joined the ring",
+                lambda: second.ask("ring status")["counts"]["alive"] == 2,
             )
         assert re.search(r"sent the ring key to \S+: host two of the shelf", journal(first))
 
@@ -117,25 +119,24 @@ def test_a_new_host_finds_a_member_and_gets_the_key_by_its_identity(tmp_path, sh
 def test_a_secret_is_read(shelf):
     (shelf / "secrets").mkdir()
     (shelf / "secrets" / "db").write_text("Geheim1\n")
-    found = reference_in({"secret": "shelf-secret:db"})
+    reference = reference_in({"secret": "shelf-secret:db"})
     sources = Sources(clouds=Clouds({"SHELF": str(shelf)}), environ={}, read_ring_secret=str)
-    assert asyncio.run(sources.read(found.source, found.name)) == "Geheim1"
+    assert asyncio.run(sources.read(reference.source, reference.name)) == "Geheim1"
 
 
-def test_the_alarms_of_a_rollout_are_those_of_the_clouds_that_it_names(shelf):
+def test_rollout_alarms_are_read_from_the_provider(shelf):
     (shelf / "alarms").mkdir()
     (shelf / "alarms" / "errors").write_text("ALARM")
     reader = AlarmReader(SimpleNamespace(clouds=Clouds({"SHELF": str(shelf)})), None)
     rollout = SimpleNamespace(
         id="1", policy=SimpleNamespace(alarms=("shelf-alarm:errors", "shelf-alarm:gone"))
     )
-    found = asyncio.run(reader._take_reading(rollout))
-    assert [each.state for each in found.alarms] == [AlarmState.ALARM, AlarmState.MISSING]
+    reading = asyncio.run(reader._take_reading(rollout))
+    assert [alarm.state for alarm in reading.alarms] == [AlarmState.ALARM, AlarmState.MISSING]
 
 
 @pytest.mark.slow
-def test_a_host_learns_of_its_end_and_its_log_is_kept(tmp_path, shelf):
-    """All services stop first."""
+def test_termination_notice_stops_all_services_and_logs_are_forwarded(tmp_path, shelf):
     root = Root(tmp_path / "root")
     lay_package(root, "t/web/1/20260101000000")
     with supervised(root, "--auto-scaling", "--cloudwatch=logs") as host:

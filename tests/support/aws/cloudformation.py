@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Workarounds for deploying Stead's CloudFormation templates to moto, the AWS emulator."""
 
 from __future__ import annotations
 
@@ -7,49 +7,60 @@ import re
 
 from stead.aws.template.yaml_text import render_yaml
 
-# what moto does not have; cfn-lint above, and Terraform in test_terraform.py, look at these
-MISSING = {"AWS::AutoScaling::ScalingPolicy", "AWS::AutoScaling::WarmPool", "AWS::S3::BucketPolicy"}
+# moto lacks these resource types. The cfn-lint and Terraform tests cover them.
+UNSUPPORTED_TYPES = {
+    "AWS::AutoScaling::ScalingPolicy",
+    "AWS::AutoScaling::WarmPool",
+    "AWS::S3::BucketPolicy",
+}
 
 
-def for_moto(template):
-    """The template without what moto cannot do: some types, attributes of databases, and the zone
-    of another subnet.
+def adapt_for_moto(template):
+    """Return a copy of the template that moto can deploy, and its YAML text.
+
+    This removes unsupported types, and replaces references to database attributes and to another
+    subnet's availability zone.
     """
-    found = copy.deepcopy(template)
-    resources = found["Resources"] = {
-        name: each for name, each in found["Resources"].items() if each["Type"] not in MISSING
+    adapted = copy.deepcopy(template)
+    resources = adapted["Resources"] = {
+        name: resource
+        for name, resource in adapted["Resources"].items()
+        if resource["Type"] not in UNSUPPORTED_TYPES
     }
-    for each in resources.values():
-        match each["Properties"].get("AvailabilityZone"):
+    for resource in resources.values():
+        match resource["Properties"].get("AvailabilityZone"):
             case {"Fn::GetAtt": [str(other), _]} if (
                 "AvailabilityZone" in resources[other]["Properties"]
             ):
-                each["Properties"]["AvailabilityZone"] = resources[other]["Properties"][
+                resource["Properties"]["AvailabilityZone"] = resources[other]["Properties"][
                     "AvailabilityZone"
                 ]
     secret = "arn:aws:secretsmanager:eu-west-1:123456789012:secret:catalog"
-    return found, re.sub(
-        r"!GetAtt Database\.[\w.]+|\$\{Database\.[\w.]+\}", secret, render_yaml(found)
+    return adapted, re.sub(
+        r"!GetAtt Database\.[\w.]+|\$\{Database\.[\w.]+\}", secret, render_yaml(adapted)
     )
 
 
 async def delete_routes(connection, stack):
-    """As CloudFormation does. moto leaves route tables, and then refuses to delete their
-    network.
+    """Delete the stack's route tables.
+
+    Unlike CloudFormation, moto leaves them behind and then refuses to delete their VPC.
     """
-    made = (await connection.call("cloudformation", "DescribeStackResources", StackName=stack))[
-        "StackResources"
-    ]
+    resources = (
+        await connection.call("cloudformation", "DescribeStackResources", StackName=stack)
+    )["StackResources"]
     for table in [
-        each["PhysicalResourceId"]
-        for each in made
-        if each.get("ResourceType") == "AWS::EC2::RouteTable"
+        resource["PhysicalResourceId"]
+        for resource in resources
+        if resource.get("ResourceType") == "AWS::EC2::RouteTable"
     ]:
-        (found,) = (await connection.call("ec2", "DescribeRouteTables", RouteTableIds=[table]))[
+        (details,) = (await connection.call("ec2", "DescribeRouteTables", RouteTableIds=[table]))[
             "RouteTables"
         ]
-        for each in found["Associations"]:
+        for association in details["Associations"]:
             await connection.call(
-                "ec2", "DisassociateRouteTable", AssociationId=each["RouteTableAssociationId"]
+                "ec2",
+                "DisassociateRouteTable",
+                AssociationId=association["RouteTableAssociationId"],
             )
         await connection.call("ec2", "DeleteRouteTable", RouteTableId=table)

@@ -1,5 +1,6 @@
-"""An EC2 instance played by Debian with systemd and cloud-init, in the caller's network
-namespace.
+"""A fake EC2 instance: a Debian container with systemd and cloud-init.
+
+It shares the caller's network namespace.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
-"""AWS on loopback: moto, behind a server that can refuse, delay or answer single calls, and an
-instance metadata service.
+"""Fake AWS endpoints on loopback.
+
+A proxy in front of moto, the AWS emulator, lets tests count and intercept API calls.
+`MetadataService` fakes the EC2 instance metadata service.
 """
 
 from __future__ import annotations
@@ -22,14 +24,16 @@ from stead.aws.template.fleet import LAUNCH_HOOK
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-Answer = tuple[int, dict[str, str], bytes]
+HttpResponse = tuple[int, dict[str, str], bytes]
 ACCOUNT = "123456789012"  # moto's
 
 
 @dataclass(frozen=True)
 class Call:
-    """One request as a client has signed it. `action`: `DescribeInstances`; of REST services, `GET
-    /2013-04-01/hostedzone`.
+    """A signed AWS API request.
+
+    `action` is the operation, such as `DescribeInstances`. For REST APIs it is the method and path,
+    such as `GET /2013-04-01/hostedzone`.
     """
 
     service: str
@@ -57,10 +61,8 @@ def parse_call(method: str, path: str, headers: dict[str, str], body: bytes) -> 
     )
 
 
-def query_error(code: str, message: str = "as the test wants", status: int = 400) -> Answer:
-    """An error of the services that speak XML: EC2, Auto Scaling, load balancers, STS,
-    CloudFormation.
-    """
+def query_error(code: str, message: str = "as the test wants", status: int = 400) -> HttpResponse:
+    """Build an error response for an XML API, such as EC2, Auto Scaling, ELB or STS."""
     text = (
         f"<Response><Errors><Error><Code>{code}</Code><Message>{message}</Message></Error></Errors>"
         f"<Error><Code>{code}</Code><Message>{message}</Message></Error><RequestID>1</RequestID></Response>"
@@ -68,24 +70,26 @@ def query_error(code: str, message: str = "as the test wants", status: int = 400
     return status, {"Content-Type": "text/xml"}, text.encode()
 
 
-def json_answer(value: object, status: int = 200) -> Answer:
+def json_response(value: object, status: int = 200) -> HttpResponse:
     return status, {"Content-Type": "application/x-amz-json-1.1"}, json.dumps(value).encode()
 
 
-def json_error(code: str, message: str = "as the test wants", status: int = 400) -> Answer:
-    return json_answer({"__type": code, "message": message}, status)
+def json_error(code: str, message: str = "as the test wants", status: int = 400) -> HttpResponse:
+    return json_response({"__type": code, "message": message}, status)
 
 
 class Front:
-    """`url` is AWS's endpoint for the clients. `rules`: each may answer a call; None: the next one,
-    then moto.
+    """A proxy in front of moto whose `url` clients use as their AWS endpoint.
+
+    Each function in `rules` receives a call and returns a response, or None to pass it on. Calls
+    that no rule handles go to moto.
     """
 
     def __init__(self, moto_port: int) -> None:
         self.moto_port = moto_port
-        self.calls: Counter[str] = Counter()  # `ec2:DescribeInstances`
-        self.rules: list[Callable[[Call], Answer | None]] = []
-        front = self
+        self.calls: Counter[str] = Counter()  # Keys look like `ec2:DescribeInstances`.
+        self.rules: list[Callable[[Call], HttpResponse | None]] = []
+        proxy = self
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
@@ -94,18 +98,19 @@ class Front:
                 body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
                 headers = {key.lower(): value for key, value in self.headers.items()}
                 call = parse_call(self.command, self.path, headers, body)
-                front.calls[f"{call.service}:{call.action}"] += 1
-                answer = next(
-                    (found for rule in list(front.rules) if (found := rule(call)) is not None), None
+                proxy.calls[f"{call.service}:{call.action}"] += 1
+                response = next(
+                    (result for rule in list(proxy.rules) if (result := rule(call)) is not None),
+                    None,
                 )
-                status, kept, data = answer or forward(
+                status, response_headers, data = response or forward(
                     moto_port, self.command, self.path, headers, body
                 )
                 self.send_response(status)
-                for key, value in kept.items():
+                for key, value in response_headers.items():
                     self.send_header(key, value)
                 self.send_header("Content-Length", str(len(data)))
-                with suppress(BrokenPipeError, ConnectionResetError):  # the client has ended
+                with suppress(BrokenPipeError, ConnectionResetError):  # The client has exited.
                     self.end_headers()
                     if self.command != "HEAD":
                         self.wfile.write(data)
@@ -118,28 +123,30 @@ class Front:
         self.server.daemon_threads = True
         self.url = f"http://127.0.0.1:{self.server.server_port}"
 
-    def refuse(self, action: str, answer: Answer) -> None:
-        """Every call of this name gets this answer."""
-        self.rules.append(lambda call: answer if call.action == action else None)
+    def refuse(self, action: str, response: HttpResponse) -> None:
+        """Return a fixed response to every call of `action`."""
+        self.rules.append(lambda call: response if call.action == action else None)
 
-    def change(self, action: str, edit: Callable[[str], str]) -> None:
-        """Every answer of moto to calls of this name is edited."""
+    def edit_responses(self, action: str, edit: Callable[[str], str]) -> None:
+        """Pass the body of each of moto's responses to `action` through `edit`."""
 
-        def answer(call: Call) -> Answer | None:
+        def respond(call: Call) -> HttpResponse | None:
             if call.action != action:
                 return None
-            status, kept, data = forward(self.moto_port, "POST", "/", call.headers, call.body)
-            return status, kept, edit(data.decode()).encode()
+            status, response_headers, data = forward(
+                self.moto_port, "POST", "/", call.headers, call.body
+            )
+            return status, response_headers, edit(data.decode()).encode()
 
-        self.rules.append(answer)
+        self.rules.append(respond)
 
     def check_signatures(self, secret: str = "test", token: str | None = None) -> None:
-        """Of `GetCallerIdentity`, made with these credentials: moto takes any."""
+        """Verify the signatures of `GetCallerIdentity` calls, which moto does not do."""
         from botocore.auth import SigV4Auth
         from botocore.awsrequest import AWSRequest
         from botocore.credentials import Credentials
 
-        def check(call: Call) -> Answer | None:
+        def check(call: Call) -> HttpResponse | None:
             if call.service != "sts" or call.action != "GetCallerIdentity":
                 return None
             signed = (
@@ -173,9 +180,7 @@ class Front:
         self.rules.append(check)
 
     def role(self, name: str, session: str) -> dict[str, str]:
-        """The credentials of a role, as an instance gets them for its own; their signatures are
-        checked.
-        """
+        """Return environment variables with a role's credentials, and enable signature checks."""
         arn = f"arn:aws:iam::{ACCOUNT}:role/{name}"
         form = urlencode(
             {
@@ -196,20 +201,23 @@ class Front:
             "AWS_SECRET_ACCESS_KEY": "SecretAccessKey",
             "AWS_SESSION_TOKEN": "SessionToken",
         }
-        found = {
+        credentials = {
             name: re.findall(f"<{tag}>(.*?)</{tag}>", data.decode())[0]
             for name, tag in names.items()
         }
-        self.check_signatures(found["AWS_SECRET_ACCESS_KEY"], found["AWS_SESSION_TOKEN"])
-        return found
+        self.check_signatures(
+            credentials["AWS_SECRET_ACCESS_KEY"], credentials["AWS_SESSION_TOKEN"]
+        )
+        return credentials
 
     def complete_lifecycle_actions(self) -> set[tuple[str, ...]]:
-        """As AWS documents it, since moto has none: each succeeds once, for the hook of the
-        template. Returns what was completed.
+        """Emulate the launch lifecycle hook, which moto lacks.
+
+        Each action can be completed once. The returned set collects the completed actions.
         """
         completed: set[tuple[str, ...]] = set()
 
-        def answer(call: Call) -> Answer | None:
+        def respond(call: Call) -> HttpResponse | None:
             if call.action == "RecordLifecycleActionHeartbeat":
                 return query_error(
                     "ValidationError",
@@ -218,7 +226,7 @@ class Front:
                 )
             if call.action != "CompleteLifecycleAction":
                 return None
-            given = tuple(
+            action = tuple(
                 call.parameters[key]
                 for key in (
                     "AutoScalingGroupName",
@@ -227,15 +235,15 @@ class Front:
                     "LifecycleActionResult",
                 )
             )
-            if given[1] != LAUNCH_HOOK or given in completed:
+            if action[1] != LAUNCH_HOOK or action in completed:
                 return query_error(
                     "ValidationError",
-                    f"No active Lifecycle Action found with instance ID {given[2]}",
+                    f"No active Lifecycle Action found with instance ID {action[2]}",
                 )
-            completed.add(given)
+            completed.add(action)
             return 200, {"Content-Type": "text/xml"}, b"<R><CompleteLifecycleActionResult/></R>"
 
-        self.rules.append(answer)
+        self.rules.append(respond)
         return completed
 
     def reset(self) -> None:
@@ -244,7 +252,9 @@ class Front:
         forward(self.moto_port, "POST", "/moto-api/reset", {}, b"")
 
 
-def forward(port: int, method: str, path: str, headers: dict[str, str], body: bytes) -> Answer:
+def forward(
+    port: int, method: str, path: str, headers: dict[str, str], body: bytes
+) -> HttpResponse:
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
     try:
         connection.request(
@@ -259,12 +269,12 @@ def forward(port: int, method: str, path: str, headers: dict[str, str], body: by
         )
         response = connection.getresponse()
         data = response.read()
-        kept = {
+        response_headers = {
             key: value
             for key, value in response.getheaders()
             if key.lower() not in ("content-length", "connection", "transfer-encoding")
         }
-        return response.status, kept, data
+        return response.status, response_headers, data
     finally:
         connection.close()
 
@@ -285,7 +295,7 @@ def serving(server: ThreadingHTTPServer) -> Iterator[None]:
 
 @contextmanager
 def moto() -> Iterator[int]:
-    """moto's server as a process; its port."""
+    """Run a moto server in a subprocess and yield its port."""
     port = free_port()
     process = subprocess.Popen(
         [sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(port)],
@@ -302,13 +312,15 @@ def moto() -> Iterator[int]:
         until("moto responds", is_ready, retry_on=(OSError,))
         yield port
     finally:
-        process.kill()  # on a busy machine its own end takes longer than any test should wait
+        process.kill()  # A graceful shutdown takes too long on a busy machine.
         process.wait()
 
 
 class MetadataService:
-    """IMDSv2: `values` by path below /latest/. `token_s`: tokens end after so long; `v1_only`: it
-    gives none; `wait_s`: each answer.
+    """A fake IMDSv2 server that serves `values`, keyed by the path below /latest/.
+
+    `token_s` is the token lifetime, and `wait_s` delays each response. With `v1_only` the server
+    issues no tokens, and with `off` it rejects all requests.
     """
 
     def __init__(self) -> None:
@@ -364,7 +376,7 @@ class MetadataService:
         self.url = f"http://127.0.0.1:{self.server.server_port}"
 
     def be(self, instance: str, *, region: str = "eu-west-1", address: str = "10.0.0.1") -> None:
-        """The metadata service of this instance."""
+        """Serve the ID and identity document of `instance`."""
         document = {
             "instanceId": instance,
             "accountId": ACCOUNT,

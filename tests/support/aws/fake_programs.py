@@ -1,11 +1,16 @@
-"""DESCRIBE ME."""
+"""Stub executables for tests that provision a host.
+
+`SYSTEMCTL` is the template of a fake `systemctl` that logs its arguments. On the first `enable
+--now stead`, it runs the unit's ExecStart command in the background.
+"""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 
-def program(path: Path, text: str) -> None:
+def write_executable(path: Path, text: str) -> None:
+    """Write an executable script, creating its parent directories."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text)
     path.chmod(0o755)

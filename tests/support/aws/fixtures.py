@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Fixtures that redirect AWS clients to fake servers on loopback."""
 
 from __future__ import annotations
 
@@ -14,13 +14,14 @@ from tests.support.aws.fake_aws import Front, MetadataService, moto, serving
 def front() -> Iterator[Front]:
     """Start one moto process for each worker. Mark the tests that use it as `slow`."""
     with moto() as port:
-        found = Front(port)
-        with serving(found.server):
-            yield found
+        proxy = Front(port)
+        with serving(proxy.server):
+            yield proxy
 
 
 @pytest.fixture
 def aws(front: Front, monkeypatch: pytest.MonkeyPatch) -> Front:
+    """Reset moto and point the AWS clients of this process and its children at it."""
     front.reset()
     for name in ("AWS_PROFILE", "AWS_SESSION_TOKEN", "AWS_DEFAULT_REGION", "AWS_ROLE_ARN"):
         monkeypatch.delenv(name, raising=False)
@@ -31,16 +32,18 @@ def aws(front: Front, monkeypatch: pytest.MonkeyPatch) -> Front:
     monkeypatch.setenv("AWS_CONFIG_FILE", "/dev/null")
     monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", "/dev/null")
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
-    # moto's first stack takes long on a busy machine, and a repeated call finds it
+    # Creating the first stack is slow on a busy machine, and a retry after a timeout would fail
+    # because the stack exists. STS calls can be slow too.
     monkeypatch.setattr(client, "AWS_READ_TIMEOUT_S", 100.0)
-    monkeypatch.setattr(caller_identity, "STS_TIMEOUT_S", 100.0)  # the same
+    monkeypatch.setattr(caller_identity, "STS_TIMEOUT_S", 100.0)
     return front
 
 
 @pytest.fixture
 def imds(monkeypatch: pytest.MonkeyPatch) -> Iterator[MetadataService]:
-    found = MetadataService()
+    """Run a fake EC2 instance metadata service and point AWS clients at it."""
+    service = MetadataService()
     monkeypatch.delenv("AWS_EC2_METADATA_DISABLED", raising=False)
-    monkeypatch.setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", found.url)
-    with serving(found.server):
-        yield found
+    monkeypatch.setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", service.url)
+    with serving(service.server):
+        yield service

@@ -1,4 +1,7 @@
-"""Fleets that together use every part of the template."""
+"""Sample options for `stead aws template` that together cover every part of the template.
+
+A `Fleet` holds the options for one set of EC2 hosts.
+"""
 
 from __future__ import annotations
 
@@ -9,11 +12,11 @@ WHEEL = "https://example.org/stead-0.1.0-py3-none-any.whl"
 HOST_FILE = (
     '[service.web]\nident = "acme/web"\n\n[config."web.default"]\ngreeting = "${NAME}, \'hello\'"\n'
 )
-EXISTING = {
+EXISTING_NETWORK = {
     "vpc": "vpc-0123456789abcdef0",
     "subnets": ("subnet-0123456789abcdef0", "subnet-0123456789abcdef1"),
 }
-BALANCING = "arn:aws:elasticloadbalancing:eu-west-1:123456789012"
+ELB_ARN_PREFIX = "arn:aws:elasticloadbalancing:eu-west-1:123456789012"
 ARCHIVE = "s3://acme-stead/stead-0.1.0-x86_64-linux.tar.gz"
 SHA256 = "0123456789abcdef" * 4
 # Release ef783e63 generated tests/released/stack-ef783e63.json and its Terraform module from this.
@@ -109,8 +112,8 @@ FLEETS = {
     ),
     "existing-listener": Fleet(
         wheel=WHEEL,
-        **EXISTING,
-        listener=f"{BALANCING}:listener/app/shop/50dc6c495c0c9188/f2f7dc8efc522ab2",
+        **EXISTING_NETWORK,
+        listener=f"{ELB_ARN_PREFIX}:listener/app/shop/50dc6c495c0c9188/f2f7dc8efc522ab2",
         listener_hosts=("www.example.org",),
         balancer_source="sg-0123456789abcdef0",
         cloudwatch=True,
@@ -118,8 +121,8 @@ FLEETS = {
     ),
     "existing-target-group": Fleet(
         wheel=WHEEL,
-        **EXISTING,
-        existing_target_group=f"{BALANCING}:targetgroup/shop/73e2d6bc24d8a067",
+        **EXISTING_NETWORK,
+        existing_target_group=f"{ELB_ARN_PREFIX}:targetgroup/shop/73e2d6bc24d8a067",
         balancer_source="10.0.0.0/16",
     ),
 }

@@ -1,5 +1,7 @@
-"""Instance identity documents as AWS signs them: a CMS message in BER with indefinite lengths.
-Needs `cryptography`.
+"""Builders for signed EC2 instance identity documents.
+
+Like AWS, they produce a CMS message in BER encoding with indefinite lengths. They require the
+`cryptography` package.
 """
 
 from __future__ import annotations
@@ -20,8 +22,8 @@ SHA256, RSA = bytes.fromhex("0609608648016503040201"), bytes.fromhex("06092a8648
 
 
 @cache
-def authority() -> tuple[Any, str]:
-    """AWS's key for one region, and its certificate."""
+def get_signing_identity() -> tuple[Any, str]:
+    """Return a fake regional AWS signing key and its PEM certificate."""
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import rsa
     from cryptography.hazmat.primitives.hashes import SHA256 as ALGORITHM
@@ -32,10 +34,10 @@ def authority() -> tuple[Any, str]:
         [x509.NameAttribute(x509.NameOID.ORGANIZATION_NAME, "Amazon Web Services LLC")]
     )
     start = datetime(2026, 1, 1, tzinfo=UTC)
-    made = x509.CertificateBuilder(
+    certificate = x509.CertificateBuilder(
         name, name, key.public_key(), 1, start, start + timedelta(days=36_500)
     ).sign(key, ALGORITHM())
-    return key, made.public_bytes(Encoding.PEM).decode()
+    return key, certificate.public_bytes(Encoding.PEM).decode()
 
 
 def der(tag: int, *parts: bytes) -> bytes:
@@ -48,12 +50,12 @@ def der(tag: int, *parts: bytes) -> bytes:
     )
 
 
-def endless(tag: int, *parts: bytes) -> bytes:
+def encode_indefinite(tag: int, *parts: bytes) -> bytes:
     return bytes([tag, 0x80]) + b"".join(parts) + b"\0\0"
 
 
-def signed(document: bytes, *, digest: bytes | None = None) -> str:
-    """As the metadata service gives it. `digest`: another one than the document's."""
+def sign_document(document: bytes, *, digest: bytes | None = None) -> str:
+    """Sign a document in the format of the metadata service, optionally with a wrong `digest`."""
     from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
     from cryptography.hazmat.primitives.hashes import SHA256 as ALGORITHM
 
@@ -61,7 +63,7 @@ def signed(document: bytes, *, digest: bytes | None = None) -> str:
         der(0x30, CONTENT_TYPE, der(0x31, DATA)),
         der(0x30, DIGEST, der(0x31, der(0x04, digest or sha256(document).digest()))),
     ]
-    signature = authority()[0].sign(der(0x31, *attributes), PKCS1v15(), ALGORITHM())
+    signature = get_signing_identity()[0].sign(der(0x31, *attributes), PKCS1v15(), ALGORITHM())
     algorithm, issuer = der(0x30, SHA256, der(0x05)), der(0x30, der(0x30), der(0x02, b"\1"))
     signer = der(
         0x30,
@@ -72,23 +74,28 @@ def signed(document: bytes, *, digest: bytes | None = None) -> str:
         der(0x30, RSA, der(0x05)),
         der(0x04, signature),
     )
-    content = endless(
+    content = encode_indefinite(
         0x30,
         DATA,
-        endless(0xA0, endless(0x24, der(0x04, document[:100]), der(0x04, document[100:]))),
+        encode_indefinite(
+            0xA0, encode_indefinite(0x24, der(0x04, document[:100]), der(0x04, document[100:]))
+        ),
     )
-    message = endless(
+    message = encode_indefinite(
         0x30,
         SIGNED,
-        endless(
-            0xA0, endless(0x30, der(0x02, b"\1"), der(0x31, algorithm), content, der(0x31, signer))
+        encode_indefinite(
+            0xA0,
+            encode_indefinite(
+                0x30, der(0x02, b"\1"), der(0x31, algorithm), content, der(0x31, signer)
+            ),
         ),
     )
     return encodebytes(message).decode()
 
 
 def document(instance: str, *, account: str, started: datetime, region: str = "eu-west-1") -> bytes:
-    found = {
+    fields = {
         "instanceId": instance,
         "accountId": account,
         "region": region,
@@ -96,4 +103,4 @@ def document(instance: str, *, account: str, started: datetime, region: str = "e
         "privateIp": "10.0.0.1",
         "pendingTime": started.strftime("%Y-%m-%dT%H:%M:%SZ"),
     }
-    return json.dumps(found, indent=2).encode()
+    return json.dumps(fields, indent=2).encode()

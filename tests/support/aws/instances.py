@@ -1,4 +1,4 @@
-"""Instances of moto whose private addresses are on loopback, and a supervisor on each."""
+"""Fake EC2 instances that have loopback addresses and run real supervisors."""
 
 from __future__ import annotations
 
@@ -22,7 +22,11 @@ KEY = generate_ring_key("prod", "20260101000000")
 
 
 class Instances:
-    """`metadata`: the service of each instance. `stead`: the command, as for `supervised`."""
+    """A set of EC2 instances in moto.
+
+    `metadata` maps each instance ID to its metadata service. `stead` is the command that starts
+    supervisors, as in `supervised`.
+    """
 
     def __init__(
         self, aws: Front, path: Path, stack: ExitStack, *, stead: Sequence[str] = STEAD
@@ -30,10 +34,12 @@ class Instances:
         self.aws, self.path, self.stack, self.stead = aws, path, stack, stead
         self.port, self.count = free_port(), 0
         self.metadata = defaultdict[str, MetadataService](MetadataService)
-        vpc = self._ask("CreateVpc", CidrBlock="127.0.0.0/16")["vpcId"]
-        self.subnet = self._ask("CreateSubnet", VpcId=vpc, CidrBlock="127.0.1.0/24")["subnetId"]
+        vpc = self._call_ec2("CreateVpc", CidrBlock="127.0.0.0/16")["vpcId"]
+        self.subnet = self._call_ec2("CreateSubnet", VpcId=vpc, CidrBlock="127.0.1.0/24")[
+            "subnetId"
+        ]
 
-    def _ask(self, action: str, **parameters: Any) -> dict[str, str]:
+    def _call_ec2(self, action: str, **parameters: Any) -> dict[str, str]:
         headers = {
             "Authorization": (
                 "AWS4-HMAC-SHA256 Credential=test/20260101/eu-west-1/ec2/aws4_request, "
@@ -47,11 +53,11 @@ class Instances:
         return dict(re.findall(r"<(\w+)>([^<]+)</", data.decode()))
 
     def launch(self, ring: str = "prod") -> tuple[str, str]:
-        """An instance with this tag; its id and address."""
+        """Launch an instance with the given `ring` tag, and return its ID and address."""
         self.count += 1
         address = f"127.0.1.{10 + self.count}"
         tag = {"ResourceType": "instance", "Tag.1.Key": "ring", "Tag.1.Value": ring}
-        made = self._ask(
+        response = self._call_ec2(
             "RunInstances",
             ImageId="ami-12c6146b",
             MinCount=1,
@@ -60,19 +66,19 @@ class Instances:
             PrivateIpAddress=address,
             **{f"TagSpecification.1.{name}": value for name, value in tag.items()},
         )
-        return made["instanceId"], address
+        return response["instanceId"], address
 
     def terminate(self, instance: str) -> None:
-        self._ask("TerminateInstances", **{"InstanceId.1": instance})
+        self._call_ec2("TerminateInstances", **{"InstanceId.1": instance})
 
     def stop(self, instance: str) -> None:
-        self._ask("StopInstances", **{"InstanceId.1": instance})
+        self._call_ec2("StopInstances", **{"InstanceId.1": instance})
 
     @contextmanager
     def host(
-        self, instance: str, address: str, *more: str, ring: str = "prod"
+        self, instance: str, address: str, *extra_options: str, ring: str = "prod"
     ) -> Iterator[Supervised]:
-        """The supervisor on this instance."""
+        """Run a supervisor on the instance."""
         metadata, root = self.metadata[instance], Root(self.path / instance)
         metadata.be(instance, address=address)
         KeyCache(root.keys).store(KEY)
@@ -83,7 +89,7 @@ class Instances:
             "--http-disable",
             "--network=local",
             source,
-            *more,
+            *extra_options,
         )
         env = {
             "AWS_EC2_METADATA_SERVICE_ENDPOINT": metadata.url,
@@ -95,17 +101,19 @@ class Instances:
         ):
             yield host
 
-    def start(self, instance: str, address: str, *more: str, ring: str = "prod") -> Supervised:
-        return self.stack.enter_context(self.host(instance, address, *more, ring=ring))
+    def start(
+        self, instance: str, address: str, *extra_options: str, ring: str = "prod"
+    ) -> Supervised:
+        return self.stack.enter_context(self.host(instance, address, *extra_options, ring=ring))
 
 
 def crash(host: Supervised) -> None:
-    """As an instance that is terminated without notice."""
+    """Kill the supervisor and its services, as if the instance were terminated without notice."""
     pids = [
         host.ask("sup status")["pid"],
         *(row["pid"] for row in host.ask("status") if row["pid"]),
     ]
-    host.process.kill()  # the holder: it would start the next supervisor
+    host.process.kill()  # Kill the parent process first, or it would restart the supervisor.
     for pid in pids:
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)

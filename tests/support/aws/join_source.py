@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Helpers for testing peer discovery through the EC2 API (`--join ec2:...`)."""
 
 from __future__ import annotations
 
@@ -11,38 +11,46 @@ from supervisor.ring.sources import NoRing
 
 
 async def launch(connection, count=1, region="eu-west-1", **tags):
-    """Instances with these tags; their ids and private addresses."""
+    """Launch tagged instances and return their private addresses by instance ID."""
     from steadlib.clouds.aws.client import CallTarget
 
-    tagged = [
+    tag_specifications = [
         {
             "ResourceType": "instance",
             "Tags": [{"Key": key, "Value": value} for key, value in tags.items()],
         }
     ]
-    made = await connection.call(
+    response = await connection.call(
         "ec2",
         "RunInstances",
         at=CallTarget(region=region),
         ImageId="ami-12c6146b",
         MinCount=count,
         MaxCount=count,
-        TagSpecifications=tagged,
+        TagSpecifications=tag_specifications,
     )
-    return {each["InstanceId"]: each["PrivateIpAddress"] for each in made["Instances"]}
+    return {
+        instance["InstanceId"]: instance["PrivateIpAddress"] for instance in response["Instances"]
+    }
 
 
-def run(work):
+def run(scenario):
+    """Run `scenario(connection, create_sources)` and return its result and the logged messages."""
+
     async def main():
-        connection, said = Aws(), []
+        connection, messages = Aws(), []
 
-        def sources(text):
+        def create_sources(text):
             return create_ec2_sources(
-                text, said.append, connection, coordinator=NoRing(), random_source=random.Random(1)
+                text,
+                messages.append,
+                connection,
+                coordinator=NoRing(),
+                random_source=random.Random(1),
             )
 
         try:
-            return await work(connection, sources), said
+            return await scenario(connection, create_sources), messages
         finally:
             await connection.close()
 

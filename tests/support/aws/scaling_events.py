@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Helpers for tests in which Auto Scaling or a Spot interruption removes a host from its ring."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.supervisor.real_supervisor import supervised
 
 @pytest.fixture
 def neighbour(tmp_path):
-    """Another member, which stays; and how to join it."""
+    """Yield a second supervisor that keeps running, and the options for joining its ring."""
     port = free_port()
     with supervised(
         Root(tmp_path / "neighbour"),
@@ -33,11 +33,13 @@ def neighbour(tmp_path):
         )
 
 
-def departures(host):
+def list_departure_reasons(host):
+    """Return the reasons that `host` reports for absent ring members."""
     return [row["because"] for row in host.ask("ring status")["away"]]
 
 
-def spot_notice():
+def make_spot_notice():
+    """Return a Spot interruption notice for a termination in two minutes."""
     return json.dumps(
         {
             "action": "terminate",

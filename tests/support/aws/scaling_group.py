@@ -1,8 +1,8 @@
-"""An Auto Scaling group with Stead's lifecycle hooks, as AWS documents them: moto has none."""
+"""A fake Auto Scaling group that implements lifecycle hooks, which moto lacks."""
 
 from __future__ import annotations
 
-from tests.support.aws.fake_aws import Answer, Call, Front, MetadataService, query_error
+from tests.support.aws.fake_aws import Call, Front, HttpResponse, MetadataService, query_error
 
 ACTIONS = {
     "CompleteLifecycleAction",
@@ -14,17 +14,17 @@ ACTIONS = {
 }
 
 
-def xml(value: object) -> str:
-    """A value as the query protocol writes it: lists have `member` elements."""
+def to_xml(value: object) -> str:
+    """Serialize a value for the AWS query protocol, which wraps list items in `member` tags."""
     if isinstance(value, dict):
-        return "".join(f"<{key}>{xml(each)}</{key}>" for key, each in value.items())
+        return "".join(f"<{key}>{to_xml(item)}</{key}>" for key, item in value.items())
     if isinstance(value, list):
-        return "".join(f"<member>{xml(each)}</member>" for each in value)
+        return "".join(f"<member>{to_xml(item)}</member>" for item in value)
     return str(value)
 
 
-# by lifecycle hook: the states in which it waits, and what follows
-WAITS = {
+# For each lifecycle hook, this maps a wait state to the state after the hook completes.
+TRANSITIONS = {
     "stead-launching": {"Pending:Wait": "InService", "Warmed:Pending:Wait": "Warmed"},
     "stead-terminating": {
         "Terminating:Wait": "Terminated",
@@ -34,27 +34,25 @@ WAITS = {
 }
 
 
-class Group:
-    """`states`: of each instance. `done`: the completed lifecycle actions; `beats`: the heartbeats
-    of each instance.
-    """
+class FakeScalingGroup:
+    """An Auto Scaling group that records instance states, completed actions and heartbeats."""
 
     def __init__(self, aws: Front, *, heartbeat_s: int = 30) -> None:
         self.states: dict[str, str] = {}
-        self.done: list[tuple[str, str, str]] = []
-        self.beats: list[str] = []
+        self.completed_actions: list[tuple[str, str, str]] = []
+        self.heartbeats: list[str] = []
         self.activities: list[dict[str, str]] = []
         self.refreshes: list[dict[str, str]] = []
         self.heartbeat_s = heartbeat_s
         aws.rules.append(self.answer)
 
-    def launch(self, instance: str, imds: MetadataService, **place: str) -> None:
+    def launch(self, instance: str, imds: MetadataService, **location: str) -> None:
         self.states[instance] = "Pending:Wait"
-        imds.be(instance, **place)
+        imds.be(instance, **location)
         imds.values["meta-data/autoscaling/target-lifecycle-state"] = "InService"
 
     def warm(self, instance: str, imds: MetadataService, *, back: bool = False) -> None:
-        """Launch it into the warm pool, or bring it back there. It waits there as `Warmed`."""
+        """Launch an instance into the warm pool, or return it to the pool if `back` is true."""
         self.launch(instance, imds)
         self.states[instance] = "Warmed:Pending:Wait (back)" if back else "Warmed:Pending:Wait"
         imds.values["meta-data/autoscaling/target-lifecycle-state"] = "Warmed:Hibernated"
@@ -63,35 +61,40 @@ class Group:
         self.states[instance] = "Terminating:Wait"
         imds.values["meta-data/autoscaling/target-lifecycle-state"] = "Terminated"
 
-    def answer(self, call: Call) -> Answer | None:
+    def answer(self, call: Call) -> HttpResponse | None:
         if call.action not in ACTIONS:
             return None
-        found = getattr(self, call.action)(call.parameters)
-        if found is None:
+        payload = getattr(self, call.action)(call.parameters)
+        if payload is None:
             return query_error(
                 "ValidationError",
                 "No active Lifecycle Action found with instance ID "
                 f"{call.parameters['InstanceId']}",
             )
-        text = f"<Response><{call.action}Result>{xml(found)}</{call.action}Result></Response>"
+        text = f"<Response><{call.action}Result>{to_xml(payload)}</{call.action}Result></Response>"
         return 200, {"Content-Type": "text/xml"}, text.encode()
 
-    def _active(self, given: dict[str, str]) -> bool:
-        return self.states.get(given["InstanceId"]) in WAITS[given["LifecycleHookName"]]
+    def _active(self, parameters: dict[str, str]) -> bool:
+        return (
+            self.states.get(parameters["InstanceId"])
+            in TRANSITIONS[parameters["LifecycleHookName"]]
+        )
 
-    def CompleteLifecycleAction(self, given: dict[str, str]) -> dict[str, object] | None:
-        if not self._active(given):
+    def CompleteLifecycleAction(self, parameters: dict[str, str]) -> dict[str, object] | None:
+        if not self._active(parameters):
             return None
-        instance, result = given["InstanceId"], given["LifecycleActionResult"]
-        following = WAITS[given["LifecycleHookName"]][self.states[instance]]
-        self.states[instance] = "Terminated" if result == "ABANDON" else following
-        self.done.append((instance, given["LifecycleHookName"], result))
+        instance, result = parameters["InstanceId"], parameters["LifecycleActionResult"]
+        next_state = TRANSITIONS[parameters["LifecycleHookName"]][self.states[instance]]
+        self.states[instance] = "Terminated" if result == "ABANDON" else next_state
+        self.completed_actions.append((instance, parameters["LifecycleHookName"], result))
         return {}
 
-    def RecordLifecycleActionHeartbeat(self, given: dict[str, str]) -> dict[str, object] | None:
-        if not self._active(given):
+    def RecordLifecycleActionHeartbeat(
+        self, parameters: dict[str, str]
+    ) -> dict[str, object] | None:
+        if not self._active(parameters):
             return None
-        self.beats.append(given["InstanceId"])
+        self.heartbeats.append(parameters["InstanceId"])
         return {}
 
     def DescribeLifecycleHooks(self, _: dict[str, str]) -> dict[str, object]:
@@ -114,8 +117,8 @@ class Group:
             ]
         }
 
-    def DescribeAutoScalingInstances(self, given: dict[str, str]) -> dict[str, object]:
-        instance = given["InstanceIds.member.1"]
+    def DescribeAutoScalingInstances(self, parameters: dict[str, str]) -> dict[str, object]:
+        instance = parameters["InstanceIds.member.1"]
         state = self.states.get(instance, "").removesuffix(" (back)")
         row = {"InstanceId": instance, "AutoScalingGroupName": "fleet", "LifecycleState": state}
         return {"AutoScalingInstances": [row] if instance in self.states else []}

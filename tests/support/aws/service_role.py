@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""IAM roles, buckets and a sample application for testing per-service AWS roles."""
 
 from __future__ import annotations
 

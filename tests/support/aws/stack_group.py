@@ -11,8 +11,8 @@ import json
 import re
 from typing import Any
 
-from tests.support.aws.fake_aws import Answer, Call, Front, MetadataService, json_answer
-from tests.support.aws.scaling_group import Group
+from tests.support.aws.fake_aws import Call, Front, HttpResponse, MetadataService, json_response
+from tests.support.aws.scaling_group import FakeScalingGroup
 
 CREDENTIALS = {"AccessKeyId": "ASIATEST", "SecretAccessKey": "a/secret+", "Token": "a/token=="}
 
@@ -40,7 +40,7 @@ def render_user_data(template: dict[str, Any], **overrides: object) -> str:
     )
 
 
-class StackGroup(Group):
+class StackGroup(FakeScalingGroup):
     """A group with the healthy host `i-old`, which also records what new hosts report."""
 
     def __init__(self, aws: Front, template: dict[str, Any]) -> None:
@@ -57,8 +57,8 @@ class StackGroup(Group):
     def in_service(self) -> set[str]:
         return {instance for instance, state in self.states.items() if state == "InService"}
 
-    def launch(self, instance: str, imds: MetadataService, **place: str) -> None:
-        super().launch(instance, imds, **place)
+    def launch(self, instance: str, imds: MetadataService, **location: str) -> None:
+        super().launch(instance, imds, **location)
         role = {"Code": "Success", **CREDENTIALS, "Expiration": "2099-01-01T00:00:00Z"}
         imds.values["meta-data/iam/security-credentials/"] = "hosts"
         imds.values["meta-data/iam/security-credentials/hosts"] = json.dumps(role, indent=2)
@@ -80,36 +80,43 @@ class StackGroup(Group):
             {**hook, "InstanceId": instance, "LifecycleActionResult": hook["DefaultResult"]}
         )
 
-    def CompleteLifecycleAction(self, given: dict[str, str]) -> dict[str, object] | None:
+    def CompleteLifecycleAction(self, parameters: dict[str, str]) -> dict[str, object] | None:
         for refresh in (
-            self.refreshes if self.states.get(given["InstanceId"]) == "Pending:Wait" else ()
+            self.refreshes if self.states.get(parameters["InstanceId"]) == "Pending:Wait" else ()
         ):
             if refresh["Status"] == "Cancelling":
                 refresh["Status"] = "Cancelled"
-            elif refresh["Status"] == "InProgress" and given["LifecycleActionResult"] == "CONTINUE":
+            elif (
+                refresh["Status"] == "InProgress"
+                and parameters["LifecycleActionResult"] == "CONTINUE"
+            ):
                 self.states["i-old"], refresh["Status"] = "Terminated", "Successful"
-        return super().CompleteLifecycleAction(given)
+        return super().CompleteLifecycleAction(parameters)
 
-    def answer(self, call: Call) -> Answer | None:
-        given: dict[str, Any] = call.parameters
+    def answer(self, call: Call) -> HttpResponse | None:
+        parameters: dict[str, Any] = call.parameters
         match call.action:
             case "SignalResource":
                 if (
-                    given["StackName"] == "fleet"
-                    and "CreationPolicy" in self.template["Resources"][given["LogicalResourceId"]]
+                    parameters["StackName"] == "fleet"
+                    and "CreationPolicy"
+                    in self.template["Resources"][parameters["LogicalResourceId"]]
                 ):
-                    self.signals.append((given["UniqueId"], given["Status"]))
+                    self.signals.append((parameters["UniqueId"], parameters["Status"]))
             case "CancelInstanceRefresh":
-                if given["AutoScalingGroupName"] == "fleet":
+                if parameters["AutoScalingGroupName"] == "fleet":
                     self.refreshes[0]["Status"] = "Cancelling"
             case "PutEvents":
                 self.notifications += [
                     json.loads(entry["Detail"])
-                    for entry in given["Entries"]
+                    for entry in parameters["Entries"]
                     if entry["DetailType"] == "launch failed"
                 ]
-                return json_answer(
-                    {"FailedEntryCount": 0, "Entries": [{"EventId": "1"} for _ in given["Entries"]]}
+                return json_response(
+                    {
+                        "FailedEntryCount": 0,
+                        "Entries": [{"EventId": "1"} for _ in parameters["Entries"]],
+                    }
                 )
             case _:
                 return super().answer(call)

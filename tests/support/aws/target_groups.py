@@ -1,5 +1,6 @@
-"""Target groups that behave as AWS documents them: a target is an id with a port, health takes a
-check, draining takes time.
+"""Fake ELB target groups with health checks and a deregistration delay.
+
+A target is identified by an instance ID or IP address, and a port.
 """
 
 from __future__ import annotations
@@ -11,15 +12,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from xml.sax.saxutils import escape
 
-from tests.support.aws.fake_aws import Answer, Call, Front, query_error
+from tests.support.aws.fake_aws import Call, Front, HttpResponse, query_error
 
-Place = tuple[str, int]
-MISSING = query_error("TargetGroupNotFound", "One or more target groups not found")
+Endpoint = tuple[str, int]
+NOT_FOUND = query_error("TargetGroupNotFound", "One or more target groups not found")
 
 
-def accepts(place: Place) -> bool:
-    """A health check of the services of tests/support/fleet/web_service.py."""
-    connection = http.client.HTTPConnection("127.0.0.1", place[1], timeout=1)
+def passes_health_check(endpoint: Endpoint) -> bool:
+    """Return whether the test web service at this endpoint passes its health check."""
+    connection = http.client.HTTPConnection("127.0.0.1", endpoint[1], timeout=1)
     try:
         connection.request("GET", "/health")
         return connection.getresponse().status == 200
@@ -30,16 +31,18 @@ def accepts(place: Place) -> bool:
 
 
 @dataclass
-class Registered:
-    """A target since its registration. `left_at`: since when it drains."""
+class RegisteredTarget:
+    """The registration and health state of one target."""
 
-    at: float
+    registered_at: float
     healthy: bool = False
-    left_at: float | None = None
+    deregistered_at: float | None = None
 
 
 class TargetGroups:
-    """Answers the calls about targets; moto has the groups. `healthy` checks a target, `drain_s` is
+    """A handler for target registration and health calls; moto stores the groups themselves.
+
+    `healthy` is the health check, `initial_s` is the time before the first check, and `drain_s` is
     the deregistration delay.
     """
 
@@ -47,60 +50,66 @@ class TargetGroups:
         self,
         front: Front,
         *,
-        healthy: Callable[[Place], bool] = lambda _: True,
+        healthy: Callable[[Endpoint], bool] = lambda _: True,
         initial_s: float = 0.0,
         drain_s: float = 0.3,
         slow: bool = False,
     ):
         self.healthy, self.initial_s, self.drain_s = healthy, initial_s, drain_s
-        self.slow = slow  # it never notices that a healthy target has become unhealthy
-        self.targets: dict[Place, Registered] = {}
-        # when, `registered`, `healthy`, `deregistered` or `drained`, and which
-        self.events: list[tuple[float, str, Place]] = []
+        self.slow = slow  # If true, a healthy target is never checked again.
+        self.targets: dict[Endpoint, RegisteredTarget] = {}
+        # Entries are (time, event, endpoint). The events are `registered`, `healthy`,
+        # `deregistered` and `drained`.
+        self.events: list[tuple[float, str, Endpoint]] = []
         self.deleted = False
         self._lock = threading.Lock()
         front.rules.append(self.answer)
 
-    def note(self, what: str, place: Place) -> None:
-        self.events.append((time.monotonic(), what, place))
+    def _record_event(self, event: str, endpoint: Endpoint) -> None:
+        self.events.append((time.monotonic(), event, endpoint))
 
-    def serving(self) -> list[Place]:
-        """The targets that get new requests."""
+    def serving(self) -> list[Endpoint]:
+        """Return the targets that receive new requests."""
         with self._lock:
-            return [place for place in list(self.targets) if self._state(place)[0] == "healthy"]
+            return [
+                endpoint for endpoint in list(self.targets) if self._state(endpoint)[0] == "healthy"
+            ]
 
-    def answer(self, call: Call) -> Answer | None:
+    def answer(self, call: Call) -> HttpResponse | None:
         if call.action not in ("RegisterTargets", "DeregisterTargets", "DescribeTargetHealth"):
             return None
         if self.deleted:
-            return MISSING
+            return NOT_FOUND
         with self._lock:
-            given = [
+            id_keys = [
                 key
                 for key in call.parameters
                 if key.startswith("Targets.member.") and key.endswith(".Id")
             ]
-            places = [
+            endpoints = [
                 (call.parameters[key], int(call.parameters[key.replace(".Id", ".Port")]))
-                for key in given
+                for key in id_keys
             ]
             body = ""
             if call.action == "DescribeTargetHealth":
-                body = "".join(self._described(place) for place in places or list(self.targets))
+                body = "".join(
+                    self._render_health(endpoint) for endpoint in endpoints or list(self.targets)
+                )
                 body = f"<TargetHealthDescriptions>{body}</TargetHealthDescriptions>"
-            for place in places:
+            for endpoint in endpoints:
                 if call.action == "RegisterTargets" and (
-                    place not in self.targets or self.targets[place].left_at is not None
+                    endpoint not in self.targets
+                    or self.targets[endpoint].deregistered_at is not None
                 ):
-                    self.targets[place] = Registered(time.monotonic())
-                    self.note("registered", place)
+                    self.targets[endpoint] = RegisteredTarget(time.monotonic())
+                    self._record_event("registered", endpoint)
                 elif (
                     call.action == "DeregisterTargets"
-                    and place in self.targets
-                    and self.targets[place].left_at is None
+                    and endpoint in self.targets
+                    and self.targets[endpoint].deregistered_at is None
                 ):
-                    self.targets[place].left_at = time.monotonic()
-                    self.note("deregistered", place)
+                    self.targets[endpoint].deregistered_at = time.monotonic()
+                    self._record_event("deregistered", endpoint)
         name = call.action
         text = (
             f"<{name}Response><{name}Result>{body}</{name}Result><ResponseMetadata><RequestId>1</"
@@ -108,34 +117,39 @@ class TargetGroups:
         )
         return 200, {"Content-Type": "text/xml"}, f"{text}</{name}Response>".encode()
 
-    def _state(self, place: Place) -> tuple[str, str]:
-        found, now = self.targets.get(place), time.monotonic()
-        if found is not None and found.left_at is not None and now >= found.left_at + self.drain_s:
-            del self.targets[place]
-            self.note("drained", place)
-            found = None
-        if found is None:
+    def _state(self, endpoint: Endpoint) -> tuple[str, str]:
+        target, now = self.targets.get(endpoint), time.monotonic()
+        if (
+            target is not None
+            and target.deregistered_at is not None
+            and now >= target.deregistered_at + self.drain_s
+        ):
+            del self.targets[endpoint]
+            self._record_event("drained", endpoint)
+            target = None
+        if target is None:
             return "unused", "Target.NotRegistered"
-        if found.left_at is not None:
+        if target.deregistered_at is not None:
             return "draining", "Target.DeregistrationInProgress"
-        if now < found.at + self.initial_s:
+        if now < target.registered_at + self.initial_s:
             return "initial", "Elb.InitialHealthChecking"
-        if not (self.slow and found.healthy) and not self.healthy(place):
+        if not (self.slow and target.healthy) and not self.healthy(endpoint):
             return "unhealthy", "Target.FailedHealthChecks"
-        if not found.healthy:
-            found.healthy = True
-            self.note("healthy", place)
+        if not target.healthy:
+            target.healthy = True
+            self._record_event("healthy", endpoint)
         return "healthy", ""
 
-    def _described(self, place: Place) -> str:
-        state, reason = self._state(place)
-        why = f"<Reason>{reason}</Reason>" if reason else ""
-        target = f"<Target><Id>{escape(place[0])}</Id><Port>{place[1]}</Port></Target>"
-        return f"<member>{target}<TargetHealth><State>{state}</State>{why}</TargetHealth></member>"
+    def _render_health(self, endpoint: Endpoint) -> str:
+        state, reason = self._state(endpoint)
+        reason_xml = f"<Reason>{reason}</Reason>" if reason else ""
+        target = f"<Target><Id>{escape(endpoint[0])}</Id><Port>{endpoint[1]}</Port></Target>"
+        health = f"<TargetHealth><State>{state}</State>{reason_xml}</TargetHealth>"
+        return f"<member>{target}{health}</member>"
 
 
 def create_group(front: Front, name: str = "web", kind: str = "instance", port: int = 80) -> str:
-    """Make a target group in moto; its ARN."""
+    """Create a target group in moto and return its ARN."""
     import boto3
 
     elb = boto3.client(
@@ -153,8 +167,8 @@ def create_group(front: Front, name: str = "web", kind: str = "instance", port: 
         aws_secret_access_key="test",
     )
     network = vpc.create_vpc(CidrBlock="10.0.0.0/16")["Vpc"]["VpcId"]
-    made = elb.create_target_group(
+    response = elb.create_target_group(
         Name=name, Protocol="HTTP", Port=port, VpcId=network, TargetType=kind
     )
     front.calls.clear()
-    return made["TargetGroups"][0]["TargetGroupArn"]
+    return response["TargetGroups"][0]["TargetGroupArn"]

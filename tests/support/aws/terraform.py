@@ -1,7 +1,7 @@
-"""Terraform with the AWS provider of this machine, which calls nothing but a simulation of AWS.
+"""Helpers for running Terraform against a fake AWS endpoint.
 
-TERRAFORM_MIRROR is a folder with the provider, as `terraform providers mirror FOLDER` makes it.
-Nothing is fetched from a registry.
+TERRAFORM_MIRROR must name a directory that contains the AWS provider, as created by `terraform
+providers mirror`. Nothing is downloaded from a registry.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 MIRROR = os.environ.get("TERRAFORM_MIRROR", "")
-installed = pytest.mark.skipif(
+needs_terraform = pytest.mark.skipif(
     not shutil.which("terraform") or not MIRROR,
     reason="needs terraform, and in TERRAFORM_MIRROR a folder with its AWS provider",
 )
@@ -31,7 +31,8 @@ SERVICES = (
     "ssm",
     "sts",
 )
-UNUSED = {"timeouts", "mixed_instances_policy", "predictive_scaling_configuration"}  # large ones
+# These schema blocks are large, and no test needs them.
+IGNORED_BLOCKS = {"timeouts", "mixed_instances_policy", "predictive_scaling_configuration"}
 PROVIDER = """\
 provider "aws" {{
   region                      = "eu-west-1"
@@ -48,7 +49,7 @@ provider "aws" {{
 
 
 class Terraform:
-    """A folder with a module. `url`: of the simulation."""
+    """A Terraform working directory whose AWS provider sends all calls to `url`."""
 
     def __init__(self, folder: Path, url: str) -> None:
         self.folder = folder
@@ -60,20 +61,20 @@ class Terraform:
             f'    {service:{max(map(len, SERVICES))}} = "{url}"' for service in SERVICES
         )
         (folder / "provider.tf").write_text(PROVIDER.format(endpoints=endpoints))
-        own = {
+        overrides = {
             "TF_CLI_CONFIG_FILE": str(settings),
             "CHECKPOINT_DISABLE": "1",
             "AWS_ENDPOINT_URL": url,
             "AWS_EC2_METADATA_DISABLED": "true",
         }
-        self._environ = {**os.environ, **own}
+        self._environ = {**os.environ, **overrides}
 
     def write(self, module: str) -> None:
         (self.folder / "main.tf").write_text(module)
 
     def run(self, *command: str, codes: tuple[int, ...] = (0,)) -> str:
-        """What it prints."""
-        done = subprocess.run(
+        """Run a Terraform command, check its exit code, and return its standard output."""
+        result = subprocess.run(
             ["terraform", *command],
             cwd=self.folder,
             env=self._environ,
@@ -82,23 +83,27 @@ class Terraform:
             timeout=400,
             check=False,
         )
-        assert done.returncode in codes, f"{command}: {done.stdout[-3000:]}{done.stderr[-3000:]}"
-        return done.stdout
+        assert result.returncode in codes, (
+            f"{command}: {result.stdout[-3000:]}{result.stderr[-3000:]}"
+        )
+        return result.stdout
 
 
-def names(block: dict[str, Any]) -> dict[str, Any]:
-    """Of a block in `terraform providers schema -json`."""
+def list_schema_names(block: dict[str, Any]) -> dict[str, Any]:
+    """Return the names that a block in `terraform providers schema -json` defines."""
     attributes: dict[str, Any] = block.get("attributes", {})
-    given = sorted(
-        name for name, each in attributes.items() if each.get("required") or each.get("optional")
+    arguments = sorted(
+        name
+        for name, schema in attributes.items()
+        if schema.get("required") or schema.get("optional")
     )
-    inner = {
-        name: names(each["block"])
-        for name, each in sorted(block.get("block_types", {}).items())
-        if name not in UNUSED
+    nested_blocks = {
+        name: list_schema_names(schema["block"])
+        for name, schema in sorted(block.get("block_types", {}).items())
+        if name not in IGNORED_BLOCKS
     }
     return {
-        "arguments": given,
-        "attributes": sorted(attributes.keys() - set(given)),
-        "blocks": inner,
+        "arguments": arguments,
+        "attributes": sorted(attributes.keys() - set(arguments)),
+        "blocks": nested_blocks,
     }

@@ -13,19 +13,20 @@ from hart.root import Root
 from supervisor.clouds.aws.scaling.core.notices import SPOT_ACTION_PATH
 from tests.support.aws.fake_aws import Call, Front
 from tests.support.aws.instances import Instances, crash
-from tests.support.aws.scaling_group import Group
-from tests.support.aws.target_groups import TargetGroups, accepts, create_group
+from tests.support.aws.scaling_group import FakeScalingGroup
+from tests.support.aws.target_groups import TargetGroups, create_group, passes_health_check
 from tests.support.fleet.web_service import give_port, lay_web
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import Supervised
 
-NOTICE_S = 120  # of a spot instance, and here of the terminating lifecycle hook
+NOTICE_S = 120  # The Spot interruption notice period, also used as the lifecycle hook timeout.
 WAIT_S = 120.0
 
 
-def make_impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Supervisors that look often, and wait for the ring as long as a busy machine needs. They are
-    forks of the tests.
+def speed_up_polling(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the polling intervals, and allow a busy machine more time to join the ring.
+
+    The patches reach the supervisors because they are forked from the test process.
     """
     monkeypatch.setattr("supervisor.cluster.census_sync.FIRST_JOIN_WAIT_S", WAIT_S)
     monkeypatch.setattr("supervisor.clouds.aws.scaling.auto_scaling.NOTICE_POLL_S", 0.5)
@@ -34,8 +35,9 @@ def make_impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class WebGroup:
-    """The service `web` on the instances of the group. A host's root has the name of its
-    instance.
+    """Instances that run the `web` service.
+
+    Each host's root directory is named after its instance ID.
     """
 
     def __init__(self, aws: Front, path: Path, stack: ExitStack) -> None:
@@ -43,12 +45,12 @@ class WebGroup:
         aws.rules.append(self.calls.append)
         create_group(aws)
         self.instances = Instances(aws, path, stack, stead=())
-        self.scaling = Group(aws, heartbeat_s=NOTICE_S)
-        self.balancer = TargetGroups(aws, healthy=accepts, drain_s=1.0, slow=True)
+        self.scaling = FakeScalingGroup(aws, heartbeat_s=NOTICE_S)
+        self.balancer = TargetGroups(aws, healthy=passes_health_check, drain_s=1.0, slow=True)
         self.lock = path / "lock"
 
     def launch(self, *releases: int) -> Supervised:
-        """A new instance whose image has these releases."""
+        """Launch an instance with the given releases preinstalled."""
         instance, address = self.instances.launch()
         self.scaling.launch(instance, self.instances.metadata[instance], address=address)
         root = Root(self.instances.path / instance)
@@ -70,14 +72,16 @@ class WebGroup:
         return all(self.scaling.states[host.root.path.name] == "InService" for host in hosts)
 
     def events(self, *hosts: Supervised) -> list[tuple[float, str, str]]:
-        """What the balancer has done with these: when, what, and the instance."""
+        """Return the load balancer's events for these hosts as (time, event, instance ID)."""
         names = {host.root.path.name for host in hosts}
         return [
-            (at, what, place[0]) for at, what, place in self.balancer.events if place[0] in names
+            (at, event, endpoint[0])
+            for at, event, endpoint in self.balancer.events
+            if endpoint[0] in names
         ]
 
-    def take_back(self, host: Supervised) -> None:
-        """The notice of a spot instance."""
+    def interrupt_spot(self, host: Supervised) -> None:
+        """Send the host a Spot interruption notice."""
         end = datetime.now(UTC) + timedelta(seconds=NOTICE_S)  # noqa: TID251  AWS's clock
         notice = {"action": "terminate", "time": end.strftime("%Y-%m-%dT%H:%M:%SZ")}
         self.instances.metadata[host.root.path.name].values[SPOT_ACTION_PATH] = json.dumps(notice)
@@ -85,6 +89,7 @@ class WebGroup:
     def scale_in(self, host: Supervised) -> None:
         self.scaling.terminate(host.root.path.name, self.instances.metadata[host.root.path.name])
 
-    def lose(self, host: Supervised) -> None:
+    def terminate_abruptly(self, host: Supervised) -> None:
+        """Terminate the host's instance without notice."""
         crash(host)
         self.instances.terminate(host.root.path.name)

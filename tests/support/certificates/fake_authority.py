@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A fake certificate authority (CA) that replaces the ACME client in simulated supervisors."""
 
 from __future__ import annotations
 
@@ -18,32 +18,35 @@ DAY = 86_400.0
 
 
 class Authority:
-    """What it says to the next orders. `found`: what the web server had when it was asked to
-    look.
+    """A CA that records orders and issues placeholder certificates.
+
+    Each order takes its outcome from `errors`, and succeeds if that list is empty. `hangs` and
+    `late_s` delay its events. `term_s` is the certificate lifetime, and `polls` records the
+    requests for renewal information.
     """
 
     def __init__(self, root: Root) -> None:
         self.data = root.path / "svc" / "web" / "data"
         self.errors: list[Mapping[str, str] | None] = []
         self.orders: list[Mapping[str, Any]] = []
-        self.found, self.hangs, self.late_s = "", False, 0.0
+        self.served_challenge, self.hangs, self.late_s = "", False, 0.0
         self.term_s = 90 * DAY
         self.polls: list[str] = []
         self.renew_at = 0.0
 
     @asynccontextmanager
     async def begin(self, request: OrderRequest, _: Mapping[str, str]) -> AsyncIterator[Authority]:
-        self._said, order = 0, to_plain(request)
+        self._events_sent, order = 0, to_plain(request)
         if request.renewal_of:
             self.polls.append(order["renewal_of"])
-            self._says: Sequence[Mapping[str, Any]] = [
+            self._events: Sequence[Mapping[str, Any]] = [
                 {"renewal": {"at": self.renew_at, "retry_s": 0}}
             ]
             yield self
             return
         self.orders.append(order)
         begins = clock.wall()
-        stored = {
+        certificate = {
             "chain": f"chain {len(self.orders)}",
             "key": "private",
             "begins": begins,
@@ -56,25 +59,27 @@ class Authority:
             else [{"account": {"key": "account key", "uri": "https://ca/1"}}]
         )
         error = self.errors.pop(0) if self.errors else None
-        result: Mapping[str, Any] = {"error": error} if error else {"certificate": stored}
-        self._says = [*account, {"answers": {TOKEN: "answer"}}, result]
+        result: Mapping[str, Any] = {"error": error} if error else {"certificate": certificate}
+        self._events = [*account, {"answers": {TOKEN: "answer"}}, result]
         yield self
 
     async def next(self) -> OrderEvent:
         if self.hangs:
             await asyncio.sleep(DAY)
         await asyncio.sleep(self.late_s)
-        self._said += 1
-        return from_plain(self._says[self._said - 1], OrderEvent, thing="event")
+        self._events_sent += 1
+        return from_plain(self._events[self._events_sent - 1], OrderEvent, thing="event")
 
     async def confirm_challenges(self) -> None:
-        self.found = (self.data / "challenges" / TOKEN).read_text()
+        """Record the challenge response that the web server would serve at this moment."""
+        self.served_challenge = (self.data / "challenges" / TOKEN).read_text()
 
 
-def typed(host: Simulated, *words: str, code: int = 0) -> str:
-    done = host.stead("certificate", *words)
-    assert done.returncode == code, done.stdout + done.stderr
-    return done.stdout + done.stderr
+def typed(host: Simulated, *args: str, code: int = 0) -> str:
+    """Run `stead certificate`, check its exit code, and return its output."""
+    result = host.stead("certificate", *args)
+    assert result.returncode == code, result.stdout + result.stderr
+    return result.stdout + result.stderr
 
 
 WRONG = {"type": "dns", "detail": "NXDOMAIN", "step": "check", "retry_after": "", "date": ""}

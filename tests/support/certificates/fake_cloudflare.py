@@ -1,6 +1,4 @@
-"""The part of Cloudflare's API v4 that changes TXT records, on loopback, for the zone
-example.com.
-"""
+"""A fake of Cloudflare's v4 API for the TXT records of example.com, served on loopback."""
 
 from __future__ import annotations
 
@@ -21,11 +19,11 @@ ZONE = {"id": "a" * 32, "name": "example.com", "status": "active", "name_servers
 RECORDS = f"/client/v4/zones/{ZONE['id']}/dns_records"
 
 
-def result(value: object) -> tuple[int, object]:
+def build_success(value: object) -> tuple[int, object]:
     return 200, {"success": True, "errors": [], "messages": [], "result": value}
 
 
-def refusal(status: int, code: int, message: str) -> tuple[int, object]:
+def build_error(status: int, code: int, message: str) -> tuple[int, object]:
     return status, {
         "success": False,
         "errors": [{"code": code, "message": message}],
@@ -35,12 +33,16 @@ def refusal(status: int, code: int, message: str) -> tuple[int, object]:
 
 
 class FakeCloudflare:
-    """`records`: by id; `answers`: status and body for all requests of a method."""
+    """The state of the fake API.
 
-    def __init__(self, changed: Callable[[str, str], None]) -> None:
+    `records` holds the DNS records by ID. `answers` maps an HTTP method to a status and body that
+    override the normal response.
+    """
+
+    def __init__(self, on_change: Callable[[str, str], None]) -> None:
         self.records: dict[str, dict[str, Any]] = {}
         self.answers: dict[str, tuple[int, object]] = {}
-        self._changed, self._ids = changed, count()
+        self._on_change, self._ids = on_change, count()
 
     def answer(
         self, method: str, path: str, query: dict[str, str], body: bytes
@@ -48,32 +50,35 @@ class FakeCloudflare:
         if method in self.answers:
             return self.answers[method]
         if (method, path) == ("GET", "/client/v4/zones"):
-            return result([ZONE] if query["name"] == ZONE["name"] else [])
+            return build_success([ZONE] if query["name"] == ZONE["name"] else [])
         if (method, path) == ("GET", RECORDS):
-            return result(
+            return build_success(
                 [
-                    {**each, "id": id_}
-                    for id_, each in self.records.items()
-                    if each["name"] == query["name.exact"]
+                    {**stored_record, "id": id_}
+                    for id_, stored_record in self.records.items()
+                    if stored_record["name"] == query["name.exact"]
                 ]
             )
         if (method, path) == ("POST", RECORDS):
             record, id_ = json.loads(body), f"{next(self._ids):032x}"
             assert (record["type"], record["content"][0], record["ttl"] >= 60) == ("TXT", '"', True)
             if record in self.records.values():
-                return refusal(400, 81058, "An identical record already exists.")
+                return build_error(400, 81058, "An identical record already exists.")
             self.records[id_] = record
-            self._changed(f"{record['name']}.", record["content"].strip('"'))
-            return result({**record, "id": id_})
+            self._on_change(f"{record['name']}.", record["content"].strip('"'))
+            return build_success({**record, "id": id_})
         assert (method, path.rpartition("/")[0]) == ("DELETE", RECORDS)
-        self._changed(f"{self.records.pop(path.rpartition('/')[2])['name']}.", "")
-        return result({"id": path.rpartition("/")[2]})
+        self._on_change(f"{self.records.pop(path.rpartition('/')[2])['name']}.", "")
+        return build_success({"id": path.rpartition("/")[2]})
 
 
 @contextmanager
-def fake_cloudflare(changed: Callable[[str, str], None]) -> Iterator[FakeCloudflare]:
-    """It is Cloudflare for this process. `changed` as in name_server.py."""
-    found = FakeCloudflare(changed)
+def fake_cloudflare(on_change: Callable[[str, str], None]) -> Iterator[FakeCloudflare]:
+    """Serve the fake API and point this process's Cloudflare client at it.
+
+    `on_change(name, text)` is called for each change, with an empty text for a deletion.
+    """
+    api = FakeCloudflare(on_change)
 
     class Handler(BaseHTTPRequestHandler):
         def answer(self) -> None:
@@ -82,11 +87,9 @@ def fake_cloudflare(changed: Callable[[str, str], None]) -> Iterator[FakeCloudfl
                 self.rfile.read(int(self.headers.get("Content-Length") or 0)),
             )
             if self.headers["Authorization"] == f"Bearer {TOKEN}":
-                status, value = found.answer(
-                    self.command, url.path, dict(parse_qsl(url.query)), body
-                )
+                status, value = api.answer(self.command, url.path, dict(parse_qsl(url.query)), body)
             else:
-                status, value = refusal(403, 9109, "Invalid access token")
+                status, value = build_error(403, 9109, "Invalid access token")
             self.send_response(status)
             self.end_headers()
             self.wfile.write(value if isinstance(value, bytes) else json.dumps(value).encode())
@@ -100,5 +103,5 @@ def fake_cloudflare(changed: Callable[[str, str], None]) -> Iterator[FakeCloudfl
         with patch.object(
             cloudflare, "API_URL", f"http://127.0.0.1:{server.server_port}/client/v4"
         ):
-            yield found
+            yield api
         server.shutdown()

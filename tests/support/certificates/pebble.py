@@ -1,5 +1,6 @@
-"""Pebble, the test server of Let's Encrypt, on loopback, with a name server of its own. Built once
-from its Go module.
+"""Helpers for running Pebble, Let's Encrypt's ACME test server, with its own DNS server.
+
+Both programs are built once from their Go module.
 """
 
 from __future__ import annotations
@@ -39,8 +40,10 @@ def programs() -> Path:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pebble:
-    """`trust`: the certificate of the server itself; `http_port`: where it looks for answers to its
-    challenges.
+    """A running Pebble server.
+
+    `directory` is its ACME directory URL, `trust` is its TLS certificate, and `http_port` is the
+    port on which it validates HTTP-01 challenges.
     """
 
     directory: str
@@ -51,35 +54,36 @@ class Pebble:
     roots: str
 
     def root(self) -> str:
-        """The certificate with which it signs."""
+        """Return the root certificate of the chains that Pebble issues."""
         context = ssl.create_default_context(cafile=self.trust)
         context.check_hostname = False
-        with urllib.request.urlopen(self.roots, context=context, timeout=30) as answer:
-            return answer.read().decode()
+        with urllib.request.urlopen(self.roots, context=context, timeout=30) as response:
+            return response.read().decode()
 
     def point(self, name: str, *addresses: str) -> None:
-        """DNS has these addresses for the name, and 127.0.0.1 for every other one."""
-        self._tell("clear-a", {"host": name})
-        self._tell("add-a", {"host": name, "addresses": list(addresses)})
+        """Set the A records of `name`; all other names resolve to 127.0.0.1."""
+        self._configure_dns("clear-a", {"host": name})
+        self._configure_dns("add-a", {"host": name, "addresses": list(addresses)})
 
     def forget(self, name: str) -> None:
-        """DNS does not know the name."""
-        self._tell("set-servfail", {"host": name})
+        """Make DNS lookups of `name` fail with SERVFAIL."""
+        self._configure_dns("set-servfail", {"host": name})
 
     def text(self, name: str, text: str) -> None:
-        """DNS has this text for the name; none if it is empty."""
-        self._tell(
+        """Set the TXT record of `name`, or delete it if `text` is empty."""
+        self._configure_dns(
             *(("set-txt", {"host": name, "value": text}) if text else ("clear-txt", {"host": name}))
         )
 
-    def remember(self, name: str) -> None:
-        self._tell("clear-servfail", {"host": name})
+    def restore_lookups(self, name: str) -> None:
+        """Make DNS lookups of `name` succeed again."""
+        self._configure_dns("clear-servfail", {"host": name})
 
-    def _tell(self, what: str, said: object) -> None:
+    def _configure_dns(self, command: str, payload: object) -> None:
         with urllib.request.urlopen(
-            f"{self.management}/{what}", json.dumps(said).encode(), timeout=30
-        ) as answer:
-            assert answer.status == 200
+            f"{self.management}/{command}", json.dumps(payload).encode(), timeout=30
+        ) as response:
+            assert response.status == 200
 
 
 @contextmanager
@@ -90,8 +94,11 @@ def pebble(
     bad_nonces: int = 5,
     at: tuple[str, str] | None = None,
 ) -> Iterator[Pebble]:
-    """`needs_binding`: it opens accounts only with BINDING. `bad_nonces`: the percentage that it
-    rejects. `at`: its name and address in a network of hosts, with the usual ports.
+    """Run Pebble and its DNS server.
+
+    With `needs_binding`, new accounts require the external account binding `BINDING`. `bad_nonces`
+    is the percentage of nonces to reject. `at` gives Pebble's hostname and address in a multi-host
+    network, where it uses the standard DNS and HTTP ports.
     """
     folder.mkdir(parents=True, exist_ok=True)
     api, management, http, dns, control = (free_port() for _ in range(5))
@@ -117,7 +124,9 @@ def pebble(
         "PEBBLE_AUTHZREUSE": "0",
         "PEBBLE_WFE_NONCEREJECT": str(bad_nonces),
     }
-    silent = [f"-{each}=" for each in ("http01", "https01", "tlsalpn01", "doh", "defaultIPv6")]
+    disabled_features = [
+        f"-{feature}=" for feature in ("http01", "https01", "tlsalpn01", "doh", "defaultIPv6")
+    ]
     with ExitStack() as stack:
         log = stack.enter_context((folder / "log").open("w"))
         for argv in (
@@ -125,7 +134,7 @@ def pebble(
                 "pebble-challtestsrv",
                 f"-dnsserver={address}:{dns}",
                 f"-management=127.0.0.1:{control}",
-                *silent,
+                *disabled_features,
             ],
             [
                 "pebble",
@@ -140,7 +149,7 @@ def pebble(
             )
             stack.callback(process.wait)
             stack.callback(process.kill)
-        found = Pebble(
+        server = Pebble(
             directory=f"https://{name}:{api}/dir",
             trust=folder / "cert.pem",
             http_port=http,
@@ -148,9 +157,9 @@ def pebble(
             management=f"http://127.0.0.1:{control}",
             roots=f"https://127.0.0.1:{management}/roots/0",
         )
-        urls = (f"{found.management}/", f"http://{address}:{api}/")
+        urls = (f"{server.management}/", f"http://{address}:{api}/")
         until("Pebble responds", lambda: all(map(responds, urls)))
-        yield found
+        yield server
 
 
 def responds(url: str) -> bool:

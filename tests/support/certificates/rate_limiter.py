@@ -1,5 +1,6 @@
-"""A server on loopback in front of Pebble, which has no rate limits: it answers chosen requests
-with 429, as Let's Encrypt does.
+"""A proxy that adds rate limiting to Pebble, the ACME test server.
+
+It rejects selected requests with HTTP 429, as Let's Encrypt does.
 """
 
 from __future__ import annotations
@@ -26,8 +27,11 @@ PROBLEM = {
 
 
 @dataclass(slots=True, kw_only=True)
-class LimitingFront:
-    """`limited`: the path that is refused, such as `/order-plz`; `paths`: of all requests."""
+class RateLimitingProxy:
+    """The state of the proxy.
+
+    `limited` is the path to reject, such as `/order-plz`. `paths` records all requests.
+    """
 
     directory: str = ""
     limited: str = ""
@@ -35,17 +39,18 @@ class LimitingFront:
 
 
 @contextmanager
-def limiting_front(authority: Pebble) -> Iterator[LimitingFront]:
-    """It has Pebble's certificate. Pebble makes its addresses from the `Host` header, so they all
-    lead here.
+def rate_limiting_proxy(authority: Pebble) -> Iterator[RateLimitingProxy]:
+    """Run the proxy with Pebble's TLS certificate.
+
+    Pebble builds its URLs from the `Host` header, so they all point to the proxy.
     """
-    front = LimitingFront()
+    proxy = RateLimitingProxy()
 
     class Handler(BaseHTTPRequestHandler):
         def answer(self) -> None:
             body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
-            front.paths.append(self.path)
-            if self.path == front.limited:
+            proxy.paths.append(self.path)
+            if self.path == proxy.limited:
                 status, data = 429, json.dumps(PROBLEM).encode()
                 headers = [
                     ("Content-Type", "application/problem+json"),
@@ -53,13 +58,13 @@ def limiting_front(authority: Pebble) -> Iterator[LimitingFront]:
                 ]
             else:
                 trust = ssl.create_default_context(cafile=authority.trust)
-                behind = http.client.HTTPSConnection(
+                upstream = http.client.HTTPSConnection(
                     urlsplit(authority.directory).netloc, context=trust, timeout=60
                 )
-                behind.request(self.command, self.path, body, dict(self.headers))
-                found = behind.getresponse()
-                status, headers, data = found.status, found.getheaders(), found.read()
-                behind.close()
+                upstream.request(self.command, self.path, body, dict(self.headers))
+                response = upstream.getresponse()
+                status, headers, data = response.status, response.getheaders(), response.read()
+                upstream.close()
             self.send_response(status)
             for name, value in headers:
                 if name.lower() not in ("transfer-encoding", "date"):
@@ -77,6 +82,6 @@ def limiting_front(authority: Pebble) -> Iterator[LimitingFront]:
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True)
         Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
-        front.directory = f"https://localhost:{server.server_port}/dir"
-        yield front
+        proxy.directory = f"https://localhost:{server.server_port}/dir"
+        yield proxy
         server.shutdown()

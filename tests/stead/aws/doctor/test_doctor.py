@@ -1,4 +1,4 @@
-"""`stead aws doctor` on instances of moto: what is right, and each fault with its fix."""
+"""Tests that `stead aws doctor` reports each misconfiguration with a fix, using moto as AWS."""
 
 import asyncio
 import json
@@ -41,7 +41,7 @@ def call(service, operation, **parameters):
 
 @pytest.fixture
 def fleet(aws, imds):
-    """Ids of the three hosts of `stead aws template`. This process is on the first."""
+    """Create a three-host stack and return its instance IDs; the test acts as the first host."""
     call(
         "cloudformation",
         "CreateStack",
@@ -49,10 +49,10 @@ def fleet(aws, imds):
         TemplateBody=render_yaml(build_fleet_template(FLEETS["plain"], load_permissions())),
     )
     (group,) = call("autoscaling", "DescribeAutoScalingGroups")["AutoScalingGroups"]
-    hosts = [each["InstanceId"] for each in group["Instances"]]
+    hosts = [instance["InstanceId"] for instance in group["Instances"]]
     imds.be(hosts[0])
     aws.complete_lifecycle_actions()
-    # moto has none
+    # moto does not implement instance refreshes.
     aws.rules.append(
         lambda call: NO_REFRESHES if call.action == "DescribeInstanceRefreshes" else None
     )
@@ -60,16 +60,16 @@ def fleet(aws, imds):
 
 
 @pytest.fixture
-def only_version_two(aws):
-    """moto does not apply the launch template's options."""
-    aws.change(
+def require_imdsv2(aws):
+    """Report IMDSv2 as required, because moto ignores the launch template's metadata options."""
+    aws.edit_responses(
         "DescribeInstances",
         lambda text: text.replace("<httpTokens>optional<", "<httpTokens>required<"),
     )
 
 
-def examined(changes=(None,)):
-    """The findings after each of these changes of the rules, with one connection."""
+def run_doctor_checks(changes=(None,)):
+    """Call each function in `changes` and return the doctor's findings after each one."""
 
     async def main():
         aws = Aws()
@@ -77,13 +77,13 @@ def examined(changes=(None,)):
             for change in changes:
                 if change:
                     change()
-                found.append(run_checks(await gather_facts(aws, "", ())))
+                findings.append(run_checks(await gather_facts(aws, "", ())))
         finally:
             await aws.close()
 
-    found = []
+    findings = []
     asyncio.run(main())
-    return found
+    return findings
 
 
 WITHOUT_PROBE = {
@@ -91,22 +91,22 @@ WITHOUT_PROBE = {
     "cloudformation:SignalResource",
     "sts:AssumeRole",
     "ssm:PutParameter",
-}  # no call shows them without an effect
+}  # These permissions cannot be probed without side effects.
 
 
-def problems(found):
-    return [finding for finding in found if finding.level is not FindingLevel.OK]
+def filter_problems(findings):
+    return [finding for finding in findings if finding.level is not FindingLevel.OK]
 
 
-def test_a_host_of_the_template_has_what_it_needs(fleet, only_version_two):
-    done = forked.stead("aws", "doctor")
-    assert (done.returncode, done.stderr) == (0, "no problems found\n"), done.stdout
-    assert "2 other hosts of ring prod can reach port 9638" in done.stdout
-    (unchecked,) = [line for line in done.stdout.splitlines() if "not checked" in line]
+def test_host_created_from_the_template_passes_all_checks(fleet, require_imdsv2):
+    result = forked.stead("aws", "doctor")
+    assert (result.returncode, result.stderr) == (0, "no problems found\n"), result.stdout
+    assert "2 other hosts of ring prod can reach port 9638" in result.stdout
+    (unchecked,) = [line for line in result.stdout.splitlines() if "not checked" in line]
     assert unchecked.endswith("sts:AssumeRole: cannot be tested without side effects")
 
 
-def test_the_roles_of_loaded_services_are_tried(aws, imds, tmp_path):
+def test_roles_of_loaded_services_are_checked(aws, imds, tmp_path):
     imds.be("i-1")
     specs = tmp_path / "sup" / "default" / "specs"
     specs.mkdir(parents=True)
@@ -119,40 +119,42 @@ def test_the_roles_of_loaded_services_are_tried(aws, imds, tmp_path):
     assert forked.stead(*command).returncode == 12
 
 
-def test_permissions_that_only_an_option_brings_are_no_errors(aws, fleet, only_version_two):
-    """The template's role does not have them without the option."""
-    given = {
+def test_missing_optional_permission_fails_only_if_its_feature_is_requested(
+    aws, fleet, require_imdsv2
+):
+    """The template grants these permissions only when the matching option is used."""
+    granted = {
         action
-        for each in build_host_statements(load_permissions(), FLEETS["plain"])
-        for action in each["Action"]
+        for statement in build_host_statements(load_permissions(), FLEETS["plain"])
+        for action in statement["Action"]
     }
     refusal = json_error("AccessDeniedException", "because")
     aws.rules.insert(
         0,
         lambda call: (
             refusal
-            if call.service in ("logs", "events") and f"{call.service}:{call.action}" not in given
+            if call.service in ("logs", "events") and f"{call.service}:{call.action}" not in granted
             else None
         ),
     )
-    done = forked.stead("aws", "doctor", "--quiet")
-    assert done.returncode == 0, done.stdout
+    result = forked.stead("aws", "doctor", "--quiet")
+    assert result.returncode == 0, result.stdout
     assert (
         "events:PutEvents is missing (required for monitoring); only --notify eventbridge needs it"
-        in done.stdout
+        in result.stdout
     )
-    done = forked.stead("aws", "doctor", "--quiet", "--feature", "monitoring")
-    assert done.returncode == 12, done.stdout
+    result = forked.stead("aws", "doctor", "--quiet", "--feature", "monitoring")
+    assert result.returncode == 12, result.stdout
 
 
-def test_each_permission_that_the_role_lacks_is_named(aws, fleet, only_version_two):
-    """One after the other. A missing permission affects no other check."""
+def test_each_missing_permission_is_reported(aws, fleet, require_imdsv2):
+    """A missing permission must not affect any other check."""
     checked = (
         actions
         for feature, actions in load_permissions().items()
         if feature not in ("dns", "dns-namespace", "ring-snapshot", *OPTIONAL_FEATURES)
     )
-    wanted = sorted({action for actions in checked for action in actions} - WITHOUT_PROBE)
+    permissions = sorted({action for actions in checked for action in actions} - WITHOUT_PROBE)
     aws.rules.insert(0, lambda _: None)
 
     def refuse(permission):
@@ -166,10 +168,10 @@ def test_each_permission_that_the_role_lacks_is_named(aws, fleet, only_version_t
         )
         aws.rules[0] = lambda call: refusal if call.action == permission.partition(":")[2] else None
 
-    for permission, found in zip(
-        wanted, examined([partial(refuse, each) for each in wanted]), strict=True
+    for permission, findings in zip(
+        permissions, run_doctor_checks([partial(refuse, name) for name in permissions]), strict=True
     ):
-        (missing,) = problems(found)
+        (missing,) = filter_problems(findings)
         assert missing.description.startswith(f"{permission} is missing (required for "), missing
         assert (missing.impact, missing.fix) == (
             "because",
@@ -177,51 +179,56 @@ def test_each_permission_that_the_role_lacks_is_named(aws, fleet, only_version_t
         )
 
 
-def test_a_closed_port_is_named_with_the_command_that_opens_it(fleet, only_version_two):
+def test_closed_port_is_reported_with_the_command_that_opens_it(fleet, require_imdsv2):
     groups = call("ec2", "DescribeSecurityGroups")["SecurityGroups"]
-    (hosts,) = [each for each in groups if each["Description"] == "hosts of ring prod"]
+    (hosts,) = [group for group in groups if group["Description"] == "hosts of ring prod"]
     udp = [rule for rule in hosts["IpPermissions"] if rule["IpProtocol"] == "udp"]
     call("ec2", "RevokeSecurityGroupIngress", GroupId=hosts["GroupId"], IpPermissions=udp)
-    done = forked.stead("aws", "doctor", "--json")
-    (found,) = [row for row in json.loads(done.stdout) if row["level"] != "ok"]
-    assert (done.returncode, found["check"]) == (12, "security groups")
-    assert found["what"].startswith("inbound udp to port 9638 from i-")
-    assert found["what"].endswith(f" is not allowed by {hosts['GroupId']}")
-    assert found["fix"].endswith(
+    result = forked.stead("aws", "doctor", "--json")
+    (finding,) = [row for row in json.loads(result.stdout) if row["level"] != "ok"]
+    assert (result.returncode, finding["check"]) == (12, "security groups")
+    assert finding["what"].startswith("inbound udp to port 9638 from i-")
+    assert finding["what"].endswith(f" is not allowed by {hosts['GroupId']}")
+    assert finding["fix"].endswith(
         f"--group-id {hosts['GroupId']} --protocol udp --port 9638 --source-group "
         f"{hosts['GroupId']}"
     )
 
 
-def test_without_credentials_nothing_else_is_asked(aws, imds, monkeypatch):
+def test_no_api_calls_are_made_without_credentials(aws, imds, monkeypatch):
     imds.be("i-1")
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
-    done = forked.stead("aws", "doctor", "--quiet")
-    assert done.returncode == 12
-    assert "role: this host has no credentials" in done.stdout
-    assert "fix: attach an IAM role to the instance" in done.stdout
+    result = forked.stead("aws", "doctor", "--quiet")
+    assert result.returncode == 12
+    assert "role: this host has no credentials" in result.stdout
+    assert "fix: attach an IAM role to the instance" in result.stdout
     assert not aws.calls
 
 
-def test_a_wrong_clock(aws, imds, monkeypatch):
+def test_clock_skew_is_reported(aws, imds, monkeypatch):
     imds.be("i-1")
     wall = probes.clock.wall
     monkeypatch.setattr(probes.clock, "wall", lambda: wall() + 400)
-    (findings,) = examined()
-    (found,) = [finding for finding in findings if finding.check == "clock"]
-    # AWS says whole seconds
-    assert (found.level, found.description) in {
-        (FindingLevel.BAD, f"6 min {off} s ahead of AWS") for off in (40, 41)
+    (findings,) = run_doctor_checks()
+    (clock_finding,) = [finding for finding in findings if finding.check == "clock"]
+    # AWS reports the time in whole seconds.
+    assert (clock_finding.level, clock_finding.description) in {
+        (FindingLevel.BAD, f"6 min {seconds} s ahead of AWS") for seconds in (40, 41)
     }
 
 
-def test_the_missing_endpoint_has_its_own_name():
-    """AWS's programs call some services otherwise."""
-    (found,) = problems(run_checks(AwsFacts(region="eu-west-1", unresponsive_services=("elbv2",))))
-    assert found.fix.endswith("com.amazonaws.eu-west-1.elasticloadbalancing")
+def test_fix_for_missing_vpc_endpoint_uses_the_endpoint_service_name():
+    """The SDK's name for a service can differ from the name of its VPC endpoint."""
+    (finding,) = filter_problems(
+        run_checks(AwsFacts(region="eu-west-1", unresponsive_services=("elbv2",)))
+    )
+    assert finding.fix.endswith("com.amazonaws.eu-west-1.elasticloadbalancing")
 
 
-def test_an_unknown_feature(aws):
-    done = forked.stead("aws", "doctor", "--feature", "joining")
-    assert (done.returncode, "one of ring-key, auto-scaling, launch" in done.stderr) == (2, True)
+def test_unknown_feature_is_a_usage_error(aws):
+    result = forked.stead("aws", "doctor", "--feature", "joining")
+    assert (result.returncode, "one of ring-key, auto-scaling, launch" in result.stderr) == (
+        2,
+        True,
+    )

@@ -1,7 +1,6 @@
-"""Hosts get Stead from an archive: the script of the template installs it, with a small archive in
-place of the real one.
+"""Tests for the user data script that installs Stead from an archive in S3.
 
-`test_debian_host.py` does the same with the real one.
+These tests use a small stub archive. `test_debian_host.py` uses the real one.
 """
 
 from __future__ import annotations
@@ -30,15 +29,15 @@ PROGRAM = "hab/pkgs/stead/stead/0.1.0/20260101000000/bin/stead"
 
 @pytest.fixture
 def archive(tmp_path: Path, aws: Front, imds: MetadataService) -> Path:
-    """In the bucket acme-stead. The metadata service has the credentials of a role."""
+    """Upload a stub archive to S3, and put role credentials in the metadata service."""
     program = tmp_path / "made" / PROGRAM
     program.parent.mkdir(parents=True)
     program.write_text("#!/bin/sh\necho stead 0.1.0\n")
     program.chmod(0o755)
     (tmp_path / "made/hab/bin").mkdir()
     (tmp_path / "made/hab/bin/stead").symlink_to(f"{tmp_path}/{PROGRAM}")
-    made = tmp_path / "stead.tar.gz"
-    with tarfile.open(made, "w:gz") as out:
+    archive_path = tmp_path / "stead.tar.gz"
+    with tarfile.open(archive_path, "w:gz") as out:
         out.add(tmp_path / "made/hab", "hab")
     with_aws(
         lambda aws: aws.call(
@@ -50,7 +49,11 @@ def archive(tmp_path: Path, aws: Front, imds: MetadataService) -> Path:
     )
     with_aws(
         lambda aws: aws.call(
-            "s3", "PutObject", Bucket="acme-stead", Key="a/stead.tar.gz", Body=made.read_bytes()
+            "s3",
+            "PutObject",
+            Bucket="acme-stead",
+            Key="a/stead.tar.gz",
+            Body=archive_path.read_bytes(),
         )
     )
     role = {
@@ -62,24 +65,24 @@ def archive(tmp_path: Path, aws: Front, imds: MetadataService) -> Path:
     }
     imds.values["meta-data/iam/security-credentials/"] = "hosts"
     imds.values["meta-data/iam/security-credentials/hosts"] = json.dumps(role, indent=2)
-    return made
+    return archive_path
 
 
-def install(folder: Path, sha256: str, path: str) -> subprocess.CompletedProcess[str]:
-    """Run the script below a folder in place of /. CloudFormation has filled in the region."""
+def install(directory: Path, sha256: str, path: str) -> subprocess.CompletedProcess[str]:
+    """Run the install script with `directory` in place of / and the region filled in."""
     fleet = Fleet(archive="s3://acme-stead/a/stead.tar.gz", archive_sha256=sha256)
     script = (
-        render_archive_install(fleet, f"{folder}/opt/stead")
-        .replace("-C /", f"-C {folder}")
-        .replace("/hab/bin", f"{folder}/hab/bin")
+        render_archive_install(fleet, f"{directory}/opt/stead")
+        .replace("-C /", f"-C {directory}")
+        .replace("/hab/bin", f"{directory}/hab/bin")
     )
     script = script.replace("${AWS::Region}", "eu-west-1").replace(
         "${AWS::URLSuffix}", "amazonaws.com"
     )
-    env = {"PATH": path, "HOME": str(folder)}
+    env = {"PATH": path, "HOME": str(directory)}
     return subprocess.run(
         ["sh", "-c", script],
-        env=own_endpoints() | env,
+        env=get_endpoint_variables() | env,
         capture_output=True,
         text=True,
         timeout=100,
@@ -87,8 +90,8 @@ def install(folder: Path, sha256: str, path: str) -> subprocess.CompletedProcess
     )
 
 
-def own_endpoints() -> dict[str, str]:
-    """Those of the test, without its credentials."""
+def get_endpoint_variables() -> dict[str, str]:
+    """Return the variables that select the fake AWS endpoints, without any credentials."""
     names = (
         "AWS_ENDPOINT_URL",
         "AWS_EC2_METADATA_SERVICE_ENDPOINT",
@@ -98,8 +101,8 @@ def own_endpoints() -> dict[str, str]:
     return {name: os.environ[name] for name in names}
 
 
-def signed_by_the_role(call: Call) -> bool:
-    """Whether S3 would accept the signature: moto takes any."""
+def is_signed_by_role(call: Call) -> bool:
+    """Return whether S3 would accept the request's signature, which moto does not check."""
     from botocore.auth import S3SigV4Auth
     from botocore.awsrequest import AWSRequest
     from botocore.credentials import Credentials
@@ -120,14 +123,14 @@ def signed_by_the_role(call: Call) -> bool:
     return call.headers["authorization"].endswith(signature)
 
 
-def test_curl_signs_with_the_role_and_the_second_time_nothing_is_fetched(
+def test_curl_downloads_the_archive_once_with_role_credentials(
     tmp_path: Path, aws: Front, archive: Path
 ) -> None:
-    """As on Ubuntu, which has no command line of AWS."""
+    """The script falls back to curl on images without the AWS CLI, such as Ubuntu."""
     aws.rules.append(
         lambda call: (
             None
-            if call.service != "s3" or signed_by_the_role(call)
+            if call.service != "s3" or is_signed_by_role(call)
             else query_error("SignatureDoesNotMatch", status=403)
         )
     )
@@ -150,24 +153,24 @@ def test_curl_signs_with_the_role_and_the_second_time_nothing_is_fetched(
         (tmp_path / "bin" / name).symlink_to(shutil.which(name) or name)
     sha256 = hashlib.sha256(archive.read_bytes()).hexdigest()
     for _ in range(2):
-        done = install(tmp_path, sha256, str(tmp_path / "bin"))
-        assert done.returncode == 0, done.stderr
+        result = install(tmp_path, sha256, str(tmp_path / "bin"))
+        assert result.returncode == 0, result.stderr
     assert (tmp_path / "opt/stead/bin/stead").readlink() == tmp_path / PROGRAM
     assert aws.calls["s3:GET /acme-stead/a/stead.tar.gz"] == 1
 
 
 @pytest.mark.skipif(shutil.which("aws") is None, reason="needs AWS's command line")
-def test_the_command_line_of_amazon_linux_fetches_it(
+def test_aws_cli_downloads_the_archive_when_available(
     tmp_path: Path, aws: Front, archive: Path
 ) -> None:
-    done = install(tmp_path, hashlib.sha256(archive.read_bytes()).hexdigest(), os.environ["PATH"])
-    assert done.returncode == 0, done.stderr
-    assert done.stdout == "stead 0.1.0\n"
+    result = install(tmp_path, hashlib.sha256(archive.read_bytes()).hexdigest(), os.environ["PATH"])
+    assert result.returncode == 0, result.stderr
+    assert result.stdout == "stead 0.1.0\n"
 
 
-def test_nothing_of_another_archive_runs(tmp_path: Path, archive: Path) -> None:
-    done = install(tmp_path, "0" * 64, "/usr/bin:/bin")
-    assert (done.returncode, "does not match the SHA-256 in the template" in done.stderr) == (
+def test_archive_with_wrong_checksum_is_not_installed(tmp_path: Path, archive: Path) -> None:
+    result = install(tmp_path, "0" * 64, "/usr/bin:/bin")
+    assert (result.returncode, "does not match the SHA-256 in the template" in result.stderr) == (
         1,
         True,
     )

@@ -1,4 +1,7 @@
-"""What an update of a running stack replaces, as AWS says it, and what that interrupts."""
+"""Tests for `stead aws template --compare`, which previews a CloudFormation stack update.
+
+It reports which resources the update would replace, and what that would interrupt.
+"""
 
 from __future__ import annotations
 
@@ -14,53 +17,53 @@ from tests.support.aws.fake_aws import Front
 from tests.support.aws.fleets import WHEEL
 
 
-def change(name: str, kind: str, action: str = "Modify", **more: Any) -> dict[str, Any]:
+def make_change(name: str, kind: str, action: str = "Modify", **fields: Any) -> dict[str, Any]:
     return {
         "Type": "Resource",
         "ResourceChange": {
             "Action": action,
             "LogicalResourceId": name,
             "ResourceType": f"AWS::{kind}",
-            **more,
+            **fields,
         },
     }
 
 
-def detail(name: str, recreation: str) -> dict[str, Any]:
+def make_detail(name: str, recreation: str) -> dict[str, Any]:
     return {
         "Target": {"Attribute": "Properties", "Name": name, "RequiresRecreation": recreation},
         "Evaluation": "Static",
     }
 
 
-ANSWER = [
-    change("Logs", "Logs::LogGroup", "Add"),
-    change(
+CHANGE_SET = [
+    make_change("Logs", "Logs::LogGroup", "Add"),
+    make_change(
         "HostTemplate",
         "EC2::LaunchTemplate",
         Replacement="False",
-        Details=[detail("LaunchTemplateData", "Never")],
+        Details=[make_detail("LaunchTemplateData", "Never")],
     ),
-    change("DepotBucket", "S3::Bucket", "Remove", PolicyAction="Retain"),
-    change(
+    make_change("DepotBucket", "S3::Bucket", "Remove", PolicyAction="Retain"),
+    make_change(
         "Targets",
         "ElasticLoadBalancingV2::TargetGroup",
         Replacement="True",
-        Details=[detail("Port", "Always"), detail("Tags", "Never")],
+        Details=[make_detail("Port", "Always"), make_detail("Tags", "Never")],
     ),
-    change(
+    make_change(
         "Depot",
         "EC2::Instance",
         Replacement="Conditional",
-        Details=[detail("UserData", "Conditionally")],
+        Details=[make_detail("UserData", "Conditionally")],
     ),
-    change("Listener", "ElasticLoadBalancingV2::Listener", "Dynamic"),
+    make_change("Listener", "ElasticLoadBalancingV2::Listener", "Dynamic"),
 ]
 
 
-def test_each_resource_has_its_effect_and_replacements_come_first() -> None:
-    found = read_changes(ANSWER)
-    assert [(each.name, each.effect) for each in found] == [
+def test_changes_are_classified_and_replacements_are_listed_first() -> None:
+    changes = read_changes(CHANGE_SET)
+    assert [(change.name, change.effect) for change in changes] == [
         ("Targets", Effect.REPLACED),
         ("Depot", Effect.PERHAPS_REPLACED),
         ("Listener", Effect.PERHAPS_REPLACED),
@@ -70,8 +73,8 @@ def test_each_resource_has_its_effect_and_replacements_come_first() -> None:
     ]
 
 
-def test_a_replacement_names_its_reason_and_what_it_interrupts() -> None:
-    rows = {each.name: each.to_row() for each in read_changes(ANSWER)}
+def test_replacement_reports_its_cause_and_impact() -> None:
+    rows = {change.name: change.to_row() for change in read_changes(CHANGE_SET)}
     assert (rows["Targets"]["properties"], rows["Targets"]["interrupts"][:13]) == (
         "Port",
         "requests fail",
@@ -85,7 +88,11 @@ def test_a_replacement_names_its_reason_and_what_it_interrupts() -> None:
 
 def test_an_upgrade_that_detaches_the_volume_names_the_manual_steps() -> None:
     (removal,) = read_changes(
-        [change("DepotVolumeAttachment", "EC2::VolumeAttachment", "Remove", PolicyAction="Delete")]
+        [
+            make_change(
+                "DepotVolumeAttachment", "EC2::VolumeAttachment", "Remove", PolicyAction="Delete"
+            )
+        ]
     )
     assert "stop the depot first, and replace all hosts" in removal.interruption
 
@@ -105,14 +112,12 @@ def compare(*options: str) -> Any:
 
 @pytest.mark.slow
 def test_a_template_is_compared_with_the_running_stack(aws: Front) -> None:
-    """moto says nothing of replacements, so this test adds what AWS says of a security group with
-    another description.
-    """
+    """moto does not report replacements, so the test adds one to its response."""
     missing = compare()
     assert (missing.returncode, "stack fleet: does not exist" in missing.stderr) == (5, True), (
         missing.stderr
     )
-    made = forked.stead(
+    generated = forked.stead(
         "aws", "template", "--wheel", WHEEL, "--port=0", "--json", env=dict(os.environ)
     )
     boto3 = pytest.importorskip("boto3")
@@ -120,20 +125,20 @@ def test_a_template_is_compared_with_the_running_stack(aws: Front) -> None:
     hosts = [{"ParameterKey": "Hosts", "ParameterValue": "5"}]
     cloudformation.create_stack(
         StackName="fleet",
-        TemplateBody=made.stdout,
+        TemplateBody=generated.stdout,
         Parameters=hosts,
         Capabilities=["CAPABILITY_IAM"],
     )
 
     replaced = "<LogicalResourceId>HostGroup</LogicalResourceId>"
-    aws.change(
+    aws.edit_responses(
         "DescribeChangeSet",
         lambda text: text.replace(replaced, f"{replaced}<Replacement>True</Replacement>"),
     )
-    done = compare("--ring=other", "--cloudwatch", "--json")
-    assert done.returncode == 0, done.stderr
-    found = {row["resource"]: row["change"] for row in json.loads(done.stdout)}
-    assert (found["Logs"], found["HostGroup"], found["HostTemplate"]) == (
+    result = compare("--ring=other", "--cloudwatch", "--json")
+    assert result.returncode == 0, result.stderr
+    changes = {row["resource"]: row["change"] for row in json.loads(result.stdout)}
+    assert (changes["Logs"], changes["HostGroup"], changes["HostTemplate"]) == (
         "added",
         "replaced",
         "changed in place",
@@ -143,11 +148,11 @@ def test_a_template_is_compared_with_the_running_stack(aws: Front) -> None:
     assert stack["StackStatus"] == "CREATE_COMPLETE"
 
 
-def test_other_subnets_replace_hosts_although_the_group_stays() -> None:
-    group = change(
+def test_changing_subnets_warns_that_hosts_are_replaced() -> None:
+    group = make_change(
         "HostScaling",
         "AutoScaling::AutoScalingGroup",
         Replacement="False",
-        Details=[detail("VPCZoneIdentifier", "Never")],
+        Details=[make_detail("VPCZoneIdentifier", "Never")],
     )
     assert "are replaced" in read_changes([group])[0].interruption

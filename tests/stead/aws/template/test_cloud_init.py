@@ -1,5 +1,7 @@
-"""The user data passes the schema that `cloud-init schema` uses, from Debian's package. It is
-unpacked, never installed: cloud-init would configure this machine at its next start.
+"""Validation of the generated user data against cloud-init's schema.
+
+The schema comes from Debian's package. The package is only unpacked, because an installed
+cloud-init would reconfigure this machine at the next boot.
 """
 
 import json
@@ -31,17 +33,17 @@ def schema(tmp_path_factory):
     return Draft4Validator(json.loads(Path(folder, SCHEMA).read_text()))
 
 
-def problems(schema, text):
+def list_errors(schema, text):
     assert text.startswith("#cloud-config\n")
     return [error.message for error in schema.iter_errors(yaml.safe_load(text))]
 
 
 def test_user_data_is_valid(schema):
-    """Of each fleet; a planted fault is found."""
+    """The last assertion introduces a typo to prove that the schema detects errors."""
     texts = [
         text
         for fleet in FLEETS.values()
         for text in (render_host_user_data(fleet), render_depot_user_data(fleet))
     ]
-    assert [problems(schema, text) for text in texts] == [[]] * len(texts)
-    assert problems(schema, texts[0].replace("permissions:", "permission:"))
+    assert [list_errors(schema, text) for text in texts] == [[]] * len(texts)
+    assert list_errors(schema, texts[0].replace("permissions:", "permission:"))

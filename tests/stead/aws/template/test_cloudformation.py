@@ -1,5 +1,5 @@
-"""CloudFormation accepts the template: cfn-lint has AWS's schemas, and moto creates, updates and
-deletes the stack.
+"""Tests that the generated CloudFormation templates are valid. cfn-lint checks them against
+AWS's schemas, and moto creates, updates and deletes each stack.
 """
 
 import asyncio
@@ -12,16 +12,16 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.clouds.aws.client import Aws
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.support.aws.cloudformation import delete_routes, for_moto
+from tests.support.aws.cloudformation import adapt_for_moto, delete_routes
 from tests.support.aws.fleets import FLEETS
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("name", FLEETS)
-def test_cfn_lint_finds_nothing(name):
+def test_template_passes_cfn_lint(name):
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # of its dependencies
+        warnings.simplefilter("ignore")  # The dependencies of cfn-lint emit warnings.
         from cfnlint import api
 
         config = api.ManualArgs(regions=["eu-west-1"])
@@ -32,10 +32,8 @@ def test_cfn_lint_finds_nothing(name):
         ] == []
 
 
-def existing(aws):
-    """What the fleets of existing infrastructure name, made in moto; with each fleet's name for it,
-    and its id.
-    """
+def create_existing_resources(aws):
+    """Create the resources that the sample fleets refer to, and map placeholder IDs to real IDs."""
 
     def client(name):
         return boto3.client(name, endpoint_url=aws.url, region_name="eu-west-1")
@@ -74,9 +72,9 @@ def existing(aws):
 
 @pytest.mark.parametrize("name", FLEETS)
 def test_a_stack_is_created_updated_and_deleted(aws, name):
-    template, text = for_moto(build_fleet_template(FLEETS[name], load_permissions()))
-    for named, made in existing(aws).items():
-        text = text.replace(named, made)
+    template, text = adapt_for_moto(build_fleet_template(FLEETS[name], load_permissions()))
+    for placeholder, resource_id in create_existing_resources(aws).items():
+        text = text.replace(placeholder, resource_id)
 
     async def main():
         connection = Aws()
@@ -86,50 +84,53 @@ def test_a_stack_is_created_updated_and_deleted(aws, name):
                 "cloudformation", operation, StackName="fleet", **parameters
             )
 
-        async def hosts():
-            found = await connection.call("autoscaling", "DescribeAutoScalingGroups")
+        async def get_group_sizes():
+            response = await connection.call("autoscaling", "DescribeAutoScalingGroups")
             groups = [
-                each
-                for each in found["AutoScalingGroups"]
-                if "HostScaling" in each["AutoScalingGroupName"]
+                group
+                for group in response["AutoScalingGroups"]
+                if "HostScaling" in group["AutoScalingGroupName"]
             ]
-            return [(each["MinSize"], len(each["Instances"])) for each in groups]
+            return [(group["MinSize"], len(group["Instances"])) for group in groups]
 
-        async def run(operation, **given):
-            chosen = [
-                {"ParameterKey": key, "ParameterValue": value} for key, value in given.items()
+        async def deploy(operation, **values):
+            stack_parameters = [
+                {"ParameterKey": key, "ParameterValue": value} for key, value in values.items()
             ]
             await call(
-                operation, TemplateBody=text, Parameters=chosen, Capabilities=["CAPABILITY_IAM"]
+                operation,
+                TemplateBody=text,
+                Parameters=stack_parameters,
+                Capabilities=["CAPABILITY_IAM"],
             )
-            (found,) = (await call("DescribeStacks"))["Stacks"]
-            made = (await call("DescribeStackResources"))["StackResources"]
-            assert {each["LogicalResourceId"] for each in made} == set(template["Resources"]), (
-                "moto skips a type of resource"
-            )
-            return found["StackStatus"], {
-                each["OutputKey"]: each["OutputValue"] for each in found["Outputs"]
+            (stack,) = (await call("DescribeStacks"))["Stacks"]
+            resources = (await call("DescribeStackResources"))["StackResources"]
+            assert {resource["LogicalResourceId"] for resource in resources} == set(
+                template["Resources"]
+            ), "moto skips a type of resource"
+            return stack["StackStatus"], {
+                output["OutputKey"]: output["OutputValue"] for output in stack["Outputs"]
             }
 
         try:
-            status, outputs = await run("CreateStack")
-            assert (status, await hosts()) == ("CREATE_COMPLETE", [(3, 3)])
+            status, outputs = await deploy("CreateStack")
+            assert (status, await get_group_sizes()) == ("CREATE_COMPLETE", [(3, 3)])
             assert outputs.keys() == template["Outputs"].keys()
             databases = (await connection.call("rds", "DescribeDBInstances"))["DBInstances"]
             assert len(databases) == ("Database" in template["Resources"])
             assert all(
-                (each["StorageEncrypted"], each["PubliclyAccessible"]) == (True, False)
-                for each in databases
+                (database["StorageEncrypted"], database["PubliclyAccessible"]) == (True, False)
+                for database in databases
             )
-            status, _ = await run("UpdateStack", Hosts="5")
-            assert (status, await hosts()) == ("UPDATE_COMPLETE", [(5, 5)])
+            status, _ = await deploy("UpdateStack", Hosts="5")
+            assert (status, await get_group_sizes()) == ("UPDATE_COMPLETE", [(5, 5)])
             await delete_routes(connection, "fleet")
             await call("DeleteStack")
-            assert await hosts() == []
-            left = await connection.call(
+            assert await get_group_sizes() == []
+            remaining = await connection.call(
                 "ec2", "DescribeVpcs", Filters=[{"Name": "tag:ring", "Values": ["prod"]}]
             )
-            assert left["Vpcs"] == []
+            assert remaining["Vpcs"] == []
         finally:
             await connection.close()
 

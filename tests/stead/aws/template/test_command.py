@@ -1,4 +1,7 @@
-"""`stead aws template` as people type it."""
+"""Tests for the command line of `stead aws template`.
+
+The template embeds a host file, a TOML file that lists the services each host runs.
+"""
 
 import json
 import os
@@ -15,25 +18,25 @@ from tests.support.aws.stack_group import render_user_data
 from tests.support.ring.operator_keys import write_key
 
 
-def template(*options, depot=("--url", "https://depot.example.org")):
-    clean = {
+def run_template(*options, depot=("--url", "https://depot.example.org")):
+    environment = {
         name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "STEAD_"))
     }
-    return forked.stead("aws", "template", "--wheel", WHEEL, *depot, *options, env=clean)
+    return forked.stead("aws", "template", "--wheel", WHEEL, *depot, *options, env=environment)
 
 
-def host_file(done):
-    files = yaml.safe_load(render_user_data(json.loads(done.stdout)))["write_files"]
+def extract_host_file(result):
+    files = yaml.safe_load(render_user_data(json.loads(result.stdout)))["write_files"]
     return loads(
         next(file["content"] for file in files if file["path"] == "/etc/stead/host.toml"),
         thing="host file",
     )
 
 
-def test_the_first_service_gets_the_requests():
-    done = template("--service", "acme/web", "--service", "acme/worker", "--json")
-    assert done.returncode == 0, done.stderr
-    assert host_file(done)["service"] == {
+def test_only_the_first_service_is_attached_to_the_load_balancer():
+    result = run_template("--service", "acme/web", "--service", "acme/worker", "--json")
+    assert result.returncode == 0, result.stderr
+    assert extract_host_file(result)["service"] == {
         "web": {
             "ident": "acme/web",
             "update_strategy": "rolling",
@@ -52,11 +55,11 @@ def test_hosts_may_assume_only_the_roles_of_their_services(tmp_path):
         '[config."worker.default"]\ngreeting = "${NAME}"\n'
     )
     options = ("--file", str(file), "--service", "acme/web", "--service-role", f"web={policy}")
-    done = template(*options, "--vpc-endpoints", "--nat-gateways", "1", "--json")
-    web = host_file(done)["service"]["web"]
+    result = run_template(*options, "--vpc-endpoints", "--nat-gateways", "1", "--json")
+    web = extract_host_file(result)["service"]["web"]
     assert (web["isolate"], web["aws_role"]) == (True, "servicewebrole.arn")
-    assert host_file(done)["config"]["worker.default"] == {"greeting": "${NAME}"}
-    resources = json.loads(done.stdout)["Resources"]
+    assert extract_host_file(result)["config"]["worker.default"] == {"greeting": "${NAME}"}
+    resources = json.loads(result.stdout)["Resources"]
     role = resources["ServiceWebRole"]["Properties"]
     (trust,) = role["AssumeRolePolicyDocument"]["Statement"]
     assert trust["Principal"] == {"AWS": {"Fn::GetAtt": ["HostRole", "Arn"]}}
@@ -66,66 +69,68 @@ def test_hosts_may_assume_only_the_roles_of_their_services(tmp_path):
         [{"Fn::GetAtt": ["ServiceWebRole", "Arn"]}, existing_role]
     ]
     assert "StsEndpoint" in resources
-    module = template(*options, "--format", "terraform").stdout
+    module = run_template(*options, "--format", "terraform").stdout
     assert "${aws_iam_role.service_web_role.arn}" in module
 
 
-def test_a_service_with_a_role_stays_reachable_and_loses_its_last_policy():
+def test_service_role_without_policies_publishes_ports_and_sets_empty_policy_list():
     options = ("--service", "acme/web", "--service-role", "web")
-    assert host_file(template(*options, "--json"))["service"]["web"]["publish"] == ["any"]
-    module = template(*options, "--format", "terraform").stdout
+    assert extract_host_file(run_template(*options, "--json"))["service"]["web"]["publish"] == [
+        "any"
+    ]
+    module = run_template(*options, "--format", "terraform").stdout
     assert re.search(r"managed_policy_arns += \[\]", module)
 
 
 @pytest.mark.parametrize("values", [["api"], ["a-b=uploads"], ["a-b="], ["a-b", "a_b"]])
 def test_an_unusable_service_role_is_refused(values):
     options = [f"--service-role={value}" for value in values]
-    assert template("--service", "acme/a-b", "--service", "acme/a_b", *options).returncode == 2
+    assert run_template("--service", "acme/a-b", "--service", "acme/a_b", *options).returncode == 2
 
 
-def test_a_host_file_is_checked_here(tmp_path):
-    """Rather than on each host, where only a log shows it."""
+def test_host_file_is_validated_when_the_template_is_generated(tmp_path):
+    """Otherwise a mistake would only show up in each host's log."""
     file = tmp_path / "host.toml"
     file.write_text('[service.web]\nident = "acme/web"\nchanel = "dev"\n')
-    done = template("--file", str(file))
-    assert (done.returncode, "did you mean channel?" in done.stderr) == (3, True)
+    result = run_template("--file", str(file))
+    assert (result.returncode, "did you mean channel?" in result.stderr) == (3, True)
     file.write_text('[service.web]\nident = "acme/web"\n')
-    done = template("--file", str(file))
-    assert done.returncode == 0
-    assert 'none has load_balancers = ["aws-target-group:prod-8080"]' in done.stderr
-    assert done.stdout.startswith('AWSTemplateFormatVersion: "2010-09-09"\n')
+    result = run_template("--file", str(file))
+    assert result.returncode == 0
+    assert 'none has load_balancers = ["aws-target-group:prod-8080"]' in result.stderr
+    assert result.stdout.startswith('AWSTemplateFormatVersion: "2010-09-09"\n')
 
 
-def test_one_option_locks_the_ring_and_lets_the_first_hosts_run_their_services(tmp_path):
+def test_operators_option_locks_the_ring_and_permits_the_initial_services(tmp_path):
     line = write_key(tmp_path, "ann")
     file = tmp_path / "host.toml"
     file.write_text('[service.web]\nident = "acme/web"\n')
     options = ("--file", str(file), "--operators", str(tmp_path / "ann.pub"))
-    text = template(*options).stdout
+    text = run_template(*options).stdout
     assert all(part in text for part in (line, "any-host web.default", "--operators /etc/stead/"))
-    assert "any-host" not in template(*options, "--ring-fingerprint", "0" * 32).stdout
+    assert "any-host" not in run_template(*options, "--ring-fingerprint", "0" * 32).stdout
     file.write_text('[service.web]\nident = "acme/web"\n[config."web.default"]\nport = 1\n')
-    assert template(*options).returncode == 2
+    assert run_template(*options).returncode == 2
 
 
 @pytest.mark.parametrize(
     ("line", "options"), [("permitted-hosts web.*", ()), ("", ("--ring-fingerprint", "0" * 32))]
 )
-def test_the_hosts_of_a_closed_group_can_get_permits_from_rules(tmp_path, line, options):
+def test_hosts_of_a_restricted_group_authenticate_with_their_aws_identity(tmp_path, line, options):
     operators, file = tmp_path / "operators", tmp_path / "host.toml"
     operators.write_text(f"{write_key(tmp_path, 'ann')}\n{line}\n")
     file.write_text('[service.web]\nident = "acme/web"\n')
-    done = template("--file", str(file), "--operators", str(operators), *options)
-    assert "--aws-identity" in done.stdout
-    assert "any-host" not in done.stdout
-    assert "stead config secret-readers web.default --rules" in done.stderr
+    result = run_template("--file", str(file), "--operators", str(operators), *options)
+    assert "--aws-identity" in result.stdout
+    assert "any-host" not in result.stdout
+    assert "stead config secret-readers web.default --rules" in result.stderr
 
 
-def test_wrong_options_name_what_to_do():
-    done = template("--vpc", "vpc-1")
-    assert (done.returncode, "must be used together with --subnet" in done.stderr) == (2, True)
-    done = template("--format", "terraform", "--json")
-    assert (done.returncode, "remove one of the two options" in done.stderr, done.stdout) == (
+def test_invalid_option_combinations_suggest_a_fix():
+    result = run_template("--vpc", "vpc-1")
+    assert (result.returncode, "must be used together with --subnet" in result.stderr) == (2, True)
+    result = run_template("--format", "terraform", "--json")
+    assert (result.returncode, "remove one of the two options" in result.stderr, result.stdout) == (
         2,
         True,
         "",
@@ -133,19 +138,19 @@ def test_wrong_options_name_what_to_do():
 
 
 def test_services_on_a_stock_image_need_a_depot(tmp_path):
-    done = template("--service", "acme/web", depot=())
-    assert (done.returncode, done.stdout) == (2, "")
+    result = run_template("--service", "acme/web", depot=())
+    assert (result.returncode, result.stdout) == (2, "")
     file = tmp_path / "host.toml"
     file.write_text('[service.web]\nident = "acme/web"\nbldr_url = "https://depot.example.org"\n')
-    assert template("--file", str(file), depot=()).returncode == 0
+    assert run_template("--file", str(file), depot=()).returncode == 0
 
 
-def test_a_template_above_the_inline_limit_comes_with_the_option_that_deploys_it():
+def test_template_above_the_inline_size_limit_suggests_s3_bucket_option():
     options = ("--depot", "ami-1", "--depot-bucket", "--depot-database", "--nat-gateways", "3")
-    large = template(*options, "--json", depot=())
+    large = run_template(*options, "--json", depot=())
     assert len(large.stdout.encode()) > TEMPLATE_MAX
     assert "--s3-bucket" in large.stderr
-    assert "--s3-bucket" not in template().stderr
+    assert "--s3-bucket" not in run_template().stderr
 
 
 def test_every_isolated_service_admits_its_load_balancer(tmp_path):
@@ -165,6 +170,6 @@ def test_every_isolated_service_admits_its_load_balancer(tmp_path):
             for name, (text, _) in cases.items()
         )
     )
-    services = host_file(template("--file", str(path), "--json"))["service"]
+    services = extract_host_file(run_template("--file", str(path), "--json"))["service"]
     for name, (_, expected) in cases.items():
         assert services[name].get("publish") == expected

@@ -1,4 +1,7 @@
-"""The template's user data runs under real cloud-init and systemd, during an instance refresh."""
+"""Tests that boot the template's user data under real cloud-init and systemd.
+
+Each host starts as the replacement in an Auto Scaling instance refresh.
+"""
 
 from __future__ import annotations
 
@@ -24,10 +27,10 @@ from tests.support.aws.fake_aws import Front, moto, serving
 from tests.support.aws.instances import Instances
 from tests.support.aws.stack_group import StackGroup
 from tests.support.aws.target_groups import (
-    Registered,
+    RegisteredTarget,
     TargetGroups,
-    accepts,
     create_group,
+    passes_health_check,
 )
 from tests.support.fleet.balancer import Traffic
 from tests.support.lab.lab import find_skip_reason
@@ -36,14 +39,14 @@ from tests.support.supervisor.real_depot import KEY, depot
 from tests.support.waiting import until
 
 pytestmark = [
-    # for Debian's packages and those of the archive; the trial itself has no way out
+    # Only building the images needs the network. The hosts are restricted to loopback.
     pytest.mark.network,
     pytest.mark.slow,
     pytest.mark.timeout(900),
     pytest.mark.skipif(bool(find_skip_reason()), reason=find_skip_reason()),
 ]
-PORT = 8080  # of the application, as in the template
-READY_S = 300.0  # on a busy machine; else a host is in service after 20 s
+PORT = 8080  # The template's default application port.
+READY_S = 300.0  # This allows for a busy machine. A host is normally in service after 20 s.
 SERVER = r"""
 use strict; use IO::Select; use IO::Socket::INET;
 my $stop = 0;
@@ -67,8 +70,8 @@ FILES = {
 
 
 @dataclass
-class Made:
-    """What exists before an instance starts."""
+class Artifacts:
+    """The Debian root file system and the Stead archive that an instance starts from."""
 
     system: Path
     archive: Path
@@ -79,13 +82,13 @@ class Made:
 
 
 @pytest.fixture(scope="module")
-def made() -> Made:
+def artifacts() -> Artifacts:
     (archive,) = (release_builds.build_current() / "by-digest").iterdir()
-    return Made(debian.minimal_system(*PACKAGES), archive)
+    return Artifacts(debian.minimal_system(*PACKAGES), archive)
 
 
 class OtherHost(BaseHTTPRequestHandler):
-    """The service on the host that stays."""
+    """A stub of the web service on the host that is not replaced."""
 
     protocol_version = "HTTP/1.1"
 
@@ -99,14 +102,14 @@ class OtherHost(BaseHTTPRequestHandler):
 
 
 class OtherServer(ThreadingHTTPServer):
-    # with the usual 5, the kernel drops connections during a pause of this process
+    # With the default backlog of 5, the kernel drops connections when this process stalls.
     request_queue_size = 512
 
 
 @contextmanager
-def refresh(
+def start_refresh(
     directory: Path,
-    made: Made,
+    artifacts: Artifacts,
     *options: str,
     files: dict[str, str] = FILES,
     image: str = "",
@@ -119,14 +122,16 @@ def refresh(
         stack.enter_context(serving(front.server))
         instances = Instances(front, directory, stack)
         balancer = TargetGroups(
-            front, healthy=lambda place: place[0] == "i-other" or accepts(place), drain_s=1.0
+            front,
+            healthy=lambda endpoint: endpoint[0] == "i-other" or passes_health_check(endpoint),
+            drain_s=1.0,
         )
         create_group(front, "prod-8080", port=PORT)
-        # The front would parse the archive as a form.
-        direct = f"http://127.0.0.1:{front.moto_port}"
+        # Upload directly to moto, because the proxy would parse the archive as form data.
+        moto_url = f"http://127.0.0.1:{front.moto_port}"
         bucket = boto3.client(
             "s3",
-            endpoint_url=direct,
+            endpoint_url=moto_url,
             region_name="eu-west-1",
             aws_access_key_id="t",
             aws_secret_access_key="t",
@@ -135,41 +140,41 @@ def refresh(
             bucket.create_bucket(
                 Bucket=name, CreateBucketConfiguration={"LocationConstraint": "eu-west-1"}
             )
-        bucket.upload_file(str(made.archive), "acme-stead", made.archive.name)
+        bucket.upload_file(str(artifacts.archive), "acme-stead", artifacts.archive.name)
         source = stack.enter_context(depot(directory / "depot"))
         source.publish("t/web/1.0/20260101000000", files=files)
         author = Root(directory / "author")
         KeyCache(author.keys).store(KEY.public)
-        usual = [
+        base_options = [
             "--archive",
-            f"s3://acme-stead/{made.archive.name}",
+            f"s3://acme-stead/{artifacts.archive.name}",
             "--sha256",
-            made.sha256,
+            artifacts.sha256,
             "--service",
             "t/web",
             "--url",
             source.url,
         ]
         environment = {**os.environ, "STEAD_ROOT": str(author.path)}
-        done = forked.stead(
+        result = forked.stead(
             "aws",
             "template",
-            *usual,
+            *base_options,
             "--notify",
             "eventbridge",
             "--json",
             *options,
             env=environment,
         )
-        assert done.returncode == 0, done.stderr
+        assert result.returncode == 0, result.stderr
 
-        group = StackGroup(front, json.loads(done.stdout))
+        group = StackGroup(front, json.loads(result.stdout))
         instance, address = instances.launch()
         metadata = instances.metadata[instance]
         group.start_refresh()
         group.launch(instance, metadata, address=address)
         stack.enter_context(serving(metadata.server))
-        host = DebianHost(directory / "host", made.system)
+        host = DebianHost(directory / "host", artifacts.system)
         stack.callback(host.kill)
         endpoints = {
             "AWS_ENDPOINT_URL": front.url,
@@ -189,34 +194,41 @@ def refresh(
             raise AssertionError(host.logs()) from error
 
 
-def test_the_name_of_the_archive_contains_its_digest(made: Made) -> None:
-    assert hashlib.sha256(made.archive.read_bytes()).hexdigest() == made.sha256
+def test_the_name_of_the_archive_contains_its_digest(artifacts: Artifacts) -> None:
+    assert hashlib.sha256(artifacts.archive.read_bytes()).hexdigest() == artifacts.sha256
 
 
 @pytest.mark.parametrize("image", ["", AMAZON_LINUX], ids=["debian", "amazon-linux"])
 def test_a_host_serves_before_and_after_a_reboot_and_drains_without_a_failed_request(
-    tmp_path: Path, made: Made, image: str
+    tmp_path: Path, artifacts: Artifacts, image: str
 ) -> None:
-    with refresh(tmp_path, made, image=image) as trial:
-        group, host, instance, balancer = trial.group, trial.host, trial.instance, trial.balancer
+    with start_refresh(tmp_path, artifacts, image=image) as scenario:
+        group, host, instance, balancer = (
+            scenario.group,
+            scenario.host,
+            scenario.instance,
+            scenario.balancer,
+        )
         until("the host is in service", lambda: group.in_service() == {instance}, within_s=READY_S)
         until("the launch has finished", (host.disk / "var/lib/stead-launch/done").exists)
         assert (instance, PORT) in balancer.serving()
-        assert trial.s3.head_object(Bucket="ring", Key="prod.snapshot")["ContentLength"] > 0
+        assert scenario.s3.head_object(Bucket="ring", Key="prod.snapshot")["ContentLength"] > 0
         if image:
             assert (host.disk / "var/log/stand-ins").read_text() == "aws\ndnf\n"
 
         host.shut_down()
-        assert not accepts((instance, PORT))
+        assert not passes_health_check((instance, PORT))
         host.boot()
         until(
             "the host serves again",
-            lambda: accepts((instance, PORT)) and (instance, PORT) in balancer.serving(),
+            lambda: (
+                passes_health_check((instance, PORT)) and (instance, PORT) in balancer.serving()
+            ),
             within_s=READY_S,
         )
 
         other = OtherServer(("127.0.0.1", 0), OtherHost)
-        balancer.targets["i-other", other.server_port] = Registered(time.monotonic())
+        balancer.targets["i-other", other.server_port] = RegisteredTarget(time.monotonic())
         until("both hosts receive requests", lambda: len(balancer.serving()) == 2)
         with (
             serving(other),
@@ -224,7 +236,7 @@ def test_a_host_serves_before_and_after_a_reboot_and_drains_without_a_failed_req
                 [], members=2, ports=lambda: [port for _, port in balancer.serving()], rate=100.0
             ) as traffic,
         ):
-            group.terminate(instance, trial.metadata)
+            group.terminate(instance, scenario.metadata)
             until("the host has drained", lambda: group.states[instance] == "Terminated")
             host.kill()
         assert (traffic.report.failed, traffic.report.most_away) == ([], 1)
@@ -242,13 +254,19 @@ def test_a_host_serves_before_and_after_a_reboot_and_drains_without_a_failed_req
     ],
 )
 def test_a_failed_launch_stops_the_refresh_and_reports_why(
-    tmp_path: Path, made: Made, options: tuple[str, ...], files: dict[str, str], reason: str
+    tmp_path: Path,
+    artifacts: Artifacts,
+    options: tuple[str, ...],
+    files: dict[str, str],
+    reason: str,
 ) -> None:
-    with refresh(tmp_path, made, *options, files=FILES | files, timeout_s=30) as trial:
-        group = trial.group
+    with start_refresh(
+        tmp_path, artifacts, *options, files=FILES | files, timeout_s=30
+    ) as scenario:
+        group = scenario.group
         until(
             "the launch has finished",
-            lambda: group.states[trial.instance] != "Pending:Wait",
+            lambda: group.states[scenario.instance] != "Pending:Wait",
             within_s=READY_S,
         )
         assert (group.in_service(), group.refreshes[0]["Status"]) == ({"i-old"}, "Cancelled")

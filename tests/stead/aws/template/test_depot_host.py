@@ -1,4 +1,7 @@
-"""Checks what an update replaces, using the properties that AWS's schemas declare immutable."""
+"""Tests that stack updates preserve the data volume of the depot, Stead's package server.
+
+Replacements are predicted from the properties that AWS's schemas declare immutable.
+"""
 
 import json
 import re
@@ -12,7 +15,7 @@ from supervisor.clouds.aws.permissions import load_permissions
 from tests.support.aws.fleets import FLEETS, RELEASED_FLEET, RELEASED_STACK
 
 
-def describe(fleet=RELEASED_FLEET, **options):
+def build_resources(fleet=RELEASED_FLEET, **options):
     return build_fleet_template(replace(fleet, **options), load_permissions())["Resources"]
 
 
@@ -36,7 +39,7 @@ def find_replaced(old, new, changed=frozenset()):
 
 @pytest.mark.slow
 def test_the_upgrade_of_a_released_stack_replaces_only_the_depot_instance():
-    old, new = json.loads(RELEASED_STACK.read_text())["Resources"], describe()
+    old, new = json.loads(RELEASED_STACK.read_text())["Resources"], build_resources()
     assert find_replaced(old, new) == {"Depot", "DepotTemplate"}
     assert old.keys() - new.keys() == {"DepotVolumeAttachment"}
     assert old["DepotVolume"]["Properties"] == new["DepotVolume"]["Properties"]
@@ -45,31 +48,34 @@ def test_the_upgrade_of_a_released_stack_replaces_only_the_depot_instance():
 
 @pytest.mark.slow
 def test_a_new_image_script_or_generation_replaces_only_the_depot_instance():
-    old = describe()
-    assert find_replaced(old, describe(depot_image="ami-2")) == {"Depot"}
-    assert find_replaced(old, describe(archive_sha256="f" * 64)) == {"Depot", "DepotTemplate"}
+    old = build_resources()
+    assert find_replaced(old, build_resources(depot_image="ami-2")) == {"Depot"}
+    assert find_replaced(old, build_resources(archive_sha256="f" * 64)) == {
+        "Depot",
+        "DepotTemplate",
+    }
     assert find_replaced(old, old, {"DepotGeneration"}) == {
         "DepotGeneration",
         "Depot",
         "DepotTemplate",
     }
-    assert find_replaced(old, describe(hosts=5, cloudwatch=True)) == set()
+    assert find_replaced(old, build_resources(hosts=5, cloudwatch=True)) == set()
 
 
 def test_the_stack_never_deletes_the_volume():
-    volume = describe()["DepotVolume"]
+    volume = build_resources()["DepotVolume"]
     assert (volume["DeletionPolicy"], volume["UpdateReplacePolicy"]) == ("Retain", "Retain")
 
 
 def test_the_old_depot_is_kept_until_the_new_depot_signals():
-    assert describe()["Depot"]["CreationPolicy"]["ResourceSignal"]["Count"] == 1
-    group = describe(FLEETS["depot-without-state"])["DepotScaling"]
+    assert build_resources()["Depot"]["CreationPolicy"]["ResourceSignal"]["Count"] == 1
+    group = build_resources(FLEETS["depot-without-state"])["DepotScaling"]
     assert group["UpdatePolicy"]["AutoScalingRollingUpdate"]["WaitOnResourceSignals"]
     assert group["Properties"]["DesiredCapacity"] == "1"
 
 
 def test_the_depot_may_attach_its_own_volume():
-    resources = describe()
+    resources = build_resources()
     statements = resources["DepotPolicy"]["Properties"]["PolicyDocument"]["Statement"]
     (statement,) = (rule for rule in statements if "ec2:AttachVolume" in rule["Action"])
     tag = {"Key": "Name", "Value": statement["Condition"]["StringEquals"]["aws:ResourceTag/Name"]}

@@ -1,4 +1,7 @@
-"""Runs the depot's script with files as disks, real file system tools, and a simulated kernel."""
+"""Tests for the boot script that mounts the data volume of the depot (the package server).
+
+Files stand in for disks. The file system tools are real, and other commands are stubbed.
+"""
 
 import os
 import shutil
@@ -13,7 +16,7 @@ from tests.support.aws.fleets import FLEETS
 PATH = f"{os.defpath}:/usr/sbin:/sbin"
 pytestmark = pytest.mark.skipif(not shutil.which("mkfs.ext4", path=PATH), reason="needs e2fsprogs")
 NVME = "ebs vol0123"
-SYSTEM = """\
+COMMAND_STUBS = """\
 lsblk() { echo 'root vol0999'; echo 'store AWS1A2B3C'; [ "$(grep -c sleep log)" -lt 3 ] || echo "$DISK"; }
 sleep() { echo sleep >> log; }
 id() { :; }
@@ -61,7 +64,7 @@ class Instance:
         )
         for path in ("/opt/stead", "/etc/systemd/system", "/etc", "/var/lib"):
             script = script.replace(path, ".")
-        return self.run(SYSTEM + script, disk)
+        return self.run(COMMAND_STUBS + script, disk)
 
     def read_lines(self, name):
         return (self.directory / name).read_text().splitlines()

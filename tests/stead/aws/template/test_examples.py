@@ -9,7 +9,7 @@ import pytest
 from stead.aws.cli import image, template
 from stead.aws.template.stack import build_fleet_template
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.support.aws.fleets import BALANCING, FLEETS, SHA256
+from tests.support.aws.fleets import ELB_ARN_PREFIX, FLEETS, SHA256
 from tests.support.aws.stack_group import render_user_data
 from tests.support.paths import PROJECT
 
@@ -30,7 +30,7 @@ PLACEHOLDERS = {
     "$sha256": SHA256,
     "$archive": "stead.tar.gz",
     "$image": "ami-1",
-    "$listener": f"{BALANCING}:listener/app/shop/1/2",
+    "$listener": f"{ELB_ARN_PREFIX}:listener/app/shop/1/2",
 }
 # The minimal policy in the Systems Manager User Guide.
 SESSION_MANAGER = {

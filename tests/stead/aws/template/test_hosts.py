@@ -1,4 +1,4 @@
-"""The hosts' Auto Scaling group and launch template, in CloudFormation and in Terraform."""
+"""Tests for the Auto Scaling group and launch template, in CloudFormation and Terraform."""
 
 from dataclasses import replace
 
@@ -12,7 +12,7 @@ from supervisor.clouds.aws.permissions import load_permissions
 from tests.support.aws.fleets import FLEETS
 
 
-def translate(fleet):
+def build_terraform_resources(fleet):
     return {
         name: body
         for _, name, body in convert_resources(
@@ -21,8 +21,8 @@ def translate(fleet):
     }
 
 
-def test_a_stack_waits_for_as_many_signals_as_it_starts_hosts():
-    """The number follows the parameter, which can be overridden with Hosts=0."""
+def test_stack_waits_for_one_signal_per_host():
+    """The count refers to the Hosts parameter, because users can override it, even with 0."""
     group = build_fleet_template(FLEETS["plain"], load_permissions())["Resources"]["HostScaling"]
     assert (
         group["CreationPolicy"]["ResourceSignal"]["Count"]
@@ -32,14 +32,18 @@ def test_a_stack_waits_for_as_many_signals_as_it_starts_hosts():
 
 
 @pytest.mark.parametrize(
-    ("name", "waits"), [("plain", True), ("depot", False), ("depot-without-state", False)]
+    ("name", "should_wait"), [("plain", True), ("depot", False), ("depot-without-state", False)]
 )
-def test_creation_waits_for_services_unless_the_depot_is_new_too(name, waits):
-    assert ("stead-launch signal" not in render_host_script(FLEETS[name])) is waits
-    assert (translate(FLEETS[name])["host_scaling"]["wait_for_capacity_timeout"] != "0") is waits
+def test_creation_waits_for_services_unless_the_depot_is_new_too(name, should_wait):
+    assert ("stead-launch signal" not in render_host_script(FLEETS[name])) is should_wait
     assert (
-        translate(FLEETS[name])["host_scaling"].get("ignore_failed_scaling_activities", False)
-        is waits
+        build_terraform_resources(FLEETS[name])["host_scaling"]["wait_for_capacity_timeout"] != "0"
+    ) is should_wait
+    assert (
+        build_terraform_resources(FLEETS[name])["host_scaling"].get(
+            "ignore_failed_scaling_activities", False
+        )
+        is should_wait
     )
 
 
@@ -64,7 +68,7 @@ def test_the_image_of_a_warm_pool_is_resolved_before_it_reaches_the_launch_templ
 
 
 def test_terraform_updates_the_launching_hook_without_replacing_the_group():
-    translated = translate(FLEETS["plain"])
+    translated = build_terraform_resources(FLEETS["plain"])
     assert translated["host_scaling"]["lifecycle"]["ignore_changes"] == [
         Expression("initial_lifecycle_hook")
     ]

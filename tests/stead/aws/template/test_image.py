@@ -1,4 +1,4 @@
-"""`stead aws image`, and hosts that start from such an image."""
+"""Tests for `stead aws image`, which generates an EC2 Image Builder template."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from steadlib.errors import LimitError, UsageError
 from supervisor.clouds.aws.permissions import load_permissions
 from tests.support import forked
 from tests.support.aws.fake_aws import Front
-from tests.support.aws.fake_programs import program
+from tests.support.aws.fake_programs import write_executable
 from tests.support.aws.fleets import ARCHIVE, FLEETS, SHA256
 from tests.support.paths import PROJECT
 from tests.support.supervisor.real_depot import KEY, depot
 
 pytestmark = pytest.mark.slow
 PLAIN = Fleet(archive=ARCHIVE, archive_sha256=SHA256)
-OF_SERVICES = Fleet(
+WITH_DEPOT = Fleet(
     archive="https://example.org/stead-0.1.0-aarch64-linux.tar.gz",
     archive_sha256=SHA256,
     arch="arm64",
@@ -40,7 +40,7 @@ OF_SERVICES = Fleet(
 PLANS = [
     ImagePlan(fleet=PLAIN),
     ImagePlan(
-        fleet=OF_SERVICES,
+        fleet=WITH_DEPOT,
         packages=("t/web",),
         subnet="subnet-0123456789abcdef0",
         security_group="sg-0123456789abcdef0",
@@ -53,20 +53,20 @@ STEAD = (
 
 
 @pytest.mark.parametrize("plan", PLANS)
-def test_cfn_lint_finds_nothing(plan: ImagePlan) -> None:
-    """moto has no Image Builder; cfn-lint has its schema."""
+def test_template_passes_cfn_lint(plan: ImagePlan) -> None:
+    """moto does not emulate Image Builder, so the template is only checked against the schema."""
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # of its dependencies
+        warnings.simplefilter("ignore")  # The dependencies of cfn-lint emit warnings.
         from cfnlint import api
 
-        found = api.lint(
+        matches = api.lint(
             render_yaml(build_image_template(plan)), config=api.ManualArgs(regions=["eu-west-1"])
         )
-    assert [f"{match.linenumber}: {match.rule.id} {match.message}" for match in found] == []
+    assert [f"{match.linenumber}: {match.rule.id} {match.message}" for match in matches] == []
 
 
-def test_another_archive_makes_another_recipe() -> None:
-    """AWS changes no recipe, and refuses a second one of the same name and version."""
+def test_recipe_name_changes_with_the_archive() -> None:
+    """Recipes are immutable, and AWS rejects a second one with the same name and version."""
     names = [
         build_image_template(ImagePlan(fleet=fleet))["Resources"][kind]["Properties"]["Name"]
         for fleet in (PLAIN, Fleet(archive=ARCHIVE, archive_sha256=SHA256[::-1]))
@@ -75,17 +75,17 @@ def test_another_archive_makes_another_recipe() -> None:
     assert names[0] == names[1] != names[2] == names[3]
 
 
-def test_packages_of_services_are_installed(tmp_path: Path) -> None:
-    """By the script that Image Builder runs, on a host where the archive is installed already."""
-    program(tmp_path / "opt/stead/bin/stead", STEAD)
+def test_build_script_installs_service_packages(tmp_path: Path) -> None:
+    """The script runs on a host where the Stead archive is already installed."""
+    write_executable(tmp_path / "opt/stead/bin/stead", STEAD)
     (tmp_path / "opt/stead/archive").write_text(f"{SHA256}\n")
-    program(tmp_path / "bin/nft", "#!/bin/sh\n")
-    with depot(tmp_path / "depot") as place:
-        place.publish("t/web/1.0/20260101000000")
+    write_executable(tmp_path / "bin/nft", "#!/bin/sh\n")
+    with depot(tmp_path / "depot") as server:
+        server.publish("t/web/1.0/20260101000000")
         fleet = Fleet(
             archive=ARCHIVE,
             archive_sha256=SHA256,
-            depot_url=place.url,
+            depot_url=server.url,
             origin_keys=(KEY.public.text(),),
         )
         commands = render_build_script(ImagePlan(fleet=fleet, packages=("t/web",))).replace(
@@ -93,76 +93,82 @@ def test_packages_of_services_are_installed(tmp_path: Path) -> None:
         )
         host = Root(tmp_path / "root")
         env = {"PATH": f"{tmp_path / 'bin'}:/usr/bin:/bin", "STEAD_ROOT": str(host.path)}
-        done = subprocess.run(
+        result = subprocess.run(
             ["bash", "-c", commands], env=env, capture_output=True, text=True, check=False
         )
-    assert done.returncode == 0, done.stderr
+    assert result.returncode == 0, result.stderr
     assert (host.path / "pkgs/t/web/1.0/20260101000000/IDENT").is_file()
-    assert not host.sup.exists(), "a host's identity would be that of all"
+    assert not host.sup.exists(), "all hosts from the image would share one identity"
 
 
 def test_hosts_start_from_the_named_image(aws: Front) -> None:
-    """An AMI, or at each launch the one in the parameter, which moto does not look up."""
+    """The image is an AMI ID or an SSM parameter, which moto leaves unresolved."""
 
-    async def images(connection: Aws, image: str) -> set[str]:
+    async def launch_and_list_images(connection: Aws, image: str) -> set[str]:
         template = render_yaml(
             build_fleet_template(
                 Fleet(image=image, port=0, ring=image.strip("/")[:3]), load_permissions()
             )
         )
-        given = {
+        parameters = {
             "StackName": image.strip("/")[:3],
             "TemplateBody": template,
             "Capabilities": ["CAPABILITY_IAM"],
         }
-        await connection.call("cloudformation", "CreateStack", **given)
-        found = await connection.call(
+        await connection.call("cloudformation", "CreateStack", **parameters)
+        response = await connection.call(
             "ec2",
             "DescribeInstances",
             Filters=[{"Name": "tag:ring", "Values": [image.strip("/")[:3]]}],
         )
-        return {each["ImageId"] for group in found["Reservations"] for each in group["Instances"]}
+        return {
+            instance["ImageId"]
+            for group in response["Reservations"]
+            for instance in group["Instances"]
+        }
 
     async def run(connection: Aws) -> None:
-        known: str = (await connection.call("ec2", "DescribeImages", Owners=["amazon"]))["Images"][
-            0
-        ]["ImageId"]
-        assert await images(connection, known) == {known}
-        assert await images(connection, "/stead/prod/image") == {"resolve:ssm:/stead/prod/image"}
+        image_id: str = (await connection.call("ec2", "DescribeImages", Owners=["amazon"]))[
+            "Images"
+        ][0]["ImageId"]
+        assert await launch_and_list_images(connection, image_id) == {image_id}
+        assert await launch_and_list_images(connection, "/stead/prod/image") == {
+            "resolve:ssm:/stead/prod/image"
+        }
 
     with_aws(run)
 
 
 @pytest.mark.parametrize(
-    ("plan", "words"),
+    ("plan", "message"),
     [
         ({"fleet": FLEETS["image"]}, "is required"),
         ({"fleet": PLAIN, "subnet": "subnet-1"}, "must be used together with --security-group"),
         ({"fleet": PLAIN, "packages": ("t/web",)}, "requires a depot to install from"),
-        ({"fleet": OF_SERVICES, "packages": ("t/$(id)",)}, "shell metacharacter"),
+        ({"fleet": WITH_DEPOT, "packages": ("t/$(id)",)}, "shell metacharacter"),
     ],
 )
-def test_options_that_make_no_image(plan: dict[str, Any], words: str) -> None:
-    with pytest.raises(UsageError, match=words):
+def test_invalid_options_are_rejected(plan: dict[str, Any], message: str) -> None:
+    with pytest.raises(UsageError, match=message):
         ImagePlan(**plan)
 
 
-def test_a_component_has_a_limit() -> None:
-    keys = Fleet(
+def test_oversized_component_is_rejected() -> None:
+    fleet = Fleet(
         archive=ARCHIVE,
         archive_sha256=SHA256,
         depot_url="https://x",
         origin_keys=(KEY.public.text(),) * 200,
     )
     with pytest.raises(LimitError, match="Image Builder accepts at most 16000"):
-        build_image_template(ImagePlan(fleet=keys, packages=("t/web",)))
+        build_image_template(ImagePlan(fleet=fleet, packages=("t/web",)))
 
 
-def test_the_command_prints_it(tmp_path: Path) -> None:
-    clean = {
+def test_command_prints_the_template_and_warns_about_missing_keys(tmp_path: Path) -> None:
+    environment = {
         name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "STEAD_"))
     }
-    done = forked.stead(
+    result = forked.stead(
         "aws",
         "image",
         "--archive",
@@ -174,11 +180,11 @@ def test_the_command_prints_it(tmp_path: Path) -> None:
         "--package=acme/web",
         "--url=https://depot.example.org",
         "--json",
-        env=clean | {"STEAD_ROOT": str(tmp_path), "HOME": str(tmp_path)},
+        env=environment | {"STEAD_ROOT": str(tmp_path), "HOME": str(tmp_path)},
     )
-    assert done.returncode == 0, done.stderr
-    assert "has no public key of acme" in done.stderr
+    assert result.returncode == 0, result.stderr
+    assert "has no public key of acme" in result.stderr
     assert (
-        json.loads(done.stdout)["Resources"]["ImageParameter"]["Properties"]["Name"]
+        json.loads(result.stdout)["Resources"]["ImageParameter"]["Properties"]["Name"]
         == "/stead/test/image"
     )

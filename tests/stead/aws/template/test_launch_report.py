@@ -1,4 +1,7 @@
-"""A new host reports its result with a shell and curl. A short script plays the installation."""
+"""Tests for the shell script with which a new host reports its launch result to AWS.
+
+A short stub script replaces the installation.
+"""
 
 import json
 import os
@@ -16,7 +19,7 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.user_data import INSTALL_SCRIPT_PATH
 from steadlib.clouds.aws.client import with_aws
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.support.aws.fake_aws import json_answer, json_error, query_error
+from tests.support.aws.fake_aws import json_error, json_response, query_error
 from tests.support.aws.fleets import FLEETS
 from tests.support.aws.stack_group import CREDENTIALS, StackGroup
 
@@ -28,7 +31,9 @@ FAILURE = "echo progress; echo 'error: no depot' >&2; exit 7"
 
 
 def authorize(call):
-    """Refuse a call of curl that has a wrong signature, or an action that the role lacks."""
+    """Reject a curl request that has a wrong signature or an action that the role does not
+    allow.
+    """
     if not call.headers["user-agent"].startswith("curl"):
         return None
     signed = (
@@ -93,7 +98,7 @@ def launch(tmp_path, group):
     return run
 
 
-def stored_failure():
+def read_stored_failure():
     return json.loads(
         with_aws(lambda aws: aws.call("ssm", "GetParameter", Name="/stead/prod/launch-failure"))[
             "Parameter"
@@ -108,11 +113,11 @@ def test_a_failure_is_reported_once_and_retried_until_it_is_fixed(group, launch)
     assert not launch("true")
     assert (
         group.notifications
-        == [stored_failure()]
+        == [read_stored_failure()]
         == [{"ring": "prod", "instance": "i-new", "because": "error: no depot"}]
     )
     assert group.signals == [("i-new", "FAILURE"), ("i-new", "SUCCESS")]
-    assert (group.done, group.refreshes[0]["Status"]) == ([], "InProgress")
+    assert (group.completed_actions, group.refreshes[0]["Status"]) == ([], "InProgress")
 
 
 def test_a_failure_cancels_the_refresh_although_a_finished_stack_refuses_signals(
@@ -137,7 +142,7 @@ def test_a_host_that_reports_nothing_replaces_no_healthy_host(group):
 
 def test_any_output_becomes_valid_json(launch):
     launch(r"""printf '"a"\\ {{b}}\t\377 %%s\nlast'; exit 1""")
-    assert stored_failure()["because"] == "'a'/ ((b)) %s last"
+    assert read_stored_failure()["because"] == "'a'/ ((b)) %s last"
 
 
 def test_a_hanging_installation_is_reported(tmp_path, group, launch):
@@ -200,7 +205,7 @@ def test_a_refused_early_signal_does_not_become_a_failure(tmp_path, aws, group, 
     ("action", "response"),
     [
         ("PutParameter", json_error("TooManyUpdates")),
-        ("PutEvents", json_answer({"Entries": [{"ErrorCode": "ThrottlingException"}]})),
+        ("PutEvents", json_response({"Entries": [{"ErrorCode": "ThrottlingException"}]})),
         ("SignalResource", query_error("Throttling")),
     ],
 )
@@ -209,8 +214,8 @@ def test_the_next_attempt_completes_a_failure_report(aws, group, launch, action,
     launch(FAILURE)
     aws.rules.pop(0)
     launch("echo 'error: another reason'; exit 1")
-    assert group.notifications == [stored_failure()]
-    assert stored_failure()["because"] == "error: no depot"
+    assert group.notifications == [read_stored_failure()]
+    assert read_stored_failure()["because"] == "error: no depot"
     assert group.signals == [("i-new", "FAILURE")]
 
 

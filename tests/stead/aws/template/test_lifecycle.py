@@ -20,7 +20,7 @@ import pytest
 from stead.aws.template.stack import build_fleet_template
 from steadlib.clouds.aws.client import with_aws
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.support.aws.cloudformation import delete_routes, for_moto
+from tests.support.aws.cloudformation import adapt_for_moto, delete_routes
 from tests.support.aws.fleets import RELEASED_FLEET, RELEASED_STACK
 from tests.support.paths import PROJECT
 from tests.support.waiting import DEADLINE_S, until
@@ -161,7 +161,7 @@ class MotoDeployment(Deployment):
         )
 
     def deploy(self, template, **parameters):
-        template, _ = for_moto(template)
+        template, _ = adapt_for_moto(template)
         resources = template["Resources"]
         is_released = "DepotVolumeAttachment" in resources
         # moto replaces a resource only if its logical ID changes. It cannot update a volume, and

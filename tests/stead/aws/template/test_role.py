@@ -1,5 +1,7 @@
-"""Each permission of the template's role is used, with the option that brings it. The supervisor's
-own code calls moto.
+"""Tests that the template's IAM role grants exactly the permissions that each option needs.
+
+Each `use_*` function runs the supervisor's code for one feature against moto. The API calls that it
+makes are compared with the role's policy.
 """
 
 from __future__ import annotations
@@ -28,21 +30,21 @@ from supervisor.monitoring.notifications.core.events import Event, EventKind
 from supervisor.service.balancers.registrar import Registrar
 from tests.support.aws.fake_aws import Front, MetadataService
 from tests.support.aws.fleets import WHEEL
-from tests.support.aws.scaling_group import Group
-from tests.support.aws.target_groups import TargetGroups as Simulated
+from tests.support.aws.scaling_group import FakeScalingGroup
+from tests.support.aws.target_groups import TargetGroups as FakeTargetGroups
 from tests.support.aws.target_groups import create_group
 
 pytestmark = pytest.mark.slow
 
-# without any option that brings a permission
+# This fleet has no option that adds a permission.
 PLAIN = Fleet(wheel=WHEEL, port=0, fingerprint="0123456789abcdef" * 2)
 ROLE = "arn:aws:iam::210987654321:role/members"
-BY_AWS = {"dns-namespace"}  # Cloud Map makes these calls in the host's name
+BY_AWS = {"dns-namespace"}  # Cloud Map makes these calls on the host's behalf.
 BY_SCRIPT = {"launch"}  # test_launch_report.py checks these calls
 Use = Callable[[Aws, Any], Awaitable[object]]
 
 
-class Memory:
+class TargetStore:
     target = ""
 
     def get(self) -> str:
@@ -53,9 +55,9 @@ class Memory:
 
 
 async def use_balancer(aws: Aws, text: str) -> None:
-    """Register a service until it is used, and deregister it."""
+    """Register a service, wait until it receives traffic, and deregister it."""
     entry = AwsCloud(aws).balancers.get_entry(
-        LoadBalancer.parse(text), port=lambda: 8080, service="web", memory=Memory()
+        LoadBalancer.parse(text), port=lambda: 8080, service="web", memory=TargetStore()
     )
     registrar = Registrar(entry, 9.0)
     for _ in range(200):
@@ -65,7 +67,7 @@ async def use_balancer(aws: Aws, text: str) -> None:
     await registrar.deregister()
 
 
-async def ring_key(aws: Aws, _: Any) -> None:
+async def use_ring_key(aws: Aws, _: Any) -> None:
     await get_or_create_key(aws, "/stead/prod/ring-key", "the key")
     snapshot = AwsCloud(aws).stored_object("s3://ring/prod.snapshot")
     assert await snapshot.read(10) == (b"", "")
@@ -73,24 +75,24 @@ async def ring_key(aws: Aws, _: Any) -> None:
     await snapshot.write(b"state", replacing="")
 
 
-async def target_group(aws: Aws, _: Any) -> None:
+async def use_target_group(aws: Aws, _: Any) -> None:
     await use_balancer(aws, "aws-target-group:prod-8080")
 
 
-async def dns(aws: Aws, made: Any) -> None:
-    await use_balancer(aws, f"aws-route53:{made.zone}/www.example.org,ttl=1")
-    await use_balancer(aws, f"aws-cloud-map:{made.service},port=8080")
+async def use_dns(aws: Aws, resources: Any) -> None:
+    await use_balancer(aws, f"aws-route53:{resources.zone}/www.example.org,ttl=1")
+    await use_balancer(aws, f"aws-cloud-map:{resources.service},port=8080")
 
 
-async def other_account(aws: Aws, _: Any) -> None:
+async def use_other_account(aws: Aws, _: Any) -> None:
     await aws.list_instances([], at=CallTarget(role=ROLE))
 
 
-async def service_role(aws: Aws, _: Any) -> None:
+async def use_service_role(aws: Aws, _: Any) -> None:
     await AwsCloud(aws).assume_role(ROLE, "web.default@host")
 
 
-async def logs(aws: Aws, _: Any) -> None:
+async def use_logs(aws: Aws, _: Any) -> None:
     await (
         AwsCloud(aws)
         .log_sink("/stead/prod")
@@ -98,17 +100,17 @@ async def logs(aws: Aws, _: Any) -> None:
     )
 
 
-async def events(aws: Aws, _: Any) -> None:
+async def use_events(aws: Aws, _: Any) -> None:
     await AwsCloud(aws).event_sender("", "prod")(
         [Event(kind=EventKind.DONE, subject="1", at=1000.0, detail={})]
     )
 
 
-async def always(aws: Aws, _: Any) -> None:
-    """What each host of a template does, and what operators can ask for later."""
+async def use_default_features(aws: Aws, _: Any) -> None:
+    """Make the calls that every host needs, including those for alarms and secrets."""
     cloud, host = AwsCloud(aws), SimpleNamespace()
     await aws.list_instances([{"Name": "tag:ring", "Values": ["prod"]}])
-    # its host is not asked here
+    # These calls do not use the host, so an empty stub is enough.
     group = AutoScaling(aws, host, host, host, lambda _: None)  # type: ignore[arg-type]
     group._target_state = "InService"
     (hook,) = await group._fetch_hooks(LAUNCHING)
@@ -128,18 +130,18 @@ async def always(aws: Aws, _: Any) -> None:
 
 
 OPTIONS: dict[str, tuple[dict[str, Any], Use]] = {
-    "no option": ({}, always),
-    "--port": ({"port": 8080}, target_group),
-    "without --ring-fingerprint": ({"fingerprint": ""}, ring_key),
-    "--dns-zone": ({"dns_zone": "Z1"}, dns),
-    "--member-role": ({"member_roles": (ROLE,)}, other_account),
-    "--service-role": ({"service_roles": {"web": ()}}, service_role),
-    "--cloudwatch": ({"cloudwatch": True}, logs),
-    "--notify": ({"notify": ("eventbridge",)}, events),
+    "no option": ({}, use_default_features),
+    "--port": ({"port": 8080}, use_target_group),
+    "without --ring-fingerprint": ({"fingerprint": ""}, use_ring_key),
+    "--dns-zone": ({"dns_zone": "Z1"}, use_dns),
+    "--member-role": ({"member_roles": (ROLE,)}, use_other_account),
+    "--service-role": ({"service_roles": {"web": ()}}, use_service_role),
+    "--cloudwatch": ({"cloudwatch": True}, use_logs),
+    "--notify": ({"notify": ("eventbridge",)}, use_events),
 }
 
 
-def given(**options: Any) -> set[str]:
+def list_granted_actions(**options: Any) -> set[str]:
     used = {
         feature: actions
         for feature, actions in load_permissions().items()
@@ -147,21 +149,21 @@ def given(**options: Any) -> set[str]:
     }
     return {
         action
-        for each in build_host_statements(used, replace(PLAIN, **options))
-        for action in each["Action"]
+        for statement in build_host_statements(used, replace(PLAIN, **options))
+        for action in statement["Action"]
     }
 
 
 @pytest.fixture
-def made(aws: Front, imds: MetadataService) -> SimpleNamespace:
-    """What operators have created in the account."""
+def resources(aws: Front, imds: MetadataService) -> SimpleNamespace:
+    """Create the AWS resources that the features expect to exist."""
 
     def client(name: str) -> Any:
         return boto3.client(name, endpoint_url=aws.url, region_name="eu-west-1")
 
-    Group(aws).launch("i-1", imds, address="10.0.0.4")
+    FakeScalingGroup(aws).launch("i-1", imds, address="10.0.0.4")
     create_group(aws, "prod-8080")
-    Simulated(aws)
+    FakeTargetGroups(aws)
     zone = (
         client("route53")
         .create_hosted_zone(Name="example.org", CallerReference="one")["HostedZone"]["Id"]
@@ -183,31 +185,36 @@ def made(aws: Front, imds: MetadataService) -> SimpleNamespace:
 
 
 @pytest.mark.parametrize("name", OPTIONS)
-def test_a_permission_comes_with_the_option_whose_calls_need_it(
-    made: SimpleNamespace, name: str
+def test_option_grants_exactly_the_permissions_it_uses(
+    resources: SimpleNamespace, name: str
 ) -> None:
     options, use = OPTIONS[name]
 
-    async def calls() -> set[str]:
+    async def record_calls() -> set[str]:
         aws = Aws()
         try:
-            await use(aws, made)
+            await use(aws, resources)
             return set(aws.call_counts)
         finally:
             await aws.close()
 
-    called = asyncio.run(calls())
-    assert called <= given(**options), "the role lacks a permission"
-    assert called >= (given(**options) - given() if options else given()), (
-        "the role has a permission that nothing uses"
-    )
+    called = asyncio.run(record_calls())
+    assert called <= list_granted_actions(**options), "the role lacks a permission"
+    assert called >= (
+        list_granted_actions(**options) - list_granted_actions()
+        if options
+        else list_granted_actions()
+    ), "the role has a permission that nothing uses"
 
 
-def test_the_options_bring_all_permissions() -> None:
-    wanted = {
+def test_options_together_cover_all_permissions() -> None:
+    expected = {
         action
         for feature, actions in load_permissions().items()
         if feature not in OPTIONAL_FEATURES | BY_AWS | BY_SCRIPT
         for action in actions
     }
-    assert set().union(*(given(**options) for options, _ in OPTIONS.values())) == wanted
+    assert (
+        set().union(*(list_granted_actions(**options) for options, _ in OPTIONS.values()))
+        == expected
+    )

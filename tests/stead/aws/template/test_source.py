@@ -1,4 +1,4 @@
-"""Where hosts of the template get Stead."""
+"""Tests for the template options that select where hosts download Stead from."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.aws.fleets import ARCHIVE, FLEETS, SHA256, WHEEL
 
 
 @pytest.mark.parametrize(
-    ("source", "words"),
+    ("source", "message"),
     [
         ({}, "is required to install Stead on the hosts"),
         (
@@ -40,14 +40,14 @@ from tests.support.aws.fleets import ARCHIVE, FLEETS, SHA256, WHEEL
         ({"wheel": WHEEL, "archive_sha256": SHA256}, "requires --archive"),
     ],
 )
-def test_a_source_that_hosts_cannot_use_is_refused(source: dict[str, str], words: str) -> None:
+def test_invalid_source_is_rejected(source: dict[str, str], message: str) -> None:
     with pytest.raises(UsageError) as caught:
         Fleet(**source)  # type: ignore[arg-type]
-    assert words in f"{caught.value} {caught.value.next}"
+    assert message in f"{caught.value} {caught.value.next}"
 
 
-def test_hosts_with_the_archive_need_nothing_else() -> None:
-    """No interpreter of the system, no pip, no package index; also the depot's."""
+def test_archive_install_needs_no_system_python_or_package_index() -> None:
+    """This applies to both the service hosts and the depot host."""
     for fleet in (FLEETS["archive"], FLEETS["archive-of-a-server"]):
         for text in (render_host_user_data(fleet), render_depot_user_data(fleet)):
             assert not [
@@ -55,34 +55,34 @@ def test_hosts_with_the_archive_need_nothing_else() -> None:
                 for word in ("pip", "venv", "python3.11", "package_update", "botocore")
                 if word in text
             ]
-            assert len(text.encode()) < USER_DATA_MAX / 2, "most is left for --file"
+            assert len(text.encode()) < USER_DATA_MAX / 2, "too little space is left for --file"
 
 
 def test_the_roles_may_read_the_archive() -> None:
     resources = build_fleet_template(FLEETS["archive"], load_permissions())["Resources"]
     for name in ("HostPolicy", "DepotPolicy"):
-        (found,) = (
-            each
-            for each in resources[name]["Properties"]["PolicyDocument"]["Statement"]
-            if each["Sid"] == "Archive"
+        (archive_statement,) = (
+            statement
+            for statement in resources[name]["Properties"]["PolicyDocument"]["Statement"]
+            if statement["Sid"] == "Archive"
         )
-        assert found["Action"] == ["s3:GetObject"]
-        assert found["Resource"] == {
+        assert archive_statement["Action"] == ["s3:GetObject"]
+        assert archive_statement["Resource"] == {
             "Fn::Sub": "arn:${AWS::Partition}:s3:::acme-stead/stead-0.1.0-x86_64-linux.tar.gz"
         }
 
 
-def test_the_options_are_those_of_the_manual() -> None:
-    clean = {
+def test_command_accepts_archive_options_and_suggests_them_when_missing() -> None:
+    environment = {
         name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "STEAD_"))
     }
-    done = forked.stead(
-        "aws", "template", "--archive", ARCHIVE, "--sha256", SHA256, "--json", env=clean
+    result = forked.stead(
+        "aws", "template", "--archive", ARCHIVE, "--sha256", SHA256, "--json", env=environment
     )
-    assert done.returncode == 0, done.stderr
-    assert SHA256 in str(json.loads(done.stdout)["Resources"]["HostTemplate"])
-    done = forked.stead("aws", "template", env=clean)
+    assert result.returncode == 0, result.stderr
+    assert SHA256 in str(json.loads(result.stdout)["Resources"]["HostTemplate"])
+    result = forked.stead("aws", "template", env=environment)
     assert (
-        done.returncode,
-        "next: run make release, then pass --archive URL --sha256 HEX" in done.stderr,
+        result.returncode,
+        "next: run make release, then pass --archive URL --sha256 HEX" in result.stderr,
     ) == (2, True)

@@ -1,5 +1,7 @@
-"""The template: only the needed ports and permissions, no secrets, the same text for the same
-options.
+"""Tests for the contents of the generated CloudFormation template.
+
+The template must open only the required ports, grant minimal permissions, contain no secrets, and
+be deterministic.
 """
 
 import json
@@ -22,29 +24,39 @@ from stead.aws.template.user_data import (
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.errors import LimitError, UsageError
 from supervisor.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions
-from tests.support.aws.fleets import ARCHIVE, BALANCING, EXISTING, FLEETS, SHA256, WHEEL
+from tests.support.aws.fleets import (
+    ARCHIVE,
+    ELB_ARN_PREFIX,
+    EXISTING_NETWORK,
+    FLEETS,
+    SHA256,
+    WHEEL,
+)
 
 
-def resources(fleet, kind):
+def get_resources(fleet, kind):
+    """Return the properties of all resources of one type, by logical ID."""
     return {
-        name: each["Properties"]
-        for name, each in build_fleet_template(fleet, load_permissions())["Resources"].items()
-        if each["Type"] == f"AWS::{kind}"
+        name: resource["Properties"]
+        for name, resource in build_fleet_template(fleet, load_permissions())["Resources"].items()
+        if resource["Type"] == f"AWS::{kind}"
     }
 
 
-def opened(fleet):
-    """(group, protocol, port, source) of everything that may come in."""
-    found = set()
-    for name, each in resources(fleet, "EC2::SecurityGroup").items():
-        found |= {(name, *facts(rule)) for rule in each.get("SecurityGroupIngress", [])}
-    return found | {
-        (each["GroupId"]["Fn::GetAtt"][0], *facts(each))
-        for each in resources(fleet, "EC2::SecurityGroupIngress").values()
+def list_ingress_rules(fleet):
+    """Return all ingress rules as (security group, protocol, port, source)."""
+    rules = set()
+    for name, resource in get_resources(fleet, "EC2::SecurityGroup").items():
+        rules |= {
+            (name, *summarize_rule(rule)) for rule in resource.get("SecurityGroupIngress", [])
+        }
+    return rules | {
+        (resource["GroupId"]["Fn::GetAtt"][0], *summarize_rule(resource))
+        for resource in get_resources(fleet, "EC2::SecurityGroupIngress").values()
     }
 
 
-def facts(rule):
+def summarize_rule(rule):
     assert rule["FromPort"] == rule["ToPort"]
     source = rule.get("CidrIp") or rule["SourceSecurityGroupId"]
     return (
@@ -54,7 +66,7 @@ def facts(rule):
     )
 
 
-RING = {("HostGroup", "tcp", 9638, "HostGroup"), ("HostGroup", "udp", 9638, "HostGroup")}
+GOSSIP_RULES = {("HostGroup", "tcp", 9638, "HostGroup"), ("HostGroup", "udp", 9638, "HostGroup")}
 
 
 @pytest.mark.parametrize(
@@ -83,7 +95,7 @@ RING = {("HostGroup", "tcp", 9638, "HostGroup"), ("HostGroup", "udp", 9638, "Hos
             Fleet(wheel=WHEEL, port=0, depot_image="ami-1"),
             {("DepotGroup", "tcp", 9636, "HostGroup")},
         ),
-        # EC2 refuses it without /32
+        # EC2 rejects an address without the /32 suffix.
         (
             Fleet(wheel=WHEEL, port=0, ssh="203.0.113.7"),
             {("HostGroup", "tcp", 22, "203.0.113.7/32")},
@@ -91,30 +103,28 @@ RING = {("HostGroup", "tcp", 9638, "HostGroup"), ("HostGroup", "udp", 9638, "Hos
     ],
 )
 def test_only_the_needed_ports_are_open(fleet, ports):
-    assert opened(fleet) == RING | ports
+    assert list_ingress_rules(fleet) == GOSSIP_RULES | ports
 
 
 @pytest.mark.parametrize("name", FLEETS)
-def test_every_host_requires_the_second_version_of_the_metadata_service(name):
-    """Also the depot's: its launch template has nothing else."""
-    for each in resources(FLEETS[name], "EC2::LaunchTemplate").values():
-        options = each["LaunchTemplateData"]["MetadataOptions"]
+def test_every_host_requires_imdsv2(name):
+    """This includes the depot, whose launch template exists only for this setting."""
+    for resource in get_resources(FLEETS[name], "EC2::LaunchTemplate").values():
+        options = resource["LaunchTemplateData"]["MetadataOptions"]
         assert (options["HttpTokens"], options["HttpPutResponseHopLimit"]) == ("required", 1)
-    for each in resources(FLEETS[name], "EC2::Instance").values():
-        assert each["LaunchTemplate"]
+    for resource in get_resources(FLEETS[name], "EC2::Instance").values():
+        assert resource["LaunchTemplate"]
 
 
 def test_the_load_balancer_does_not_replace_hosts():
-    """Its health check would replace every host that runs a bad release."""
-    (group,) = resources(FLEETS["plain"], "AutoScaling::AutoScalingGroup").values()
+    """With ELB health checks, Auto Scaling would replace every host that runs a bad release."""
+    (group,) = get_resources(FLEETS["plain"], "AutoScaling::AutoScalingGroup").values()
     assert group["HealthCheckType"] == "EC2"
 
 
 def test_every_permission_is_in_the_role_and_limited_to_the_ring():
-    """AWS has no limits for calls that describe or list; all others have a resource or a condition
-    with the ring's name.
-    """
-    given = build_host_statements(
+    """Every action needs a resource or a condition, except those that AWS cannot restrict."""
+    statements = build_host_statements(
         load_permissions(),
         replace(
             FLEETS["all-options-of-hosts"],
@@ -123,42 +133,44 @@ def test_every_permission_is_in_the_role_and_limited_to_the_ring():
             service_roles={"web": ()},
         ),
     )
-    wanted = [
+    expected = [
         action
         for feature, actions in load_permissions().items()
         if feature not in OPTIONAL_FEATURES
         for action in actions
     ]
-    assert sorted(action for each in given for action in each["Action"]) == sorted(wanted)
-    for each in given:
+    assert sorted(action for statement in statements for action in statement["Action"]) == sorted(
+        expected
+    )
+    for statement in statements:
         if not all(
             READ_ACTIONS.fullmatch(action) or action in UNSCOPED_ACTIONS
-            for action in each["Action"]
+            for action in statement["Action"]
         ):
-            assert each["Resource"] != "*" or each["Condition"], each
+            assert statement["Resource"] != "*" or statement["Condition"], statement
 
 
-def test_permissions_of_parts_that_the_fleet_does_not_have_are_left_out():
-    given = {
+def test_permissions_of_unused_features_are_omitted():
+    granted = {
         action
-        for each in build_host_statements(load_permissions(), FLEETS["existing-network"])
-        for action in each["Action"]
+        for statement in build_host_statements(load_permissions(), FLEETS["existing-network"])
+        for action in statement["Action"]
     }
-    assert not {action.partition(":")[0] for action in given} & {
+    assert not {action.partition(":")[0] for action in granted} & {
         "elasticloadbalancing",
         "route53",
         "servicediscovery",
     }
 
 
-def test_a_permission_that_only_an_option_needs_comes_with_it():
-    """A host without the option could do more than it must."""
+def test_optional_permissions_are_granted_only_with_their_option():
+    """Otherwise hosts would have more privileges than they need."""
 
-    def given(name):
+    def list_actions(name):
         return {
             action
-            for each in build_host_statements(load_permissions(), FLEETS[name])
-            for action in each["Action"]
+            for statement in build_host_statements(load_permissions(), FLEETS[name])
+            for action in statement["Action"]
         }
 
     with_options = {
@@ -167,57 +179,61 @@ def test_a_permission_that_only_an_option_needs_comes_with_it():
         "logs:CreateLogStream",
         "events:PutEvents",
     }
-    assert given("all-options-of-hosts") - given("plain") == with_options
-    found = build_host_statements(load_permissions(), FLEETS["all-options-of-hosts"])
-    assert {str(each["Resource"]) for each in found if "sts:AssumeRole" in each["Action"]} == {
-        "['arn:aws:iam::210987654321:role/members']"
-    }
+    assert list_actions("all-options-of-hosts") - list_actions("plain") == with_options
+    statements = build_host_statements(load_permissions(), FLEETS["all-options-of-hosts"])
+    assert {
+        str(statement["Resource"])
+        for statement in statements
+        if "sts:AssumeRole" in statement["Action"]
+    } == {"['arn:aws:iam::210987654321:role/members']"}
 
 
 def test_hosts_are_in_three_zones():
-    """Of three electors in two zones, the loss of one zone could take two."""
-    (group,) = resources(FLEETS["plain"], "AutoScaling::AutoScalingGroup").values()
+    """With three voting hosts in two zones, one zone failure could remove the majority."""
+    (group,) = get_resources(FLEETS["plain"], "AutoScaling::AutoScalingGroup").values()
     zones = {
-        each["AvailabilityZone"]["Fn::Select"][0]
-        for each in resources(FLEETS["plain"], "EC2::Subnet").values()
+        subnet["AvailabilityZone"]["Fn::Select"][0]
+        for subnet in get_resources(FLEETS["plain"], "EC2::Subnet").values()
     }
     assert (len(group["VPCZoneIdentifier"]), zones) == (3, {0, 1, 2})
 
 
-def test_private_hosts_are_not_reached_from_the_internet():
-    """Each zone has a way out, those without a gateway through the last one."""
+def test_private_hosts_have_no_public_address_and_use_nat_gateways():
+    """A zone without its own NAT gateway routes through the last one."""
     fleet = FLEETS["private"]
-    (group,) = resources(fleet, "AutoScaling::AutoScalingGroup").values()
-    hosts = [each["Ref"] for each in group["VPCZoneIdentifier"]]
+    (group,) = get_resources(fleet, "AutoScaling::AutoScalingGroup").values()
+    hosts = [entry["Ref"] for entry in group["VPCZoneIdentifier"]]
     assert hosts == ["HostSubnetA", "HostSubnetB", "HostSubnetC"]
     assert not any(
-        resources(fleet, "EC2::Subnet")[name].get("MapPublicIpOnLaunch") for name in hosts
+        get_resources(fleet, "EC2::Subnet")[name].get("MapPublicIpOnLaunch") for name in hosts
     )
-    ways = {
-        name: each["NatGatewayId"]["Ref"]
-        for name, each in resources(fleet, "EC2::Route").items()
-        if "NatGatewayId" in each
+    gateways = {
+        name: entry["NatGatewayId"]["Ref"]
+        for name, entry in get_resources(fleet, "EC2::Route").items()
+        if "NatGatewayId" in entry
     }
-    assert ways == {
+    assert gateways == {
         "HostSubnetAWay": "SubnetANat",
         "HostSubnetBWay": "SubnetBNat",
         "HostSubnetCWay": "SubnetBNat",
     }
-    # S3 costs nothing there
-    assert len(resources(fleet, "EC2::VPCEndpoint")["BucketEndpoint"]["RouteTableIds"]) == 4
-    balancer = resources(fleet, "ElasticLoadBalancingV2::LoadBalancer")["Balancer"]
-    assert [each["Ref"] for each in balancer["Subnets"]] == ["SubnetA", "SubnetB", "SubnetC"]
+    # S3 traffic through the gateway endpoint is free.
+    assert len(get_resources(fleet, "EC2::VPCEndpoint")["BucketEndpoint"]["RouteTableIds"]) == 4
+    balancer = get_resources(fleet, "ElasticLoadBalancingV2::LoadBalancer")["Balancer"]
+    assert [entry["Ref"] for entry in balancer["Subnets"]] == ["SubnetA", "SubnetB", "SubnetC"]
 
 
-def test_hosts_without_a_way_to_the_internet_reach_what_their_options_use():
-    """The names of AWS's services lead all hosts of the network to the endpoints, also the
-    depot.
-    """
+def test_hosts_without_internet_access_get_the_required_vpc_endpoints():
+    """AWS service names resolve to the endpoints for the whole VPC, including the depot."""
     fleet = FLEETS["endpoints"]
-    assert not [each for each in resources(fleet, "EC2::Route").values() if "NatGatewayId" in each]
-    found = resources(fleet, "EC2::VPCEndpoint")
-    names = {each["ServiceName"]["Fn::Sub"].rpartition(".")[2]: each for each in found.values()}
-    assert names.keys() == {
+    assert not [
+        entry for entry in get_resources(fleet, "EC2::Route").values() if "NatGatewayId" in entry
+    ]
+    endpoints = get_resources(fleet, "EC2::VPCEndpoint")
+    by_service = {
+        entry["ServiceName"]["Fn::Sub"].rpartition(".")[2]: entry for entry in endpoints.values()
+    }
+    assert by_service.keys() == {
         "s3",
         "autoscaling",
         "cloudformation",
@@ -229,14 +245,14 @@ def test_hosts_without_a_way_to_the_internet_reach_what_their_options_use():
         "ssm",
         "ssmmessages",
     }
-    assert [each["Ref"] for each in names["s3"]["RouteTableIds"]] == [
+    assert [entry["Ref"] for entry in by_service["s3"]["RouteTableIds"]] == [
         "Routes",
         "HostSubnetATable",
         "HostSubnetBTable",
         "HostSubnetCTable",
     ]
-    assert ("EndpointGroup", "tcp", 443, "10.64.0.0/16") in opened(fleet)
-    assert found.keys() - {"BucketEndpoint"} <= set(
+    assert ("EndpointGroup", "tcp", 443, "10.64.0.0/16") in list_ingress_rules(fleet)
+    assert endpoints.keys() - {"BucketEndpoint"} <= set(
         build_fleet_template(fleet, load_permissions())["Resources"]["HostScaling"]["DependsOn"]
     )
 
@@ -251,43 +267,51 @@ def test_hosts_without_a_way_to_the_internet_reach_what_their_options_use():
     ],
 )
 def test_each_service_of_the_role_has_an_endpoint(options):
-    """Except for what operators can ask for later: alarms and secrets."""
+    """Alarms and secrets are excluded, because operators opt in to them later."""
     fleet = replace(FLEETS["endpoints"], more_endpoints=(), session_manager=False, **options)
-    given = {
+    services = {
         action.partition(":")[0]
-        for each in build_host_statements(load_permissions(), fleet)
-        if not each["Sid"].startswith(("Secrets", "RingSnapshot"))  # S3 has a gateway endpoint.
-        for action in each["Action"]
+        for statement in build_host_statements(load_permissions(), fleet)
+        if not statement["Sid"].startswith(
+            ("Secrets", "RingSnapshot")
+        )  # S3 has a gateway endpoint.
+        for action in statement["Action"]
     }
-    # AWS answers GetCallerIdentity without a permission
-    free = {"sts"} if fleet.fingerprint else set()
-    assert set(list_required_services(fleet)) == given - {"cloudwatch", "secretsmanager"} | free
+    # GetCallerIdentity requires no permission.
+    implicit = {"sts"} if fleet.fingerprint else set()
+    assert (
+        set(list_required_services(fleet)) == services - {"cloudwatch", "secretsmanager"} | implicit
+    )
 
 
 def test_the_number_of_hosts_is_fixed_unless_the_group_scales():
-    """A limit that nothing uses only lets a mistake start more hosts."""
+    """An unnecessarily high maximum would only allow a mistake to start more hosts."""
     fixed, scaled = (
-        resources(FLEETS[name], "AutoScaling::AutoScalingGroup")["HostScaling"]
+        get_resources(FLEETS[name], "AutoScaling::AutoScalingGroup")["HostScaling"]
         for name in ("plain", "all-options-of-hosts")
     )
     assert fixed["MaxSize"] == {"Fn::If": ["FixedNumber", {"Ref": "Hosts"}, {"Ref": "MaxHosts"}]}
     assert scaled["MaxInstanceLifetime"] == 14 * 86_400
-    most = [
+    max_hosts = [
         build_fleet_template(FLEETS[name], load_permissions())["Parameters"]["MaxHosts"]["Default"]
         for name in ("plain", "all-options-of-hosts")
     ]
-    assert most == [0, 6]
+    assert max_hosts == [0, 6]
 
 
-def test_hosts_send_what_the_options_say():
+def test_monitoring_options_are_passed_to_the_supervisor():
     assert render_host_script(FLEETS["all-options-of-hosts"]).endswith(
         " --cloudwatch /stead/prod --notify eventbridge --notify eventbridge:ops\n"
     )
 
 
 def test_hosts_may_send_events_to_the_named_buses_only():
-    found = build_host_statements(load_permissions(), FLEETS["all-options-of-hosts"])
-    (buses,) = (str(each["Resource"]) for each in found if "events:PutEvents" in each["Action"])
+    statements = build_host_statements(load_permissions(), FLEETS["all-options-of-hosts"])
+    (buses,) = (
+        str(statement["Resource"])
+        for statement in statements
+        if "events:PutEvents" in statement["Action"]
+    )
     assert "event-bus/default'" in buses
     assert "event-bus/ops'" in buses
 
@@ -295,8 +319,8 @@ def test_hosts_may_send_events_to_the_named_buses_only():
 @pytest.mark.parametrize(
     "target", ["https://example.org/hook", "exec:/bin/mail", "eventbridge:a b", "ops"]
 )
-def test_events_that_need_a_secret_are_refused_here(target):
-    """Each host would refuse to start its supervisor."""
+def test_notify_targets_other_than_eventbridge_are_rejected(target):
+    """Other targets need a secret, so the supervisor would fail to start on every host."""
     with pytest.raises(UsageError, match="must be eventbridge or"):
         replace(FLEETS["plain"], notify=(target,))
 
@@ -314,51 +338,54 @@ def test_a_ring_that_admits_hosts_by_their_role_needs_no_stored_key():
     assert "--token aws-sts" in script
 
 
-def test_hosts_use_an_existing_target_group_and_log_group_alone():
-    """Neither has the ring's tag or name, so both are in the role by name."""
+def test_role_is_limited_to_the_existing_target_group_and_log_group():
+    """Neither resource has the ring's tag or name, so the policy must list them explicitly."""
 
-    def given(name, action):
-        (found,) = (
-            each
-            for each in build_host_statements(load_permissions(), FLEETS[name])
-            if action in each["Action"]
+    def get_scope(name, action):
+        (match,) = (
+            statement
+            for statement in build_host_statements(load_permissions(), FLEETS[name])
+            if action in statement["Action"]
         )
-        return found["Resource"], found.get("Condition")
+        return match["Resource"], match.get("Condition")
 
-    assert given("existing-target-group", "elasticloadbalancing:RegisterTargets") == (TARGETS, None)
-    assert "log-group:shop/hosts:*'" in str(given("existing-listener", "logs:PutLogEvents"))
+    assert get_scope("existing-target-group", "elasticloadbalancing:RegisterTargets") == (
+        TARGETS,
+        None,
+    )
+    assert "log-group:shop/hosts:*'" in str(get_scope("existing-listener", "logs:PutLogEvents"))
     assert render_host_script(FLEETS["existing-listener"]).endswith(" --cloudwatch shop/hosts\n")
-    assert not resources(FLEETS["existing-listener"], "Logs::LogGroup")
+    assert not get_resources(FLEETS["existing-listener"], "Logs::LogGroup")
 
 
 def test_an_existing_listener_sends_requests_to_a_new_target_group():
     fleet = FLEETS["existing-listener"]
-    assert not resources(fleet, "ElasticLoadBalancingV2::LoadBalancer")
-    (rule,) = resources(fleet, "ElasticLoadBalancingV2::ListenerRule").values()
+    assert not get_resources(fleet, "ElasticLoadBalancingV2::LoadBalancer")
+    (rule,) = get_resources(fleet, "ElasticLoadBalancingV2::ListenerRule").values()
     assert rule["Actions"] == [{"Type": "forward", "TargetGroupArn": {"Ref": "Targets"}}]
-    assert not resources(FLEETS["existing-target-group"], "ElasticLoadBalancingV2::TargetGroup")
+    assert not get_resources(FLEETS["existing-target-group"], "ElasticLoadBalancingV2::TargetGroup")
     assert FLEETS["existing-target-group"].load_balancer == f"aws-target-group:{TARGETS},port=8080"
 
 
-def test_a_permission_without_a_known_scope_is_not_given():
+def test_permission_without_a_known_scope_raises_an_error():
     with pytest.raises(KeyError, match="dynamodb"):
         build_host_statements({"x": {"dynamodb:PutItem": "no feature needs it"}}, FLEETS["plain"])
 
 
-def test_a_depot_without_state_reaches_its_own_storage_alone():
-    """And only the depot reaches that."""
+def test_stateless_depot_can_access_only_its_own_storage():
+    """No other host may access that storage."""
     fleet = replace(FLEETS["depot-without-state"], session_manager=False)
-    found = resources(fleet, "IAM::Policy")["DepotPolicy"]["PolicyDocument"]["Statement"]
-    for_volume = {
+    statements = get_resources(fleet, "IAM::Policy")["DepotPolicy"]["PolicyDocument"]["Statement"]
+    volume_actions = {
         "cloudformation:ListStackResources",
         "ec2:DescribeVolumes",
         "ec2:DescribeInstances",
         "ec2:AttachVolume",
     }
-    assert {action for each in found for action in each["Action"]} == load_permissions()[
+    assert {action for entry in statements for action in entry["Action"]} == load_permissions()[
         "depot"
-    ].keys() - for_volume
-    assert [each["Resource"] for each in found] == [
+    ].keys() - volume_actions
+    assert [entry["Resource"] for entry in statements] == [
         {"Fn::GetAtt": ["DepotBucket", "Arn"]},
         {"Fn::Sub": "${DepotBucket.Arn}/*"},
         {"Fn::GetAtt": ["Database", "MasterUserSecret.SecretArn"]},
@@ -373,27 +400,27 @@ def test_a_depot_without_state_reaches_its_own_storage_alone():
         * 2,
         {"Fn::Sub": "${AWS::StackId}"},
     ]
-    assert "DepotBucket" not in str(resources(fleet, "IAM::Policy")["HostPolicy"])
+    assert "DepotBucket" not in str(get_resources(fleet, "IAM::Policy")["HostPolicy"])
     from_balancer = ("DepotGroup", "tcp", 9636, "DepotBalancerGroup")
     assert {
         from_balancer,
         ("DepotBalancerGroup", "tcp", 9636, "HostGroup"),
         ("DatabaseGroup", "tcp", 5432, "DepotGroup"),
-    } <= opened(fleet)
+    } <= list_ingress_rules(fleet)
     associated = {
-        each["SubnetId"]["Ref"]
-        for each in resources(fleet, "EC2::SubnetRouteTableAssociation").values()
+        entry["SubnetId"]["Ref"]
+        for entry in get_resources(fleet, "EC2::SubnetRouteTableAssociation").values()
     }
     private = {
-        each["Ref"]
-        for each in resources(fleet, "RDS::DBSubnetGroup")["DatabaseSubnets"]["SubnetIds"]
+        entry["Ref"]
+        for entry in get_resources(fleet, "RDS::DBSubnetGroup")["DatabaseSubnets"]["SubnetIds"]
     }
     assert len(private) == 2
-    assert not private & associated  # the way to the internet
+    assert not private & associated  # The database subnets have no route to the internet.
 
 
-def test_the_depot_is_told_where_its_storage_is(tmp_path):
-    """The unit is written by the script, with sed. No password is in it."""
+def test_depot_unit_contains_the_storage_locations(tmp_path):
+    """The script edits the unit with sed. The unit must not contain a password."""
     script = (
         render_depot_script(FLEETS["depot-without-state"])
         .partition("stead-depot: /var/lib/stead-depot\n")[2]
@@ -416,48 +443,48 @@ def test_the_depot_is_told_where_its_storage_is(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("partition", "ends"),
+    ("partition", "domain_suffix"),
     [("aws", "amazonaws.com"), ("aws-cn", "amazonaws.com.cn"), ("aws-us-gov", "amazonaws.com")],
 )
-def test_the_depot_gets_the_certificates_of_its_database(tmp_path, partition, ends):
-    """With a stand-in for curl."""
+def test_depot_downloads_the_rds_ca_bundle_of_its_partition(tmp_path, partition, domain_suffix):
+    """A stub prints the download command instead of running it."""
     script = render_depot_script(FLEETS["depot-without-state"])
     part = "case" + script.partition("\ncase")[2].partition("id stead-depot")[0].replace(
         "${AWS::Partition}", partition
     )
-    done = subprocess.run(
+    result = subprocess.run(
         ["sh", "-eu", "-c", f'retry() {{ echo "$@"; }}\n{part}'],
         check=True,
         capture_output=True,
         text=True,
     )
-    *_, file, address = done.stdout.split()
+    *_, file, address = result.stdout.split()
     assert file == "/opt/stead/rds.pem"
     assert address.startswith("https://")
-    assert address.endswith(f"{ends}/global/global-bundle.pem")
+    assert address.endswith(f"{domain_suffix}/global/global-bundle.pem")
     assert "/opt/stead/rds.pem" in script.partition("--catalog")[2]
 
 
-def test_the_architecture_chooses_image_and_size():
-    found = build_fleet_template(FLEETS["graviton-tls"], load_permissions())["Parameters"]
-    assert found["Image"]["Default"].endswith("/current/arm64/hvm/ebs-gp3/ami-id")
-    assert found["InstanceType"]["Default"] == "t4g.small"
+def test_architecture_selects_image_and_instance_type():
+    parameters = build_fleet_template(FLEETS["graviton-tls"], load_permissions())["Parameters"]
+    assert parameters["Image"]["Default"].endswith("/current/arm64/hvm/ebs-gp3/ami-id")
+    assert parameters["InstanceType"]["Default"] == "t4g.small"
 
 
 @pytest.mark.parametrize("name", FLEETS)
-def test_scripts_are_shell(name):
+def test_scripts_have_valid_shell_syntax(name):
     for script in (
         render_host_script(FLEETS[name]),
         render_depot_user_data(FLEETS[name]).partition("content: |\n")[2].partition("runcmd")[0],
     ):
-        done = subprocess.run(
+        result = subprocess.run(
             ["sh", "-n"], input=script, text=True, capture_output=True, check=False
         )
-        assert (done.returncode, done.stderr) == (0, "")
+        assert (result.returncode, result.stderr) == (0, "")
 
 
-def test_the_installation_can_be_repeated(tmp_path):
-    """With stand-ins for Python and pip: pip fails twice at first."""
+def test_installation_retries_pip_and_is_idempotent(tmp_path):
+    """Python and pip are stubs, and the first two pip calls fail."""
     log = tmp_path / "log"
     script = (
         render_install_script(FLEETS["plain"])
@@ -472,9 +499,9 @@ def test_the_installation_can_be_repeated(tmp_path):
     (tmp_path / "python").chmod(0o755)
     for _ in range(2):
         subprocess.run(["sh", "-c", f"sleep() {{ :; }}\n{script}"], check=True)
-    made, *installed = log.read_text().splitlines()
-    assert made == f"python -m venv {tmp_path / 'stead'}"
-    assert installed == [f"pip install --quiet stead[aws] @ {WHEEL}"] * 4
+    venv_call, *pip_calls = log.read_text().splitlines()
+    assert venv_call == f"python -m venv {tmp_path / 'stead'}"
+    assert pip_calls == [f"pip install --quiet stead[aws] @ {WHEEL}"] * 4
 
 
 def test_https_is_open_before_http_redirects_to_it():
@@ -486,30 +513,30 @@ def test_https_is_open_before_http_redirects_to_it():
     )
 
 
-def test_a_host_file_is_not_changed():
+def test_placeholders_in_the_host_file_are_escaped():
     """CloudFormation replaces ${…} in user data."""
     text = render_host_user_data(FLEETS["depot"])
     assert "${!NAME}, 'hello'" in text
     assert "http://${DepotRecord}:9636" in text
 
 
-def test_the_text_is_stable():
+def test_output_is_deterministic():
     fleet = FLEETS["depot"]
     assert render_yaml(build_fleet_template(fleet, load_permissions())) == render_yaml(
         build_fleet_template(replace(fleet), load_permissions())
     )
 
 
-def test_user_data_has_a_limit():
+def test_oversized_user_data_is_rejected():
     with pytest.raises(LimitError, match="EC2 accepts at most 16384"):
         render_host_user_data(Fleet(wheel=WHEEL, host_file="# a comment\n" * 2000))
 
 
-TARGETS = f"{BALANCING}:targetgroup/shop/73e2d6bc24d8a067"
+TARGETS = f"{ELB_ARN_PREFIX}:targetgroup/shop/73e2d6bc24d8a067"
 
 
 @pytest.mark.parametrize(
-    ("wrong", "words"),
+    ("options", "message"),
     [
         ({"ring": "a b"}, "must be at most 26 letters"),
         ({"wheel": "stead.whl"}, "neither https"),
@@ -550,7 +577,7 @@ TARGETS = f"{BALANCING}:targetgroup/shop/73e2d6bc24d8a067"
             },
             "s3://BUCKET/KEY",
         ),
-        ({**EXISTING, "vpc_endpoints": True}, "Hosts without internet access"),
+        ({**EXISTING_NETWORK, "vpc_endpoints": True}, "Hosts without internet access"),
         (
             {
                 "vpc_endpoints": True,
@@ -566,17 +593,23 @@ TARGETS = f"{BALANCING}:targetgroup/shop/73e2d6bc24d8a067"
         ({"listener_hosts": ("www.example.org",)}, "--listener ARN"),
         ({"balancer_source": "sg-1"}, "--target-group ARN"),
         ({"existing_target_group": TARGETS}, "--vpc ID"),
-        ({**EXISTING, "existing_target_group": TARGETS}, "requires --balancer-source"),
-        ({**EXISTING, "existing_target_group": TARGETS, "port": 0}, "cannot be used with --port 0"),
-        ({**EXISTING, "existing_target_group": TARGETS, "listener": "arn:x"}, "omit --listener"),
-        ({**EXISTING, "existing_target_group": "shop"}, "describe-target-groups"),
+        ({**EXISTING_NETWORK, "existing_target_group": TARGETS}, "requires --balancer-source"),
         (
-            {**EXISTING, "listener": f"{BALANCING}:listener/net/shop/1/2"},
+            {**EXISTING_NETWORK, "existing_target_group": TARGETS, "port": 0},
+            "cannot be used with --port 0",
+        ),
+        (
+            {**EXISTING_NETWORK, "existing_target_group": TARGETS, "listener": "arn:x"},
+            "omit --listener",
+        ),
+        ({**EXISTING_NETWORK, "existing_target_group": "shop"}, "describe-target-groups"),
+        (
+            {**EXISTING_NETWORK, "listener": f"{ELB_ARN_PREFIX}:listener/net/shop/1/2"},
             "Application Load Balancer",
         ),
         (
             {
-                **EXISTING,
+                **EXISTING_NETWORK,
                 "existing_target_group": TARGETS,
                 "balancer_source": "sg-1",
                 "certificate": "arn:x",
@@ -585,7 +618,7 @@ TARGETS = f"{BALANCING}:targetgroup/shop/73e2d6bc24d8a067"
         ),
         (
             {
-                **EXISTING,
+                **EXISTING_NETWORK,
                 "existing_target_group": TARGETS,
                 "balancer_source": "sg-1",
                 "health_path": "/x",
@@ -594,10 +627,10 @@ TARGETS = f"{BALANCING}:targetgroup/shop/73e2d6bc24d8a067"
         ),
     ],
 )
-def test_options_that_make_no_template(wrong, words):
+def test_invalid_options_are_rejected(options, message):
     with pytest.raises(UsageError) as caught:
-        Fleet(**{"wheel": WHEEL, **wrong})
-    assert words in f"{caught.value} {caught.value.next}"
+        Fleet(**{"wheel": WHEEL, **options})
+    assert message in f"{caught.value} {caught.value.next}"
 
 
 @pytest.mark.parametrize(
@@ -619,11 +652,11 @@ def test_options_that_make_no_template(wrong, words):
         "\t",
     ],
 )
-def test_text_that_yaml_could_take_for_something_else_is_quoted(text):
+def test_ambiguous_yaml_strings_are_quoted(text):
     assert render_yaml({"key": text}) == f"key: {json.dumps(text, ensure_ascii=False)}\n"
 
 
-def test_yaml_is_for_people():
+def test_yaml_uses_block_style_and_short_intrinsic_functions():
     data = {
         "a": {"b": [{"c": 1, "d": "x y"}, []]},
         "e": "one\n\n  two\n",

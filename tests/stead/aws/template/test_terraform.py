@@ -1,6 +1,5 @@
-"""The Terraform module is what the CloudFormation template is.
-
-terraform_provider.json has the names of the provider's arguments, so that most is checked without
+"""Tests that the Terraform module is equivalent to the CloudFormation template.
+terraform_provider.json lists the AWS provider's argument names, so most checks do not need
 Terraform.
 """
 
@@ -24,53 +23,64 @@ from supervisor.clouds.aws.permissions import load_permissions
 from tests.support.aws.fake_aws import Front
 from tests.support.aws.fleets import FLEETS, HOST_FILE, RELEASED_FLEET, RELEASED_STACK, WHEEL
 from tests.support.aws.stack_group import render_user_data
-from tests.support.aws.terraform import Terraform, installed, names
+from tests.support.aws.terraform import Terraform, list_schema_names, needs_terraform
 
-NAMES = Path(__file__).with_name("terraform_provider.json")
-OF_ALL = {"depends_on", "lifecycle", "timeouts"}
+SCHEMA_FILE = Path(__file__).with_name("terraform_provider.json")
+META_ARGUMENTS = {"depends_on", "lifecycle", "timeouts"}
 REFERENCE = re.compile(r"\b(data\.)?(aws_\w+)\.(\w+)(?:\.(\w+))?")
 
 
-def text(fleet: Fleet) -> str:
+def render_fleet(fleet: Fleet) -> str:
     return render_module(build_fleet_template(fleet, load_permissions()), fleet.ring)
 
 
-def unknown(body: Mapping[str, Any], names: Mapping[str, Any], place: str) -> Iterator[str]:
-    """Arguments and blocks that the provider does not have."""
+def find_unknown_names(
+    body: Mapping[str, Any], schema: Mapping[str, Any], path: str
+) -> Iterator[str]:
+    """Yield the arguments and blocks that the provider does not define."""
     for name, value in body.items():
-        inner = [
-            each
-            for each in (value if isinstance(value, list) else [value])
-            if isinstance(each, Block)
+        blocks = [
+            block
+            for block in (value if isinstance(value, list) else [value])
+            if isinstance(block, Block)
         ]
-        if name not in OF_ALL and name not in (names["blocks"] if inner else names["arguments"]):
-            yield f"{place}.{name}"
-        elif name not in OF_ALL:
-            for each in inner:
-                yield from unknown(each, names["blocks"][name], f"{place}.{name}")
+        if name not in META_ARGUMENTS and name not in (
+            schema["blocks"] if blocks else schema["arguments"]
+        ):
+            yield f"{path}.{name}"
+        elif name not in META_ARGUMENTS:
+            for block in blocks:
+                yield from find_unknown_names(block, schema["blocks"][name], f"{path}.{name}")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FLEETS)
-def test_all_arguments_exist_and_all_references_lead_somewhere(name: str) -> None:
-    known = json.loads(NAMES.read_text())
-    found = list(convert_resources(build_fleet_template(FLEETS[name], load_permissions()), "prod"))
+def test_all_arguments_exist_and_all_references_resolve(name: str) -> None:
+    schemas = json.loads(SCHEMA_FILE.read_text())
+    resources = list(
+        convert_resources(build_fleet_template(FLEETS[name], load_permissions()), "prod")
+    )
     assert [
-        each for kind, own, body in found for each in unknown(body, known[kind], f"{kind}.{own}")
+        path
+        for kind, label, body in resources
+        for path in find_unknown_names(body, schemas[kind], f"{kind}.{label}")
     ] == []
-    made = {(kind, own) for kind, own, _ in found}
-    assert len(made) == len(found)
-    # text without places could contain anything
-    written = re.sub(r'"(?:[^"$]|\$(?!\{))*"', '""', text(FLEETS[name]))
-    variables = set(re.findall(r"\bvar\.(\w+)", written))
-    assert variables <= set(re.findall(r'^variable "(\w+)"', text(FLEETS[name]), re.MULTILINE))
-    for data, kind, own, attribute in REFERENCE.findall(written):
+    addresses = {(kind, label) for kind, label, _ in resources}
+    assert len(addresses) == len(resources)
+    # Ignore strings without interpolation, whose text could look like a reference.
+    code = re.sub(r'"(?:[^"$]|\$(?!\{))*"', '""', render_fleet(FLEETS[name]))
+    variables = set(re.findall(r"\bvar\.(\w+)", code))
+    assert variables <= set(
+        re.findall(r'^variable "(\w+)"', render_fleet(FLEETS[name]), re.MULTILINE)
+    )
+    for data, kind, label, attribute in REFERENCE.findall(code):
         if data:
-            assert f'data "{kind}" "{own}"' in text(FLEETS[name])
+            assert f'data "{kind}" "{label}"' in render_fleet(FLEETS[name])
         else:
-            assert (kind, own) in made
+            assert (kind, label) in addresses
             assert (
-                not attribute or attribute in known[kind]["attributes"] + known[kind]["arguments"]
+                not attribute
+                or attribute in schemas[kind]["attributes"] + schemas[kind]["arguments"]
             )
 
 
@@ -89,7 +99,7 @@ def test_replacing_the_depot_cannot_replace_its_volume() -> None:
 
 @pytest.mark.parametrize("literal", ["${PORT}", "${PORT:-80}", "${a ${b}}", "${", "${!x}"])
 def test_a_host_file_keeps_what_looks_like_a_placeholder(literal: str) -> None:
-    module = text(replace(FLEETS["depot"], host_file=f"# <{literal}>\n"))
+    module = render_fleet(replace(FLEETS["depot"], host_file=f"# <{literal}>\n"))
     assert f"<{literal}>".replace("${", "$${") in module
 
 
@@ -123,15 +133,15 @@ END_OF_TEXT
     )
 
 
-@installed
+@needs_terraform
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_terraform_accepts_the_module(tmp_path: Path) -> None:
-    """Each fleet's, in the form that `terraform fmt` writes, as a module of a configuration."""
+    """Every fleet's module must pass `terraform fmt -check` and `terraform validate`."""
     terraform = Terraform(tmp_path, "http://127.0.0.1:9")
     for name, fleet in FLEETS.items():
         (tmp_path / name).mkdir()
-        (tmp_path / name / "main.tf").write_text(text(fleet))
+        (tmp_path / name / "main.tf").write_text(render_fleet(fleet))
     terraform.write(
         "\n".join(f'module "{name}" {{\n  source = "./{name}"\n}}\n' for name in FLEETS)
     )
@@ -141,37 +151,39 @@ def test_terraform_accepts_the_module(tmp_path: Path) -> None:
     (provider,) = json.loads(terraform.run("providers", "schema", "-json"))[
         "provider_schemas"
     ].values()
-    known = {
-        kind: names(provider["resource_schemas"][kind]["block"])
-        for kind in json.loads(NAMES.read_text())
+    schemas = {
+        kind: list_schema_names(provider["resource_schemas"][kind]["block"])
+        for kind in json.loads(SCHEMA_FILE.read_text())
     }
-    assert json.loads(NAMES.read_text()) == known, f"{NAMES.name} has names of another version"
+    assert json.loads(SCHEMA_FILE.read_text()) == schemas, (
+        f"{SCHEMA_FILE.name} has names of another version"
+    )
 
 
-def planned(terraform: Terraform, *options: str) -> set[str]:
-    """What the next `apply` would change, as TYPE.ARGUMENT; for others than updates TYPE.ACTION."""
+def list_planned_changes(terraform: Terraform, *options: str) -> set[str]:
+    """Return the planned changes, as TYPE.ARGUMENT for updates and TYPE.ACTION otherwise."""
     terraform.run("plan", "-input=false", "-out=next", *options)
-    found = set[str]()
-    for each in json.loads(terraform.run("show", "-json", "next"))["resource_changes"]:
-        change = each["change"]
+    changes = set[str]()
+    for resource in json.loads(terraform.run("show", "-json", "next"))["resource_changes"]:
+        change = resource["change"]
         if change["actions"] == ["update"]:
             computed = {
                 name
-                for name, unknown in change["after_unknown"].items()
-                if "true" in json.dumps(unknown)
+                for name, flags in change["after_unknown"].items()
+                if "true" in json.dumps(flags)
             }
             changed = {
                 name
                 for name, value in change["after"].items()
                 if change["before"].get(name) != value
             }
-            found |= {f"{each['type']}.{name}" for name in changed - computed}
+            changes |= {f"{resource['type']}.{name}" for name in changed - computed}
         elif change["actions"] != ["no-op"]:
-            found |= {f"{each['type']}.{action}" for action in change["actions"]}
-    return found
+            changes |= {f"{resource['type']}.{action}" for action in change["actions"]}
+    return changes
 
 
-FORGOTTEN = {  # moto does not store them
+MOTO_DRIFT = {  # moto does not store these arguments, so they appear in every plan.
     "aws_autoscaling_group.capacity_reservation_specification",
     "aws_autoscaling_group.instance_maintenance_policy",
     "aws_autoscaling_group.max_instance_lifetime",
@@ -180,9 +192,10 @@ FORGOTTEN = {  # moto does not store them
     "aws_autoscaling_policy.enabled",
     "aws_autoscaling_policy.predictive_scaling_configuration",
     "aws_route53_zone.vpc",  # moto stores it only together with PrivateZone
-    "aws_vpc_security_group_ingress_rule.description",  # of rules whose source is a group
+    # This affects rules whose source is a security group.
+    "aws_vpc_security_group_ingress_rule.description",
 }
-MADE = {
+DEPLOYED_FLEETS = {
     "without-a-balancer": Fleet(
         wheel=WHEEL,
         port=0,
@@ -197,27 +210,29 @@ MADE = {
 }
 
 
-@installed
+@needs_terraform
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("name", MADE)
+@pytest.mark.parametrize("name", DEPLOYED_FLEETS)
 def test_terraform_creates_changes_and_destroys_the_fleet(
     tmp_path: Path, aws: Front, name: str
 ) -> None:
-    fleet = MADE[name]
-    if fleet.depot_image:  # the provider looks for its disk
+    fleet = DEPLOYED_FLEETS[name]
+    if fleet.depot_image:  # The provider looks up the image's root device, so the AMI must exist.
         boto3 = pytest.importorskip("boto3")
         ec2 = boto3.client("ec2", endpoint_url=aws.url, region_name="eu-west-1")
         fleet = replace(
             fleet, depot_image=ec2.describe_images(Owners=["amazon"])["Images"][0]["ImageId"]
         )
     terraform = Terraform(tmp_path, aws.url)
-    terraform.write(text(fleet))
+    terraform.write(render_fleet(fleet))
     terraform.run("init", "-input=false")
     terraform.run("apply", "-auto-approve", "-input=false")
     state = json.loads(terraform.run("show", "-json"))["values"]["root_module"]["resources"]
     (template,) = (
-        each["values"] for each in state if each["address"] == "aws_launch_template.host_template"
+        resource["values"]
+        for resource in state
+        if resource["address"] == "aws_launch_template.host_template"
     )
     if not fleet.depot_image:
         bucket = next(
@@ -234,10 +249,10 @@ def test_terraform_creates_changes_and_destroys_the_fleet(
             **{"AWS::StackName": ""},
         )
         assert b64decode(template["user_data"]).decode() == expected
-    assert planned(terraform) <= FORGOTTEN, "a second plan changes something"
-    # the greatest number is 6 there
+    assert list_planned_changes(terraform) <= MOTO_DRIFT, "a second plan changes something"
+    # With CPU scaling, the maximum size stays at 6.
     limits = {"min_size"} if fleet.scale_cpu else {"min_size", "max_size"}
-    assert planned(terraform, "-var=hosts=5") - FORGOTTEN == {
+    assert list_planned_changes(terraform, "-var=hosts=5") - MOTO_DRIFT == {
         f"aws_autoscaling_group.{name}" for name in limits
     }
     # A refresh would make Terraform attach the DNS zone again, which moto refuses.
@@ -246,7 +261,7 @@ def test_terraform_creates_changes_and_destroys_the_fleet(
     assert terraform.run("state", "list") == ""
 
 
-@installed
+@needs_terraform
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_terraform_keeps_the_volume_of_a_released_module(tmp_path: Path, aws: Front) -> None:
@@ -268,12 +283,12 @@ def test_terraform_keeps_the_volume_of_a_released_module(tmp_path: Path, aws: Fr
     old = apply(RELEASED_STACK.with_suffix(".tf").read_text())
     volume = old["aws_ebs_volume"]["id"]
     ec2.stop_instances(InstanceIds=[old["aws_instance"]["id"]])
-    new = apply(text(RELEASED_FLEET))
+    new = apply(render_fleet(RELEASED_FLEET))
     assert new["aws_ebs_volume"]["id"] == volume
     assert new["aws_instance"]["id"] != old["aws_instance"]["id"]
     assert f"attach '{volume}'" in b64decode(new["aws_instance"]["user_data_base64"]).decode()
     assert new["aws_route53_record"]["records"] == [new["aws_instance"]["private_ip"]]
-    changes = planned(terraform, "-var=depot_generation=2")
+    changes = list_planned_changes(terraform, "-var=depot_generation=2")
     assert {change for change in changes if change.endswith(".delete")} == {"aws_instance.delete"}
     terraform.run("destroy", "-auto-approve", "-input=false")
     assert ec2.describe_snapshots(Filters=[{"Name": "volume-id", "Values": [volume]}])["Snapshots"]

@@ -1,6 +1,4 @@
-"""`aws` is AWS on loopback for this process and those that it starts, `imds` the metadata service
-of one instance.
-"""
+"""Fixtures that provide a fake AWS API (`aws`) and instance metadata service (`imds`)."""
 
 from __future__ import annotations
 

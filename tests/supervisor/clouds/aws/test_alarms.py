@@ -1,4 +1,4 @@
-"""CloudWatch alarms as a health gate of a rollout over real supervisors."""
+"""Test of CloudWatch alarms as a health gate for a rollout across real supervisors."""
 
 from __future__ import annotations
 
@@ -33,42 +33,43 @@ def cloudwatch(aws: Front) -> Any:
 
 
 @pytest.fixture
-def made(tmp_path: Path, cloudwatch: Any) -> Iterator[Fleet]:
-    with fleet(tmp_path, 2, alarms=["errors"], min_healthy_time="6s") as found:
-        yield found
+def cluster(tmp_path: Path, cloudwatch: Any) -> Iterator[Fleet]:
+    with fleet(tmp_path, 2, alarms=["errors"], min_healthy_time="6s") as hosts:
+        yield hosts
 
 
-def test_an_alarm_delays_the_first_turn_and_later_rolls_back(
-    made: Fleet, cloudwatch: Any, aws: Front
+def test_alarm_delays_the_start_of_a_rollout_and_later_rolls_it_back(
+    cluster: Fleet, cloudwatch: Any, aws: Front
 ) -> None:
-    """One of two members reads it."""
+    """Only one of the two members polls the alarm."""
 
-    def put(state: str) -> None:
+    def set_alarm_state(state: str) -> None:
         cloudwatch.set_alarm_state(
             AlarmName="errors", StateValue=state, StateReason="the test wants it"
         )
 
-    put("ALARM")
+    set_alarm_state("ALARM")
     aws.calls.clear()
-    old, new = made.releases()[0], made.lay(2)
-    made.deploy(new)
-    made.until(
-        "it waits for the alarm", lambda: "alarm errors is in ALARM" in made.status()["because"]
+    old, new = cluster.releases()[0], cluster.lay(2)
+    cluster.deploy(new)
+    cluster.until(
+        "the rollout waits for the alarm",
+        lambda: "alarm errors is in ALARM" in cluster.status()["because"],
     )
-    assert made.status()["alarms"] == "errors ALARM"
-    assert made.releases() == [old, old]
-    asked = stead("why", "web", f"--root={made.members[0].root.path}").stdout
-    assert "alarm errors is in ALARM since" in asked
-    assert "the test wants it; use --now to override" in asked
+    assert cluster.status()["alarms"] == "errors ALARM"
+    assert cluster.releases() == [old, old]
+    explanation = stead("why", "web", f"--root={cluster.members[0].root.path}").stdout
+    assert "alarm errors is in ALARM since" in explanation
+    assert "the test wants it; use --now to override" in explanation
 
-    put("INSUFFICIENT_DATA")
-    made.until(
+    set_alarm_state("INSUFFICIENT_DATA")
+    cluster.until(
         "the first member is done",
-        lambda: any(row["step"] == "done" for row in made.status()["rows"]),
+        lambda: any(row["step"] == "done" for row in cluster.status()["rows"]),
     )
-    put("ALARM")
-    found = made.until_over()
-    assert found["result"] == "rolled back", made.told()
-    assert "alarm errors is in ALARM" in found["because"]
-    assert made.releases() == [old, old]
+    set_alarm_state("ALARM")
+    status = cluster.until_over()
+    assert status["result"] == "rolled back", cluster.told()
+    assert "alarm errors is in ALARM" in status["because"]
+    assert cluster.releases() == [old, old]
     assert sum(aws.calls.values()) < 40, aws.calls

@@ -1,4 +1,4 @@
-"""Answers to an authority's checks by DNS, in Route 53."""
+"""Tests for publishing ACME DNS-01 challenge records in Route 53."""
 
 import asyncio
 import os
@@ -18,55 +18,59 @@ from tests.support.aws.fake_aws import query_error
 
 pytestmark = pytest.mark.slow
 NAME = "_acme-challenge.shop.example.org"
-CHANGE = (
+PENDING_RESPONSE = (
     "<GetChangeResponse><ChangeInfo><Id>/change/C1</Id><Status>PENDING</Status>"
     "<SubmittedAt>2026-01-01T00:00:00Z</SubmittedAt></ChangeInfo></GetChangeResponse>"
 )
 
 
 class Zone:
-    def __init__(self, aws, name="example.org", **more):
+    def __init__(self, aws, name="example.org", **options):
         self.client = boto3.client("route53", endpoint_url=aws.url, region_name="eu-west-1")
-        made = self.client.create_hosted_zone(
-            Name=name, CallerReference=os.urandom(4).hex(), **more
+        response = self.client.create_hosted_zone(
+            Name=name, CallerReference=os.urandom(4).hex(), **options
         )
-        self.id = made["HostedZone"]["Id"].rpartition("/")[2]
+        self.id = response["HostedZone"]["Id"].rpartition("/")[2]
 
     def values(self):
-        found = self.client.list_resource_record_sets(HostedZoneId=self.id)["ResourceRecordSets"]
+        record_sets = self.client.list_resource_record_sets(HostedZoneId=self.id)[
+            "ResourceRecordSets"
+        ]
         return sorted(
             value["Value"]
-            for each in found
-            if each["Type"] == "TXT"
-            for value in each["ResourceRecords"]
+            for record_set in record_sets
+            if record_set["Type"] == "TXT"
+            for value in record_set["ResourceRecords"]
         )
 
     def put(self, *values):
-        record = {
+        record_set = {
             "Name": NAME,
             "Type": "TXT",
             "TTL": 300,
-            "ResourceRecords": [{"Value": each} for each in values],
+            "ResourceRecords": [{"Value": value} for value in values],
         }
-        batch = {"Changes": [{"Action": "UPSERT", "ResourceRecordSet": record}]}
+        batch = {"Changes": [{"Action": "UPSERT", "ResourceRecordSet": record_set}]}
         self.client.change_resource_record_sets(HostedZoneId=self.id, ChangeBatch=batch)
 
 
-def record(provider="aws-route53", text="answer", name=NAME):
+def publish_challenge(provider="aws-route53", text="answer", name=NAME):
     return challenge_record(
         open_provider(build_settings(provider, ""), os.environ, ()), name, text, pytest.fail
     )
 
 
-def add(provider="aws-route53", name=NAME):
+def add_challenge(provider="aws-route53", name=NAME):
     asyncio.run(open_provider(build_settings(provider, ""), os.environ, ()).add(name, "answer"))
 
 
-def pending(aws, times):
-    """The next questions about a change find it pending. Returns the answers that are left."""
-    left = [(200, {"Content-Type": "text/xml"}, CHANGE.encode())] * times
-    aws.rules.append(lambda call: left.pop() if left and "/change/" in call.action else None)
-    return left
+def stub_pending_changes(aws, times):
+    """Report changes as pending `times` times, and return the list of unused responses."""
+    remaining = [(200, {"Content-Type": "text/xml"}, PENDING_RESPONSE.encode())] * times
+    aws.rules.append(
+        lambda call: remaining.pop() if remaining and "/change/" in call.action else None
+    )
+    return remaining
 
 
 def test_two_orders_share_the_record_of_the_public_zone_once_it_is_in_sync(aws, monkeypatch):
@@ -77,18 +81,18 @@ def test_two_orders_share_the_record_of_the_public_zone_once_it_is_in_sync(aws, 
         HostedZoneConfig={"PrivateZone": True},
         VPC={"VPCRegion": "eu-west-1", "VPCId": "vpc-1"},
     )
-    zone, left = Zone(aws), pending(aws, 2)
+    zone, remaining = Zone(aws), stub_pending_changes(aws, 2)
     with ExitStack() as second:
-        with record():
-            assert (left, zone.values()) == ([], ['"answer"'])
-            second.enter_context(record(f"aws-route53:{zone.id}", "second"))
+        with publish_challenge():
+            assert (remaining, zone.values()) == ([], ['"answer"'])
+            second.enter_context(publish_challenge(f"aws-route53:{zone.id}", "second"))
             assert (zone.values(), private.values()) == (['"answer"', '"second"'], [])
         assert zone.values() == ['"second"']
     assert zone.values() == []
 
 
-def test_a_value_that_another_host_adds_at_the_same_time_stays(aws):
-    """Route 53 refuses a batch that deletes other values than the present ones."""
+def test_value_added_concurrently_by_another_host_is_kept(aws):
+    """Route 53 rejects a batch whose deletion does not match the current values."""
     zone, raced = Zone(aws), []
     zone.put('"first"')
 
@@ -102,29 +106,29 @@ def test_a_value_that_another_host_adds_at_the_same_time_stays(aws):
         )
 
     aws.rules.append(race)
-    with record(f"aws-route53:{zone.id}"):
+    with publish_challenge(f"aws-route53:{zone.id}"):
         assert zone.values() == ['"answer"', '"first"', '"other"']
     assert (b"DELETE" in raced[0], zone.values()) == (True, ['"first"', '"other"'])
 
 
-def test_errors_say_what_to_do(aws, monkeypatch):
+def test_zone_propagation_and_permission_errors_are_reported(aws, monkeypatch):
     zone = Zone(aws)
     with pytest.raises(NotFoundError, match="no public hosted zone"):
-        add(name="_acme-challenge.example.net")
+        add_challenge(name="_acme-challenge.example.net")
     monkeypatch.setattr(txt_records, "PROPAGATION_TIMEOUT_S", 0.0)
-    pending(aws, 1)
-    with pytest.raises(UnavailableError, match="not INSYNC"), record():
+    stub_pending_changes(aws, 1)
+    with pytest.raises(UnavailableError, match="not INSYNC"), publish_challenge():
         pass
     assert zone.values() == []
     Zone(aws)
-    with pytest.raises(ConflictError) as refused:
-        add()
-    assert "aws-route53:ZONE_ID" in refused.value.next
+    with pytest.raises(ConflictError) as caught:
+        add_challenge()
+    assert "aws-route53:ZONE_ID" in caught.value.next
     aws.rules.append(
         lambda call: (
             query_error("AccessDenied", status=403) if call.action.startswith("POST") else None
         )
     )
-    with pytest.raises(DeniedError) as refused:
-        add(f"aws-route53:{zone.id}")
-    assert refused.value.next == "allow route53:ChangeResourceRecordSets in the role's policy"
+    with pytest.raises(DeniedError) as caught:
+        add_challenge(f"aws-route53:{zone.id}")
+    assert caught.value.next == "allow route53:ChangeResourceRecordSets in the role's policy"

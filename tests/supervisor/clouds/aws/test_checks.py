@@ -1,4 +1,4 @@
-"""Checks of AWS: facts from moto on loopback, and what is open to the world."""
+"""Tests for the checks that verify AWS resources, such as security groups and S3 buckets."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ none = false
 """
 
 
-def test_ports_that_the_whole_world_reaches() -> None:
+def test_only_ports_open_to_the_internet_are_listed() -> None:
     world, office = [{"CidrIp": "0.0.0.0/0"}], [{"CidrIp": "10.0.0.0/8"}]
     rules = [
         {"IpProtocol": "tcp", "FromPort": 443, "ToPort": 443, "IpRanges": world},
@@ -43,7 +43,7 @@ def test_ports_that_the_whole_world_reaches() -> None:
 
 
 @pytest.mark.slow
-def test_the_supervisor_asks_aws_for_each_kind(aws: Front, tmp_path: Path) -> None:
+def test_supervisor_checks_each_aws_resource_type(aws: Front, tmp_path: Path) -> None:
     boto3 = pytest.importorskip("boto3")
 
     def client(service: str) -> Any:
@@ -64,13 +64,13 @@ def test_the_supervisor_asks_aws_for_each_kind(aws: Front, tmp_path: Path) -> No
     )
     s3.put_bucket_acl(Bucket="shop-open", ACL="public-read")
     iam.create_role(RoleName="web", AssumeRolePolicyDocument="{}")
-    allowed = json.dumps(
+    policy_document = json.dumps(
         {
             "Version": "2012-10-17",
             "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}],
         }
     )
-    policy = iam.create_policy(PolicyName="read", PolicyDocument=allowed)["Policy"]["Arn"]
+    policy = iam.create_policy(PolicyName="read", PolicyDocument=policy_document)["Policy"]["Arn"]
     iam.attach_role_policy(RoleName="web", PolicyArn=policy)
     rds.create_db_instance(
         DBInstanceIdentifier="shop",
@@ -87,11 +87,11 @@ def test_the_supervisor_asks_aws_for_each_kind(aws: Front, tmp_path: Path) -> No
     lay_package(root, "t/web/1.0/20260101000000")
     with supervised(root) as host:
         host.load("t/web")
-        found = {
+        findings = {
             row["check"]: row["found"]
             for row in host.ask("verify checks", name="web", texts=[CHECKS])["checks"]
         }
-    assert {name: text for name, text in found.items() if text} == {
+    assert {name: text for name, text in findings.items() if text} == {
         "aws_security_group default": "open_to_world []",
         "aws_s3_bucket shop-open": "public true",
         "aws_iam_role nobody": "does not exist",

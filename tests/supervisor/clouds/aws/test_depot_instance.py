@@ -1,4 +1,7 @@
-"""A new depot instance takes over the volume in the order in which CloudFormation releases it."""
+"""Tests for how a new depot (package server) instance takes over the EBS data volume.
+
+The instance must wait until CloudFormation has created or released the volume.
+"""
 
 import asyncio
 from types import SimpleNamespace
@@ -13,7 +16,7 @@ from supervisor.clouds.aws.depot_volume import DEVICE, LEGACY_DEVICE
 STACK = "arn:aws:cloudformation:eu-west-1:123456789012:stack/fleet/1"
 
 
-class Account:
+class FakeAccount:
     """A stack that creates or releases its volume a few calls after it has received a signal."""
 
     def __init__(self, *, device="", old_state="running", zone="a", errors=None):
@@ -85,7 +88,7 @@ def attach(account, owner=STACK):
     ids=["create", "replace", "upgrade"],
 )
 def test_the_volume_is_attached_once_after_the_stack_has_released_it(options):
-    account = Account(
+    account = FakeAccount(
         **options, errors={"SignalResource": "AccessDenied", "AttachVolume": "IncorrectState"}
     )
     assert attach(account) == "vol-1"
@@ -102,14 +105,14 @@ def test_the_volume_is_attached_once_after_the_stack_has_released_it(options):
     ],
 )
 def test_an_unsafe_update_fails_before_the_old_instance_loses_the_volume(options, reason):
-    account = Account(**options)
+    account = FakeAccount(**options)
     with pytest.raises(InputError, match=reason):
         attach(account)
     assert account.events == ["FAILURE"]
 
 
 def test_a_volume_that_stays_in_use_is_never_taken():
-    account = Account(device=DEVICE)
+    account = FakeAccount(device=DEVICE)
     with pytest.raises(UnavailableError, match="vol-1 is in-use"):
         attach(account, "vol-1")
     assert account.events == []
@@ -117,7 +120,7 @@ def test_a_volume_that_stays_in_use_is_never_taken():
 
 def test_a_volume_is_not_attached_while_the_stack_is_creating_it():
     """CloudFormation waits until a new volume is available, which an attached volume is not."""
-    account = Account()
+    account = FakeAccount()
     account.volume_status = "CREATE_IN_PROGRESS"
     with pytest.raises(UnavailableError):
         attach(account)

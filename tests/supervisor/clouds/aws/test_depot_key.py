@@ -1,4 +1,4 @@
-"""A depot's new host reads the secrets that the last one has stored."""
+"""Test that a replacement depot host can decrypt the secrets that its predecessor stored."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""What one call to EventBridge accepts, and what is sent again."""
+"""Tests for sending events to EventBridge in batches, including partial failures."""
 
 from __future__ import annotations
 
@@ -16,37 +16,39 @@ EVENTS = [
 ]
 
 
-def send(*answers: Any) -> tuple[list[Event], SteadError | None]:
-    """An error is raised by its call."""
-    left = iter(answers)
+def send(*responses: Any) -> tuple[list[Event], SteadError | None]:
+    """Send EVENTS to a stub, and return the accepted events and the error.
 
-    # AWS's name
+    Each response is an exception to raise, or maps entry indexes to error codes.
+    """
+    remaining = iter(responses)
+
+    # `Entries` is the parameter name in the AWS API.
     async def call(*_: str, Entries: list[dict[str, Any]]) -> dict[str, Any]:  # noqa: N803
-        answer = next(left)
-        if isinstance(answer, SteadError):
-            raise answer
-        return {"Entries": [{"ErrorCode": answer.get(place)} for place in range(len(Entries))]}
+        response = next(remaining)
+        if isinstance(response, SteadError):
+            raise response
+        return {"Entries": [{"ErrorCode": response.get(index)} for index in range(len(Entries))]}
 
     aws: Any = SimpleNamespace(call=call)
     return asyncio.run(EventBridge(aws, bus="ops", ring="prod").send(EVENTS))
 
 
-def test_events_are_accepted_one_by_one() -> None:
-    """A refused one does not send its neighbours again."""
+def test_rejected_event_does_not_affect_the_rest_of_its_batch() -> None:
     assert send({}, {}) == (EVENTS, None)
-    accepted, trouble = send({3: "ThrottlingException"}, {})
+    accepted, error = send({3: "ThrottlingException"}, {})
     assert accepted == [event for event in EVENTS if event.subject != "3"]
-    assert trouble is not None
-    assert trouble.data["code"] == "ThrottlingException"
+    assert error is not None
+    assert error.data["code"] == "ThrottlingException"
 
 
-def test_a_call_that_fails_keeps_what_was_accepted_before() -> None:
-    accepted, trouble = send({}, UnavailableError("AWS", "no answer"))
-    assert (accepted, str(trouble)) == (EVENTS[:10], "AWS: no answer")
+def test_failed_call_keeps_events_accepted_earlier() -> None:
+    accepted, error = send({}, UnavailableError("AWS", "no answer"))
+    assert (accepted, str(error)) == (EVENTS[:10], "AWS: no answer")
 
 
-def test_a_refused_event_names_the_next_command() -> None:
-    """As for a bus that does not exist."""
-    _, trouble = send({0: "InvalidArgument"}, {})
-    assert trouble is not None
-    assert trouble.next == "aws events describe-event-bus --name ops"
+def test_rejected_event_suggests_checking_the_event_bus() -> None:
+    """One possible cause is that the bus does not exist."""
+    _, error = send({0: "InvalidArgument"}, {})
+    assert error is not None
+    assert error.next == "aws events describe-event-bus --name ops"

@@ -1,6 +1,4 @@
-"""Three real supervisors of one ring send its events to EventBridge: each once, whichever of them
-is lost.
-"""
+"""Test that a ring of three real supervisors sends each event to EventBridge exactly once."""
 
 from __future__ import annotations
 
@@ -15,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.support.aws.fake_aws import Answer, Call, Front, json_answer, json_error
+from tests.support.aws.fake_aws import Call, Front, HttpResponse, json_error, json_response
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
 
@@ -24,36 +22,37 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 RELEASE = "t/web/1.0/20260101000000"
 
 
-class Bus:
-    """The event bus: what it has accepted, and from which host. `refuses`: hosts whose role may not
-    send.
-    """
+class FakeEventBus:
+    """An event bus that records events with their sender, and rejects `denied_hosts`."""
 
     def __init__(self, aws: Front) -> None:
         self.events: list[tuple[str, str]] = []  # host and type
-        self.refuses: set[str] = set()
-        aws.rules.append(self.answer)
+        self.denied_hosts: set[str] = set()
+        aws.rules.append(self.respond)
 
-    def answer(self, call: Call) -> Answer | None:
+    def respond(self, call: Call) -> HttpResponse | None:
         if call.action != "PutEvents":
             return None
-        found = re.search("Credential=([^/]+)/", call.headers["authorization"])
-        assert found is not None
-        if found[1] in self.refuses:
+        match = re.search("Credential=([^/]+)/", call.headers["authorization"])
+        assert match is not None
+        if match[1] in self.denied_hosts:
             return json_error("AccessDeniedException")
         entries = json.loads(call.body)["Entries"]
-        self.events += [(found[1], entry["DetailType"]) for entry in entries]
-        return json_answer({"Entries": [{"EventId": "1"} for _ in entries], "FailedEntryCount": 0})
+        self.events += [(match[1], entry["DetailType"]) for entry in entries]
+        return json_response(
+            {"Entries": [{"EventId": "1"} for _ in entries], "FailedEntryCount": 0}
+        )
 
-    def kinds(self) -> Counter[str]:
+    def count_by_type(self) -> Counter[str]:
         return Counter(kind for _, kind in self.events)
 
 
-def test_each_event_is_sent_once_also_when_its_sender_is_lost(tmp_path: Path, aws: Front) -> None:
-    """The first host sends, since it has watched for the longest. The second one when that may not,
-    the third one when that is lost.
+def test_each_event_is_sent_once_when_the_sender_fails_over(tmp_path: Path, aws: Front) -> None:
+    """The longest-running host sends the events.
+
+    The second host takes over when the first is denied, and the third when the second is killed.
     """
-    bus, port = Bus(aws), free_port()
+    bus, port = FakeEventBus(aws), free_port()
     with ExitStack() as stack:
 
         def start(name: str, *options: str) -> Supervised:
@@ -69,38 +68,44 @@ def test_each_event_is_sent_once_also_when_its_sender_is_lost(tmp_path: Path, aw
             for name in ("second", "third")
         )
         third.load("t/web", strategy="rolling", policy={"min_healthy_time": "1s"})
-        reports = "/notifications/"
+        report_key = "/notifications/"
         third.until(
-            "all watch",
+            "all hosts have published a notification record",
             lambda: (
                 sum(
-                    reports in row["key"]
+                    report_key in row["key"]
                     for row in third.ask("ring records", prefix="member/")["rows"]
                 )
                 == 3
             ),
         )
 
-        def reported() -> list[list[object]]:
-            """What each host has sent, as the third one knows it."""
+        def list_sent_events() -> list[list[object]]:
+            """Return the events that each host has sent, according to the third host."""
             rows = third.ask("ring records", prefix="member/", reveal=True)["rows"]
-            return [row["body"]["sent"] for row in rows if reports in row["key"]]
+            return [row["body"]["sent"] for row in rows if report_key in row["key"]]
 
         def roll_out(count: int) -> set[str]:
-            """The hosts that have sent its events."""
+            """Run a rollout and return the hosts that sent its events."""
             before = len(bus.events)
             third.ask("deploy start", group="web.default", release=RELEASE, by="ann", wait_s=60)
-            third.until("its end is known", lambda: bus.kinds()["rollout done"] >= count)
+            third.until(
+                "the rollout's final event has arrived",
+                lambda: bus.count_by_type()["rollout done"] >= count,
+            )
             return {host for host, _ in bus.events[before:]}
 
         assert roll_out(1) == {"first"}
-        bus.refuses.add("first")
+        bus.denied_hosts.add("first")
         assert roll_out(2) == {"second"}
         third.until(
-            "it knows what was sent", lambda: [len(sent) for sent in reported()].count(2) == 2
+            "the third host knows which events were sent",
+            lambda: [len(sent) for sent in list_sent_events()].count(2) == 2,
         )
         os.killpg(second.process.pid, signal.SIGKILL)
         assert roll_out(3) == {"third"}
-        third.until("its loss is known", lambda: bus.kinds()["host lost"])
+        third.until("the host lost event has arrived", lambda: bus.count_by_type()["host lost"])
         assert roll_out(4) == {"third"}
-    assert bus.kinds() == {"rollout started": 4, "rollout done": 4, "host lost": 1}, bus.events
+    assert bus.count_by_type() == {"rollout started": 4, "rollout done": 4, "host lost": 1}, (
+        bus.events
+    )

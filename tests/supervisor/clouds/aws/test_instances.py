@@ -1,10 +1,10 @@
-"""Whether the instance of another host has ended."""
+"""Test for deciding whether another host's EC2 instance has shut down."""
 
 from supervisor.clouds.aws.instances import is_shut_down
 
 
-def test_an_instance_that_is_not_listed_has_ended_only_if_the_own_one_is():
-    """Credentials of another account show neither."""
+def test_unlisted_instance_counts_as_shut_down_only_if_the_local_instance_is_listed():
+    """Credentials for the wrong account list neither instance, which proves nothing."""
     assert is_shut_down("i-2", "i-1", {"i-1": "running"})
     assert not is_shut_down("i-2", "i-1", {})
     assert not is_shut_down("i-2", "i-1", {"i-1": "running", "i-2": "running"})

@@ -1,4 +1,8 @@
-"""A new instance gets the ring's key by its AWS identity, and a wrong one does not."""
+"""Tests for joining a ring with an AWS identity.
+
+A new instance proves its identity through STS or its instance identity document. A member sends it
+the ring's encryption key if the identity matches the join rules.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ from supervisor.base import clock
 from supervisor.clouds.aws.identity import admit, identify_by_document
 from supervisor.ring.admission.core.rules import HostIdentity, HostRule, ProofKind
 from tests.support.aws.fake_aws import ACCOUNT, Front, MetadataService, serving
-from tests.support.aws.identity_document import authority, document, signed
+from tests.support.aws.identity_document import document, get_signing_identity, sign_document
 from tests.support.aws.instances import Instances
 from tests.support.ring.joining import (
     LOCAL,
@@ -41,35 +45,35 @@ tags = {{ ring = "prod" }}
 """
 
 
-def prepared(role: str = "stead-host", **tags: str) -> tuple[str, dict[str, str]]:
-    """A new instance with these tags, and the credentials of its role."""
+def launch_instance(role: str = "stead-host", **tags: str) -> tuple[str, dict[str, str]]:
+    """Launch a tagged instance, and return its ID and role credentials."""
 
     async def main() -> tuple[str, dict[str, str]]:
         aws = Aws()
         try:
-            given = [
+            tag_specifications = [
                 {
                     "ResourceType": "instance",
                     "Tags": [{"Key": name, "Value": value} for name, value in tags.items()],
                 }
             ]
-            found = await aws.call(
+            response = await aws.call(
                 "ec2",
                 "RunInstances",
                 ImageId="ami-12c6146b",
                 MinCount=1,
                 MaxCount=1,
-                TagSpecifications=given,
+                TagSpecifications=tag_specifications,
             )
-            name = found["Instances"][0]["InstanceId"]
-            return name, await credentials(aws, name, role)
+            name = response["Instances"][0]["InstanceId"]
+            return name, await assume_role(aws, name, role)
         finally:
             await aws.close()
 
     return asyncio.run(main())
 
 
-async def credentials(aws: Aws, instance: str, role: str) -> dict[str, str]:
+async def assume_role(aws: Aws, instance: str, role: str) -> dict[str, str]:
     arn = f"arn:aws:iam::{ACCOUNT}:role/{role}"
     keys = (await aws.call("sts", "AssumeRole", RoleArn=arn, RoleSessionName=instance))[
         "Credentials"
@@ -81,13 +85,13 @@ async def credentials(aws: Aws, instance: str, role: str) -> dict[str, str]:
     }
 
 
-def role_of(instance: str) -> dict[str, str]:
-    """The credentials of an instance that another test's fleet has launched."""
+def get_role_credentials(instance: str) -> dict[str, str]:
+    """Return role credentials for an existing instance."""
 
     async def main() -> dict[str, str]:
         aws = Aws()
         try:
-            return await credentials(aws, instance, "stead-host")
+            return await assume_role(aws, instance, "stead-host")
         finally:
             await aws.close()
 
@@ -96,7 +100,7 @@ def role_of(instance: str) -> dict[str, str]:
 
 @pytest.fixture
 def ring(aws: Front, tmp_path: Path) -> Iterator[tuple[Supervised, str]]:
-    """A member with join rules, and the ring's fingerprint."""
+    """Yield a ring member that has join rules, and the ring's fingerprint."""
     (tmp_path / "rules.toml").write_text(RULES)
     with member(tmp_path / "h1") as first:
         applied = stead(first, "ring", "join-rules", "apply", str(tmp_path / "rules.toml"))
@@ -105,27 +109,33 @@ def ring(aws: Front, tmp_path: Path) -> Iterator[tuple[Supervised, str]]:
         yield first, applied.stderr.partition("--ring-fingerprint ")[2].split()[0]
 
 
-def attempt(
-    root: Path, at: Supervised, fingerprint: str, environ: dict[str, str], proof: str, words: str
+def attempt_join(
+    root: Path,
+    peer: Supervised,
+    fingerprint: str,
+    environ: dict[str, str],
+    proof: str,
+    expected_text: str,
 ) -> str:
-    """What a new host says until these words. On a busy machine a member may not answer in time at
-    first.
+    """Start a new supervisor and return its output up to `expected_text`.
+
+    On a busy machine, its first attempts to reach the peer may time out.
     """
     options = [
         "--ring=prod",
         f"--ring-fingerprint={fingerprint}",
         f"--join-with={proof}",
-        f"--peer={port_of(at)}",
+        f"--peer={port_of(peer)}",
         *LOCAL,
     ]
-    return said([STEAD, "sup", "run", "--root", str(root), *options], environ, words)
+    return said([STEAD, "sup", "run", "--root", str(root), *options], environ, expected_text)
 
 
 def test_an_instance_that_matches_joins(
     aws: Front, ring: tuple[Supervised, str], tmp_path: Path
 ) -> None:
     first, fingerprint = ring
-    name, environ = prepared(ring="prod")
+    name, environ = launch_instance(ring="prod")
     options = (
         "--ring=prod",
         f"--ring-fingerprint={fingerprint}",
@@ -135,7 +145,10 @@ def test_an_instance_that_matches_joins(
     with supervised(
         Root(tmp_path / "h2"), "--listen-gossip=127.0.0.1:0", *LOCAL[1:], *options, env=environ
     ) as second:
-        second.until("it is in the ring", lambda: second.ask("ring status")["counts"]["alive"] == 2)
+        second.until(
+            "the new host has joined the ring",
+            lambda: second.ask("ring status")["counts"]["alive"] == 2,
+        )
     assert re.search(
         rf"sent the ring key to \S+: {name} of account {ACCOUNT} with role stead-host",
         journal(first),
@@ -144,7 +157,7 @@ def test_an_instance_that_matches_joins(
 
 
 def test_an_instance_needs_only_its_tag_and_its_role(aws: Front, tmp_path: Path) -> None:
-    """As `stead aws template` starts it: no address, no key, no secret."""
+    """Hosts from `stead aws template` start without a peer address, key or secret."""
     (tmp_path / "rules.toml").write_text(RULES)
     with ExitStack() as stack:
         fleet = Instances(aws, tmp_path, stack)
@@ -169,36 +182,39 @@ def test_an_instance_needs_only_its_tag_and_its_role(aws: Front, tmp_path: Path)
         environ = {
             "AWS_EC2_METADATA_SERVICE_ENDPOINT": metadata.url,
             "AWS_EC2_METADATA_DISABLED": "false",
-            **role_of(name),
+            **get_role_credentials(name),
         }
         second = stack.enter_context(supervised(Root(tmp_path / "new"), *options, env=environ))
-        second.until("it is in the ring", lambda: second.ask("ring status")["counts"]["alive"] == 2)
+        second.until(
+            "the new host has joined the ring",
+            lambda: second.ask("ring status")["counts"]["alive"] == 2,
+        )
 
 
-def test_an_instance_that_does_not_match_stays_out(
+def test_instance_that_does_not_match_is_rejected(
     ring: tuple[Supervised, str], tmp_path: Path
 ) -> None:
     first, fingerprint = ring
     reason = "the tag ring is test, not prod"
-    assert reason not in attempt(
+    assert reason not in attempt_join(
         tmp_path / "h2",
         first,
         fingerprint,
-        prepared(ring="test")[1],
+        launch_instance(ring="test")[1],
         "aws-sts",
         "rejected the proof",
     )
     first.until("the reason is in the journal", lambda: reason in journal(first))
 
 
-def test_another_ring_gets_no_proof(
+def test_proof_is_not_sent_to_a_ring_with_the_wrong_fingerprint(
     aws: Front, ring: tuple[Supervised, str], tmp_path: Path
 ) -> None:
-    attempt(
+    attempt_join(
         tmp_path / "h2",
         ring[0],
         "0" * 32,
-        prepared(ring="prod")[1],
+        launch_instance(ring="prod")[1],
         "aws-sts",
         f"its fingerprint is {ring[1]}, but {'0' * 32} was expected",
     )
@@ -208,65 +224,65 @@ def test_another_ring_gets_no_proof(
 def test_an_identity_document_admits_one_host(
     aws: Front, imds: MetadataService, ring: tuple[Supervised, str], tmp_path: Path
 ) -> None:
-    """It can be read by all programs of the instance, and used again: the first host gets the
-    key.
-    """
+    """Any program on the instance can read and replay the document, so it is single-use."""
     first, fingerprint = ring
     rules = (
         RULES.replace('role = "stead-host"\n', "")
-        + f"[certificates]\neu-west-1 = '''{authority()[1]}'''\n"
+        + f"[certificates]\neu-west-1 = '''{get_signing_identity()[1]}'''\n"
     )
     (tmp_path / "rules.toml").write_text(rules)
     assert stead(first, "ring", "join-rules", "apply", str(tmp_path / "rules.toml")).returncode == 0
-    name, _ = prepared(ring="prod")
-    imds.values["dynamic/instance-identity/rsa2048"] = signed(
+    name, _ = launch_instance(ring="prod")
+    imds.values["dynamic/instance-identity/rsa2048"] = sign_document(
         document(name, account=ACCOUNT, started=datetime.fromtimestamp(clock.wall(), UTC))
     )
-    attempt(
+    attempt_join(
         tmp_path / "h2", first, fingerprint, {}, "aws-instance", "received the key for ring prod"
     )
     assert re.search(rf"sent the ring key to \S+: {name} of account {ACCOUNT}", journal(first))
     assert name in stead(first, "ring", "token", "list").stdout
-    attempt(tmp_path / "h3", first, fingerprint, {}, "aws-instance", "rejected the proof")
+    attempt_join(tmp_path / "h3", first, fingerprint, {}, "aws-instance", "rejected the proof")
     first.until("the reason is in the journal", lambda: "was used 1 of 1 times" in journal(first))
 
 
-def test_an_identity_document_is_accepted_soon_after_the_start_only() -> None:
+def test_identity_document_expires_an_hour_after_launch() -> None:
     now = datetime(2026, 1, 1, tzinfo=UTC)
-    certificates = {"eu-west-1": authority()[1]}
-    text = signed(document("i-1", account=ACCOUNT, started=now))
+    certificates = {"eu-west-1": get_signing_identity()[1]}
+    text = sign_document(document("i-1", account=ACCOUNT, started=now))
     identity = identify_by_document(text, certificates, now.timestamp() + 3599)
-    until = now.timestamp() + 3600
+    expires_at = now.timestamp() + 3600
     assert (identity.proof, identity.instance_id, identity.role, identity.single_use_until) == (
         ProofKind.DOCUMENT,
         "i-1",
         "",
-        until,
+        expires_at,
     )
     with pytest.raises(DeniedError, match="accepted for 60 minutes"):
-        identify_by_document(text, certificates, until)
+        identify_by_document(text, certificates, expires_at)
     with pytest.raises(DeniedError, match="no certificate for region eu-west-1"):
-        identify_by_document(text, {}, until)
+        identify_by_document(text, {}, expires_at)
 
 
-def test_the_instance_must_live_in_the_account_that_was_proved(aws: Front) -> None:
-    """A session name can be that of an instance of the member's own account."""
+def test_instance_must_be_running_in_the_authenticated_account(aws: Front) -> None:
+    """A caller in another account could use one of this account's instance IDs as a session
+    name.
+    """
 
     async def main() -> None:
         connection = Aws()
 
-        async def admitted(**change: Any) -> HostIdentity:
-            """By a rule for a tag, which any value fits."""
+        async def admit_host(**overrides: Any) -> HostIdentity:
+            """Check an identity against a rule that accepts any value of the `ring` tag."""
             identity = HostIdentity(
                 **{"proof": ProofKind.STS, "account": ACCOUNT, "region": "eu-west-1", "role": "r"}
-                | change
+                | overrides
             )
             rules = [HostRule(line=1, account=identity.account, role="r", tags={"ring": "*"})]
             return await admit(connection, rules, identity)
 
         try:
             tags = [{"ResourceType": "instance", "Tags": [{"Key": "ring", "Value": "prod"}]}]
-            made = await connection.call(
+            response = await connection.call(
                 "ec2",
                 "RunInstances",
                 ImageId="ami-12c6146b",
@@ -274,17 +290,17 @@ def test_the_instance_must_live_in_the_account_that_was_proved(aws: Front) -> No
                 MaxCount=1,
                 TagSpecifications=tags,
             )
-            name = made["Instances"][0]["InstanceId"]
-            assert (await admitted(instance_id=name)).tags == {"ring": "prod"}
+            name = response["Instances"][0]["InstanceId"]
+            assert (await admit_host(instance_id=name)).tags == {"ring": "prod"}
             with pytest.raises(DeniedError, match="was not found in its account"):
-                await admitted(instance_id=name, account="2" * 12)
+                await admit_host(instance_id=name, account="2" * 12)
             with pytest.raises(DeniedError, match="is not an EC2 instance"):
-                await admitted()
+                await admit_host()
             with pytest.raises(NotFoundError, match="does not exist"):
-                await admitted(instance_id="i-0123456789abcdef0")
+                await admit_host(instance_id="i-0123456789abcdef0")
             await connection.call("ec2", "TerminateInstances", InstanceIds=[name])
             with pytest.raises(DeniedError, match="is terminated"):
-                await admitted(instance_id=name)
+                await admit_host(instance_id=name)
         finally:
             await connection.close()
 

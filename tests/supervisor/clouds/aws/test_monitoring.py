@@ -1,4 +1,4 @@
-"""One real supervisor that forwards logs, metrics and events to AWS."""
+"""Test that a real supervisor forwards logs, metrics and events to AWS."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ GROUP = "/stead/test"
 
 
 def test_logs_decisions_metrics_and_events_arrive(tmp_path: Path, aws: Front) -> None:
-    """The log group is its owner's to create; what was written before is not lost."""
+    """The supervisor does not create the log group, but delivers earlier entries once it exists."""
 
-    def logs(action: str, **parameters: Any) -> Any:
+    def call_logs_api(action: str, **parameters: Any) -> Any:
         scope = "Credential=test/20260101/eu-west-1/logs/aws4_request, "
         headers = {
             "authorization": f"AWS4-HMAC-SHA256 {scope}",
@@ -38,39 +38,44 @@ def test_logs_decisions_metrics_and_events_arrive(tmp_path: Path, aws: Front) ->
 
     events: list[dict[str, Any]] = []
 
-    def keep(call: Call) -> None:
+    def record_events(call: Call) -> None:
         if call.action == "PutEvents":
             events.extend(call.parameters["Entries"])  # type: ignore[arg-type]
 
-    aws.rules.append(keep)
+    aws.rules.append(record_events)
     root = Root(tmp_path / "root")
     lay_package(root, "t/web/1.0/20260101000000")
     with supervised(root, f"--cloudwatch={GROUP}", "--notify=eventbridge") as host:
 
-        def journal() -> str:
+        def read_journal() -> str:
             return host.root.sup.joinpath("journal.jsonl").read_text()
 
         host.load("t/web", strategy="rolling", policy={"min_healthy_time": "1s"})
         host.until(
-            "it says what is missing", lambda: "log group /stead/test: does not exist" in journal()
+            "the missing log group is reported",
+            lambda: "log group /stead/test: does not exist" in read_journal(),
         )
-        logs("CreateLogGroup")
+        call_logs_api("CreateLogGroup")
         with (root.service("web") / "logs" / "run.log").open("a") as log:
             log.write("2026-12-20T12:00:00.001Z hello\n")
 
-        def streams() -> dict[str, list[str]]:
-            found = {}
-            for stream in logs("DescribeLogStreams")["logStreams"]:
+        def read_streams() -> dict[str, list[str]]:
+            messages = {}
+            for stream in call_logs_api("DescribeLogStreams")["logStreams"]:
                 name = stream["logStreamName"]
-                answer = logs("GetLogEvents", logStreamName=name, startFromHead=True)
-                found[name.partition("/")[2]] = [event["message"] for event in answer["events"]]
-            return found
+                response = call_logs_api("GetLogEvents", logStreamName=name, startFromHead=True)
+                messages[name.partition("/")[2]] = [
+                    event["message"] for event in response["events"]
+                ]
+            return messages
 
-        host.until("the log is there", lambda: "hello" in streams().get("web.default", []))
-        host.until("metrics are there", lambda: streams().get("metrics"))
-        found = streams()
-        assert json.loads(found["metrics"][0])["group"] == "web.default"
-        assert any("does not exist" in line for line in found["decisions"])
+        host.until(
+            "the log line has arrived", lambda: "hello" in read_streams().get("web.default", [])
+        )
+        host.until("metrics have arrived", lambda: read_streams().get("metrics"))
+        messages = read_streams()
+        assert json.loads(messages["metrics"][0])["group"] == "web.default"
+        assert any("does not exist" in line for line in messages["decisions"])
 
         host.ask(
             "deploy start",
@@ -79,6 +84,6 @@ def test_logs_decisions_metrics_and_events_arrive(tmp_path: Path, aws: Front) ->
             by="ann",
             wait_s=60,
         )
-        host.until("the events are there", lambda: len(events) >= 2)
+        host.until("both events have arrived", lambda: len(events) >= 2)
     assert [event["DetailType"] for event in events] == ["rollout started", "rollout done"]
     assert json.loads(events[0]["Detail"])["by"].startswith("ann")

@@ -1,4 +1,4 @@
-"""permissions.toml has exactly the permissions of the calls in the source."""
+"""Tests that permissions.toml lists exactly the IAM actions that the source code calls."""
 
 import ast
 import re
@@ -9,30 +9,32 @@ from steadlib.clouds.aws.errors import get_iam_action
 from supervisor.clouds.aws.permissions import load_permissions
 from tests.support.paths import PROJECT
 
-INDIRECT = {"dns-namespace"}  # features whose calls AWS makes in the host's name
-FREE = {"GetCallerIdentity"}  # AWS answers it without a permission
+INDIRECT = {"dns-namespace"}  # AWS makes this feature's calls on the host's behalf.
+NEEDS_NO_PERMISSION = {"GetCallerIdentity"}
 
 
-def calls(source: str) -> Iterator[str]:
-    """The operation of each `….call("ec2", "DescribeInstances", …)` and `self._call("GetService",
-    …)`.
-    """
+def find_operations(source: str) -> Iterator[str]:
+    """Yield the AWS operation names in calls such as `aws.call("ec2", "DescribeInstances")`."""
     if not re.search(r'"[A-Z][a-z]+[A-Z]\w+"', source):
-        return  # parsing all files takes long
+        return  # Parsing every file would be slow.
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
-            named = [
-                each.value
-                for each in node.args[:2]
-                if isinstance(each, ast.Constant) and isinstance(each.value, str)
+            literals = [
+                argument.value
+                for argument in node.args[:2]
+                if isinstance(argument, ast.Constant) and isinstance(argument.value, str)
             ]
-            if (len(named) == 2 and named[0].islower()) or node.func.attr.endswith(
+            if (len(literals) == 2 and literals[0].islower()) or node.func.attr.endswith(
                 ("call", "pages", "_call_hook_operation")
             ):
-                yield from (each for each in named if re.fullmatch(r"[A-Z][a-z]+[A-Z]\w+", each))
+                yield from (
+                    argument
+                    for argument in literals
+                    if re.fullmatch(r"[A-Z][a-z]+[A-Z]\w+", argument)
+                )
 
 
-OBJECT_STORE = {  # what the depot's object store calls: its functions, and the operations of S3
+OBJECT_STORE = {  # The S3 operations behind each obstore function that the depot uses.
     "get": {"GetObject"},
     "get_async": {"GetObject"},
     "head": {"GetObject"},
@@ -43,54 +45,56 @@ OBJECT_STORE = {  # what the depot's object store calls: its functions, and the 
 }
 
 
-def test_the_depot_has_the_permissions_of_its_calls_alone() -> None:
+def test_depot_permissions_match_its_calls() -> None:
     storage = PROJECT / "depot" / "server" / "storage"
     used = set(re.findall(r"obstore\.(\w+)\(", (storage / "objects.py").read_text()))
-    made = {f"s3:{operation}" for function in used for operation in OBJECT_STORE[function]}
+    called = {f"s3:{operation}" for function in used for operation in OBJECT_STORE[function]}
     assert "AWS_SECRET" in (storage / "database_password.py").read_text()
     source = (PROJECT / "steadlib" / "clouds" / "aws" / "secrets.py").read_text()
-    made |= {
+    called |= {
         f"secretsmanager:{call}"
         for call in re.findall(r'call\(\s*"secretsmanager",\s+"(\w+)"', source)
     }
-    made |= {
+    called |= {
         f"ssm:{call}"
-        for call in calls((PROJECT / "supervisor" / "clouds" / "aws" / "ring_key.py").read_text())
-    }  # depot_key.py uses it
+        for call in find_operations(
+            (PROJECT / "supervisor" / "clouds" / "aws" / "ring_key.py").read_text()
+        )
+    }  # depot_key.py calls ring_key.py.
     source = (PROJECT / "supervisor" / "clouds" / "aws" / "depot_instance.py").read_text()
-    made |= {
+    called |= {
         f"{service}:{call}"
         for service, call in re.findall(r'"(ec2|cloudformation)",\s+"(\w+)"', source)
     }
     assert "aws.list_instances(" in source
-    assert load_permissions()["depot"].keys() == made | {"ec2:DescribeInstances"}
+    assert load_permissions()["depot"].keys() == called | {"ec2:DescribeInstances"}
 
 
-def test_no_permission_is_missing_and_none_is_needless() -> None:
-    made = {
+def test_no_permission_is_missing_or_unused() -> None:
+    called = {
         call
         for part in ("hart", "depot", "supervisor", "stead", "steadlib")
         for file in (PROJECT / part).rglob("*.py")
-        for call in calls(file.read_text())
+        for call in find_operations(file.read_text())
     }
-    made |= set(re.findall(r"\bAction=(\w+)", launch_report.SCRIPT_BODY))
-    named = {
+    called |= set(re.findall(r"\bAction=(\w+)", launch_report.SCRIPT_BODY))
+    declared = {
         action.partition(":")[2]
         for feature, actions in load_permissions().items()
         if feature not in INDIRECT
         for action in actions
     }
-    named -= set().union(*OBJECT_STORE.values()) - made
-    assert sorted(named) == sorted(
-        {get_iam_action("s3", call).partition(":")[2] for call in made - FREE}
+    declared -= set().union(*OBJECT_STORE.values()) - called
+    assert sorted(declared) == sorted(
+        {get_iam_action("s3", call).partition(":")[2] for call in called - NEEDS_NO_PERMISSION}
     )
 
 
-def test_every_permission_says_what_for() -> None:
+def test_every_permission_has_a_reason() -> None:
     assert all(reason for actions in load_permissions().values() for reason in actions.values())
 
 
-def test_the_documentation_has_the_table() -> None:
+def test_documentation_lists_every_permission() -> None:
     rows = [
         f"| {feature} | `{action}` | {reason} |"
         for feature, actions in load_permissions().items()

@@ -1,5 +1,6 @@
-"""A host on EC2 installs a private package, by a command and by its supervisor, and has no token on
-its disk.
+"""Test that an EC2 host installs a private package by authenticating with its IAM role.
+
+Both the CLI and the supervisor must do so without writing a token to disk.
 """
 
 from __future__ import annotations
@@ -22,48 +23,55 @@ TOKEN = re.compile(rb"stead_[a-z2-7]{20}")
 INSTANCE = "i-0123456789abcdef0"
 
 
-def test_a_private_package_by_the_role_of_the_instance(
+def test_private_package_is_installed_with_the_instance_role(
     aws: Front, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    with depot(tmp_path) as there:
-        there.publish("t/web/1.0/20260101000000")
-        there.stead("pkg", "visibility", "t/web", "private")
-        allow = [
+    with depot(tmp_path) as server:
+        server.publish("t/web/1.0/20260101000000")
+        server.stead("pkg", "visibility", "t/web", "private")
+        role_options = [
             "--data",
             str(tmp_path / "data"),
             "--account=hosts",
             "--origin=t",
             "--region=eu-west-1",
-            f"--url={there.url}",
+            f"--url={server.url}",
         ]
-        made = there.stead(
-            "depot", "aws-role", "add", f"arn:aws:iam::{ACCOUNT}:role/stead-*", *allow, "--json"
+        output = server.stead(
+            "depot",
+            "aws-role",
+            "add",
+            f"arn:aws:iam::{ACCOUNT}:role/stead-*",
+            *role_options,
+            "--json",
         )
-        assert json.loads(made)["account"] == "hosts"
+        assert json.loads(output)["account"] == "hosts"
         for name, value in aws.role("stead-host", INSTANCE).items():
             monkeypatch.setenv(name, value)
         host = Root(tmp_path / "host")
-        there.trusted_by(host)
-        clean = {
+        server.trusted_by(host)
+        base_env = {
             name: value
             for name, value in os.environ.items()
             if not name.startswith(("STEAD_", "HAB_"))
         }
-        anonymous = clean | {"STEAD_ROOT": str(host.path), "STEAD_DEPOT_URL": there.url}
-        refused = forked.stead("pkg", "install", "t/web", env=anonymous)
+        anonymous_env = base_env | {"STEAD_ROOT": str(host.path), "STEAD_DEPOT_URL": server.url}
+        refused = forked.stead("pkg", "install", "t/web", env=anonymous_env)
         assert refused.returncode == 5, refused.stderr
-        by_role = anonymous | {"STEAD_TOKEN": "aws-sts"}
-        done = forked.stead("pkg", "install", "t/web", env=by_role, timeout_s=300)
-        assert done.returncode == 0, done.stderr
+        role_env = anonymous_env | {"STEAD_TOKEN": "aws-sts"}
+        result = forked.stead("pkg", "install", "t/web", env=role_env, timeout_s=300)
+        assert result.returncode == 0, result.stderr
         second = Root(tmp_path / "second")
-        there.trusted_by(second)
-        with supervised(second, env=by_role | {"STEAD_ROOT": str(second.path)}) as supervisor:
+        server.trusted_by(second)
+        with supervised(second, env=role_env | {"STEAD_ROOT": str(second.path)}) as supervisor:
             supervisor.load("t/web", wait_s=300)
             supervisor.until_state("web", "ready")
-        listed = there.stead("depot", "token", "list", "--data", str(tmp_path / "data"), "--json")
-        assert [each["scopes"] for each in json.loads(listed) if each["account"] == "hosts"] == [
-            ["read"]
-        ] * 2
+        token_list = server.stead(
+            "depot", "token", "list", "--data", str(tmp_path / "data"), "--json"
+        )
+        assert [
+            token["scopes"] for token in json.loads(token_list) if token["account"] == "hosts"
+        ] == [["read"]] * 2
         files = [path for root in (host, second) for path in root.path.rglob("*") if path.is_file()]
         assert files
         assert not [path for path in files if TOKEN.search(path.read_bytes())]

@@ -1,4 +1,4 @@
-"""The ring's key in Parameter Store, against a store that answers as AWS documents it."""
+"""Tests for reading or creating the ring's encryption key in a fake SSM Parameter Store."""
 
 import asyncio
 
@@ -8,13 +8,13 @@ from steadlib.errors import DeniedError, InputError, NotFoundError
 from supervisor.clouds.aws.ring_key import get_or_create_key
 
 
-class Store:
-    """`late`: how many reads do not see a new parameter yet."""
+class FakeParameterStore:
+    """An eventually consistent store in which the first `stale_reads` reads miss a new value."""
 
-    def __init__(self, value="", *, late=0, refused=""):
-        self.value, self.late, self.refused, self.calls = value, late, refused, []
+    def __init__(self, value="", *, stale_reads=0, refused=""):
+        self.value, self.stale_reads, self.refused, self.calls = value, stale_reads, refused, []
 
-    async def call(self, _, operation, **given):
+    async def call(self, _, operation, **parameters):
         self.calls.append(operation)
         await asyncio.sleep(0)
         if operation == self.refused:
@@ -24,47 +24,49 @@ class Store:
         if operation == "PutParameter":
             if self.value:
                 raise InputError("AWS", "exists", code="ParameterAlreadyExists")
-            assert (given["Type"], given.get("Overwrite")) == ("SecureString", None)
-            self.value = given["Value"]
+            assert (parameters["Type"], parameters.get("Overwrite")) == ("SecureString", None)
+            self.value = parameters["Value"]
             return {"Version": 1}
-        if not self.value or self.late > 0:
-            self.late -= bool(self.value)
+        if not self.value or self.stale_reads > 0:
+            self.stale_reads -= bool(self.value)
             raise NotFoundError("AWS", "ParameterNotFound", code="ParameterNotFound")
         return {"Parameter": {"Value": self.value}}
 
 
-def read(store, *new):
+def fetch_keys(store, *proposed_keys):
+    """Call `get_or_create_key` concurrently, once for each proposed key."""
+
     async def main():
         return await asyncio.gather(
             *(
-                get_or_create_key(store, "/stead/prod/ring-key", each, retry_delay_s=0)
-                for each in new
+                get_or_create_key(store, "/stead/prod/ring-key", key, retry_delay_s=0)
+                for key in proposed_keys
             )
         )
 
     return asyncio.run(main())
 
 
-@pytest.mark.parametrize("late", [0, 4])
-def test_hosts_that_start_at_once_get_the_key_of_one_of_them(late):
-    store = Store(late=late)
-    assert read(store, "key a", "key b", "key c") == [store.value] * 3
+@pytest.mark.parametrize("stale_reads", [0, 4])
+def test_concurrent_hosts_agree_on_one_key(stale_reads):
+    store = FakeParameterStore(stale_reads=stale_reads)
+    assert fetch_keys(store, "key a", "key b", "key c") == [store.value] * 3
     assert store.value in ("key a", "key b", "key c")
 
 
-def test_an_existing_key_stays():
-    store = Store("key of the ring")
-    assert read(store, "another") == ["key of the ring"]
+def test_existing_key_is_not_replaced():
+    store = FakeParameterStore("key of the ring")
+    assert fetch_keys(store, "another") == ["key of the ring"]
     assert store.calls == ["GetParameter"]
 
 
 def test_without_a_new_key_nothing_is_created():
-    store = Store()
+    store = FakeParameterStore()
     with pytest.raises(NotFoundError):
-        read(store, "")
+        fetch_keys(store, "")
     assert store.calls == ["GetParameter"]
 
 
-def test_a_role_that_may_not_create_it_says_so():
+def test_missing_write_permission_raises_denied_error():
     with pytest.raises(DeniedError):
-        read(Store(refused="PutParameter"), "key")
+        fetch_keys(FakeParameterStore(refused="PutParameter"), "key")

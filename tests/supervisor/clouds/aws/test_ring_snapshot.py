@@ -1,4 +1,4 @@
-"""A fleet's state survives in S3 when all of its hosts are replaced."""
+"""Tests for the S3 snapshot that preserves a ring's state when all of its hosts are replaced."""
 
 from contextlib import ExitStack
 
@@ -27,7 +27,7 @@ def bucket(aws):
     client.close()
 
 
-def test_a_host_cannot_overwrite_what_it_has_not_read():
+def test_write_with_an_outdated_version_is_rejected():
     async def write_twice(aws):
         stored = S3Object(aws, URL)
         for data in (b"first", b"second"):
@@ -39,7 +39,7 @@ def test_a_host_cannot_overwrite_what_it_has_not_read():
     assert with_aws(write_twice) == b"second"
 
 
-def test_the_state_survives_the_maximum_age_of_the_only_host_and_scaling_to_zero(aws, tmp_path):
+def test_state_survives_replacing_the_only_host_and_scaling_to_zero(aws, tmp_path):
     with ExitStack() as stack:
         instances = Instances(aws, tmp_path, stack, stead=())
 
@@ -54,7 +54,7 @@ def test_the_state_survives_the_maximum_age_of_the_only_host_and_scaling_to_zero
             host.stop()
             instances.terminate(host.root.path.name)
 
-        def check(host):
+        def assert_state_restored(host):
             lay_package(host.root, NEWER, files=CRASHING)
             host.load("t/web", strategy="rolling", wait_s=0)
             host.until_state("web", "ready")
@@ -63,7 +63,7 @@ def test_the_state_survives_the_maximum_age_of_the_only_host_and_scaling_to_zero
 
         (first,) = launch(1)
         first.until(
-            "it has saved the empty ring",
+            "the first snapshot is saved",
             lambda: first.ask("ring records", prefix="ring/lineage")["rows"],
         )
         stead(first, "config", "apply", "web.default", "word=saved")
@@ -72,13 +72,13 @@ def test_the_state_survives_the_maximum_age_of_the_only_host_and_scaling_to_zero
         lay_package(first.root, NEWER, files=CRASHING)
         stead(first, "deploy", "start", "web.default", "--release", NEWER)
         first.until(
-            "it is rolled back",
+            "the release is rolled back",
             lambda: first.ask("deploy status", group="web.default")["result"] == "rolled back",
         )
 
         (second,) = launch(1)
-        check(second)
+        assert_state_restored(second)
         terminate(first)
         terminate(second)
         for host in launch(2):
-            check(host)
+            assert_state_restored(host)

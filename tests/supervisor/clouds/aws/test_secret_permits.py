@@ -1,6 +1,4 @@
-"""An instance that an Auto Scaling group has started gets the secrets of its group by its role, and
-another one does not.
-"""
+"""Test that a new EC2 host can read a service group's secrets only if its IAM role matches."""
 
 from __future__ import annotations
 
@@ -22,13 +20,13 @@ RULES = f'[[host]]\naccount = "{ACCOUNT}"\nrole = "stead-web"\ntags = {{ ring = 
 
 
 def start_instance(role: str) -> tuple[str, dict[str, str]]:
-    """A new instance, and the credentials of its role."""
+    """Launch an instance, and return its ID and role credentials."""
 
     async def main() -> tuple[str, dict[str, str]]:
         aws = Aws()
         tags = [{"ResourceType": "instance", "Tags": [{"Key": "ring", "Value": "prod"}]}]
         try:
-            found = await aws.call(
+            response = await aws.call(
                 "ec2",
                 "RunInstances",
                 ImageId="ami-12c6146b",
@@ -36,19 +34,19 @@ def start_instance(role: str) -> tuple[str, dict[str, str]]:
                 MaxCount=1,
                 TagSpecifications=tags,
             )
-            name = str(found["Instances"][0]["InstanceId"])
+            name = str(response["Instances"][0]["InstanceId"])
             arn = f"arn:aws:iam::{ACCOUNT}:role/{role}"
             keys = (await aws.call("sts", "AssumeRole", RoleArn=arn, RoleSessionName=name))[
                 "Credentials"
             ]
         finally:
             await aws.close()
-        named = {
+        variables = {
             "AWS_ACCESS_KEY_ID": "AccessKeyId",
             "AWS_SECRET_ACCESS_KEY": "SecretAccessKey",
             "AWS_SESSION_TOKEN": "SessionToken",
         }
-        return name, {variable: keys[key] for variable, key in named.items()}
+        return name, {variable: keys[key] for variable, key in variables.items()}
 
     return asyncio.run(main())
 
@@ -60,7 +58,12 @@ def test_a_new_host_gets_the_secrets_by_its_role(aws: Front, tmp_path: Path) -> 
     (tmp_path / "rules.toml").write_text(RULES)
     port = free_port()
     common = ["--http-disable", "--network=local"]
-    joins = [f"--peer=127.0.0.1:{port}", "--listen-gossip=127.0.0.1:0", "--aws-identity", *common]
+    join_options = [
+        f"--peer=127.0.0.1:{port}",
+        "--listen-gossip=127.0.0.1:0",
+        "--aws-identity",
+        *common,
+    ]
     with supervised(roots[0], f"--listen-gossip=127.0.0.1:{port}", *common) as old:
         old.load("t/web")
         stead(
@@ -74,21 +77,24 @@ def test_a_new_host_gets_the_secrets_by_its_role(aws: Front, tmp_path: Path) -> 
             member(old),
             given="first-value",
         )
-        shown = stead(
+        output = stead(
             old, "config", "secret-readers", "web.default", "--rules", str(tmp_path / "rules.toml")
         )
-        assert 'role = "stead-web"' in shown
-        (name, own), (_, others) = start_instance("stead-web"), start_instance("stead-db")
+        assert 'role = "stead-web"' in output
+        (name, web_credentials), (_, db_credentials) = (
+            start_instance("stead-web"),
+            start_instance("stead-db"),
+        )
         with (
-            supervised(roots[1], *joins, env=own) as new,
-            supervised(roots[2], *joins, env=others) as other,
+            supervised(roots[1], *join_options, env=web_credentials) as new,
+            supervised(roots[2], *join_options, env=db_credentials) as other,
         ):
             for host in (new, other):
                 host.load("t/web", wait_s=0)
             new.until_state("web", "ready")
             assert password(new.root) == "first-value"
             old.until(
-                "the other one is refused",
+                "the host with the wrong role is rejected",
                 lambda: "the role is stead-db, not stead-web" in old.log(),
             )
             assert (
@@ -96,7 +102,7 @@ def test_a_new_host_gets_the_secrets_by_its_role(aws: Front, tmp_path: Path) -> 
                 in old.log()
             )
             assert "is not encrypted for this host" in other.row("web")["because"]
-            told = stead(
+            error_output = stead(
                 other,
                 "config",
                 "secret-readers",
@@ -105,4 +111,4 @@ def test_a_new_host_gets_the_secrets_by_its_role(aws: Front, tmp_path: Path) -> 
                 str(tmp_path / "rules.toml"),
                 code=8,
             )
-            assert "can only be set from a host that can read the secrets" in told
+            assert "can only be set from a host that can read the secrets" in error_output

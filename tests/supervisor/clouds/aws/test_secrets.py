@@ -1,4 +1,4 @@
-"""Secrets of AWS Secrets Manager and Parameter Store, as configurations refer to them."""
+"""Tests for resolving secret references from AWS Secrets Manager and Parameter Store."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from tests.support.aws.fake_aws import Front, json_error
 pytestmark = pytest.mark.slow
 
 
-def read(*references: str) -> list[str]:
+def read_secrets(*references: str) -> list[str]:
     async def main() -> list[str]:
         aws = Aws()
         try:
             return [
                 await Sources(
                     clouds=Clouds({}, {"aws": AwsCloud(aws)}), environ={}, read_ring_secret=str
-                ).read(*each.split(":", 1))
-                for each in references
+                ).read(*reference.split(":", 1))
+                for reference in references
             ]
         finally:
             await aws.close()
@@ -34,6 +34,8 @@ def read(*references: str) -> list[str]:
 
 @pytest.fixture
 def arn(aws: Front) -> str:
+    """Create the test secrets and return the ARN of `prod/db`."""
+
     async def main() -> str:
         connection = Aws()
         try:
@@ -43,21 +45,21 @@ def arn(aws: Front) -> str:
             await connection.call(
                 "secretsmanager", "CreateSecret", Name="raw", SecretBinary=b"binary"
             )
-            made = await connection.call(
+            response = await connection.call(
                 "secretsmanager",
                 "CreateSecret",
                 Name="prod/db",
                 SecretString='{"password": "of-sm"}',
             )
-            return str(made["ARN"])
+            return str(response["ARN"])
         finally:
             await connection.close()
 
     return asyncio.run(main())
 
 
-def test_all_kinds_are_read(aws: Front, arn: str) -> None:
-    assert read("aws-sm:prod/db", f"aws-sm:{arn}", "aws-sm:raw", "aws-ssm:/prod/key") == [
+def test_string_binary_and_parameter_secrets_are_read(aws: Front, arn: str) -> None:
+    assert read_secrets("aws-sm:prod/db", f"aws-sm:{arn}", "aws-sm:raw", "aws-ssm:/prod/key") == [
         '{"password": "of-sm"}',
         '{"password": "of-sm"}',
         "binary",
@@ -81,20 +83,20 @@ def test_a_missing_permission_is_named(aws: Front) -> None:
         ("aws-ssm:/db", "ssm:GetParameter"),
     ):
         with pytest.raises(DeniedError) as caught:
-            read(reference)
+            read_secrets(reference)
         assert caught.value.next == f"allow {permission} in the role's policy"
 
 
-def test_a_key_that_may_not_be_used_is_named(aws: Front) -> None:
+def test_missing_kms_permission_is_reported(aws: Front) -> None:
     aws.refuse(
         "GetSecretValue", json_error("AccessDeniedException", "Access to KMS is not allowed")
     )
     with pytest.raises(DeniedError) as caught:
-        read("aws-sm:db")
+        read_secrets("aws-sm:db")
     assert caught.value.next == "allow kms:Decrypt on the secret's key in the role's policy"
 
 
-def test_a_secret_that_does_not_exist(aws: Front) -> None:
+def test_missing_secret_raises_not_found(aws: Front) -> None:
     for reference in ("aws-sm:nothing", "aws-ssm:/nothing"):
         with pytest.raises(NotFoundError):
-            read(reference)
+            read_secrets(reference)

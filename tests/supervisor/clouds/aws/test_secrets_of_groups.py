@@ -1,5 +1,7 @@
-"""Planted secrets of each kind: only in the rendered file of their own group, and not in memory,
-disk or log of another host.
+"""Test that secrets do not leak outside the service group that uses them.
+
+A random secret from each source may appear only in that group's rendered config file, and never in
+another host's memory, files or logs.
 """
 
 from __future__ import annotations
@@ -34,11 +36,11 @@ from tests.support.supervisor.real_supervisor import (
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 KINDS = ("aws-sm", "aws-ssm", "file", "env", "ring")
-PLANTED = {kind: f"{kind}-{secrets.token_hex(16)}" for kind in KINDS}
+SECRETS = {kind: f"{kind}-{secrets.token_hex(16)}" for kind in KINDS}
 TEMPLATE = ", ".join(f'"{kind}": {{{{toJson cfg.secrets.{kind}}}}}' for kind in KINDS)
 
 
-def lay(root: Root, name: str) -> None:
+def install_service(root: Root, name: str) -> None:
     default = DEFAULT + "[secrets]\n" + "".join(f'{kind} = "none"\n' for kind in KINDS)
     lay_package(
         root,
@@ -49,14 +51,12 @@ def lay(root: Root, name: str) -> None:
 
 @pytest.fixture
 def hosts(aws: Front, tmp_path: Path) -> Iterator[list[Supervised]]:
-    """Two hosts of web and one of api, in one ring. All could read AWS's secrets, as far as their
-    role goes.
-    """
+    """Start a ring of two `web` hosts and one `api` host, all with IAM access to the secrets."""
 
-    async def plant() -> None:
+    async def create_secrets() -> None:
         connection = Aws()
         try:
-            text = json.dumps({"password": PLANTED["aws-sm"]})
+            text = json.dumps({"password": SECRETS["aws-sm"]})
             await connection.call(
                 "secretsmanager", "CreateSecret", Name="prod/db", SecretString=text
             )
@@ -64,21 +64,21 @@ def hosts(aws: Front, tmp_path: Path) -> Iterator[list[Supervised]]:
                 "ssm",
                 "PutParameter",
                 Name="/prod/key",
-                Value=PLANTED["aws-ssm"],
+                Value=SECRETS["aws-ssm"],
                 Type="SecureString",
             )
         finally:
             await connection.close()
 
-    asyncio.run(plant())
-    (tmp_path / "secret").write_text(PLANTED["file"])
+    asyncio.run(create_secrets())
+    (tmp_path / "secret").write_text(SECRETS["file"])
     ports = [free_port() for _ in range(3)]
     with ExitStack() as stack:
-        found = []
+        supervisors = []
         for number, service in enumerate(("web", "web", "api")):
             root = Root(tmp_path / f"h{number}")
-            lay(root, service)
-            own = {"PLANTED": PLANTED["env"]} if service == "web" else {}
+            install_service(root, service)
+            environment = {"PLANTED": SECRETS["env"]} if service == "web" else {}
             peers = [f"--peer=127.0.0.1:{port}" for port in ports if port != ports[number]]
             options = [
                 f"--listen-gossip=127.0.0.1:{ports[number]}",
@@ -87,35 +87,38 @@ def hosts(aws: Front, tmp_path: Path) -> Iterator[list[Supervised]]:
                 "--network=local",
             ]
             allowed = [f"--allow-secret=file:{tmp_path}/secret", "--allow-secret=env:PLANTED"]
-            # the installed program: a fork of this process would have its memory
-            host = stack.enter_context(supervised(root, *options, *allowed, env=own, stead=STEAD))
-            host.load(f"t/{service}")
-            found.append(host)
-        for host in found:
-            host.until(
-                "all know each other", lambda host=host: len(host.ask("ring members")["rows"]) == 3
+            # Run the installed program, because a fork would inherit the secrets in memory.
+            host = stack.enter_context(
+                supervised(root, *options, *allowed, env=environment, stead=STEAD)
             )
-        yield found
+            host.load(f"t/{service}")
+            supervisors.append(host)
+        for host in supervisors:
+            host.until(
+                "all hosts have joined the ring",
+                lambda host=host: len(host.ask("ring members")["rows"]) == 3,
+            )
+        yield supervisors
 
 
-def run(host: Supervised, *words: str, given: str = "") -> str:
-    done = subprocess.run(
-        [*STEAD, *words, f"--root={host.root.path}"],
-        input=given,
+def run(host: Supervised, *args: str, stdin: str = "") -> str:
+    result = subprocess.run(
+        [*STEAD, *args, f"--root={host.root.path}"],
+        input=stdin,
         capture_output=True,
         text=True,
         check=False,
         timeout=60,
     )
-    assert done.returncode == 0, done.stderr
-    return done.stdout + done.stderr
+    assert result.returncode == 0, result.stderr
+    return result.stdout + result.stderr
 
 
-def forms(text: str) -> list[bytes]:
+def list_encodings(text: str) -> list[bytes]:
     return [text.encode(), text.encode().hex().encode(), base64.b64encode(text.encode())[:20]]
 
 
-def processes(host: Supervised) -> list[int]:
+def list_pids(host: Supervised) -> list[int]:
     mark = str(host.root.path).encode()
     return [
         pid
@@ -124,52 +127,52 @@ def processes(host: Supervised) -> list[int]:
     ]
 
 
-def memory(pid: int) -> Iterator[bytes]:
-    """What the process can write to: the rest are files."""
-    with suppress(OSError), open(f"/proc/{pid}/mem", "rb", buffering=0) as found:
+def read_memory(pid: int) -> Iterator[bytes]:
+    """Yield the writable memory regions of a process; the other regions are mapped files."""
+    with suppress(OSError), open(f"/proc/{pid}/mem", "rb", buffering=0) as memory_file:
         for line in Path(f"/proc/{pid}/maps").read_text().splitlines():
             match = re.match(r"([0-9a-f]+)-([0-9a-f]+) rw", line)
             if match:
-                start, end = (int(each, 16) for each in match.groups())
+                start, end = (int(address, 16) for address in match.groups())
                 with suppress(OSError, ValueError):
-                    found.seek(start)
-                    yield found.read(end - start)
+                    memory_file.seek(start)
+                    yield memory_file.read(end - start)
 
 
-def hits(host: Supervised, *, in_memory: bool) -> set[str]:
-    """Where the planted secrets are, as KIND: PLACE."""
-    found = set()
+def find_secrets(host: Supervised, *, in_memory: bool) -> set[str]:
+    """Return each occurrence of a secret on the host as "KIND: LOCATION"."""
+    occurrences = set()
     for path in host.root.path.rglob("*"):
         if path.is_file() and not path.is_symlink():
             data = path.read_bytes()
-            place = f"{path.relative_to(host.root.path)} {path.stat().st_mode & 0o777:o}"
-            found |= {
-                f"{kind}: {place}"
-                for kind, text in PLANTED.items()
-                if any(form in data for form in forms(text))
+            location = f"{path.relative_to(host.root.path)} {path.stat().st_mode & 0o777:o}"
+            occurrences |= {
+                f"{kind}: {location}"
+                for kind, text in SECRETS.items()
+                if any(form in data for form in list_encodings(text))
             }
-    for pid in processes(host) if in_memory else ():
-        for block in memory(pid):
-            found |= {
+    for pid in list_pids(host) if in_memory else ():
+        for block in read_memory(pid):
+            occurrences |= {
                 f"{kind}: memory of {pid}"
-                for kind, text in PLANTED.items()
-                if any(form in block for form in forms(text))
+                for kind, text in SECRETS.items()
+                if any(form in block for form in list_encodings(text))
             }
-    return found
+    return occurrences
 
 
-def test_a_planted_secret_is_only_in_the_rendered_file_of_its_own_group(
+def test_secret_appears_only_in_the_rendered_file_of_its_own_group(
     hosts: list[Supervised], tmp_path: Path
 ) -> None:
-    one, two, other = hosts
-    readers = ",".join(str(host.ask("sup status")["member_id"]) for host in (one, two))
+    first, second, other = hosts
+    readers = ",".join(str(host.ask("sup status")["member_id"]) for host in (first, second))
     text = f"""[secrets]
 aws-sm = {{ secret = "aws-sm:prod/db#password" }}
 aws-ssm = {{ secret = "aws-ssm:/prod/key" }}
 file = {{ secret = "file:{tmp_path}/secret" }}
 env = {{ secret = "env:PLANTED" }}
 """
-    run(other, "config", "apply", "web.default", given=text)
+    run(other, "config", "apply", "web.default", stdin=text)
     run(
         other,
         "config",
@@ -178,30 +181,30 @@ env = {{ secret = "env:PLANTED" }}
         "web.default",
         "secrets.ring",
         f"--for={readers}",
-        given=PLANTED["ring"],
+        stdin=SECRETS["ring"],
     )
-    for host in (one, two):
+    for host in (first, second):
         path = host.root.service("web") / "config/service.json"
         host.until(
-            "all are rendered",
-            lambda path=path: all(text in path.read_text() for text in PLANTED.values()),
+            "all secrets are rendered",
+            lambda path=path: all(text in path.read_text() for text in SECRETS.values()),
         )
         host.until_state("web", "ready")
-        for words in (
+        for args in (
             ("svc", "status", "web"),
             ("config", "show", "web", "--reveal"),
             ("why", "web"),
             ("export",),
         ):
-            assert not any(text in run(host, *words) for text in PLANTED.values()), words
-        assert hits(host, in_memory=False) == {
+            assert not any(text in run(host, *args) for text in SECRETS.values()), args
+        assert find_secrets(host, in_memory=False) == {
             f"{kind}: svc/web/config/service.json 600" for kind in KINDS
         }
     assert other.ask("ring records", prefix="group/web.default/secret/", reveal=True)["rows"], (
-        "it stores what it cannot read"
+        "the api host should replicate the encrypted secret"
     )
-    assert len(processes(other)) >= 2
-    assert hits(other, in_memory=True) == set()
-    assert any("memory" in each for each in hits(one, in_memory=True)), (
-        "the search finds what is there"
+    assert len(list_pids(other)) >= 2
+    assert find_secrets(other, in_memory=True) == set()
+    assert any("memory" in occurrence for occurrence in find_secrets(first, in_memory=True)), (
+        "the memory scan should find the secrets on a web host"
     )

@@ -1,4 +1,4 @@
-"""Real services use their own roles with an unchanged boto3, while moto enforces IAM policies."""
+"""Test that a service gets only its own IAM role, using stock boto3 while moto enforces IAM."""
 
 from __future__ import annotations
 
@@ -83,6 +83,8 @@ def test_a_service_gets_only_its_own_role(
             host.load(f"t/{WEB}", force=True, aws_role=get_role_arn("foreign"))
         host.kill_supervisor()
         assert host.until_state(WEB, "ready")["pid"] == pid
-        done = forked.stead("svc", "exec", f"--root={root.path}", "--plain", WEB, *command.split())
-        assert json.loads(done.stdout) == result
+        exec_result = forked.stead(
+            "svc", "exec", f"--root={root.path}", "--plain", WEB, *command.split()
+        )
+        assert json.loads(exec_result.stdout) == result
     assert host.process.returncode == 0

@@ -1,4 +1,4 @@
-"""AWS's signature of an instance identity document."""
+"""Tests for verifying the signature of an EC2 instance identity document."""
 
 from base64 import b64decode, b64encode
 
@@ -6,7 +6,7 @@ import pytest
 
 from steadlib.errors import FormatError, SteadError, TrustError
 from supervisor.clouds.aws.signed_document import parse_signed_document
-from tests.support.aws.identity_document import authority, signed
+from tests.support.aws.identity_document import get_signing_identity, sign_document
 
 pytestmark = pytest.mark.slow
 TEXT = (
@@ -16,33 +16,33 @@ TEXT = (
 
 
 def test_a_signed_document_is_verified():
-    found = parse_signed_document(signed(TEXT))
-    assert found.text == TEXT
-    found.verify(authority()[1])
+    parsed = parse_signed_document(sign_document(TEXT))
+    assert parsed.text == TEXT
+    parsed.verify(get_signing_identity()[1])
 
 
 def test_a_changed_document_is_refused():
     with pytest.raises(TrustError, match="was changed"):
-        parse_signed_document(signed(TEXT, digest=b"0" * 32))
+        parse_signed_document(sign_document(TEXT, digest=b"0" * 32))
 
 
-def test_no_changed_byte_changes_what_is_accepted():
-    """Bytes that are not signed, such as the issuer's name, may change; the document may not."""
-    message = b64decode(signed(TEXT))
-    for place in range(len(message)):
-        changed = message[:place] + bytes([message[place] ^ 1]) + message[place + 1 :]
+def test_bit_flips_never_yield_a_different_verified_document():
+    """Unsigned bytes, such as the issuer's name, may change without failing verification."""
+    message = b64decode(sign_document(TEXT))
+    for offset in range(len(message)):
+        changed = message[:offset] + bytes([message[offset] ^ 1]) + message[offset + 1 :]
         try:
-            found = parse_signed_document(b64encode(changed).decode())
-            found.verify(authority()[1])
+            parsed = parse_signed_document(b64encode(changed).decode())
+            parsed.verify(get_signing_identity()[1])
         except SteadError:
             continue
-        assert found.text == TEXT
+        assert parsed.text == TEXT
 
 
-def test_a_certificate_that_is_none():
-    found = parse_signed_document(signed(TEXT))
+def test_malformed_certificate_is_rejected():
+    parsed = parse_signed_document(sign_document(TEXT))
     with pytest.raises(FormatError, match="certificate"):
-        found.verify("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
+        parsed.verify("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
 
 
 @pytest.mark.parametrize(
@@ -57,6 +57,6 @@ def test_a_certificate_that_is_none():
         "A" * 30_000,
     ],
 )
-def test_a_message_that_is_none(text):
+def test_malformed_message_is_rejected(text):
     with pytest.raises(FormatError):
         parse_signed_document(text)

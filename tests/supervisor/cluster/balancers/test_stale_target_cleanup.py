@@ -1,4 +1,4 @@
-"""The care for the targets of crashed hosts, with AWS on loopback."""
+"""Test that a surviving host removes a crashed host's targets from the load balancer."""
 
 import asyncio
 from types import SimpleNamespace
@@ -16,7 +16,7 @@ from supervisor.model.cloud import Clouds
 from supervisor.service.balancers.core.stale_targets import HostTargets
 from tests.support.aws.fake_aws import ACCOUNT
 from tests.support.aws.fixtures import aws, front, imds  # noqa: F401  fixtures
-from tests.support.aws.target_groups import TargetGroups as Simulated
+from tests.support.aws.target_groups import TargetGroups as FakeTargetGroups
 from tests.support.aws.target_groups import create_group
 
 pytestmark = pytest.mark.slow
@@ -25,8 +25,8 @@ ME, DEAD = bytes([1]) * 16, bytes([2]) * 16
 WEB = "aws-target-group:web"
 
 
-class Host:
-    """This host, which uses the same target group as the dead one."""
+class FakeHost:
+    """The surviving host, which shares a target group with the crashed host."""
 
     def __init__(self, connection, dead_instance):
         self.clouds = Clouds({}, {"aws": AwsCloud(connection)})
@@ -38,29 +38,34 @@ class Host:
             SimpleNamespace(id=DEAD, health=MemberHealth.DEAD),
         ]
         self.ring = SimpleNamespace(members=members)
-        self.left = StaleTargetCleaner(self)
+        self.cleaner = StaleTargetCleaner(self)
         self.sync = SimpleNamespace(publish=self.publish)
-        self.lines = []
+        self.journal_lines = []
         self.journal = SimpleNamespace(
-            write=lambda _kind, _subject, because, **_: self.lines.append(because)
+            write=lambda _kind, _subject, reason, **_: self.journal_lines.append(reason)
         )
-        said = HostTargets(
+        dead_host_targets = HostTargets(
             instance=dead_instance,
             account=ACCOUNT,
             region="eu-west-1",
             targets=((WEB, "10.0.0.2:80"),),
         )
-        self.records = {f"member/{DEAD.hex()}/targets": SimpleNamespace(body=said.body())}
+        self.records = {
+            f"member/{DEAD.hex()}/targets": SimpleNamespace(body=dead_host_targets.body())
+        }
 
     def publish(self):
-        for name, body in self.left.facts().items():
+        for name, body in self.cleaner.facts().items():
             self.records[f"member/{ME.hex()}/{name}"] = SimpleNamespace(body=body)
 
 
-def test_targets_are_removed_once_the_instance_has_ended(aws, imds):  # noqa: F811
+def test_targets_are_removed_once_the_instance_has_stopped(aws, imds):  # noqa: F811
     imds.be("i-0abc", address="10.0.0.1")
     create_group(aws, "web", "ip")
-    group, ec2 = Simulated(aws), boto3.client("ec2", endpoint_url=aws.url, region_name="eu-west-1")
+    group, ec2 = (
+        FakeTargetGroups(aws),
+        boto3.client("ec2", endpoint_url=aws.url, region_name="eu-west-1"),
+    )
     instance = ec2.run_instances(ImageId="ami-12c6146b", MinCount=1, MaxCount=1)["Instances"][0][
         "InstanceId"
     ]
@@ -68,20 +73,20 @@ def test_targets_are_removed_once_the_instance_has_ended(aws, imds):  # noqa: F8
     async def main():
         connection = Aws()
         try:
-            host = Host(connection, instance)
+            host = FakeHost(connection, instance)
             await TargetGroups(connection).register("web", DEFAULT_TARGET, Target("10.0.0.2", 80))
-            await host.left.refresh()
-            before = [what for _, what, _ in group.events]
+            await host.cleaner.refresh()
+            events_before_stop = [event for _, event, _ in group.events]
             ec2.stop_instances(InstanceIds=[instance])
-            await host.left.refresh()
-            await host.left.refresh()
-            return before, host.lines
+            await host.cleaner.refresh()
+            await host.cleaner.refresh()
+            return events_before_stop, host.journal_lines
         finally:
             await connection.close()
 
-    before, lines = asyncio.run(main())
-    assert "deregistered" not in before
-    assert [what for _, what, _ in group.events].count("deregistered") == 1
+    events_before_stop, lines = asyncio.run(main())
+    assert "deregistered" not in events_before_stop
+    assert [event for _, event, _ in group.events].count("deregistered") == 1
     assert lines == [
         (
             "deregistered 10.0.0.2:80 in target group web: its host crashed, and instance "

@@ -1,4 +1,4 @@
-"""Two supervisors whose services are in one target group."""
+"""Test of shared health polling by two supervisors whose services are in one target group."""
 
 from contextlib import ExitStack
 
@@ -15,17 +15,18 @@ from tests.support.supervisor.real_supervisor import lay_package, supervised
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
-def answer(host):
+def get_health(host):
+    """Return whether the host's target is healthy, and the reason."""
     (row,) = host.row("web")["load_balancers"]
     return row.get("ok"), row.get("because", "")
 
 
-def test_a_target_that_becomes_unhealthy_is_seen_soon(tmp_path, aws, monkeypatch):  # noqa: F811
-    """One host looks for both. The other one would look at its own target only after minutes."""
+def test_unhealthy_target_is_detected_quickly(tmp_path, aws, monkeypatch):  # noqa: F811
+    """One host polls for both; on its own, the other host would only notice after minutes."""
     monkeypatch.setattr(target_health, "GROUP_POLL_S", 3.0)
     create_group(aws)
-    sick, port = set(), free_port()
-    TargetGroups(aws, healthy=lambda place: place not in sick)
+    unhealthy, port = set(), free_port()
+    TargetGroups(aws, healthy=lambda endpoint: endpoint not in unhealthy)
     with ExitStack() as stack:
         hosts = {}
         for number in range(2):
@@ -33,7 +34,7 @@ def test_a_target_that_becomes_unhealthy_is_seen_soon(tmp_path, aws, monkeypatch
             imds.be(f"i-{number}")
             stack.enter_context(serving(imds.server))
             lay_package(root, "t/web/1/20260101000000")
-            where = (
+            gossip_options = (
                 [f"--listen-gossip=127.0.0.1:{free_port()}", f"--peer=127.0.0.1:{port}"]
                 if number
                 else [f"--listen-gossip=127.0.0.1:{port}"]
@@ -43,15 +44,19 @@ def test_a_target_that_becomes_unhealthy_is_seen_soon(tmp_path, aws, monkeypatch
                 "AWS_EC2_METADATA_DISABLED": "false",
             }
             host = stack.enter_context(
-                supervised(root, *where, "--no-mdns", "--http-disable", "--network=local", env=env)
+                supervised(
+                    root, *gossip_options, "--no-mdns", "--http-disable", "--network=local", env=env
+                )
             )
             host.load("t/web", load_balancers=["aws-target-group:web"])
             hosts[host.ask("sup status")["member_id"]] = host, (f"i-{number}", 80)
-        (first, _), (second, place) = (hosts[each] for each in sorted(hosts))
-        first.until("both are healthy", lambda: answer(first)[0] and answer(second)[0])
-        sick.add(place)
-        second.until("it is seen", lambda: answer(second)[0] is False)
-        assert answer(second)[1].startswith(f"{place[0]}:80 in target group web is unhealthy")
-        assert answer(first)[0]
-        sick.clear()
-        second.until("it is healthy again", lambda: answer(second)[0])
+        (first, _), (second, endpoint) = (hosts[member_id] for member_id in sorted(hosts))
+        first.until("both are healthy", lambda: get_health(first)[0] and get_health(second)[0])
+        unhealthy.add(endpoint)
+        second.until("the target is reported as unhealthy", lambda: get_health(second)[0] is False)
+        assert get_health(second)[1].startswith(
+            f"{endpoint[0]}:80 in target group web is unhealthy"
+        )
+        assert get_health(first)[0]
+        unhealthy.clear()
+        second.until("the target is healthy again", lambda: get_health(second)[0])

@@ -1,1 +1,1 @@
-"""Certificates of web servers."""
+"""Tests for TLS certificate management."""

@@ -1,4 +1,8 @@
-"""Which accounts a host trusts."""
+"""Test of which replicated ACME account secrets a host trusts.
+
+Any ring member can overwrite the secret. A replacement must therefore prove that its author could
+read the previous one, by keeping its `seed` or listing its digest in `before`.
+"""
 
 from __future__ import annotations
 
@@ -24,36 +28,36 @@ def host(tmp_path: Any) -> Iterator[Simulated]:
         yield host
 
 
-def test_hosts_trust_what_readers_of_the_last_account_have_made(host: Simulated) -> None:
-    here = host._host.result()
+def test_account_is_trusted_only_if_its_author_could_read_the_previous_one(host: Simulated) -> None:
+    supervisor = host._host.result()
 
     def store(**fields: Any) -> None:
         secret = sealed.seal(
-            GROUP, ACCOUNT_SECRET, json.dumps(fields), [here.ring.identity.key.public_key]
+            GROUP, ACCOUNT_SECRET, json.dumps(fields), [supervisor.ring.identity.key.public_key]
         )
         host._run(
-            here.ring.put(
+            supervisor.ring.put(
                 sealed.record_key(GROUP, ACCOUNT_SECRET), secret.encode_body(), expect=None
             )
         )
 
-    def trusted() -> Any:
-        found = account.load_trusted_account(here, GROUP)
-        return found and found.fields
+    def load_trusted_fields() -> Any:
+        trusted_account = account.load_trusted_account(supervisor, GROUP)
+        return trusted_account and trusted_account.fields
 
-    assert trusted() is None
+    assert load_trusted_fields() is None
     store(seed="planted before the first one")
-    assert trusted() == {}
-    (planted,) = account._read_known_digests(here, GROUP)
-    store(seed="one", before=[planted])
-    assert trusted() == {}
+    assert load_trusted_fields() == {}
+    (planted_digest,) = account._read_known_digests(supervisor, GROUP)
+    store(seed="one", before=[planted_digest])
+    assert load_trusted_fields() == {}
     store(seed="one", key="of one host")
-    assert trusted() == {"key": "of one host"}
+    assert load_trusted_fields() == {"key": "of one host"}
     store(seed="one", key="of another host at the same time")
-    assert trusted() == {"key": "of another host at the same time"}
-    for fields in ({"seed": "two"}, {"seed": "two", "before": [planted]}, {"key": "x"}, {}):
+    assert load_trusted_fields() == {"key": "of another host at the same time"}
+    for fields in ({"seed": "two"}, {"seed": "two", "before": [planted_digest]}, {"key": "x"}, {}):
         store(**fields)
         with pytest.raises(DeniedError):
-            trusted()
-    store(seed="three", before=["0" * 32, *account._read_known_digests(here, GROUP)])
-    assert trusted() == {}, "this host was down when there was a second one"
+            load_trusted_fields()
+    store(seed="three", before=["0" * 32, *account._read_known_digests(supervisor, GROUP)])
+    assert load_trusted_fields() == {}, "a host that missed one account should trust the next"

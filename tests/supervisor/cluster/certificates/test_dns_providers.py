@@ -1,5 +1,6 @@
-"""Answers to checks by DNS. Name server, resolver and Cloudflare are on loopback; Route 53 is among
-the tests of AWS.
+"""Tests for the providers that publish ACME DNS-01 challenge records.
+
+The DNS server and Cloudflare are fakes on loopback. The AWS tests cover Route 53.
 """
 
 from __future__ import annotations
@@ -32,10 +33,10 @@ from supervisor.model import settings
 from tests.support.certificates.fake_cloudflare import (
     TOKEN,
     FakeCloudflare,
+    build_error,
     fake_cloudflare,
-    refusal,
 )
-from tests.support.certificates.name_server import KEY_FILE, NameServer, only_name_server
+from tests.support.certificates.name_server import KEY_FILE, NameServer, isolated_dns
 from tests.support.ports import free_port
 
 NAME = "_acme-challenge.www.example.com"
@@ -44,8 +45,8 @@ CLOUDFLARE = {"provider": "cloudflare", "token": TOKEN}
 
 @pytest.fixture(autouse=True)
 def dns() -> Iterator[tuple[NameServer, str]]:
-    with only_name_server() as found:
-        yield found
+    with isolated_dns() as fake:
+        yield fake
 
 
 @pytest.fixture
@@ -55,32 +56,36 @@ def server(dns: tuple[NameServer, str]) -> NameServer:
 
 @pytest.fixture
 def api(server: NameServer) -> Iterator[FakeCloudflare]:
-    with fake_cloudflare(server.put) as found:
-        yield found
+    with fake_cloudflare(server.put) as fake:
+        yield fake
 
 
-def record(
-    stored: Mapping[str, Any],
+def publish_challenge(
+    provider_settings: Mapping[str, Any],
     name: str = NAME,
     *,
     allowed: tuple[str, ...] = (),
     warn: Any = pytest.fail,
 ) -> Any:
     environ = {"PATH": "/usr/bin:/bin", "STEAD_TOKEN": "of the supervisor"}
-    return challenge_record(open_provider(stored, environ, allowed), name, "answer", warn)
+    return challenge_record(
+        open_provider(provider_settings, environ, allowed), name, "answer", warn
+    )
 
 
-def error_of(stored: Mapping[str, Any], name: str = NAME, **more: Any) -> SteadError:
-    with pytest.raises(SteadError) as refused, record(stored, name, **more):
-        pytest.fail("the authority would look now")
-    return refused.value
+def capture_error(
+    provider_settings: Mapping[str, Any], name: str = NAME, **options: Any
+) -> SteadError:
+    with pytest.raises(SteadError) as caught, publish_challenge(provider_settings, name, **options):
+        pytest.fail("publishing the record should have failed")
+    return caught.value
 
 
-# --- what an operator types
+# --- provider settings
 
 
 @pytest.mark.parametrize("text", ["", "secret", 'key "a" { algorithm md5; secret "x"; };'])
-def test_a_file_that_is_no_key_is_refused(text: str) -> None:
+def test_invalid_key_file_or_server_address_is_rejected(text: str) -> None:
     with pytest.raises(FormatError):
         read_key_file(text, "ns.example.com")
     for address in ("ns:x", "ns:0", ""):
@@ -99,14 +104,16 @@ def test_a_file_that_is_no_key_is_refused(text: str) -> None:
         ("cloudflare", f"a = {TOKEN}"),
     ],
 )
-def test_a_malformed_provider_is_refused_without_its_token(provider: str, key: str) -> None:
-    with pytest.raises((FormatError, UsageError)) as refused:
+def test_malformed_provider_is_rejected_without_revealing_the_token(
+    provider: str, key: str
+) -> None:
+    with pytest.raises((FormatError, UsageError)) as caught:
         build_settings(provider, key)
-    assert TOKEN not in with_next(refused.value)
+    assert TOKEN not in with_next(caught.value)
 
 
 @pytest.mark.parametrize(
-    "stored",
+    "provider_settings",
     [
         {"provider": "of a later version"},
         {"provider": "cloudflare"},
@@ -114,19 +121,19 @@ def test_a_malformed_provider_is_refused_without_its_token(provider: str, key: s
         {"provider": []},
     ],
 )
-def test_settings_that_cannot_be_read_are_an_error(stored: Mapping[str, Any]) -> None:
+def test_settings_that_cannot_be_read_are_an_error(provider_settings: Mapping[str, Any]) -> None:
     with pytest.raises(FormatError):
-        open_provider(stored, {}, ())
+        open_provider(provider_settings, {}, ())
 
 
 # --- visibility
 
 
-def test_the_record_is_visible_before_the_authority_looks(dns: tuple[NameServer, str]) -> None:
-    """With settings as they were stored when RFC 2136 was the only provider."""
+def test_publishing_waits_until_the_record_is_visible(dns: tuple[NameServer, str]) -> None:
+    """The settings use the legacy format from when RFC 2136 was the only provider."""
     server, address = dns
     server.late = 5
-    with record(read_key_file(KEY_FILE, address)):
+    with publish_challenge(read_key_file(KEY_FILE, address)):
         assert (server.late, server.texts) == (0, {f"{NAME}.": "answer"})
     assert server.texts == {}
 
@@ -137,7 +144,7 @@ def test_a_record_that_stays_invisible_is_an_error_and_is_deleted(
     server, address = dns
     monkeypatch.setattr(visibility, "PROPAGATION_TIMEOUT_S", 0.0)
     server.late = 100
-    error = error_of(read_key_file(KEY_FILE, address))
+    error = capture_error(read_key_file(KEY_FILE, address))
     assert ("is still missing on 127.0.0.1" in error.cause, error.next) == (
         True,
         f"dig TXT {NAME} @127.0.0.1",
@@ -145,7 +152,7 @@ def test_a_record_that_stays_invisible_is_an_error_and_is_deleted(
     assert server.texts == {}
 
 
-def test_a_server_that_this_host_cannot_reach_only_delays_the_authority(
+def test_unreachable_name_server_only_delays_validation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(visibility, "PROPAGATION_TIMEOUT_S", 0.0)
@@ -158,10 +165,10 @@ def test_a_server_that_this_host_cannot_reach_only_delays_the_authority(
 def test_a_name_server_refuses_another_zone_and_a_wrong_key(dns: tuple[NameServer, str]) -> None:
     server, address = dns
     assert "has no zone for _acme-challenge.example.org" in str(
-        error_of(build_settings(address, KEY_FILE), "_acme-challenge.example.org")
+        capture_error(build_settings(address, KEY_FILE), "_acme-challenge.example.org")
     )
     assert "did not accept" in str(
-        error_of(build_settings(address, KEY_FILE.replace("c2Vj", "d2Vj")))
+        capture_error(build_settings(address, KEY_FILE.replace("c2Vj", "d2Vj")))
     )
     assert server.texts == {}
 
@@ -170,48 +177,52 @@ def test_a_name_server_refuses_another_zone_and_a_wrong_key(dns: tuple[NameServe
 
 
 def test_cloudflare_keeps_other_values_of_the_name(api: FakeCloudflare, server: NameServer) -> None:
-    others = api.records["f" * 32] = {"type": "TXT", "name": NAME, "content": '"of another order"'}
+    other_record = api.records["f" * 32] = {
+        "type": "TXT",
+        "name": NAME,
+        "content": '"of another order"',
+    }
     server.late = 2
-    with record(build_settings("cloudflare", f"{TOKEN}\n")):
-        assert (server.late, [each["content"] for each in api.records.values()]) == (
+    with publish_challenge(build_settings("cloudflare", f"{TOKEN}\n")):
+        assert (server.late, [entry["content"] for entry in api.records.values()]) == (
             0,
             ['"of another order"', '"answer"'],
         )
-    assert list(api.records.values()) == [others]
+    assert list(api.records.values()) == [other_record]
 
 
 def test_cloudflare_takes_over_the_record_of_an_order_that_was_killed(api: FakeCloudflare) -> None:
     asyncio.run(open_provider(CLOUDFLARE, {}, ()).add(NAME, "answer"))
-    with record(CLOUDFLARE):
+    with publish_challenge(CLOUDFLARE):
         assert len(api.records) == 1
     assert api.records == {}
 
 
-def test_errors_of_cloudflare_say_what_to_do(api: FakeCloudflare) -> None:
-    wrong = error_of({**CLOUDFLARE, "token": "w" * 40})
-    assert (type(wrong), "Invalid access token" in wrong.cause, "Zone:DNS:Edit" in wrong.next) == (
+def test_cloudflare_errors_are_classified(api: FakeCloudflare) -> None:
+    error = capture_error({**CLOUDFLARE, "token": "w" * 40})
+    assert (type(error), "Invalid access token" in error.cause, "Zone:DNS:Edit" in error.next) == (
         DeniedError,
         True,
         True,
     )
-    assert "w" * 40 not in with_next(wrong)
-    assert type(error_of(CLOUDFLARE, "_acme-challenge.example.org")) is NotFoundError
-    for answer in (refusal(429, 971, "Please wait"), (502, b"<html>"), (200, [])):
-        api.answers["POST"] = answer
-        assert type(error_of(CLOUDFLARE)) is UnavailableError
+    assert "w" * 40 not in with_next(error)
+    assert type(capture_error(CLOUDFLARE, "_acme-challenge.example.org")) is NotFoundError
+    for response in (build_error(429, 971, "Please wait"), (502, b"<html>"), (200, [])):
+        api.answers["POST"] = response
+        assert type(capture_error(CLOUDFLARE)) is UnavailableError
 
 
 def test_a_record_that_cannot_be_deleted_is_a_warning(api: FakeCloudflare) -> None:
     warnings: list[str] = []
-    with record(CLOUDFLARE, warn=warnings.append):
-        api.answers["DELETE"] = refusal(500, 1000, "Internal error")
-    assert [f"{NAME} was not deleted" in each for each in warnings] == [True]
+    with publish_challenge(CLOUDFLARE, warn=warnings.append):
+        api.answers["DELETE"] = build_error(500, 1000, "Internal error")
+    assert [f"{NAME} was not deleted" in warning for warning in warnings] == [True]
 
 
-# --- a program
+# --- external programs
 
 
-def program(folder: Path, text: str = "") -> dict[str, Any]:
+def write_dns_program(folder: Path, text: str = "") -> dict[str, Any]:
     path = folder / "dns"
     path.write_text(f'#!/bin/sh\necho "$* ${{STEAD_TOKEN-}}" >> {folder}/calls\n{text}\n')
     path.chmod(0o755)
@@ -219,14 +230,17 @@ def program(folder: Path, text: str = "") -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("delegated", [False, True])
-def test_a_program_is_called_as_lego_calls_it(
+def test_program_is_called_with_lego_compatible_arguments(
     tmp_path: Path, server: NameServer, *, delegated: bool
 ) -> None:
-    """It gets none of the supervisor's secrets. A CNAME can lead to the zone that it changes."""
-    stored, server.late = program(tmp_path), 3
+    """The program does not inherit the supervisor's secrets.
+
+    A CNAME may delegate the challenge to another zone.
+    """
+    provider_settings, server.late = write_dns_program(tmp_path), 3
     server.aliases = {f"{NAME}.": "acme.example.com."} if delegated else {}
     server.put("acme.example.com." if delegated else f"{NAME}.", "answer")
-    with record(stored, allowed=(stored["program"],)):
+    with publish_challenge(provider_settings, allowed=(provider_settings["program"],)):
         assert server.late == 0
     assert (tmp_path / "calls").read_text().splitlines() == [
         f"present {NAME}. answer ",
@@ -237,33 +251,38 @@ def test_a_program_is_called_as_lego_calls_it(
 def test_a_program_runs_only_if_the_host_allows_it_and_no_other_user_can_change_it(
     tmp_path: Path,
 ) -> None:
-    stored = program(tmp_path)
-    path = stored["program"]
+    provider_settings = write_dns_program(tmp_path)
+    path = provider_settings["program"]
     assert (
         f"stead sup run --allow-dns-program {path}"
-        in error_of(stored, allowed=(str(tmp_path),)).next
+        in capture_error(provider_settings, allowed=(str(tmp_path),)).next
     )
     for writable in (Path(path), tmp_path):
         writable.chmod(0o777)
-        assert "is writable by another user" in error_of(stored, allowed=(path,)).cause
+        assert (
+            "is writable by another user" in capture_error(provider_settings, allowed=(path,)).cause
+        )
         writable.chmod(0o755)
     Path(path).unlink()
-    assert "does not exist on this host" in error_of(stored, allowed=(path,)).cause
+    assert "does not exist on this host" in capture_error(provider_settings, allowed=(path,)).cause
     assert not (tmp_path / "calls").exists()
 
 
-def test_what_a_program_prints_stays_out_of_the_ring(tmp_path: Path) -> None:
-    stored = program(tmp_path, "echo its-password; echo its-password >&2; exit 3")
-    told = with_next(error_of(stored, allowed=(stored["program"],)))
+def test_program_output_is_omitted_from_errors(tmp_path: Path) -> None:
+    """Errors are replicated to other hosts, and the output may contain secrets."""
+    provider_settings = write_dns_program(
+        tmp_path, "echo its-password; echo its-password >&2; exit 3"
+    )
+    message = with_next(capture_error(provider_settings, allowed=(provider_settings["program"],)))
     assert (
-        "exited with code 3" in told,
-        f"{stored['program']} present {NAME}. test" in told,
-        "its-password" in told,
+        "exited with code 3" in message,
+        f"{provider_settings['program']} present {NAME}. test" in message,
+        "its-password" in message,
     ) == (True, True, False)
 
 
 def test_allowed_programs_are_absolute_paths_and_reach_the_supervisor(tmp_path: Path) -> None:
-    made = settings.Settings(root=Root(tmp_path), dns_programs=("/usr/local/bin/dns",))
-    assert settings.parse(made.to_arguments()).dns_programs == made.dns_programs
+    original = settings.Settings(root=Root(tmp_path), dns_programs=("/usr/local/bin/dns",))
+    assert settings.parse(original.to_arguments()).dns_programs == original.dns_programs
     with pytest.raises(UsageError):
         settings.Settings(root=Root(tmp_path), dns_programs=("dns",))

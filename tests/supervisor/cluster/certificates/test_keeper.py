@@ -1,5 +1,7 @@
-"""Certificates of a simulated host: what an operator types, and what the web server finds among its
-data. The authority is simulated.
+"""Tests for `stead certificate` and the `CertificateKeeper` that orders and installs certificates.
+
+The supervisor and the certificate authority (CA) are simulated. `authority.data` is the web
+service's data directory, where the certificate files are written.
 """
 
 from __future__ import annotations
@@ -50,12 +52,12 @@ def host(root: Root, authority: Authority) -> Iterator[Simulated]:
         yield host
 
 
-def test_a_certificate_arrives_among_the_data_of_the_web_server(
+def test_certificate_is_written_to_the_service_data_directory(
     host: Simulated, authority: Authority
 ) -> None:
-    told = typed(host, "add", "web", NAME, code=5)
-    assert "is not configured, so no host can request" in told
-    assert "stead certificate authority web.default letsencrypt --agree-tos" in told
+    output = typed(host, "add", "web", NAME, code=5)
+    assert "is not configured, so no host can request" in output
+    assert "stead certificate authority web.default letsencrypt --agree-tos" in output
     assert authority.orders == []
     assert "requires you to accept" in typed(host, "authority", "web", "letsencrypt", code=2)
     typed(
@@ -67,30 +69,34 @@ def test_a_certificate_arrives_among_the_data_of_the_web_server(
         "--email",
         "ops@example.com",
     )
-    told = typed(host, "add", "web", NAME)
-    assert "renews automatically" in told
-    assert authority.found == "answer"
+    output = typed(host, "add", "web", NAME)
+    assert "renews automatically" in output
+    assert authority.served_challenge == "answer"
     host.until(
-        "the files are there", (authority.data / "certificates" / NAME / "fullchain.pem").exists
+        "the certificate files exist",
+        (authority.data / "certificates" / NAME / "fullchain.pem").exists,
     )
     for file, text in (("fullchain.pem", "chain 1"), ("privkey.pem", "private")):
         path = authority.data / "certificates" / NAME / file
         assert (path.read_text(), path.stat().st_mode & 0o777) == (text, 0o600)
-    host.until("it is reconfigured", lambda: "hup first" in (authority.data / "notes").read_text())
     host.until(
-        "the answer is deleted", lambda: not (authority.data / "challenges" / TOKEN).exists()
+        "the service is reconfigured", lambda: "hup first" in (authority.data / "notes").read_text()
+    )
+    host.until(
+        "the challenge response is deleted",
+        lambda: not (authority.data / "challenges" / TOKEN).exists(),
     )
     assert [order["account"] for order in authority.orders] == [{}]
     assert "private" not in host.log()
 
 
 @pytest.fixture
-def with_authority(host: Simulated) -> Simulated:
+def host_with_ca(host: Simulated) -> Simulated:
     typed(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
     return host
 
 
-LIMITED = {
+RATE_LIMIT_ERROR = {
     "type": "rateLimited",
     "detail": "too many certificates",
     "step": "order",
@@ -99,22 +105,22 @@ LIMITED = {
 }
 
 
-def test_an_error_says_what_to_do_and_when_the_next_attempt_is(
-    with_authority: Simulated, authority: Authority
+def test_error_reports_the_fix_and_the_next_attempt(
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
-    host = with_authority
+    host = host_with_ca
     authority.errors = [WRONG]
-    told = typed(host, "add", "web", NAME, code=7)
-    assert f"{NAME} does not resolve in DNS: NXDOMAIN; next attempt after " in told
+    output = typed(host, "add", "web", NAME, code=7)
+    assert f"{NAME} does not resolve in DNS: NXDOMAIN; next attempt after " in output
     assert (
         f"next: point {NAME} to the hosts of web.default, then stead certificate renew web.default "
-        f"{NAME}" in told
+        f"{NAME}" in output
     )
     assert f"{NAME} does not resolve in DNS" in typed(host, "list")
-    ((name, what, _),) = doctor_probes.find_certificate_problems(
+    ((name, description, _),) = doctor_probes.find_certificate_problems(
         ListCertificates.read_reply(host.ask("certificate list"))
     )
-    assert (name, what) == (
+    assert (name, description) == (
         NAME,
         (
             f"has not been issued, and the last request failed: {NAME} does not resolve in DNS: "
@@ -125,11 +131,11 @@ def test_an_error_says_what_to_do_and_when_the_next_attempt_is(
     assert len(authority.orders) == 2
 
 
-def test_the_authority_is_not_asked_before_the_time_that_it_names(
-    with_authority: Simulated, authority: Authority
+def test_no_order_is_placed_before_retry_after(
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
-    host = with_authority
-    authority.errors = [LIMITED]
+    host = host_with_ca
+    authority.errors = [RATE_LIMIT_ERROR]
     assert "the CA's rate limit was reached: too many certificates" in typed(
         host, "add", "web", NAME, code=7
     )
@@ -139,55 +145,55 @@ def test_the_authority_is_not_asked_before_the_time_that_it_names(
 
 
 def test_nothing_is_repeated_after_a_restart_of_the_supervisor(
-    with_authority: Simulated, authority: Authority
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
-    host = with_authority
+    host = host_with_ca
     typed(host, "add", "web", NAME)
     notes = authority.data / "notes"
-    host.until("it is reconfigured", lambda: "hup" in notes.read_text())
+    host.until("the service is reconfigured", lambda: "hup" in notes.read_text())
     host.kill_supervisor()
     host.wait(60)
     assert len(authority.orders) == 1
     assert notes.read_text().count("hup") == 1
 
 
-def test_the_next_supervisor_asks_again_when_one_is_killed_while_it_asks(
-    with_authority: Simulated, authority: Authority
+def test_order_interrupted_by_a_supervisor_crash_is_retried(
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
-    host, authority.hangs = with_authority, True
+    host, authority.hangs = host_with_ca, True
     typed(host, "add", "web", NAME, "--wait", "10")
     assert len(authority.orders) == 1
     with host.without_supervisor():
         authority.hangs = False
     host.until(
-        "it has a certificate", (authority.data / "certificates" / NAME / "privkey.pem").exists
+        "the certificate is issued", (authority.data / "certificates" / NAME / "privkey.pem").exists
     )
     assert len(authority.orders) == 2
 
 
 @pytest.mark.parametrize("error", [ConnectionResetError("Connection lost"), KeyError("planted")])
-def test_after_an_unexpected_error_the_authority_is_not_asked_at_once(
-    with_authority: Simulated,
+def test_unexpected_error_is_retried_with_backoff(
+    host_with_ca: Simulated,
     authority: Authority,
     monkeypatch: pytest.MonkeyPatch,
     error: Exception,
 ) -> None:
-    async def ended() -> None:
+    async def raise_error() -> None:
         raise error
 
-    monkeypatch.setattr(authority, "confirm_challenges", ended)
+    monkeypatch.setattr(authority, "confirm_challenges", raise_error)
     assert "this host cannot request a certificate" in typed(
-        with_authority, "add", "web", NAME, code=7
+        host_with_ca, "add", "web", NAME, code=7
     )
-    with_authority.wait(600)
+    host_with_ca.wait(600)
     assert 2 <= len(authority.orders) <= 6
 
 
 @pytest.mark.slow
-def test_supervisors_that_end_while_they_ask_do_so_later_each_time(
-    with_authority: Simulated, authority: Authority
+def test_repeated_crashes_during_an_order_back_off(
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
-    host, authority.hangs = with_authority, True
+    host, authority.hangs = host_with_ca, True
     typed(host, "add", "web", NAME, "--wait", "10")
     for _ in range(10):
         host.kill_supervisor()
@@ -195,37 +201,41 @@ def test_supervisors_that_end_while_they_ask_do_so_later_each_time(
     assert 2 <= len(authority.orders) <= 4
 
 
-def test_a_disk_that_refuses_certificates_is_reported(
-    with_authority: Simulated, authority: Authority
+def test_unwritable_certificate_directory_causes_no_internal_error(
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
     (authority.data / "certificates").write_text("a file is in the way")
-    typed(with_authority, "add", "web", NAME, "--wait", "60")
-    with_authority.wait(10)
-    assert "internal error" not in with_authority.log()
+    typed(host_with_ca, "add", "web", NAME, "--wait", "60")
+    host_with_ca.wait(10)
+    assert "internal error" not in host_with_ca.log()
 
 
 def test_removed_certificates_are_deleted_with_their_keys(
-    with_authority: Simulated, authority: Authority
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
-    host, folder = with_authority, authority.data / "certificates"
+    host, directory = host_with_ca, authority.data / "certificates"
     typed(host, "add", "web", NAME, "other.example.com")
-    host.until("both are there", lambda: len(list(folder.glob("*/privkey.pem"))) == 2)
+    host.until(
+        "both certificates are installed", lambda: len(list(directory.glob("*/privkey.pem"))) == 2
+    )
     typed(host, "remove", "web", NAME)
     host.until(
-        "one is deleted",
-        lambda: [each.parent.name for each in folder.glob("*/*.pem")] == ["other.example.com"] * 2,
+        "the first certificate is deleted",
+        lambda: (
+            [path.parent.name for path in directory.glob("*/*.pem")] == ["other.example.com"] * 2
+        ),
     )
     typed(host, "remove", "web", "other.example.com")
-    host.until("the last one is deleted", lambda: not list(folder.glob("*/*.pem")))
+    host.until("the last certificate is deleted", lambda: not list(directory.glob("*/*.pem")))
     assert "no group has certificates" in typed(host, "list")
     assert "does not exist in web.default" in typed(host, "renew", "web", NAME, code=5)
 
 
-def test_no_other_member_becomes_a_reader_of_the_next_key(
-    with_authority: Simulated, authority: Authority
+def test_forged_account_does_not_grant_access_to_the_next_private_key(
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
-    """Any member can store an account for any readers: that needs public keys only."""
-    host, stranger = with_authority, MemberKey(b"s" * 32)
+    """Any member can overwrite the account secret, because encrypting it needs only public keys."""
+    host, stranger = host_with_ca, MemberKey(b"s" * 32)
     typed(host, "add", "web", NAME)
     ring, group = host._host.result().ring, "web.default"
     planted = sealed.seal(
@@ -234,17 +244,17 @@ def test_no_other_member_becomes_a_reader_of_the_next_key(
     host._run(
         ring.put(sealed.record_key(group, ACCOUNT_SECRET), planted.encode_body(), expect=None)
     )
-    told = typed(host, "renew", "web", NAME, "--wait", "20")
-    assert "was replaced by a host that could not read the previous account" in told
+    output = typed(host, "renew", "web", NAME, "--wait", "20")
+    assert "was replaced by a host that could not read the previous account" in output
     assert "stead certificate authority web.default ADDRESS --for HOST,HOST" in host.log()
     assert len(authority.orders) == 1
     assert "was replaced by a host" in typed(
         host, "authority", "web", "https://ca.example.com/dir", "--agree-tos", code=8
     )
-    me = ring.identity.key.id.hex()
-    typed(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos", "--for", me)
+    member_id = ring.identity.key.id.hex()
+    typed(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos", "--for", member_id)
     host.until(
-        "it is renewed",
+        "the certificate is renewed",
         lambda: len(authority.orders) == 2 and "renews automatically" in typed(host, "list"),
     )
     stored = sealed.get_stored_secret(ring.records, group, f"certificate.{NAME}")
@@ -253,36 +263,36 @@ def test_no_other_member_becomes_a_reader_of_the_next_key(
 
 
 def test_a_host_that_was_down_deletes_the_last_certificate_too(
-    with_authority: Simulated, authority: Authority
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
-    host, key = with_authority, authority.data / "certificates" / NAME / "privkey.pem"
+    host, key = host_with_ca, authority.data / "certificates" / NAME / "privkey.pem"
     typed(host, "add", "web", NAME)
-    host.until("it is there", key.exists)
+    host.until("the certificate is installed", key.exists)
     typed(host, "remove", "web", NAME)
     host.kill_supervisor()
-    host.until("it is deleted", lambda: not key.exists())
+    host.until("the key is deleted", lambda: not key.exists())
 
 
-def test_another_authority_is_asked_at_a_command_that_is_named(
-    with_authority: Simulated, authority: Authority
+def test_changing_the_ca_suggests_the_renew_command(
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
-    host = with_authority
+    host = host_with_ca
     typed(host, "add", "web", NAME)
-    told = typed(host, "authority", "web", "letsencrypt", "--agree-tos")
-    assert f"stead certificate renew web.default {NAME}" in told
+    output = typed(host, "authority", "web", "letsencrypt", "--agree-tos")
+    assert f"stead certificate renew web.default {NAME}" in output
     assert "stead certificate renew" not in typed(
         host, "authority", "web", "letsencrypt", "--agree-tos"
     )
 
 
 def test_the_authority_changes_only_after_it_has_issued_every_certificate(
-    with_authority: Simulated, authority: Authority, monkeypatch: pytest.MonkeyPatch
+    host_with_ca: Simulated, authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    host, other, new = with_authority, "other.example.com", "https://new.example.com/dir"
+    host, other, new = host_with_ca, "other.example.com", "https://new.example.com/dir"
     monkeypatch.setattr(replacement, "begin_order", authority.begin)
     change = ("authority", "web", new, "--agree-tos", f"--renew={NAME}", f"--renew={other}")
 
-    def state() -> tuple[Any, ...]:
+    def capture_state() -> tuple[Any, ...]:
         host.wait(10)
         chains = sorted(
             path.read_text() for path in authority.data.glob("certificates/*/fullchain.pem")
@@ -295,15 +305,15 @@ def test_the_authority_changes_only_after_it_has_issued_every_certificate(
         )
 
     typed(host, "add", "web", NAME, other)
-    before = state()
+    before = capture_state()
     authority.errors = [None, WRONG]
     assert "NXDOMAIN; the previous CA and its certificates remain in use" in typed(
         host, *change, code=7
     )
-    assert state() == before
+    assert capture_state() == before
 
     assert "stead certificate renew" not in typed(host, *change)
-    chains, listing, _ = state()
+    chains, listing, _ = capture_state()
     assert chains == ["chain 5", "chain 6"]
     assert {listing["authority"]["directory"], *(row["authority"] for row in listing["rows"])} == {
         new
@@ -318,26 +328,26 @@ def test_the_authority_changes_only_after_it_has_issued_every_certificate(
 
 
 def test_a_certificate_is_renewed_early_when_the_authority_suggests_it(
-    with_authority: Simulated, authority: Authority, monkeypatch: pytest.MonkeyPatch
+    host_with_ca: Simulated, authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(renewal_info, "POLL_S", 30.0)
     monkeypatch.setattr(renewal_info, "POLL_MIN_S", 30.0)
-    host, authority.renew_at = with_authority, clock.wall() + DAY
+    host, authority.renew_at = host_with_ca, clock.wall() + DAY
     typed(host, "add", "web", NAME)
     host.wait(50)
     assert (authority.polls, len(authority.orders)) == (["chain 1"], 1)
     authority.renew_at = clock.wall() - 3600
     host.until(
-        "it is renewed",
+        "the certificate is renewed",
         lambda: (authority.data / "certificates" / NAME / "fullchain.pem").read_text() == "chain 2",
     )
 
 
 @pytest.mark.slow
-def test_a_certificate_that_nobody_renews_does_not_say_that_it_is_renewed(
-    with_authority: Simulated, authority: Authority
+def test_certificate_without_a_ca_is_listed_as_overdue_and_then_expired(
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
-    host, authority.term_s = with_authority, 600.0
+    host, authority.term_s = host_with_ca, 600.0
     typed(host, "add", "web", NAME)
     typed(host, "authority", "web", "none")
     host.wait(540)
@@ -346,25 +356,25 @@ def test_a_certificate_that_nobody_renews_does_not_say_that_it_is_renewed(
     assert "has expired: no certificate authority is configured" in typed(host, "list")
 
 
-def test_an_operator_can_give_a_certificate_of_his_own(
+def test_operator_can_upload_a_certificate(
     host: Simulated, authority: Authority, tmp_path: Path
 ) -> None:
     key, other = new_key(), new_key()
     (tmp_path / "key").write_bytes(key)
     (tmp_path / "other").write_bytes(other)
     (tmp_path / "chain").write_bytes(certificate_for("*.example.com", key=key))
-    own = ("--chain", str(tmp_path / "chain"), "--key")
+    upload_options = ("--chain", str(tmp_path / "chain"), "--key")
     assert "does not match the certificate" in typed(
-        host, "add", "web", "*.example.com", *own, str(tmp_path / "other"), code=4
+        host, "add", "web", "*.example.com", *upload_options, str(tmp_path / "other"), code=4
     )
     assert "it covers *.example.com" in typed(
-        host, "add", "web", "www.example.org", *own, str(tmp_path / "key"), code=4
+        host, "add", "web", "www.example.org", *upload_options, str(tmp_path / "key"), code=4
     )
     assert "Test authority" in typed(
-        host, "add", "web", "*.example.com", *own, str(tmp_path / "key")
+        host, "add", "web", "*.example.com", *upload_options, str(tmp_path / "key")
     )
     stored = authority.data / "certificates" / "_.example.com"
-    host.until("it is there", (stored / "privkey.pem").exists)
+    host.until("the certificate is installed", (stored / "privkey.pem").exists)
     assert (stored / "privkey.pem").read_bytes() == key
     typed(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
     assert "was uploaded by an operator" in typed(host, "renew", "web", "*.example.com", code=6)
@@ -372,13 +382,13 @@ def test_an_operator_can_give_a_certificate_of_his_own(
 
 
 @pytest.mark.slow
-def test_a_request_under_way_keeps_the_certificate_that_an_operator_gives(
-    with_authority: Simulated, authority: Authority, tmp_path: Path
+def test_pending_order_does_not_overwrite_an_uploaded_certificate(
+    host_with_ca: Simulated, authority: Authority, tmp_path: Path
 ) -> None:
-    host, key, authority.late_s = with_authority, new_key(), 30.0
+    host, key, authority.late_s = host_with_ca, new_key(), 30.0
     (tmp_path / "key").write_bytes(key)
     (tmp_path / "chain").write_bytes(certificate_for(NAME, key=key))
-    typed(host, "add", "web", NAME, "--wait", "75")  # the authority has been asked to look
+    typed(host, "add", "web", NAME, "--wait", "75")  # By now, validation has been requested.
     typed(
         host, "add", "web", NAME, "--chain", str(tmp_path / "chain"), "--key", str(tmp_path / "key")
     )
@@ -388,46 +398,49 @@ def test_a_request_under_way_keeps_the_certificate_that_an_operator_gives(
     assert "uploaded by an operator" in typed(host, "list")
 
 
-def test_a_group_can_have_an_authority_of_its_own(root: Root, tmp_path: Path) -> None:
-    """The process that issues is the real one."""
+def test_internal_ca_issues_a_valid_certificate(root: Root, tmp_path: Path) -> None:
+    """This test uses the real issuing process instead of the fake CA."""
     with simulated(root, in_ring=True, parts=[CertificateKeeper]) as host:
         host.load("t/web")
         assert "stead certificate root web.default" in typed(host, "authority", "web", "internal")
         assert "is already the internal CA" in typed(host, "authority", "web", "internal", code=6)
         assert "Stead web" in typed(host, "add", "web", "*.shop.internal")
         (tmp_path / "root.pem").write_text(typed(host, "root", "web"))
-        folder = root.path / "svc" / "web" / "data" / "certificates" / "_.shop.internal"
-        host.until("it is there", (folder / "privkey.pem").exists)
+        directory = root.path / "svc" / "web" / "data" / "certificates" / "_.shop.internal"
+        host.until("the certificate is installed", (directory / "privkey.pem").exists)
     server, client = (
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
         ssl.create_default_context(cafile=tmp_path / "root.pem"),
     )
-    client.verify_flags |= ssl.VERIFY_X509_STRICT  # as every client does from Python 3.13 on
-    server.load_cert_chain(folder / "fullchain.pem", folder / "privkey.pem")
-    assert shaken_hands(server, client, "www.shop.internal")
+    client.verify_flags |= ssl.VERIFY_X509_STRICT  # This is the default since Python 3.13.
+    server.load_cert_chain(directory / "fullchain.pem", directory / "privkey.pem")
+    assert perform_handshake(server, client, "www.shop.internal")
     with pytest.raises(ssl.SSLCertVerificationError):
-        shaken_hands(server, client, "www.shop.example")
+        perform_handshake(server, client, "www.shop.example")
 
 
-def shaken_hands(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> bool:
-    """A TLS handshake in memory. SSLCertVerificationError: the client refuses the certificate."""
+def perform_handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> bool:
+    """Perform a TLS handshake in memory and return whether it completed.
+
+    Raise SSLCertVerificationError if the client rejects the certificate.
+    """
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ours, theirs = (
+    client_side, server_side = (
         client.wrap_bio(down, up, server_hostname=name),
         server.wrap_bio(up, down, server_side=True),
     )
     for _ in range(5):
-        for side in (ours, theirs):
+        for side in (client_side, server_side):
             with suppress(ssl.SSLWantReadError):
                 side.do_handshake()
-    return ours.version() == theirs.version() == "TLSv1.3"
+    return client_side.version() == server_side.version() == "TLSv1.3"
 
 
 @pytest.mark.slow
-def test_the_web_server_in_front_gets_certificates_for_the_domains_of_all_services(
+def test_reverse_proxy_gets_certificates_for_the_domains_of_all_services(
     root: Root, authority: Authority
 ) -> None:
-    """As long as a service has the domain, and no operator has removed the certificate."""
+    """This applies while a service uses the domain, unless an operator removed the certificate."""
     lay_package(
         root, "t/web/1.0/20260101000000", files={"service.toml": f"routes = true\n{SERVICE_TOML}"}
     )
@@ -451,7 +464,9 @@ def test_the_web_server_in_front_gets_certificates_for_the_domains_of_all_servic
         host.wait(20)
         assert authority.orders == [], "no operator has chosen an authority"
         typed(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
-        host.until("it is there", lambda: "renews automatically" in typed(host, "list"))
+        host.until(
+            "the certificate is installed", lambda: "renews automatically" in typed(host, "list")
+        )
         host.wait(20)
         assert [order["name"] for order in authority.orders] == ["shop.example.org"]
         assert host.stead("config", "apply", "shop", "--unset", "web").returncode == 0
@@ -469,7 +484,7 @@ def test_the_web_server_in_front_gets_certificates_for_the_domains_of_all_servic
         assert len(authority.orders) == 1
 
 
-def test_a_certificate_can_be_wanted_before_the_web_server_runs(
+def test_certificate_can_be_added_before_the_web_server_runs(
     root: Root, authority: Authority
 ) -> None:
     with simulated(
@@ -480,22 +495,24 @@ def test_a_certificate_can_be_wanted_before_the_web_server_runs(
             host, "add", "web", NAME, "--wait", "5"
         )
         host.load("t/web")
-        host.until("it has a certificate", lambda: "renews automatically" in typed(host, "list"))
+        host.until(
+            "the certificate is issued", lambda: "renews automatically" in typed(host, "list")
+        )
 
 
-def test_no_configuration_secret_replaces_one_of_the_certificates(
-    with_authority: Simulated,
+def test_config_secret_cannot_overwrite_certificate_secrets(
+    host_with_ca: Simulated,
 ) -> None:
-    host = with_authority
+    host = host_with_ca
     typed(host, "add", "web", NAME)
     for key, command in (
         (f"certificate.{NAME}", f"add web.default {NAME} --chain"),
         (ACCOUNT_SECRET, "authority"),
         ("certificate-dns", "dns"),
     ):
-        done = host.stead("config", "apply", "--secret", "web", key, stdin="other text")
-        assert done.returncode == 6, done.stderr
-        assert f"next: stead certificate {command}" in done.stderr
+        result = host.stead("config", "apply", "--secret", "web", key, stdin="other text")
+        assert result.returncode == 6, result.stderr
+        assert f"next: stead certificate {command}" in result.stderr
     assert "renews automatically" in typed(host, "renew", "web", NAME)
     assert (
         host.stead(
@@ -510,11 +527,11 @@ def test_no_configuration_secret_replaces_one_of_the_certificates(
     )
 
 
-def test_a_secret_in_the_place_of_a_certificate_is_reported_and_kept(
-    with_authority: Simulated, authority: Authority
+def test_conflicting_config_secret_is_reported_and_kept(
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
-    """It was there first, or an earlier version has stored it. A configuration may use it."""
-    host, key = with_authority, f"certificate.{NAME}"
+    """The secret may predate the certificate or come from an older version, and may be in use."""
+    host, key = host_with_ca, f"certificate.{NAME}"
     assert host.stead("config", "apply", "--secret", "web", key, stdin="other text").returncode == 0
     forget = f"stead config secret-readers web.default --forget {key}"
     for command in ("add", "renew"):
@@ -523,19 +540,19 @@ def test_a_secret_in_the_place_of_a_certificate_is_reported_and_kept(
         f"cannot be renewed: secret {key} of web.default: contains a value that is not a "
         "certificate" in typed(host, "list")
     )
-    ((_, what, advice),) = doctor_probes.find_certificate_problems(
+    ((_, description, advice),) = doctor_probes.find_certificate_problems(
         ListCertificates.read_reply(host.ask("certificate list"))
     )
-    assert ("contains a value that is not" in what, forget in advice) == (True, True)
+    assert ("contains a value that is not" in description, forget in advice) == (True, True)
     assert authority.orders == []
     assert host.stead(*forget.split()[1:]).returncode == 0
     host.until(
-        "it has a certificate", (authority.data / "certificates" / NAME / "privkey.pem").exists
+        "the certificate is issued", (authority.data / "certificates" / NAME / "privkey.pem").exists
     )
 
 
 @pytest.mark.parametrize(
-    ("words", "settings"),
+    ("args", "settings"),
     [
         (["cloudflare"], {"provider": "cloudflare", "token": "t" * 40}),
         (["aws-route53:Z0123"], {"provider": "aws-route53", "zone": "Z0123"}),
@@ -543,20 +560,20 @@ def test_a_secret_in_the_place_of_a_certificate_is_reported_and_kept(
     ],
 )
 def test_the_dns_provider_reaches_the_order(
-    with_authority: Simulated, authority: Authority, words: list[str], settings: Any
+    host_with_ca: Simulated, authority: Authority, args: list[str], settings: Any
 ) -> None:
-    host = with_authority
+    host = host_with_ca
     assert "stead certificate dns web.default PROVIDER" in typed(
         host, "add", "web", "*.example.com", code=2
     )
-    done = host.stead("certificate", "dns", "web", *words, stdin=f"{'t' * 40}\n")
-    assert done.returncode == 0, done.stderr
-    assert ("--allow-dns-program /usr/local/bin/dns" in done.stdout + done.stderr) is (
+    result = host.stead("certificate", "dns", "web", *args, stdin=f"{'t' * 40}\n")
+    assert result.returncode == 0, result.stderr
+    assert ("--allow-dns-program /usr/local/bin/dns" in result.stdout + result.stderr) is (
         "program" in settings
     )
     typed(host, "add", "web", "*.example.com")
     assert [(order["dns"], order["dns_programs"]) for order in authority.orders] == [(settings, [])]
-    assert "t" * 40 not in done.stdout + done.stderr + host.log()
+    assert "t" * 40 not in result.stdout + result.stderr + host.log()
 
 
 def test_a_host_passes_on_the_dns_programs_that_it_allows(root: Root, authority: Authority) -> None:
@@ -610,10 +627,10 @@ def test_an_account_binding_reaches_the_order_and_stays_with_the_account(
     assert key not in host.log()
 
 
-def test_other_names_wait_until_a_binding_has_opened_the_account(
+def test_other_domains_wait_until_the_binding_has_created_the_account(
     host: Simulated, authority: Authority, tmp_path: Path
 ) -> None:
-    """Two hosts would use it at the same time, each for one name."""
+    """Otherwise two hosts could use the external account binding concurrently."""
     (tmp_path / "eab.key").write_text("c2VjcmV0IG9mIHRoZSB0ZXN0cw")
     typed(
         host,
@@ -628,24 +645,24 @@ def test_other_names_wait_until_a_binding_has_opened_the_account(
     )
     authority.hangs = True
     host.stead("certificate", "add", "web", NAME, "a.example.com", "b.example.com")
-    host.kill_supervisor()  # its claim stays, as that of another host would
+    host.kill_supervisor()  # The claim on the request remains, as if another host held it.
     host.wait(20)
     assert {order["name"] for order in authority.orders} == {"a.example.com"}
 
 
-def test_the_account_is_not_forgotten_while_it_is_needed(with_authority: Simulated) -> None:
+def test_account_secret_cannot_be_deleted_while_in_use(host_with_ca: Simulated) -> None:
     forget = ("config", "secret-readers", "web.default", "--forget", ACCOUNT_SECRET)
     assert (
-        "next: stead certificate authority web.default none" in with_authority.stead(*forget).stderr
+        "next: stead certificate authority web.default none" in host_with_ca.stead(*forget).stderr
     )
-    typed(with_authority, "authority", "web", "none")
-    assert with_authority.stead(*forget).returncode == 0
+    typed(host_with_ca, "authority", "web", "none")
+    assert host_with_ca.stead(*forget).returncode == 0
 
 
-def test_an_incomplete_request_is_not_taken_for_another_with_the_same_name(
-    with_authority: Simulated, authority: Authority
+def test_incomplete_request_is_rejected_instead_of_matching_another_variant(
+    host_with_ca: Simulated, authority: Authority
 ) -> None:
-    host = with_authority
+    host = host_with_ca
     with pytest.raises(FormatError):
         host.ask("certificate authority", group="web", directory="https://other.example.com/dir")
     with pytest.raises(FormatError):

@@ -1,5 +1,6 @@
-"""Two real supervisors, and Pebble as their authority. All names lead to both, as they do with two
-addresses in DNS.
+"""Tests in which two real supervisors share certificates from Pebble, an ACME test CA.
+
+The test domain resolves to both hosts.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ import pytest
 from supervisor.base import clock
 from tests.support import forked
 from tests.support.certificates.pebble import BINDING, Pebble, pebble
-from tests.support.certificates.rate_limiter import RETRY_AFTER_S, limiting_front
+from tests.support.certificates.rate_limiter import RETRY_AFTER_S, rate_limiting_proxy
 from tests.support.ring.pair import two_hosts
 from tests.support.supervisor.real_supervisor import RECONFIGURE, Supervised, lay_package
 
@@ -27,8 +28,8 @@ pytestmark = pytest.mark.network
 NAME = "www.example.com"
 
 
-class Site(SimpleHTTPRequestHandler):
-    """Answers to challenges as the web server of a host does."""
+class ChallengeHandler(SimpleHTTPRequestHandler):
+    """A handler that serves HTTP-01 challenge responses, like a host's web server."""
 
     def translate_path(self, path: str) -> str:
         return str(Path(self.directory) / "challenges" / path.rpartition("/")[2])
@@ -38,8 +39,8 @@ class Site(SimpleHTTPRequestHandler):
 
 @pytest.fixture
 def authority(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Pebble]:
-    with pebble(tmp_path / "pebble", needs_binding=getattr(request, "param", False)) as found:
-        yield found
+    with pebble(tmp_path / "pebble", needs_binding=getattr(request, "param", False)) as server:
+        yield server
 
 
 @pytest.fixture
@@ -53,7 +54,7 @@ def hosts(tmp_path: Path, authority: Pebble) -> Iterator[tuple[Supervised, Super
         servers = []
         for number, host in enumerate(hosts, 1):
             host.load("t/web")
-            handler = partial(Site, directory=str(data(host)))
+            handler = partial(ChallengeHandler, directory=str(get_data_dir(host)))
             servers.append(ThreadingHTTPServer((f"127.0.0.{number}", authority.http_port), handler))
             Thread(target=servers[-1].serve_forever, daemon=True).start()
         authority.point(NAME, "127.0.0.1", "127.0.0.2")
@@ -63,23 +64,23 @@ def hosts(tmp_path: Path, authority: Pebble) -> Iterator[tuple[Supervised, Super
             server.server_close()
 
 
-def data(host: Supervised) -> Path:
+def get_data_dir(host: Supervised) -> Path:
     return host.root.path / "svc" / "web" / "data"
 
 
-def chain(host: Supervised) -> str:
-    path = data(host) / "certificates" / NAME / "fullchain.pem"
+def read_chain(host: Supervised) -> str:
+    path = get_data_dir(host) / "certificates" / NAME / "fullchain.pem"
     return path.read_text() if path.exists() else ""
 
 
-def stead(host: Supervised, *words: str, code: int = 0) -> str:
-    done = forked.stead("certificate", *words, f"--root={host.root.path}")
-    assert done.returncode == code, done.stderr
-    return done.stdout + done.stderr
+def stead(host: Supervised, *args: str, code: int = 0) -> str:
+    result = forked.stead("certificate", *args, f"--root={host.root.path}")
+    assert result.returncode == code, result.stderr
+    return result.stdout + result.stderr
 
 
-def until_told(one: Supervised, two: Supervised) -> None:
-    """Both have the same documents of groups."""
+def wait_for_replication(first: Supervised, second: Supervised) -> None:
+    """Wait until both hosts have the same service group records."""
 
     def documents(host: Supervised) -> list[tuple[str, str]]:
         return sorted(
@@ -87,16 +88,16 @@ def until_told(one: Supervised, two: Supervised) -> None:
             for row in host.ask("ring records", prefix="group/")["rows"]
         )
 
-    two.until("it has what the other host knows", lambda: documents(one) == documents(two))
+    second.until("the records are replicated", lambda: documents(first) == documents(second))
 
 
-def test_both_hosts_get_a_certificate_and_the_last_one_renews_it(
+def test_both_hosts_get_the_certificate_and_the_surviving_host_renews_it(
     hosts: tuple[Supervised, Supervised], authority: Pebble
 ) -> None:
-    one, two = hosts
+    first, second = hosts
     members = ",".join(str(host.ask("sup status")["member_id"]) for host in hosts)
     stead(
-        one,
+        first,
         "authority",
         "web",
         authority.directory,
@@ -106,42 +107,46 @@ def test_both_hosts_get_a_certificate_and_the_last_one_renews_it(
         "--for",
         members,
     )
-    until_told(one, two)
-    assert "Pebble" in stead(two, "add", "web", NAME)
+    wait_for_replication(first, second)
+    assert "Pebble" in stead(second, "add", "web", NAME)
     for host in hosts:
-        host.until("both have it", lambda host=host: chain(host))
+        host.until("the host has the certificate", lambda host=host: read_chain(host))
         host.until(
-            "both are reconfigured", lambda host=host: "hup" in (data(host) / "notes").read_text()
+            "the service is reconfigured",
+            lambda host=host: "hup" in (get_data_dir(host) / "notes").read_text(),
         )
-    first = chain(one)
-    assert chain(two) == first
-    one.until(
+    original_chain = read_chain(first)
+    assert read_chain(second) == original_chain
+    first.until(
         "the request is done",
-        lambda: json.loads(stead(one, "list", "--json"))[0]["state"] == "renews automatically",
+        lambda: json.loads(stead(first, "list", "--json"))[0]["state"] == "renews automatically",
     )
 
-    own = str(two.ask("sup status")["member_id"])
-    for option, said in (("--remove", True), ("--add", False)):
-        done = forked.stead(
-            "config", "secret-readers", "web", option, own, f"--root={one.root.path}"
+    member_id = str(second.ask("sup status")["member_id"])
+    for option, expects_warning in (("--remove", True), ("--add", False)):
+        result = forked.stead(
+            "config", "secret-readers", "web", option, member_id, f"--root={first.root.path}"
         )
-        assert done.returncode == 0, done.stderr
-        assert ("cannot read it" in stead(one, "list")) is said
+        assert result.returncode == 0, result.stderr
+        assert ("cannot read it" in stead(first, "list")) is expects_warning
 
-    until_told(one, two)
-    assert one.stop() == 0
+    wait_for_replication(first, second)
+    assert first.stop() == 0
     authority.point(NAME, "127.0.0.2")
-    stead(two, "renew", "web", NAME)
-    two.until("the other host has another one", lambda: chain(two) not in ("", first))
+    stead(second, "renew", "web", NAME)
+    second.until(
+        "the second host has a new certificate",
+        lambda: read_chain(second) not in ("", original_chain),
+    )
 
 
-def test_a_wrong_name_gets_a_reason_and_a_right_one_its_certificate(
+def test_unresolvable_domain_is_reported_and_does_not_block_a_valid_one(
     hosts: tuple[Supervised, Supervised], authority: Pebble
 ) -> None:
-    one, _ = hosts
+    first, _ = hosts
     members = ",".join(str(host.ask("sup status")["member_id"]) for host in hosts)
     stead(
-        one,
+        first,
         "authority",
         "web",
         authority.directory,
@@ -152,26 +157,26 @@ def test_a_wrong_name_gets_a_reason_and_a_right_one_its_certificate(
         members,
     )
     authority.forget("wrong.example.com")
-    told = stead(one, "add", "web", "wrong.example.com", code=7)
-    assert "the CA cannot connect to http://wrong.example.com" in told
-    assert "next attempt after" in told
-    assert "Pebble" in stead(one, "add", "web", NAME)
+    output = stead(first, "add", "web", "wrong.example.com", code=7)
+    assert "the CA cannot connect to http://wrong.example.com" in output
+    assert "next attempt after" in output
+    assert "Pebble" in stead(first, "add", "web", NAME)
 
 
 @pytest.mark.parametrize("authority", [True], indirect=True, ids=["with an account binding"])
-def test_after_a_rate_limit_no_host_asks_and_the_certificate_stays(
+def test_rate_limit_stops_orders_on_all_hosts_and_keeps_the_certificate(
     hosts: tuple[Supervised, Supervised], authority: Pebble, tmp_path: Path
 ) -> None:
-    one, two = hosts
+    first, second = hosts
     members = ",".join(str(host.ask("sup status")["member_id"]) for host in hosts)
     (tmp_path / "eab.key").write_text(f"{BINDING['key']}\n")
     binding = ("--eab-kid", BINDING["kid"], "--eab-key", str(tmp_path / "eab.key"))
-    with limiting_front(authority) as front:
+    with rate_limiting_proxy(authority) as proxy:
         stead(
-            one,
+            first,
             "authority",
             "web",
-            front.directory,
+            proxy.directory,
             "--agree-tos",
             "--trust",
             str(authority.trust),
@@ -179,24 +184,24 @@ def test_after_a_rate_limit_no_host_asks_and_the_certificate_stays(
             members,
             *binding,
         )
-        assert "Pebble" in stead(one, "add", "web", NAME)
+        assert "Pebble" in stead(first, "add", "web", NAME)
         for host in hosts:
-            host.until("both have it", lambda host=host: chain(host))
-        first, began = chain(one), clock.wall()
-        front.limited = "/order-plz"
-        front.paths.clear()
-        told = stead(one, "renew", "web", NAME, code=7)
-        assert "the CA's rate limit was reached: too many certificates already issued" in told
-        (stamp,) = re.findall(r"next attempt after (.+)", told)
-        assert datetime.fromisoformat(stamp).timestamp() >= int(began) + RETRY_AFTER_S
-        two.until(
-            "the other host knows it",
-            lambda: "rate limit" in two.ask("certificate list")["rows"][0]["state"],
+            host.until("the host has the certificate", lambda host=host: read_chain(host))
+        original_chain, started_at = read_chain(first), clock.wall()
+        proxy.limited = "/order-plz"
+        proxy.paths.clear()
+        output = stead(first, "renew", "web", NAME, code=7)
+        assert "the CA's rate limit was reached: too many certificates already issued" in output
+        (stamp,) = re.findall(r"next attempt after (.+)", output)
+        assert datetime.fromisoformat(stamp).timestamp() >= int(started_at) + RETRY_AFTER_S
+        second.until(
+            "the second host knows about the rate limit",
+            lambda: "rate limit" in second.ask("certificate list")["rows"][0]["state"],
         )
         for host in hosts:
             assert "the CA is rate-limiting requests until" in stead(
                 host, "renew", "web", NAME, code=6
             )
             assert "rate limit" in stead(host, "add", "web", NAME, code=7)
-            assert chain(host) == first
-    assert front.paths == ["/dir", "/nonce-plz", "/order-plz"]
+            assert read_chain(host) == original_chain
+    assert proxy.paths == ["/dir", "/nonce-plz", "/order-plz"]

@@ -1,5 +1,6 @@
-"""A host that is cut off knows no leader, and one that is stopped makes room: real supervisors in
-namespaces of their own.
+"""Tests for leader failover after a network partition or a shutdown.
+
+Three real supervisors run in separate network namespaces.
 """
 
 from __future__ import annotations
@@ -31,30 +32,32 @@ pytestmark = [
     pytest.mark.skipif(bool(possible()), reason="needs network namespaces"),
 ]
 
-NAMES = config(
+LEADER_CONFIG = config(
     ', "term": {{svc.leader_term}}, "leads": {{toJson svc.me.leader}}, "leader": '
     '"{{svc.leader.sys.hostname}}"'
 )
-FAILS = "#!/bin/sh\n{{#unless svc.leader}}exit 1{{/unless}}\n"
-KNOWS_TERM = RUN.replace("exec", 'echo "term=$LEADER_TERM" >>{{sh pkg.svc_data_path}}/terms\nexec')
-TOLD = {  # by service, the files that tell its process of the leader
-    "reconfigures": {"config/service.json": NAMES, "hooks/reconfigure": RECONFIGURE},
-    "fails-to": {"config/service.json": NAMES, "hooks/reconfigure": FAILS},
-    "restarts": {"config/service.json": NAMES},
-    "environment": {"hooks/run": KNOWS_TERM},
+FAILING_HOOK = "#!/bin/sh\n{{#unless svc.leader}}exit 1{{/unless}}\n"
+TERM_LOGGING_HOOK = RUN.replace(
+    "exec", 'echo "term=$LEADER_TERM" >>{{sh pkg.svc_data_path}}/terms\nexec'
+)
+SERVICES = {  # Each service learns about leader changes in a different way.
+    "reconfigures": {"config/service.json": LEADER_CONFIG, "hooks/reconfigure": RECONFIGURE},
+    "fails-to": {"config/service.json": LEADER_CONFIG, "hooks/reconfigure": FAILING_HOOK},
+    "restarts": {"config/service.json": LEADER_CONFIG},
+    "environment": {"hooks/run": TERM_LOGGING_HOOK},
 }
 
 
 @pytest.fixture
 def net() -> Iterator[Network]:
-    with network(3) as made:
-        yield made
+    with network(3) as namespaces:
+        yield namespaces
 
 
-def start(
+def start_hosts(
     path: Path, net: Network, stack: ExitStack, services: Mapping[str, Mapping[str, str]]
 ) -> list[Supervised]:
-    """Three hosts with these services. The first host leads all groups."""
+    """Start three hosts with these services, and make the first host the leader of all groups."""
     hosts = []
     for number in range(3):
         root = Root(path / f"h{number}")
@@ -65,7 +68,7 @@ def start(
         options = (peer, "--no-mdns", "--http-disable", "--network=local")
         hosts.append(stack.enter_context(supervised(root, *options, within=net.within(number))))
     hosts[0].until(
-        "all know all",
+        "all hosts have joined the ring",
         lambda: all(list(healths(host).values()).count("alive") == 3 for host in hosts),
     )
     ids = [host.ask("sup status")["member_id"] for host in hosts]
@@ -74,95 +77,109 @@ def start(
         # only a host that runs the service can lead
         hosts[0].load(f"t/{name}", wait_s=0, topology="leader")
     hosts[0].until(
-        "it leads",
-        lambda: all(ids[0][:8] in (status(hosts[0], name)["leader"] or "") for name in services),
+        "the first host leads all groups",
+        lambda: all(
+            ids[0][:8] in (get_lease_status(hosts[0], name)["leader"] or "") for name in services
+        ),
     )
     for host in hosts[1:]:
         for name in services:
             host.load(f"t/{name}", wait_s=0, topology="leader")
     hosts[0].until(
-        "all are ready",
+        "all services are ready",
         lambda: all(host.row(name)["state"] == "ready" for host in hosts for name in services),
     )
     return hosts
 
 
-def status(host: Supervised, name: str) -> dict[str, Any]:
-    found: dict[str, Any] = host.ask("lease status", group=f"{name}.default")
-    return found
+def get_lease_status(host: Supervised, name: str) -> dict[str, Any]:
+    response: dict[str, Any] = host.ask("lease status", group=f"{name}.default")
+    return response
 
 
-def rendered(host: Supervised, name: str) -> dict[str, Any]:
+def read_config(host: Supervised, name: str) -> dict[str, Any]:
     return dict(json.loads((host.root.service(name) / "config" / "service.json").read_text()))
 
 
-def terms(host: Supervised) -> list[str]:
+def read_terms(host: Supervised) -> list[str]:
     return (host.root.service("environment") / "data/terms").read_text().split()
 
 
-def test_a_leader_that_is_cut_off_learns_it_before_another_leads(
+def test_partitioned_leader_steps_down_before_another_host_leads(
     tmp_path: Path, net: Network
 ) -> None:
-    """Its processes are told, or stopped where that is not possible; also if only their environment
-    says that they lead.
+    """The old leader's services are reconfigured, or stopped if that is impossible.
+
+    This includes a service that learns of its leadership only from an environment variable.
     """
     with ExitStack() as stack:
-        hosts = start(tmp_path, net, stack, TOLD)
-        old, other = hosts[:2]
-        old.until(
-            "its files say that it leads",
-            lambda: all(rendered(old, name)["leads"] for name in TOLD if name != "environment"),
+        hosts = start_hosts(tmp_path, net, stack, SERVICES)
+        old_leader, other = hosts[:2]
+        old_leader.until(
+            "the config files name the host as leader",
+            lambda: all(
+                read_config(old_leader, name)["leads"] for name in SERVICES if name != "environment"
+            ),
         )
         tokens, pid = (
-            {name: status(old, name)["token"] for name in TOLD},
-            old.row("reconfigures")["pid"],
+            {name: get_lease_status(old_leader, name)["token"] for name in SERVICES},
+            old_leader.row("reconfigures")["pid"],
         )
-        assert terms(old)[-1] == f"term={tokens['environment']}"
-        assert terms(old)[-1] not in terms(other)
+        assert read_terms(old_leader)[-1] == f"term={tokens['environment']}"
+        assert read_terms(old_leader)[-1] not in read_terms(other)
         net.part([0])
-        for name in followed(other, tokens):
-            row = old.row(name)
-            assert status(old, name)["leader"] is None
+        for name in iter_failovers(other, tokens):
+            row = old_leader.row(name)
+            assert get_lease_status(old_leader, name)["leader"] is None
             if name == "reconfigures":
                 assert (row["pid"], row["state"]) == (pid, "ready")
-                assert rendered(old, name) == {
-                    **rendered(old, name),
+                assert read_config(old_leader, name) == {
+                    **read_config(old_leader, name),
                     "term": 0,
                     "leads": False,
                     "leader": "",
                 }
-                assert old.notes(name)[-1].split()[0] == "hup", "and the process was told"
+                assert old_leader.notes(name)[-1].split()[0] == "hup", (
+                    "the process should have been reloaded"
+                )
             else:
                 assert row["pid"] is None, f"{name} waits for a leader"
                 assert "is waiting for a leader" in row["because"]
-        old.until("it knows that there is no quorum", lambda: not status(old, "restarts")["quorum"])
-        assert "no quorum" in status(old, "restarts")["because"]
+        old_leader.until(
+            "the old leader reports the lost quorum",
+            lambda: not get_lease_status(old_leader, "restarts")["quorum"],
+        )
+        assert "no quorum" in get_lease_status(old_leader, "restarts")["because"]
 
 
-def followed(host: Supervised, tokens: dict[str, int]) -> Iterator[str]:
-    """Each service as soon as this host sees a later leader of its group."""
-    left = dict(tokens)
-    while left:
-        found: list[str] = []
+def iter_failovers(host: Supervised, tokens: dict[str, int]) -> Iterator[str]:
+    """Yield each service name as soon as `host` sees a new leader for its group."""
+    pending = dict(tokens)
+    while pending:
+        changed: list[str] = []
 
-        def another(found: list[str] = found) -> list[str]:
-            found[:] = [
-                name for name, token in left.items() if (status(host, name)["token"] or 0) > token
+        def find_failover(changed: list[str] = changed) -> list[str]:
+            changed[:] = [
+                name
+                for name, token in pending.items()
+                if (get_lease_status(host, name)["token"] or 0) > token
             ][:1]
-            return found
+            return changed
 
-        host.until(f"another leads {', '.join(left)}", another)
-        del left[found[0]]
-        yield found[0]
+        host.until(f"another host leads {', '.join(pending)}", find_failover)
+        del pending[changed[0]]
+        yield changed[0]
 
 
-def test_a_leader_that_is_stopped_gives_the_lease_back(tmp_path: Path, net: Network) -> None:
-    """No host waits until it has expired."""
+def test_stopped_leader_releases_its_lease(tmp_path: Path, net: Network) -> None:
+    """The other hosts do not have to wait for the lease to expire."""
     with ExitStack() as stack:
-        first, other, _ = start(tmp_path, net, stack, {"web": {}})
-        token = status(first, "web")["token"]
+        first, other, _ = start_hosts(tmp_path, net, stack, {"web": {}})
+        token = get_lease_status(first, "web")["token"]
         first.ask("term")
-        other.until("another leads", lambda: (status(other, "web")["token"] or 0) > token)
+        other.until(
+            "another host leads", lambda: (get_lease_status(other, "web")["token"] or 0) > token
+        )
         first.process.wait(timeout=60)
         assert (
             "this host is no longer the leader: lease released: the service is stopped"

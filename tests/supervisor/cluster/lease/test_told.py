@@ -1,4 +1,4 @@
-"""What a service is told of its group's leader after a restart of its supervisor."""
+"""Test that a service's leader information stays stable across restarts of its supervisor."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 GROUP = "web.default"
 
 
-def rendered(host: Supervised) -> dict[str, Any]:
+def read_config(host: Supervised) -> dict[str, Any]:
     return dict(json.loads((host.root.service("web") / "config" / "service.json").read_text()))
 
 
-def test_a_new_supervisor_of_a_follower_restarts_nothing(tmp_path: Path) -> None:
-    """It knows the leader before it looks whether anything has changed."""
-    port, tested = (
+def test_restarting_a_followers_supervisor_does_not_restart_its_service(tmp_path: Path) -> None:
+    """The new supervisor must learn who leads before it checks for configuration changes."""
+    port, template = (
         free_port(),
         config(', "leads": {{toJson svc.me.leader}}, "term": {{svc.leader_term}}'),
     )
@@ -32,18 +32,20 @@ def test_a_new_supervisor_of_a_follower_restarts_nothing(tmp_path: Path) -> None
         hosts = []
         for number in range(3):
             root = Root(tmp_path / f"h{number}")
-            lay_package(root, "t/web/1/20260101000000", files={"config/service.json": tested})
-            where = [
+            lay_package(root, "t/web/1/20260101000000", files={"config/service.json": template})
+            gossip_options = [
                 f"--listen-gossip=127.0.0.1:{port if not number else 0}",
                 *([f"--peer=127.0.0.1:{port}"] if number else []),
             ]
             hosts.append(
                 stack.enter_context(
-                    supervised(root, *where, "--no-mdns", "--http-disable", "--network=local")
+                    supervised(
+                        root, *gossip_options, "--no-mdns", "--http-disable", "--network=local"
+                    )
                 )
             )
         hosts[0].until(
-            "all know all",
+            "all hosts have joined the ring",
             lambda: all(host.ask("ring status")["counts"]["alive"] == 3 for host in hosts),
         )
         hosts[0].ask(
@@ -54,22 +56,26 @@ def test_a_new_supervisor_of_a_follower_restarts_nothing(tmp_path: Path) -> None
         for host in hosts:
             host.load("t/web", wait_s=0, topology="leader")
         hosts[0].until(
-            "all are ready", lambda: all(host.row("web")["state"] == "ready" for host in hosts)
+            "all services are ready",
+            lambda: all(host.row("web")["state"] == "ready" for host in hosts),
         )
         hosts[0].until(
-            "all know the leader", lambda: len({rendered(host)["term"] for host in hosts}) == 1
+            "all hosts know the leader",
+            lambda: len({read_config(host)["term"] for host in hosts}) == 1,
         )
-        follower = next(host for host in hosts if not rendered(host)["leads"])
+        follower = next(host for host in hosts if not read_config(host)["leads"])
         pid, notes = follower.row("web")["pid"], follower.notes("web")
         for _ in range(3):
             follower.kill_supervisor()
             follower.until(
-                "it knows the others", lambda: follower.ask("ring status")["counts"]["alive"] == 3
+                "the follower has rejoined the ring",
+                lambda: follower.ask("ring status")["counts"]["alive"] == 3,
             )
             follower.until(
-                "it knows the leader", lambda: follower.ask("lease status", group=GROUP)["leader"]
+                "the follower knows the leader",
+                lambda: follower.ask("lease status", group=GROUP)["leader"],
             )
-            follower.until("it is at rest", lambda: follower.row("web")["state"] == "ready")
+            follower.until("the service is ready", lambda: follower.row("web")["state"] == "ready")
         assert (follower.row("web")["pid"], follower.notes("web")) == (pid, notes), follower.row(
             "web"
         )["why"]

@@ -1,4 +1,4 @@
-"""Which hosts the rules of security groups let in."""
+"""Tests for detecting security group rules that block the gossip port between hosts."""
 
 import pytest
 
@@ -11,7 +11,7 @@ PORT = {"FromPort": 9638, "ToPort": 9638}
 
 
 @pytest.mark.parametrize(
-    ("rules", "closed"),
+    ("rules", "blocked_protocols"),
     [
         ([], {"tcp", "udp"}),
         ([{"IpProtocol": "tcp", **PORT, "UserIdGroupPairs": [{"GroupId": "sg-hosts"}]}], {"udp"}),
@@ -43,6 +43,8 @@ PORT = {"FromPort": 9638, "ToPort": 9638}
         ([{"IpProtocol": "-1", "PrefixListIds": [{"PrefixListId": "pl-1"}]}], set()),
     ],
 )
-def test_ports_that_a_host_cannot_reach(rules, closed):
-    assert set(find_blocked_hosts(rules, [HOST])) == closed
+def test_protocols_without_a_matching_ingress_rule_are_reported_as_blocked(
+    rules, blocked_protocols
+):
+    assert set(find_blocked_hosts(rules, [HOST])) == blocked_protocols
     assert find_blocked_hosts(rules, []) == {}

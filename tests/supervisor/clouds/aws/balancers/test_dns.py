@@ -1,4 +1,4 @@
-"""Hosts in DNS: records of Route 53, and instances of Cloud Map."""
+"""Tests for registering hosts in DNS through Route 53 and AWS Cloud Map."""
 
 import asyncio
 from types import SimpleNamespace
@@ -21,13 +21,13 @@ from supervisor.clouds.aws.balancers.dns_record import (
 )
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.registrar import Registrar
-from tests.support.aws.fake_aws import forward, json_answer
+from tests.support.aws.fake_aws import forward, json_response
 from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.slow
 
 
-class Memory:
+class TargetStore:
     def __init__(self):
         self.target = ""
 
@@ -38,26 +38,27 @@ class Memory:
         self.target = target
 
 
-def run(work):
+def run(scenario):
     async def main():
         aws = Aws()
         try:
-            return await work(aws)
+            return await scenario(aws)
         finally:
             await aws.close()
 
     return asyncio.run(main())
 
 
-async def until_used(entry, drain_s=9.0):
-    registrar, answers = Registrar(entry, drain_s), []
+async def register_until_healthy(entry, drain_s=9.0):
+    """Register the entry, wait until it is healthy, and return all status messages."""
+    registrar, results = Registrar(entry, drain_s), []
 
     async def register() -> bool:
-        answers.append(await registrar.register())
-        return answers[-1].ok
+        results.append(await registrar.register())
+        return results[-1].ok
 
-    await until_async("the service is registered", register, details=lambda: answers[-1])
-    return [answer.reason for answer in answers]
+    await until_async("the service is registered", register, details=lambda: results[-1])
+    return [result.reason for result in results]
 
 
 @pytest.fixture
@@ -72,24 +73,26 @@ def client(aws, imds):
 
 @pytest.fixture
 def zone(client):
-    made = (
+    zone_id = (
         client("route53")
         .create_hosted_zone(Name="example.org", CallerReference="one")["HostedZone"]["Id"]
         .rpartition("/")[2]
     )
 
     def records():
-        found = client("route53").list_resource_record_sets(HostedZoneId=made)["ResourceRecordSets"]
-        return [each for each in found if each["Type"] in ("A", "AAAA")]
+        record_sets = client("route53").list_resource_record_sets(HostedZoneId=zone_id)[
+            "ResourceRecordSets"
+        ]
+        return [record for record in record_sets if record["Type"] in ("A", "AAAA")]
 
-    return SimpleNamespace(id=made, records=records)
+    return SimpleNamespace(id=zone_id, records=records)
 
 
-def test_a_record_for_each_host(aws, zone):
-    """All of Route 53's servers must have it, and resolvers must have forgotten it."""
+def test_route53_record_is_created_and_removed(aws, zone):
+    """Registration waits for propagation, and deregistration also waits for the TTL to expire."""
     changes = iter(["PENDING", "INSYNC", "PENDING", "INSYNC"])
 
-    def answer(call):
+    def report_change_status(call):
         if "/change/" not in call.action:
             return None
         body = (
@@ -98,37 +101,44 @@ def test_a_record_for_each_host(aws, zone):
         )
         return 200, {"Content-Type": "text/xml"}, body.encode()
 
-    aws.rules.append(answer)
-    named, memory = (
+    aws.rules.append(report_change_status)
+    balancer, memory = (
         LoadBalancer.parse(f"aws-route53:{zone.id}/www.example.org,weight=10,ttl=1"),
-        Memory(),
+        TargetStore(),
     )
 
-    async def work(aws):
-        told = await until_used(DnsRecordEntry(aws, named, memory))
+    async def scenario(aws):
+        messages = await register_until_healthy(DnsRecordEntry(aws, balancer, memory))
         listed = zone.records()
-        return told, listed, await Registrar(DnsRecordEntry(aws, named, memory), 9.0).deregister()
+        return (
+            messages,
+            listed,
+            await Registrar(DnsRecordEntry(aws, balancer, memory), 9.0).deregister(),
+        )
 
-    told, listed, left = run(work)
+    messages, listed, deregistration = run(scenario)
     assert (
         "10.0.0.4 in DNS name www.example.org is initial: the DNS record is still propagating"
-        in told
+        in messages
     )
-    assert [(each["Name"], each["Weight"], each["SetIdentifier"]) for each in listed] == [
+    assert [(record["Name"], record["Weight"], record["SetIdentifier"]) for record in listed] == [
         ("www.example.org.", 10, "stead 10.0.0.4")
     ]
-    assert (left.ok, left.reason) == (True, "10.0.0.4 in DNS name www.example.org is drained")
+    assert (deregistration.ok, deregistration.reason) == (
+        True,
+        "10.0.0.4 in DNS name www.example.org is drained",
+    )
     assert zone.records() == []
 
 
-def test_other_options_change_the_record_and_other_hosts_keep_theirs(zone):
-    memory = Memory()
+def test_changed_options_update_only_this_hosts_record(zone):
+    memory = TargetStore()
 
-    async def work(aws):
+    async def scenario(aws):
         other = LoadBalancer.parse(f"aws-route53:{zone.id}/www.example.org,address=10.0.0.9")
-        await until_used(DnsRecordEntry(aws, other, Memory()))
+        await register_until_healthy(DnsRecordEntry(aws, other, TargetStore()))
         for ttl in (30, 60):
-            await until_used(
+            await register_until_healthy(
                 DnsRecordEntry(
                     aws,
                     LoadBalancer.parse(f"aws-route53:{zone.id}/www.example.org,ttl={ttl}"),
@@ -136,70 +146,73 @@ def test_other_options_change_the_record_and_other_hosts_keep_theirs(zone):
                 )
             )
 
-    run(work)
+    run(scenario)
     assert sorted(
-        (each["ResourceRecords"][0]["Value"], each["TTL"]) for each in zone.records()
+        (record["ResourceRecords"][0]["Value"], record["TTL"]) for record in zone.records()
     ) == [("10.0.0.4", 60), ("10.0.0.9", 30)]
 
 
-def test_a_wildcard_is_listed_with_a_code_and_is_the_same_name(aws, zone):
-    """Its record is found again, so the host is ready after one change, and removed at the end."""
+def test_wildcard_record_is_recognized_in_escaped_form(aws, zone):
+    """Route 53 lists `*` as an octal escape, which must still match the host's record."""
 
-    def as_route_53_writes_names(call):
+    def escape_wildcards(call):
         method, _, path = call.action.partition(" ")
         if "/rrset" not in path:
             return None
-        asked = path if method == "POST" else f"{path}?name=*.apps.example.org.&type=A"
+        request_path = path if method == "POST" else f"{path}?name=*.apps.example.org.&type=A"
         status, headers, data = forward(
-            aws.moto_port, method, asked, call.headers, call.body.replace(b"\\052", b"*")
+            aws.moto_port, method, request_path, call.headers, call.body.replace(b"\\052", b"*")
         )
         return status, headers, data.replace(b"*", b"\\052")
 
-    aws.rules.append(as_route_53_writes_names)
-    named, memory = LoadBalancer.parse(f"aws-route53:{zone.id}/*.apps.example.org,ttl=1"), Memory()
+    aws.rules.append(escape_wildcards)
+    balancer, memory = (
+        LoadBalancer.parse(f"aws-route53:{zone.id}/*.apps.example.org,ttl=1"),
+        TargetStore(),
+    )
 
-    async def work(aws):
-        await until_used(DnsRecordEntry(aws, named, memory))
+    async def scenario(aws):
+        await register_until_healthy(DnsRecordEntry(aws, balancer, memory))
         listed = zone.records()
-        return listed, await Registrar(DnsRecordEntry(aws, named, memory), 9.0).deregister()
+        return listed, await Registrar(DnsRecordEntry(aws, balancer, memory), 9.0).deregister()
 
-    listed, left = run(work)
-    assert [each["Name"] for each in listed] == ["\\052.apps.example.org."]
+    listed, deregistration = run(scenario)
+    assert [record["Name"] for record in listed] == ["\\052.apps.example.org."]
     assert [action for action in aws.calls if "POST" in action and aws.calls[action] == 2], (
         "one change to add the record, one to remove it"
     )
-    assert left.ok
+    assert deregistration.ok
     assert zone.records() == []
 
 
-def test_a_zone_that_does_not_exist(client):
+def test_missing_hosted_zone_raises_not_found(client):
     with pytest.raises(NotFoundError, match="hosted zone Z0: does not exist"):
         run(
             lambda aws: DnsRecordEntry(
-                aws, LoadBalancer.parse("aws-route53:Z0/www.example.org"), Memory()
+                aws, LoadBalancer.parse("aws-route53:Z0/www.example.org"), TargetStore()
             ).read_target()
         )
 
 
-def test_names_are_read_as_they_are_written():
-    """Also if the operator has copied one from a list of Route 53."""
+def test_octal_escapes_in_names_are_decoded():
+    """An operator may copy an escaped name from a Route 53 listing."""
     assert unescape_name("\\052.a\\100b.example.org.") == "*.a@b.example.org."
     balancer = LoadBalancer.parse("aws-route53:Z/\\052.example.org")
     assert build_record("\\052.example.org", "10.0.0.1", balancer)["Name"] == "*.example.org."
 
 
-def test_records():
-    six = build_record(
+def test_ipv6_address_builds_an_aaaa_record_with_its_health_check():
+    record = build_record(
         "www.example.org.",
         "2001:db8::1",
         LoadBalancer.parse("aws-route53:Z/www.example.org,health-check=abc"),
     )
     assert (
-        six["Name"],
-        six["Type"],
-        six["MultiValueAnswer"],
-        six["HealthCheckId"],
-        six["TTL"],
+        record["Name"],
+        record["Type"],
+        record["MultiValueAnswer"],
+        record["HealthCheckId"],
+        record["TTL"],
     ) == (
         "www.example.org.",
         "AAAA",
@@ -207,7 +220,7 @@ def test_records():
         "abc",
         30,
     )
-    assert not records_match(six, six | {"HealthCheckId": "def"})
+    assert not records_match(record, record | {"HealthCheckId": "def"})
 
 
 @pytest.fixture
@@ -220,69 +233,73 @@ def service(client):
     )["Service"]["Id"]
 
 
-def test_an_instance_of_cloud_map(aws, client, service):
-    named, memory = LoadBalancer.parse(f"aws-cloud-map:{service},port=8080"), Memory()
+def test_cloud_map_instance_is_registered_once_and_deregistered(aws, client, service):
+    balancer, memory = LoadBalancer.parse(f"aws-cloud-map:{service},port=8080"), TargetStore()
 
-    def listed():
+    def list_instances():
         return client("servicediscovery").list_instances(ServiceId=service)["Instances"]
 
-    async def work(aws):
-        told = await until_used(CloudMapEntry(aws, named, lambda: 8080, "web", memory))
-        again = await until_used(CloudMapEntry(aws, named, lambda: 8080, "web", memory))
-        found = listed()
+    async def scenario(aws):
+        messages = await register_until_healthy(
+            CloudMapEntry(aws, balancer, lambda: 8080, "web", memory)
+        )
+        second_messages = await register_until_healthy(
+            CloudMapEntry(aws, balancer, lambda: 8080, "web", memory)
+        )
+        instances = list_instances()
         return (
-            told,
-            again,
-            found,
+            messages,
+            second_messages,
+            instances,
             await Registrar(
-                CloudMapEntry(aws, named, lambda: 8080, "web", memory), 9.0
+                CloudMapEntry(aws, balancer, lambda: 8080, "web", memory), 9.0
             ).deregister(),
         )
 
-    told, again, found, left = run(work)
-    assert told[-1] == f"10.0.0.4 in Cloud Map service {service} is healthy"
-    assert len(again) == 1
-    assert [(each["Id"], each["Attributes"]) for each in found] == [
+    messages, second_messages, instances, deregistration = run(scenario)
+    assert messages[-1] == f"10.0.0.4 in Cloud Map service {service} is healthy"
+    assert len(second_messages) == 1
+    assert [(instance["Id"], instance["Attributes"]) for instance in instances] == [
         ("web-10.0.0.4", {"AWS_INSTANCE_IPV4": "10.0.0.4", "AWS_INSTANCE_PORT": "8080"})
     ]
-    assert left.ok, left
-    assert listed() == []
+    assert deregistration.ok, deregistration
+    assert list_instances() == []
     assert aws.calls["servicediscovery:RegisterInstance"] == 1
 
 
-def test_an_operation_that_takes_time_or_fails(aws, service):
+def test_pending_and_failed_cloud_map_operations_are_reported(aws, service):
     states = iter(["PENDING", "FAIL"])
     aws.rules.append(
         lambda call: (
-            json_answer({"Operation": {"Status": next(states), "ErrorMessage": "no such zone"}})
+            json_response({"Operation": {"Status": next(states), "ErrorMessage": "no such zone"}})
             if call.action == "GetOperation"
             else None
         )
     )
 
-    async def work(aws):
+    async def scenario(aws):
         entry = CloudMapEntry(
-            aws, LoadBalancer.parse(f"aws-cloud-map:{service}"), lambda: 0, "web", Memory()
+            aws, LoadBalancer.parse(f"aws-cloud-map:{service}"), lambda: 0, "web", TargetStore()
         )
         await entry.add()
         return [str(await entry.read_target()) for _ in range(2)]
 
-    assert run(work) == [
+    assert run(scenario) == [
         "initial: Cloud Map is updating its records",
         "not registered: the Cloud Map operation failed: no such zone",
     ]
 
 
-def test_a_cloud_map_service_that_does_not_exist(client):
+def test_missing_cloud_map_service_raises_not_found(client):
     with pytest.raises(NotFoundError, match="Cloud Map service srv-0: does not exist"):
         run(
             lambda aws: CloudMapEntry(
-                aws, LoadBalancer.parse("aws-cloud-map:srv-0"), lambda: 0, "web", Memory()
+                aws, LoadBalancer.parse("aws-cloud-map:srv-0"), lambda: 0, "web", TargetStore()
             ).read_target()
         )
 
 
-def test_what_cloud_map_takes():
+def test_cloud_map_ipv6_attributes_and_longest_ttl():
     assert build_attributes("2001:db8::1", 0) == {"AWS_INSTANCE_IPV6": "2001:db8::1"}
     assert (
         get_longest_ttl_s(

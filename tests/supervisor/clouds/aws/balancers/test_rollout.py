@@ -1,6 +1,4 @@
-"""A rollout over three hosts behind a load balancer that follows a target group, with 200 requests
-a second.
-"""
+"""Tests for rolling updates of real supervisors behind a fake ELB target group."""
 
 from __future__ import annotations
 
@@ -12,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.aws.fake_aws import Front, MetadataService, query_error, serving
-from tests.support.aws.target_groups import TargetGroups, accepts, create_group
+from tests.support.aws.target_groups import TargetGroups, create_group, passes_health_check
 from tests.support.fleet.balancer import Traffic
 from tests.support.fleet.fleet import Fleet, fleet
 from tests.support.fleet.web_service import stops
@@ -21,10 +19,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @contextmanager
-def behind(tmp_path: Path, count: int) -> Iterator[Fleet]:
-    """A fleet in which each supervisor has its own EC2 instance, and the service is in target group
-    `web`.
-    """
+def start_balanced_fleet(tmp_path: Path, count: int) -> Iterator[Fleet]:
+    """Start `count` supervisors on fake EC2 instances, with their service in target group `web`."""
     with ExitStack() as stack:
 
         def environ(number: int) -> dict[str, str]:
@@ -46,15 +42,15 @@ def test_no_request_is_lost_and_each_host_is_healthy_before_the_next_leaves(
     tmp_path: Path, aws: Front
 ) -> None:
     create_group(aws)
-    group = TargetGroups(aws, healthy=accepts, initial_s=0.5, drain_s=1.0, slow=True)
-    with behind(tmp_path, 3) as made:
+    group = TargetGroups(aws, healthy=passes_health_check, initial_s=0.5, drain_s=1.0, slow=True)
+    with start_balanced_fleet(tmp_path, 3) as cluster:
         with Traffic([], members=3, ports=lambda: [port for _, port in group.serving()]) as traffic:
             group.events.clear()
-            good = made.lay(2)
-            made.deploy(good)
-            found = made.until_over(within_s=100)
-        assert found["result"] == "done", made.told()
-        assert made.all_serve(good)
+            release = cluster.lay(2)
+            cluster.deploy(release)
+            status = cluster.until_over(within_s=100)
+        assert status["result"] == "done", cluster.told()
+        assert cluster.all_serve(release)
         assert traffic.report.failed[:9] == [], len(traffic.report.failed)
         assert traffic.report.most_away <= 1
         assert traffic.report.releases.keys() == {1, 2}, "requests went to one release only"
@@ -62,41 +58,45 @@ def test_no_request_is_lost_and_each_host_is_healthy_before_the_next_leaves(
 
         stopped = [
             (stops(host.root)[0], "stopped", f"i-{number}")
-            for number, host in enumerate(made.members)
+            for number, host in enumerate(cluster.members)
         ]
-        story = sorted([*((at, what, place[0]) for at, what, place in group.events), *stopped])
-        assert [what for _, what, _ in story] == [
+        timeline = sorted(
+            [*((at, event, endpoint[0]) for at, event, endpoint in group.events), *stopped]
+        )
+        assert [event for _, event, _ in timeline] == [
             "deregistered",
             "drained",
             "stopped",
             "registered",
             "healthy",
-        ] * 3, story
+        ] * 3, timeline
         assert all(
-            one[2] == following[2]
-            for number, (one, following) in enumerate(pairwise(story))
+            current[2] == following[2]
+            for number, (current, following) in enumerate(pairwise(timeline))
             if number % 5 != 4
-        ), story
+        ), timeline
 
 
-def test_a_rollout_waits_while_aws_refuses_and_says_why(tmp_path: Path, aws: Front) -> None:
-    """The first host is registered when it is allowed again; until then the second one serves."""
+def test_rollout_waits_and_reports_the_reason_while_registration_is_denied(
+    tmp_path: Path, aws: Front
+) -> None:
+    """The second host keeps serving until the first host can register again."""
     create_group(aws)
     group = TargetGroups(aws, drain_s=0.1)
-    with behind(tmp_path, 2) as made:
-        made.until("both get requests", lambda: len(group.serving()) == 2)
+    with start_balanced_fleet(tmp_path, 2) as cluster:
+        cluster.until("both hosts receive requests", lambda: len(group.serving()) == 2)
         refusal = query_error("AccessDenied", status=403)
         aws.rules.insert(0, lambda call: refusal if call.action == "RegisterTargets" else None)
-        good = made.lay(2)
-        made.deploy(good)
-        made.until(
-            "it says why",
+        release = cluster.lay(2)
+        cluster.deploy(release)
+        cluster.until(
+            "the missing permission is reported",
             lambda: (
-                "allow elasticloadbalancing:RegisterTargets in the role's policy" in made.told()
+                "allow elasticloadbalancing:RegisterTargets in the role's policy" in cluster.told()
             ),
         )
-        assert made.switching()
+        assert cluster.switching()
         assert len(group.serving()) == 1
         del aws.rules[0]
-        assert made.until_over()["result"] == "done", made.told()
-        assert made.all_serve(good)
+        assert cluster.until_over()["result"] == "done", cluster.told()
+        assert cluster.all_serve(release)

@@ -1,4 +1,4 @@
-"""One real supervisor, whose service is in target groups."""
+"""Tests for how a real supervisor keeps its service registered in ELB target groups."""
 
 from __future__ import annotations
 
@@ -34,29 +34,29 @@ def host(tmp_path: Path, group: TargetGroups) -> Iterator[Supervised]:
         yield host
 
 
-def names(group: TargetGroups) -> list[tuple[str, int]]:
-    return [(what, place[1]) for _, what, place in group.events]
+def list_events(group: TargetGroups) -> list[tuple[str, int]]:
+    return [(event, endpoint[1]) for _, event, endpoint in group.events]
 
 
-def until_healthy(host: Supervised, *named: str) -> None:
+def until_healthy(host: Supervised, *balancers: str) -> None:
     host.until(
-        "it is healthy",
+        "all targets are healthy",
         lambda: (
             [(row["load_balancer"], row.get("ok")) for row in host.row("web")["load_balancers"]]
-            == [(name, True) for name in named]
+            == [(name, True) for name in balancers]
         ),
     )
 
 
-def test_a_new_supervisor_changes_nothing_and_a_new_spec_only_what_differs(
+def test_targets_survive_a_supervisor_restart_and_change_only_when_the_spec_does(
     aws: Front, group: TargetGroups, host: Supervised
 ) -> None:
-    """The process stays the same."""
+    """The service process keeps running throughout."""
     pid = host.load(
         "t/web", load_balancers=["aws-target-group:web,port=81", "aws-target-group:web,port=82"]
     )["pid"]
     until_healthy(host, "aws-target-group:web,port=81", "aws-target-group:web,port=82")
-    assert sorted(names(group)) == [
+    assert sorted(list_events(group)) == [
         ("healthy", 81),
         ("healthy", 82),
         ("registered", 81),
@@ -72,18 +72,21 @@ def test_a_new_supervisor_changes_nothing_and_a_new_spec_only_what_differs(
         load_balancers=["aws-target-group:web,port=81,drain=5", "aws-target-group:web,port=82"],
     )
     until_healthy(host, "aws-target-group:web,drain=5,port=81", "aws-target-group:web,port=82")
-    assert names(group) == []
+    assert list_events(group) == []
 
     host.load("t/web", force=True, load_balancers=["aws-target-group:web,port=82"])
-    host.until("it has left", lambda: names(group) == [("deregistered", 81), ("drained", 81)])
+    host.until(
+        "the target is drained",
+        lambda: list_events(group) == [("deregistered", 81), ("drained", 81)],
+    )
     until_healthy(host, "aws-target-group:web,port=82")
     assert host.row("web")["pid"] == pid
 
     host.ask("stop", name="web")
-    assert names(group)[-2:] == [("deregistered", 82), ("drained", 82)]
+    assert list_events(group)[-2:] == [("deregistered", 82), ("drained", 82)]
 
 
-def test_what_aws_refuses_is_shown_and_the_service_stops_all_the_same(
+def test_denied_registration_is_reported_and_does_not_block_stopping(
     aws: Front, group: TargetGroups, host: Supervised
 ) -> None:
     aws.rules.insert(
@@ -94,7 +97,7 @@ def test_what_aws_refuses_is_shown_and_the_service_stops_all_the_same(
     )
     host.load("t/web", load_balancers=["aws-target-group:web"])
     host.until(
-        "it says so",
+        "the missing permission is reported",
         lambda: (
             "allow elasticloadbalancing:RegisterTargets in the role's policy"
             in (host.row("web")["degraded"] or "")
@@ -108,7 +111,7 @@ def test_what_aws_refuses_is_shown_and_the_service_stops_all_the_same(
     )
 
 
-def test_a_spec_without_load_balancers_leaves_them_also_after_a_crash(
+def test_load_balancer_removed_from_the_spec_is_deregistered_after_a_crash(
     group: TargetGroups, host: Supervised
 ) -> None:
     host.load("t/web", load_balancers=["aws-target-group:web"])
@@ -116,7 +119,10 @@ def test_a_spec_without_load_balancers_leaves_them_also_after_a_crash(
     file = host.settings.specs_dir / "web.spec"
     file.write_text(re.sub(r"load_balancers = \[.*?\]\n", "", file.read_text(), flags=re.DOTALL))
     host.kill_supervisor()
-    host.until("it has left", lambda: names(group)[-2:] == [("deregistered", 80), ("drained", 80)])
+    host.until(
+        "the target is drained",
+        lambda: list_events(group)[-2:] == [("deregistered", 80), ("drained", 80)],
+    )
     assert host.row("web")["load_balancers"] == []
 
 

@@ -1,4 +1,4 @@
-"""A service in a target group: registered, healthy, drained; and what is said when AWS refuses."""
+"""Tests for registering, health-checking and draining a service in an ELB target group."""
 
 import asyncio
 
@@ -10,14 +10,14 @@ from supervisor.clouds.aws.balancers.target_groups import TargetGroupEntry, Targ
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.registrar import Registrar
 from tests.support.aws.fake_aws import query_error
-from tests.support.aws.target_groups import TargetGroups as Simulated
+from tests.support.aws.target_groups import TargetGroups as FakeTargetGroups
 from tests.support.aws.target_groups import create_group
 from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.slow
 
 
-class Memory:
+class TargetStore:
     def __init__(self):
         self.target = ""
 
@@ -29,69 +29,73 @@ class Memory:
 
 
 class Host:
-    """The services of one host."""
+    """The AWS connection and registration state of one host."""
 
     def __init__(self):
-        self.aws, self.port, self.memory = Aws(), 8080, Memory()
+        self.aws, self.port, self.memory = Aws(), 8080, TargetStore()
         self.groups = TargetGroups(self.aws)
 
-    def at(self, text="aws-target-group:web", memory=None, port=0):
-        named = LoadBalancer.parse(text)
+    def make_registrar(self, text="aws-target-group:web", memory=None, port=0):
+        balancer = LoadBalancer.parse(text)
         return Registrar(
-            TargetGroupEntry(self.groups, named, lambda: port or self.port, memory or self.memory),
-            named.drain_s,
+            TargetGroupEntry(
+                self.groups, balancer, lambda: port or self.port, memory or self.memory
+            ),
+            balancer.drain_s,
         )
 
 
-def run(work):
+def run(scenario):
     async def main():
         host = Host()
         try:
-            return await work(host)
+            return await scenario(host)
         finally:
             await host.aws.close()
 
     return asyncio.run(main())
 
 
-async def healthy(registrar):
-    answers = []
+async def register_until_healthy(registrar):
+    """Register the target, wait until it is healthy, and return all status messages."""
+    results = []
 
     async def register() -> bool:
-        answers.append(await registrar.register())
-        return answers[-1].ok
+        results.append(await registrar.register())
+        return results[-1].ok
 
     await until_async(
-        "the service is registered", register, interval_s=0.05, details=lambda: answers[-1]
+        "the service is registered", register, interval_s=0.05, details=lambda: results[-1]
     )
-    return [answer.reason for answer in answers]
+    return [result.reason for result in results]
 
 
 @pytest.fixture
 def group(aws, imds):
     imds.be("i-0abc", address="10.0.0.4")
     create_group(aws)
-    return Simulated(aws, initial_s=0.2)
+    return FakeTargetGroups(aws, initial_s=0.2)
 
 
-def test_registered_healthy_and_drained(aws, group):
-    async def work(host):
-        told = await healthy(host.at())
-        left = await host.at().deregister()
-        return told, left, host.memory.target
+def test_target_is_registered_becomes_healthy_and_drains(aws, group):
+    async def scenario(host):
+        messages = await register_until_healthy(host.make_registrar())
+        deregistration = await host.make_registrar().deregister()
+        return messages, deregistration, host.memory.target
 
-    told, left, remembered = run(work)
+    messages, deregistration, stored_target = run(scenario)
     assert (
-        told[0] == "i-0abc:8080 in target group web is registered but is not receiving traffic yet"
+        messages[0]
+        == "i-0abc:8080 in target group web is registered but is not receiving traffic yet"
     )
-    assert "is initial: it has not passed enough health checks yet" in told[1]
-    assert told[-1] == "i-0abc:8080 in target group web is healthy"
-    assert (left.ok, left.reason, remembered) == (
+    assert "is initial: it has not passed enough health checks yet" in messages[1]
+    assert messages[-1] == "i-0abc:8080 in target group web is healthy"
+    assert (deregistration.ok, deregistration.reason, stored_target) == (
         True,
         "i-0abc:8080 in target group web is drained",
         "",
     )
-    assert [what for _, what, _ in group.events] == [
+    assert [event for _, event, _ in group.events] == [
         "registered",
         "healthy",
         "deregistered",
@@ -99,65 +103,64 @@ def test_registered_healthy_and_drained(aws, group):
     ]
 
 
-def test_a_service_that_is_registered_already_is_left_alone(aws, group):
-    async def work(host):
-        await healthy(host.at())
-        return await host.at().register()  # the next supervisor
+def test_registered_target_is_not_registered_again(aws, group):
+    async def scenario(host):
+        await register_until_healthy(host.make_registrar())
+        return await host.make_registrar().register()  # This simulates a restarted supervisor.
 
-    assert run(work).ok
+    assert run(scenario).ok
     assert aws.calls["elasticloadbalancing:RegisterTargets"] == 1
 
 
-def test_one_call_for_all_targets_of_the_host(aws, group):
-    """Three services on three ports share the calls."""
+def test_targets_of_one_host_share_a_health_request(aws, group):
 
-    async def work(host):
-        found = []
+    async def scenario(host):
+        registrars = []
         for port in (1, 2, 3):
-            found.append(host.at(memory=Memory(), port=port))
+            registrars.append(host.make_registrar(memory=TargetStore(), port=port))
             host.port = port
-            await healthy(found[-1])
+            await register_until_healthy(registrars[-1])
         aws.calls.clear()
-        await asyncio.gather(*(each.register() for each in found))
+        await asyncio.gather(*(registrar.register() for registrar in registrars))
 
-    run(work)
+    run(scenario)
     assert aws.calls["elasticloadbalancing:DescribeTargetHealth"] <= 1
 
 
 def test_the_port_that_was_registered_is_deregistered(aws, group):
-    async def work(host):
-        await healthy(host.at())
+    async def scenario(host):
+        await register_until_healthy(host.make_registrar())
         host.port = 9090  # the configuration has changed
-        return await host.at().deregister()
+        return await host.make_registrar().deregister()
 
-    assert run(work).ok
+    assert run(scenario).ok
     assert group.events[-1][1:] == ("drained", ("i-0abc", 8080))
 
 
-def test_a_service_that_moves_to_another_port_leaves_the_old_one(aws, group):
-    async def work(host):
-        await healthy(host.at())
+def test_port_change_deregisters_the_old_port(aws, group):
+    async def scenario(host):
+        await register_until_healthy(host.make_registrar())
         host.port = 9090
-        await healthy(host.at())
+        await register_until_healthy(host.make_registrar())
 
-    run(work)
+    run(scenario)
     assert ("deregistered", ("i-0abc", 8080)) in [event[1:] for event in group.events]
     assert group.serving() == [("i-0abc", 9090)]
 
 
-def test_addresses_for_a_group_that_wants_them(aws, imds):
+def test_ip_target_group_registers_the_host_address(aws, imds):
     imds.be("i-0abc", address="10.0.0.4")
     create_group(aws, "by-address", "ip")
-    group = Simulated(aws)
-    run(lambda host: healthy(host.at("aws-target-group:by-address")))
+    group = FakeTargetGroups(aws)
+    run(lambda host: register_until_healthy(host.make_registrar("aws-target-group:by-address")))
     assert group.serving() == [("10.0.0.4", 8080)]
 
 
-def test_ipv6_addresses(aws, imds):
-    """moto has no such groups."""
+def test_ipv6_target_group_registers_the_ipv6_address(aws, imds):
+    """moto does not support IPv6 target groups, so the response is stubbed."""
     imds.be("i-0abc")
     imds.values["meta-data/ipv6"] = "2001:db8:0::4"
-    arn, group = create_group(aws, "six", "ip"), Simulated(aws)
+    arn, group = create_group(aws, "six", "ip"), FakeTargetGroups(aws)
     body = (
         "<DescribeTargetGroupsResponse><DescribeTargetGroupsResult><TargetGroups><member>"
         f"<TargetGroupArn>{arn}</TargetGroupArn><TargetGroupName>six</TargetGroupName><Port>80</Port>"
@@ -171,34 +174,36 @@ def test_ipv6_addresses(aws, imds):
             else None
         )
     )
-    told = run(lambda host: healthy(host.at(f"aws-target-group:{arn}")))
-    assert told[-1] == "[2001:db8::4]:8080 in target group six is healthy"
+    messages = run(
+        lambda host: register_until_healthy(host.make_registrar(f"aws-target-group:{arn}"))
+    )
+    assert messages[-1] == "[2001:db8::4]:8080 in target group six is healthy"
     assert group.serving() == [("2001:db8::4", 8080)]
 
 
-def test_a_drain_that_takes_too_long_is_given_up(aws, group):
+def test_draining_times_out(aws, group):
     group.drain_s = 300.0
 
-    async def work(host):
-        await healthy(host.at())
-        return await host.at("aws-target-group:web,drain=0.3").deregister()
+    async def scenario(host):
+        await register_until_healthy(host.make_registrar())
+        return await host.make_registrar("aws-target-group:web,drain=0.3").deregister()
 
-    answer = run(work)
-    assert not answer.ok
-    assert "is not drained after 0.3 s: draining: open connections are draining" in answer.reason
+    result = run(scenario)
+    assert not result.ok
+    assert "is not drained after 0.3 s: draining: open connections are draining" in result.reason
 
 
-def test_a_deleted_group(aws, group):
-    async def work(host):
-        await healthy(host.at())
+def test_deleted_group_fails_registration_but_not_deregistration(aws, group):
+    async def scenario(host):
+        await register_until_healthy(host.make_registrar())
         group.deleted = True
         with pytest.raises(NotFoundError, match="target group web: does not exist"):
-            await host.at().register()
-        return await host.at().deregister()
+            await host.make_registrar().register()
+        return await host.make_registrar().deregister()
 
-    answer = run(work)
-    assert answer.ok  # nothing sends requests
-    assert "is not receiving traffic:" in answer.reason
+    result = run(scenario)
+    assert result.ok  # A deleted group sends no traffic, so there is nothing to drain.
+    assert "is not receiving traffic:" in result.reason
 
 
 def test_a_missing_permission_is_named(aws, group):
@@ -209,5 +214,5 @@ def test_a_missing_permission_is_named(aws, group):
         ),
     )
     with pytest.raises(DeniedError) as caught:
-        run(lambda host: host.at().register())
+        run(lambda host: host.make_registrar().register())
     assert caught.value.next == "allow elasticloadbalancing:RegisterTargets in the role's policy"

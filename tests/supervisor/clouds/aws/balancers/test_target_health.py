@@ -1,4 +1,4 @@
-"""What AWS says of a target, in plain words."""
+"""Tests for parsing ELB targets, target groups and health states."""
 
 import pytest
 
@@ -15,7 +15,7 @@ ARN = "arn:aws:elasticloadbalancing:eu-west-1:123456789012:targetgroup/web/01234
 
 
 @pytest.mark.parametrize(
-    ("state", "reason", "told", "words"),
+    ("state", "reason", "description", "expected"),
     [
         (
             "initial",
@@ -59,13 +59,15 @@ ARN = "arn:aws:elasticloadbalancing:eu-west-1:123456789012:targetgroup/web/01234
         ("a new state", "A.NewReason", "words of AWS", "unavailable: words of AWS"),
     ],
 )
-def test_each_reason_of_aws(state, reason, told, words):
-    assert words in str(
-        parse_health({"TargetHealth": {"State": state, "Reason": reason, "Description": told}})
+def test_health_reason_codes_become_readable_messages(state, reason, description, expected):
+    assert expected in str(
+        parse_health(
+            {"TargetHealth": {"State": state, "Reason": reason, "Description": description}}
+        )
     )
 
 
-def test_targets_of_all_kinds():
+def test_instance_ipv4_and_ipv6_targets_are_parsed():
     for text in ("i-0abc:80", "10.0.0.4:8080", "[2001:db8::1]:80"):
         assert str(Target.parse(text)) == text
     assert Target("10.9.0.1", 80, "all").to_description(register=True) == {
@@ -80,15 +82,15 @@ def test_targets_of_all_kinds():
     )
 
 
-def test_groups():
-    found = {
+def test_target_group_is_parsed_and_lambda_type_is_rejected():
+    response = {
         "TargetGroupArn": ARN,
         "TargetGroupName": "web",
         "Port": 80,
         "TargetType": "ip",
         "IpAddressType": "ipv6",
     }
-    group = parse_group(found)
+    group = parse_group(response)
     assert (
         group.by_instance,
         group.ipv6,
@@ -97,4 +99,4 @@ def test_groups():
         get_arn_region("web"),
     ) == (False, True, 80, "eu-west-1", "")
     with pytest.raises(UsageError, match="type lambda"):
-        parse_group(found | {"TargetType": "lambda"})
+        parse_group(response | {"TargetType": "lambda"})

@@ -1,1 +1,1 @@
-"""Joining the ring on EC2."""
+"""Tests for discovering ring members on EC2."""

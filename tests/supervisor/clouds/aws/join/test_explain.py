@@ -1,6 +1,4 @@
-"""`stead ring join --explain`: an operator sees each instance, why it is tried or not, and what is
-missing.
-"""
+"""Tests for `stead ring join --explain`, which shows why each EC2 instance is or is not tried."""
 
 import json
 import os
@@ -18,42 +16,42 @@ def explain(*arguments):
     return forked.stead("ring", "join", "--explain", *arguments, env=dict(os.environ), timeout_s=60)
 
 
-def test_each_instance_of_a_source_without_a_supervisor(aws, imds):
-    async def work(connection, _):
-        made = list(await launch(connection, 3, ring="prod"))
-        await connection.call("ec2", "StopInstances", InstanceIds=made[:1])
-        return made
+def test_candidates_are_explained_without_a_running_supervisor(aws, imds):
+    async def scenario(connection, _):
+        instance_ids = list(await launch(connection, 3, ring="prod"))
+        await connection.call("ec2", "StopInstances", InstanceIds=instance_ids[:1])
+        return instance_ids
 
-    made, _ = run(work)
-    imds.be(made[1])
-    done = explain("ec2:tag:ring=prod", "--json")
-    assert done.returncode == 0, done.stderr
-    (source,) = json.loads(done.stdout)
+    instance_ids, _ = run(scenario)
+    imds.be(instance_ids[1])
+    result = explain("ec2:tag:ring=prod", "--json")
+    assert result.returncode == 0, result.stderr
+    (source,) = json.loads(result.stdout)
     assert {
-        each["candidate"]: (each["accepted"], each["because"]) for each in source["candidates"]
+        row["candidate"]: (row["accepted"], row["because"]) for row in source["candidates"]
     } == {
-        made[0]: (False, "it is stopped"),
-        made[1]: (False, "it is this host"),
-        made[2]: (True, "it is running"),
+        instance_ids[0]: (False, "it is stopped"),
+        instance_ids[1]: (False, "it is this host"),
+        instance_ids[2]: (True, "it is running"),
     }
 
 
 def test_a_missing_permission_is_named_and_the_other_sources_are_shown(aws):
     aws.refuse("DescribeInstances", query_error("UnauthorizedOperation", status=403))
-    done = explain("ec2:tag:ring=prod", "192.0.2.7")
-    assert done.returncode == 7
-    assert "192.0.2.7:9638" in done.stdout
-    assert "next: allow ec2:DescribeInstances in the role's policy" in done.stderr
+    result = explain("ec2:tag:ring=prod", "192.0.2.7")
+    assert result.returncode == 7
+    assert "192.0.2.7:9638" in result.stdout
+    assert "next: allow ec2:DescribeInstances in the role's policy" in result.stderr
 
 
 def test_a_role_that_may_not_be_assumed_is_named(aws):
     aws.refuse("AssumeRole", query_error("AccessDenied", status=403))
-    done = explain("ec2:tag:ring=prod,role=arn:aws:iam::210987654321:role/find")
-    assert "allow sts:AssumeRole on arn:aws:iam::210987654321:role/find" in done.stderr
+    result = explain("ec2:tag:ring=prod,role=arn:aws:iam::210987654321:role/find")
+    assert "allow sts:AssumeRole on arn:aws:iam::210987654321:role/find" in result.stderr
 
 
 @pytest.mark.parametrize(
-    ("state", "words"),
+    ("state", "message"),
     [
         (
             {"off": True},
@@ -67,16 +65,16 @@ def test_a_role_that_may_not_be_assumed_is_named(aws):
         ({"token_s": -1.0}, "hop limit must be 2"),
     ],
 )
-def test_a_metadata_service_that_does_not_work_is_named_where_it_is_needed(
-    aws, imds, monkeypatch, state, words
+def test_metadata_service_failure_is_reported_only_for_sources_that_need_it(
+    aws, imds, monkeypatch, state, message
 ):
-    """`ec2:asg` needs to know this instance; a tag in a named region does not."""
+    """`ec2:asg` needs the local instance's identity, but a tag in a known region does not."""
     run(lambda connection, _: launch(connection, 1, ring="prod"))
     imds.be("i-1")
     for name, value in state.items():
         setattr(imds, name, value)
-    done = explain("ec2:asg", "ec2:tag:ring=prod")
-    assert done.returncode == 7
-    assert words in done.stderr
-    assert done.stderr.count("warning") == 1
-    assert "it is running" in done.stdout
+    result = explain("ec2:asg", "ec2:tag:ring=prod")
+    assert result.returncode == 7
+    assert message in result.stderr
+    assert result.stderr.count("warning") == 1
+    assert "it is running" in result.stdout

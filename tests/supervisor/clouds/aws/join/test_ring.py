@@ -1,7 +1,6 @@
-"""Hosts on EC2 form a ring by a tag alone: each with its own metadata service, without --peer and
-multicast.
+"""Tests in which real supervisors form a ring from an EC2 tag, without --peer or multicast.
 
-Ten supervisors on two cores take 20 CPU seconds until then; a host of its own, a second.
+Ten supervisors that share two cores need about 20 CPU seconds to form the ring.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.support.aws.fake_aws import Answer, Call, Front, query_error
+from tests.support.aws.fake_aws import Call, Front, HttpResponse, query_error
 from tests.support.aws.instances import Instances, crash
 from tests.support.ring.election import GROUP, are_electors, elect, leads
 from tests.support.supervisor.real_supervisor import Supervised, lay_package
@@ -25,56 +24,62 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def fleet(aws: Front, tmp_path: Path) -> Iterator[Instances]:
-    """No forks of the tests: several start at once, and other threads may hold locks."""
+    """Start supervisors without forking, because concurrent threads may hold locks."""
     with ExitStack() as stack:
         yield Instances(aws, tmp_path, stack)
 
 
-def alive(host: Supervised) -> int:
-    found: int = host.ask("ring status")["counts"]["alive"]
-    return found
+def count_alive(host: Supervised) -> int:
+    count: int = host.ask("ring status")["counts"]["alive"]
+    return count
 
 
 @pytest.mark.timeout(600)
 def test_a_terminated_instance_leaves_the_ring_and_a_stopped_one_stays(fleet):
-    """One member asks AWS, and removes it; that the other answers no more is no reason. The
-    terminated one led a group: another host leads, and a third one elects in its place. The stopped
-    one stays an elector.
+    """A member is removed only when AWS confirms the termination, not for being unreachable.
+
+    The terminated host was a leader, so other hosts take over its leadership and its vote. The
+    stopped host keeps its vote.
     """
     instances = [fleet.launch() for _ in range(4)]
-    hosts = [fleet.start(*each) for each in instances]
+    hosts = [fleet.start(*instance) for instance in instances]
     for host in hosts:
-        host.until("all are alive", lambda host=host: alive(host) == 4)
-    hosts[0].until("all have told their instance", lambda: len(facts(hosts[0])) == 4)
+        host.until("all are alive", lambda host=host: count_alive(host) == 4)
+    hosts[0].until(
+        "all hosts have published their instance", lambda: len(list_instance_records(hosts[0])) == 4
+    )
     elect(hosts, [hosts[3], *hosts[:2]])
     fleet.terminate(instances[3][0])
     crash(hosts[3])
     for host in hosts[:3]:
         host.until(
-            "it has departed", lambda host=host: host.ask("ring status")["counts"]["departed"] == 1
+            "the terminated host has departed",
+            lambda host=host: host.ask("ring status")["counts"]["departed"] == 1,
         )
         (away,) = host.ask("ring status")["away"]
         assert f"its instance {instances[3][0]} was terminated" in away["because"]
-    hosts[0].until("another leads", lambda: leads(hosts[2], hosts[0]) is not None)
-    hosts[0].until("the third one elects", lambda: are_electors(hosts[:3], hosts[0]))
+    hosts[0].until("another host is the leader", lambda: leads(hosts[2], hosts[0]) is not None)
+    hosts[0].until("the third host is an elector", lambda: are_electors(hosts[:3], hosts[0]))
     fleet.stop(instances[2][0])
     calls = fleet.aws.calls.total()
     crash(hosts[2])
-    hosts[0].until("AWS was asked for it", lambda: fleet.aws.calls.total() > calls)
+    hosts[0].until(
+        "the stopped instance has been looked up", lambda: fleet.aws.calls.total() > calls
+    )
     assert len(hosts[0].ask("lease status", group=GROUP)["electors"]) == 3
     (removal,) = hosts[0].ask("ring records", prefix="ring/departed")["rows"]
     assert removal["version"] == "1"
     rows = {
-        each["candidate"]: each["because"]
+        row["candidate"]: row["because"]
         for source in hosts[0].ask("ring explain")["sources"]
-        for each in source["candidates"]
+        for row in source["candidates"]
     }
     assert rows[instances[0][0]] == "it is this host"
     assert rows[instances[1][0]].startswith("it is running; member ")
     assert rows[instances[2][0]] == "it is stopped"
 
 
-def facts(host: Supervised) -> list[str]:
+def list_instance_records(host: Supervised) -> list[str]:
     return [
         row["key"]
         for row in host.ask("ring records", prefix="member/")["rows"]
@@ -86,7 +91,7 @@ def facts(host: Supervised) -> list[str]:
 def test_a_new_host_waits_for_the_last_good_state_while_aws_does_not_answer(
     aws: Front, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It has a newer release on its disk, which may be a bad one."""
+    """The new host must not start the newer release on its disk, which may be broken."""
     monkeypatch.setattr("supervisor.cluster.census_sync.INITIAL_SYNC_WAIT_S", 0.5)
     with ExitStack() as stack:
         fleet = Instances(aws, tmp_path, stack, stead=())
@@ -103,7 +108,7 @@ def test_a_new_host_waits_for_the_last_good_state_while_aws_does_not_answer(
         second = fleet.start(*new)
         second.load("t/web", strategy="rolling", wait_s=0)
         second.until(
-            "it says why it waits",
+            "the host reports why it is waiting",
             lambda: (
                 "is waiting for the last good state of web.default: --join ec2:"
                 in str(second.row("web"))
@@ -116,18 +121,18 @@ def test_a_new_host_waits_for_the_last_good_state_while_aws_does_not_answer(
 
 @pytest.mark.timeout(600)
 def test_nine_hosts_that_start_together_find_each_other(fleet):
-    """With half of the calls throttled. A tenth host with the tag of another ring stays outside."""
-    chance = random.Random(1)
+    """Half of the API calls are throttled. A tenth host with another ring's tag must not join."""
+    rng = random.Random(1)
 
-    def throttle(_: Call) -> Answer | None:
-        return query_error("RequestLimitExceeded", status=503) if chance.random() < 0.5 else None
+    def throttle(_: Call) -> HttpResponse | None:
+        return query_error("RequestLimitExceeded", status=503) if rng.random() < 0.5 else None
 
     instances = [fleet.launch() for _ in range(9)]
     other = fleet.launch("test")
     fleet.aws.rules.append(throttle)
     with ThreadPoolExecutor(10) as threads:
-        outside = threads.submit(fleet.start, *other, ring="test")
-        hosts = list(threads.map(lambda each: fleet.start(*each), instances))
+        outsider = threads.submit(fleet.start, *other, ring="test")
+        hosts = list(threads.map(lambda instance: fleet.start(*instance), instances))
         for host in hosts:
-            host.until("all nine are alive", lambda host=host: alive(host) == 9)
-        assert alive(outside.result()) == 1
+            host.until("all nine are alive", lambda host=host: count_alive(host) == 9)
+        assert count_alive(outsider.result()) == 1

@@ -1,6 +1,4 @@
-"""The discovery source asks AWS: by tag, by group, in several regions and accounts; what fails is
-said once and tried again.
-"""
+"""Tests for discovering peers through the EC2 API by tag, region and Auto Scaling group."""
 
 import pytest
 
@@ -10,65 +8,71 @@ from tests.support.aws.join_source import launch, run
 pytestmark = pytest.mark.slow
 
 
-async def first(source):
+async def discover_addresses(source):
     return {host for host, _ in await anext(source.addresses())}
 
 
-def test_instances_with_the_tag_but_this_one(aws, imds):
-    async def work(connection, sources):
-        made = await launch(connection, 3, ring="prod")
+def test_tagged_instances_are_found_except_the_local_one(aws, imds):
+    async def scenario(connection, create_sources):
+        launched = await launch(connection, 3, ring="prod")
         await launch(connection, 1, ring="test")
-        imds.be(next(iter(made)))
-        (source,) = sources("tag:ring=prod")
-        return set(made.values()), await first(source), next(iter(made.values()))
+        imds.be(next(iter(launched)))
+        (source,) = create_sources("tag:ring=prod")
+        return (
+            set(launched.values()),
+            await discover_addresses(source),
+            next(iter(launched.values())),
+        )
 
-    (made, found, own), said = run(work)
-    assert found == made - {own}
-    assert not said
+    (launched, addresses, own_address), messages = run(scenario)
+    assert addresses == launched - {own_address}
+    assert not messages
 
 
 def test_each_region_is_a_source(aws):
-    async def work(connection, sources):
-        made = [
+    async def scenario(connection, create_sources):
+        launched = [
             await launch(connection, 1, region, ring="prod")
             for region in ("eu-west-1", "us-east-1")
         ]
-        asked = sources("tag:ring=prod,region=eu-west-1,region=us-east-1")
+        regional_sources = create_sources("tag:ring=prod,region=eu-west-1,region=us-east-1")
         return (
-            [set(each.values()) for each in made],
-            [await first(source) for source in asked],
-            [source.name for source in asked],
+            [set(instances.values()) for instances in launched],
+            [await discover_addresses(source) for source in regional_sources],
+            [source.name for source in regional_sources],
         )
 
-    (made, found, names), _ = run(work)
-    assert found == made
+    (launched, addresses, names), _ = run(scenario)
+    assert addresses == launched
     assert names[1] == "--join ec2:tag:ring=prod,region=eu-west-1,region=us-east-1 (us-east-1)"
 
 
 def test_found_addresses_are_kept_while_a_permission_is_missing(aws):
-    async def work(connection, sources):
-        await launch(connection, 2, ring="prod")
-        (source,) = sources("tag:ring=prod")
-        found = [await source.query_once()]
-        aws.refuse("DescribeInstances", query_error("UnauthorizedOperation", status=403))
-        found += [await source.query_once(), await source.query_once()]
-        aws.rules.clear()
-        return found, len(source.candidates), await source.query_once()
+    """The failure is logged once, and so is the recovery."""
 
-    (found, kept, again), said = run(work)
-    assert found == [True, False, False]
-    assert kept == 2
-    assert again
-    missing, well = said
-    assert missing.startswith(
+    async def scenario(connection, create_sources):
+        await launch(connection, 2, ring="prod")
+        (source,) = create_sources("tag:ring=prod")
+        outcomes = [await source.query_once()]
+        aws.refuse("DescribeInstances", query_error("UnauthorizedOperation", status=403))
+        outcomes += [await source.query_once(), await source.query_once()]
+        aws.rules.clear()
+        return outcomes, len(source.candidates), await source.query_once()
+
+    (outcomes, candidate_count, has_recovered), messages = run(scenario)
+    assert outcomes == [True, False, False]
+    assert candidate_count == 2
+    assert has_recovered
+    failure_message, recovery_message = messages
+    assert failure_message.startswith(
         "AWS ec2:DescribeInstances: this host's IAM role is not allowed to perform this action; "
         "next: allow ec2:DescribeInstances in the role's"
     )
-    assert well == "AWS is responding again"
+    assert recovery_message == "AWS is responding again"
 
 
-def test_the_group_of_this_instance(aws, imds):
-    async def work(connection, sources):
+def test_instances_are_found_by_own_or_named_auto_scaling_group(aws, imds):
+    async def scenario(connection, create_sources):
         template = {"LaunchTemplateName": "web", "Version": "1"}
         await connection.call(
             "ec2",
@@ -89,28 +93,33 @@ def test_the_group_of_this_instance(aws, imds):
         groups = await connection.call(
             "autoscaling", "DescribeAutoScalingGroups", AutoScalingGroupNames=["web"]
         )
-        own, other = (each["InstanceId"] for each in groups["AutoScalingGroups"][0]["Instances"])
+        own, other = (
+            instance["InstanceId"] for instance in groups["AutoScalingGroups"][0]["Instances"]
+        )
         imds.be(own)
-        own_group, named = sources("asg") + sources("asg:db")
+        own_group, named_group = create_sources("asg") + create_sources("asg:db")
         await own_group.query_once()
-        await named.query_once()
+        await named_group.query_once()
         return (
             {own: "it is this host", other: "it is running"},
-            {each.name: each.reason for each in own_group.candidates},
-            named.candidates,
+            {instance.name: instance.reason for instance in own_group.candidates},
+            named_group.candidates,
         )
 
-    (wanted, found, others), said = run(work)
-    assert found == wanted, said
+    (expected, reasons, others), messages = run(scenario)
+    assert reasons == expected, messages
     assert len(others) == 2
 
 
-def test_an_instance_in_no_group_is_told_so(aws, imds):
-    async def work(connection, sources):
+def test_instance_outside_an_auto_scaling_group_gets_a_hint(aws, imds):
+    async def scenario(connection, create_sources):
         imds.be(next(iter(await launch(connection, ring="prod"))))
-        (source,) = sources("asg")
+        (source,) = create_sources("asg")
         return await source.query_once()
 
-    found, said = run(work)
-    assert not found
-    assert "this instance is not in an Auto Scaling group; next: use --join ec2:asg:NAME" in said[0]
+    has_succeeded, messages = run(scenario)
+    assert not has_succeeded
+    assert (
+        "this instance is not in an Auto Scaling group; next: use --join ec2:asg:NAME"
+        in messages[0]
+    )

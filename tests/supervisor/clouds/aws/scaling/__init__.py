@@ -1,1 +1,1 @@
-"""Joining the ring on EC2."""
+"""Tests for the supervisor's integration with EC2 Auto Scaling."""

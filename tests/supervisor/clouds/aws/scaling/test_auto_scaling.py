@@ -1,11 +1,11 @@
-"""Supervisors on instances of an Auto Scaling group."""
+"""Tests for real supervisors on instances of a fake Auto Scaling group."""
 
 import pytest
 
 from hart.root import Root
 from tests.support.aws.fixtures import aws, front, imds  # noqa: F401  fixtures
-from tests.support.aws.scaling_events import departures, neighbour, spot_notice
-from tests.support.aws.scaling_group import Group
+from tests.support.aws.scaling_events import list_departure_reasons, make_spot_notice, neighbour
+from tests.support.aws.scaling_group import FakeScalingGroup
 from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 __all__ = ["neighbour"]  # Fixtures.
@@ -15,49 +15,53 @@ WEB = "t/web/1.0/20260101000000"
 
 
 def test_services_stop_before_the_root_volume_is_replaced(tmp_path, neighbour, aws, imds):  # noqa: F811
-    """The new volume makes another host of the instance, so this one leaves the ring for good."""
-    other, options = neighbour
-    group, root = Group(aws), Root(tmp_path / "host")
+    """A new root volume gives the instance a new identity, so the old member leaves the ring."""
+    peer, options = neighbour
+    group, root = FakeScalingGroup(aws), Root(tmp_path / "host")
     group.launch("i-1", imds)
     lay_package(root, WEB)
     with supervised(root, "--auto-scaling", *options) as host:
         host.load("t/web")
-        host.until("it is in service", lambda: group.states == {"i-1": "InService"})
+        host.until("the instance is in service", lambda: group.states == {"i-1": "InService"})
         group.states["i-1"] = "ReplacingRootVolume:Wait"
         imds.values["meta-data/autoscaling/target-lifecycle-state"] = "RootVolumeReplaced"
         assert host.process.wait(60) == 0
         assert host.notes("web") == ["start first", "term"]
         assert group.states == {"i-1": "RootVolumeReplaced"}
-        other.until(
-            "it has departed",
-            lambda: any("is replacing the root volume" in each for each in departures(other)),
+        peer.until(
+            "the host has left the ring",
+            lambda: any(
+                "is replacing the root volume" in reason for reason in list_departure_reasons(peer)
+            ),
         )
 
 
-def test_an_instance_from_its_launch_to_its_end(tmp_path, neighbour, aws, imds):  # noqa: F811
-    """The group waits until the service is ready. A spot notice stops it in order, and the host
-    leaves the ring for good.
+def test_instance_lifecycle_from_launch_to_spot_interruption(tmp_path, neighbour, aws, imds):  # noqa: F811
+    """The group waits until the service is ready.
+
+    After a Spot notice, the host stops the service gracefully and leaves the ring permanently.
     """
-    other, options = neighbour
-    group, root = Group(aws), Root(tmp_path / "host")
+    peer, options = neighbour
+    group, root = FakeScalingGroup(aws), Root(tmp_path / "host")
     group.launch("i-1", imds)
     lay_package(root, WEB)
     with supervised(root, "--auto-scaling", *options) as host:
-        host.until("a heartbeat", lambda: group.beats)
+        host.until("the host has sent a heartbeat", lambda: group.heartbeats)
         assert group.states == {"i-1": "Pending:Wait"}
         host.load("t/web")
-        host.until("it is in service", lambda: group.states == {"i-1": "InService"})
-        assert group.done == [("i-1", "stead-launching", "CONTINUE")]
+        host.until("the instance is in service", lambda: group.states == {"i-1": "InService"})
+        assert group.completed_actions == [("i-1", "stead-launching", "CONTINUE")]
         calls = aws.calls.total()
-        imds.values["meta-data/spot/instance-action"] = spot_notice()
+        imds.values["meta-data/spot/instance-action"] = make_spot_notice()
         group.states["i-1"] = "Terminating:Wait"
-        assert host.process.wait(60) == 0  # systemd does not start it again
+        assert host.process.wait(60) == 0  # systemd does not restart it after exit code 0.
         assert host.notes("web") == ["start first", "term"]
-        assert group.done[1:] == [("i-1", "stead-terminating", "CONTINUE")]
+        assert group.completed_actions[1:] == [("i-1", "stead-terminating", "CONTINUE")]
         assert aws.calls.total() - calls == 2
-        other.until(
-            "it has departed",
+        peer.until(
+            "the host has left the ring",
             lambda: any(
-                "EC2 will interrupt this Spot Instance" in each for each in departures(other)
+                "EC2 will interrupt this Spot Instance" in reason
+                for reason in list_departure_reasons(peer)
             ),
         )

@@ -1,4 +1,4 @@
-"""What a host does when AWS ends its instance, step by step, without AWS and without waiting."""
+"""Unit tests for how a supervisor reacts to termination notices, with AWS and the ring stubbed."""
 
 import asyncio
 from contextlib import suppress
@@ -32,8 +32,7 @@ HOOKS = [
 ]
 
 
-def service(name):
-    """One that is ready."""
+def make_ready_service(name):
     registration = SimpleNamespace(wait_reason="")
     return SimpleNamespace(
         name=name,
@@ -45,11 +44,14 @@ def service(name):
     )
 
 
-class Host:
-    """An instance of group `fleet`; `done` is what it did, in order."""
+class FakeHost:
+    """A stub for a supervisor and its AWS client that records its `actions` in order.
+
+    `values` holds the instance metadata, and `refused` names an operation that fails.
+    """
 
     def __init__(self, *, refused=""):
-        self.values, self.done, self.lines, self.refused = (
+        self.values, self.actions, self.journal_lines, self.refused = (
             {TARGET_STATE_PATH: "InService"},
             [],
             [],
@@ -59,15 +61,15 @@ class Host:
         self.ring = SimpleNamespace(depart=self.depart, lock=SimpleNamespace(is_locked=False))
         self.services = {}
         self.sync = SimpleNamespace(
-            publish=lambda: self.done.append(f"publish {', '.join(self.scaling.facts())}")
+            publish=lambda: self.actions.append(f"publish {', '.join(self.scaling.facts())}")
         )
         self.changed = SimpleNamespace(notify_all=lambda: None)
         self.journal = SimpleNamespace(
-            write=lambda _kind, _subject, because, **_: self.lines.append(because)
+            write=lambda _kind, _subject, reason, **_: self.journal_lines.append(reason)
         )
         self.services = {}
         self.scaling = AutoScaling(
-            self.aws, self, self.sync, None, lambda because: self.done.append(f"stop: {because}")
+            self.aws, self, self.sync, None, lambda reason: self.actions.append(f"stop: {reason}")
         )
 
     async def get(self, path):
@@ -80,9 +82,9 @@ class Host:
 
     async def depart(self, _, *, is_final):
         assert is_final
-        self.done.append("depart")
+        self.actions.append("depart")
 
-    async def call(self, _, operation, **given):
+    async def call(self, _, operation, **parameters):
         if operation == self.refused:
             raise DeniedError("AWS", "this host's role may not call it")
         if operation == "DescribeAutoScalingInstances":
@@ -93,13 +95,13 @@ class Host:
             }
         if operation == "DescribeLifecycleHooks":
             return {"LifecycleHooks": HOOKS}
-        if f"{operation} {given['LifecycleHookName']}" in self.done:
+        if f"{operation} {parameters['LifecycleHookName']}" in self.actions:
             raise InputError("AWS", "No active Lifecycle Action found", code="ValidationError")
-        self.done.append(f"{operation} {given['LifecycleHookName']}")
+        self.actions.append(f"{operation} {parameters['LifecycleHookName']}")
         return {}
 
-    def end(self):
-        """Two looks, and what follows when all services are down."""
+    def poll_and_close(self):
+        """Poll for notices twice, run the shutdown steps, and return the recorded actions."""
 
         async def main():
             await self.scaling.poll_notices()
@@ -107,19 +109,19 @@ class Host:
             await self.scaling.close()
 
         asyncio.run(main())
-        return self.done
+        return self.actions
 
 
-def test_a_host_in_service_stays():
-    host = Host()
-    assert (host.end(), host.scaling.stop_timeout_s) == ([], STOP_ALL_TIMEOUT_S)
+def test_host_in_service_takes_no_action():
+    host = FakeHost()
+    assert (host.poll_and_close(), host.scaling.stop_timeout_s) == ([], STOP_ALL_TIMEOUT_S)
 
 
-def test_a_host_that_is_scaled_in_stops_leaves_the_ring_and_tells_its_group():
-    """Lifecycle hooks of other programs are theirs to complete."""
-    host = Host()
+def test_scaled_in_host_stops_leaves_the_ring_and_completes_its_hook():
+    """The host must not complete the lifecycle hooks of other programs."""
+    host = FakeHost()
     host.values[TARGET_STATE_PATH] = "Terminated"
-    assert host.end() == [
+    assert host.poll_and_close() == [
         "stop: its Auto Scaling group is terminating this instance",
         "depart",
         "CompleteLifecycleAction stead-terminating",
@@ -128,28 +130,27 @@ def test_a_host_that_is_scaled_in_stops_leaves_the_ring_and_tells_its_group():
 
 
 def test_a_spot_instance_that_is_only_stopped_stays_a_member():
-    host = Host()
+    host = FakeHost()
     host.values[SPOT_ACTION_PATH] = '{"action": "stop", "time": "2026-01-01T00:00:00Z"}'
-    assert host.end() == [
+    assert host.poll_and_close() == [
         "stop: EC2 will interrupt this Spot Instance at 2026-01-01T00:00:00Z: stop"
     ]
 
 
-def test_a_service_that_started_before_its_host_knew_of_the_lock_is_not_ready(
-    tmp_path, monkeypatch
-):
-    host = Host()
+def test_service_without_a_permit_in_a_locked_ring_is_not_ready(tmp_path, monkeypatch):
+    """The service may have started before its host learned that the ring is locked."""
+    host = FakeHost()
     host.root = SimpleNamespace(sup=tmp_path)
-    host.services = {name: service(name) for name in ("web", "agent")}
+    host.services = {name: make_ready_service(name) for name in ("web", "agent")}
     monkeypatch.setattr(permits, "lacks_permit", lambda _, group: group == "web.default")
     assert host.scaling.get_readiness_by_service() == {"web": False, "agent": True}
 
 
 def test_services_that_are_still_being_loaded_are_not_ready(tmp_path):
     """`stead aws bootstrap` announces them before the first is loaded."""
-    host = Host()
+    host = FakeHost()
     host.root = SimpleNamespace(sup=tmp_path)
-    host.services = {name: service(name) for name in ("web", "agent")}
+    host.services = {name: make_ready_service(name) for name in ("web", "agent")}
     announce(tmp_path, ["web", "db"])
     assert host.scaling.get_readiness_by_service() == {"web": True, "agent": True, "db": False}
     announce(tmp_path, [])
@@ -159,16 +160,18 @@ def test_services_that_are_still_being_loaded_are_not_ready(tmp_path):
 @pytest.mark.parametrize(
     "refused", ["DescribeAutoScalingInstances", "DescribeLifecycleHooks", "CompleteLifecycleAction"]
 )
-def test_without_a_permission_the_host_ends_all_the_same(refused):
-    host = Host(refused=refused)
+def test_host_shuts_down_despite_a_missing_permission(refused):
+    host = FakeHost(refused=refused)
     host.values[TARGET_STATE_PATH] = "Terminated"
-    assert host.end()[1:] == ["depart"]
-    assert "cannot notify the Auto Scaling group that this host has stopped" in host.lines[0]
+    assert host.poll_and_close()[1:] == ["depart"]
+    assert (
+        "cannot notify the Auto Scaling group that this host has stopped" in host.journal_lines[0]
+    )
 
 
-def test_a_metadata_service_that_does_not_answer_is_asked_again_at_a_fixed_interval():
-    """Unlike an API, which is asked less and less often."""
-    host = Host(refused="metadata")
+def test_unavailable_metadata_service_is_retried_at_a_fixed_interval():
+    """Unlike AWS API calls, metadata requests do not back off."""
+    host = FakeHost(refused="metadata")
 
     async def main():
         with suppress(TimeoutError):
@@ -176,23 +179,22 @@ def test_a_metadata_service_that_does_not_answer_is_asked_again_at_a_fixed_inter
                 await host.scaling.run()
 
     asyncio.run(main())
-    assert host.lines == ["notices: metadata service: does not answer; retrying every 5 s"]
+    assert host.journal_lines == ["notices: metadata service: does not answer; retrying every 5 s"]
 
 
-def test_a_host_at_risk_tells_the_ring_and_stays():
-    """Once. If nothing ends the instance, it serves on."""
-    host = Host()
+def test_rebalance_recommendation_is_published_once_and_services_keep_running():
+    host = FakeHost()
     host.values[REBALANCE_PATH] = '{"noticeTime": "2026-01-01T00:00:00Z"}'
-    assert host.end() == ["publish at-risk"]
-    assert "its services keep running" in host.lines[0]
+    assert host.poll_and_close() == ["publish at-risk"]
+    assert "its services keep running" in host.journal_lines[0]
     del host.values[REBALANCE_PATH]
-    assert host.end() == ["publish at-risk", "publish "]
+    assert host.poll_and_close() == ["publish at-risk", "publish "]
     assert host.scaling.risk_reason == ""
 
 
-def test_an_unreadable_recommendation_hides_no_notice():
-    host = Host()
+def test_malformed_recommendation_does_not_hide_a_termination_notice():
+    host = FakeHost()
     host.values |= {REBALANCE_PATH: "<html>", TARGET_STATE_PATH: "Terminated"}
     with pytest.raises(FormatError):
-        host.end()
-    assert host.done == ["stop: its Auto Scaling group is terminating this instance"]
+        host.poll_and_close()
+    assert host.actions == ["stop: its Auto Scaling group is terminating this instance"]

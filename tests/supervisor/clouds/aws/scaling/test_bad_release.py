@@ -1,4 +1,4 @@
-"""An Auto Scaling group whose hosts come and go while a bad release is rolled out."""
+"""End-to-end test of a failing rollout while an Auto Scaling group adds and removes hosts."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 
 from tests.support.aws.fake_aws import Front
-from tests.support.aws.web_group import NOTICE_S, WAIT_S, WebGroup, make_impatient
+from tests.support.aws.web_group import NOTICE_S, WAIT_S, WebGroup, speed_up_polling
 from tests.support.fleet.balancer import Traffic
 from tests.support.fleet.fleet import Fleet
 from tests.support.fleet.web_service import logged, stops
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 FIRST = "t/web/1.0/20260101000001"
-REPLACING = {
+REPLACEMENT_ACTIONS = {
     "SetInstanceHealth",
     "TerminateInstanceInAutoScalingGroup",
     "SetDesiredCapacity",
@@ -26,92 +26,109 @@ REPLACING = {
 
 
 @pytest.fixture(autouse=True)
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    make_impatient(monkeypatch)
+def fast_polling(monkeypatch: pytest.MonkeyPatch) -> None:
+    speed_up_polling(monkeypatch)
 
 
-def steps(made: Fleet) -> list[str]:
-    return [row["step"] for row in made.status()["rows"]]
+def list_steps(cluster: Fleet) -> list[str]:
+    return [row["step"] for row in cluster.status()["rows"]]
 
 
-def test_hosts_come_and_go_while_a_bad_release_is_rolled_out(tmp_path: Path, aws: Front) -> None:
-    """It works on the first host, and not on the second. Meanwhile one host is lost, a spot
-    instance is taken back, one is scaled in, and a new one has both releases on its disk.
+def test_bad_release_is_rolled_back_while_hosts_are_added_and_removed(
+    tmp_path: Path, aws: Front
+) -> None:
+    """The release works on the first host and fails on the second.
+
+    Meanwhile one host crashes, one gets a Spot interruption, one is scaled in, and a new host
+    starts with both releases installed.
     """
     with ExitStack() as stack:
         web = WebGroup(aws, tmp_path, stack)
-        began = [web.launch(1) for _ in range(5)]
+        initial_hosts = [web.launch(1) for _ in range(5)]
         watcher = web.instances.start(*web.instances.launch())
-        made = Fleet([*began, watcher], [], lambda number: began[number])
-        made.until("all are in service", lambda: web.in_service(*began), within_s=WAIT_S)
+        cluster = Fleet([*initial_hosts, watcher], [], lambda number: initial_hosts[number])
+        cluster.until("all are in service", lambda: web.in_service(*initial_hosts), within_s=WAIT_S)
         with Traffic(
             [], members=5, rate=20, ports=lambda: [port for _, port in web.balancer.serving()]
         ) as traffic:
             web.balancer.events.clear()
-            bad = made.lay(2, lock=str(web.lock))
-            made.deploy(bad)
-            made.until(
-                "the second has its turn",
-                lambda: steps(made)[:2] == ["done", "switching"],
+            bad = cluster.lay(2, lock=str(web.lock))
+            cluster.deploy(bad)
+            cluster.until(
+                "the second host is updating",
+                lambda: list_steps(cluster)[:2] == ["done", "switching"],
                 within_s=WAIT_S,
             )
             first, second, lost, spot, surplus = (
-                made.named(row["host"]) for row in made.status()["rows"]
+                cluster.named(row["host"]) for row in cluster.status()["rows"]
             )
 
-            noticed = time.monotonic()
-            web.lose(lost)
-            web.take_back(spot)
+            notice_time = time.monotonic()
+            web.terminate_abruptly(lost)
+            web.interrupt_spot(spot)
             web.scale_in(surplus)
             new = web.launch(1, 2)
-            made.until("the new host is in service", lambda: web.in_service(new), within_s=WAIT_S)
-            made.until(
-                "two have ended",
+            cluster.until(
+                "the new host is in service", lambda: web.in_service(new), within_s=WAIT_S
+            )
+            cluster.until(
+                "the interrupted and scaled-in hosts have exited",
                 lambda: spot.process.poll() == surplus.process.poll() == 0,
                 within_s=WAIT_S,
             )
-            made.until(
-                "the lost one is out of the balancer", lambda: web.events(lost), within_s=WAIT_S
+            cluster.until(
+                "the crashed host is deregistered", lambda: web.events(lost), within_s=WAIT_S
             )
             web.lock.write_text("the second host gives up")
-            found = made.until_over(within_s=WAIT_S)
-            assert found["result"] == "rolled back", made.told()
-            made.until("three serve", lambda: len(web.balancer.serving()) == 3, within_s=WAIT_S)
+            status = cluster.until_over(within_s=WAIT_S)
+            assert status["result"] == "rolled back", cluster.told()
+            cluster.until(
+                "three hosts receive requests",
+                lambda: len(web.balancer.serving()) == 3,
+                within_s=WAIT_S,
+            )
 
-        # the limit of one unavailable host was kept, also on the way back, and only two have tried
-        # the release
-        out, back = ["deregistered", "drained"], ["registered", "healthy"]
-        turns = [
-            (what, host.root.path.name) for host in (first, second, first) for what in (*out, *back)
+        # The rollout and the rollback took one host out of service at a time, and only two hosts
+        # ran the bad release.
+        leave_events, join_events = ["deregistered", "drained"], ["registered", "healthy"]
+        expected_events = [
+            (event, host.root.path.name)
+            for host in (first, second, first)
+            for event in (*leave_events, *join_events)
         ]
-        assert [(what, name) for _, what, name in web.events(first, second)] == turns
+        assert [(event, name) for _, event, name in web.events(first, second)] == expected_events
         assert [
             host
             for host in (first, second, lost, spot, surplus, new)
             if "web 2 says" in logged(host.root)
         ] == [first, second]
 
-        # the new one has had the last good state from the beginning
-        assert [what for _, what, _ in web.events(new)] == back
+        # The new host started directly with the last good release.
+        assert [event for _, event, _ in web.events(new)] == join_events
         assert {host.row("web")["release"] for host in (first, second, new)} == {FIRST}
 
-        # drained before the stop, and stopped before the notice ended
+        # The departing hosts drained and then stopped within the notice period.
         for host in (spot, surplus):
-            (_, left), (drained_at, drained) = [(at, what) for at, what, _ in web.events(host)]
+            (_, left), (drained_at, drained) = [(at, event) for at, event, _ in web.events(host)]
             (stopped_at,) = stops(host.root)
-            assert [left, drained] == out
-            assert drained_at < stopped_at < noticed + NOTICE_S
+            assert [left, drained] == leave_events
+            assert drained_at < stopped_at < notice_time + NOTICE_S
 
-        # another host has removed the lost one from the balancer; until then requests to it were
-        # lost, and no others
-        because = f"its host crashed, and instance {lost.root.path.name} is stopped or terminated"
-        assert any(because in host.settings.journal.read_text() for host in (first, second, new))
+        # Another host deregistered the crashed host. Only requests to the crashed host failed.
+        reason = f"its host crashed, and instance {lost.root.path.name} is stopped or terminated"
+        assert any(reason in host.settings.journal.read_text() for host in (first, second, new))
         assert traffic.report.lost.keys() <= {
-            place[1] for _, _, place in web.balancer.events if place[0] == lost.root.path.name
+            endpoint[1]
+            for _, _, endpoint in web.balancer.events
+            if endpoint[0] == lost.root.path.name
         }
         assert traffic.report.answered > 0
 
-        # the group replaces no host because of the release
-        assert {action for _, _, action in web.scaling.done} == {"CONTINUE"}
-        assert (surplus.root.path.name, "stead-terminating", "CONTINUE") in web.scaling.done
-        assert not REPLACING & {call.action for call in web.calls}
+        # The bad release did not cause Auto Scaling to replace any host.
+        assert {action for _, _, action in web.scaling.completed_actions} == {"CONTINUE"}
+        assert (
+            surplus.root.path.name,
+            "stead-terminating",
+            "CONTINUE",
+        ) in web.scaling.completed_actions
+        assert not REPLACEMENT_ACTIONS & {call.action for call in web.calls}

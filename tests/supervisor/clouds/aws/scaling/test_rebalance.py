@@ -1,4 +1,7 @@
-"""Supervisors on spot instances that EC2 recommends to replace."""
+"""Test that a leader hands over when its Spot Instance gets an EC2 rebalance recommendation.
+
+Electors are the hosts that vote in a service group's leader election.
+"""
 
 import json
 from contextlib import ExitStack, contextmanager
@@ -10,8 +13,8 @@ from hart.root import Root
 from supervisor.clouds.aws.scaling.core.notices import REBALANCE_PATH
 from tests.support.aws.fake_aws import MetadataService, serving
 from tests.support.aws.fixtures import aws, front  # noqa: F401  fixtures
-from tests.support.aws.scaling_events import spot_notice
-from tests.support.aws.scaling_group import Group
+from tests.support.aws.scaling_events import make_spot_notice
+from tests.support.aws.scaling_group import FakeScalingGroup
 from tests.support.ports import free_port
 from tests.support.ring.election import are_electors, elect, leads, token
 from tests.support.supervisor.real_supervisor import supervised
@@ -19,20 +22,20 @@ from tests.support.supervisor.real_supervisor import supervised
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
-def recommendation():
+def make_recommendation():
     return json.dumps({"noticeTime": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")})  # noqa: TID251
 
 
 @contextmanager
-def fleet(path, group, count):
-    """Spot instances of one ring, each with its metadata service."""
+def start_hosts(path, group, count):
+    """Start a ring of supervisors, and yield them with their metadata services."""
     port = free_port()
     with ExitStack() as stack:
-        hosts, services = [], [MetadataService() for _ in range(count)]
-        for number, imds in enumerate(services):
+        hosts, metadata_services = [], [MetadataService() for _ in range(count)]
+        for number, imds in enumerate(metadata_services):
             stack.enter_context(serving(imds.server))
             group.launch(f"i-{number}", imds)
-            where = (
+            gossip_options = (
                 [f"--listen-gossip=127.0.0.1:{free_port()}", f"--peer=127.0.0.1:{port}"]
                 if number
                 else [f"--listen-gossip=127.0.0.1:{port}"]
@@ -44,37 +47,40 @@ def fleet(path, group, count):
             options = ("--auto-scaling", "--no-mdns", "--http-disable", "--network=local")
             hosts.append(
                 stack.enter_context(
-                    supervised(Root(path / f"h{number}"), *where, *options, env=env)
+                    supervised(Root(path / f"h{number}"), *gossip_options, *options, env=env)
                 )
             )
         hosts[0].until(
-            "all know all",
+            "all hosts have joined the ring",
             lambda: all(host.ask("ring status")["counts"]["alive"] == count for host in hosts),
         )
-        yield hosts, services
+        yield hosts, metadata_services
 
 
 def test_the_leader_changes_before_its_instance_is_interrupted(tmp_path, aws):  # noqa: F811
-    """On the recommendation another host leads, a fourth one elects in its place, and no service
-    stops. The notice that comes later finds neither a leader nor an elector there.
+    """The host gives up its leadership and its vote without stopping any service.
+
+    The later interruption therefore causes no new election.
     """
-    with fleet(tmp_path, Group(aws), 4) as (hosts, services):
+    with start_hosts(tmp_path, FakeScalingGroup(aws), 4) as (hosts, metadata_services):
         elect(hosts, hosts[:3])
         first, other = hosts[0], hosts[1]
-        before = [host.row("web")["pid"] for host in hosts]
-        services[0].values[REBALANCE_PATH] = recommendation()
-        other.until("another leads", lambda: leads(first, other) is False)
-        first.until("its process is told", lambda: first.notes("web")[-1].startswith("hup"))
+        pids = [host.row("web")["pid"] for host in hosts]
+        metadata_services[0].values[REBALANCE_PATH] = make_recommendation()
+        other.until("another host is the leader", lambda: leads(first, other) is False)
+        first.until(
+            "the old leader's service is reloaded", lambda: first.notes("web")[-1].startswith("hup")
+        )
         assert "EC2 may interrupt this Spot Instance soon" in first.ask("sup status")["at_risk"]
         assert (
             "this host is no longer the leader: lease released: rebalance recommendation"
             in first.log()
         )
-        other.until("the others elect", lambda: are_electors(hosts[1:], other))
+        other.until("the other hosts are the electors", lambda: are_electors(hosts[1:], other))
         assert [(host.row("web")["pid"], host.row("web")["state"]) for host in hosts] == [
-            (pid, "ready") for pid in before
+            (pid, "ready") for pid in pids
         ]
-        led = token(other)
-        services[0].values["meta-data/spot/instance-action"] = spot_notice()
+        lease_token = token(other)
+        metadata_services[0].values["meta-data/spot/instance-action"] = make_spot_notice()
         assert first.process.wait(60) == 0
-        assert token(other) == led
+        assert token(other) == lease_token

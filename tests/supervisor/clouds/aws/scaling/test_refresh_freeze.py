@@ -1,4 +1,7 @@
-"""A rollout and an instance refresh wait for each other."""
+"""Tests that a rollout and an Auto Scaling instance refresh wait for each other.
+
+During a refresh the service group is frozen, which means that no host starts an update.
+"""
 
 import asyncio
 from contextlib import suppress
@@ -17,18 +20,24 @@ WEB = ServiceGroup.parse("web.default")
 ME, OTHER = bytes([1]) * 16, bytes([2]) * 16
 
 
-class Host:
-    """A host of two; the roster of the rollout has both. `step`: of the other one."""
+class FakeHost:
+    """One of two hosts in a rollout.
 
-    def __init__(self, refresh="instance refresh 1", *, going=True, step=RolloutStep.PREPARED):
-        self.documents, self.asked, self.refresh = {}, 0, refresh
+    `refresh` describes the active refresh; None makes the AWS call fail. `step` is the other host's
+    rollout step.
+    """
+
+    def __init__(
+        self, refresh="instance refresh 1", *, has_rollout=True, step=RolloutStep.PREPARED
+    ):
+        self.documents, self.query_count, self.refresh = {}, 0, refresh
         self.sys = SimpleNamespace(member_id=ME.hex())
         self.services = {"web": SimpleNamespace(spec=SimpleNamespace(service_group=WEB))}
         self.records = self.ring = self
         self.is_locked = False
         self.rollout_wakeup = asyncio.Event()
-        change = SimpleNamespace(
-            open=going,
+        rollout = SimpleNamespace(
+            open=has_rollout,
             roster=[SimpleNamespace(id=ME, name="me"), SimpleNamespace(id=OTHER, name="other")],
         )
         view = SimpleNamespace(
@@ -38,7 +47,9 @@ class Host:
             }
         )
         self.refreshes = RefreshFreeze(
-            self, SimpleNamespace(get_rollout=lambda _: change, view=lambda _: view), self.ask
+            self,
+            SimpleNamespace(get_rollout=lambda _: rollout, view=lambda _: view),
+            self.describe_refresh,
         )
 
     def get(self, key):
@@ -48,70 +59,76 @@ class Host:
         assert expect == (self.documents[key].version.major if key in self.documents else 0)
         self.documents[key] = SimpleNamespace(body=body, version=SimpleNamespace(major=expect + 1))
 
-    async def ask(self):
-        self.asked += 1
+    async def describe_refresh(self):
+        self.query_count += 1
         if self.refresh is None:
             raise DeniedError("AWS", "this host's role may not call it")
         return self.refresh
 
-    def begin(self):
-        """Why the turn waits: at first, after the answer, and why the group is frozen."""
-        found = [self.refreshes.get_rollout_wait_reason(WEB)]
+    def try_update(self):
+        """Return the wait reasons before and after querying AWS, and the freeze description."""
+        reasons = [self.refreshes.get_rollout_wait_reason(WEB)]
         with suppress(DeniedError):
             asyncio.run(self.refreshes.handle_check_request())
         return [
-            *found,
+            *reasons,
             self.refreshes.get_rollout_wait_reason(WEB),
             freeze.describe_freeze(self, WEB, clock.wall()),
         ]
 
 
-ASKS = "it is checking whether an Auto Scaling instance refresh is in progress"
+CHECKING = "it is checking whether an Auto Scaling instance refresh is in progress"
 
 
-def test_a_turn_begins_only_after_aws_has_said_that_no_hosts_are_being_replaced():
-    """So a refresh and a rollout that begin in the same seconds do not both take hosts away."""
-    host = Host("")
-    assert (host.begin(), host.asked) == ([ASKS, "", ""], 1)
+def test_update_starts_only_after_aws_reports_no_active_refresh():
+    """Otherwise a refresh and a rollout that start together could both take hosts out of
+    service.
+    """
+    host = FakeHost("")
+    assert (host.try_update(), host.query_count) == ([CHECKING, "", ""], 1)
 
 
 def test_a_refresh_freezes_the_rollout():
-    waits, still, frozen = Host().begin()
-    assert (waits, still) == (ASKS, ASKS)
-    assert frozen.startswith("web.default is frozen by Auto Scaling (instance refresh 1) until 2")
+    reason_before, reason_after, freeze_reason = FakeHost().try_update()
+    assert (reason_before, reason_after) == (CHECKING, CHECKING)
+    assert freeze_reason.startswith(
+        "web.default is frozen by Auto Scaling (instance refresh 1) until 2"
+    )
 
 
-def test_without_an_answer_the_turn_begins():
-    assert Host(None).begin() == [ASKS, "", ""]
+def test_update_starts_if_the_aws_query_fails():
+    assert FakeHost(None).try_update() == [CHECKING, "", ""]
 
 
-def test_a_persons_freeze_stays():
-    host = Host()
+def test_operator_freeze_is_not_overwritten():
+    host = FakeHost()
     body = freeze.Freeze(author="ana").body()
     host.documents[freeze.key_of(WEB)] = SimpleNamespace(
         body=body, version=SimpleNamespace(major=4)
     )
-    assert host.begin()[2].startswith("web.default is frozen by ana")
+    assert host.try_update()[2].startswith("web.default is frozen by ana")
 
 
-def test_a_host_that_a_refresh_replaces_serves_until_the_turn_of_another_has_ended():
-    host = Host(step=RolloutStep.SWITCHING)
+def test_refresh_shutdown_waits_until_the_other_host_has_updated():
+    host = FakeHost(step=RolloutStep.SWITCHING)
     assert (
         asyncio.run(host.refreshes.get_shutdown_delay_reason())
         == "instance refresh 1 is waiting for a rollout to finish updating other"
     )
     assert asyncio.run(host.refreshes.get_shutdown_delay_reason())
-    assert host.asked == 1
+    assert host.query_count == 1
 
 
 @pytest.mark.parametrize("refresh", ["", None])
 def test_a_host_that_is_scaled_in_stops_at_once(refresh):
     assert (
-        asyncio.run(Host(refresh, step=RolloutStep.SWITCHING).refreshes.get_shutdown_delay_reason())
+        asyncio.run(
+            FakeHost(refresh, step=RolloutStep.SWITCHING).refreshes.get_shutdown_delay_reason()
+        )
         == ""
     )
 
 
-def test_without_a_rollout_nothing_is_asked():
-    host = Host(going=False)
-    assert (asyncio.run(host.refreshes.get_shutdown_delay_reason()), host.asked) == ("", 0)
+def test_aws_is_not_queried_without_a_rollout():
+    host = FakeHost(has_rollout=False)
+    assert (asyncio.run(host.refreshes.get_shutdown_delay_reason()), host.query_count) == ("", 0)

@@ -1,13 +1,11 @@
-"""A supervisor on an instance that waits in a warm pool until its Auto Scaling group needs it."""
+"""Test of a supervisor whose instance waits in an Auto Scaling warm pool."""
 
 import pytest
 
 from hart.root import Root
 from tests.support.aws.fixtures import aws, front, imds  # noqa: F401  fixtures
-
-# fixture
-from tests.support.aws.scaling_events import departures, neighbour  # noqa: F401
-from tests.support.aws.scaling_group import Group
+from tests.support.aws.scaling_events import list_departure_reasons, neighbour  # noqa: F401
+from tests.support.aws.scaling_group import FakeScalingGroup
 from tests.support.aws.target_groups import TargetGroups, create_group
 from tests.support.supervisor.real_supervisor import lay_package, supervised
 
@@ -24,42 +22,46 @@ def test_a_warm_instance_gets_requests_only_with_the_last_good_release(
     imds,  # noqa: F811
     restarted,
 ):
-    """Its services run before its hook is completed. A rollout does not wait for it. In a
-    hibernated instance the processes continue.
+    """A warm instance misses a rollout and catches up before it enters service.
+
+    Its services start before its lifecycle hook completes. If the instance hibernates instead of
+    restarting, its processes survive.
     """
-    other, options = neighbour
+    peer, options = neighbour
     create_group(aws)
-    targets, group, root = TargetGroups(aws), Group(aws), Root(tmp_path / "host")
-    for each in (other.root, root):
-        lay_package(each, OLD)
-    other.load("t/web", strategy="rolling", policy=POLICY)
+    targets, group, root = TargetGroups(aws), FakeScalingGroup(aws), Root(tmp_path / "host")
+    for host_root in (peer.root, root):
+        lay_package(host_root, OLD)
+    peer.load("t/web", strategy="rolling", policy=POLICY)
     group.warm("i-1", imds)
     with supervised(root, "--auto-scaling", *options) as host:
         host.load(
             "t/web", strategy="rolling", policy=POLICY, load_balancers=["aws-target-group:web"]
         )
-        host.until("it waits in the pool", lambda: group.states == {"i-1": "Warmed"})
+        host.until("the instance is in the warm pool", lambda: group.states == {"i-1": "Warmed"})
         assert host.row("web")["state"] == "ready"
-        assert "its instance waits in a warm pool" in departures(other)[0]
+        assert "its instance waits in a warm pool" in list_departure_reasons(peer)[0]
         if restarted:
             assert host.stop() == 0
 
-        for each in (other.root, root):
-            lay_package(each, NEW)
-        other.ask("deploy start", group="web.default", release=NEW, by="ann")
-        other.until(
+        for host_root in (peer.root, root):
+            lay_package(host_root, NEW)
+        peer.ask("deploy start", group="web.default", release=NEW, by="ann")
+        peer.until(
             "the rollout is done",
-            lambda: not other.ask("deploy status", group="web.default")["open"],
+            lambda: not peer.ask("deploy status", group="web.default")["open"],
         )
-        assert other.row("web")["release"] == NEW
+        assert peer.row("web")["release"] == NEW
         assert targets.events == []
 
         group.launch("i-1", imds)
         if not restarted:
             assert_in_service(host, group, targets)
             group.warm("i-1", imds, back=True)
-            host.until("it is back in the pool", lambda: group.states == {"i-1": "Warmed"})
-            assert [what for _, what, _ in targets.events][2:] == ["deregistered", "drained"]
+            host.until(
+                "the instance is back in the warm pool", lambda: group.states == {"i-1": "Warmed"}
+            )
+            assert [event for _, event, _ in targets.events][2:] == ["deregistered", "drained"]
             assert len(host.notes("web")) == 3
     if restarted:
         with supervised(root, "--auto-scaling", *options) as host:
@@ -67,9 +69,9 @@ def test_a_warm_instance_gets_requests_only_with_the_last_good_release(
 
 
 def assert_in_service(host, group, targets):
-    host.until("it is in service", lambda: group.states == {"i-1": "InService"})
+    host.until("the instance is in service", lambda: group.states == {"i-1": "InService"})
     assert (host.row("web")["release"], host.notes("web")) == (
         NEW,
         ["start first", "term", "start first"],
     )
-    assert [what for _, what, _ in targets.events] == ["registered", "healthy"]
+    assert [event for _, event, _ in targets.events] == ["registered", "healthy"]

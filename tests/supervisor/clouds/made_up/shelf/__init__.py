@@ -1,13 +1,14 @@
-"""A small cloud without any service: a directory, which the variable SHELF names. It does all that
-supervisor/model/cloud.py asks of one.
+"""A fake cloud provider that implements the interfaces in supervisor/model/cloud.py.
 
-balancers/NAME/TARGET     what a load balancer says of a target: a state, such as `healthy`
-instances/ID              its state; `INSTANCE` names this host's
+It keeps its state in these files, under the directory in the SHELF environment variable:
+
+balancers/NAME/TARGET     the state of a load balancer target, such as `healthy`
+instances/ID              the state of an instance; $INSTANCE is the local instance's ID
 alarms/NAME               the state of an alarm
-ends/ID                   a host whose file is there ends; the file says why
-logs/HOST/STREAM          lines of logs
+ends/ID                   a termination notice that contains the reason
+logs/HOST/STREAM          log lines
 events                    events of the ring
-members                   the addresses of members, one a line
-proofs/ID                 what a host has proved last
+members                   the addresses of members, one per line
+proofs/ID                 the host's latest identity proof
 secrets/NAME              a secret
 """

@@ -1,4 +1,4 @@
-"""The kinds of load balancers."""
+"""The load balancer types that the fake `shelf` cloud provider supports."""
 
 from supervisor.model.spec.load_balancer import BalancerKind
 

@@ -1,4 +1,7 @@
-"""The cloud itself."""
+"""The implementation of `shelf`, a fake cloud provider that keeps its state in files.
+
+The package docstring describes the file layout.
+"""
 
 import asyncio
 from collections import Counter
@@ -13,6 +16,8 @@ from supervisor.ring.sources import NoRing
 
 
 class Entry:
+    """One target's registration in a load balancer."""
+
     def __init__(self, directory, target, memory):
         self.directory, self.target, self.memory = directory, target, memory
 
@@ -33,6 +38,8 @@ class Entry:
 
 
 class Shelf:
+    """The provider, which implements most of the cloud interfaces in a single class."""
+
     def __init__(self, environ):
         self.path, self.id = Path(environ["SHELF"]), environ.get("INSTANCE", "one")
         self.api_call_counts = Counter()
@@ -69,7 +76,7 @@ class Shelf:
     async def is_terminated(self, instance):
         return (self.path / "instances" / instance.instance_id).read_text() == "ended"
 
-    # --- the ring
+    # --- peer discovery and identity
 
     def create_sources(self, text, say, *, company, chance):
         return [PeerFileSource(self.path / text, say)]
@@ -97,7 +104,7 @@ class Shelf:
     async def read(self, source, name):
         return (self.path / "secrets" / name).read_bytes()
 
-    # --- the end of a host, logs, events, checks
+    # --- instance lifecycle, logs, events and checks
 
     def lifecycle(self, host, sync, rollouts, stop):
         return Lifecycle(self.path / "ends" / self.id, stop)
@@ -122,15 +129,17 @@ class Alarms:
         self.directory = directory
 
     async def read(self, names):
-        found = {name: self.directory / name.partition(":")[2] for name in names}
+        files = {name: self.directory / name.partition(":")[2] for name in names}
         return {
             name: AlarmFound(state=file.read_text())
-            for name, file in found.items()
+            for name, file in files.items()
             if file.exists()
         }
 
 
 class Lifecycle(InstanceLifecycle):
+    """A watcher that stops the host when its termination notice appears."""
+
     name = "shelf"
 
     def __init__(self, file, stop):
@@ -155,6 +164,8 @@ class LogSink:
 
 
 class Members(NoRing):
+    """An instance monitor that does nothing."""
+
     def __init__(self):
         self.facts = {}
 

@@ -1,4 +1,4 @@
-"""The texts of `--join shelf:…`."""
+"""Validation of the `--join shelf:...` argument for the fake `shelf` cloud provider."""
 
 from steadlib.errors import UsageError
 

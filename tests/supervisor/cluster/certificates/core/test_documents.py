@@ -1,4 +1,4 @@
-"""What the ring stores about certificates, also when another host has written nonsense."""
+"""Tests for encoding and validating the certificate records that hosts replicate."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from supervisor.gossip.record_types import classify_key
 GROUP, TOKEN = "web.default", "a" * 43
 
 
-def record(key: str, body: bytes) -> Record:
+def make_record(key: str, body: bytes) -> Record:
     return Record(key, RecordVersion(1, 0), b"", b"", body)
 
 
-def test_a_request_is_read_as_it_was_written() -> None:
+def test_request_round_trips() -> None:
     request = CertificateRequest(
         stage=Stage.ASKING,
         member_id="ab" * 16,
@@ -46,14 +46,14 @@ def test_a_request_is_read_as_it_was_written() -> None:
         issuer="Test",
     )
     key = documents.request_key(GROUP, "*.example.com")
-    found = classify_key(key)
-    assert found is not None
-    assert found.record_type.name == "certificate"
-    assert documents.read_request(record(key, documents.encode_request(request))) == request
+    key_info = classify_key(key)
+    assert key_info is not None
+    assert key_info.record_type.name == "certificate"
+    assert documents.read_request(make_record(key, documents.encode_request(request))) == request
 
 
 @pytest.mark.parametrize(
-    "answers",
+    "responses",
     [
         {"../../etc/passwd": "x"},
         {TOKEN: "x" * 1000},
@@ -64,10 +64,13 @@ def test_a_request_is_read_as_it_was_written() -> None:
         None,
     ],
 )
-def test_no_answer_leads_to_another_file(answers: object) -> None:
-    found = documents.read_request(record("k", encode({"stage": "asking", "answers": answers})))
-    assert found is not None
-    assert found.challenge_responses == {}
+def test_invalid_challenge_responses_are_dropped(responses: object) -> None:
+    """Tokens become file names, so a malformed token could point outside the directory."""
+    request = documents.read_request(
+        make_record("k", encode({"stage": "asking", "answers": responses}))
+    )
+    assert request is not None
+    assert request.challenge_responses == {}
 
 
 @pytest.mark.parametrize(
@@ -81,23 +84,23 @@ def test_no_answer_leads_to_another_file(answers: object) -> None:
         encode({"stage": 1, "failures": -1}),
     ],
 )
-def test_what_cannot_be_read_is_a_request_that_no_host_has_begun(body: bytes) -> None:
-    assert documents.read_request(record("k", body)) == CertificateRequest()
-    assert documents.read_authority(record("k", body)) is None
+def test_unreadable_record_is_treated_as_a_new_request(body: bytes) -> None:
+    assert documents.read_request(make_record("k", body)) == CertificateRequest()
+    assert documents.read_authority(make_record("k", body)) is None
 
 
-def test_an_authority_is_asked_over_https_only() -> None:
-    chosen = Authority(directory="https://ca.example.com/dir", email="ops@example.com", by="ann")
-    assert documents.read_authority(record("k", chosen.body())) == chosen
+def test_authority_url_must_use_https() -> None:
+    authority = Authority(directory="https://ca.example.com/dir", email="ops@example.com", by="ann")
+    assert documents.read_authority(make_record("k", authority.body())) == authority
     assert (
         documents.read_authority(
-            record("k", replace(chosen, directory="http://ca.example.com/dir").body())
+            make_record("k", replace(authority, directory="http://ca.example.com/dir").body())
         )
         is None
     )
 
 
-def test_names_have_one_form() -> None:
+def test_domain_names_are_normalized_and_validated() -> None:
     assert normalize_domain_name("WWW.Example.com.") == "www.example.com"
     assert normalize_domain_name("bücher.example") == "xn--bcher-kva.example"
     for text in (
@@ -125,7 +128,7 @@ def test_a_wildcard_covers_one_label() -> None:
     assert not covers(["*.example.com"], "a.b.example.com")
 
 
-def test_another_secret_is_no_certificate() -> None:
+def test_secret_that_is_not_a_certificate_is_rejected() -> None:
     stored = StoredCertificate(chain="c", key="k", valid_from=1.0, expires_at=2.0, issuer="i")
     assert documents.parse_stored_certificate(stored.to_json()) == stored
     for text in (

@@ -1,4 +1,4 @@
-"""What an authority's error means for an operator."""
+"""Tests for turning a certificate authority's errors into advice for the operator."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from supervisor.cluster.certificates.core.problems import build_problem
 
 
 @pytest.mark.parametrize("kind", ["dns", "unauthorized", "incorrectResponse", "connection"])
-def test_names_that_are_checked_by_dns_need_a_record_there(kind: str) -> None:
-    found = build_problem(kind, "as the authority says", group="web.default", name="*.example.com")
-    assert "TXT record _acme-challenge.example.com" in found.reason
-    assert "http://" not in found.reason
-    assert "stead certificate dns web.default" in found.next_step
+def test_wildcard_validation_error_points_to_the_txt_record(kind: str) -> None:
+    problem = build_problem(
+        kind, "as the authority says", group="web.default", name="*.example.com"
+    )
+    assert "TXT record _acme-challenge.example.com" in problem.reason
+    assert "http://" not in problem.reason
+    assert "stead certificate dns web.default" in problem.next_step

@@ -1,5 +1,6 @@
-"""The record that declares electors: what other versions read in it, and which duration its leases
-have.
+"""Tests for the electorate record, which lists a group's voting hosts and its lease duration.
+
+The format must remain safe for older Stead versions, which assume the default duration.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from supervisor.gossip.presets import LAN, LOCAL, PRESETS, WAN
 IDS = (b"1" * 16, b"2" * 16)
 
 
-def record(body: bytes) -> Record:
+def make_record(body: bytes) -> Record:
     return sign_record(
         MemberKey(b"m" * 32),
         ring=b"ringring",
@@ -29,19 +30,19 @@ def record(body: bytes) -> Record:
     )
 
 
-def read(value: Any) -> Electorate | None:
-    return read_electorate(record(encode(value)))
+def parse_electorate(value: Any) -> Electorate | None:
+    return read_electorate(make_record(encode(value)))
 
 
-def test_leases_of_the_released_duration_are_declared_as_released() -> None:
+def test_default_duration_uses_the_legacy_format() -> None:
     for preset in (LAN, WAN):
         assert decode(encode_electorate(IDS, preset.lease_s), thing="body") == {
             "members": list(IDS)
         }
 
 
-def test_the_released_version_does_not_take_part_in_leases_of_another_duration() -> None:
-    """It reads `members` only, and would grant 20 s where others accept a lease for 8."""
+def test_custom_duration_uses_a_format_that_older_versions_ignore() -> None:
+    """Older versions read only `members`, and would grant 20 s while other hosts assume 8 s."""
     assert decode(encode_electorate(IDS, LOCAL.lease_s), thing="body") == {
         "electors": list(IDS),
         "lease_s": 8,
@@ -49,26 +50,26 @@ def test_the_released_version_does_not_take_part_in_leases_of_another_duration()
 
 
 @pytest.mark.parametrize("preset", PRESETS.values(), ids=lambda preset: preset.name)
-def test_all_electors_read_the_declared_duration(preset: Any) -> None:
-    found = read_electorate(record(encode_electorate(IDS, preset.lease_s)))
-    assert found is not None
-    assert (found.members, found.lease_s) == (IDS, preset.lease_s)
+def test_duration_round_trips(preset: Any) -> None:
+    electorate = read_electorate(make_record(encode_electorate(IDS, preset.lease_s)))
+    assert electorate is not None
+    assert (electorate.members, electorate.lease_s) == (IDS, preset.lease_s)
 
 
-def test_a_duration_beside_members_does_not_count() -> None:
-    """The released version does not read it either."""
-    found = read({"members": list(IDS), "lease_s": 8})
-    assert found is not None
-    assert found.lease_s == LEASE_S
+def test_duration_is_ignored_in_the_legacy_format() -> None:
+    """Older versions ignore it too, and all hosts must agree."""
+    electorate = parse_electorate({"members": list(IDS), "lease_s": 8})
+    assert electorate is not None
+    assert electorate.lease_s == LEASE_S
 
 
 @pytest.mark.parametrize("lease_s", [None, True, "8", 0, 0.9, 3601, -8, float("inf")])
-def test_without_a_valid_duration_there_is_no_electorate(lease_s: Any) -> None:
-    assert read({"electors": list(IDS), "lease_s": lease_s}) is None
+def test_record_with_an_invalid_duration_is_ignored(lease_s: Any) -> None:
+    assert parse_electorate({"electors": list(IDS), "lease_s": lease_s}) is None
 
 
 def test_a_later_electorate_keeps_the_duration() -> None:
-    """Whatever preset the host has where it changes."""
+    """The network preset of the host that changes the electorate has no effect."""
     for first in PRESETS.values():
         before = Electorate(1, IDS, next_lease_s(None, first.lease_s))
         assert {next_lease_s(before, preset.lease_s) for preset in PRESETS.values()} == {

@@ -1,4 +1,4 @@
-"""Who may lead: a host whose service could."""
+"""Tests for how the state of a service decides whether its host may hold the leader lease."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.ring.lease_table import IDS, Table
 
 
 @pytest.mark.parametrize(
-    ("candidate", "why"),
+    ("candidate", "reason"),
     [
         (None, "not loaded"),
         (LeaderCandidate(state=ServiceState.READY), ""),
@@ -29,12 +29,12 @@ from tests.support.ring.lease_table import IDS, Table
         (LeaderCandidate(state=ServiceState.DOWN, is_job=True), ""),
     ],
 )
-def test_a_host_leads_only_with_a_service_that_can(
-    candidate: LeaderCandidate | None, why: str
+def test_eligibility_depends_on_the_service_state(
+    candidate: LeaderCandidate | None, reason: str
 ) -> None:
-    """What waits may wait for a leader, and a job is down between its runs."""
-    assert why in explain_ineligibility(candidate)
-    assert bool(why) is bool(explain_ineligibility(candidate))
+    """A waiting service may be waiting for a leader, and a job is normally down between runs."""
+    assert reason in explain_ineligibility(candidate)
+    assert bool(reason) is bool(explain_ineligibility(candidate))
 
 
 @pytest.mark.parametrize(
@@ -49,52 +49,52 @@ def test_a_host_leads_only_with_a_service_that_can(
 def test_a_lease_is_handed_over_to_a_service_that_is_ready(
     candidate: LeaderCandidate, ready: bool
 ) -> None:
-    """One that still starts may lead, but only if no other can."""
+    """A service that is still starting may lead only if no other can."""
     assert is_ready(candidate) is ready
 
 
-def test_a_leader_whose_service_is_gone_gives_the_lease_back_and_does_not_ask_again() -> None:
-    """A restart takes less than half a lease, and costs nobody the lead."""
-    table = Table()
-    table.grant(IDS[0], 10.0)
-    first = table.leases[IDS[0]]
-    for now, holds in (
+def test_leader_releases_the_lease_when_its_service_stays_down() -> None:
+    """The grace period is half a lease, so that a restart does not change the leader."""
+    election = Table()
+    election.grant(IDS[0], 10.0)
+    lease = election.leases[IDS[0]]
+    for now, is_held in (
         (11.0, True),
         (11.0 + LEASE_S / 2 - 0.1, True),
         (11.0 + LEASE_S / 2, False),
         (60.0, False),
     ):
-        first.update(
+        lease.update(
             now,
             {},
-            table.wish,
+            election.wish,
             suitability=0,
             alive=frozenset(IDS),
             ineligible_reason="its service is down",
         )
-        assert (first.get_held_token(now) is not None) is holds
-    first.update(
+        assert (lease.get_held_token(now) is not None) is is_held
+    lease.update(
         60.0,
         {},
-        table.wish,
+        election.wish,
         suitability=0,
         alive=frozenset(IDS),
         ineligible_reason="its service is down",
     )
-    assert "its service is down" in first.status_reason
+    assert "its service is down" in lease.status_reason
 
 
-def test_a_short_restart_keeps_the_lead() -> None:
-    table = Table()
-    table.grant(IDS[0], 10.0)
-    first = table.leases[IDS[0]]
+def test_leader_keeps_the_lease_during_short_restarts() -> None:
+    election = Table()
+    election.grant(IDS[0], 10.0)
+    lease = election.leases[IDS[0]]
     for second in range(11, 20):
-        first.update(
+        lease.update(
             float(second),
             {},
-            table.wish,
+            election.wish,
             suitability=0,
             alive=frozenset(IDS),
             ineligible_reason="its service is down" if second % 5 else "",
         )
-        assert first.get_held_token(float(second)) is not None
+        assert lease.get_held_token(float(second)) is not None

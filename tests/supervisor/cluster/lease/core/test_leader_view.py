@@ -1,4 +1,7 @@
-"""Who leads, as seen by a host that may be cut off."""
+"""Tests for `LeaderView`, which tracks the current leader on a host that may be partitioned.
+
+`update` returns the leader and its fencing token, or None if there is no leader.
+"""
 
 from __future__ import annotations
 
@@ -7,12 +10,12 @@ from supervisor.cluster.lease.core.leader_view import LeaderView
 from supervisor.cluster.lease.core.lease import LEASE_DRIFT, Electorate, Phase, Snapshot
 
 A, B, C = (bytes([number]) * 16 for number in (1, 2, 3))
-ALL = Electorate(1, (A, B, C))
-LONGEST_S = LEASE_S * (1 + LEASE_DRIFT)
+ELECTORATE = Electorate(1, (A, B, C))
+MAX_LEASE_S = LEASE_S * (1 + LEASE_DRIFT)
 
 
-def held(token: int, accepted: int) -> dict[bytes, Snapshot]:
-    """A leads, and B has accepted it in this round."""
+def make_snapshots(token: int, accepted: int) -> dict[bytes, Snapshot]:
+    """Return elector states in which A holds the lease and B accepted it in round `accepted`."""
     vote = Snapshot(accepted=accepted, holder=A, holder_token=token)
     return {
         A: Snapshot(phase=Phase.HOLD, token=token, accepted=accepted, holder=A, holder_token=token),
@@ -20,24 +23,22 @@ def held(token: int, accepted: int) -> dict[bytes, Snapshot]:
     }
 
 
-def test_a_leader_of_which_no_renewal_is_heard_leads_no_more() -> None:
-    """The ring may hold it alive for a minute yet: a host that hears nobody is slow to accuse
-    others.
-    """
-    seen = LeaderView()
-    assert seen.update(ALL, held(5, 5), 100.0) == (A, 5)
-    assert seen.update(ALL, held(5, 5), 100.0 + LONGEST_S - 0.1) == (A, 5)
-    assert seen.update(ALL, held(5, 5), 100.0 + LONGEST_S) is None
+def test_leader_expires_without_a_renewal() -> None:
+    """Failure detection is not enough, because an isolated host can take a minute to react."""
+    view = LeaderView()
+    assert view.update(ELECTORATE, make_snapshots(5, 5), 100.0) == (A, 5)
+    assert view.update(ELECTORATE, make_snapshots(5, 5), 100.0 + MAX_LEASE_S - 0.1) == (A, 5)
+    assert view.update(ELECTORATE, make_snapshots(5, 5), 100.0 + MAX_LEASE_S) is None
 
 
-def test_a_renewal_keeps_it() -> None:
-    seen = LeaderView()
+def test_renewals_keep_the_leader() -> None:
+    view = LeaderView()
     for round_ in range(5, 50):
-        assert seen.update(ALL, held(5, round_), round_ * LEASE_S / 2) == (A, 5)
+        assert view.update(ELECTORATE, make_snapshots(5, round_), round_ * LEASE_S / 2) == (A, 5)
 
 
-def test_a_lease_that_is_given_back_or_granted_again_is_seen_at_once() -> None:
-    seen = LeaderView()
-    seen.update(ALL, held(5, 5), 0.0)
-    assert seen.update(ALL, {}, 1.0) is None
-    assert seen.update(ALL, held(9, 9), 2.0) == (A, 9)
+def test_released_or_newly_granted_lease_is_seen_immediately() -> None:
+    view = LeaderView()
+    view.update(ELECTORATE, make_snapshots(5, 5), 0.0)
+    assert view.update(ELECTORATE, {}, 1.0) is None
+    assert view.update(ELECTORATE, make_snapshots(9, 9), 2.0) == (A, 9)

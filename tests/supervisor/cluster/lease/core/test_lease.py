@@ -1,5 +1,7 @@
-"""The exact times and numbers of a lease: three electors in one process, that hear each other when
-the test says so.
+"""Tests for the timing and fencing tokens of the Paxos-style leader lease.
+
+Three electors (voting hosts) run in one process. Each test advances them one step at a time, and
+chooses the clock value and which peers' states they receive.
 """
 
 from __future__ import annotations
@@ -26,139 +28,140 @@ from tests.support.ring.lease_table import ALL, IDS, Table
 AFTER_SILENCE = 100.0
 
 
-def test_a_holder_gives_up_before_any_acceptor_lets_go() -> None:
-    """By twice the drift that two clocks may have."""
-    table = Table()
-    table.grant(IDS[0], 10.0)
-    last = 10.0 + LEASE_S * (1 - LEASE_DRIFT)
-    assert table.leases[IDS[0]].get_held_token(last - 0.01) is not None
-    assert table.leases[IDS[0]].get_held_token(last) is None
-    assert table.look(IDS[1], 10.0 + LEASE_S * (1 + LEASE_DRIFT) - 0.01, hears=()).accepted
-    assert not table.look(IDS[1], 10.0 + LEASE_S * (1 + LEASE_DRIFT) + 0.01, hears=()).accepted
+def test_lease_expires_on_the_holder_before_any_acceptor() -> None:
+    """The margin is twice the allowed clock drift."""
+    election = Table()
+    election.grant(IDS[0], 10.0)
+    expires_at = 10.0 + LEASE_S * (1 - LEASE_DRIFT)
+    assert election.leases[IDS[0]].get_held_token(expires_at - 0.01) is not None
+    assert election.leases[IDS[0]].get_held_token(expires_at) is None
+    assert election.look(IDS[1], 10.0 + LEASE_S * (1 + LEASE_DRIFT) - 0.01, hears=()).accepted
+    assert not election.look(IDS[1], 10.0 + LEASE_S * (1 + LEASE_DRIFT) + 0.01, hears=()).accepted
 
 
-def test_the_holders_clock_starts_before_it_asks_and_not_with_the_answer() -> None:
-    """Answers that come eight seconds late make a lease that is eight seconds shorter; too late is
-    not at all.
-    """
-    for answered, held in ((8.0, True), (LEASE_S, False)):
-        table = Table()
-        first = table.leases[IDS[0]]
+def test_lease_duration_is_measured_from_the_request() -> None:
+    """Late responses shorten the lease, and responses after a full duration grant nothing."""
+    for response_time, held in ((8.0, True), (LEASE_S, False)):
+        election = Table()
+        first = election.leases[IDS[0]]
         first.next_request_at = -60.0
-        table.look(IDS[0], 0.0)
+        election.look(IDS[0], 0.0)
         for other in IDS[1:]:
-            table.leases[other].next_request_at = 60.0
-            table.look(other, 0.0)
-        assert table.look(IDS[0], 0.0).phase is Phase.PROPOSE
+            election.leases[other].next_request_at = 60.0
+            election.look(other, 0.0)
+        assert election.look(IDS[0], 0.0).phase is Phase.PROPOSE
         for other in IDS[1:]:
-            table.look(other, 0.0)
-        table.look(IDS[0], answered)
-        assert (first.get_held_token(answered) is not None) is held
+            election.look(other, 0.0)
+        election.look(IDS[0], response_time)
+        assert (first.get_held_token(response_time) is not None) is held
         assert first.get_held_token(LEASE_S * (1 - LEASE_DRIFT)) is None
 
 
-def test_a_token_stays_while_it_is_renewed_and_the_next_one_is_greater() -> None:
-    """Also when the same member gains the lease again."""
-    table = Table()
-    token = table.grant(IDS[0], 0.0)
+def test_token_is_stable_across_renewals_and_increases_with_a_new_lease() -> None:
+    """The token increases even if the same member acquires the lease again."""
+    election = Table()
+    token = election.grant(IDS[0], 0.0)
     for _ in range(3):
-        for who in IDS:
-            table.look(who, LEASE_S / 2)
-    assert table.leases[IDS[0]].get_held_token(LEASE_S * 1.2) == token
+        for member in IDS:
+            election.look(member, LEASE_S / 2)
+    assert election.leases[IDS[0]].get_held_token(LEASE_S * 1.2) == token
     later = 5 * LEASE_S
-    for who in IDS:
-        table.look(who, later, hears=())
-    assert table.grant(IDS[0], later) > token
+    for member in IDS:
+        election.look(member, later, hears=())
+    assert election.grant(IDS[0], later) > token
 
 
-def test_a_restarted_elector_is_silent_for_as_long_as_a_lease_may_last() -> None:
-    """It may have voted for somebody."""
-    table = Table()
-    token = table.grant(IDS[0], 0.0)
-    table.leases[IDS[1]] = Lease(
-        IDS[1], ALL, promised=table.leases[IDS[1]].state.promised, now=1.0, rng=Random(2)
+def test_restarted_elector_does_not_vote_while_a_lease_may_be_active() -> None:
+    """The elector may have voted for another host before it restarted."""
+    election = Table()
+    token = election.grant(IDS[0], 0.0)
+    election.leases[IDS[1]] = Lease(
+        IDS[1], ALL, promised=election.leases[IDS[1]].state.promised, now=1.0, rng=Random(2)
     )
-    assert table.leases[IDS[1]].state.promised >= token
-    table.leases[IDS[2]].next_request_at = -60.0
-    table.look(IDS[2], 2.0)
-    assert table.look(IDS[1], 2.0).promised_to == b""
-    assert "does not vote" in table.leases[IDS[1]].status_reason
+    assert election.leases[IDS[1]].state.promised >= token
+    election.leases[IDS[2]].next_request_at = -60.0
+    election.look(IDS[2], 2.0)
+    assert election.look(IDS[1], 2.0).promised_to == b""
+    assert "does not vote" in election.leases[IDS[1]].status_reason
 
 
-@pytest.mark.parametrize("wish", [LeaseOrders(step_down_token=99), LeaseOrders(pinned=IDS[2])])
-def test_a_holder_that_is_told_so_gives_back_and_others_let_go_at_once(wish: LeaseOrders) -> None:
-    """Nobody waits for its time to be over."""
-    table = Table()
-    table.grant(IDS[0], 0.0)
-    table.wish = wish
-    assert table.look(IDS[0], 1.0).phase is Phase.RELEASE
-    assert table.leases[IDS[0]].get_held_token(1.0) is None
-    assert not table.look(IDS[1], 1.0).accepted
+@pytest.mark.parametrize("orders", [LeaseOrders(step_down_token=99), LeaseOrders(pinned=IDS[2])])
+def test_holder_releases_on_request_and_acceptors_follow_immediately(orders: LeaseOrders) -> None:
+    """No host has to wait for the lease to expire."""
+    election = Table()
+    election.grant(IDS[0], 0.0)
+    election.wish = orders
+    assert election.look(IDS[0], 1.0).phase is Phase.RELEASE
+    assert election.leases[IDS[0]].get_held_token(1.0) is None
+    assert not election.look(IDS[1], 1.0).accepted
 
 
 def test_an_elector_that_missed_the_round_votes_for_its_holder() -> None:
-    """Snapshots replace each other within milliseconds; a majority is enough for the lease, but not
-    when one of it restarts.
+    """An elector can miss a round, because states change within milliseconds.
+
+    Its late vote preserves the majority when another voter restarts.
     """
-    table = Table()
+    election = Table()
     first, second, third = IDS
-    table.leases[first].next_request_at = -60.0
-    for who in (first, second, first, second, first):
-        table.leases[second].next_request_at = 60.0
-        table.look(who, 0.0, hears=(first, second))
-    token = table.leases[first].get_held_token(0.0)
+    election.leases[first].next_request_at = -60.0
+    for member in (first, second, first, second, first):
+        election.leases[second].next_request_at = 60.0
+        election.look(member, 0.0, hears=(first, second))
+    token = election.leases[first].get_held_token(0.0)
     assert token is not None
-    assert not table.leases[third].state.accepted
-    assert table.look(third, 1.0).holder == first
-    votes = {one: table.leases[one].state for one in (first, third)}  # the second one restarts
+    assert not election.leases[third].state.accepted
+    assert election.look(third, 1.0).holder == first
+    # The second elector is restarting.
+    votes = {elector: election.leases[elector].state for elector in (first, third)}
     assert find_lease_holder(ALL, votes) == (first, token)
 
 
 def test_a_round_that_was_never_proposed_gets_no_vote() -> None:
-    """A holder that failed to renew still holds, in a round that belongs to no lease."""
+    """After a failed renewal, the holder keeps its lease but advertises an unproposed round."""
     first, alive = IDS[0], frozenset(IDS)
     held = Snapshot(phase=Phase.HOLD, round=7, token=7, accepted=7, holder=first)
     assert is_proposed(first, held, alive)
     assert not is_proposed(first, replace(held, round=9), alive)
 
 
-def test_nobody_votes_late_for_a_dead_holder() -> None:
-    """Its last snapshot stays in the ring; a vote for it would delay the next leader."""
-    table = Table()
+def test_dead_holder_gets_no_late_votes() -> None:
+    """The holder's last state remains in the ring, and voting for it would delay the next
+    leader.
+    """
+    election = Table()
     first, second, third = IDS
-    table.leases[first].next_request_at = -60.0
-    for who in (first, second, first, second, first):
-        table.leases[second].next_request_at = 60.0
-        table.look(who, 0.0, hears=(first, second))
-    heard = {first: table.leases[first].state}
-    table.leases[third].update(
-        1.0, heard, table.wish, suitability=0, alive=frozenset({second, third})
+    election.leases[first].next_request_at = -60.0
+    for member in (first, second, first, second, first):
+        election.leases[second].next_request_at = 60.0
+        election.look(member, 0.0, hears=(first, second))
+    snapshots = {first: election.leases[first].state}
+    election.leases[third].update(
+        1.0, snapshots, election.wish, suitability=0, alive=frozenset({second, third})
     )
-    assert not table.leases[third].state.accepted
+    assert not election.leases[third].state.accepted
 
 
-def test_others_see_the_holder_that_a_majority_has_accepted() -> None:
-    """One that only says so is none."""
-    table = Table()
-    token = table.grant(IDS[0], 0.0)
-    heard = {one: lease.state for one, lease in table.leases.items()}
-    assert find_lease_holder(ALL, heard) == (IDS[0], token)
-    assert find_lease_holder(ALL, {IDS[0]: heard[IDS[0]]}) is None
+def test_holder_is_recognized_only_with_a_majority() -> None:
+    """A host's own claim to hold the lease is not enough."""
+    election = Table()
+    token = election.grant(IDS[0], 0.0)
+    snapshots = {elector: lease.state for elector, lease in election.leases.items()}
+    assert find_lease_holder(ALL, snapshots) == (IDS[0], token)
+    assert find_lease_holder(ALL, {IDS[0]: snapshots[IDS[0]]}) is None
 
 
-def test_who_suits_best_asks_first() -> None:
-    """The others give it time."""
-    table = Table()
-    for who, suits in zip(IDS, (1, 9, 3), strict=True):
-        table.look(who, 0.0, hears=(), suits=suits)
-        table.leases[who].state = Snapshot(electorate=1, suits=suits)
-        table.leases[who].next_request_at = 0.0
-    assert table.look(IDS[2], 0.1, suits=3).phase is Phase.IDLE
-    assert table.look(IDS[1], 0.1, suits=9).phase is Phase.PREPARE
+def test_most_suitable_host_requests_the_lease_first() -> None:
+    election = Table()
+    for member, suitability in zip(IDS, (1, 9, 3), strict=True):
+        election.look(member, 0.0, hears=(), suits=suitability)
+        election.leases[member].state = Snapshot(electorate=1, suits=suitability)
+        election.leases[member].next_request_at = 0.0
+    assert election.look(IDS[2], 0.1, suits=3).phase is Phase.IDLE
+    assert election.look(IDS[1], 0.1, suits=9).phase is Phase.PREPARE
 
 
-def test_an_electorate_that_is_not_newer_is_not_taken_over() -> None:
-    """And one that is voids the round under way."""
+def test_only_a_newer_electorate_is_adopted() -> None:
+    """Adopting an electorate cancels the round in progress."""
     lease = Lease(IDS[0], ALL, promised=0, now=0.0, rng=Random(1), fresh=True)
     lease.update(0.0, {}, LeaseOrders(), suitability=0, alive=frozenset(IDS))
     lease.next_request_at = -60
@@ -170,32 +173,27 @@ def test_an_electorate_that_is_not_newer_is_not_taken_over() -> None:
     assert (lease.state.electorate, lease.state.phase) == (2, Phase.IDLE)
 
 
-def test_no_quorum_names_who_is_missing() -> None:
-    """And nobody where there is one."""
+def test_missing_electors_are_listed_only_without_a_quorum() -> None:
     assert find_missing_for_quorum(ALL, frozenset(IDS[:1])) == list(IDS[1:])
     assert find_missing_for_quorum(ALL, frozenset(IDS[:2])) == []
 
 
-def test_a_lease_that_was_given_back_is_asked_for_at_once() -> None:
-    """By the member that is pinned, whatever the others' suitability is and however long it meant
-    to wait.
-    """
-    table = Table()
-    table.grant(IDS[2], 0.0)
+def test_pinned_member_requests_a_released_lease_immediately() -> None:
+    """The pinned member ignores its own backoff and the suitability of the others."""
+    election = Table()
+    election.grant(IDS[2], 0.0)
     for other in IDS[:2]:
-        table.leases[other].next_request_at = 5.0
-    table.wish = LeaseOrders(pinned=IDS[0])
-    assert table.look(IDS[2], 1.0).phase is Phase.RELEASE
-    assert table.look(IDS[0], 1.1).phase is Phase.PREPARE
+        election.leases[other].next_request_at = 5.0
+    election.wish = LeaseOrders(pinned=IDS[0])
+    assert election.look(IDS[2], 1.0).phase is Phase.RELEASE
+    assert election.look(IDS[0], 1.1).phase is Phase.PREPARE
 
 
-def test_a_leader_whose_service_was_stopped_does_not_wait_for_it() -> None:
-    """A restart is waited for; a service that somebody has stopped and that is down comes back when
-    somebody starts it.
-    """
-    table = Table()
-    table.grant(IDS[0], 0.0)
-    first = table.leases[IDS[0]]
+def test_leader_releases_immediately_when_its_service_is_stopped() -> None:
+    """A restarting service gets a grace period, but a stopped service will not return by itself."""
+    election = Table()
+    election.grant(IDS[0], 0.0)
+    first = election.leases[IDS[0]]
     first.update(
         1.0,
         {},

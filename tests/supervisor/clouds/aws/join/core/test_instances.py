@@ -1,4 +1,7 @@
-"""Which member asks AWS, and which members are removed because their instance was terminated."""
+"""Tests for choosing the ring member that polls EC2, and for removing terminated members.
+
+Each member publishes a record that describes its instance. A, B and C are member IDs.
+"""
 
 import pytest
 
@@ -16,7 +19,9 @@ from supervisor.clouds.aws.join.core.polling import compute_poll_interval_s
 A, B, C = (bytes([number]) * 16 for number in (1, 2, 3))
 
 
-def on(instance="i-1", *, region="eu-west-1", account="123456789012", sources=("s",), checks=True):
+def make_instance(
+    instance="i-1", *, region="eu-west-1", account="123456789012", sources=("s",), checks=True
+):
     return MemberInstance(
         instance=instance,
         region=region,
@@ -26,8 +31,8 @@ def on(instance="i-1", *, region="eu-west-1", account="123456789012", sources=("
     )
 
 
-def test_a_fact_is_read_as_it_was_written():
-    assert decode_record(on().write()) == on()
+def test_instance_record_round_trips():
+    assert decode_record(make_instance().write()) == make_instance()
 
 
 @pytest.mark.parametrize(
@@ -37,47 +42,69 @@ def test_a_fact_is_read_as_it_was_written():
         b"\xc1",
         encode([]),
         encode({"instance": "i-1"}),
-        on("x; reboot").write(),
-        on(region="").write(),
-        on(account="me").write(),
+        make_instance("x; reboot").write(),
+        make_instance(region="").write(),
+        make_instance(account="me").write(),
     ],
 )
-def test_an_invalid_fact_is_ignored(body):
+def test_invalid_instance_record_is_ignored(body):
     assert decode_record(body) is None
 
 
-def test_one_member_asks_a_source_for_all():
-    assert [is_designated_poller(me, {A: on(), B: on(), C: on()}, "s") for me in (A, B, C)] == [
+def test_only_the_first_member_polls_a_source():
+    assert [
+        is_designated_poller(
+            member, {A: make_instance(), B: make_instance(), C: make_instance()}, "s"
+        )
+        for member in (A, B, C)
+    ] == [
         True,
         False,
         False,
     ]
 
 
-def test_the_next_one_asks_when_it_does_not_work_for_the_first():
+def test_next_member_polls_if_the_source_fails_on_the_first():
     assert [
-        is_designated_poller(me, {A: on(sources=()), B: on(), C: on()}, "s") for me in (B, C)
+        is_designated_poller(
+            member, {A: make_instance(sources=()), B: make_instance(), C: make_instance()}, "s"
+        )
+        for member in (B, C)
     ] == [True, False]
 
 
-def test_each_region_and_account_has_its_own():
-    living = {A: on(), B: on(region="us-east-1"), C: on(account="210987654321")}
-    assert all(is_designated_poller(me, living, "s") for me in living)
-    assert [is_designated_checker(me, living) for me in living] == [True, False, True]
+def test_pollers_are_chosen_per_region_and_account_and_checkers_per_account():
+    alive_members = {
+        A: make_instance(),
+        B: make_instance(region="us-east-1"),
+        C: make_instance(account="210987654321"),
+    }
+    assert all(is_designated_poller(member, alive_members, "s") for member in alive_members)
+    assert [is_designated_checker(member, alive_members) for member in alive_members] == [
+        True,
+        False,
+        True,
+    ]
 
 
-def test_a_member_that_may_not_ask_leaves_it_to_the_next():
-    assert [is_designated_checker(me, {A: on(checks=False), B: on()}) for me in (A, B)] == [
+def test_next_member_checks_instances_if_the_first_members_check_failed():
+    assert [
+        is_designated_checker(member, {A: make_instance(checks=False), B: make_instance()})
+        for member in (A, B)
+    ] == [
         False,
         True,
     ]
     assert [
-        is_designated_checker(me, {A: on(checks=False), B: on(checks=False)}) for me in (A, B)
+        is_designated_checker(
+            member, {A: make_instance(checks=False), B: make_instance(checks=False)}
+        )
+        for member in (A, B)
     ] == [True, False]
 
 
 @pytest.mark.parametrize(
-    ("state", "dead_s", "why"),
+    ("state", "dead_s", "reason"),
     [
         ("terminated", 0, "its instance i-2 was terminated"),
         ("shutting-down", 0, "its instance i-2 was terminated"),
@@ -87,15 +114,17 @@ def test_a_member_that_may_not_ask_leaves_it_to_the_next():
         (None, UNLISTED_TIMEOUT_S, "AWS no longer lists its instance i-2"),
     ],
 )
-def test_which_members_are_removed(state, dead_s, why):
+def test_member_is_removed_if_its_instance_is_terminated_or_long_unlisted(state, dead_s, reason):
     states = {"i-1": "running"} | ({"i-2": state} if state else {})
-    assert find_terminated([(B, on("i-2"), dead_s)], states, "i-1") == ({B: why} if why else {})
+    assert find_terminated([(B, make_instance("i-2"), dead_s)], states, "i-1") == (
+        {B: reason} if reason else {}
+    )
 
 
 def test_credentials_of_another_account_remove_no_member():
-    assert not find_terminated([(B, on("i-2"), UNLISTED_TIMEOUT_S)], {}, "i-1")
+    assert not find_terminated([(B, make_instance("i-2"), UNLISTED_TIMEOUT_S)], {}, "i-1")
 
 
-def test_the_intervals_grow_and_a_ring_is_asked_for_rarely():
+def test_poll_interval_backs_off_and_is_longest_once_the_ring_has_settled():
     assert [compute_poll_interval_s(tries) for tries in (0, 1, 2, 99)] == [3, 6, 12, 600]
     assert compute_poll_interval_s(0, settled=True) == 600

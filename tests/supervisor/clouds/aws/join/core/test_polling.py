@@ -1,5 +1,6 @@
-"""How often a source asks AWS: often while this host is alone, and in a ring only where this member
-asks for all.
+"""Tests for how often peer discovery polls EC2.
+
+A host polls while it has no peers. In a ring, only one designated member keeps polling.
 """
 
 import asyncio
@@ -15,8 +16,8 @@ from supervisor.clouds.aws.join.core.selector import parse_selector
 from supervisor.ring.sources import NoRing
 
 
-class Answers:
-    """AWS with one instance, outside EC2. `calls` counts; it fails while `down`."""
+class FakeAws:
+    """An AWS client that lists one instance, counts its calls, and fails while `down` is true."""
 
     def __init__(self):
         self.metadata, self.calls, self.down = self, 0, False
@@ -31,29 +32,29 @@ class Answers:
         return [{"InstanceId": "i-1", "State": {"Name": "running"}, "PrivateIpAddress": "10.0.0.1"}]
 
 
-class Ring(NoRing):
-    """`chosen`: this member asks for all."""
+class FakeRing(NoRing):
+    """A ring in which this member is the designated poller if `is_poller` is true."""
 
-    def __init__(self, *, alone, chosen=False):
-        self.is_alone, self.chosen = alone, chosen
+    def __init__(self, *, alone, is_poller=False):
+        self.is_alone, self.is_poller = alone, is_poller
 
     def alone(self):
         return self.is_alone
 
     def should_poll(self, _):
-        return self.chosen
+        return self.is_poller
 
 
 @pytest.fixture
-def polls(monkeypatch):
-    """Let a source yield so often without waiting; the number of calls."""
+def count_polls(monkeypatch):
+    """Return a function that runs four discovery rounds and returns the number of API calls."""
     monkeypatch.setattr(polling, "EC2_POLL_S", (0.0, 0.0))
     monkeypatch.setattr(source, "EC2_TICK_S", 0.0)
 
     def count(ring, *, down=False):
         async def main():
-            aws = Answers()
-            found = source.Ec2Source(
+            aws = FakeAws()
+            ec2_source = source.Ec2Source(
                 "s",
                 parse_selector("tag:ring=prod"),
                 DEFAULT_TARGET,
@@ -62,11 +63,11 @@ def polls(monkeypatch):
                 coordinator=ring,
                 random_source=random.Random(1),
             )
-            addresses = found.addresses()
-            told = [await anext(addresses)]
+            addresses = ec2_source.addresses()
+            results = [await anext(addresses)]
             aws.down = down
-            told += [await anext(addresses) for _ in range(3)]
-            assert told == [{("10.0.0.1", 9638)}] * 4
+            results += [await anext(addresses) for _ in range(3)]
+            assert results == [{("10.0.0.1", 9638)}] * 4
             return aws.calls
 
         return asyncio.run(main())
@@ -74,14 +75,14 @@ def polls(monkeypatch):
     return count
 
 
-def test_a_host_that_is_alone_asks_again(polls):
-    assert polls(Ring(alone=True)) == 4
+def test_host_without_peers_keeps_polling(count_polls):
+    assert count_polls(FakeRing(alone=True)) == 4
 
 
-def test_in_a_ring_one_member_asks_for_all(polls):
-    assert polls(Ring(alone=False, chosen=True)) == 4
-    assert polls(Ring(alone=False)) == 1
+def test_only_the_designated_member_of_a_ring_keeps_polling(count_polls):
+    assert count_polls(FakeRing(alone=False, is_poller=True)) == 4
+    assert count_polls(FakeRing(alone=False)) == 1
 
 
-def test_addresses_are_kept_while_aws_does_not_answer(polls):
-    assert polls(Ring(alone=True), down=True) == 4
+def test_addresses_are_kept_while_aws_is_unavailable(count_polls):
+    assert count_polls(FakeRing(alone=True), down=True) == 4

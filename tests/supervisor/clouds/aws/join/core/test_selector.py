@@ -1,6 +1,4 @@
-"""The text of `--join ec2:…`: each part has one meaning, and a wrong one is answered with an
-example.
-"""
+"""Tests for parsing the instance selector in `--join ec2:SELECTOR`."""
 
 import pytest
 
@@ -30,12 +28,12 @@ ROLE = "arn:aws:iam::123456789012:role/stead"
         ),
     ],
 )
-def test_what_is_selected(text, selector):
+def test_valid_selector_is_parsed(text, selector):
     assert parse_selector(text) == selector
 
 
 @pytest.mark.parametrize(
-    ("text", "because"),
+    ("text", "cause"),
     [
         ("", "'' is not one of tag:KEY=VALUE"),
         ("ring=prod", "'ring=prod' is not one of tag:KEY=VALUE"),
@@ -52,14 +50,14 @@ def test_what_is_selected(text, selector):
         ("asg,external-id=x1", "external-id= needs role="),
     ],
 )
-def test_a_wrong_text_is_answered_with_an_example(text, because):
+def test_invalid_selector_is_rejected_with_an_example(text, cause):
     with pytest.raises(UsageError) as caught:
         parse_selector(text)
-    assert because in caught.value.cause
+    assert cause in caught.value.cause
     assert "--join ec2:tag:ring=prod" in caught.value.next
 
 
-def test_the_own_group_is_a_filter_like_a_tag():
+def test_own_auto_scaling_group_becomes_a_tag_filter():
     assert parse_selector("asg,tag:env=live").build_filters("web") == [
         {"Name": "tag:env", "Values": ["live"]},
         {"Name": "tag:aws:autoscaling:groupName", "Values": ["web"]},

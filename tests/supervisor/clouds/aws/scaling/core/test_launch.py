@@ -1,4 +1,4 @@
-"""Whether a new host is ready for its group, and when it is replaced."""
+"""Tests for deciding whether a new Auto Scaling instance enters service, waits or is abandoned."""
 
 from datetime import UTC, datetime
 
@@ -18,21 +18,22 @@ from supervisor.model.messages.service_status import ServiceRow
 DAY_S = 86_400.0
 
 
-def decide(services, **more):
+def decide(services, **overrides):
+    """Return the launch decision for a host, given the readiness of each service by name."""
     return decide_launch(
         LaunchingHost(
             ready_by_service=services,
-            **{"wait_limit_s": DAY_S, "unchanged_s": 60.0, "waited_s": 60.0, **more},
+            **{"wait_limit_s": DAY_S, "unchanged_s": 60.0, "waited_s": 60.0, **overrides},
         )
     )
 
 
-def test_ready_services_let_the_group_go_on():
+def test_launch_continues_when_all_services_are_ready():
     assert decide({"web": True, "db": True}).reason == "ready: db, web"
     assert decide({"web": True, "db": True}).action is LaunchAction.CONTINUE
 
 
-def test_more_services_may_be_loaded_in_the_next_moment():
+def test_launch_waits_until_the_set_of_services_is_stable():
     assert decide({"web": True}, unchanged_s=5.0).action is LaunchAction.WAIT
     assert decide({}).action is LaunchAction.WAIT
 
@@ -44,10 +45,10 @@ def test_a_host_with_an_unhealthy_service_never_enters_service(services, waits_s
     assert decision.action is (LaunchAction.WAIT if waits_s < DAY_S else LaunchAction.ABANDON)
 
 
-def test_a_host_that_is_cut_off_is_replaced_after_a_while():
-    cut_off = {"isolation_reason": "no other ring member is responding"}
-    assert decide({"web": False}, isolated_s=899.0, **cut_off).action is LaunchAction.WAIT
-    decision = decide({"web": False}, isolated_s=900.0, **cut_off)
+def test_isolated_host_is_abandoned_after_15_minutes():
+    isolation = {"isolation_reason": "no other ring member is responding"}
+    assert decide({"web": False}, isolated_s=899.0, **isolation).action is LaunchAction.WAIT
+    decision = decide({"web": False}, isolated_s=900.0, **isolation)
     assert decision.action is LaunchAction.ABANDON
     assert (
         decision.reason
@@ -55,19 +56,20 @@ def test_a_host_that_is_cut_off_is_replaced_after_a_while():
     )
 
 
-def test_a_trouble_of_all_hosts_replaces_one_of_them_at_most():
-    """Of those that are launched after it."""
-    cut_off = {"isolation_reason": "the depot does not answer", "isolated_s": 3600.0}
+def test_isolated_host_is_not_abandoned_soon_after_another_failed_launch():
+    """An outage that affects all hosts must not cause an endless series of replacements."""
+    isolation = {"isolation_reason": "the depot does not answer", "isolated_s": 3600.0}
     assert (
-        decide({"web": False}, since_failed_launch_s=3600.0, **cut_off).action is LaunchAction.WAIT
+        decide({"web": False}, since_failed_launch_s=3600.0, **isolation).action
+        is LaunchAction.WAIT
     )
     assert (
-        decide({"web": False}, since_failed_launch_s=DAY_S, **cut_off).action
+        decide({"web": False}, since_failed_launch_s=DAY_S, **isolation).action
         is LaunchAction.ABANDON
     )
 
 
-def test_a_host_that_is_ready_is_kept_although_it_is_cut_off():
+def test_ready_host_enters_service_even_if_isolated():
     assert (
         decide(
             {"web": True}, isolation_reason="the depot does not answer", isolated_s=3600.0
@@ -99,7 +101,7 @@ def test_only_services_that_should_be_running_must_be_healthy(problem):
         require_healthy([structs.replace(row, **problem)])
 
 
-def activity(hour, status, description="Launching a new EC2 instance: i-1"):
+def make_activity(hour, status, description="Launching a new EC2 instance: i-1"):
     return {
         "StartTime": datetime(2026, 1, 1, hour, tzinfo=UTC),
         "StatusCode": status,
@@ -107,16 +109,20 @@ def activity(hour, status, description="Launching a new EC2 instance: i-1"):
     }
 
 
-def test_the_last_lost_host_is_found_among_the_activities():
-    lost = [activity(3, "Cancelled"), activity(2, "Failed")]
-    others = [activity(5, "Successful"), activity(4, "Failed", "Terminating EC2 instance: i-2")]
+def test_last_failed_launch_is_found_in_the_scaling_activities():
+    failed = [make_activity(3, "Cancelled"), make_activity(2, "Failed")]
+    others = [
+        make_activity(5, "Successful"),
+        make_activity(4, "Failed", "Terminating EC2 instance: i-2"),
+    ]
     assert (
-        find_last_failed_launch([*others, *lost]) == datetime(2026, 1, 1, 3, tzinfo=UTC).timestamp()
+        find_last_failed_launch([*others, *failed])
+        == datetime(2026, 1, 1, 3, tzinfo=UTC).timestamp()
     )
     assert find_last_failed_launch(others) is None
 
 
-def test_a_host_without_services_does_not_hold_up_its_group_for_ever():
-    """They may be loaded later, or never."""
+def test_host_without_services_eventually_enters_service():
+    """Services may be loaded later or never, so the group must not wait indefinitely."""
     assert decide({}, waited_s=60.0).action is LaunchAction.WAIT
     assert decide({}, waited_s=900.0).action is LaunchAction.CONTINUE

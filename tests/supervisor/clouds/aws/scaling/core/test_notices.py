@@ -1,4 +1,4 @@
-"""What the metadata service says about the end of an instance."""
+"""Tests for parsing Spot, Auto Scaling and rebalance notices from the EC2 metadata service."""
 
 import pytest
 
@@ -8,66 +8,77 @@ from supervisor.clouds.aws.scaling.core.notices import describe_risk, parse_shut
 NOW_S = 1_798_761_600.0  # 2027-01-01T00:00:00Z
 
 
-def spot(action, time="2027-01-01T00:02:00Z"):
+def make_spot_notice(action, time="2027-01-01T00:02:00Z"):
     return f'{{"action": "{action}", "time": "{time}"}}'
 
 
 @pytest.mark.parametrize("target", [None, "InService", "Standby", "Detached", "Warmed:Stopped"])
-def test_without_a_notice_the_host_stays(target):
+def test_no_shutdown_without_a_notice(target):
     assert parse_shutdown(None, target, NOW_S) is None
 
 
-def test_a_spot_notice_leaves_time_for_what_follows_the_stop():
-    ending = parse_shutdown(spot("terminate"), "InService", NOW_S)
-    assert (ending.stop_timeout_s, ending.is_permanent) == (100, True)
+def test_spot_stop_timeout_leaves_time_for_cleanup():
+    shutdown = parse_shutdown(make_spot_notice("terminate"), "InService", NOW_S)
+    assert (shutdown.stop_timeout_s, shutdown.is_permanent) == (100, True)
     assert (
-        ending.reason == "EC2 will interrupt this Spot Instance at 2027-01-01T00:02:00Z: terminate"
+        shutdown.reason
+        == "EC2 will interrupt this Spot Instance at 2027-01-01T00:02:00Z: terminate"
     )
 
 
-def test_a_late_notice_leaves_some_seconds():
+def test_overdue_notice_gets_the_minimum_stop_timeout():
     assert (
-        parse_shutdown(spot("terminate", "2026-12-31T23:59:00Z"), None, NOW_S).stop_timeout_s == 5
+        parse_shutdown(
+            make_spot_notice("terminate", "2026-12-31T23:59:00Z"), None, NOW_S
+        ).stop_timeout_s
+        == 5
     )
 
 
-def test_a_stopped_spot_instance_comes_back():
-    assert not parse_shutdown(spot("stop"), None, NOW_S).is_permanent
+def test_spot_stop_is_not_permanent():
+    assert not parse_shutdown(make_spot_notice("stop"), None, NOW_S).is_permanent
 
 
-def test_a_hibernated_spot_instance_continues_by_itself():
-    assert parse_shutdown(spot("hibernate"), "InService", NOW_S) is None
+def test_spot_hibernation_causes_no_shutdown():
+    assert parse_shutdown(make_spot_notice("hibernate"), "InService", NOW_S) is None
 
 
-def test_the_group_terminates_an_instance():
-    ending = parse_shutdown(None, "Terminated", NOW_S)
-    assert (ending.reason, ending.is_permanent) == (
+def test_auto_scaling_termination_is_a_permanent_shutdown():
+    shutdown = parse_shutdown(None, "Terminated", NOW_S)
+    assert (shutdown.reason, shutdown.is_permanent) == (
         "its Auto Scaling group is terminating this instance",
         True,
     )
-    assert (ending.can_wait, parse_shutdown(None, "Warmed:Terminated", NOW_S).can_wait) == (
+    assert (shutdown.can_wait, parse_shutdown(None, "Warmed:Terminated", NOW_S).can_wait) == (
         True,
         False,
     )
 
 
-def test_a_new_root_volume_ends_the_host_as_a_termination_does():
-    """Its services stop first, and the group's lifecycle hook is completed."""
-    ending = parse_shutdown(None, "RootVolumeReplaced", NOW_S)
-    assert ending.reason == "its Auto Scaling group is replacing the root volume of this instance"
-    assert (ending.is_permanent, ending.can_wait) == (True, True)
+def test_root_volume_replacement_is_treated_as_a_termination():
+    """The host must stop its services and then complete the lifecycle hook."""
+    shutdown = parse_shutdown(None, "RootVolumeReplaced", NOW_S)
+    assert shutdown.reason == "its Auto Scaling group is replacing the root volume of this instance"
+    assert (shutdown.is_permanent, shutdown.can_wait) == (True, True)
 
 
 @pytest.mark.parametrize(
     "text",
-    ["", "<html>", "[]", '"terminate"', '{"action": "terminate"}', spot("terminate", "soon")],
+    [
+        "",
+        "<html>",
+        "[]",
+        '"terminate"',
+        '{"action": "terminate"}',
+        make_spot_notice("terminate", "soon"),
+    ],
 )
-def test_what_is_no_notice_stops_nothing(text):
+def test_malformed_spot_notice_raises_format_error(text):
     with pytest.raises(FormatError):
         parse_shutdown(text, "InService", NOW_S)
 
 
-def test_a_recommendation_to_replace_the_instance_is_a_risk_and_no_end():
+def test_rebalance_recommendation_is_described_as_a_risk():
     assert describe_risk(None) == ""
     risk = describe_risk('{"noticeTime": "2027-01-01T08:22:00Z"}')
     assert risk == (
@@ -79,6 +90,6 @@ def test_a_recommendation_to_replace_the_instance_is_a_risk_and_no_end():
 @pytest.mark.parametrize(
     "text", ["", "<html>", "[]", "{}", '{"noticeTime": "soon"}', '{"noticeTime": 7}']
 )
-def test_what_is_no_recommendation_is_reported(text):
+def test_malformed_recommendation_raises_format_error(text):
     with pytest.raises(FormatError):
         describe_risk(text)

@@ -1,4 +1,4 @@
-"""Which instance refresh replaces hosts now."""
+"""Tests for detecting an active Auto Scaling instance refresh and delaying it for a rollout."""
 
 import pytest
 
@@ -13,21 +13,21 @@ def refresh(status, name="1"):
 
 
 @pytest.mark.parametrize("status", ["Pending", "InProgress", "Cancelling", "RollbackInProgress"])
-def test_one_that_replaces_hosts_is_named(status):
-    found = describe_active_refresh([refresh(status, "2"), refresh("Successful")])
-    assert found == "instance refresh 2 of Auto Scaling group fleet"
+def test_active_refresh_is_described(status):
+    description = describe_active_refresh([refresh(status, "2"), refresh("Successful")])
+    assert description == "instance refresh 2 of Auto Scaling group fleet"
 
 
 @pytest.mark.parametrize(
     "status",
     ["Successful", "Failed", "Cancelled", "RollbackFailed", "RollbackSuccessful", "Baking"],
 )
-def test_one_that_has_replaced_them_does_not_count(status):
+def test_finished_refresh_is_ignored(status):
     assert describe_active_refresh([refresh(status)]) == ""
 
 
 @pytest.mark.parametrize(
-    ("refresh", "turns", "waits_s", "because"),
+    ("refresh", "updating_hosts", "waited_s", "reason"),
     [
         (
             "refresh 2",
@@ -52,8 +52,11 @@ def test_one_that_has_replaced_them_does_not_count(status):
         ("", ["web-1"], 0.0, ""),
     ],
 )
-def test_a_refresh_waits_for_turns_under_way(refresh, turns, waits_s, because):
-    """Also for those of which this host does not know yet, but not for ever. A scale-in does not
-    wait: the group wants fewer hosts.
+def test_refresh_waits_for_hosts_that_a_rollout_is_updating(
+    refresh, updating_hosts, waited_s, reason
+):
+    """A refresh also waits briefly for updates that this host has not heard of yet.
+
+    Both waits are limited. A scale-in never waits, because the group wants fewer hosts.
     """
-    assert explain_shutdown_delay(refresh, turns, waits_s) == because
+    assert explain_shutdown_delay(refresh, updating_hosts, waited_s) == reason
