@@ -1,1 +1,1 @@
-"""Files as editors, Windows and word processors save them."""
+"""Tests for input files with unusual encodings, line endings and punctuation."""

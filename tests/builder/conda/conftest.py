@@ -1,3 +1,5 @@
+"""Fixtures: a local conda channel (`mirror`) and a build environment that uses it (`workshop`)."""
+
 import pytest
 
 from tests.support.builder.conda_mirror import PLACEHOLDER, Mirror

@@ -1,4 +1,9 @@
-"""Builds of plans that depend on conda-forge packages."""
+"""Tests for building plans that depend on conda-forge packages.
+
+Stead bundles the conda dependencies of a plan into a separate package, which `build_environment`
+returns. `mirror` is a local conda channel with the packages `tool` and `base`, and `workshop` is a
+temporary build environment.
+"""
 
 import base64
 import json
@@ -204,7 +209,7 @@ def test_a_deleted_archive_is_built_again(workshop, plan):
     assert artifact.read_bytes() == content
 
 
-def test_a_yanked_package_is_named(workshop, plan, capsys):
+def test_yanked_package_is_reported(workshop, plan, capsys):
     package = build_environment(workshop, plan)
     with Simulator() as depot:
         record = depot.add(get_artifact(workshop, package))
@@ -246,7 +251,7 @@ def test_deployers_who_share_a_depot_get_separate_releases(workshop, plan):
     assert build_environment(workshop, plan, has_release_per_key=True).ident != first.ident
 
 
-def test_an_origin_named_conda_keeps_its_meaning(mirror, workshop):
+def test_origin_named_conda_is_an_ordinary_origin(mirror, workshop):
     plan = workshop.plan(render_plan(["conda/tool"]))
     with pytest.raises(NotFoundError) as caught:
         workshop.build(plan)
@@ -272,7 +277,7 @@ def assert_nothing_is_left(workshop, plan):
         (["conda:tool/1", "conda:demanding"], ConflictError, {}),
     ],
 )
-def test_a_request_without_a_solution_leaves_nothing(mirror, workshop, deps, error, data):
+def test_unsolvable_dependencies_leave_no_files_behind(mirror, workshop, deps, error, data):
     mirror.add("foreign", "1.0", subdir=SUBDIRS[OTHER_TARGET])
     mirror.add("demanding", "1.0", depends=["tool >=2"])
     plan = workshop.plan(render_plan(deps))
@@ -304,7 +309,7 @@ def test_a_mirror_without_the_channel_is_unavailable(mirror, workshop, plan):
         workshop.build(plan)
 
 
-def test_a_cached_file_does_not_pass_for_another_version(workshop, plan):
+def test_cached_file_is_rejected_for_another_version(workshop, plan):
     workshop.build(plan)
     lock = plan / "conda.lock"
     lock.write_text(lock.read_text().replace(f"{NATIVE}/tool-1.0", f"{NATIVE}/tool-1.1"))
@@ -312,7 +317,7 @@ def test_a_cached_file_does_not_pass_for_another_version(workshop, plan):
         workshop.build(plan)
 
 
-def test_a_file_that_refers_to_a_build_tool_is_named(workshop, capsys):
+def test_file_that_refers_to_a_build_dependency_is_reported(workshop, capsys):
     install = 'ln -s "$(command -v tool)" "$out/dangling"'
     workshop.build(workshop.plan(render_plan(["conda:tool"], install=install)))
     assert "dangling" not in capsys.readouterr().err

@@ -1,3 +1,5 @@
+"""Tests for reading and writing conda.lock files."""
+
 import pytest
 
 from builder.conda.core.environment import Environment, LockedPackage
@@ -10,7 +12,7 @@ LOCKED = [Environment(Target.X86_64_LINUX, "deps", ("conda:x264",), "20260101000
 
 
 @pytest.mark.parametrize(("start", "line_end"), [("", "\n"), ("\ufeff", "\r\n")])
-def test_a_lock_is_read_as_it_was_written(tmp_path, start, line_end):
+def test_lock_file_round_trip(tmp_path, start, line_end):
     (tmp_path / "lock").write_text(start + render_lock(LOCKED), newline=line_end)
     assert read_lock(tmp_path / "lock") == LOCKED
 

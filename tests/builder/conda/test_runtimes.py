@@ -1,4 +1,8 @@
-"""Language runtimes from conda-forge: in locks, in cross-builds and in a project's updates."""
+"""Tests for language runtimes from conda-forge: locking, cross-builds and update checks.
+
+`mirror` is a local conda channel, and `workshop` is a temporary build environment. A series is a
+release line, such as Node.js 22 or Go 1.22.
+"""
 
 import os
 import runpy

@@ -56,7 +56,7 @@ def test_a_plan_that_adds_dependencies_while_it_runs_is_solved_once(mirror, work
     assert mirror.requests == []
 
 
-def test_a_depot_that_has_the_package_wins(mirror, workshop, tmp_path):
+def test_package_in_the_depot_takes_precedence_over_conda(mirror, workshop, tmp_path):
     mirror.add("jq", "1.7")
     publisher = mirror.create_workshop(tmp_path / "publisher")
     pair = key_of("core")

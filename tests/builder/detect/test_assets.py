@@ -1,4 +1,4 @@
-"""A plan names the folders with scripts and styles that are public."""
+"""Tests that generated plans map URL prefixes to static asset directories."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from builder.outputs.metadata import render_service_toml
 from builder.plan.plan_toml import read_plan
 from hart.runtime.assets import parse_assets
 from hart.toml import loads
-from tests.support.builder.sample_applications import EXPRESS, plan_of
+from tests.support.builder.sample_applications import EXPRESS, generate_plan_for
 
 NEXT = (
     '{"name": "shop", "scripts": {"build": "next build", "start": "next start"}, "dependencies": '
@@ -39,10 +39,10 @@ DJANGO = {
         (DJANGO | {"shop/settings.py": "STATIC_URL = '/static/'\nSTATIC_ROOT = BASE_DIR\n"}, {}),
     ],
 )
-def test_the_package_has_the_folders_of_the_framework(
+def test_asset_directories_are_detected_for_each_framework(
     files: dict[str, str], expected: dict[str, str]
 ) -> None:
-    service = read_plan(plan_of(files).files["plan.toml"], thing="plan.toml").service
+    service = read_plan(generate_plan_for(files).files["plan.toml"], thing="plan.toml").service
     assert service is not None
     assert (
         parse_assets(

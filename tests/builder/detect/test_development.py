@@ -1,4 +1,4 @@
-"""Start commands that only work in a developer's folder."""
+"""Tests for removing development tools, such as file watchers, from start commands."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from builder.detect.development import strip_development_tools
 APPLICATION = Application(
     name="shop", files=("package.json", "config/prod.env"), texts={"package.json": "{}"}
 )
-COMMANDS = {  # as it is written → as it starts
+COMMANDS = {  # Maps each original command to the production command.
     "node --env-file=.env server.js": "node server.js",
     "node --env-file .env --watch server.js --watch": "node server.js --watch",
     "node -r dotenv/config --inspect=0.0.0.0:9229 server.js": "node -r dotenv/config server.js",
@@ -58,28 +58,28 @@ UNCHANGED = (
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_a_start_command_loses_what_is_for_development(command: str) -> None:
-    """The package has no .env, and its files never change. What is gone is named."""
+def test_development_tools_are_removed_and_reported(command: str) -> None:
+    """A package contains no .env file, and its files never change."""
     start = strip_development_tools(StartCommand(command=command), APPLICATION)
     assert start.command == COMMANDS[command]
     assert start.removed_parts
 
 
 @pytest.mark.parametrize("command", UNCHANGED)
-def test_other_commands_stay_as_they_are(command: str) -> None:
-    """Also with a file of variables that the package has."""
+def test_production_commands_are_unchanged(command: str) -> None:
+    """An env file option is kept if the file is part of the package."""
     assert strip_development_tools(StartCommand(command=command), APPLICATION) == StartCommand(
         command=command
     )
 
 
-def test_nodemon_is_replaced_by_what_its_settings_start() -> None:
-    settings = Application(
+def test_nodemon_is_replaced_by_the_command_in_nodemon_json() -> None:
+    application = Application(
         name="shop",
         files=("nodemon.json",),
         texts={"nodemon.json": '{"exec": "node --import tsx src/a.ts"}'},
     )
     assert (
-        strip_development_tools(StartCommand(command="nodemon"), settings).command
+        strip_development_tools(StartCommand(command="nodemon"), application).command
         == "node --import tsx src/a.ts"
     )

@@ -1,4 +1,7 @@
-"""`stead plan init` for applications with a Dockerfile, and with --image."""
+"""Tests for `stead plan init` with a Dockerfile or with --image.
+
+An image plan packages a container image, whereas a native plan builds from source without one.
+"""
 
 import json
 import subprocess
@@ -52,6 +55,7 @@ def _application(tmp_path, monkeypatch) -> None:
 
 
 def init(files: dict[str, str], *options: str) -> Plan:
+    """Write the files, run `stead plan init`, and return the validated plan."""
     for name, text in files.items():
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).write_text(text)
@@ -131,7 +135,7 @@ def test_compose_supplies_the_settings_but_no_placeholder_secret() -> None:
     assert not any("changeme" in path.read_text() for path in Path("habitat").glob("*.*"))
 
 
-def test_a_service_with_the_published_image_counts() -> None:
+def test_compose_service_that_uses_the_published_image_supplies_volumes() -> None:
     compose = "services: {x: {image: 'ghcr.io/me/shop:2', volumes: ['data:/data']}}"
     assert init({"Dockerfile": DOCKERFILE, "docker/compose.yml": compose}).image.volumes == (
         "/data",
@@ -146,7 +150,7 @@ def test_a_development_setup_does_not_override_the_image() -> None:
 
 
 @pytest.mark.parametrize("entry", ["privileged: true", "volumes: ['/run/docker.sock:/s:ro']"])
-def test_control_of_the_host_is_refused(entry) -> None:
+def test_privileged_container_is_refused(entry) -> None:
     with pytest.raises(PlanError) as caught:
         init({"Dockerfile": DOCKERFILE, "compose.yml": f"services: {{x: {{build: ., {entry}}}}}"})
     assert caught.value.data["privileged"]
@@ -172,11 +176,12 @@ def test_copied_build_output_reaches_a_remote_builder_but_secrets_do_not() -> No
 
 
 def init_service(fields: dict, files: dict[str, str], **others: dict) -> Plan:
+    """Generate a plan from a Compose file whose `web` service has the given fields."""
     compose = json.dumps({"services": {"web": {"build": ".", **fields}, **others}})
     return init({"Dockerfile": DOCKERFILE, "compose.yml": compose, **files})
 
 
-def test_commands_keep_their_meaning() -> None:
+def test_compose_commands_are_translated_faithfully() -> None:
     fields = {
         "healthcheck": {"test": "set -e\nfalse"},
         "command": "wait db:5432 --port=${P}",
@@ -203,7 +208,7 @@ def test_local_example_values_are_omitted() -> None:
     assert tomllib.loads(Path("habitat/default.toml").read_text())["env"] == {"A": "b"}
 
 
-def test_the_stage_survives_a_configuration_mount_but_not_another_image() -> None:
+def test_build_target_is_kept_with_config_mounts_and_reset_for_a_new_image() -> None:
     mounts = ["./config:/config:ro", "./up:/up", "./db.json:/db.json"]
     fields = {"build": {"target": "web"}, "volumes": mounts, "ports": [9000, 9090]}
     image = init_service(fields, {"config/a.js": "", "up/README.md": ""}).image
@@ -222,7 +227,7 @@ def test_the_variable_of_a_test_database_is_not_bound() -> None:
     assert "TESTING_DATABASE_URL" not in text
 
 
-def test_the_manual_supplies_the_volumes_that_no_file_declares() -> None:
+def test_volumes_are_read_from_docker_run_examples_in_the_documentation() -> None:
     manual = """Run `docker run -v $(pwd):/src -v code:/app shop`, or it's better to use:
     docker run --name shop -v db:/var/lib/postgresql postgres
     docker run -d \\
@@ -265,7 +270,7 @@ def test_a_development_setup_starts_its_workers_but_not_its_tools() -> None:
     assert [name for name, process in processes.items() if process.instances != 0] == ["mail"]
 
 
-def test_a_url_in_a_command_becomes_that_of_the_bind() -> None:
+def test_database_url_in_a_command_is_replaced_by_the_bind_variable() -> None:
     compose = COMPOSE.replace('"{{x}}"', '"--db=postgres://a:changeme@postgres/a"')
     script = init({"Dockerfile": DOCKERFILE, "compose.yml": compose}).service.run
     assert script.endswith("serve --db=${DATABASE_URL}\n")

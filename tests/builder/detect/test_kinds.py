@@ -1,4 +1,8 @@
-"""What detection says about small applications, as their authors write them."""
+"""Tests for generating plans from small applications in each supported language and framework.
+
+Findings are the notes that `stead plan init` prints. A trial run starts the application in a
+sandbox during its first build, to verify what detection guessed.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,12 @@ from builder.detect.kinds import detect, reject_unrecognized
 from builder.detect.plan_text import GeneratedPlan, render_plan
 from hart.toml import loads
 from steadlib.errors import InputError, PlanError
-from tests.support.builder.sample_applications import EXPRESS, FASTAPI, application, plan_of
+from tests.support.builder.sample_applications import (
+    EXPRESS,
+    FASTAPI,
+    generate_plan_for,
+    make_application,
+)
 
 FLASK = "from flask import Flask\n\napp = Flask(__name__)\n"
 GO = "package main\n\nfunc main() {\n"
@@ -26,25 +35,26 @@ JAVA = (
 )
 
 
-def defaults(written: GeneratedPlan) -> dict[str, Any]:
-    """The default configuration, without the variables that have no key of their own."""
-    found = loads(written.files["default.toml"], thing="default.toml")
-    assert found.pop("env") == {}
-    return found
+def read_defaults(generated: GeneratedPlan) -> dict[str, Any]:
+    """Return the parsed default.toml without its `env` table, which must be empty."""
+    config = loads(generated.files["default.toml"], thing="default.toml")
+    assert config.pop("env") == {}
+    return config
 
 
-def summary(files: dict[str, str]) -> tuple[str, int | None, str]:
-    """The last line of the run command without templates, the port, and the path of the check
-    (empty: tcp).
+def summarize_plan(files: dict[str, str]) -> tuple[str, int | None, str]:
+    """Return the plan's start command, port and readiness path (empty for a TCP check).
+
+    Template expressions in the command become uppercase names, such as PORT.
     """
-    written = plan_of(files)
-    service = loads(written.files["plan.toml"], thing="plan.toml")["service"]
+    generated = generate_plan_for(files)
+    service = loads(generated.files["plan.toml"], thing="plan.toml")["service"]
     command = re.sub(
         r"\{\{sh (?:cfg|pkg)\.(\w+)\}\}",
         lambda match: match[1].upper(),
         service["run"].strip().splitlines()[-1],
     )
-    port = defaults(written).get("port")
+    port = read_defaults(generated).get("port")
     return command, port, service.get("ready", {}).get("http", "").rpartition("}}")[2]
 
 
@@ -66,7 +76,7 @@ CASES = {
         },
         ("exec uvicorn main:app --host HOST --port PORT ${LISTEN_FDS:+--fd 3}", 8000, "/health"),
     ),
-    "a health check below a prefix of another file": (
+    "a health route in a router with an unknown prefix": (
         {
             "requirements.txt": "fastapi\nuvicorn\n",
             "main.py": FASTAPI,
@@ -114,7 +124,7 @@ CASES = {
         },
         ("exec gunicorn -b 0.0.0.0:PORT app:app", 9000, ""),
     ),
-    "a Procfile that prepares first": (
+    "a Procfile with setup commands": (
         {
             "requirements.txt": "flask\ngunicorn\n",
             "app.py": FLASK,
@@ -215,7 +225,7 @@ CASES = {
         },
         ("exec next start --hostname HOST --port PORT", 3000, ""),
     ),
-    "a bundle of Vite": (
+    "a Vite bundle": (
         {
             "package.json": (
                 '{"scripts": {"dev": "vite", "build": "vite build"}, "devDependencies": {"vite": '
@@ -225,7 +235,7 @@ CASES = {
         },
         ("exec python3 PATH/serve.py HOST PORT", 8080, "/"),
     ),
-    "a bundle of Vite whose image has nginx": (
+    "a Vite bundle whose image has nginx": (
         {
             "package.json": (
                 '{"scripts": {"dev": "vite", "build": "vite build"}, "devDependencies": {"vite": '
@@ -239,7 +249,7 @@ CASES = {
         },
         ("exec python3 PATH/serve.py HOST PORT", 8080, "/"),
     ),
-    "Next whose image starts a file that only it has": (
+    "Next whose entry point exists only in the image": (
         {
             "package.json": (
                 '{"scripts": {"build": "next build", "start": "next start"}, "dependencies": '
@@ -250,7 +260,7 @@ CASES = {
         },
         ("exec next start --hostname HOST --port PORT", 3000, ""),
     ),
-    "Next with a manual in Python": (
+    "Next with MkDocs documentation": (
         {
             "package.json": (
                 '{"scripts": {"build": "next build", "start": "next start"}, "dependencies": '
@@ -397,7 +407,7 @@ CASES = {
         },
         ("exec bundle exec puma --bind tcp://HOST:PORT", 9292, ""),
     ),
-    "an image that prepares with scripts of npm": (
+    "an image that runs npm scripts at startup": (
         {
             "package.json": (
                 '{"scripts": {"start": "node a.js --production", "migrate": '
@@ -420,7 +430,7 @@ CASES = {
         },
         ("exec python3 ./run.py -d SVC_DATA_PATH/datastore", 5000, ""),
     ),
-    "a bundle that is served by a server for files": (
+    "a bundle that is served by a static file server": (
         {
             "package.json": (
                 '{"scripts": {"build": "vite build", "start": "npx serve dist"}, '
@@ -520,7 +530,7 @@ CASES = {
         },
         ("exec PATH/bin/shop", None, ""),
     ),
-    "C with a letter for the port": (
+    "C with a short option for the port": (
         {
             "Makefile": "shopd: main.c\n",
             "main.c": C + 'int port = 8060;\nwhile ((c = getopt(argc, argv, "hp:")) != -1) {}',
@@ -588,10 +598,10 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_the_plan_starts_the_application_as_it_expects(name: str) -> None:
-    """Command, port and check before the trial run, which finds any option for the port."""
+def test_start_command_port_and_readiness_path_are_detected(name: str) -> None:
+    """These are the values before the trial run, which discovers any port option."""
     files, expected = CASES[name]
-    assert summary(files) == expected
+    assert summarize_plan(files) == expected
 
 
 REFUSED = {
@@ -621,64 +631,64 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("name", REFUSED)
-def test_where_no_plan_would_be_right_the_answer_says_why(name: str) -> None:
-    """An error with the next step."""
+def test_unsupported_layout_is_rejected_with_a_reason_and_a_next_step(name: str) -> None:
     files, message = REFUSED[name]
     with pytest.raises(InputError, match=message) as error:
-        detect(application(files))
+        detect(make_application(files))
     assert error.value.next or name == "a broken manifest"
 
 
-def test_a_folder_without_an_application_has_none() -> None:
-    """`plan init` then writes the example."""
-    empty = application({"README.md": "", "notes.txt": "", ".github/a.yml": ""})
+def test_nothing_is_detected_in_a_directory_without_code() -> None:
+    """In this case, `stead plan init` writes an example plan."""
+    empty = make_application({"README.md": "", "notes.txt": "", ".github/a.yml": ""})
     assert detect(empty) is None
     reject_unrecognized(empty)
 
 
-def test_an_unknown_application_is_refused_with_what_to_write() -> None:
-    """An example in its place would be built, and healthy."""
+def test_unrecognized_application_is_rejected_with_a_procfile_hint() -> None:
+    """An example plan would build and appear healthy without running the application."""
     with pytest.raises(
         PlanError, match=r"no supported application \(found main.ml, stock.opam"
     ) as error:
         reject_unrecognized(
-            application({"README.md": "", ".gitignore": "", "main.ml": "", "stock.opam": ""})
+            make_application({"README.md": "", ".gitignore": "", "main.ml": "", "stock.opam": ""})
         )
     assert "Procfile with the start command (web: COMMAND)" in error.value.next
 
 
-def test_an_application_in_an_unknown_language_is_named() -> None:
-    """Not a folder below that has its pages."""
-    phoenix = application({"mix.exs": "", "lib/a.ex": "", "assets/package.json": "{}"})
-    assert detect(phoenix) is None, "who has a plan needs no advice"
+def test_unsupported_language_is_reported() -> None:
+    """The front-end subdirectory must not be mistaken for the application."""
+    phoenix = make_application({"mix.exs": "", "lib/a.ex": "", "assets/package.json": "{}"})
+    assert detect(phoenix) is None, "detect() must not raise: the user may have a plan"
     with pytest.raises(PlanError, match="cannot generate a plan for Elixir"):
         reject_unrecognized(phoenix)
 
 
 def test_a_tool_becomes_a_package_without_a_service() -> None:
-    """Nothing in it listens or keeps running."""
-    written = plan_of(
+    """The program neither listens on a port nor keeps running."""
+    generated = generate_plan_for(
         {
             "CMakeLists.txt": "project(count VERSION 2.0)\nadd_executable(count main.c)",
             "main.c": "int main() { return 0; }",
         }
     )
-    assert "[service]" not in written.files["plan.toml"]
-    assert any("no service" in finding.what for finding in written.findings)
+    assert "[service]" not in generated.files["plan.toml"]
+    assert any("no service" in finding.what for finding in generated.findings)
 
 
-def test_the_example_of_the_environment_becomes_the_configuration() -> None:
-    """Secrets are hidden; the port is the one that the program reads."""
+def test_env_example_becomes_the_default_configuration() -> None:
+    """Secrets are marked in the schema, and PORT becomes the port setting."""
     files = {
         "package.json": '{"scripts": {"start": "node a.js"}}',
         "a.js": EXPRESS,
         ".env.example": 'PORT=3000\nAPI_KEY=\nTITLE="My shop" # shown\n',
     }
-    written = plan_of(files)
-    assert defaults(written) == {"port": 3000, "api_key": "", "title": "My shop"}
-    assert '"secret": true' in written.files["config.schema.json"]
+    generated = generate_plan_for(files)
+    assert read_defaults(generated) == {"port": 3000, "api_key": "", "title": "My shop"}
+    assert '"secret": true' in generated.files["config.schema.json"]
     assert (
-        "{{#if cfg.api_key}}export API_KEY={{sh cfg.api_key}}{{/if}}" in written.files["plan.toml"]
+        "{{#if cfg.api_key}}export API_KEY={{sh cfg.api_key}}{{/if}}"
+        in generated.files["plan.toml"]
     )
 
 
@@ -693,18 +703,18 @@ def test_the_example_of_the_environment_becomes_the_configuration() -> None:
         (".env.example", "app.listen(4000)", 4000),
     ],
 )
-def test_the_port_of_the_example_comes_before_the_default_of_the_code(
+def test_port_in_env_example_overrides_the_default_in_the_code(
     example: str, code: str, port: int
 ) -> None:
-    """Its author runs the program with it; a port that the code fixes stays."""
-    written = plan_of(
+    """The author runs the program with that port. A hard-coded port is not overridden."""
+    generated = generate_plan_for(
         {
             "package.json": '{"scripts": {"start": "node a.js"}}',
             "a.js": code,
             example: "PORT = 5000\n",
         }
     )
-    assert defaults(written) == {"port": port}
+    assert read_defaults(generated) == {"port": port}
 
 
 def test_variables_that_differ_in_letter_case_are_two_keys() -> None:
@@ -713,38 +723,38 @@ def test_variables_that_differ_in_letter_case_are_two_keys() -> None:
         "a.js": EXPRESS,
         ".env.example": "SITE=a\nsite=b\nport=c\n?\n",
     }
-    written = plan_of(files)
-    assert defaults(written) == {
+    generated = generate_plan_for(files)
+    assert read_defaults(generated) == {
         "port": 3000,
         "site": "a",
         "variable_site": "b",
         "variable_port": "c",
     }
-    assert "lines that are not variable assignments: 4" in str(written.findings)
+    assert "lines that are not variable assignments: 4" in str(generated.findings)
 
 
 def test_variables_that_the_code_reads_can_be_set() -> None:
-    """Any other one too; those without which the program ends are named."""
+    """Any variable can be set through the `env` table, and required ones are reported."""
     code = (
         'KEY = os.environ["API_KEY"]\nTITLE = os.getenv("TITLE", "Shop")\n'
         'os.environ["SELF_MADE"] = "1"\n'
     )
-    written = plan_of({"requirements.txt": "flask\n", "app.py": FLASK + code})
-    assert loads(written.files["default.toml"], thing="")["env"] == {}
-    assert '# API_KEY = ""  # required by app.py:4' in written.files["default.toml"]
-    assert '# TITLE = ""  # app.py:5' in written.files["default.toml"]
-    assert "SELF_MADE" not in written.files["default.toml"]
-    assert "requires API_KEY (not set)" in str(written.findings)
-    assert "{{#each cfg.env}}export {{sh @key}}={{sh this}}" in written.files["plan.toml"]
+    generated = generate_plan_for({"requirements.txt": "flask\n", "app.py": FLASK + code})
+    assert loads(generated.files["default.toml"], thing="")["env"] == {}
+    assert '# API_KEY = ""  # required by app.py:4' in generated.files["default.toml"]
+    assert '# TITLE = ""  # app.py:5' in generated.files["default.toml"]
+    assert "SELF_MADE" not in generated.files["default.toml"]
+    assert "requires API_KEY (not set)" in str(generated.findings)
+    assert "{{#each cfg.env}}export {{sh @key}}={{sh this}}" in generated.files["plan.toml"]
 
 
 def test_variables_that_clap_reads_are_listed() -> None:
-    """Not those that a program in Rust sets for another one."""
+    """Variables that a Rust program sets for a child process are not listed."""
     code = (
         'Arg::new("all").env("SHOP_ALLOW_ALL"); Command::new("ls").env("SHOP_COLOR", "1"); '
         '#[arg(env = "SHOP_TITLE")]'
     )
-    written = plan_of(
+    generated = generate_plan_for(
         {
             "Cargo.toml": '[package]\nname = "shop"\n',
             "src/main.rs": f'{RUST}("0.0.0.0:3001"); {code}',
@@ -753,36 +763,40 @@ def test_variables_that_clap_reads_are_listed() -> None:
     assert [
         name
         for name in ("SHOP_ALLOW_ALL", "SHOP_COLOR", "SHOP_TITLE")
-        if name in written.files["default.toml"]
+        if name in generated.files["default.toml"]
     ] == [
         "SHOP_ALLOW_ALL",
         "SHOP_TITLE",
     ]
 
 
-def test_what_a_start_command_loses_is_said() -> None:
-    """With the place for the variables of its file."""
-    written = plan_of(
+def test_removed_development_option_is_reported() -> None:
+    """The finding also explains where to move the variables from the env file."""
+    generated = generate_plan_for(
         {"package.json": '{"scripts": {"start": "node --env-file=.env a.js"}}', "a.js": EXPRESS}
     )
-    assert "exec node a.js" in written.files["plan.toml"]
-    assert "omits --env-file=.env (development only); move the variables" in str(written.findings)
+    assert "exec node a.js" in generated.files["plan.toml"]
+    assert "omits --env-file=.env (development only); move the variables" in str(generated.findings)
 
 
-def test_steps_have_the_network_only_without_a_lock_file() -> None:
-    """Else all packages are sources."""
+def test_build_has_network_access_only_without_a_lock_file() -> None:
+    """With a lock file, all dependencies are fetched before the build steps run."""
     files = {
         "package.json": '{"scripts": {"start": "node a.js"}, "dependencies": {"a": "1"}}',
         "a.js": EXPRESS,
     }
     for case, network in ((files, True), ({**files, "package-lock.json": "{}"}, False)):
-        assert loads(plan_of(case).files["plan.toml"], thing="")["build"]["network"] is network
+        assert (
+            loads(generate_plan_for(case).files["plan.toml"], thing="")["build"]["network"]
+            is network
+        )
 
 
-def test_a_port_that_the_code_fixes_cannot_be_configured() -> None:
-    """The schema allows only that number."""
-    written = plan_of({"Makefile": "d: main.c\n", "main.c": C + "address.sin_port = htons(8899);"})
-    assert '"const": 8899' in written.files["config.schema.json"]
+def test_hard_coded_port_cannot_be_configured() -> None:
+    generated = generate_plan_for(
+        {"Makefile": "d: main.c\n", "main.c": C + "address.sin_port = htons(8899);"}
+    )
+    assert '"const": 8899' in generated.files["config.schema.json"]
 
 
 PROCFILE = {
@@ -795,14 +809,14 @@ PROCFILE = {
 }
 
 
-def test_other_processes_of_a_procfile_are_named() -> None:
-    """They need plans of their own; `release` runs once for each new release."""
-    written = plan_of(PROCFILE)
+def test_omitted_procfile_processes_are_reported() -> None:
+    """An omitted process needs a separate plan, but `release` becomes a hook."""
+    generated = generate_plan_for(PROCFILE)
     assert (
         "process worker is not part of this plan; to create a separate plan: "
-        "stead plan init --process worker" in str(written.findings)
+        "stead plan init --process worker" in str(generated.findings)
     )
-    assert written.files["hooks/release"].endswith("exec python3 jobs.py --migrate\n")
+    assert generated.files["hooks/release"].endswith("exec python3 jobs.py --migrate\n")
 
 
 GO_RELEASE = {
@@ -868,47 +882,46 @@ GO_RELEASE = {
 def test_the_release_command_of_a_procfile_runs_before_the_service(
     files: dict[str, str], command: str
 ) -> None:
-    """In every language, with the program that the package has. Before each start where each host
-    has a database of its own.
+    """The command uses the packaged binary in every language.
+
+    If each host has its own database, the command runs before every start.
     """
     hook = "hooks/init" if "parcels.db" in files.get("main.go", "") else "hooks/release"
-    assert plan_of(files).files[hook].endswith(f"\n{command}\n")
+    assert generate_plan_for(files).files[hook].endswith(f"\n{command}\n")
 
 
-def test_a_release_command_that_the_package_cannot_run_is_named() -> None:
-    """Else the service would run without its tables, and look healthy."""
-    written = plan_of(GO_RELEASE | {"Procfile": "release: goose up\nweb: ./parcels\n"})
-    assert "hooks/init" not in written.files
-    assert "omits the release command goose up" in "\n".join(map(str, written.findings))
+def test_unavailable_release_command_is_reported() -> None:
+    """Otherwise the service would appear healthy while running without its tables."""
+    generated = generate_plan_for(GO_RELEASE | {"Procfile": "release: goose up\nweb: ./parcels\n"})
+    assert "hooks/init" not in generated.files
+    assert "omits the release command goose up" in "\n".join(map(str, generated.findings))
 
 
 def test_a_compiled_program_starts_in_its_data_directory_with_links_to_its_files() -> None:
-    """What it writes by a relative name is kept, also where nothing tells that name. Each instance
-    has its own.
-    """
-    written = plan_of(GO_RELEASE)
-    plan = loads(written.files["plan.toml"], thing="")
+    """Files written to relative paths then persist per instance, even if detection misses them."""
+    generated = generate_plan_for(GO_RELEASE)
+    plan = loads(generated.files["plan.toml"], thing="")
     assert "pkg_svc_data_path" not in plan["steps"]["install"]
     start = "cd {{sh pkg.svc_data_path}}\nln -sfn {{sh pkg.path}}/app/templates templates\n"
     assert plan["service"]["run"].startswith(start)
-    assert f"set -e\n{start}" in written.files["hooks/init"]
-    found = "\n".join(map(str, written.findings))
-    assert "runs in the service's data directory" in found
-    assert "runs PACKAGE/bin/shop migrate before each start (Procfile" in found
+    assert f"set -e\n{start}" in generated.files["hooks/init"]
+    findings = "\n".join(map(str, generated.findings))
+    assert "runs in the service's data directory" in findings
+    assert "runs PACKAGE/bin/shop migrate before each start (Procfile" in findings
 
 
 @pytest.mark.parametrize(
-    "more",
+    "extra_code",
     [
-        'filepath.Walk("templates", load)',  # follows no link
-        'http.Handle("/", http.FileServer(http.Dir(".")))',  # would serve the database
-        'os.MkdirAll("templates/cache", 0755)',  # a folder with files of both
+        'filepath.Walk("templates", load)',  # Walk does not follow symlinks.
+        'http.Handle("/", http.FileServer(http.Dir(".")))',  # This would expose the database.
+        'os.MkdirAll("templates/cache", 0755)',  # This mixes packaged files and data.
     ],
 )
-def test_a_program_that_needs_its_own_directory_starts_there(more: str) -> None:
-    text = plan_of(GO_RELEASE | {"main.go": GO_RELEASE["main.go"] + f"\n{more}\n"}).files[
-        "plan.toml"
-    ]
+def test_program_that_cannot_use_symlinks_starts_in_the_package_directory(extra_code: str) -> None:
+    text = generate_plan_for(
+        GO_RELEASE | {"main.go": GO_RELEASE["main.go"] + f"\n{extra_code}\n"}
+    ).files["plan.toml"]
     assert "cd {{sh pkg.path}}/app\n" in text
     assert '"app/parcels.db"' in text
 
@@ -936,49 +949,47 @@ def test_a_program_that_needs_its_own_directory_starts_there(more: str) -> None:
         },
     ],
 )
-def test_what_a_compiler_puts_into_a_program_is_not_packaged_beside_it(
+def test_embedded_files_are_not_packaged_separately(
     files: dict[str, str],
 ) -> None:
-    """So a server for the files of its directory, without own ones there, has those of the
-    service.
-    """
-    plan = loads(plan_of(files).files["plan.toml"], thing="")
+    """A program that serves its working directory then serves the service's data directory."""
+    plan = loads(generate_plan_for(files).files["plan.toml"], thing="")
     assert plan["service"]["run"].startswith("cd {{sh pkg.svc_data_path}}\nexport ")
     assert "cp -R" not in plan["steps"]["install"]
 
 
-def test_a_chosen_process_listens_only_if_its_command_says_so() -> None:
-    """The port in the code is that of the web process."""
-    one = replace(application(PROCFILE), process="worker")
-    found = detect(one)
-    assert found is not None
-    text = render_plan(one, found, name="shop-worker", origin=None).files["plan.toml"]
+def test_selected_worker_process_gets_no_readiness_check() -> None:
+    """The port in the source code belongs to the web process."""
+    worker = replace(make_application(PROCFILE), process="worker")
+    detection = detect(worker)
+    assert detection is not None
+    text = render_plan(worker, detection, name="shop-worker", origin=None).files["plan.toml"]
     assert "exec python3 jobs.py\n" in text
     assert "[service.ready]" not in text
     with pytest.raises(PlanError, match="has no process 'clock'"):
-        detect(replace(one, process="clock"))
+        detect(replace(worker, process="clock"))
 
 
-def test_the_instance_folder_of_flask_lies_in_the_data_directory() -> None:
-    """The database's name alone does not say where it is."""
+def test_flask_instance_folder_is_persistent_data() -> None:
+    """The file name of the database alone does not reveal its location."""
     code = FLASK + "path = os.path.join(app.instance_path, 'shop.sqlite')\n"
-    text = plan_of({"app.py": code, "requirements.txt": "flask\n"}).files["plan.toml"]
+    text = generate_plan_for({"app.py": code, "requirements.txt": "flask\n"}).files["plan.toml"]
     assert 'data = ["app/instance/"]' in text
     assert "shop.sqlite" not in text
 
 
 def test_a_streamlit_application_may_import_other_modules_first() -> None:
     files = {"requirements.txt": "streamlit\n", "board.py": "import os\nimport streamlit as st\n"}
-    assert "streamlit run board.py" in "".join(plan_of(files).files.values())
+    assert "streamlit run board.py" in "".join(generate_plan_for(files).files.values())
 
 
-def test_what_the_application_creates_lies_in_the_data_directory() -> None:
-    """A package is read-only."""
+def test_paths_created_at_runtime_are_persistent_data() -> None:
+    """The paths must move to the data directory because a package is read-only."""
     code = (
         "os.makedirs('uploads')\ndb = sqlite3.connect('notes.db')\n"
         "socketserver.TCPServer(('', 80), H).serve_forever()\n"
     )
-    text = plan_of(
+    text = generate_plan_for(
         {"main.py": code, ".env.example": "DATABASE_URL=sqlite:///./cache/x.db\n"}
     ).files["plan.toml"]
     assert loads(text, thing="")["service"]["data"] == [
@@ -988,12 +999,12 @@ def test_what_the_application_creates_lies_in_the_data_directory() -> None:
     ]
 
 
-def test_data_that_the_application_has_is_data_too() -> None:
-    """The package keeps it as the first content."""
+def test_existing_directory_that_is_written_to_is_persistent_data() -> None:
+    """The packaged files become the directory's initial content."""
     code = (
         "const file = path.join(__dirname, 'data', 'notes.json');\nfs.writeFileSync(file, text);\n"
     )
-    text = plan_of(
+    text = generate_plan_for(
         {
             "package.json": '{"scripts": {"start": "node a.js"}}',
             "a.js": EXPRESS + code,
@@ -1003,13 +1014,13 @@ def test_data_that_the_application_has_is_data_too() -> None:
     assert loads(text, thing="")["service"]["data"] == ["app/data/"]
 
 
-def test_a_variable_that_says_where_the_data_is_names_the_data_directory() -> None:
-    """Its default is a place of a container, where a service cannot write."""
+def test_data_path_variables_point_to_the_data_directory() -> None:
+    """The defaults are container paths, which a service cannot write to."""
     code = (
         "const file = process.env.SQLITE_DB_LOCATION || '/etc/todos/todo.db';\n"
         "const dir = process.env.UPLOAD_DIR ?? './files/';\n"
     )
-    written = plan_of(
+    generated = generate_plan_for(
         {
             "package.json": '{"scripts": {"start": "node a.js"}}',
             "a.js": EXPRESS + code,
@@ -1017,78 +1028,83 @@ def test_a_variable_that_says_where_the_data_is_names_the_data_directory() -> No
         }
     )
     assert (
-        "export SQLITE_DB_LOCATION={{sh pkg.svc_data_path}}/todo.db\n" in written.files["plan.toml"]
+        "export SQLITE_DB_LOCATION={{sh pkg.svc_data_path}}/todo.db\n"
+        in generated.files["plan.toml"]
     )
-    assert "export UPLOAD_DIR={{sh pkg.svc_data_path}}/files\n" in written.files["plan.toml"]
-    assert "mkdir -p {{sh pkg.svc_data_path}}/files\n" in written.files["plan.toml"]
-    assert "upload_dir" not in written.files["default.toml"]
+    assert "export UPLOAD_DIR={{sh pkg.svc_data_path}}/files\n" in generated.files["plan.toml"]
+    assert "mkdir -p {{sh pkg.svc_data_path}}/files\n" in generated.files["plan.toml"]
+    assert "upload_dir" not in generated.files["default.toml"]
 
 
-def test_tables_of_flask_are_created_before_the_first_start() -> None:
-    """Once, since the command may remove what is there; with Flask-Migrate before each start."""
+def test_flask_tables_are_created_before_the_first_start() -> None:
+    """`init-db` runs only once because it may drop tables. Flask-Migrate runs on every start."""
     commands = (
         '@click.command("init-db")\ndef init_db(): ...\n'
         'path = os.path.join(app.instance_path, "shop.sqlite")\n'
     )
     files = {"requirements.txt": "flask\n", "app.py": FLASK, "db.py": commands}
-    once = plan_of(files).files["hooks/init"]
-    assert once.endswith('\n[ -n "$(ls -A instance)" ] || flask --app app:app init-db\n')
+    init_hook = generate_plan_for(files).files["hooks/init"]
+    assert init_hook.endswith('\n[ -n "$(ls -A instance)" ] || flask --app app:app init-db\n')
     migrated = {**files, "requirements.txt": "flask\nFlask-Migrate\n", "migrations/env.py": ""}
-    assert plan_of(migrated).files["hooks/init"].endswith("\nexec flask --app app:app db upgrade\n")
+    assert (
+        generate_plan_for(migrated)
+        .files["hooks/init"]
+        .endswith("\nexec flask --app app:app db upgrade\n")
+    )
 
 
-def test_the_tables_of_other_python_applications_are_migrated_for_each_release() -> None:
-    """By Alembic, or by the script that FastAPI's images run before the application."""
+def test_alembic_or_prestart_script_becomes_the_release_hook() -> None:
+    """FastAPI's container images run prestart.sh before the application."""
     files = {
         "requirements.txt": "fastapi\nuvicorn\nalembic\n",
         "main.py": FASTAPI,
         "alembic.ini": "",
     }
-    assert plan_of(files).files["hooks/release"].endswith("\nexec alembic upgrade head\n")
+    assert generate_plan_for(files).files["hooks/release"].endswith("\nexec alembic upgrade head\n")
     assert (
-        plan_of({**files, "scripts/prestart.sh": ""})
+        generate_plan_for({**files, "scripts/prestart.sh": ""})
         .files["hooks/release"]
         .endswith("\nexec bash scripts/prestart.sh\n")
     )
 
 
-def test_static_files_of_django_are_collected_when_it_is_built() -> None:
-    """Its pages fail without them. The settings are read then, too."""
+def test_django_static_files_are_collected_at_build_time() -> None:
+    """Pages fail without these files. The command loads the settings, so it needs SECRET_KEY."""
     settings = 'SECRET_KEY = os.environ["SECRET_KEY"]\nSTATIC_ROOT = BASE_DIR / "staticfiles"\n'
     files = CASES["Django"][0] | {"site1/settings.py": settings}
     collect = 'SECRET_KEY=build PYTHONPATH="$out/app:${site_packages-}" python3 manage.py collect'
-    assert collect in plan_of(files).files["plan.toml"]
+    assert collect in generate_plan_for(files).files["plan.toml"]
     assert (
         collect
-        not in plan_of(files | {"Procfile": "release: python manage.py collectstatic\n"}).files[
-            "plan.toml"
-        ]
+        not in generate_plan_for(
+            files | {"Procfile": "release: python manage.py collectstatic\n"}
+        ).files["plan.toml"]
     )
 
 
 def test_a_port_below_1024_is_moved() -> None:
-    """Only root may listen there."""
+    """Only root may listen on a privileged port."""
     files = {
         "requirements.txt": "fastapi\nuvicorn\n",
         "main.py": FASTAPI,
         "Dockerfile": "CMD uvicorn main:app --host 0.0.0.0 --port 80\n",
     }
-    assert summary(files) == ("exec uvicorn main:app --host 0.0.0.0 --port PORT", 8080, "")
+    assert summarize_plan(files) == ("exec uvicorn main:app --host 0.0.0.0 --port PORT", 8080, "")
     assert (
         "listens on port 8080 instead of 80, because ports below 1024 require root (Dockerfile"
-        in "\n".join(map(str, plan_of(files).findings))
+        in "\n".join(map(str, generate_plan_for(files).findings))
     )
 
 
-def test_a_command_of_a_dockerfile_gets_the_variables_beside_it() -> None:
-    """Without those that describe the image."""
-    docker = (
+def test_dockerfile_env_variables_are_copied_to_the_plan() -> None:
+    """Variables that only apply inside the image are omitted."""
+    dockerfile = (
         "FROM python:3.12\nENV FLASK_APP=shop.web\nENV PYTHONPATH=/srv\nENV PORT 80\n"
         'CMD ["flask", "run", "--host=0.0.0.0"]\n'
     )
-    files = {"requirements.txt": "flask\n", "shop/web.py": FLASK, "Dockerfile": docker}
-    assert summary(files) == ("exec flask run --host=0.0.0.0 --port PORT", 5000, "")
-    environment = loads(plan_of(files).files["plan.toml"], thing="")["environment"]["set"]
+    files = {"requirements.txt": "flask\n", "shop/web.py": FLASK, "Dockerfile": dockerfile}
+    assert summarize_plan(files) == ("exec flask run --host=0.0.0.0 --port PORT", 5000, "")
+    environment = loads(generate_plan_for(files).files["plan.toml"], thing="")["environment"]["set"]
     assert environment == {
         "FLASK_APP": "shop.web",
         "PYTHONPATH": "$prefix/app",
@@ -1096,18 +1112,18 @@ def test_a_command_of_a_dockerfile_gets_the_variables_beside_it() -> None:
     }
 
 
-def test_an_instruction_of_a_dockerfile_can_set_several_variables() -> None:
-    """Also on several lines, with comments between them."""
-    docker = (
+def test_dockerfile_env_instruction_can_set_several_variables() -> None:
+    """The instruction may span several lines and contain comments."""
+    dockerfile = (
         "FROM python:3.12\nENV MODE=prod \\\n    # for all\n    LISTEN='0.0.0.0' \\\n"
         "    SALT='' STORE=/data/a.db\nENV GREETING Good day\n"
     )
     files = {
         "requirements.txt": "flask\n",
         "shop/web.py": FLASK,
-        "Dockerfile": f'{docker}CMD ["flask", "--app", "shop.web", "run"]\n',
+        "Dockerfile": f'{dockerfile}CMD ["flask", "--app", "shop.web", "run"]\n',
     }
-    environment = loads(plan_of(files).files["plan.toml"], thing="")["environment"]["set"]
+    environment = loads(generate_plan_for(files).files["plan.toml"], thing="")["environment"]["set"]
     assert {
         name: environment.get(name) for name in ("MODE", "LISTEN", "SALT", "STORE", "GREETING")
     } == {
@@ -1119,15 +1135,14 @@ def test_an_instruction_of_a_dockerfile_can_set_several_variables() -> None:
     }
 
 
-def test_packages_of_php_that_the_repository_has_are_used() -> None:
-    """Composer need not be there."""
+def test_vendored_php_packages_do_not_require_composer() -> None:
     files = {
         "index.php": "<?php",
         "composer.json": '{"require": {"a/b": "1"}}',
         "composer.lock": "{}",
     }
-    assert "composer install" in plan_of(files).files["plan.toml"]
-    text = plan_of({**files, "vendor/autoload.php": ""}).files["plan.toml"]
+    assert "composer install" in generate_plan_for(files).files["plan.toml"]
+    text = generate_plan_for({**files, "vendor/autoload.php": ""}).files["plan.toml"]
     assert "composer" not in text
 
 
@@ -1147,27 +1162,27 @@ def test_packages_of_php_that_the_repository_has_are_used() -> None:
         ('{"require": {"php": ">=8.1"}}', "<?php require 'vendor/autoload.php';", True),
     ],
 )
-def test_composer_runs_only_if_the_program_uses_what_it_makes(
+def test_composer_runs_only_if_the_application_needs_its_output(
     composer: str, page: str, *, expected: bool
 ) -> None:
-    """Many projects only name extensions and tools of their developers there."""
+    """Many projects list only extensions and development tools in composer.json."""
     files = {"index.php": page, "composer.json": composer, "composer.lock": "{}"}
-    assert ("composer install" in plan_of(files).files["plan.toml"]) is expected
+    assert ("composer install" in generate_plan_for(files).files["plan.toml"]) is expected
 
 
-def test_programs_of_packages_are_on_path_only_where_one_is_started() -> None:
-    """Many packages have none, and then npm makes no directory for them."""
+def test_node_modules_bin_is_on_path_only_if_the_start_command_needs_it() -> None:
+    """npm does not create the directory if no package has an executable."""
     for start, expected in (("node server.js", None), ("next start", ["app/node_modules/.bin"])):
         package = f'{{"dependencies": {{"express": "4"}}, "scripts": {{"start": "{start}"}}}}'
         plan = loads(
-            plan_of({"package.json": package, "server.js": EXPRESS}).files["plan.toml"],
+            generate_plan_for({"package.json": package, "server.js": EXPRESS}).files["plan.toml"],
             thing="plan.toml",
         )
         assert plan["package"].get("bin_dirs") == expected
 
 
 @pytest.mark.parametrize(
-    ("server", "beside", "expected"),
+    ("server", "concurrency_problem", "expected"),
     [
         ("gunicorn", "", (["{{cfg.host}}:{{cfg.port}}"], True)),
         ("gunicorn", "a second instance fails on a lock", (["{{cfg.host}}:{{cfg.port}}"], False)),
@@ -1175,33 +1190,35 @@ def test_programs_of_packages_are_on_path_only_where_one_is_started() -> None:
         ("waitress", None, ([], False)),
     ],
 )
-def test_two_copies_run_if_a_trial_has_shown_that_neither_harms_the_data(
-    server: str, beside: str | None, expected: tuple[list[str], bool]
+def test_overlap_is_enabled_only_if_the_trial_ran_two_instances_safely(
+    server: str, concurrency_problem: str | None, expected: tuple[list[str], bool]
 ) -> None:
     files = {"requirements.txt": f"flask\n{server}\n", "app.py": FLASK}
     service = loads(
-        plan_of(files, TrialResult(listens=True, health="/", beside=beside)).files["plan.toml"],
+        generate_plan_for(
+            files, TrialResult(listens=True, health="/", beside=concurrency_problem)
+        ).files["plan.toml"],
         thing="plan.toml",
     )["service"]
     assert (service.get("listen", []), service.get("overlap", False)) == expected
 
 
 @pytest.mark.parametrize("shares", [False, True])
-def test_a_program_that_writes_data_has_two_copies_only_if_both_were_seen_to_use_them(
+def test_overlap_requires_both_instances_to_share_their_data(
     shares: bool,
 ) -> None:
-    """One that reads a file at its start would erase what the other one has written since."""
+    """An instance that reads a file only at startup would overwrite the other's later writes."""
     code = (
         f"{EXPRESS}\nconst file = process.env.DATA_FILE || 'notes.json'\n"
         "fs.writeFileSync(file, '[]')\n"
     )
-    written = plan_of(
+    generated = generate_plan_for(
         {"package.json": '{"name": "notes"}', "server.js": code},
         TrialResult(listens=True, health="/", beside="", shares=shares),
     )
-    assert "DATA_FILE" in written.files["plan.toml"]
+    assert "DATA_FILE" in generated.files["plan.toml"]
     assert (
-        loads(written.files["plan.toml"], thing="plan.toml")["service"].get("overlap", False)
+        loads(generated.files["plan.toml"], thing="plan.toml")["service"].get("overlap", False)
         is shares
     )
 
@@ -1211,7 +1228,7 @@ def build_manifest(tool: str, start: str = "") -> dict[str, str]:
     return {"package.json": json.dumps(manifest)}
 
 
-DJANGO_BELOW = {
+DJANGO_IN_SUBDIRECTORY = {
     "requirements.txt": "django\ngunicorn\n",
     "web/manage.py": 'setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")',
     "web/shop/wsgi.py": "",
@@ -1225,16 +1242,18 @@ DJANGO_BELOW = {
         (build_manifest("nuxt"), "exec node .output/server/index.mjs"),
         (build_manifest("@11ty/eleventy", "npx @11ty/eleventy --serve"), "_site"),
         (build_manifest("sass") | {"app.py": FLASK, "Procfile": "web: sh a.sh"}, "conda:python"),
-        (DJANGO_BELOW, "exec gunicorn shop.wsgi"),
-        (DJANGO_BELOW, "$prefix/app/web:"),
+        (DJANGO_IN_SUBDIRECTORY, "exec gunicorn shop.wsgi"),
+        (DJANGO_IN_SUBDIRECTORY, "$prefix/app/web:"),
         ({"app.py": FLASK, "Pipfile": "", "Pipfile.lock": ""}, 'lock = "Pipfile.lock"'),
         ({"index.php": ""}, "PHP_CLI_SERVER_WORKERS"),
     ],
 )
 def test_a_common_layout_gets_a_plan(files: dict[str, str], expected: str) -> None:
-    assert expected in plan_of(files).files["plan.toml"]
+    assert expected in generate_plan_for(files).files["plan.toml"]
 
 
 def test_a_privileged_port_from_the_trial_is_moved() -> None:
     trial = TrialResult(listens=True, port=Port(number=80, variable="SHOP_PORT"))
-    assert defaults(plan_of({"package.json": "{}", "app.js": EXPRESS}, trial)) == {"port": 8080}
+    assert read_defaults(generate_plan_for({"package.json": "{}", "app.js": EXPRESS}, trial)) == {
+        "port": 8080
+    }

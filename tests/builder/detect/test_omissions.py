@@ -1,4 +1,8 @@
-"""A declaration either reaches the plan or is reported as skipped."""
+"""Tests that plan generation never drops a project's settings silently.
+
+Each declaration in a Procfile, Dockerfile, Compose file or version file must either appear in the
+plan or be reported as skipped.
+"""
 
 import pytest
 
@@ -8,7 +12,7 @@ from builder.detect.monorepo.former_plan import FormerPlan
 from builder.plan.plan_toml import read_plan
 from builder.source import folder
 from hart.toml import loads
-from tests.support.builder.sample_applications import EXPRESS, plan_of
+from tests.support.builder.sample_applications import EXPRESS, generate_plan_for
 
 NODE = {"package.json": "{}", "server.js": f"{EXPRESS}process.env.DB_FILE", "job.js": ""}
 PYTHON = {"app.py": 'HTTPServer(("", os.environ["PORT"]), os.environ["KEY"]).serve_forever()'}
@@ -104,10 +108,10 @@ def test_a_worker_in_another_language_gets_its_own_plan(generate, kind):
 
 
 def test_a_match_in_source_code_is_a_guess_until_the_trial_run():
-    findings = [finding for finding in plan_of(PYTHON).findings if finding.key]
+    findings = [finding for finding in generate_plan_for(PYTHON).findings if finding.key]
     assert {finding.label for finding in findings} == {"guessed", "note"}
     assert "KEY" in str(findings)
-    assert "KEY" not in str(plan_of(PYTHON, TrialResult(listens=True)).findings)
+    assert "KEY" not in str(generate_plan_for(PYTHON, TrialResult(listens=True)).findings)
 
 
 def test_a_link_to_itself_does_not_prevent_a_plan(generate, tmp_path):

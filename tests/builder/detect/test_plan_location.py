@@ -1,4 +1,4 @@
-"""Which plan a command uses for a folder."""
+"""Tests for finding the plan that belongs to a directory in a monorepo workspace."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from hart.target import host_target
 from steadlib.errors import NotFoundError
 
 PACKAGE = '{"name": "%s", "scripts": {"start": "node server.js"}, "dependencies": {"express": "4"}}'
-SHOP = {
+WORKSPACE_FILES = {
     "package.json": '{"workspaces": ["packages/*"]}',
     "package-lock.json": "{}",
     "packages/api/package.json": PACKAGE % "api",
@@ -26,9 +26,9 @@ SHOP = {
 
 
 @pytest.fixture
-def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def workspace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A workspace whose member `api` has a plan."""
-    for path, text in SHOP.items():
+    for path, text in WORKSPACE_FILES.items():
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / path).write_text(text)
     (tmp_path / ".git").mkdir()
@@ -44,20 +44,27 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.parametrize("command", [plan_check, plan_pin])
-def test_commands_find_the_plan_of_a_member_in_its_workspace(command: object, shop: Path) -> None:
-    """`stead plan init` has written it there, and `stead pkg build` uses it."""
+def test_commands_find_the_plan_of_a_member_in_its_workspace(
+    command: object, workspace: Path
+) -> None:
+    """`stead plan init` writes a member's plan under habitat/ in the workspace root."""
     result = CliRunner().invoke(command, [], standalone_mode=False)
     assert result.exception is None, result.exception
-    assert f"{shop}/habitat/api/plan.toml: " in result.output
+    assert f"{workspace}/habitat/api/plan.toml: " in result.output
 
 
-def test_a_plan_of_its_own_comes_first(shop: Path) -> None:
-    (shop / "packages/api/plan.toml").touch()
-    assert find_plan(shop / "packages/api", host_target()).file == shop / "packages/api/plan.toml"
+def test_plan_in_the_member_directory_takes_precedence(workspace: Path) -> None:
+    (workspace / "packages/api/plan.toml").touch()
+    assert (
+        find_plan(workspace / "packages/api", host_target()).file
+        == workspace / "packages/api/plan.toml"
+    )
 
 
 @pytest.mark.parametrize("folder", ["packages/web", "other/api", "packages"])
-def test_a_folder_without_a_plan_gets_none_of_others(folder: str, shop: Path) -> None:
-    """Also not of a member with the same name."""
+def test_directory_without_a_plan_does_not_use_another_members_plan(
+    folder: str, workspace: Path
+) -> None:
+    """This holds even if the directory has the same name as that member."""
     with pytest.raises(NotFoundError, match="has no plan"):
-        find_plan(shop / folder, host_target())
+        find_plan(workspace / folder, host_target())

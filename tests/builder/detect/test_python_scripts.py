@@ -1,4 +1,4 @@
-"""Scripts that pip has written start on a host that has its Python elsewhere."""
+"""Tests for the build steps that create a relocatable virtual environment for Python projects."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from builder.source.lock_files.python import PYTHON_SHEBANG
 from tests.support.builder.workshop import Workshop
 
 
-def step(out: Path) -> int:
+def run_venv_step(out: Path) -> int:
     return subprocess.call(
         ["bash", "-euo", "pipefail", "-c", python.CREATE_VENV],
         cwd=out,
@@ -28,25 +28,25 @@ def step(out: Path) -> int:
 
 def test_packages_need_not_have_scripts(tmp_path: Path) -> None:
     (tmp_path / ".packages/bin").mkdir(parents=True)
-    assert step(tmp_path) == 0
+    assert run_venv_step(tmp_path) == 0
 
 
 @pytest.mark.parametrize("folder", ["/home/ann", "/home/Ann Lee", "/home/" + "long" * 40])
-def test_the_path_of_the_build_is_removed(tmp_path: Path, folder: str) -> None:
+def test_build_path_is_removed_from_shebangs(tmp_path: Path, folder: str) -> None:
     (scripts := tmp_path / ".packages/bin").mkdir(parents=True)
     maker = ScriptMaker(None, str(scripts))
     maker.executable, maker.variants = f"{folder}/bin/python3", {""}
     maker.make("tool = tool:main")
     (scripts / "other").write_text(other := "#!/bin/sh\nexec python3 -m tool\n")
-    written = (scripts / "tool").read_bytes()
-    assert step(tmp_path) == 0
+    original = (scripts / "tool").read_bytes()
+    assert run_venv_step(tmp_path) == 0
 
     scripts = tmp_path / "venv/bin"
-    start = PYTHON_SHEBANG.match(written)
-    assert start is not None
-    assert (scripts / "tool").read_bytes() == b"#!/usr/bin/env python3" + written[start.end() :]
-    assert folder.encode() in start[0]
-    assert not written[start.end() :].startswith(b"\n'")
+    shebang = PYTHON_SHEBANG.match(original)
+    assert shebang is not None
+    assert (scripts / "tool").read_bytes() == b"#!/usr/bin/env python3" + original[shebang.end() :]
+    assert folder.encode() in shebang[0]
+    assert not original[shebang.end() :].startswith(b"\n'")
     assert (scripts / "other").read_text() == other
 
 
@@ -67,7 +67,7 @@ def test_the_environment_works_under_another_root(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_the_project_gets_the_files_that_only_its_wheel_has(tmp_path: Path) -> None:
+def test_files_generated_by_the_wheel_build_are_added_to_the_project(tmp_path: Path) -> None:
     for name in ("shop/__init__.py", "build/lib/own", "messages"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).touch()
@@ -92,9 +92,9 @@ def test_the_project_gets_the_files_that_only_its_wheel_has(tmp_path: Path) -> N
 @pytest.mark.slow
 def test_a_failed_wheel_is_reported_without_verbose(tmp_path, capsys) -> None:
     workshop = Workshop(tmp_path)
-    step = f"python3() {{ return 1; }}; {python.BUILD_PROJECT}; seq 500; echo warning: other"
+    script = f"python3() {{ return 1; }}; {python.BUILD_PROJECT}; seq 500; echo warning: other"
     plan = workshop.plan(
-        f"[package]\nname = 'shop'\nversion = '1'\n[steps]\nbuild = '{step}'\n",
+        f"[package]\nname = 'shop'\nversion = '1'\n[steps]\nbuild = '{script}'\n",
         project_dot_sh=Path(python.__file__).with_name(python.PROJECT_SCRIPT).read_text(),
     )
     workshop.build(plan)

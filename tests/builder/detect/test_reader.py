@@ -1,4 +1,4 @@
-"""Which of an application's files detection reads."""
+"""Tests for `read_snapshot`, which reads the files that application detection examines."""
 
 from __future__ import annotations
 
@@ -13,9 +13,7 @@ from steadlib.errors import FormatError
 
 
 def test_scripts_without_a_suffix_are_read(tmp_path: Path) -> None:
-    """A file that names its interpreter can be the one that starts the server; others without a
-    suffix are data.
-    """
+    """A file with a shebang may start the server. Other files without a suffix are data."""
     (tmp_path / "bin").mkdir()
     for name, text in {
         "bin/www": "#!/usr/bin/env node\nserver.listen(3000);\n",
@@ -44,17 +42,17 @@ def test_processes_that_have_a_plan_are_known(tmp_path: Path) -> None:
     ] == ["clock"]
 
 
-def test_a_list_of_packages_is_read_whatever_its_size(tmp_path: Path) -> None:
-    """With their hashes, a hundred packages have 300 KB."""
+def test_large_requirements_file_is_read(tmp_path: Path) -> None:
+    """With hashes, a list of a hundred packages takes about 300 KB."""
     text = "flask==3.0.3 \\\n    --hash=sha256:00\n" * 10_000
     (tmp_path / "requirements.txt").write_text(text)
     assert read_snapshot(tmp_path).text("requirements.txt") == text
 
 
-def test_a_list_of_packages_that_cannot_be_read_is_an_error_when_it_is_needed(
+def test_undecodable_requirements_file_raises_only_when_accessed(
     tmp_path: Path,
 ) -> None:
-    """And not before: a test can have such a file on purpose."""
+    """A project may contain such a file on purpose, as test data."""
     (tmp_path / "requirements.txt").write_text("flask\n", "utf-16")
     application = read_snapshot(tmp_path)
     with pytest.raises(FormatError, match=r"requirements\.txt: is UTF-16") as caught:
@@ -62,10 +60,10 @@ def test_a_list_of_packages_that_cannot_be_read_is_an_error_when_it_is_needed(
     assert f"iconv -f UTF-16 -t UTF-8 {tmp_path}/requirements.txt" in caught.value.next
 
 
-def test_code_in_another_encoding_is_searched_and_what_is_not_searched_is_named(
+def test_latin_1_source_is_read_and_oversized_file_is_reported(
     tmp_path: Path,
 ) -> None:
-    """Python and others read code in Latin-1."""
+    """Python and other languages accept Latin-1 source files."""
     (tmp_path / "app.py").write_bytes(
         "# -*- coding: latin-1 -*-\n# f\xfcr alle\n".encode("latin-1")
     )
@@ -79,8 +77,8 @@ def test_code_in_another_encoding_is_searched_and_what_is_not_searched_is_named(
     "name",
     ["Makefile", "CMakeLists.txt", "build.gradle", "src/main/resources/application.properties"],
 )
-def test_declarations_whose_tools_read_any_encoding_are_read(name: str, tmp_path: Path) -> None:
-    """Java's own encoding for properties is Latin-1, and make looks at no comment."""
+def test_build_files_may_be_encoded_in_latin_1(name: str, tmp_path: Path) -> None:
+    """Java properties files use Latin-1 by default, and make ignores the bytes in comments."""
     (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
     (tmp_path / name).write_bytes("# für alle\r\nserver.port=8099\r\n".encode("latin-1"))
     assert read_snapshot(tmp_path).text(name) == "# für alle\nserver.port=8099\n"

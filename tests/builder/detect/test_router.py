@@ -1,4 +1,4 @@
-"""What PHP's own web server publishes of an application."""
+"""Tests for the router script that hides private files from PHP's built-in web server."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ FILES = {
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[str]:
+def site_url(tmp_path: Path) -> Iterator[str]:
     if not shutil.which("php"):
         pytest.skip("needs php")
     for name, text in FILES.items():
@@ -46,17 +46,17 @@ def site(tmp_path: Path) -> Iterator[str]:
         server.kill()
 
 
-def status(address: str) -> int:
+def fetch_status(url: str) -> int:
     try:
-        with urlopen(address, timeout=DEADLINE_S) as answer:
-            return int(answer.status)
+        with urlopen(url, timeout=DEADLINE_S) as response:
+            return int(response.status)
     except HTTPError as error:
         with error:
             return error.code
 
 
-def test_what_an_application_denies_to_apache_is_not_published(site: str) -> None:
-    """It keeps databases and settings beside its pages, and relies on that."""
+def test_dotfiles_and_paths_denied_by_htaccess_are_not_served(site_url: str) -> None:
+    """PHP applications rely on .htaccess to protect databases and settings in the web root."""
     private = (
         "/.env",
         "/data/shop.sqlite",
@@ -67,6 +67,6 @@ def test_what_an_application_denies_to_apache_is_not_published(site: str) -> Non
         "/lib/a.txt",
     )
     public = ("/", "/data/open/a.css", "/css/a.css", "/a/route")
-    assert {path: status(site + path) for path in (*private, *public)} == dict.fromkeys(
+    assert {path: fetch_status(site_url + path) for path in (*private, *public)} == dict.fromkeys(
         private, 404
     ) | dict.fromkeys(public, 200)

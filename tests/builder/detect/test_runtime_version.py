@@ -1,4 +1,8 @@
-"""The runtime of an application, in the version that its own files name."""
+"""Tests for choosing a runtime version from an application's files.
+
+In Stead's version syntax, `18+` is a minimum, `18-20` is a range, and commas separate alternatives
+in order of preference.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +20,13 @@ from builder.detect.runtime_version import (
 from builder.detect.version_requirement import convert_requirement
 
 
-def application(**texts: str) -> Application:
+def make_application(**texts: str) -> Application:
     files = {name.replace("__", "/").replace("_dot_", "."): text for name, text in texts.items()}
     return Application(name="shop", files=tuple(files), texts=files)
 
 
 @pytest.mark.parametrize(
-    ("written", "accepts"),
+    ("constraint", "expected"),
     [
         (">=18", "18+"),
         ("18.x", "18"),
@@ -37,13 +41,12 @@ def application(**texts: str) -> Application:
         ("*", ""),
     ],
 )
-def test_conditions_of_package_managers_become_versions(written: str, accepts: str) -> None:
-    """Of npm, Python and Composer."""
-    assert convert_requirement(written) == accepts
+def test_npm_python_and_composer_constraints_are_converted(constraint: str, expected: str) -> None:
+    assert convert_requirement(constraint) == expected
 
 
 @pytest.mark.parametrize(
-    ("files", "said", "wanted"),
+    ("files", "constraint", "expected"),
     [
         ({}, None, "conda:nodejs/24"),
         ({"_dot_nvmrc": "v20.11.0\n"}, ">=18", "conda:nodejs/20.11.0,20,18+"),
@@ -54,42 +57,43 @@ def test_conditions_of_package_managers_become_versions(written: str, accepts: s
         ({"Dockerfile": "FROM node:lts-alpine3.18\n"}, None, "conda:nodejs/24"),
     ],
 )
-def test_what_runs_the_application_comes_before_what_it_accepts(
-    files: dict[str, str], said: str | None, wanted: str
+def test_pinned_version_takes_precedence_over_the_accepted_range(
+    files: dict[str, str], constraint: str | None, expected: str
 ) -> None:
-    """Files of version managers, then the image, then package.json."""
-    assert build_runtime_dependency("node", [application(**files)], said) == wanted
+    """Version manager files come first, then the Dockerfile, then package.json."""
+    assert build_runtime_dependency("node", [make_application(**files)], constraint) == expected
 
 
-def test_the_workspace_names_the_version_for_its_members() -> None:
-    """Its own file is the one that the members share."""
+def test_members_inherit_the_version_file_of_the_workspace() -> None:
     assert (
-        build_runtime_dependency("node", [application(), None, application(_dot_nvmrc="22")])
+        build_runtime_dependency(
+            "node", [make_application(), None, make_application(_dot_nvmrc="22")]
+        )
         == "conda:nodejs/22"
     )
 
 
-def test_patch_releases_of_python_and_java_do_not_count() -> None:
-    """A host that has a newer one needs no other."""
+def test_python_and_java_patch_versions_are_ignored() -> None:
+    """A host that has a newer patch release does not need a second runtime."""
     project = {"project": {"requires-python": ">=3.10"}}
     assert (
         build_runtime_dependency(
             "python",
-            [application(**{"_dot_python-version": "3.12.1"})],
+            [make_application(**{"_dot_python-version": "3.12.1"})],
             *read_python_requirements(project, {}),
         )
         == "conda:python/3.12,3.10+"
     )
     assert (
         build_runtime_dependency(
-            "java", [application()], read_java_requirement("<java.version>1.8</java.version>")
+            "java", [make_application()], read_java_requirement("<java.version>1.8</java.version>")
         )
         == "conda:openjdk/8,8+"
     )
     assert (
         build_runtime_dependency(
             "java",
-            [application()],
+            [make_application()],
             read_java_requirement("languageVersion = JavaLanguageVersion.of(21)"),
         )
         == "conda:openjdk/21,21+"
@@ -136,8 +140,8 @@ def test_patch_releases_of_python_and_java_do_not_count() -> None:
         ),
     ],
 )
-def test_packages_that_are_locked_for_one_python_run_with_that(
+def test_python_version_is_inferred_from_locked_wheels(
     packages: list[dict[str, Any]], version: str
 ) -> None:
-    """pip locks only for the version that runs it, while uv locks for all."""
+    """pip locks wheels only for the running Python version, whereas uv locks them for all."""
     assert read_pylock_version(packages) == version

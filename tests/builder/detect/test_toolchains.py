@@ -36,7 +36,9 @@ COMPILER = "gxx make pkg-config"
         (MAKE, "zlib", "gcc make pkg-config zlib"),
     ],
 )
-def test_a_plan_has_what_its_build_needs(tmp_path, files, deps, build_deps) -> None:
+def test_plan_declares_the_required_runtime_and_build_dependencies(
+    tmp_path, files, deps, build_deps
+) -> None:
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)

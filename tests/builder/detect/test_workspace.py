@@ -1,4 +1,4 @@
-"""Applications that cannot be built from their own folder alone."""
+"""Tests for generating plans for members of monorepo workspaces (npm, uv, Go, Cargo and Java)."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ MAVEN = {
     ),
     "services/api/src/main/java/org/acme/Main.java": MAIN,
 }
-FLAT = {  # a parent beside its modules
+MAVEN_FLAT = {  # The parent POM is in a sibling directory of its modules.
     "parent/pom.xml": MAVEN["pom.xml"].replace("common</module><module>services", "../api"),
     "api/pom.xml": (
         f"<project>{PARENT % '<relativePath>../parent</relativePath>'}<artifactId>api</artifactId>"
@@ -103,48 +103,49 @@ GRADLE = {
 }
 
 
-def plan_in(top: Path, files: dict[str, str], folder: str) -> GeneratedPlan:
-    """The plan of an application in one folder of a repository."""
+def generate_in(root: Path, files: dict[str, str], folder: str) -> GeneratedPlan:
+    """Write a repository and generate the plan for the application in `folder`."""
     for path, text in files.items():
-        (top / path).parent.mkdir(parents=True, exist_ok=True)
-        (top / path).write_text(text)
-    (top / ".git").mkdir(exist_ok=True)
-    written = generate_plan(top / folder)
-    assert written is not None
-    read_plan(written.files["plan.toml"], thing="plan.toml")
-    return written
+        (root / path).parent.mkdir(parents=True, exist_ok=True)
+        (root / path).write_text(text)
+    (root / ".git").mkdir(exist_ok=True)
+    generated = generate_plan(root / folder)
+    assert generated is not None
+    read_plan(generated.files["plan.toml"], thing="plan.toml")
+    return generated
 
 
-def test_a_member_of_an_npm_workspace_gets_the_packages_of_its_repository(tmp_path: Path) -> None:
-    """Anyone can publish a package with the name of another member. Those that it uses are built
-    first.
+def test_npm_member_uses_sibling_packages_from_the_repository(tmp_path: Path) -> None:
+    """Anyone could publish a package under a sibling's name.
+
+    The required siblings are built first.
     """
-    written = plan_in(tmp_path, NPM, "packages/api")
-    plan = read_plan(written.files["plan.toml"], thing="")
-    assert written.relative_root == "../.."
+    generated = generate_in(tmp_path, NPM, "packages/api")
+    plan = read_plan(generated.files["plan.toml"], thing="")
+    assert generated.relative_root == "../.."
     assert [source.path for source in plan.locks] == ["package-lock.json"]
-    assert "npm install" not in written.files["plan.toml"]
+    assert "npm install" not in generated.files["plan.toml"]
     assert (
         'cp -R . "$out/workspace"\nln -s workspace/packages/api "$out/app"\n'
-        in written.files["plan.toml"]
+        in generated.files["plan.toml"]
     )
     assert (
         "\nnpm ci --no-audit --no-fund\n(cd packages/common && npm run build)\n"
-        "(cd packages/api && npm run build)\n" in written.files["plan.toml"]
+        "(cd packages/api && npm run build)\n" in generated.files["plan.toml"]
     )
     assert (
         "uses packages/base, packages/common, installs dependencies from ../../package-lock.json"
-        in str(written.findings)
+        in str(generated.findings)
     )
     assert (
-        get_plan_directory(tmp_path / "packages/api", written.relative_root).resolve()
+        get_plan_directory(tmp_path / "packages/api", generated.relative_root).resolve()
         == tmp_path / "habitat/api"
     )
 
 
-def test_a_workspace_whose_start_is_that_of_a_member_names_it(tmp_path: Path) -> None:
-    """The plan belongs to the member."""
-    start = {
+def test_root_start_script_that_delegates_to_a_member_is_reported(tmp_path: Path) -> None:
+    """The plan must be generated for the member, not for the workspace root."""
+    manifest = {
         "workspaces": ["packages/*"],
         "scripts": {
             "start": "yarn --cwd ./packages/api start",
@@ -152,11 +153,11 @@ def test_a_workspace_whose_start_is_that_of_a_member_names_it(tmp_path: Path) ->
         },
     }
     with pytest.raises(PlanError, match="is a workspace with an application in packages/api"):
-        plan_in(tmp_path, NPM | {"package.json": json.dumps(start)}, ".")
+        generate_in(tmp_path, NPM | {"package.json": json.dumps(manifest)}, ".")
 
 
-def test_the_applications_of_all_workspaces_in_a_folder_are_named(tmp_path: Path) -> None:
-    """Often one of Node.js has the pages, and one of Python the server."""
+def test_applications_of_all_workspaces_in_a_directory_are_listed(tmp_path: Path) -> None:
+    """A repository often has a Node.js front end and a Python server."""
     python = {
         "pyproject.toml": '[tool.uv.workspace]\nmembers = ["server"]\n',
         "server/pyproject.toml": (
@@ -165,19 +166,19 @@ def test_the_applications_of_all_workspaces_in_a_folder_are_named(tmp_path: Path
         "server/app.py": "from flask import Flask\napp = Flask(__name__)\n",
     }
     with pytest.raises(PlanError, match=r"several applications: .*packages/api.*server"):
-        plan_in(tmp_path, NPM | python, ".")
+        generate_in(tmp_path, NPM | python, ".")
 
 
-def test_a_workspace_of_bun_is_built_by_bun(tmp_path: Path) -> None:
+def test_bun_workspace_is_built_with_bun(tmp_path: Path) -> None:
     files = {path: text for path, text in NPM.items() if path != "package-lock.json"} | {
         "bun.lock": "{}"
     }
-    text = plan_in(tmp_path, files, "packages/api").files["plan.toml"]
+    text = generate_in(tmp_path, files, "packages/api").files["plan.toml"]
     assert "\nbun install --frozen-lockfile\n(cd packages/common && bun run build)\n" in text
 
 
-def test_a_check_of_the_package_manager_is_left_out(tmp_path: Path) -> None:
-    """It would be fetched in each build."""
+def test_only_allow_preinstall_script_is_removed(tmp_path: Path) -> None:
+    """npx would download `only-allow` during every build."""
     package = {
         "scripts": {"start": "node a.js", "preinstall": "npx only-allow pnpm"},
         "dependencies": {"ms": "2"},
@@ -185,70 +186,71 @@ def test_a_check_of_the_package_manager_is_left_out(tmp_path: Path) -> None:
     files = {"package.json": json.dumps(package), "pnpm-lock.yaml": "", "a.js": EXPRESS}
     assert (
         "\nnpm pkg delete scripts.preinstall\npnpm install --frozen-lockfile\n"
-        in plan_in(tmp_path, files, ".").files["plan.toml"]
+        in generate_in(tmp_path, files, ".").files["plan.toml"]
     )
 
 
-def test_a_workspace_of_pnpm_keeps_its_members(tmp_path: Path) -> None:
-    """`pnpm prune` removes them from each other."""
+def test_pnpm_workspace_is_not_pruned(tmp_path: Path) -> None:
+    """`pnpm prune` removes the links between members."""
     files = {path: text for path, text in NPM.items() if path != "package-lock.json"} | {
         "pnpm-lock.yaml": "lockfileVersion: '9.0'\n"
     }
     files |= {"package.json": "{}", "pnpm-workspace.yaml": "packages:\n  - 'packages/*' # all\n"}
-    text = plan_in(tmp_path, files, "packages/api").files["plan.toml"]
+    text = generate_in(tmp_path, files, "packages/api").files["plan.toml"]
     assert "pnpm install --frozen-lockfile --prod" in text
     assert "prune" not in text
 
 
 def test_a_member_of_a_uv_workspace_gets_the_versions_of_its_lock_file(tmp_path: Path) -> None:
-    written = plan_in(tmp_path, UV, "backend")
-    plan = read_plan(written.files["plan.toml"], thing="")
+    generated = generate_in(tmp_path, UV, "backend")
+    plan = read_plan(generated.files["plan.toml"], thing="")
     assert [(source.path, source.member) for source in plan.locks] == [("uv.lock", "backend")]
     assert (
         "$prefix/app:$prefix/members/libs/common:$prefix/members/libs/common/src"
-        in written.files["plan.toml"]
+        in generated.files["plan.toml"]
     )
 
 
 @pytest.mark.parametrize(
     "files", [GO, GO | {"go.work": "go 1.22\n\nuse (\n\t./api\n\t./common\n)\n"}, RUST]
 )
-def test_a_compiled_program_is_built_with_the_folders_beside_it(
+def test_compiled_program_is_built_with_its_sibling_directories(
     files: dict[str, str], tmp_path: Path
 ) -> None:
-    written = plan_in(tmp_path, files, "api")
-    assert written.relative_root == ".."
-    assert written.files["plan.toml"].count("\ncd api\n") == 2
+    generated = generate_in(tmp_path, files, "api")
+    assert generated.relative_root == ".."
+    assert generated.files["plan.toml"].count("\ncd api\n") == 2
 
 
 @pytest.mark.parametrize(
     ("files", "folder", "options"),
     [
         (MAVEN, "services/api", "--projects services/api --also-make"),
-        (FLAT, "api", "--file parent/pom.xml --projects ../api --also-make"),
+        (MAVEN_FLAT, "api", "--file parent/pom.xml --projects ../api --also-make"),
         (
-            FLAT | {"parent/pom.xml": MAVEN["pom.xml"].partition("<modules>")[0]},
+            MAVEN_FLAT | {"parent/pom.xml": MAVEN["pom.xml"].partition("<modules>")[0]},
             "api",
             "--file api/pom.xml",
         ),
     ],
 )
-def test_a_module_of_maven_is_built_with_its_parent_and_the_others(
+def test_maven_module_is_built_with_its_parent_and_siblings(
     files: dict[str, str], folder: str, options: str, tmp_path: Path
 ) -> None:
-    written = plan_in(tmp_path, files, folder)
-    text = written.files["plan.toml"]
-    assert (tmp_path / folder / written.relative_root).resolve() == tmp_path
+    generated = generate_in(tmp_path, files, folder)
+    text = generated.files["plan.toml"]
+    assert (tmp_path / folder / generated.relative_root).resolve() == tmp_path
     assert 'version = "2.1"' in text
     assert f"mvn --batch-mode --no-transfer-progress {options} -DskipTests package" in text
     assert f"\ncd {folder}\n" in text
 
 
-def test_a_module_of_maven_gets_the_artifacts_of_the_lock_file_of_its_project(
+def test_maven_module_uses_the_lock_file_of_its_parent(
     tmp_path: Path,
 ) -> None:
     plan = read_plan(
-        plan_in(tmp_path, FLAT | {"parent/maven.lock": ""}, "api").files["plan.toml"], thing=""
+        generate_in(tmp_path, MAVEN_FLAT | {"parent/maven.lock": ""}, "api").files["plan.toml"],
+        thing="",
     )
     assert [source.path for source in plan.locks] == ["parent/maven.lock"]
 
@@ -256,14 +258,14 @@ def test_a_module_of_maven_gets_the_artifacts_of_the_lock_file_of_its_project(
 @pytest.mark.parametrize(
     "parent", ["<relativePath/>", "", "<relativePath>../common/pom.xml</relativePath>"]
 )
-def test_a_parent_from_a_repository_needs_no_folder_above(parent: str, tmp_path: Path) -> None:
-    """As that of Spring Boot: an empty path, or a file there that is another project's."""
+def test_maven_module_with_a_remote_parent_is_built_alone(parent: str, tmp_path: Path) -> None:
+    """A parent such as Spring Boot's is remote if relativePath does not point to its POM."""
     files = {
         "api/pom.xml": f"<project>{PARENT % parent}</project>",
         "api/src/main/java/Main.java": MAIN,
     }
     assert (
-        plan_in(
+        generate_in(
             tmp_path,
             files | {"pom.xml": "<project><artifactId>other</artifactId></project>"},
             "api",
@@ -272,71 +274,69 @@ def test_a_parent_from_a_repository_needs_no_folder_above(parent: str, tmp_path:
     )
 
 
-def test_a_project_of_gradle_is_built_in_its_folder_with_the_settings_above(tmp_path: Path) -> None:
-    written = plan_in(tmp_path, GRADLE, "services/api")
-    assert written.relative_root == "../.."
-    assert 'version = "2.1"' in written.files["plan.toml"]
-    assert "network = false" in written.files["plan.toml"]
+def test_gradle_subproject_is_built_with_the_root_settings(tmp_path: Path) -> None:
+    generated = generate_in(tmp_path, GRADLE, "services/api")
+    assert generated.relative_root == "../.."
+    assert 'version = "2.1"' in generated.files["plan.toml"]
+    assert "network = false" in generated.files["plan.toml"]
     assert (
         "\ncd services/api\ngradle --no-daemon --console=plain installDist\n"
-        in written.files["plan.toml"]
+        in generated.files["plan.toml"]
     )
 
 
 @pytest.mark.parametrize(
-    "needed",
+    "build_script",
     [
         'dependencies {\n  api("org.slf4j:slf4j-api:2.0.9")\n}\n',
         'plugins {\n  id("com.gradleup.shadow") version "9.0"\n}\n',
     ],
 )
-def test_a_project_of_gradle_uses_the_network_for_what_the_other_modules_need(
-    needed: str, tmp_path: Path
+def test_gradle_dependencies_of_sibling_modules_enable_the_network(
+    build_script: str, tmp_path: Path
 ) -> None:
     assert (
         "network = true"
-        in plan_in(tmp_path, GRADLE | {"common/build.gradle.kts": needed}, "services/api").files[
-            "plan.toml"
-        ]
+        in generate_in(
+            tmp_path, GRADLE | {"common/build.gradle.kts": build_script}, "services/api"
+        ).files["plan.toml"]
     )
 
 
-def test_a_project_of_gradle_uses_the_network_for_its_wrapper(tmp_path: Path) -> None:
-    text = plan_in(tmp_path / "b", GRADLE | {"gradlew": "#!/bin/sh\n"}, "services/api").files[
+def test_gradle_wrapper_enables_the_network(tmp_path: Path) -> None:
+    text = generate_in(tmp_path / "b", GRADLE | {"gradlew": "#!/bin/sh\n"}, "services/api").files[
         "plan.toml"
     ]
     assert "\n../../gradlew --no-daemon" in text
     assert "network = true" in text
 
 
-def test_settings_of_its_own_make_a_build_of_gradle_independent(tmp_path: Path) -> None:
+def test_gradle_project_with_its_own_settings_is_built_alone(tmp_path: Path) -> None:
     assert (
-        plan_in(
+        generate_in(
             tmp_path, GRADLE | {"services/api/settings.gradle": ""}, "services/api"
         ).relative_root
         == ""
     )
 
 
-@pytest.mark.parametrize("changed", ["other patterns", "own repository"])
-def test_an_application_that_no_workspace_names_is_built_alone(
-    changed: str, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize("reason", ["other patterns", "own repository"])
+def test_application_outside_the_workspace_is_built_alone(reason: str, tmp_path: Path) -> None:
     files = dict(NPM)
-    if changed == "other patterns":
+    if reason == "other patterns":
         files["package.json"] = json.dumps(
             {"workspaces": {"packages": ["packages/*", "!packages/api"]}}
         )
-    (tmp_path / "packages/api/.git").mkdir(parents=True) if changed == "own repository" else None
-    assert plan_in(tmp_path, files, "packages/api").relative_root == ""
+    (tmp_path / "packages/api/.git").mkdir(parents=True) if reason == "own repository" else None
+    assert generate_in(tmp_path, files, "packages/api").relative_root == ""
 
 
-def test_a_workspace_without_a_lock_file_is_refused_with_the_command_that_writes_it(
+def test_workspace_without_a_lock_file_is_rejected(
     tmp_path: Path,
 ) -> None:
-    """Else a registry could replace the repository's own packages."""
+    """Without a lock file, registry packages could replace the repository's own packages."""
     with pytest.raises(PlanError, match="no lock file") as caught:
-        plan_in(
+        generate_in(
             tmp_path,
             {path: text for path, text in NPM.items() if path != "package-lock.json"},
             "packages/api",
@@ -354,11 +354,11 @@ def test_a_workspace_without_a_lock_file_is_refused_with_the_command_that_writes
         (GRADLE, "services/api"),
     ],
 )
-def test_the_folder_of_a_workspace_leads_to_its_application(
+def test_error_in_the_workspace_root_suggests_the_application_directory(
     files: dict[str, str], folder: str, tmp_path: Path
 ) -> None:
     with pytest.raises(PlanError, match="workspace") as caught:
-        plan_in(tmp_path, files, ".")
+        generate_in(tmp_path, files, ".")
     assert caught.value.next == f"cd {folder} && stead plan init"
 
 
@@ -377,9 +377,7 @@ def test_the_folder_of_a_workspace_leads_to_its_application(
         ("api", [], False),
     ],
 )
-def test_patterns_name_the_folders_of_members(
-    folder: str, patterns: list[str], expected: bool
-) -> None:
+def test_member_glob_patterns(folder: str, patterns: list[str], expected: bool) -> None:
     assert is_member(folder, patterns) is expected
 
 
@@ -395,8 +393,8 @@ def test_patterns_name_the_folders_of_members(
         "catalog:\n  react: 19\n'packages':\n  [\n    apps/*, # programs\n    '!**/test',\n  ]\n",
     ],
 )
-def test_a_workspace_of_pnpm_is_known_in_every_notation_of_its_list(text: str) -> None:
-    """An unknown one would let the members come from the registry."""
+def test_pnpm_patterns_are_parsed_in_every_yaml_list_style(text: str) -> None:
+    """If the list were missed, the members would be installed from the registry."""
     assert parse_pnpm_patterns(text) == ("apps/*", "!**/test")
 
 
@@ -409,11 +407,11 @@ def test_a_workspace_of_pnpm_is_known_in_every_notation_of_its_list(text: str) -
         "packages: []\n",
     ],
 )
-def test_settings_of_pnpm_without_packages_make_no_workspace(text: str) -> None:
+def test_pnpm_settings_without_packages_define_no_workspace(text: str) -> None:
     assert parse_pnpm_patterns(text) == ()
 
 
-JOINED = {
+CLIENT_AND_SERVER = {
     "package.json": "{}",
     "pnpm-lock.yaml": "",
     "pnpm-workspace.yaml": "packages: [apps/*]",
@@ -421,25 +419,25 @@ JOINED = {
     "apps/server/package.json": "{}",
     "apps/server/src/index.node.ts": EXPRESS,
 }
-JOINING_DOCKERFILE = (
+COMBINED_DOCKERFILE = (
     "FROM node AS b\nFROM node\nCOPY --from=b /app/apps/client/dist public\n"
     'COPY --from=b /app/apps/server/dist/index.cjs .\nCMD ["node", "index.cjs"]\n'
 )
 
 
 @pytest.mark.parametrize("directory", [".", "apps/client"])
-def test_a_front_end_is_not_taken_for_the_image_that_contains_it(tmp_path, directory) -> None:
+def test_image_with_client_and_server_is_not_mistaken_for_the_client(tmp_path, directory) -> None:
     with pytest.raises(PlanError) as error:
-        plan_in(tmp_path, JOINED | {"Dockerfile": JOINING_DOCKERFILE}, directory)
+        generate_in(tmp_path, CLIENT_AND_SERVER | {"Dockerfile": COMBINED_DOCKERFILE}, directory)
     assert "--image Dockerfile" in error.value.next
     assert generate_plan(tmp_path / "apps/client", kind="node") is not None
 
 
 @pytest.mark.parametrize("manifest", ["{}", '{"scripts": {"start": "node dist/index.js"}}'])
-def test_the_advice_leads_to_the_server_and_a_front_end_names_it(tmp_path, manifest) -> None:
-    files = JOINED | {"apps/server/package.json": manifest}
+def test_server_is_suggested_and_the_client_plan_reports_its_omission(tmp_path, manifest) -> None:
+    files = CLIENT_AND_SERVER | {"apps/server/package.json": manifest}
     with pytest.raises(PlanError) as error:
-        plan_in(tmp_path, files, ".")
+        generate_in(tmp_path, files, ".")
     assert error.value.next.startswith("cd apps/server ")
     findings = generate_plan(tmp_path / "apps/client").findings
     assert any(finding.skipped and "apps/server" in finding.what for finding in findings)

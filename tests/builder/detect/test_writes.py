@@ -1,4 +1,8 @@
-"""What applications write beside their code, as their authors write it."""
+"""Tests for detecting the paths that an application writes to.
+
+Packages are read-only, so Stead moves these paths to the service's data directory. Each case lists
+source files and the expected paths.
+"""
 
 from __future__ import annotations
 
@@ -6,10 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from builder.detect.writes import DataPath, find_written_paths, merge_observed_paths
-from tests.support.builder.sample_applications import application
+from tests.support.builder.sample_applications import make_application
 
-FIRST = DataPath("data", is_directory=True, has_initial_content=True)
-CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alone is a new folder
+PREPOPULATED_DATA = DataPath("data", is_directory=True, has_initial_content=True)
+# An expected path that is a plain string denotes an initially empty directory.
+CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {
     "PHP": (
         {"index.php": "$file = __DIR__ . '/data/notes.json';\nfile_put_contents($file, $text);"},
         ["data"],
@@ -24,7 +29,7 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
         ["data"],
     ),
     "PHP, relative to the page": ({"public/index.php": "mkdir('files');"}, ["public/files"]),
-    "PHP, with a variable in a text": (
+    "PHP, with string interpolation": (
         {
             "index.php": (
                 '$dir = dirname(__FILE__) . "/data";\nfile_put_contents("{$dir}/$id.json", 1);'
@@ -55,7 +60,7 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
         },
         ["store"],
     ),
-    "Node, by its address": (
+    "Node, with import.meta.url": (
         {
             "src/a.mjs": (
                 "const FILE = new URL('../notes.json', import.meta.url);\n"
@@ -64,7 +69,7 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
         },
         [DataPath("notes.json")],
     ),
-    "TypeScript, which runs elsewhere": (
+    "TypeScript, compiled to dist": (
         {"src/main.ts": "const FILE = join(__dirname, 'state.txt');\nwriteFileSync(FILE, text);"},
         [DataPath("dist/state.txt")],
     ),
@@ -114,7 +119,7 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
     ),
     "Laravel": (
         {"artisan": "", "public/index.php": "", "storage/logs/.gitignore": "*"},
-        [replace(FIRST, path="storage")],
+        [replace(PREPOPULATED_DATA, path="storage")],
     ),
     "Ruby": (
         {"app.rb": "FILE = File.join(__dir__, 'data', 'notes.json')\nFile.write(FILE, '[]')\n"},
@@ -130,7 +135,7 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
         },
         ["data"],
     ),
-    "a folder that the application has": (
+    "a folder that exists in the repository": (
         {
             "data/notes.json": "",
             "app.js": (
@@ -138,13 +143,13 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
                 "fs.writeFile(file, text, done);"
             ),
         },
-        [FIRST],
+        [PREPOPULATED_DATA],
     ),
-    "a database that the application has": (
+    "a database that exists in the repository": (
         {"shop.db": "", "app.py": "sqlite3.connect('shop.db')\n"},
         [DataPath("shop.db", has_initial_content=True)],
     ),
-    "a file among programs": (
+    "a data file among source files": (
         {
             "src/state.json": "",
             "src/a.js": "const FILE = `${__dirname}/state.json`;\nfs.writeFileSync(FILE, text);",
@@ -160,7 +165,7 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
         },
         ["staticfiles"],
     ),
-    "nothing: a picture that another file has in a variable of the same name, and data of tests": (
+    "ignored: test data, and a same-named variable in another file": (
         {
             ".gitignore": "/_test/data\n",
             "index.php": "$file = __DIR__ . '/images/blank.gif';\nreadfile($file);",
@@ -172,7 +177,7 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
         {"app.js": "fs.mkdirSync('public/uploads');\nfs.writeFileSync('public/feed.txt', text);"},
         [DataPath("public/feed.txt"), "public/uploads"],
     ),
-    "nothing: the settings of its build": (
+    "ignored: build configuration": (
         {
             "vite.config.ts": "writeFileSync(path.resolve(__dirname, 'public/index.html'), html);",
             "webpack.prod.js": "fs.mkdirSync('public');",
@@ -181,7 +186,7 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
         },
         [],
     ),
-    "nothing: tools of its authors": (
+    "ignored: maintenance scripts": (
         {
             "README.md": "",
             "scripts/release.js": "fs.writeFileSync('log.txt', text);",
@@ -189,7 +194,7 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
         },
         [],
     ),
-    "nothing: commands of PHP for a terminal": (
+    "ignored: PHP command-line scripts": (
         {
             "index.php": "",
             "bin/translate": (
@@ -198,7 +203,7 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
         },
         [],
     ),
-    "once: a folder that other code takes for a file": (
+    "a path used as both directory and file is listed once": (
         {
             "tst/Store.php": "mkdir('other');",
             "StoreTest.php": "mkdir('third');",
@@ -206,7 +211,7 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
         },
         ["files"],
     ),
-    "what git ignores, if the code mentions it": (
+    "Git-ignored paths that the code mentions": (
         {
             ".gitignore": (
                 "# local\n/data/\nnode_modules\nvendor/\n*.log\nshop_files/*\nhc.sqlite\n"
@@ -233,7 +238,7 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
         },
         ["boards", "shots"],
     ),
-    "nothing: it only reads": (
+    "ignored: read-only access": (
         {
             "data/products.json": "",
             "app.js": "const products = require(path.join(__dirname, 'data', 'products.json'));\n"
@@ -245,10 +250,8 @@ CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alon
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_what_the_program_writes_is_found(name: str) -> None:
-    """Also below a path that the code computes; folders that the application has keep their first
-    content.
-    """
+def test_written_paths_are_detected(name: str) -> None:
+    """Computed paths are detected too, and existing directories keep their initial content."""
     texts, expected = CASES[name]
     suffixes = (".php", ".js", ".mjs", ".ts", ".py", ".rb", ".go", ".java")
     command = (
@@ -256,19 +259,19 @@ def test_what_the_program_writes_is_found(name: str) -> None:
         if "collects" in name
         else "node dist/main"
     )
-    found = find_written_paths(
-        application(texts),
+    paths = find_written_paths(
+        make_application(texts),
         command,
         *(suffix for suffix in suffixes if any(path.endswith(suffix) for path in texts)),
     )
-    assert found == tuple(
+    assert paths == tuple(
         DataPath(entry, is_directory=True) if isinstance(entry, str) else entry
         for entry in expected
     )
 
 
-def test_a_variable_of_the_image_names_the_data_directory() -> None:
-    """If the code reads it."""
+def test_compose_variable_that_points_into_a_volume_is_a_data_path() -> None:
+    """Only variables that the code reads are considered."""
     texts = {
         "app.js": "open(settings.DB_FILENAME)",
         "compose.yml": (
@@ -277,14 +280,15 @@ def test_a_variable_of_the_image_names_the_data_directory() -> None:
             "    volumes:\n      - files:/var/lib/shop\n"
         ),
     }
-    assert find_written_paths(application(texts), "node app.js", ".js") == (
+    assert find_written_paths(make_application(texts), "node app.js", ".js") == (
         DataPath("shop/data.sqlite", variable="DB_FILENAME"),
     )
 
 
-def test_what_was_seen_stands_for_what_will_follow() -> None:
-    """A file among others that are data is one of many. PHP keeps its settings as code; what its
-    authors wrote is no data.
+def test_observed_writes_are_generalized_to_data_directories() -> None:
+    """A write among other data files makes the whole directory persistent.
+
+    PHP stores settings as code, so conf/ is data, but a source directory is not.
     """
     texts = {
         "uploads/.gitkeep": "",
@@ -294,7 +298,7 @@ def test_what_was_seen_stands_for_what_will_follow() -> None:
         "data/pages/a.txt": "",
         "data/x.svg": "",
     }
-    seen = [
+    observed_paths = [
         "uploads/17.txt",
         "uploads/18.txt",
         "conf/local.php",
@@ -303,7 +307,7 @@ def test_what_was_seen_stands_for_what_will_follow() -> None:
         "../datastore/",
         "data/pages/b.txt",
     ]
-    assert merge_observed_paths(application(texts), (), seen) == (
+    assert merge_observed_paths(make_application(texts), (), observed_paths) == (
         DataPath("uploads", is_directory=True, has_initial_content=True),
         DataPath("conf", is_directory=True, has_initial_content=True),
         DataPath("src/state.json"),
@@ -312,8 +316,10 @@ def test_what_was_seen_stands_for_what_will_follow() -> None:
     )
 
 
-def test_compiled_translations_are_kept_without_their_texts() -> None:
-    """Each release brings its own texts, and compiles them when it starts."""
+def test_compiled_translations_are_data_but_their_sources_are_not() -> None:
+    """Each release ships its own .po files and compiles them at startup."""
     texts = {"app/translations/es/LC_MESSAGES/messages.po": "", "app/main.py": ""}
-    seen = ["app/translations/es/LC_MESSAGES/messages.mo"]
-    assert merge_observed_paths(application(texts), (), seen) == (DataPath(seen[0]),)
+    observed_paths = ["app/translations/es/LC_MESSAGES/messages.mo"]
+    assert merge_observed_paths(make_application(texts), (), observed_paths) == (
+        DataPath(observed_paths[0]),
+    )

@@ -7,7 +7,7 @@ from builder.image.core.documents import Healthcheck, RunConfig
 from builder.image.engine import find_engine
 from builder.plan.plan_toml import read_plan
 from steadlib.errors import NotFoundError, PlanError
-from tests.support.builder.image_layers import merge
+from tests.support.builder.image_layers import merge_layers
 from tests.support.packages.oci_archive import file, symlink
 
 PLAN = '[package]\nname = "a"\nversion = "1"\n[exports]\nport = "port"\n[image]\narchive = "a"\n'
@@ -15,7 +15,7 @@ PLAN = '[package]\nname = "a"\nversion = "1"\n[exports]\nport = "port"\n[image]\
 
 def configure(text="", **fields):
     plan, config = read_plan(PLAN + text, thing="plan"), RunConfig(**fields)
-    image = merge([symlink("data", "srv/data"), file("app/db")])
+    image = merge_layers([symlink("data", "srv/data"), file("app/db")])
     settings = build_settings(plan, config, image.tree, image.read_text, "0")
     return settings, add_probes(plan.service, (), config, settings)
 

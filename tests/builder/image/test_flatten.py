@@ -15,7 +15,7 @@ from builder.image.layout import open_image
 from builder.outputs.attestations.image_contents import list_components
 from hart.archive.zstd import compress
 from steadlib.errors import FormatError, TrustError
-from tests.support.builder.image_layers import merge
+from tests.support.builder.image_layers import merge_layers
 from tests.support.packages.oci_archive import (
     PLATFORM,
     Layout,
@@ -44,14 +44,14 @@ def read(path, platform=PLATFORM) -> str:
 @pytest.mark.parametrize("whiteout", ["d/.wh..wh..opq", ".wh.d"])
 @pytest.mark.parametrize("order", [1, -1])
 def test_a_whiteout_hides_only_lower_layers(whiteout, order) -> None:
-    image = merge(
+    image = merge_layers(
         [file("d/e/old"), file("d/old"), file("x")], [file(whiteout), file("d/e/new")][::order]
     )
     assert sorted(list_members(image)) == ["d", "d/e", "d/e/new", "x"]
 
 
 def test_a_hard_link_keeps_its_content_when_its_target_is_replaced() -> None:
-    image = merge(
+    image = merge_layers(
         [file("a", b"1")], [hard_link("b", "a"), hard_link("c", "./b")], [file("a", b"2")]
     )
     assert [image.read_text(name) for name in "abc"] == ["2", "1", "1"]
@@ -60,12 +60,12 @@ def test_a_hard_link_keeps_its_content_when_its_target_is_replaced() -> None:
 
 @pytest.mark.parametrize("target", ["/usr/lib", "usr/lib", "../../usr/lib"])
 def test_a_member_below_a_link_stays_inside_the_root(target) -> None:
-    image = merge([symlink("lib", target)], [file("lib/x")])
+    image = merge_layers([symlink("lib", target)], [file("lib/x")])
     assert list(list_members(image)) == ["lib", "usr", "usr/lib", "usr/lib/x"]
 
 
 def test_an_opaque_directory_that_replaces_a_link_spares_its_target() -> None:
-    image = merge([file("d/x"), symlink("l", "d")], [directory("l"), file("l/.wh..wh..opq")])
+    image = merge_layers([file("d/x"), symlink("l", "d")], [directory("l"), file("l/.wh..wh..opq")])
     assert list(list_members(image)) == ["d", "d/x", "l"]
 
 
@@ -83,7 +83,7 @@ def test_an_opaque_directory_that_replaces_a_link_spares_its_target() -> None:
 )
 def test_an_invalid_layer_is_refused(members, error) -> None:
     with pytest.raises(error):
-        merge(members)
+        merge_layers(members)
 
 
 def test_a_layer_may_lack_its_padding_but_no_content() -> None:
@@ -95,7 +95,7 @@ def test_a_layer_may_lack_its_padding_but_no_content() -> None:
 
 def test_devices_attributes_and_large_ids_are_left_out() -> None:
     program = file("p", mode=0o4755, uid=70000, gid=33, pax_headers={"SCHILY.xattr.user.a": "b"})
-    (member,) = list_members(merge([program, file("null", type=tarfile.CHRTYPE)])).values()
+    (member,) = list_members(merge_layers([program, file("null", type=tarfile.CHRTYPE)])).values()
     assert (member.mode, member.uid, member.gid, member.pax_headers) == (0o4755, 65534, 33, {})
 
 
@@ -180,7 +180,7 @@ def test_the_inventory_lists_installed_packages(tmp_path) -> None:
         file("srv/app/node_modules/ms/package.json", b'{"name": "ms", "version": "6"}'),
     ]
     warnings = []
-    components = list_components(merge(members), tmp_path, warnings.append)
+    components = list_components(merge_layers(members), tmp_path, warnings.append)
     assert {component.purl.partition("?")[0] for component in components} == {
         "pkg:deb/os/a@1",
         "pkg:deb/os/b@2",

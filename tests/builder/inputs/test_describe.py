@@ -1,4 +1,8 @@
-"""A cached package is reused only while all inputs of its build are unchanged."""
+"""Tests that a cached package is reused only while all inputs of its build are unchanged.
+
+`compute_key` returns the build cache key, and `repository.select` returns the plans that
+`--changed-since` would rebuild.
+"""
 
 import subprocess
 import sys
@@ -15,7 +19,13 @@ from builder.plan.plan_toml import read_plan
 from hart.keys.cache import generate_signing_pair
 from steadlib.cli.console import collect_warnings
 from steadlib.errors import NotFoundError, PlanError
-from tests.support.builder.input_keys import FOLDER, SHELL, TOML, compute_key, write_plan
+from tests.support.builder.input_keys import (
+    FOLDER_PLAN,
+    SHELL_PLAN,
+    TOML_PLAN,
+    compute_key,
+    write_plan,
+)
 from tests.support.builder.repository import Repository
 from tests.support.builder.workshop import HOST, Workshop
 
@@ -33,20 +43,20 @@ def repository(tmp_path: Path) -> Repository:
 @pytest.mark.parametrize(
     ("head", "script", "is_exact"),
     [
-        (FOLDER, 'cp "$context_dir"/../lib/x .', True),
-        (FOLDER, "cp ${plan_dir}/../../lib/* .", True),
-        (FOLDER, 'cp "$context_dir/../lib/a b" "$context_dir/../lib/"x .', True),
-        (TOML, "cd $context_dir/src; cat ../../lib/x", True),
-        (TOML, "cat $(dirname $context_dir)/lib/x", False),
-        (TOML, "cat ${context_dir%/*}/lib/x", False),
-        (TOML, "cat $context_dir/../l$name/x", False),
-        (TOML, "cat TOP/lib/x", True),
-        (SHELL, 'source "$(dirname "${BASH_SOURCE[0]}")/../../lib/x"', True),
-        (SHELL, "source ../indirect/x.sh", True),
-        (SHELL, "cat ../link/x", True),
-        (SHELL, "make -C ../make", True),
-        (SHELL, "cd ..; cat lib/x", False),
-        (SHELL, "cat $(git rev-parse --show-toplevel)/lib/x", False),
+        (FOLDER_PLAN, 'cp "$context_dir"/../lib/x .', True),
+        (FOLDER_PLAN, "cp ${plan_dir}/../../lib/* .", True),
+        (FOLDER_PLAN, 'cp "$context_dir/../lib/a b" "$context_dir/../lib/"x .', True),
+        (TOML_PLAN, "cd $context_dir/src; cat ../../lib/x", True),
+        (TOML_PLAN, "cat $(dirname $context_dir)/lib/x", False),
+        (TOML_PLAN, "cat ${context_dir%/*}/lib/x", False),
+        (TOML_PLAN, "cat $context_dir/../l$name/x", False),
+        (TOML_PLAN, "cat TOP/lib/x", True),
+        (SHELL_PLAN, 'source "$(dirname "${BASH_SOURCE[0]}")/../../lib/x"', True),
+        (SHELL_PLAN, "source ../indirect/x.sh", True),
+        (SHELL_PLAN, "cat ../link/x", True),
+        (SHELL_PLAN, "make -C ../make", True),
+        (SHELL_PLAN, "cd ..; cat lib/x", False),
+        (SHELL_PLAN, "cat $(git rev-parse --show-toplevel)/lib/x", False),
     ],
 )
 def test_a_file_outside_the_plan_is_an_input(
@@ -83,14 +93,14 @@ def test_a_file_outside_the_plan_is_an_input(
 def test_an_ignored_file_is_an_input_if_a_step_can_name_it(
     repository: Repository, script: str, name: str, is_input: bool
 ) -> None:
-    write_plan(repository, FOLDER, script)
+    write_plan(repository, FOLDER_PLAN, script)
     key = compute_key(repository)
     repository.write(name, "second")
     assert (compute_key(repository) != key) == is_input
 
 
 def test_options_variables_and_the_signing_key_are_inputs(repository: Repository) -> None:
-    write_plan(repository, f"{TOML}[build]\npass_env = ['STAGE', 'https_proxy']\n")
+    write_plan(repository, f"{TOML_PLAN}[build]\npass_env = ['STAGE', 'https_proxy']\n")
     keys = [compute_key(repository), compute_key(repository, release="20260101000000")]
     assert compute_key(repository, environ=HOST | {"https_proxy": "a", "OTHER": "b"}) == keys[0]
     keys.append(compute_key(repository, sandbox=False))
@@ -102,7 +112,7 @@ def test_options_variables_and_the_signing_key_are_inputs(repository: Repository
 
 
 def test_the_version_of_a_host_tool_is_an_input(repository: Repository) -> None:
-    write_plan(repository, TOML, "ninja")
+    write_plan(repository, TOML_PLAN, "ninja")
     keys = set()
     for version in ("1.9", "1.10"):
         repository.write("bin/ninja", f"#!/bin/sh\necho {version}\n").chmod(0o755)
@@ -111,7 +121,7 @@ def test_the_version_of_a_host_tool_is_an_input(repository: Repository) -> None:
 
 
 def test_a_tag_is_an_input_of_steps_that_query_git(repository: Repository) -> None:
-    write_plan(repository, TOML, 'git -C "$plan_dir" describe --tags')
+    write_plan(repository, TOML_PLAN, 'git -C "$plan_dir" describe --tags')
     repository.commit()
     key = compute_key(repository)
     assert compute_key(repository) == key
@@ -123,7 +133,7 @@ def test_a_tag_is_an_input_of_steps_that_query_git(repository: Repository) -> No
 def test_a_build_whose_source_was_edited_meanwhile_is_not_cached(
     repository: Repository, is_reverted_in_time: bool
 ) -> None:
-    app = write_plan(repository, FOLDER, "cp main $out/")
+    app = write_plan(repository, FOLDER_PLAN, "cp main $out/")
 
     def edit(step: str) -> None:
         if step == "unpack":
@@ -137,7 +147,7 @@ def test_a_build_whose_source_was_edited_meanwhile_is_not_cached(
 
 
 def test_a_rebuild_names_the_input_but_stores_no_passed_value(repository: Repository) -> None:
-    app = write_plan(repository, f"{FOLDER}[build]\npass_env = ['TOKEN']\n")
+    app = write_plan(repository, f"{FOLDER_PLAN}[build]\npass_env = ['TOKEN']\n")
     repository.build(app)
     repository.write("app/src/main", "second")
     built = repository.build(app, if_changed=True, environ=HOST | {"TOKEN": "swordfish"})
@@ -151,14 +161,14 @@ def test_a_rebuild_names_the_input_but_stores_no_passed_value(repository: Reposi
 @pytest.mark.slow
 def test_steps_that_leave_the_sandbox_are_not_cached(repository: Repository) -> None:
     repository.write("../host/x", "first")
-    app = write_plan(repository, TOML, f"cp -R {repository.base}/host $out/")
+    app = write_plan(repository, TOML_PLAN, f"cp -R {repository.base}/host $out/")
     repository.build(app)
     repository.write("../host/x", "second")
     assert not repository.build(app, if_changed=True).reused
 
 
 def test_a_sparse_checkout_is_never_packaged_silently(repository: Repository) -> None:
-    app = write_plan(repository, FOLDER)
+    app = write_plan(repository, FOLDER_PLAN)
     repository.write("app/src/public/index", "")
     repository.commit()
     repository.git("sparse-checkout", "set", "app")
@@ -166,7 +176,7 @@ def test_a_sparse_checkout_is_never_packaged_silently(repository: Repository) ->
     repository.git("sparse-checkout", "set", "app/habitat", "app/src/none")
     with pytest.raises(NotFoundError, match="public/index"):
         repository.build(app)
-    write_plan(repository, TOML, "cp -R $context_dir/src $out/")
+    write_plan(repository, TOML_PLAN, "cp -R $context_dir/src $out/")
     with collect_warnings() as warnings:
         repository.build(app)
     assert any("public/index" in warning for warning in warnings)
@@ -174,7 +184,7 @@ def test_a_sparse_checkout_is_never_packaged_silently(repository: Repository) ->
 
 @pytest.mark.slow
 @pytest.mark.parametrize("prefix", ["", "$PLAN_CONTEXT/"])
-def test_a_sourced_file_that_the_sandbox_hides_is_named(tmp_path: Path, prefix: str) -> None:
+def test_sourced_file_hidden_by_the_sandbox_is_reported(tmp_path: Path, prefix: str) -> None:
     workshop = Workshop(tmp_path)
     (tmp_path / "shared.sh").write_text("pkg_version=1\n")
     text = f"source {prefix}../../shared.sh\npkg_name=app\n"
@@ -191,7 +201,7 @@ def test_building_a_plan_loads_neither_detection_nor_the_depot_client(
     )
     arguments = ["--root=root", "--cache-key-path=keys", "--origin=acme"]
     modules = subprocess.check_output(
-        [sys.executable, "-c", program, write_plan(repository, FOLDER), *arguments],
+        [sys.executable, "-c", program, write_plan(repository, FOLDER_PLAN), *arguments],
         cwd=repository.base,
         text=True,
     ).split()
@@ -203,14 +213,14 @@ def test_building_a_plan_loads_neither_detection_nor_the_depot_client(
 def test_a_generated_plan_keeps_its_key_when_the_build_corrects_it(repository: Repository) -> None:
     """The next build generates the uncorrected plan again, and must find the package."""
     options = repository.options
-    place = locate(repository.plan(FOLDER), options.target)
-    place = replace(place, detected=repository.top / "app")
-    plan = read_plan(FOLDER, thing="plan")
+    location = locate(repository.plan(FOLDER_PLAN), options.target)
+    location = replace(location, detected=repository.top / "app")
+    plan = read_plan(FOLDER_PLAN, thing="plan")
     resolved = resolve_deps(plan, options, options.target, Reporter())
-    inputs = BuildInputs(place, plan, resolved, options)
+    inputs = BuildInputs(location, plan, resolved, options)
     key = inputs.description.key
     with inputs.updating_after_correction():
-        place.file.write_text(f"{FOLDER}# corrected\n")
+        location.file.write_text(f"{FOLDER_PLAN}# corrected\n")
     assert (inputs.description.key, inputs.list_edits()) == (key, [])
     repository.write("app/src/main", "second")
     assert inputs.list_edits()

@@ -1,4 +1,4 @@
-"""The files that steps copy from the build machine."""
+"""Tests for tracking the system files that build steps copy, which affect the build cache key."""
 
 from builder.inputs.host_files import find_copied_patterns, stamp_files
 
@@ -14,7 +14,7 @@ def test_only_copied_system_paths_are_inputs() -> None:
     assert find_copied_patterns(steps) == {"/usr/share/fonts", "/usr/lib/libz.so*", "/opt/tool/*"}
 
 
-def test_a_stamp_covers_the_files_below_a_pattern(tmp_path) -> None:
+def test_stamp_changes_when_a_file_under_the_pattern_changes(tmp_path) -> None:
     (tmp_path / "fonts").mkdir()
     (tmp_path / "fonts/a").write_text("old")
     stamp = stamp_files(f"{tmp_path}/f*")

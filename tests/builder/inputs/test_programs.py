@@ -1,13 +1,23 @@
-"""A program that runs in the project may read every file that the sandbox shows."""
+"""Tests for the build cache key of steps that run arbitrary programs.
+
+A program that runs in the project directory may read any file visible in the sandbox, so all those
+files are build inputs.
+"""
 
 from pathlib import Path
 
 import pytest
 
-from tests.support.builder.input_keys import FOLDER, SHELL, TOML, compute_key, write_plan
+from tests.support.builder.input_keys import (
+    FOLDER_PLAN,
+    SHELL_PLAN,
+    TOML_PLAN,
+    compute_key,
+    write_plan,
+)
 from tests.support.builder.repository import Repository
 
-STRICT = f"{FOLDER}[build]\nnetwork = false\n"
+STRICT = f"{FOLDER_PLAN}[build]\nnetwork = false\n"
 
 
 @pytest.fixture
@@ -24,22 +34,26 @@ def repository(tmp_path: Path) -> Repository:
 @pytest.mark.parametrize(
     ("head", "script", "is_input"),
     [
-        (TOML, "python3 $context_dir/src/main.py", True),
-        (TOML, '"${context_dir}/src/main.py"', True),
-        (TOML, 'echo "a $(python3 "$context_dir/src/main.py")"', True),
-        (TOML, "python3 \\\n $context_dir/src/main.py", True),
-        (TOML, "PYTHONPATH=$context_dir/src python3 -m main", True),
-        (TOML, "cd $context_dir/src && if CI=1 npm test; then :; fi", True),
-        (TOML, "cd $context_dir/src; sh -c 'npm test'", True),
-        (TOML, "d=$context_dir/src; cp $(dirname $d)/x .", True),
-        (TOML, "sh $context_dir/build.sh", True),
-        (TOML, "make -C $context_dir", True),
-        (SHELL, "cargo build", True),
-        (SHELL, "true # it's\ncargo build # it's", True),
-        (SHELL, 'mkdir -p "${pkg_prefix}/a" 2>&1; cp build.sh $pkg_prefix; echo "a; b"', False),
-        (SHELL, "list=(\na\nb\n)\ncat >x <<EOF\nexec $(pkg_path_for a)/b\nEOF", False),
-        (FOLDER, 'npm test && cp "$context_dir/build.sh" $out', False),
-        (FOLDER, 'v=$(cat $plan_dir/v); patch -p1 <"$plan_dir/x"; ./configure; make', False),
+        (TOML_PLAN, "python3 $context_dir/src/main.py", True),
+        (TOML_PLAN, '"${context_dir}/src/main.py"', True),
+        (TOML_PLAN, 'echo "a $(python3 "$context_dir/src/main.py")"', True),
+        (TOML_PLAN, "python3 \\\n $context_dir/src/main.py", True),
+        (TOML_PLAN, "PYTHONPATH=$context_dir/src python3 -m main", True),
+        (TOML_PLAN, "cd $context_dir/src && if CI=1 npm test; then :; fi", True),
+        (TOML_PLAN, "cd $context_dir/src; sh -c 'npm test'", True),
+        (TOML_PLAN, "d=$context_dir/src; cp $(dirname $d)/x .", True),
+        (TOML_PLAN, "sh $context_dir/build.sh", True),
+        (TOML_PLAN, "make -C $context_dir", True),
+        (SHELL_PLAN, "cargo build", True),
+        (SHELL_PLAN, "true # it's\ncargo build # it's", True),
+        (
+            SHELL_PLAN,
+            'mkdir -p "${pkg_prefix}/a" 2>&1; cp build.sh $pkg_prefix; echo "a; b"',
+            False,
+        ),
+        (SHELL_PLAN, "list=(\na\nb\n)\ncat >x <<EOF\nexec $(pkg_path_for a)/b\nEOF", False),
+        (FOLDER_PLAN, 'npm test && cp "$context_dir/build.sh" $out', False),
+        (FOLDER_PLAN, 'v=$(cat $plan_dir/v); patch -p1 <"$plan_dir/x"; ./configure; make', False),
         (STRICT, "python3 $context_dir/src/main.py", False),
     ],
 )
@@ -72,7 +86,7 @@ def test_a_program_may_read_the_ignored_files_of_its_application(
 
 
 def test_a_program_on_the_search_path_is_an_input(repository: Repository) -> None:
-    write_plan(repository, TOML, "generate >$out/x")
+    write_plan(repository, TOML_PLAN, "generate >$out/x")
     keys = set()
     for text in ("echo 1", "echo 22"):
         repository.write("bin/generate", text).chmod(0o755)

@@ -67,6 +67,8 @@ def read_tree(directory: Path, mode_mask: int) -> dict[Path, tuple[int, bytes]]:
 
 
 class History(Repository):
+    """A repository that applies random changes and compares cached builds with clean ones."""
+
     def __init__(self, base: Path, seed: int) -> None:
         super().__init__(base)
         self.random = random.Random(seed)

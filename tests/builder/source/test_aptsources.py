@@ -1,4 +1,4 @@
-"""deb-src entries from the host's apt configuration."""
+"""Tests for deriving deb-src entries from the host's apt configuration."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ Components: main
 
 
 def test_one_line_entries_become_source_entries_once() -> None:
-    """Options of trust stay, architectures go; what is commented out stays out."""
+    """`signed-by` is kept, while architectures and commented-out entries are dropped."""
     lines, stanzas = convert_sources([("sources.list", ONE_LINE)])
     assert lines.splitlines() == [
         "deb-src [signed-by=/k.gpg] https://deb.example.org/debian bookworm main contrib",
@@ -48,7 +48,7 @@ def test_one_line_entries_become_source_entries_once() -> None:
 
 
 def test_deb822_stanzas_become_source_stanzas() -> None:
-    """Embedded keys stay whole; disabled stanzas stay out."""
+    """Embedded keys are preserved, and disabled stanzas are dropped."""
     lines, stanzas = convert_sources([("debian.sources", DEB822)])
     assert lines == ""
     first, second = stanzas.split("\n\n")
@@ -66,6 +66,5 @@ def test_deb822_stanzas_become_source_stanzas() -> None:
     assert "off.example.org" not in stanzas
 
 
-def test_nothing_comes_from_nothing() -> None:
-    """No entries, no text."""
+def test_empty_configuration_yields_no_entries() -> None:
     assert convert_sources([("sources.list", "# empty\n"), ("x.sources", "\n\n")]) == ("", "")

@@ -1,4 +1,4 @@
-"""Sources by the hash of their bytes."""
+"""Tests for the content-addressed cache of downloaded sources."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ from pathlib import Path
 from builder.source.cache import SourceCache
 
 
-def test_a_file_is_found_by_its_bytes_and_keeps_its_name(tmp_path: Path) -> None:
-    """Read-only, below its own hash."""
+def test_file_is_stored_read_only_under_its_hash_with_its_original_name(tmp_path: Path) -> None:
     cache = SourceCache(tmp_path / "src")
     (tmp_path / "a").write_bytes(b"data")
     path, sha256 = cache.add(tmp_path / "a", "web-1.0.tgz")
@@ -22,8 +21,8 @@ def test_a_file_is_found_by_its_bytes_and_keeps_its_name(tmp_path: Path) -> None
     assert cache.get_original_name("0" * 64) == ""
 
 
-def test_a_damaged_file_is_dropped(tmp_path: Path) -> None:
-    """Bit rot, or somebody who writes there: it is fetched again instead of used."""
+def test_corrupted_file_is_evicted(tmp_path: Path) -> None:
+    """After bit rot or tampering, the file must be downloaded again."""
     cache = SourceCache(tmp_path / "src")
     (tmp_path / "a").write_bytes(b"data")
     path, sha256 = cache.add(tmp_path / "a", "a")

@@ -33,7 +33,7 @@ PLAN = """
     """
 
 
-def git(directory: Path, *words: str) -> str:
+def git(directory: Path, *arguments: str) -> str:
     settings = [
         "-c",
         "user.name=Ann",
@@ -43,7 +43,7 @@ def git(directory: Path, *words: str) -> str:
         "protocol.file.allow=always",
     ]
     return subprocess.run(
-        ["git", *settings, *words], cwd=directory, capture_output=True, text=True, check=True
+        ["git", *settings, *arguments], cwd=directory, capture_output=True, text=True, check=True
     ).stdout.strip()
 
 
@@ -87,7 +87,7 @@ def test_a_missing_nested_submodule_is_an_error(clone: Path) -> None:
         select_files(WHOLE_DIRECTORY, clone)
 
 
-def test_a_missing_submodule_that_is_not_packaged_is_no_error(clone: Path) -> None:
+def test_missing_submodule_is_ignored_if_it_is_not_packaged(clone: Path) -> None:
     assert (
         clone / "index.html"
         in select_files(WHOLE_DIRECTORY, clone, without=[clone / "public"]).files
@@ -101,7 +101,7 @@ def test_files_that_were_copied_into_a_submodule_are_packaged(clone: Path) -> No
 
 
 def test_a_missing_submodule_is_not_sent_to_a_build_host(clone: Path) -> None:
-    """That host gets no git data, so it could not notice."""
+    """The build host receives no Git metadata, so it could not detect the omission."""
     with pytest.raises(NotFoundError, match="public/theme"):
         list_source_files(clone)
     git(clone, "submodule", "update", "--init")
@@ -152,10 +152,10 @@ def test_a_submodule_that_git_is_told_to_skip_is_only_a_warning(clone: Path) -> 
 
 
 @pytest.mark.parametrize("path", [".", "public"])
-def test_a_repository_that_was_committed_by_mistake_has_its_own_remedy(
+def test_accidentally_committed_nested_repository_gets_a_specific_fix(
     clone: Path, path: str
 ) -> None:
-    """It is not in `.gitmodules`, so `git submodule update` fails."""
+    """The repository is not in `.gitmodules`, so `git submodule update` would fail."""
     git(clone, "rm", ".gitmodules")
     with pytest.raises(NotFoundError, match=r"public/theme.*not listed in \.gitmodules") as caught:
         select_files(FolderSource(path=path), clone)

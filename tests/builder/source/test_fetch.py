@@ -1,4 +1,8 @@
-"""Pins and alternates: which bytes are taken, which are refused."""
+"""Tests for fetching sources and verifying their checksums.
+
+A pin is a location with its expected SHA-256 hash. Any further pins of a source are alternates,
+such as mirrors.
+"""
 
 from __future__ import annotations
 
@@ -24,23 +28,23 @@ from steadlib.errors import (
     UnavailableError,
 )
 
-GOOD = hashlib.sha256(b"good").hexdigest()
-EVIL = hashlib.sha256(b"evil").hexdigest()
+GOOD_HASH = hashlib.sha256(b"good").hexdigest()
+EVIL_HASH = hashlib.sha256(b"evil").hexdigest()
 
 
-def around(tmp_path: Path) -> FetchContext:
+def make_context(tmp_path: Path) -> FetchContext:
     (tmp_path / "plan").mkdir(exist_ok=True)
     return FetchContext(plan_dir=tmp_path / "plan", cache=tmp_path / "src", environ={})
 
 
-def serving(content: Mapping[str, bytes | SteadError]) -> Fetcher:
-    """A source of bytes in memory: what a locator has, or why not."""
+def make_fake_fetch(content: Mapping[str, bytes | SteadError]) -> Fetcher:
+    """Return a fake fetch function that maps each location to its content or an error."""
 
-    def fetch(pin: Pin, into: Path, _around: FetchContext, /) -> FetchedFile:
-        found = content[pin.locator]
-        if isinstance(found, SteadError):
-            raise found
-        (into / "f").write_bytes(found)
+    def fetch(pin: Pin, into: Path, _context: FetchContext, /) -> FetchedFile:
+        response = content[pin.locator]
+        if isinstance(response, SteadError):
+            raise response
+        (into / "f").write_bytes(response)
         return FetchedFile(into / "f", "fetched.tgz")
 
     return fetch
@@ -50,8 +54,8 @@ def pin(locator: str, sha256: str | None, scheme: Scheme = Scheme.URL) -> Pin:
     return Pin(scheme=scheme, locator=locator, sha256=sha256)
 
 
-def fetcher(content: Mapping[str, bytes | SteadError]) -> Callable[[Scheme], Fetcher]:
-    return lambda _: serving(content)
+def make_fetcher(content: Mapping[str, bytes | SteadError]) -> Callable[[Scheme], Fetcher]:
+    return lambda _: make_fake_fetch(content)
 
 
 @pytest.mark.parametrize("scheme", Scheme)
@@ -62,151 +66,164 @@ def test_each_type_of_source_has_a_module_that_fetches_it(scheme: Scheme) -> Non
     )
 
 
-def test_bytes_that_match_their_pin_are_taken(tmp_path: Path) -> None:
-    """And are in the cache for the next time, which needs no network."""
-    source = Source(pins=(pin("https://e.org/a-1.0.tgz", GOOD),))
-    got = fetch_source(
+def test_matching_content_is_accepted_and_cached(tmp_path: Path) -> None:
+    source = Source(pins=(pin("https://e.org/a-1.0.tgz", GOOD_HASH),))
+    fetched = fetch_source(
         source,
-        around(tmp_path),
+        make_context(tmp_path),
         [].append,
-        get_fetcher=fetcher({"https://e.org/a-1.0.tgz": b"good"}),
+        get_fetcher=make_fetcher({"https://e.org/a-1.0.tgz": b"good"}),
     )
-    assert (got.path.read_bytes(), got.filename) == (b"good", "a-1.0.tgz")
-    again = fetch_source(source, around(tmp_path), [].append, get_fetcher=fetcher({}))
-    assert (again.path, again.filename) == (got.path, got.filename)
+    assert (fetched.path.read_bytes(), fetched.filename) == (b"good", "a-1.0.tgz")
+    cached = fetch_source(source, make_context(tmp_path), [].append, get_fetcher=make_fetcher({}))
+    assert (cached.path, cached.filename) == (fetched.path, fetched.filename)
 
 
-def test_wrong_bytes_are_refused_with_both_hashes(tmp_path: Path) -> None:
-    """Treated as an attack: exit code 4."""
-    source = Source(pins=(pin("https://e.org/a", GOOD),))
+def test_checksum_mismatch_reports_both_hashes(tmp_path: Path) -> None:
+    """A mismatch is treated as an attack, so it raises TrustError."""
+    source = Source(pins=(pin("https://e.org/a", GOOD_HASH),))
     with pytest.raises(TrustError) as caught:
         fetch_source(
-            source, around(tmp_path), [].append, get_fetcher=fetcher({"https://e.org/a": b"evil"})
+            source,
+            make_context(tmp_path),
+            [].append,
+            get_fetcher=make_fetcher({"https://e.org/a": b"evil"}),
         )
-    assert GOOD in caught.value.cause
-    assert EVIL in caught.value.cause
+    assert GOOD_HASH in caught.value.cause
+    assert EVIL_HASH in caught.value.cause
 
 
-def test_a_missing_pin_is_refused_with_the_value_to_paste(tmp_path: Path) -> None:
-    """The bytes that were fetched wait in the cache."""
+def test_missing_checksum_error_suggests_the_actual_hash(tmp_path: Path) -> None:
+    """The downloaded file stays in the cache."""
     source = Source(pins=(pin("https://e.org/a", None),))
     with pytest.raises(PlanError) as caught:
         fetch_source(
-            source, around(tmp_path), [].append, get_fetcher=fetcher({"https://e.org/a": b"good"})
+            source,
+            make_context(tmp_path),
+            [].append,
+            get_fetcher=make_fetcher({"https://e.org/a": b"good"}),
         )
-    assert f'sha256 = "{GOOD}"' in caught.value.next
-    assert SourceCache(tmp_path / "src").find(GOOD) is not None
+    assert f'sha256 = "{GOOD_HASH}"' in caught.value.next
+    assert SourceCache(tmp_path / "src").find(GOOD_HASH) is not None
 
 
 def test_alternates_are_tried_in_order(tmp_path: Path) -> None:
-    """An unreachable or wrong place does not end the build while another has the right bytes; the
-    name stays the first one's.
-    """
+    """Unreachable and mismatching locations are skipped. The first one sets the file name."""
     content = {
         "https://a/x.tgz": UnavailableError("a", "is down"),
         "https://b/y.tgz": b"evil",
         "https://c/z.tgz": b"good",
     }
-    source = Source(pins=tuple(pin(locator, GOOD) for locator in content))
-    said: list[str] = []
-    got = fetch_source(source, around(tmp_path), said.append, get_fetcher=fetcher(content))
-    assert (got.pin.locator, got.filename) == ("https://c/z.tgz", "x.tgz")
-    assert [line for line in said if line.endswith("fetching")] == [
+    source = Source(pins=tuple(pin(locator, GOOD_HASH) for locator in content))
+    messages: list[str] = []
+    fetched = fetch_source(
+        source, make_context(tmp_path), messages.append, get_fetcher=make_fetcher(content)
+    )
+    assert (fetched.pin.locator, fetched.filename) == ("https://c/z.tgz", "x.tgz")
+    assert [line for line in messages if line.endswith("fetching")] == [
         f"{locator}: fetching" for locator in content
     ]
 
 
-def test_when_nothing_worked_every_failure_is_listed(tmp_path: Path) -> None:
-    """Under the gravest family: wrong bytes before missing ones before silence."""
+def test_all_failures_are_listed_if_every_location_fails(tmp_path: Path) -> None:
+    """The most severe error determines the type: mismatch, then not found, then unavailable."""
     content = {
         "https://a/": UnavailableError("a", "is down"),
         "https://b/": b"evil",
         "https://c/": NotFoundError("c", "is gone"),
     }
-    source = Source(pins=tuple(pin(locator, GOOD) for locator in content))
+    source = Source(pins=tuple(pin(locator, GOOD_HASH) for locator in content))
     with pytest.raises(TrustError) as caught:
-        fetch_source(source, around(tmp_path), [].append, get_fetcher=fetcher(content))
-    for word in ("is down", EVIL, "is gone"):
+        fetch_source(source, make_context(tmp_path), [].append, get_fetcher=make_fetcher(content))
+    for word in ("is down", EVIL_HASH, "is gone"):
         assert word in caught.value.cause
 
 
-def test_a_scheme_that_only_tells_the_hash_is_enough_for_the_message(tmp_path: Path) -> None:
-    """pip refuses before it keeps a file; the person still gets the value."""
+def test_hash_is_suggested_even_if_the_fetcher_returns_no_file(tmp_path: Path) -> None:
+    """pip discards a file that it cannot verify, but still reports its hash."""
 
-    def tells(_pin: Pin, _into: Path, _around: FetchContext, /) -> FetchedFile:
-        return FetchedFile(None, "x.whl", GOOD)
+    def fetch_hash_only(_pin: Pin, _into: Path, _context: FetchContext, /) -> FetchedFile:
+        return FetchedFile(None, "x.whl", GOOD_HASH)
 
     with pytest.raises(PlanError, match=r"has no sha256") as caught:
         fetch_source(
             Source(pins=(pin("x==1", None, Scheme.PYPI),)),
-            around(tmp_path),
+            make_context(tmp_path),
             [].append,
-            get_fetcher=lambda _: tells,
+            get_fetcher=lambda _: fetch_hash_only,
         )
-    assert GOOD in caught.value.next
+    assert GOOD_HASH in caught.value.next
 
 
-def test_files_of_the_plans_folder_need_no_pin_and_cannot_leave_it(tmp_path: Path) -> None:
-    """Links out of the folder are refused too."""
-    here = around(tmp_path)
-    (here.plan_dir / "app.py").write_bytes(b"good")
-    (here.plan_dir / "out").symlink_to(tmp_path / "secret")
+def test_local_files_need_no_checksum_but_must_be_in_the_plan_directory(tmp_path: Path) -> None:
+    """Symlinks that point outside the directory are rejected."""
+    context = make_context(tmp_path)
+    (context.plan_dir / "app.py").write_bytes(b"good")
+    (context.plan_dir / "out").symlink_to(tmp_path / "secret")
     (tmp_path / "secret").write_text("x")
     assert (
-        fetch_source(Source(pins=(pin("app.py", None, Scheme.FILE),)), here, [].append).sha256
-        == GOOD
+        fetch_source(Source(pins=(pin("app.py", None, Scheme.FILE),)), context, [].append).sha256
+        == GOOD_HASH
     )
     with pytest.raises(TrustError):
-        fetch_source(Source(pins=(pin("app.py", EVIL, Scheme.FILE),)), here, [].append)
+        fetch_source(Source(pins=(pin("app.py", EVIL_HASH, Scheme.FILE),)), context, [].append)
     with pytest.raises(SteadError, match="outside the plan directory"):
-        fetch_source(Source(pins=(pin("out", None, Scheme.FILE),)), here, [].append)
+        fetch_source(Source(pins=(pin("out", None, Scheme.FILE),)), context, [].append)
     with pytest.raises(NotFoundError):
-        fetch_source(Source(pins=(pin("nothing", None, Scheme.FILE),)), here, [].append)
+        fetch_source(Source(pins=(pin("nothing", None, Scheme.FILE),)), context, [].append)
 
 
 def test_a_failed_fetch_leaves_no_temporary_directory(tmp_path: Path) -> None:
-    """Only hashes below the cache."""
     with pytest.raises(TrustError):
         fetch_source(
-            Source(pins=(pin("x", GOOD),)),
-            around(tmp_path),
+            Source(pins=(pin("x", GOOD_HASH),)),
+            make_context(tmp_path),
             [].append,
-            get_fetcher=fetcher({"x": b"evil"}),
+            get_fetcher=make_fetcher({"x": b"evil"}),
         )
     assert [entry.name for entry in (tmp_path / "src").iterdir()] == ["sha256"]
 
 
-def test_a_file_in_the_cache_under_its_own_name_is_used(tmp_path: Path) -> None:
-    """Habitat keeps downloads there, and sites without internet access put files there. The plan's
-    checksum decides.
-    """
-    place = tmp_path / "src/a-1.0.tgz"
-    place.parent.mkdir()
-    source = Source(pins=(pin("https://e.org/a", GOOD),), filename="a-1.0.tgz")
-    place.write_bytes(b"good")
-    got = fetch_source(source, around(tmp_path), [].append, get_fetcher=fetcher({}))
-    assert (got.path.read_bytes(), got.filename, place.exists()) == (b"good", "a-1.0.tgz", True)
-    place.write_bytes(b"evil")
+def test_file_placed_in_the_cache_by_name_is_used_if_its_checksum_matches(tmp_path: Path) -> None:
+    """Habitat stores downloads this way, and offline sites seed the cache the same way."""
+    seeded_file = tmp_path / "src/a-1.0.tgz"
+    seeded_file.parent.mkdir()
+    source = Source(pins=(pin("https://e.org/a", GOOD_HASH),), filename="a-1.0.tgz")
+    seeded_file.write_bytes(b"good")
+    fetched = fetch_source(source, make_context(tmp_path), [].append, get_fetcher=make_fetcher({}))
+    assert (fetched.path.read_bytes(), fetched.filename, seeded_file.exists()) == (
+        b"good",
+        "a-1.0.tgz",
+        True,
+    )
+    seeded_file.write_bytes(b"evil")
     other = Source(
         pins=(pin("https://e.org/a", hashlib.sha256(b"other").hexdigest()),), filename="a-1.0.tgz"
     )
     with pytest.raises(TrustError):
         fetch_source(
-            other, around(tmp_path), [].append, get_fetcher=fetcher({"https://e.org/a": b"evil"})
+            other,
+            make_context(tmp_path),
+            [].append,
+            get_fetcher=make_fetcher({"https://e.org/a": b"evil"}),
         )
 
 
-def test_a_file_of_a_host_is_refused_with_the_way_to_use_it(tmp_path: Path) -> None:
+def test_file_url_is_rejected_with_a_hint_to_use_the_cache(tmp_path: Path) -> None:
     with pytest.raises(DeniedError) as caught:
         fetch_source(
-            Source(pins=(pin("file:///srv/my%20files/a.tgz", GOOD),)), around(tmp_path), [].append
+            Source(pins=(pin("file:///srv/my%20files/a.tgz", GOOD_HASH),)),
+            make_context(tmp_path),
+            [].append,
         )
     assert str(tmp_path / "src") in caught.value.next
 
 
 def fetch_from(tmp_path, content, *pins):
     source = Source(pins=pins)
-    return fetch_source(source, around(tmp_path), [].append, get_fetcher=fetcher(content))
+    return fetch_source(
+        source, make_context(tmp_path), [].append, get_fetcher=make_fetcher(content)
+    )
 
 
 @pytest.mark.parametrize(
@@ -222,7 +239,7 @@ def fetch_from(tmp_path, content, *pins):
 )
 def test_a_new_location_with_the_old_checksum_is_refused(tmp_path, scheme, change):
     """A machine with an empty cache refuses the plan, so every machine must."""
-    old_pin = pin("one", GOOD, scheme)
+    old_pin = pin("one", GOOD_HASH, scheme)
     fetch_from(tmp_path, {"one": b"good"}, old_pin)
     for _ in range(2):
         with pytest.raises(TrustError):
@@ -230,20 +247,25 @@ def test_a_new_location_with_the_old_checksum_is_refused(tmp_path, scheme, chang
 
 
 def test_a_cached_alternate_does_not_replace_a_first_location_with_other_content(tmp_path):
-    fetch_from(tmp_path, {"old": b"evil"}, pin("old", EVIL))
-    pins = (pin("new", GOOD), pin("old", EVIL))
-    assert fetch_from(tmp_path, {"new": UnavailableError("new", "is down")}, *pins).sha256 == EVIL
-    assert fetch_from(tmp_path, {"new": b"good"}, *pins).sha256 == GOOD
+    fetch_from(tmp_path, {"old": b"evil"}, pin("old", EVIL_HASH))
+    pins = (pin("new", GOOD_HASH), pin("old", EVIL_HASH))
+    assert (
+        fetch_from(tmp_path, {"new": UnavailableError("new", "is down")}, *pins).sha256 == EVIL_HASH
+    )
+    assert fetch_from(tmp_path, {"new": b"good"}, *pins).sha256 == GOOD_HASH
 
 
 def test_a_cached_alternate_with_the_same_content_needs_no_download(tmp_path):
-    fetch_from(tmp_path, {"mirror": b"good"}, pin("mirror", GOOD))
-    assert fetch_from(tmp_path, {}, pin("dead", GOOD), pin("mirror", GOOD)).sha256 == GOOD
+    fetch_from(tmp_path, {"mirror": b"good"}, pin("mirror", GOOD_HASH))
+    assert (
+        fetch_from(tmp_path, {}, pin("dead", GOOD_HASH), pin("mirror", GOOD_HASH)).sha256
+        == GOOD_HASH
+    )
 
 
 def test_the_error_for_a_dead_location_shows_how_to_use_the_cached_file(tmp_path):
-    fetch_from(tmp_path, {"one": b"good"}, pin("one", GOOD))
+    fetch_from(tmp_path, {"one": b"good"}, pin("one", GOOD_HASH))
     with pytest.raises(NotFoundError) as caught:
-        fetch_from(tmp_path, {"two": NotFoundError("two", "is gone")}, pin("two", GOOD))
+        fetch_from(tmp_path, {"two": NotFoundError("two", "is gone")}, pin("two", GOOD_HASH))
     shutil.copyfile(*shlex.split(caught.value.next)[-2:])
-    assert fetch_from(tmp_path, {}, pin("two", GOOD)).sha256 == GOOD
+    assert fetch_from(tmp_path, {}, pin("two", GOOD_HASH)).sha256 == GOOD_HASH

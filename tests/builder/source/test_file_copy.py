@@ -1,4 +1,4 @@
-"""Copies: reflinks where the file system makes them, and otherwise what shutil does."""
+"""Tests for copying files with reflinks, falling back to a regular copy."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_without_reflinks_the_content_is_copied(
     )
 
 
-def test_a_file_is_replaced_but_never_by_itself(source: Path) -> None:
+def test_copy_overwrites_the_destination_but_rejects_the_same_file(source: Path) -> None:
     source.with_name("copy").write_bytes(DATA * 2)
     copy_file(source, source.with_name("copy"))
     with pytest.raises(shutil.SameFileError):

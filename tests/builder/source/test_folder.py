@@ -1,4 +1,4 @@
-"""Folders of the application as sources."""
+"""Tests for `folder` sources, which select and copy an application's files into a build."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.support.builder.workshop import Workshop
 
 @pytest.fixture
 def application(tmp_path: Path) -> Path:
-    top = tmp_path / "shop"
+    root = tmp_path / "shop"
     for name in (
         "main.py",
         "lib/a.py",
@@ -37,36 +37,40 @@ def application(tmp_path: Path) -> Path:
         "new.py",
         "db.sqlite3",
     ):
-        path = top / name
+        path = root / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(name)
-    (top / "main.py").chmod(0o755)
-    return top
+    (root / "main.py").chmod(0o755)
+    return root
 
 
-def copied(application: Path, to: Path) -> list[str]:
-    copy_folder_source(WHOLE_DIRECTORY, application, to)
-    return sorted(str(path.relative_to(to)) for path in to.rglob("*") if not path.is_dir())
+def copy_and_list(application: Path, destination: Path) -> list[str]:
+    """Copy the application and return the relative paths of the copied files."""
+    copy_folder_source(WHOLE_DIRECTORY, application, destination)
+    return sorted(
+        str(path.relative_to(destination)) for path in destination.rglob("*") if not path.is_dir()
+    )
 
 
-def test_without_git_everything_but_what_tools_create_is_copied(
+def test_generated_and_private_files_are_excluded_without_git(
     application: Path, tmp_path: Path
 ) -> None:
-    assert copied(application, tmp_path / "to") == ["build.log", "lib/a.py", "main.py", "new.py"]
+    assert copy_and_list(application, tmp_path / "to") == [
+        "build.log",
+        "lib/a.py",
+        "main.py",
+        "new.py",
+    ]
     assert (tmp_path / "to/main.py").stat().st_mode & 0o777 == 0o755
 
 
-def test_in_a_work_tree_git_says_what_belongs_to_the_application(
-    application: Path, tmp_path: Path
-) -> None:
-    """Also files that are not committed yet, and not those that are deleted but still in the
-    index.
-    """
+def test_git_determines_the_files_in_a_work_tree(application: Path, tmp_path: Path) -> None:
+    """Untracked files are copied. Deleted files that are still in the index are not."""
     (application / ".gitignore").write_text("*.log\n.env\nnode_modules\n*.sqlite3\n")
-    for words in (["init", "-q"], ["add", "main.py", "lib"]):
-        subprocess.run(["git", "-C", str(application), *words], check=True)
+    for arguments in (["init", "-q"], ["add", "main.py", "lib"]):
+        subprocess.run(["git", "-C", str(application), *arguments], check=True)
     (application / "lib/a.py").unlink()
-    assert copied(application, tmp_path / "to") == [".gitignore", "main.py", "new.py"]
+    assert copy_and_list(application, tmp_path / "to") == [".gitignore", "main.py", "new.py"]
 
 
 SECRETS = {
@@ -82,8 +86,8 @@ SECRETS = {
 LINKS = {"link.txt", "absolute.txt", "sub/keys"}
 
 
-def with_secrets(top: Path) -> None:
-    """Untracked files of all kinds, beside some that look alike."""
+def add_secrets(root: Path) -> None:
+    """Create credentials, symlinks to them, local data and a harmless .env.example."""
     for name in (
         *SECRETS - LINKS,
         ".ssh/id_rsa",
@@ -91,58 +95,66 @@ def with_secrets(top: Path) -> None:
         "python-env/pyvenv.cfg",
         ".env.example",
     ):
-        (top / name).parent.mkdir(parents=True, exist_ok=True)
-        (top / name).write_text("never-publish")
-    (top / "link.txt").symlink_to(".env")
-    (top / "absolute.txt").symlink_to(top / ".env")
-    (top / "sub/keys").symlink_to("../.ssh")
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text("never-publish")
+    (root / "link.txt").symlink_to(".env")
+    (root / "absolute.txt").symlink_to(root / ".env")
+    (root / "sub/keys").symlink_to("../.ssh")
 
 
 @pytest.mark.parametrize("ignore", ["no git", "", ".env\nnode_modules\n"])
 def test_credentials_and_databases_are_left_out_by_name(
     application: Path, tmp_path: Path, ignore: str
 ) -> None:
-    """Without git, without a .gitignore and with a short one. Links to them too."""
-    with_secrets(application)
+    """These files and symlinks to them are excluded regardless of Git and .gitignore."""
+    add_secrets(application)
     if ignore != "no git":
         (application / ".gitignore").write_text(ignore)
         subprocess.run(["git", "-C", str(application), "init", "-q"], check=True)
-    assert {*copied(application, tmp_path / "to")} - {".gitignore"} == {
+    assert {*copy_and_list(application, tmp_path / "to")} - {".gitignore"} == {
         ".env.example",
         "build.log",
         "lib/a.py",
         "main.py",
         "new.py",
     }
-    chosen = select_files(WHOLE_DIRECTORY, application)
+    selection = select_files(WHOLE_DIRECTORY, application)
     expected = SECRETS | {".ssh", "db.sqlite3", "dev.db", "node_modules", "python-env"} - set(
         ignore.split()
     )
-    assert {name.removesuffix("/id_rsa") for name in chosen.excluded} - {".git"} == expected - set(
-        ignore.split()
-    )
-    note, warning = describe_selection(WHOLE_DIRECTORY, chosen)
+    assert {name.removesuffix("/id_rsa") for name in selection.excluded} - {
+        ".git"
+    } == expected - set(ignore.split())
+    note, warning = describe_selection(WHOLE_DIRECTORY, selection)
     assert "certs/server.key" in note
     assert 'include = ["' in note
     assert not warning
 
 
-def test_what_git_tracks_stays_and_is_named(application: Path, tmp_path: Path) -> None:
-    """Also in another work tree in this one. The plan silences the warning."""
-    with_secrets(application)
+def test_tracked_sensitive_files_are_copied_with_a_warning(
+    application: Path, tmp_path: Path
+) -> None:
+    """This also applies to nested repositories.
+
+    Listing a file in `include` silences the warning.
+    """
+    add_secrets(application)
     (application / "inner").mkdir()
     for name in ("server.pem", "ca.pem"):
         (application / "inner" / name).write_text("x")
-    for words in (["init", "-q"], ["add", "-f", ".npmrc", "dev.db", "node_modules", "link.txt"]):
-        subprocess.run(["git", "-C", str(application), *words], check=True)
-    for words in (["init", "-q"], ["add", "ca.pem"]):
-        subprocess.run(["git", "-C", str(application / "inner"), *words], check=True)
-    there = {*copied(application, tmp_path / "to")}
-    assert there >= {".npmrc", "dev.db", "node_modules/x/index.js", "inner/ca.pem"}
-    assert not there & {".env", "link.txt", "inner/server.pem"}
-    chosen = select_files(WHOLE_DIRECTORY, application)
-    assert chosen.tracked_databases == ("dev.db",)
-    assert "Git tracks them" in describe_selection(WHOLE_DIRECTORY, chosen)[1]
+    for arguments in (
+        ["init", "-q"],
+        ["add", "-f", ".npmrc", "dev.db", "node_modules", "link.txt"],
+    ):
+        subprocess.run(["git", "-C", str(application), *arguments], check=True)
+    for arguments in (["init", "-q"], ["add", "ca.pem"]):
+        subprocess.run(["git", "-C", str(application / "inner"), *arguments], check=True)
+    copied_paths = {*copy_and_list(application, tmp_path / "to")}
+    assert copied_paths >= {".npmrc", "dev.db", "node_modules/x/index.js", "inner/ca.pem"}
+    assert not copied_paths & {".env", "link.txt", "inner/server.pem"}
+    selection = select_files(WHOLE_DIRECTORY, application)
+    assert selection.tracked_databases == ("dev.db",)
+    assert "Git tracks them" in describe_selection(WHOLE_DIRECTORY, selection)[1]
     assert (
         select_files(
             FolderSource(path=".", include=("dev.db", "inner")), application
@@ -151,22 +163,22 @@ def test_what_git_tracks_stays_and_is_named(application: Path, tmp_path: Path) -
     )
 
 
-def test_a_plan_includes_files_that_would_be_left_out(application: Path, tmp_path: Path) -> None:
-    """Also those that git ignores, and folders. A link to such a file stays then."""
-    with_secrets(application)
+def test_include_overrides_exclusions(application: Path, tmp_path: Path) -> None:
+    """`include` accepts Git-ignored files and directories. Symlinks to included files are kept."""
+    add_secrets(application)
     (application / ".gitignore").write_text("*.log\n.env\n")
     subprocess.run(["git", "-C", str(application), "init", "-q"], check=True)
     copy_folder_source(
         FolderSource(path=".", include=(".env", "build.log", "certs")), application, tmp_path / "to"
     )
-    there = {str(path.relative_to(tmp_path / "to")) for path in (tmp_path / "to").rglob("*")}
-    assert there >= {".env", "build.log", "certs/server.key", "link.txt"}
-    assert ".npmrc" not in there
+    copied_paths = {str(path.relative_to(tmp_path / "to")) for path in (tmp_path / "to").rglob("*")}
+    assert copied_paths >= {".env", "build.log", "certs/server.key", "link.txt"}
+    assert ".npmrc" not in copied_paths
     with pytest.raises(NotFoundError, match="included path"):
         select_files(FolderSource(path=".", include=("typo.pem",)), application)
 
 
-def test_folders_are_left_out_for_what_lies_in_them_or_beside(application: Path) -> None:
+def test_generated_directories_are_recognized_by_marker_files(application: Path) -> None:
     """A module of the application may have the name `results` or `target`."""
     for name in (
         "results/views.py",
@@ -178,8 +190,8 @@ def test_folders_are_left_out_for_what_lies_in_them_or_beside(application: Path)
     ):
         (application / name).parent.mkdir(parents=True, exist_ok=True)
         (application / name).write_text("x")
-    left_out = select_files(WHOLE_DIRECTORY, application).excluded
-    assert left_out == {
+    excluded = select_files(WHOLE_DIRECTORY, application).excluded
+    assert excluded == {
         ".env": ExclusionReason.CREDENTIALS,
         "db.sqlite3": ExclusionReason.DATABASE,
         "node_modules": ExclusionReason.GENERATED,
@@ -188,58 +200,58 @@ def test_folders_are_left_out_for_what_lies_in_them_or_beside(application: Path)
     }
 
 
-def test_nothing_is_said_about_the_results_of_the_build_itself(application: Path) -> None:
-    """Every later build would name them. Those of another folder are named."""
+def test_own_results_directory_is_not_reported_as_excluded(application: Path) -> None:
+    """Otherwise every later build would report it. Other results directories are reported."""
     for name in ("results", "old"):
         (application / name).mkdir()
         (application / name / "last_build.env").write_text("x")
-    left_out = select_files(
+    excluded = select_files(
         WHOLE_DIRECTORY, application, without=[application / "results"]
     ).excluded
-    assert "old" in left_out
-    assert "results" not in left_out
+    assert "old" in excluded
+    assert "results" not in excluded
 
 
-def test_links_are_kept_inside_and_refused_when_they_lead_out(
+def test_symlinks_are_kept_unless_they_point_outside_the_application(
     application: Path, tmp_path: Path
 ) -> None:
     (application / "same.py").symlink_to("main.py")
-    copied(application, tmp_path / "to")
+    copy_and_list(application, tmp_path / "to")
     assert (tmp_path / "to/same.py").readlink() == Path("main.py")
     (tmp_path / "secret").write_text("key")
     (application / "key").symlink_to(tmp_path / "secret")
     with pytest.raises(PlanError, match="a symlink that points outside the application"):
-        copied(application, tmp_path / "again")
+        copy_and_list(application, tmp_path / "again")
     with pytest.raises(NotFoundError):
         copy_folder_source(FolderSource(path="web"), application, tmp_path / "again")
 
 
 def test_the_digest_changes_with_content_mode_and_name(application: Path) -> None:
-    seen = {compute_digest([WHOLE_DIRECTORY], application)}
+    digests = {compute_digest([WHOLE_DIRECTORY], application)}
     for change in (
         lambda: (application / "main.py").write_text("other"),
         lambda: (application / "main.py").chmod(0o644),
         lambda: (application / "new.py").rename(application / "newer.py"),
     ):
         change()
-        seen.add(compute_digest([WHOLE_DIRECTORY], application))
-    assert len(seen) == 4
+        digests.add(compute_digest([WHOLE_DIRECTORY], application))
+    assert len(digests) == 4
 
 
-def test_a_changed_lock_file_is_a_changed_plan(tmp_path: Path) -> None:
-    """Also when only the plan's folder was given."""
+def test_changed_lock_file_changes_the_cache_key(tmp_path: Path) -> None:
+    """This holds even if the build is given the plan directory instead of the application."""
     workshop = Workshop(tmp_path)
     workshop.plan(
         "[package]\nname = 'shop'\nversion = '1'\n[[source]]\nlock = 'requirements.txt'\n",
         name="shop/habitat",
     )
-    place = locate(tmp_path / "shop/habitat", "x86_64-linux")
-    plan, keys = read_plan(place.file.read_text(), thing="plan.toml"), set()
+    location = locate(tmp_path / "shop/habitat", "x86_64-linux")
+    plan, keys = read_plan(location.file.read_text(), thing="plan.toml"), set()
     for text in ("a==1", "a==2", "a==2"):
         (tmp_path / "shop/requirements.txt").write_text(text)
         keys.add(
             key_of(
-                place,
+                location,
                 plan,
                 ResolvedDependencies(build=(), run=(), build_closure=(), run_closure=()),
                 workshop.options,
@@ -249,8 +261,8 @@ def test_a_changed_lock_file_is_a_changed_plan(tmp_path: Path) -> None:
     assert len(keys) == 2
 
 
-def test_a_plan_in_habitat_packages_the_folder_around_it(tmp_path: Path) -> None:
-    """The same package from both folders, without the results of earlier builds."""
+def test_folder_source_is_relative_to_the_parent_of_the_habitat_directory(tmp_path: Path) -> None:
+    """The package is reused until a file in the source folder changes."""
     workshop = Workshop(tmp_path)
     text = """
         [package]

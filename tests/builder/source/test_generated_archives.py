@@ -1,4 +1,4 @@
-"""Generated archives with links, `strip` and `into` change nothing outside their destination."""
+"""Fuzz test: extracting random archives must never change files outside the destination."""
 
 import os
 import shutil

@@ -1,4 +1,4 @@
-"""Sources from git repositories: repositories of the test on this machine."""
+"""Tests for Git sources, using temporary local repositories."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from tests.support.builder.workshop import Workshop
 from tests.support.forward_proxy import forward_proxy
 
 AUTHOR = {
-    f"GIT_{role}_{what}": value
+    f"GIT_{role}_{field}": value
     for role in ("AUTHOR", "COMMITTER")
-    for what, value in (("NAME", "a"), ("EMAIL", "a@example.org"))
+    for field, value in (("NAME", "a"), ("EMAIL", "a@example.org"))
 }
 
 
 def git(folder: Path, *argv: str) -> str:
-    """Run git without the settings of whoever runs the tests."""
+    """Run Git without the user's or the system's configuration."""
     environ = {
         "PATH": os.environ["PATH"],
         "HOME": str(folder),
@@ -42,8 +42,8 @@ def git(folder: Path, *argv: str) -> str:
     ).stdout.strip()
 
 
-def repository(folder: Path, **files: str) -> str:
-    """A new commit with some files; its name."""
+def commit_files(folder: Path, **files: str) -> str:
+    """Commit the files, creating the repository if needed, and return the commit ID."""
     folder.mkdir(exist_ok=True)
     git(folder, "init", "--quiet")
     for name, text in files.items():
@@ -53,7 +53,7 @@ def repository(folder: Path, **files: str) -> str:
     return git(folder, "rev-parse", "HEAD")
 
 
-def around(tmp_path: Path, *, allow_private: bool = True) -> FetchContext:
+def make_context(tmp_path: Path, *, allow_private: bool = True) -> FetchContext:
     return FetchContext(
         plan_dir=tmp_path,
         cache=tmp_path / "cache",
@@ -62,7 +62,7 @@ def around(tmp_path: Path, *, allow_private: bool = True) -> FetchContext:
     )
 
 
-def pin(folder: Path, commit: str, *, submodules: bool = False) -> Source:
+def make_source(folder: Path, commit: str, *, submodules: bool = False) -> Source:
     return Source(
         pins=(
             Pin(
@@ -76,54 +76,62 @@ def pin(folder: Path, commit: str, *, submodules: bool = False) -> Source:
     )
 
 
-def test_a_commit_gives_its_files_as_they_are_stored(tmp_path: Path) -> None:
-    """Also an older one; attributes of the repository change nothing, and the second time it comes
-    from the cache.
-    """
+def test_commit_is_fetched_verbatim_and_cached(tmp_path: Path) -> None:
+    """The commit need not be the latest, and .gitattributes does not alter the files."""
     origin = tmp_path / "web"
-    commit = repository(
+    commit = commit_files(
         origin,
         _dot_gitattributes="* text eol=crlf export-subst\nx export-ignore\n",
         x="1\n$Format:%H$\n",
     )
-    repository(origin, x="2\n")
-    got = fetch_source(pin(origin, commit), around(tmp_path), [].append)
-    unpack(got.path, tmp_path / "src", name=got.filename, strip=1)
+    commit_files(origin, x="2\n")
+    fetched = fetch_source(make_source(origin, commit), make_context(tmp_path), [].append)
+    unpack(fetched.path, tmp_path / "src", name=fetched.filename, strip=1)
     assert (tmp_path / "src/x").read_bytes() == b"1\n$Format:%H$\n"
-    said: list[str] = []
+    messages: list[str] = []
     origin.rename(tmp_path / "gone")
-    assert fetch_source(pin(origin, commit), around(tmp_path), said.append).sha256 == got.sha256
-    assert said[0].endswith("cached")
+    assert (
+        fetch_source(make_source(origin, commit), make_context(tmp_path), messages.append).sha256
+        == fetched.sha256
+    )
+    assert messages[0].endswith("cached")
 
 
-def test_submodules_come_only_if_wanted(tmp_path: Path) -> None:
-    """From the commits that the repository names, with addresses relative to its own."""
-    repository(tmp_path / "library", code="1")
-    top = tmp_path / "web"
-    repository(top, main="1")
-    git(top, "submodule", "--quiet", "add", "../library", "lib/own")
-    commit = repository(top)
-    for wanted in (False, True):
-        got = fetch_source(pin(top, commit, submodules=wanted), around(tmp_path), [].append)
-        unpack(got.path, tmp_path / f"src-{wanted}", name=got.filename, strip=1)
-        assert (tmp_path / f"src-{wanted}/lib/own/code").is_file() == wanted
+def test_submodules_are_fetched_only_on_request(tmp_path: Path) -> None:
+    """Submodules use the recorded commits, and their URLs are relative to the parent's URL."""
+    commit_files(tmp_path / "library", code="1")
+    parent = tmp_path / "web"
+    commit_files(parent, main="1")
+    git(parent, "submodule", "--quiet", "add", "../library", "lib/own")
+    commit = commit_files(parent)
+    for with_submodules in (False, True):
+        fetched = fetch_source(
+            make_source(parent, commit, submodules=with_submodules),
+            make_context(tmp_path),
+            [].append,
+        )
+        unpack(fetched.path, tmp_path / f"src-{with_submodules}", name=fetched.filename, strip=1)
+        assert (tmp_path / f"src-{with_submodules}/lib/own/code").is_file() == with_submodules
 
 
-def test_other_addresses_and_commits_are_refused(tmp_path: Path) -> None:
-    """A repository of this machine needs permission; a commit must be there."""
-    commit = repository(tmp_path / "web", x="1")
+def test_local_repository_without_permission_and_unknown_commit_are_rejected(
+    tmp_path: Path,
+) -> None:
+    commit = commit_files(tmp_path / "web", x="1")
     with pytest.raises(DeniedError, match="is a local repository"):
         fetch_source(
-            pin(tmp_path / "web", commit), around(tmp_path, allow_private=False), [].append
+            make_source(tmp_path / "web", commit),
+            make_context(tmp_path, allow_private=False),
+            [].append,
         )
     with pytest.raises(NotFoundError, match="has no commit"):
-        fetch_source(pin(tmp_path / "web", "1" * 40), around(tmp_path), [].append)
+        fetch_source(make_source(tmp_path / "web", "1" * 40), make_context(tmp_path), [].append)
 
 
 @pytest.mark.slow
-def test_a_plan_sh_names_a_commit_in_the_address(tmp_path: Path) -> None:
-    """The commit is the checksum; one in the plan is compared too."""
-    workshop, commit = Workshop(tmp_path), repository(tmp_path / "web", x="1")
+def test_plan_sh_takes_the_commit_from_the_url_fragment(tmp_path: Path) -> None:
+    """The commit ID serves as the checksum, but `pkg_shasum` is verified too if it is set."""
+    workshop, commit = Workshop(tmp_path), commit_files(tmp_path / "web", x="1")
     address = f"git+{(tmp_path / 'web').as_uri()}"
     text = """
         pkg_name=shop
@@ -135,19 +143,18 @@ def test_a_plan_sh_names_a_commit_in_the_address(tmp_path: Path) -> None:
         """
     folder = workshop.plan(text.format(address=f"{address}#{commit}", sha256=""), file="plan.sh")
     assert (workshop.install(workshop.build(folder, allow_private=True)).path / "x").is_file()
-    for other, sha256, fault in (
+    for source_url, sha256, message in (
         (f"{address}#{commit}", "a" * 64, "checksum mismatch"),
         ("git+https://example.org/web", "", "is not of the form"),
         (f"git+ext://example.org/web#{commit}", "", "is not of the form"),
     ):
-        folder = workshop.plan(text.format(address=other, sha256=sha256), file="plan.sh")
-        with pytest.raises(SteadError, match=fault):
+        folder = workshop.plan(text.format(address=source_url, sha256=sha256), file="plan.sh")
+        with pytest.raises(SteadError, match=message):
             workshop.build(folder, allow_private=True, release="20260102030406")
 
 
-def test_a_plan_names_a_commit(tmp_path: Path) -> None:
-    """Without one, the plan is wrong."""
-    workshop, commit = Workshop(tmp_path), repository(tmp_path / "web", x="1")
+def test_plan_toml_requires_a_full_commit_id_and_a_supported_url(tmp_path: Path) -> None:
+    workshop, commit = Workshop(tmp_path), commit_files(tmp_path / "web", x="1")
     text = """
         [package]
         name = "shop"
@@ -163,7 +170,7 @@ def test_a_plan_names_a_commit(tmp_path: Path) -> None:
         text.format(url=(tmp_path / "web").as_uri(), commit=f'commit = "{commit}"')
     )
     assert (workshop.install(workshop.build(folder, allow_private=True)).path / "x").is_file()
-    for url, given, fault in (
+    for url, commit_line, message in (
         ("https://example.org/web", "", "commit is missing"),
         (
             "https://example.org/web",
@@ -172,14 +179,12 @@ def test_a_plan_names_a_commit(tmp_path: Path) -> None:
         ),
         ("ext::sh -c id", f'commit = "{commit}"', "is not an https URL"),
     ):
-        with pytest.raises(PlanError, match=fault):
-            workshop.build(workshop.plan(text.format(url=url, commit=given), name="wrong"))
+        with pytest.raises(PlanError, match=message):
+            workshop.build(workshop.plan(text.format(url=url, commit=commit_line), name="wrong"))
 
 
 def test_a_repository_is_fetched_through_the_proxy(tmp_path: Path) -> None:
-    """Also one whose name only the proxy can resolve; its password is no word of a command that
-    other users see.
-    """
+    """Only the proxy needs to resolve the host name, and its password must not be exposed."""
     with forward_proxy() as proxy:
         proxy.status = 407
         environ = {
@@ -187,8 +192,8 @@ def test_a_repository_is_fetched_through_the_proxy(tmp_path: Path) -> None:
             "HTTPS_PROXY": proxy.url.replace("//", "//ann:secret@"),
             "NO_PROXY": "other.invalid",
         }
-        place = FetchContext(plan_dir=tmp_path, cache=tmp_path / "cache", environ=environ)
-        wanted = Pin(
+        context = FetchContext(plan_dir=tmp_path, cache=tmp_path / "cache", environ=environ)
+        pin = Pin(
             scheme=Scheme.GIT,
             locator="https://git.invalid/web.git",
             sha256=None,
@@ -196,7 +201,7 @@ def test_a_repository_is_fetched_through_the_proxy(tmp_path: Path) -> None:
             submodules=False,
         )
         with pytest.raises(UnavailableError, match="could not be fetched") as caught:
-            fetch_source(Source(pins=(wanted,)), place, [].append)
+            fetch_source(Source(pins=(pin,)), context, [].append)
     assert set(proxy.asked) == {"CONNECT git.invalid:443"}
     assert "Basic YW5uOnNlY3JldA==" in proxy.logins
     assert "secret" not in str(caught.value)

@@ -1,4 +1,4 @@
-"""Addresses that a plan may not make us connect to."""
+"""Tests for the SSRF guard, which stops plans from downloading from non-public addresses."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ from builder.source.guard import find_denial_reason
     ],
 )
 def test_private_and_special_addresses_are_refused(address: str) -> None:
-    """Also when IPv6 only wraps them."""
+    """This includes private IPv4 addresses that are embedded in IPv6 addresses."""
     assert find_denial_reason(address) is not None
 
 
@@ -68,18 +68,15 @@ def test_private_and_special_addresses_are_refused(address: str) -> None:
         "2002:808:808::1",
     ],
 )
-def test_public_addresses_are_taken(address: str) -> None:
-    """Globally routable unicast, also as a host behind NAT64 sees an IPv4 address; whatever Python
-    says of the wrap.
-    """
+def test_public_addresses_are_allowed(address: str) -> None:
+    """A public IPv4 address is also allowed when it is embedded in IPv6, as with NAT64."""
     assert find_denial_reason(address) is None
 
 
 @given(st.ip_addresses(v=4))
-def test_no_address_is_taken_that_the_standard_library_calls_private(
+def test_guard_is_at_least_as_strict_as_the_ipaddress_module(
     address: ipaddress.IPv4Address,
 ) -> None:
-    """Plain and mapped alike; the guard may be stricter, never laxer."""
     for spelling in (str(address), f"::ffff:{address}"):
         if (
             address.is_private

@@ -1,4 +1,4 @@
-"""What people read when a package needs another Python."""
+"""Tests for the error that is reported when a package requires a different Python version."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from builder.source.lock_files.requires_python import check_python_conflict
 from builder.source.scheme import FetchContext
 from steadlib.errors import PlanError, UnavailableError
 
-PIP = """\
+PIP_OUTPUT = """\
 ERROR: Ignored the following versions that require a different python version: 6.0 Requires-Python >=3.12; 6.1 Requires-Python >=3.13
 ERROR: Could not find a version that satisfies the requirement {wanted} (from versions: 4.2, 5.2)
 ERROR: No matching distribution found for {wanted}
 """  # noqa: E501
-UV = (
+UV_OUTPUT = (
     "  Because the requested Python version (>=3.11) does not satisfy Python>=3.12 and django==6.0 "
     "depends on Python>=3.12, we can"
 )
@@ -30,29 +30,30 @@ UV = (
     ("output", "message"),
     [
         (
-            PIP.format(wanted="Django==6.0"),
+            PIP_OUTPUT.format(wanted="Django==6.0"),
             "Django 6.0: requires Python >=3.12, but the build uses 3.11.2",
         ),
         (
-            PIP.format(wanted="Django>=6"),
+            PIP_OUTPUT.format(wanted="Django>=6"),
             "Django 6.1: requires Python >=3.13, but the build uses 3.11.2",
         ),
-        (UV, "django 6.0: requires Python >=3.12, but the build uses 3.11.2"),
+        (UV_OUTPUT, "django 6.0: requires Python >=3.12, but the build uses 3.11.2"),
     ],
 )
-def test_the_needed_python_is_named(output: str, message: str) -> None:
-    """Not all versions that there are."""
+def test_error_reports_the_python_required_by_the_requested_release(
+    output: str, message: str
+) -> None:
     with pytest.raises(PlanError) as error:
         check_python_conflict(output, local_version="3.11.2")
     assert str(error.value) == message
 
 
-def test_other_failures_stay_what_they_are() -> None:
-    """Also if only other versions need another Python."""
+def test_unrelated_failures_are_not_reported_as_python_conflicts() -> None:
+    """This holds even if other releases of the package require a different Python."""
     check_python_conflict(
         "ERROR: No matching distribution found for djangoo", local_version="3.11.2"
     )
-    check_python_conflict(PIP.format(wanted="Django==5.1"), local_version="3.11.2")
+    check_python_conflict(PIP_OUTPUT.format(wanted="Django==5.1"), local_version="3.11.2")
 
 
 @pytest.fixture
@@ -73,7 +74,7 @@ def pip_without_multidict(monkeypatch, lock):
 
     def run_tool(argv, **_options):
         wanted = lock.lock_file.read_text() if "--requirement" in argv else argv[-1]
-        output = PIP.format(wanted="multidict==6.0")
+        output = PIP_OUTPUT.format(wanted="multidict==6.0")
         return int("multidict" in wanted), output if "django" in wanted else output.partition("\n")[
             2
         ]

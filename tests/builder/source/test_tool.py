@@ -1,4 +1,4 @@
-"""Package managers of others."""
+"""Tests for running external package managers and extracting errors from their output."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ Could not reach host index.example. Check your network connection
 
 
 @pytest.mark.parametrize(
-    ("output", "shown"),
+    ("output", "expected"),
     [
         (
             CARGO,
@@ -81,12 +81,12 @@ Could not reach host index.example. Check your network connection
         ("\n", "no output"),
     ],
 )
-def test_a_message_has_the_first_error_and_no_stack_trace(output: str, shown: str) -> None:
-    assert extract_error(output) == shown
+def test_a_message_has_the_first_error_and_no_stack_trace(output: str, expected: str) -> None:
+    assert extract_error(output) == expected
 
 
-def test_a_client_leaves_nothing_in_the_directory_where_it_runs(tmp_path: Path) -> None:
-    """It may be the application's, which has files of any name."""
+def test_run_tool_does_not_modify_the_working_directory(tmp_path: Path) -> None:
+    """The directory may belong to the application, so any log file name could collide."""
     (tmp_path / "tool.log").write_text("notes of the user")
     assert run_tool(["ls"], cwd=tmp_path, environ={"PATH": "/usr/bin:/bin"}, install="") == (
         0,
@@ -98,8 +98,8 @@ def test_a_client_leaves_nothing_in_the_directory_where_it_runs(tmp_path: Path) 
 
 
 @pytest.mark.slow
-def test_a_package_manager_ends_with_the_command_that_started_it(tmp_path: Path) -> None:
-    """`kill` ends both, also where nothing is built, as in `stead plan init`."""
+def test_package_manager_is_terminated_with_its_parent(tmp_path: Path) -> None:
+    """SIGTERM must stop both processes even outside a build, as in `stead plan init`."""
     program = (
         "import os, sys\n"
         "from pathlib import Path\n"
@@ -107,9 +107,9 @@ def test_a_package_manager_ends_with_the_command_that_started_it(tmp_path: Path)
         "run_tool(['sh', '-c', 'echo $$ >pid; kill $PPID; exec sleep 300'], cwd=Path(sys.argv[1]), "
         "environ=os.environ, install='')\n"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", program, tmp_path], capture_output=True, timeout=60, check=False
     )
-    assert b"KeyboardInterrupt" in done.stderr
+    assert b"KeyboardInterrupt" in result.stderr
     with pytest.raises(ProcessLookupError):
         os.kill(int((tmp_path / "pid").read_text()), 0)

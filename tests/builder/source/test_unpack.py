@@ -1,4 +1,4 @@
-"""Source archives of strangers: what is unpacked, what is refused."""
+"""Tests for safely extracting untrusted tar and zip archives."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.support.builder.tar_files import member, tar
 def test_tar_archives_are_unpacked_without_their_top_directory(
     tmp_path: Path, name: str, mode: str
 ) -> None:
-    """Of each compression; the executable bit stays, other bits go."""
+    """The executable bit is preserved, while the setuid and setgid bits are dropped."""
     path = tar(
         tmp_path / name,
         [
@@ -57,7 +57,7 @@ def test_zip_archives_are_unpacked(tmp_path: Path) -> None:
 
 
 def test_strip_drops_leading_components(tmp_path: Path) -> None:
-    """Members with fewer components are passed over."""
+    """Members with too few path components are skipped."""
     path = tar(
         tmp_path / "a.tgz",
         [(member("a/b/c.txt"), b"c"), (member("a/d.txt"), b"d"), (member("top.txt"), b"t")],
@@ -67,7 +67,7 @@ def test_strip_drops_leading_components(tmp_path: Path) -> None:
 
 
 def test_sources_share_a_directory_but_not_a_file(tmp_path: Path) -> None:
-    """Directories merge; the second file of one name is an error, not a silent winner."""
+    """Directories are merged, but a duplicate file is an error and is not overwritten."""
     unpack(
         tar(tmp_path / "a.tgz", [(member("p/a.py"), b"a")]), tmp_path / "lib", name="a.tgz", strip=0
     )
@@ -120,8 +120,8 @@ HOSTILE: dict[str, list[tuple[tarfile.TarInfo, bytes]]] = {
 
 
 @pytest.mark.parametrize("attack", HOSTILE)
-def test_a_hostile_archive_is_refused_and_nothing_stays(tmp_path: Path, attack: str) -> None:
-    """The canary beside the directory keeps its bytes, and no temporary directory is left."""
+def test_malicious_archive_is_rejected_without_leaving_files(tmp_path: Path, attack: str) -> None:
+    """The canary file outside the destination is unchanged, and no temporary directory remains."""
     canary = tmp_path / "canary"
     canary.write_text("alive")
     path = tar(tmp_path / "a.tgz", HOSTILE[attack])
@@ -133,7 +133,7 @@ def test_a_hostile_archive_is_refused_and_nothing_stays(tmp_path: Path, attack: 
 
 
 def test_nothing_is_written_through_a_link(tmp_path: Path) -> None:
-    """A link that comes first and a file below its name: the archive is refused."""
+    """An archive is rejected if a member's path passes through an earlier symlink."""
     path = tar(
         tmp_path / "a.tgz",
         [
@@ -146,8 +146,10 @@ def test_nothing_is_written_through_a_link(tmp_path: Path) -> None:
         unpack(path, tmp_path / "src", name="a.tgz", strip=0)
 
 
-def test_caps_hold_while_unpacking(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A bomb is stopped by its real bytes and members, not by what it declares."""
+def test_size_and_member_limits_are_enforced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The limits apply to the extracted data, not to the sizes that the archive declares."""
     monkeypatch.setattr("builder.source.unpack.UNPACK_MAX", 1_000_000)
     monkeypatch.setattr("builder.source.unpack.UNPACK_MEMBERS_MAX", 20)
     bomb = tar(tmp_path / "a.tgz", [(member("zeros"), bytes(3_000_000))])
@@ -159,8 +161,8 @@ def test_caps_hold_while_unpacking(tmp_path: Path, monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.parametrize("link", ["../x", "../../x", "a/../../x"])
-def test_zip_links_follow_the_same_rules(tmp_path: Path, link: str) -> None:
-    """A link in a zip is a member with a mode."""
+def test_zip_symlink_outside_the_destination_is_rejected(tmp_path: Path, link: str) -> None:
+    """A zip archive marks a symlink in the member's mode bits."""
     path = tmp_path / "a.zip"
     with zipfile.ZipFile(path, "w") as archive:
         info = zipfile.ZipInfo("d/link")
@@ -171,7 +173,7 @@ def test_zip_links_follow_the_same_rules(tmp_path: Path, link: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "make",
+    "corrupt",
     [
         lambda data: data[: len(data) // 2],
         lambda data: data[:40] + b"\xff" * 40 + data[80:],
@@ -179,11 +181,11 @@ def test_zip_links_follow_the_same_rules(tmp_path: Path, link: str) -> None:
     ],
 )
 def test_a_damaged_archive_is_a_format_error(
-    tmp_path: Path, make: Callable[[bytes], bytes]
+    tmp_path: Path, corrupt: Callable[[bytes], bytes]
 ) -> None:
-    """Cut, overwritten, or none at all."""
+    """The file is truncated, partly overwritten, or not an archive at all."""
     path = tar(tmp_path / "a.tar.xz", [(member("a/x"), os.urandom(5000))], "w:xz")
-    path.write_bytes(make(path.read_bytes()))
+    path.write_bytes(corrupt(path.read_bytes()))
     with pytest.raises(FormatError):
         unpack(path, tmp_path / "src", name="a.tar.xz")
 
@@ -200,13 +202,14 @@ def test_a_damaged_archive_is_a_format_error(
 def test_no_archive_escapes(
     tmp_path_factory: pytest.TempPathFactory, names: list[str], kinds: list[bytes], links: list[str]
 ) -> None:
-    """Whatever the members: everything, links resolved, stays below the directory, or it is
-    refused.
-    """
+    """Either the archive is rejected, or every extracted path resolves inside the destination."""
     base = tmp_path_factory.mktemp("unpack")
     path = tar(
         base / "a.tar",
-        [(member(name, kind=kinds[at], link=links[at]), b"") for at, name in enumerate(names)],
+        [
+            (member(name, kind=kinds[index], link=links[index]), b"")
+            for index, name in enumerate(names)
+        ],
         "w",
     )
     into = base / "inner" / "src"
@@ -222,9 +225,10 @@ def test_no_archive_escapes(
             )
 
 
-def test_files_keep_the_time_that_the_archive_says(tmp_path: Path) -> None:
-    """Or make would remake what a release brought ready-made, with tools that are not there; times
-    that no disk can hold are the first.
+def test_modification_times_are_preserved(tmp_path: Path) -> None:
+    """Otherwise make would regenerate shipped files with tools that may be missing.
+
+    Out-of-range times become 0.
     """
     members = []
     for name, mtime in (("configure.ac", 1_000), ("configure", 2_000), ("old", -5), ("far", 2**40)):
@@ -243,8 +247,8 @@ def test_files_keep_the_time_that_the_archive_says(tmp_path: Path) -> None:
     assert (tmp_path / "zip/b").stat().st_mtime == 0
 
 
-def test_damage_that_a_compressor_reports_in_its_own_way_is_a_format_error(tmp_path: Path) -> None:
-    """bzip2 raises an error of the system without a number."""
+def test_corrupt_bzip2_data_is_a_format_error(tmp_path: Path) -> None:
+    """The bz2 module raises an OSError without an errno."""
     with zipfile.ZipFile(tmp_path / "a.zip", "w", zipfile.ZIP_BZIP2) as archive:
         archive.writestr("a", os.urandom(4096))
     data = bytearray((tmp_path / "a.zip").read_bytes())
@@ -259,16 +263,14 @@ def test_damage_that_a_compressor_reports_in_its_own_way_is_a_format_error(tmp_p
     "kind", [tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.GNUTYPE_LONGNAME, tarfile.GNUTYPE_LONGLINK]
 )
 def test_a_header_that_would_fill_the_memory_is_refused(tmp_path: Path, kind: bytes) -> None:
-    """tarfile reads such headers whole, and two hundred megabytes of zeros are two hundred
-    kilobytes of gzip.
-    """
+    """tarfile loads extended headers into memory, and 200 MB of zeros compress to 200 KB."""
     import gzip
     import tracemalloc
 
-    head = member("p", kind=kind)
-    head.size = 64 * 2**20
+    header = member("p", kind=kind)
+    header.size = 64 * 2**20
     with gzip.open(tmp_path / "a.tgz", "wb", compresslevel=1) as out:
-        out.write(member("before").tobuf() + head.tobuf(tarfile.USTAR_FORMAT))
+        out.write(member("before").tobuf() + header.tobuf(tarfile.USTAR_FORMAT))
         for _ in range(64):
             out.write(bytes(2**20))
     tracemalloc.start()
@@ -285,7 +287,9 @@ def test_a_link_is_not_created_through_another_link(tmp_path: Path) -> None:
     canary = tmp_path / "canary"
     canary.write_text("alive")
     links = {"a/b": "..", "a/b/c": "..", "a/b/c/canary": "x"}
-    members = [(member(name, kind=tarfile.SYMTYPE, link=to), b"") for name, to in links.items()]
+    members = [
+        (member(name, kind=tarfile.SYMTYPE, link=target), b"") for name, target in links.items()
+    ]
     with pytest.raises(FormatError, match="a/b/c"):
         unpack(tar(tmp_path / "a.tgz", members), tmp_path / "src", name="a.tgz")
     assert canary.read_text() == "alive"

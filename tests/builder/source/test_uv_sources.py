@@ -1,4 +1,6 @@
-"""Packages that pip would take from an index, and uv from somewhere else."""
+"""Tests for `[tool.uv.sources]`, which pip ignores. pip would install an unrelated package of
+the same name from the index.
+"""
 
 from __future__ import annotations
 
@@ -24,10 +26,10 @@ PROJECT = (
         "shop.common.workspace = true",
     ],
 )
-def test_a_package_that_only_uv_finds_is_never_taken_from_an_index(
+def test_path_git_or_workspace_dependency_is_never_fetched_from_an_index(
     source: str, tmp_path: Path
 ) -> None:
-    """Neither by the steps of a new plan nor when its packages are pinned."""
+    """Both plan generation and locking reject such a project."""
     file = tmp_path / "pyproject.toml"
     file.write_text(PROJECT + source.replace("shop.common.", '"shop.common".'))
     (tmp_path / "app.py").write_text("from flask import Flask\n\napp = Flask(__name__)\n")
@@ -40,7 +42,7 @@ def test_a_package_that_only_uv_finds_is_never_taken_from_an_index(
 
 
 @pytest.mark.parametrize("source", ['flask = { index = "ours" }', 'other = { path = "../other" }'])
-def test_other_sources_of_uv_change_nothing_for_pip(source: str, tmp_path: Path) -> None:
+def test_index_sources_and_unused_sources_are_ignored(source: str, tmp_path: Path) -> None:
     file = tmp_path / "pyproject.toml"
     file.write_text(PROJECT + source)
     assert python.read_dependencies(file) == ["flask", "Shop_Common[web]>=1"]

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A helper that builds container image file systems in memory."""
 
 from __future__ import annotations
 
@@ -10,5 +10,6 @@ from tests.support.packages.oci_archive import (
 )
 
 
-def merge(*layers) -> FlatImage:
+def merge_layers(*layers) -> FlatImage:
+    """Flatten the layers, each a list of tar members, from the lowest to the highest."""
     return FlatImage(io.BytesIO(make_layer(*members)) for members in layers)

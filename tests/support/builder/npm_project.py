@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""A sample npm project and a plan that builds it without network access."""
 
 from __future__ import annotations
 
@@ -24,24 +24,34 @@ PLAN = """
     """
 
 
-def lock_file(folder: Path, packages: dict[str, dict[str, object]], **own: object) -> Path:
-    """A lock file and its package.json."""
-    top = {"name": "shop", "version": "1.0.0", **own}
-    (folder / "package.json").write_text(json.dumps(top))
+def write_lock_file(
+    folder: Path, packages: dict[str, dict[str, object]], **manifest_fields: object
+) -> Path:
+    """Write package.json and package-lock.json, and return the path of the lock file."""
+    manifest = {"name": "shop", "version": "1.0.0", **manifest_fields}
+    (folder / "package.json").write_text(json.dumps(manifest))
     file = folder / "package-lock.json"
     file.write_text(
         json.dumps(
-            {**top, "lockfileVersion": 3, "requires": True, "packages": {"": top, **packages}}
+            {
+                **manifest,
+                "lockfileVersion": 3,
+                "requires": True,
+                "packages": {"": manifest, **packages},
+            }
         )
     )
     return file
 
 
-def with_ms(folder: Path, integrity: str = SHA512, *, address: bool = True) -> None:
+def write_ms_project(
+    folder: Path, integrity: str = SHA512, *, has_resolved_url: bool = True
+) -> None:
+    """Write a project whose only dependency is the npm package `ms`."""
     ms = {"version": "2.1.3", "integrity": integrity}
-    if address:  # npm leaves it out with omit-lockfile-registry-resolved
+    if has_resolved_url:  # npm omits the URL if omit-lockfile-registry-resolved is set.
         registry = subprocess.run(
             ["npm", "config", "get", "registry"], capture_output=True, text=True, check=True
         ).stdout.strip()
         ms["resolved"] = f"{registry.rstrip('/')}/ms/-/ms-2.1.3.tgz"
-    lock_file(folder, {"node_modules/ms": ms}, dependencies={"ms": "2.1.3"})
+    write_lock_file(folder, {"node_modules/ms": ms}, dependencies={"ms": "2.1.3"})

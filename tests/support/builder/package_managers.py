@@ -1,6 +1,4 @@
-"""Package managers for tests: a context for functions that only read files, and clients that npm
-can install.
-"""
+"""Sample data and helpers for tests that fetch dependencies with real package managers."""
 
 from __future__ import annotations
 
@@ -20,7 +18,7 @@ import pytest
 
 from builder.source.scheme import FetchContext
 
-AROUND = FetchContext(plan_dir=Path("/plan"), cache=Path("/cache"), environ={})
+FETCH_CONTEXT = FetchContext(plan_dir=Path("/plan"), cache=Path("/cache"), environ={})
 needs_npm = pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed")
 PACKAGE_JSON = json.dumps({"name": "shop", "version": "1.0.0", "dependencies": {"ms": "2.1.3"}})
 SHA512 = (
@@ -43,25 +41,27 @@ PLAN = """
     """
 
 
-def with_client(package: str, base: Path) -> dict[str, str]:
-    """The environment with a package manager that npm installs below a directory."""
-    # they choose the program for this machine
+def install_package_manager(package: str, base: Path) -> dict[str, str]:
+    """Install a package manager under `base` and return an environment with it on PATH."""
+    # These two need their install scripts, which select the binary for this platform.
     scripts = [] if package in {"pnpm@12", "bun"} else ["--ignore-scripts"]
     argv = ["npm", "install", "--prefix", str(base), *scripts, "--no-audit", "--no-fund", package]
     subprocess.run(argv, capture_output=True, check=True)
     return dict(os.environ) | {"PATH": f"{base}/node_modules/.bin:{os.environ['PATH']}"}
 
 
-class Quiet(SimpleHTTPRequestHandler):
-    # the name in the standard library
+class QuietHandler(SimpleHTTPRequestHandler):
+    # The base class defines the parameter name.
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002
         """Print nothing."""
 
 
 @contextmanager
 def package_server(directory: Path) -> Iterator[str]:
-    """Serve a directory on loopback; yields its address."""
-    with ThreadingHTTPServer(("127.0.0.1", 0), partial(Quiet, directory=str(directory))) as server:
+    """Serve a directory on loopback and yield its URL."""
+    with ThreadingHTTPServer(
+        ("127.0.0.1", 0), partial(QuietHandler, directory=str(directory))
+    ) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         try:

@@ -9,8 +9,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
 @contextmanager
-def pages(handler: type[BaseHTTPRequestHandler]) -> Iterator[int]:
-    """Answer requests; yields the port."""
+def serve_pages(handler: type[BaseHTTPRequestHandler]) -> Iterator[int]:
+    """Serve HTTP requests with `handler` in a background thread and yield the port."""
     with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()

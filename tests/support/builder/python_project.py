@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Sample plans for Python projects, and a local directory that serves as a package index."""
 
 from __future__ import annotations
 
@@ -35,25 +35,25 @@ STEP = """
 def wheel(
     index: Path, name: str, version: str = "1.0", code: str = "", *, script: bool = False
 ) -> str:
-    """A pure package in the index, as a requirement with its hash."""
+    """Add a pure-Python wheel to the index and return its requirement line, with the hash."""
     index.mkdir(exist_ok=True)
-    file, about = index / f"{name}-{version}-py3-none-any.whl", f"{name}-{version}.dist-info"
+    file, dist_info = index / f"{name}-{version}-py3-none-any.whl", f"{name}-{version}.dist-info"
     with zipfile.ZipFile(file, "w") as archive:
         archive.writestr(f"{name}.py", code)
         archive.writestr(
-            f"{about}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
+            f"{dist_info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
         )
         archive.writestr(
-            f"{about}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+            f"{dist_info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
         )
-        archive.writestr(f"{about}/RECORD", "")
+        archive.writestr(f"{dist_info}/RECORD", "")
         if script:
             archive.writestr(
-                f"{about}/entry_points.txt", f"[console_scripts]\n{name} = {name}:main\n"
+                f"{dist_info}/entry_points.txt", f"[console_scripts]\n{name} = {name}:main\n"
             )
     return f"{name}=={version} --hash=sha256:{hashlib.sha256(file.read_bytes()).hexdigest()}"
 
 
 def pip(index: Path) -> dict[str, str]:
-    """An environment with this index only."""
+    """Return an environment in which pip uses only the given index directory."""
     return HOST | {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(index)}

@@ -1,4 +1,4 @@
-"""A workshop whose plans are in a Git repository."""
+"""A `Workshop` (a temporary build environment) whose plans are in a Git repository."""
 
 import os
 import subprocess

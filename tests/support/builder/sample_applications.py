@@ -11,15 +11,17 @@ FASTAPI = "from fastapi import FastAPI\napp = FastAPI()\n"
 EXPRESS = "const app = require('express')();\napp.listen(process.env.PORT || 3000);\n"
 
 
-def application(files: dict[str, str]) -> Application:
+def make_application(files: dict[str, str]) -> Application:
+    """Create an in-memory application from a mapping of file names to contents."""
     names = tuple(sorted(files, key=lambda name: (name.count("/"), name)))
     return Application(name="shop", files=names, texts={name: files[name] for name in names})
 
 
-def plan_of(files: dict[str, str], seen: TrialResult | None = None) -> GeneratedPlan:
-    one = application(files)
-    found = detect(one)
-    assert found is not None
-    written = render_plan(one, found, name="shop", origin=None, trial=seen)
-    read_plan(written.files["plan.toml"], thing="plan.toml")
-    return written
+def generate_plan_for(files: dict[str, str], trial: TrialResult | None = None) -> GeneratedPlan:
+    """Generate and validate a plan for the files, optionally using the result of a trial run."""
+    app = make_application(files)
+    detection = detect(app)
+    assert detection is not None
+    generated = render_plan(app, detection, name="shop", origin=None, trial=trial)
+    read_plan(generated.files["plan.toml"], thing="plan.toml")
+    return generated

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Sample projects: an Express application with a Compose file, a Python server and a C program."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ HTTPServer(("127.0.0.1", number("SHOP_PORT")), Page).serve_forever()
 
 
 def c_project(base: Path) -> tuple[Path, str]:
-    """A source archive of a C program with a Makefile, and its sha256."""
+    """Write the source archive of a C program and return its path and SHA-256 hash."""
     tree = base / "hello-1.0"
     tree.mkdir(parents=True)
     (tree / "hello.c").write_text(

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""Helpers that write tar archives with arbitrary members, including unsafe ones."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ def member(
 
 
 def tar(path: Path, members: list[tuple[tarfile.TarInfo, bytes]], mode: str = "w:gz") -> Path:
+    """Write an archive from (header, content) pairs and return its path."""
     with tarfile.open(path, mode) as archive:  # type: ignore[call-overload]
         for info, data in members:
             info.size = len(data)

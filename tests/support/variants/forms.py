@@ -1,4 +1,7 @@
-"""The forms in which a text is saved, and the names that its file gets."""
+"""Generate the variants of a text file that different editors and operating systems produce.
+
+A form is one such variant, for example UTF-16 or Windows line endings.
+"""
 
 from __future__ import annotations
 
@@ -6,20 +9,22 @@ import re
 from collections.abc import Iterator
 from enum import StrEnum
 
-OUTSIDE = re.compile(r"""("[^"\n]*"|'[^'\n]*')|([ ])""")  # a blank, but not one of a quoted value
+# Group 1 matches a quoted value, and group 2 matches a space outside quotes.
+UNQUOTED_SPACE = re.compile(r"""("[^"\n]*"|'[^'\n]*')|([ ])""")
 
 
 class Writer(StrEnum):
-    """What has written a file decides what happens to it."""
+    """The author of a file, which determines the variants that are realistic for it."""
 
     PERSON = "person"
-    PROGRAMMER = "programmer"  # in a language whose own tool explains wrong quotation marks
-    TOOL = "tool"  # nobody edits it; git and editors still save it in another form
+    PROGRAMMER = "programmer"  # The language's own tools report wrong quotation marks.
+    TOOL = "tool"  # The file is generated, but Git or an editor may still convert it.
 
 
-def forms(text: str, writer: Writer = Writer.PERSON) -> Iterator[tuple[str, bytes]]:
-    """Each form with its bytes. The text needs a character beyond ASCII, else it is the same in
-    many encodings.
+def generate_forms(text: str, writer: Writer = Writer.PERSON) -> Iterator[tuple[str, bytes]]:
+    """Yield the name and the bytes of each variant of the text.
+
+    The text must contain a non-ASCII character, or several encodings would be identical.
     """
     assert re.search(r"[\u0080-\u00ff]", text), "write an umlaut into a comment"
     yield "byte order mark", text.encode("utf-8-sig")
@@ -41,16 +46,16 @@ def forms(text: str, writer: Writer = Writer.PERSON) -> Iterator[tuple[str, byte
             r'"([^"\n]*)"', "\u201c\\1\u201d", re.sub(r"'([^'\n]*)'", "\u2018\\1\u2019", text)
         ).encode(),
     )
-    yield "no-break spaces", OUTSIDE.sub(lambda found: found[1] or "\u00a0", text).encode()
+    yield "no-break spaces", UNQUOTED_SPACE.sub(lambda match: match[1] or "\u00a0", text).encode()
 
 
-def names(name: str) -> Iterator[str]:
-    """The names that a file gets where letter case does not matter, and where Windows hides the end
-    of a name.
-    """
-    folder, slash, own = name.rpartition("/")
+def generate_wrong_names(name: str) -> Iterator[str]:
+    """Yield likely misspellings of a file name: a different case, or a hidden `.txt` suffix."""
+    folder, slash, basename = name.rpartition("/")
     yield from (
-        f"{folder}{slash}{each}"
-        for each in dict.fromkeys((own.capitalize(), own.upper(), own.lower(), f"{own}.txt"))
-        if each != own
+        f"{folder}{slash}{variant}"
+        for variant in dict.fromkeys(
+            (basename.capitalize(), basename.upper(), basename.lower(), f"{basename}.txt")
+        )
+        if variant != basename
     )

@@ -1,4 +1,4 @@
-"""DESCRIBE ME."""
+"""The file variants that Stead may reject, each with a word that the error must contain."""
 
 from __future__ import annotations
 

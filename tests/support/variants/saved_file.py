@@ -1,4 +1,4 @@
-"""One kind of file, and what Stead makes of it."""
+"""A test case that pairs a sample file with the function that parses it."""
 
 from __future__ import annotations
 
@@ -10,34 +10,34 @@ from typing import Any
 from steadlib.errors import SteadError
 from tests.support.variants.forms import Writer
 
-Answer = tuple[Any, Sequence[str]]  # what is made of the file, and what is said about it
+ParseResult = tuple[Any, Sequence[str]]  # The parsed value and any warnings.
 
 
 @dataclass(frozen=True, kw_only=True)
 class SavedFile:
-    """`read` gets the folder with the file and those `beside` it; a refusal is a SteadError.
+    """A sample input file and its parser.
 
-    `empty`: whether an empty file is a valid one. `named`: whether tools find it by exactly this
-    name.
+    `read` receives the directory that contains this file and `other_files`, and raises SteadError
+    to reject the file. `has_fixed_name` is true if Stead looks the file up by its exact name.
     """
 
     name: str
     text: str
-    read: Callable[[Path], Answer]
-    beside: Mapping[str, str] = field(default_factory=dict)
-    empty: bool = False
-    named: bool = True
+    read: Callable[[Path], ParseResult]
+    other_files: Mapping[str, str] = field(default_factory=dict)
+    may_be_empty: bool = False
+    has_fixed_name: bool = True
     writer: Writer = Writer.PERSON
 
-    def answer(self, folder: Path, data: bytes, name: str = "") -> Answer | SteadError:
-        """Save the file in a new folder, and read it."""
+    def save_and_parse(self, folder: Path, data: bytes, name: str = "") -> ParseResult | SteadError:
+        """Save `data` in a new directory, parse it, and return the result or the error."""
         for path, content in {
-            **{path: text.encode() for path, text in self.beside.items()},
+            **{path: text.encode() for path, text in self.other_files.items()},
             name or self.name: data,
         }.items():
             (folder / path).parent.mkdir(parents=True, exist_ok=True)
             (folder / path).write_bytes(content)
         try:
             return self.read(folder)
-        except SteadError as refusal:
-            return refusal
+        except SteadError as error:
+            return error

@@ -1,3 +1,5 @@
+"""Tests for parsing conda dependencies and mapping Habitat's `core` packages to them."""
+
 import pytest
 
 from builder.conda.core.environment import list_requests, list_specs
@@ -58,7 +60,7 @@ def test_only_the_core_origin_is_mapped():
         assert find_equivalents(Ident("acme", name)) is None
 
 
-def test_virtualenv_runs_on_the_python_that_hosts_get():
+def test_virtualenv_is_solved_together_with_the_runtime_python():
     python, virtualenv, target = (
         CondaDependency("python"),
         CondaDependency("virtualenv"),

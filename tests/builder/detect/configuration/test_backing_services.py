@@ -1,4 +1,7 @@
-"""The services that applications need, and the variables by which they find them."""
+"""Tests for detecting the databases and caches that an application needs.
+
+Each case maps project files to the expected services and their connection variables.
+"""
 
 from __future__ import annotations
 
@@ -7,11 +10,11 @@ import pytest
 from builder.detect.configuration.backing_services import detect_required_services
 from builder.plan.plan_toml import read_plan
 from hart.toml import loads
-from tests.support.builder.sample_applications import FASTAPI, application, plan_of
+from tests.support.builder.sample_applications import FASTAPI, generate_plan_for, make_application
 from tests.support.builder.sample_projects import COMPOSE, FILES, PACKAGE
 
 CASES = {
-    "a Compose file, which tells the meaning of any variable": (
+    "Compose file with arbitrary variable names": (
         {"compose.yaml": COMPOSE},
         {
             "postgresql": {
@@ -20,15 +23,15 @@ CASES = {
             "redis": {"CACHE": "{host}", "CACHE_ADDR": "{host}:{port}"},
         },
     ),
-    "an example of the environment, with parts of the address": (
+    ".env.example with separate host and port": (
         {".env.example": "REDIS_HOST=localhost\nREDIS_PORT=6379\nREDIS_PASSWORD=\nREDIS_DB=0\n"},
         {"redis": {"REDIS_HOST": "{host}", "REDIS_PORT": "{port}", "REDIS_PASSWORD": "{password}"}},
     ),
-    "an address in the example": (
+    "URL in .env.example": (
         {".env.example": "DB=postgres://localhost/shop\n", "package.json": PACKAGE % "knex"},
         {"postgresql": {"DB": "postgres://{account}:{password}@{host}:{port}/{account}"}},
     ),
-    "a library and a variable of the code": (
+    "client library and a variable in the code": (
         {
             "package.json": PACKAGE % "pg",
             "db.js": "new Pool({ connectionString: process.env.DATABASE_URL })",
@@ -39,7 +42,7 @@ CASES = {
             }
         },
     ),
-    "words of libpq": (
+    "libpq keyword/value connection string": (
         {
             "package.json": PACKAGE % "pg",
             ".env.example": (
@@ -55,7 +58,7 @@ CASES = {
             }
         },
     ),
-    "MySQL, for which MariaDB stands": (
+    "MySQL is replaced by MariaDB": (
         {
             "compose.yaml": COMPOSE.partition("cache:\n")[0]
             .replace("postgresql+", "mysql+")
@@ -67,7 +70,7 @@ CASES = {
             }
         },
     ),
-    "the name of a driver, beside an SQLite that is not used": (
+    "driver name overrides unused SQLite": (
         {
             "db.js": "sqlite or",
             ".env.example": (
@@ -96,7 +99,7 @@ CASES = {
             }
         },
     ),
-    "a database only in the place of SQLite": (
+    "optional database with SQLite fallback": (
         {
             "package.json": PACKAGE % "pg",
             "db.js": "connect(process.env.DATABASE_URL || 'sqlite:shop.db')",
@@ -107,86 +110,88 @@ CASES = {
         {".env.example": "REDIS_ENABLED=false\nREDIS_HOST=127.0.0.1\n"},
         {},
     ),
-    "a library whose address the code fixes": ({"db.js": "new Redis('cache')"}, {}),
+    "hard-coded address": ({"db.js": "new Redis('cache')"}, {}),
 }
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_needed_services(name: str) -> None:
-    files, wanted = CASES[name]
+def test_required_services_are_detected(name: str) -> None:
+    files, expected = CASES[name]
     assert {
-        need.service.name: dict(need.variables)
-        for need in detect_required_services(application(FILES | files), (".js",))
-    } == wanted
+        requirement.service.name: dict(requirement.variables)
+        for requirement in detect_required_services(make_application(FILES | files), (".js",))
+    } == expected
 
 
-def test_a_refused_connection_names_the_service() -> None:
-    """When nothing else does."""
+def test_refused_connection_identifies_an_otherwise_undetected_service() -> None:
     files = FILES | {
         "package.json": PACKAGE % "own-client",
         "db.js": "connect(process.env.REDIS_URL)",
     }
-    assert detect_required_services(application(files), (".js",)) == ()
-    (need,) = detect_required_services(application(files), (".js",), "redis")
-    assert (need.service.name, need.variables) == (
+    assert detect_required_services(make_application(files), (".js",)) == ()
+    (requirement,) = detect_required_services(make_application(files), (".js",), "redis")
+    assert (requirement.service.name, requirement.variables) == (
         "redis",
         {"REDIS_URL": "redis://:{password}@{host}:{port}"},
     )
 
 
-def test_a_service_of_which_there_is_no_plan_is_named() -> None:
-    """With the variables that its address belongs in."""
+def test_unsupported_service_is_reported_with_its_variables() -> None:
     compose = (
         "services:\n  web:\n    build: .\n    environment:\n      STORE: mongodb://db/shop\n  db:\n"
         "    image: mongo:7\n"
     )
-    told = "\n".join(map(str, plan_of(FILES | {"compose.yaml": compose}).findings))
+    findings = "\n".join(map(str, generate_plan_for(FILES | {"compose.yaml": compose}).findings))
     assert (
         "needs MongoDB, which Stead has no package for: install it separately, and set STORE to "
-        "its address" in told
+        "its address" in findings
     )
 
 
-def test_fields_of_pydantic_are_variables() -> None:
-    """Those without a default are needed, but for what a bind sets."""
+def test_pydantic_settings_fields_are_detected_as_variables() -> None:
+    """A field without a default is required, unless a bind (a service dependency) sets it."""
     settings = (
         "class Settings(BaseSettings):\n    SECRET_KEY: str\n    DATABASE_URL: PostgresDsn\n"
         "    TITLE: str = 'Shop'\n"
     )
-    written = plan_of(
+    generated = generate_plan_for(
         {"requirements.txt": "fastapi\nuvicorn\npsycopg\n", "main.py": f"{FASTAPI}\n{settings}"}
     )
     assert (
         '# DATABASE_URL = ""  # main.py:6\n# SECRET_KEY = ""  # required by main.py:5\n'
-        in written.files["default.toml"]
+        in generated.files["default.toml"]
     )
-    assert "export DATABASE_URL=postgresql://" in written.files["plan.toml"]
+    assert "export DATABASE_URL=postgresql://" in generated.files["plan.toml"]
 
 
-def test_variables_are_found_in_calls_of_own_functions() -> None:
-    """Many settings have one for secrets. To set a variable is not to read it."""
+def test_variables_read_through_custom_helpers_are_detected() -> None:
+    """Many projects read secrets through a helper. A variable that is only set is ignored."""
     code = 'KEY = env_secret("SECRET_KEY", "---")\nos.environ.setdefault("MODE", "fast")\n'
-    written = plan_of({"requirements.txt": "fastapi\nuvicorn\n", "main.py": f"{FASTAPI}\n{code}"})
-    assert '# SECRET_KEY = ""  # main.py:4\n' in written.files["default.toml"]
-    assert "MODE" not in written.files["default.toml"]
+    generated = generate_plan_for(
+        {"requirements.txt": "fastapi\nuvicorn\n", "main.py": f"{FASTAPI}\n{code}"}
+    )
+    assert '# SECRET_KEY = ""  # main.py:4\n' in generated.files["default.toml"]
+    assert "MODE" not in generated.files["default.toml"]
 
 
-def test_the_plan_binds_them() -> None:
-    """Their variables count while they are bound, and the operator's own always."""
-    written = plan_of(FILES | {"compose.yaml": COMPOSE})
-    plan = read_plan(written.files["plan.toml"], thing="plan.toml")
+def test_plan_declares_optional_binds_for_required_services() -> None:
+    """A bind's variables are set only while it is bound, and the operator's values override
+    them.
+    """
+    generated = generate_plan_for(FILES | {"compose.yaml": COMPOSE})
+    plan = read_plan(generated.files["plan.toml"], thing="plan.toml")
     assert dict(plan.binds_optional) == {"postgresql": ("port",), "redis": ("port",)}
-    run = loads(written.files["plan.toml"], thing="plan.toml")["service"]["run"]
+    run = loads(generated.files["plan.toml"], thing="plan.toml")["service"]["run"]
     login = "{{sh cfg.postgresql.account}}:{{sh cfg.postgresql.password}}"
     url = f"postgresql+asyncpg://{login}@$postgresql:{{{{sh bind.postgresql.first.cfg.port}}}}"
     assert f"export DATABASE_URL={url}/{{{{sh cfg.postgresql.account}}}}'?ssl=0'\n" in run
     assert run.index("{{#if bind.redis}}") < run.index("{{#each cfg.env}}")
-    default = loads(written.files["default.toml"], thing="default.toml")
+    default = loads(generated.files["default.toml"], thing="default.toml")
     assert (default["postgresql"], default["redis"]) == (
         {"account": "app", "password": "", "server_version": 16},
         {"password": ""},
     )
     assert any(
         "needs Redis: the redis bind sets CACHE, CACHE_ADDR (compose.yaml" in str(finding)
-        for finding in written.findings
+        for finding in generated.findings
     )

@@ -1,4 +1,4 @@
-"""One plan for all processes that an application declares."""
+"""Tests that a generated plan includes an application's workers, jobs and release commands."""
 
 from __future__ import annotations
 
@@ -26,24 +26,24 @@ console: python -i app.py
 """
 
 
-def planned(folder: Path, files: dict[str, str]) -> tuple[dict[str, Any], dict[str, str], str]:
-    """The plan, all files beside it, and what is said of it."""
+def generate(folder: Path, files: dict[str, str]) -> tuple[dict[str, Any], dict[str, str], str]:
+    """Write the files and return the parsed plan, all generated files and the findings."""
     for name, text in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
-    written = generate_plan(folder)
-    assert written is not None
-    read_plan(written.files["plan.toml"], thing="plan.toml")
+    generated = generate_plan(folder)
+    assert generated is not None
+    read_plan(generated.files["plan.toml"], thing="plan.toml")
     return (
-        loads(written.files["plan.toml"], thing="plan.toml"),
-        written.files,
-        "\n".join(map(str, written.findings)),
+        loads(generated.files["plan.toml"], thing="plan.toml"),
+        generated.files,
+        "\n".join(map(str, generated.findings)),
     )
 
 
 def test_a_procfile_becomes_one_plan(tmp_path: Path) -> None:
     """The worker gets the settings of the main process, but not its port."""
-    plan, files, said = planned(
+    plan, files, findings = generate(
         tmp_path, {**APPLICATION, "Procfile": PROCFILE, ".env.example": "PORT=8000\nQUEUE=mail\n"}
     )
     processes = plan["process"]
@@ -54,59 +54,62 @@ def test_a_procfile_becomes_one_plan(tmp_path: Path) -> None:
     assert processes["nightly"]["cron"] == "0 3 * * *"
     assert processes["console"]["instances"] == 0
     assert files["hooks/release"].endswith("exec python3 jobs.py migrate\n")
-    assert "separate plan" not in said
-    assert "guessed: runs nightly daily at 03:00 UTC" in said
+    assert "separate plan" not in findings
+    assert "guessed: runs nightly daily at 03:00 UTC" in findings
 
 
 @pytest.mark.parametrize(
-    ("url", "saved"),
+    ("url", "is_suggested"),
     [("postgresql+psycopg://db/shop", True), ("postgresql+asyncpg://db/shop?ssl=0", False)],
 )
-def test_a_release_command_says_how_to_save_the_database_first(
-    tmp_path: Path, url: str, saved: bool
+def test_release_hook_suggests_a_database_backup(
+    tmp_path: Path, url: str, is_suggested: bool
 ) -> None:
-    """With the address that the program has, but for options that only its library knows."""
-    _, files, _ = planned(
+    """The suggestion is omitted if the URL has options that only the client library supports."""
+    _, files, _ = generate(
         tmp_path, {**APPLICATION, "Procfile": PROCFILE, ".env.example": f"DATABASE_URL={url}\n"}
     )
-    said = '# pg_dump --format=custom --file={{sh pkg.svc_data_path}}/before-{{pkg.release}}.dump "postgresql://${DATABASE_URL#*://}"\n'
-    assert (said in files["hooks/release"]) is saved
+    suggestion = (
+        "# pg_dump --format=custom --file={{sh pkg.svc_data_path}}/before-{{pkg.release}}.dump "
+        '"postgresql://${DATABASE_URL#*://}"\n'
+    )
+    assert (suggestion in files["hooks/release"]) is is_suggested
 
 
 def test_a_procfile_without_a_web_process(tmp_path: Path) -> None:
-    """The first one is the main process, unless the name of another one says that it serves."""
+    """The first process is the main one, unless another process has a typical server name."""
     procfile = "clock: python jobs.py clock\nworker: python jobs.py\n"
-    plan, _, _ = planned(tmp_path, {**APPLICATION, "Procfile": procfile})
+    plan, _, _ = generate(tmp_path, {**APPLICATION, "Procfile": procfile})
     assert (plan["service"]["run"].strip().endswith("jobs.py clock"), list(plan["process"])) == (
         True,
         ["worker"],
     )
-    plan, _, _ = planned(
+    plan, _, _ = generate(
         tmp_path, {**APPLICATION, "Procfile": f"{procfile}api: gunicorn app:app\n"}
     )
     assert list(plan["process"]) == ["clock", "worker"]
 
 
-def test_a_database_of_each_host_is_migrated_before_each_start(tmp_path: Path) -> None:
-    """A host that comes later has an empty one."""
+def test_local_database_is_migrated_before_each_start(tmp_path: Path) -> None:
+    """A host that is added later starts with an empty SQLite database."""
     code = FLASK + "import sqlite3\nsqlite3.connect('shop.db')\n"
-    _, files, _ = planned(tmp_path, {**APPLICATION, "app.py": code, "Procfile": PROCFILE})
+    _, files, _ = generate(tmp_path, {**APPLICATION, "app.py": code, "Procfile": PROCFILE})
     assert "hooks/init" in files
     assert "hooks/release" not in files
 
 
-def test_another_program_needs_a_plan_of_its_own(tmp_path: Path) -> None:
-    """The package has only the one of the main process."""
+def test_process_with_another_binary_needs_a_separate_plan(tmp_path: Path) -> None:
+    """The package contains only the binary of the main process."""
     go = (
         'package main\n\nimport "net/http"\n\nfunc main() {\n  http.ListenAndServe(":8088", nil)\n'
         "}\n"
     )
     procfile = "web: bin/shop\nworker: bin/mailer\nimport: bin/shop import\n"
-    plan, _, said = planned(
+    plan, _, findings = generate(
         tmp_path, {"go.mod": "module acme.org/shop\n", "main.go": go, "Procfile": procfile}
     )
     assert list(plan["process"]) == ["import"]
-    assert "process worker is not part of this plan" in said
+    assert "process worker is not part of this plan" in findings
 
 
 COMPOSE = """
@@ -134,8 +137,8 @@ volumes:
 
 
 def test_a_compose_file_becomes_one_plan(tmp_path: Path) -> None:
-    """Its services that are built from the application, with commands of their own."""
-    plan, _, _ = planned(
+    """A service becomes a process if it is built from the application and has its own command."""
+    plan, _, _ = generate(
         tmp_path,
         {
             **APPLICATION,
@@ -151,40 +154,41 @@ def test_a_compose_file_becomes_one_plan(tmp_path: Path) -> None:
     }
 
 
-def test_the_daemons_of_uwsgi_become_processes(tmp_path: Path) -> None:
-    """Without them an application may serve its pages, and send no mail. One that a variable turns
-    on is left out.
+def test_uwsgi_daemons_become_processes(tmp_path: Path) -> None:
+    """Without its daemons, an application might serve pages but send no mail.
+
+    Daemons that depend on a variable are omitted.
     """
     uwsgi = (
         "[uwsgi]\nmodule = app\nattach-daemon = ./jobs.py mail --loop\nif-env = PORT\n"
         "attach-daemon = ./jobs.py smtpd %(_)\nendif =\n"
     )
-    plan, _, said = planned(tmp_path, {**APPLICATION, "docker/uwsgi.ini": uwsgi})
+    plan, _, findings = generate(tmp_path, {**APPLICATION, "docker/uwsgi.ini": uwsgi})
     assert {
         name: table["run"].split("exec ")[-1].strip() for name, table in plan["process"].items()
     } == {"mail": "python3 jobs.py mail --loop"}
-    assert "also runs mail with python3 jobs.py mail --loop (docker/uwsgi.ini" in said
+    assert "also runs mail with python3 jobs.py mail --loop (docker/uwsgi.ini" in findings
 
 
 def test_the_main_service_of_a_compose_file_is_not_started_twice(tmp_path: Path) -> None:
-    """Also where all have commands, and a proxy has the ports."""
+    """The main service is recognized even if every service has a command and none has ports."""
     compose = (
         "services:\n  worker:\n    build: .\n    command: python jobs.py\n  web:\n    build: .\n"
         "    command: gunicorn app:app\n"
     )
-    plan, _, _ = planned(tmp_path, {**APPLICATION, "compose.yaml": compose})
+    plan, _, _ = generate(tmp_path, {**APPLICATION, "compose.yaml": compose})
     assert list(plan["process"]) == ["worker"]
 
 
-def test_jobs_of_an_app_json(tmp_path: Path) -> None:
+def test_app_json_cron_jobs_become_scheduled_processes(tmp_path: Path) -> None:
     cron = (
         '{"cron": [{"command": "python jobs.py clean", "schedule": "@daily"}, {"command": 7}, "x"]}'
     )
-    plan, _, said = planned(
+    plan, _, findings = generate(
         tmp_path, {**APPLICATION, "app.json": cron, "Procfile": "web: gunicorn app:app\n"}
     )
     assert plan["process"]["job-1"]["cron"] == "@daily"
-    assert "runs job-1 on the schedule @daily (UTC)" in said
+    assert "runs job-1 on the schedule @daily (UTC)" in findings
 
 
 WEB = "services:\n  web:\n    build: .\n    ports: [8000]\n"
@@ -203,15 +207,13 @@ WEB = "services:\n  web:\n    build: .\n    ports: [8000]\n"
     ],
 )
 @pytest.mark.parametrize("name", ["reset-db", "nightly-reset"])
-def test_a_compose_service_that_does_not_keep_running_is_not_started(
-    tmp_path: Path, name: str, setting: str
-) -> None:
-    """It is neither a worker nor a scheduled job, whatever its name suggests."""
+def test_one_off_compose_service_is_not_started(tmp_path: Path, name: str, setting: str) -> None:
+    """Such a service is neither a worker nor a scheduled job, whatever its name suggests."""
     compose = f"{WEB}  {name}:\n    build: .\n    command: python jobs.py reset\n    {setting}\n"
-    plan, files, said = planned(tmp_path, {**APPLICATION, "compose.yaml": compose})
+    plan, files, findings = generate(tmp_path, {**APPLICATION, "compose.yaml": compose})
     assert (plan["process"][name].get("instances"), plan["process"][name].get("cron")) == (0, None)
     assert "hooks/release" not in files
-    assert f"does not start {name} automatically" in said
+    assert f"does not start {name} automatically" in findings
 
 
 def test_a_compose_service_behind_a_profile_is_not_taken_for_the_main_one(tmp_path: Path) -> None:
@@ -219,7 +221,7 @@ def test_a_compose_service_behind_a_profile_is_not_taken_for_the_main_one(tmp_pa
       inspect: {build: ., command: python jobs.py, ports: [5678], profiles: [tools]}
       app: {build: ., command: "gunicorn app:app"}
     """
-    plan, _, _ = planned(tmp_path, {**APPLICATION, "compose.yaml": compose})
+    plan, _, _ = generate(tmp_path, {**APPLICATION, "compose.yaml": compose})
     assert {name: table.get("instances") for name, table in plan["process"].items()} == {
         "inspect": 0
     }
@@ -232,14 +234,12 @@ def test_a_compose_service_inherits_the_profile_of_the_one_that_it_extends(tmp_p
       task: {extends: tool}
       reset: {build: ., command: python jobs.py reset, extends: {service: task}}
     """
-    plan, _, _ = planned(tmp_path, {**APPLICATION, "compose.yaml": compose})
+    plan, _, _ = generate(tmp_path, {**APPLICATION, "compose.yaml": compose})
     assert {name: table.get("instances") for name, table in plan["process"].items()} == {"reset": 0}
 
 
 def test_awaited_compose_services_become_the_release_hook(tmp_path: Path) -> None:
-    """They run in the order of their dependencies. Services that Compose does not start stay
-    out.
-    """
+    """The services run in dependency order. Those that Compose would not start are omitted."""
     compose = """services:
       fixtures:
         build: .
@@ -260,7 +260,7 @@ def test_awaited_compose_services_become_the_release_hook(tmp_path: Path) -> Non
         profiles: [tools]
         depends_on: {sample: {condition: service_completed_successfully}}
     """
-    plan, files, said = planned(tmp_path, {**APPLICATION, "compose.yaml": compose})
+    plan, files, findings = generate(tmp_path, {**APPLICATION, "compose.yaml": compose})
     assert files["hooks/release"].endswith(
         "\npython3 jobs.py schema && exec python3 jobs.py fixtures\n"
     )
@@ -269,7 +269,7 @@ def test_awaited_compose_services_become_the_release_hook(tmp_path: Path) -> Non
         "wipe": 0,
         "sample": 0,
     }
-    assert "once per release (compose.yaml" in said
+    assert "once per release (compose.yaml" in findings
 
 
 def test_a_procfile_overrides_the_release_command_of_a_compose_file(tmp_path: Path) -> None:
@@ -277,7 +277,7 @@ def test_a_procfile_overrides_the_release_command_of_a_compose_file(tmp_path: Pa
         f"{WEB}    depends_on: {{init: {{condition: service_completed_successfully}}}}\n"
         "  init: {build: ., command: python jobs.py}"
     )
-    _, files, _ = planned(
+    _, files, _ = generate(
         tmp_path, {**APPLICATION, "compose.yaml": compose, "Procfile": "web: gunicorn app:app\n"}
     )
     assert "hooks/release" not in files
@@ -290,22 +290,22 @@ AWAITS_INIT = (
 
 def run_release_hook(directory: Path, compose: str) -> tuple[int, list[str]]:
     """Run the commands of the hook with a `step` that prints its arguments, and fails for `bad`."""
-    hook = planned(directory, {**APPLICATION, "compose.yaml": compose})[1]["hooks/release"]
+    hook = generate(directory, {**APPLICATION, "compose.yaml": compose})[1]["hooks/release"]
     (directory / "step").write_text('#!/bin/sh\necho "$*"\n[ "$1" != bad ]\n')
     (directory / "step").chmod(0o755)
     commands = hook.rpartition("{{/each}}\n")[2]
-    done = subprocess.run(
+    result = subprocess.run(
         ["/bin/sh", "-ec", commands],
         env={"PATH": f"{directory}:/bin"},
         capture_output=True,
         text=True,
         check=False,
     )
-    return done.returncode, done.stdout.splitlines()
+    return result.returncode, result.stdout.splitlines()
 
 
 @pytest.mark.parametrize(
-    ("settings", "printed"),
+    ("settings", "expected_output"),
     [
         ("entrypoint: [step, database]\n    command: [upgrade]", ["database upgrade"]),
         ("entrypoint: [sh, -c]\n    command: ['step one && step two']", ["one", "two"]),
@@ -316,11 +316,11 @@ def run_release_hook(directory: Path, compose: str) -> tuple[int, list[str]]:
     ],
 )
 def test_the_release_hook_runs_what_compose_runs(
-    tmp_path: Path, settings: str, printed: list[str]
+    tmp_path: Path, settings: str, expected_output: list[str]
 ) -> None:
     assert run_release_hook(tmp_path, f"{AWAITS_INIT}    build: .\n    {settings}\n") == (
         0,
-        printed,
+        expected_output,
     )
 
 
@@ -343,6 +343,6 @@ def test_an_awaited_service_that_needs_its_container_does_not_block_releases(
     tmp_path: Path, settings: str
 ) -> None:
     compose = f"{AWAITS_INIT}    {settings}\n    command: chown -R 1000 /data\n"
-    _, files, said = planned(tmp_path, {**APPLICATION, "compose.yaml": compose})
+    _, files, findings = generate(tmp_path, {**APPLICATION, "compose.yaml": compose})
     assert "hooks/release" not in files
-    assert "does not start init automatically" in said
+    assert "does not start init automatically" in findings

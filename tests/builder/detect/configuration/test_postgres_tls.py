@@ -1,6 +1,4 @@
-"""Generated plans connect to the included PostgreSQL, which has no TLS, with every common
-driver.
-"""
+"""Tests that generated connection settings suit the bundled PostgreSQL, which has no TLS."""
 
 from __future__ import annotations
 
@@ -10,7 +8,7 @@ from builder.detect.configuration.backing_services import (
     detect_required_services,
     render_backup_comment,
 )
-from tests.support.builder.sample_applications import application
+from tests.support.builder.sample_applications import make_application
 
 URL = "postgresql://{account}:{password}@{host}:{port}/{account}"
 EXAMPLE = "DATABASE_URL=postgresql://me:secret@localhost/shop"
@@ -75,14 +73,14 @@ GO = {"go.mod": "module shop\n\nrequire github.com/lib/pq v1.10.9\n"}
         ),
     ],
 )
-def test_no_driver_demands_tls(
+def test_connection_settings_do_not_require_tls(
     suffix: str, files: dict[str, str], variables: dict[str, str]
 ) -> None:
-    (need,) = detect_required_services(application(files), [suffix])
-    assert need.variables == variables
+    (requirement,) = detect_required_services(make_application(files), [suffix])
+    assert requirement.variables == variables
 
 
 def test_the_release_hook_of_a_go_application_still_suggests_a_dump() -> None:
     assert "pg_dump" in render_backup_comment(
-        detect_required_services(application({".env.example": EXAMPLE}), [".go"])
+        detect_required_services(make_application({".env.example": EXAMPLE}), [".go"])
     )

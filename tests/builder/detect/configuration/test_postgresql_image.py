@@ -6,7 +6,7 @@ import pytest
 
 from hart.runtime.postgresql_variant import read_declared_variant
 from hart.toml import loads
-from tests.support.builder.sample_applications import plan_of
+from tests.support.builder.sample_applications import generate_plan_for
 from tests.support.builder.sample_projects import COMPOSE, FILES
 
 
@@ -23,8 +23,8 @@ from tests.support.builder.sample_projects import COMPOSE, FILES
         ("postgres:14-vectorchord0.4.3-pgvectors0.2.0", "@14+vchord+vectors"),
     ],
 )
-def test_nothing_of_the_image_is_dropped(image, expected):
-    plan = plan_of(FILES | {"compose.yaml": COMPOSE.replace("postgres:16-alpine", image)})
+def test_version_and_extensions_are_read_from_the_image_name(image, expected):
+    plan = generate_plan_for(FILES | {"compose.yaml": COMPOSE.replace("postgres:16-alpine", image)})
     defaults = loads(plan.files["default.toml"], thing="default.toml")
     assert read_declared_variant(defaults).plan_name == f"postgresql{expected}"
     schema = json.loads(plan.files["config.schema.json"])["properties"]["postgresql"]

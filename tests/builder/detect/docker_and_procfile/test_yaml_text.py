@@ -1,4 +1,4 @@
-"""YAML as Compose files have it."""
+"""Tests for parsing the YAML features that Compose files use."""
 
 from __future__ import annotations
 
@@ -56,8 +56,8 @@ def test_a_compose_file_with_anchors_is_read() -> None:
 
 
 @pytest.mark.slow
-def test_what_is_no_yaml_is_no_error() -> None:
-    """It only gives hints."""
+def test_malformed_yaml_yields_no_services() -> None:
+    """A Compose file only provides hints for detection, so a malformed one must not raise."""
     for text in (
         "",
         "\t{{",

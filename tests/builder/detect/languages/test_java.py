@@ -1,10 +1,10 @@
-"""What is only found in applications of Java."""
+"""Tests for Java-specific warnings during plan generation."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.support.builder.sample_applications import plan_of
+from tests.support.builder.sample_applications import generate_plan_for
 
 POM = (
     "<artifactId>spring-boot-maven-plugin</artifactId><dependency><artifactId>web</artifactId></"
@@ -18,7 +18,7 @@ PROFILE = (
 
 
 @pytest.mark.parametrize(
-    ("files", "wanted"),
+    ("files", "expected"),
     [
         ({"pom.xml": POM.format(H2.format(""))}, "SPRING_DATASOURCE_URL to the database URL"),
         (
@@ -45,11 +45,11 @@ PROFILE = (
         ({"pom.xml": POM.format("")}, ""),
     ],
 )
-def test_data_that_end_with_the_program_are_named(files: dict[str, str], wanted: str) -> None:
-    """Spring Boot starts a database in memory if its settings name no other one."""
-    found = [
+def test_in_memory_database_is_reported(files: dict[str, str], expected: str) -> None:
+    """Spring Boot uses an in-memory database unless another database is configured."""
+    suggestions = [
         finding.what.partition("to use a persistent database, set ")[2]
-        for finding in plan_of(files).findings
+        for finding in generate_plan_for(files).findings
         if "in-memory" in finding.what
     ]
-    assert found == ([wanted] if wanted else [])
+    assert suggestions == ([expected] if expected else [])

@@ -1,4 +1,4 @@
-"""The server of a bundle, as a browser meets it."""
+"""Tests for the static file server that Stead packages with front-end applications."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.waiting import DEADLINE_S
 
 
 @contextmanager
-def serving() -> Iterator[str]:
+def run_server() -> Iterator[str]:
     server = ThreadingHTTPServer(("127.0.0.1", 0), SiteHandler)
     thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
     thread.start()
@@ -29,10 +29,10 @@ def serving() -> Iterator[str]:
         server.server_close()
 
 
-def answer(address: str, accept: str = "*/*") -> tuple[int, str]:
+def fetch(url: str, accept: str = "*/*") -> tuple[int, str]:
     try:
-        with urlopen(Request(address, headers={"Accept": accept}), timeout=DEADLINE_S) as found:
-            return found.status, found.read().decode()
+        with urlopen(Request(url, headers={"Accept": accept}), timeout=DEADLINE_S) as response:
+            return response.status, response.read().decode()
     except HTTPError as error:
         with error:
             return error.code, error.read().decode()
@@ -48,21 +48,21 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.usefixtures("site")
-def test_the_page_answers_its_own_routes() -> None:
-    """After a reload and from a bookmark; a missing script is no page."""
-    with serving() as address:
-        assert answer(f"{address}/orders/7?all=1") == (200, "index.html")
-        assert answer(f"{address}/users/a.smith", "text/html") == (200, "index.html")
-        assert answer(f"{address}/about?b") == (200, "about.html")
-        assert answer(f"{address}/assets/a.js") == (200, "assets/a.js")
-        assert answer(f"{address}/assets/") == (200, "index.html")
-        assert answer(f"{address}/assets/b.js")[0] == 404
+def test_client_side_routes_fall_back_to_index_html() -> None:
+    """Reloads and bookmarks must work, but a missing script must still return 404."""
+    with run_server() as url:
+        assert fetch(f"{url}/orders/7?all=1") == (200, "index.html")
+        assert fetch(f"{url}/users/a.smith", "text/html") == (200, "index.html")
+        assert fetch(f"{url}/about?b") == (200, "about.html")
+        assert fetch(f"{url}/assets/a.js") == (200, "assets/a.js")
+        assert fetch(f"{url}/assets/") == (200, "index.html")
+        assert fetch(f"{url}/assets/b.js")[0] == 404
 
 
-def test_a_site_with_a_page_for_errors_has_no_routes(site: Path) -> None:
-    """Generators of static pages write one."""
+def test_custom_404_page_disables_the_fallback(site: Path) -> None:
+    """Static site generators write a 404.html, and their sites have no client-side routes."""
     (site / "404.html").write_text("nothing here")
-    with serving() as address:
-        assert answer(f"{address}/orders/7") == (404, "nothing here")
-        assert answer(f"{address}/assets/") == (404, "nothing here")
-        assert answer(f"{address}/") == (200, "index.html")
+    with run_server() as url:
+        assert fetch(f"{url}/orders/7") == (404, "nothing here")
+        assert fetch(f"{url}/assets/") == (404, "nothing here")
+        assert fetch(f"{url}/") == (200, "index.html")

@@ -1,4 +1,4 @@
-"""What the program that watches a first start measures."""
+"""Tests for the monitor that observes a program inside the sandbox during a trial run."""
 
 from __future__ import annotations
 
@@ -25,48 +25,48 @@ from builder.detect.trial_run.inside import (
     ("before", "now", "seconds"),
     [
         ({1: 2.0}, {1: 2.0}, 0.0),
-        ({1: 2.0, 2: 1.0}, {1: 2.5, 2: 1.25}, 0.5),  # side by side
-        ({1: 2.0}, {3: 0.25}, 0.25),  # one command after the other
+        ({1: 2.0, 2: 1.0}, {1: 2.5, 2: 1.25}, 0.5),  # The processes waited concurrently.
+        ({1: 2.0}, {3: 0.25}, 0.25),  # One process exited and another started.
         ({1: 2.0}, {}, 0.0),
     ],
 )
-def test_a_program_is_not_blamed_for_a_busy_machine(
+def test_cpu_wait_is_computed_from_two_samples(
     before: dict[int, float], now: dict[int, float], seconds: float
 ) -> None:
-    """The time in which it waited for a processor does not count."""
+    """A sample maps each thread ID to the total time that it has waited for a CPU."""
     assert compute_cpu_wait(before, now) == seconds
 
 
-def test_a_program_on_a_busy_machine_has_as_much_time_of_its_own(
+def test_timeout_is_extended_on_a_busy_machine(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Here it gets a quarter of a processor. Its answers may take four times longer, too."""
-    at, waited = itertools.count(), itertools.count(step=0.75)
+    """The program gets a quarter of a CPU, so it may take four times as long."""
+    clock, cpu_waits = itertools.count(), itertools.count(step=0.75)
     monkeypatch.setattr(
         inside,
         "time",
-        SimpleNamespace(monotonic=lambda: float(next(at)), sleep=lambda _seconds: None),
+        SimpleNamespace(monotonic=lambda: float(next(clock)), sleep=lambda _seconds: None),
     )
-    monkeypatch.setattr(inside, "read_cpu_waits", lambda: {7: next(waited)})
-    patience = inside.LoadAwareTimeout(2.0)
-    assert sum(1 for _ in iter(patience.poll, False)) == 7
-    assert (patience.used_s, patience.slowdown) == (2.0, 4.0)
+    monkeypatch.setattr(inside, "read_cpu_waits", lambda: {7: next(cpu_waits)})
+    timeout = inside.LoadAwareTimeout(2.0)
+    assert sum(1 for _ in iter(timeout.poll, False)) == 7
+    assert (timeout.used_s, timeout.slowdown) == (2.0, 4.0)
 
 
-def test_a_file_is_rewritten_if_what_it_had_is_different(tmp_path: Path) -> None:
-    """To append harms nobody, and SQLite lets several processes write."""
-    names = {
+def test_file_counts_as_overwritten_only_if_existing_content_changes(tmp_path: Path) -> None:
+    """Appending is harmless, and SQLite supports writes from several processes."""
+    versions = {
         "log.txt": (b"a", b"ab"),
         "state.json": (b"[1]", b"[1, 2]"),
         "same": (b"x", b"x"),
         "shop.db": (b"SQLite format 3\0a", b"SQLite format 3\0b"),
     }
-    found = []
-    for moment in (0, 1):
-        for name, content in names.items():
-            (tmp_path / name).write_bytes(content[moment])
-        found.append(snapshot_data_files({"data": [str(tmp_path)]}, modified_since=0.0))
-    assert find_overwritten_files(*found) == [str(tmp_path / "state.json")]
+    snapshots = []
+    for index in (0, 1):
+        for name, content in versions.items():
+            (tmp_path / name).write_bytes(content[index])
+        snapshots.append(snapshot_data_files({"data": [str(tmp_path)]}, modified_since=0.0))
+    assert find_overwritten_files(*snapshots) == [str(tmp_path / "state.json")]
 
 
 @pytest.mark.parametrize(
@@ -78,10 +78,10 @@ def test_a_file_is_rewritten_if_what_it_had_is_different(tmp_path: Path) -> None
         (["app/__pycache__/urls.pyc"], [], False),
     ],
 )
-def test_caches_do_not_show_whether_two_copies_share_their_data(
+def test_caches_are_ignored_when_checking_for_shared_data(
     first: list[str], second: list[str], shared: bool
 ) -> None:
-    """Python writes bytecode wherever it may."""
+    """Python writes bytecode to any writable source directory."""
     before, after = (
         {f"/tmp/data/{name}": (1, b"", name.endswith(".db")) for name in names}
         for names in (first, first + second)
@@ -92,14 +92,14 @@ def test_caches_do_not_show_whether_two_copies_share_their_data(
     )
 
 
-def test_all_threads_of_a_program_count(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first one of a Java program only waits for the others."""
+def test_cpu_wait_is_read_for_all_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The main thread of a Java program only waits for the other threads."""
     monkeypatch.setattr(inside, "list_pids", lambda: {os.getpid()})
-    ended = threading.Event()
-    other = threading.Thread(target=ended.wait)
-    other.start()
+    stop = threading.Event()
+    thread = threading.Thread(target=stop.wait)
+    thread.start()
     try:
-        assert {os.getpid(), other.native_id} <= read_cpu_waits().keys()
+        assert {os.getpid(), thread.native_id} <= read_cpu_waits().keys()
     finally:
-        ended.set()
-        other.join()
+        stop.set()
+        thread.join()

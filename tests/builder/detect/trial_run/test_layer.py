@@ -1,4 +1,4 @@
-"""What a program changes in its package, which stays as it is."""
+"""Tests for the writable layer that captures a program's writes during a trial run."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ CHANGES = (
 
 
 @pytest.mark.parametrize("overlay", [True, False])
-def test_only_changes_are_found(
+def test_layer_records_changes_and_leaves_the_package_unmodified(
     overlay: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With an overlay and with a copy alike."""
+    """The result is the same with overlayfs and with the fallback, which copies the package."""
     package, work = tmp_path / "package", tmp_path / "work"
     (package / "kept").mkdir(parents=True)
     work.mkdir()
@@ -30,16 +30,22 @@ def test_only_changes_are_found(
         monkeypatch.setattr(layer, "can_overlay", lambda _work: False)
     elif not layer.can_overlay(work):
         pytest.skip("no overlay in a user namespace here")
-    found = layer.create_layer(package, work)
-    assert (found.upper_dir is not None) is overlay
-    plain = Sandbox(
+    writable_layer = layer.create_layer(package, work)
+    assert (writable_layer.upper_dir is not None) is overlay
+    base_sandbox = Sandbox(
         program="env", mounts=(), arguments=(), network=False, on_network_attempt=lambda: None
     )
-    sandbox = found.wrap_sandbox(plain)
+    sandbox = writable_layer.wrap_sandbox(base_sandbox)
     subprocess.run(
-        [sandbox.program, *sandbox.arguments, "sh", "-ec", CHANGES.format(found.visible_dir)],
+        [
+            sandbox.program,
+            *sandbox.arguments,
+            "sh",
+            "-ec",
+            CHANGES.format(writable_layer.visible_dir),
+        ],
         check=True,
     )
-    assert found.list_changes() == ["data/", "kept/more/", "kept/notes", "kept/old", "new"]
+    assert writable_layer.list_changes() == ["data/", "kept/more/", "kept/notes", "kept/old", "new"]
     assert sorted(path.name for path in package.rglob("*")) == ["kept", "notes", "old", "other"]
     assert (package / "kept/notes").read_text() == "notes"

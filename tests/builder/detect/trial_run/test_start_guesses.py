@@ -1,4 +1,4 @@
-"""The trial run chooses between the start commands that detection has guessed."""
+"""Tests for choosing between guessed start commands by running them during the first build."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from builder.detect.folder_plan import generate_plan
 from builder.detect.kinds import detect
 from builder.detect.trial_run.core.conclusions import Facts, diagnose_failure, may_try_other_start
 from builder.execution.sandbox.host import find_bubblewrap
-from tests.support.builder.sample_applications import EXPRESS, FASTAPI, application
+from tests.support.builder.sample_applications import EXPRESS, FASTAPI, make_application
 from tests.support.builder.sample_projects import SERVER
 from tests.support.builder.workshop import Workshop
 
@@ -49,8 +49,12 @@ NUXT = '{"scripts": {"build": "nuxt build"}, "dependencies": {"nuxt": "3"}}'
         ),
     ],
 )
-def test_only_guesses_have_alternatives(files: dict[str, str], commands: list[str]) -> None:
-    starts = [detect(replace(application(files), guess_index=index)).start for index in range(3)]
+def test_only_guessed_start_commands_have_alternatives(
+    files: dict[str, str], commands: list[str]
+) -> None:
+    starts = [
+        detect(replace(make_application(files), guess_index=index)).start for index in range(3)
+    ]
     assert [start.command for start in starts] == [commands[0], commands[-1], commands[-1]]
 
 
@@ -64,7 +68,7 @@ def test_only_guesses_have_alternatives(files: dict[str, str], commands: list[st
         (None, "", False, False),
     ],
 )
-def test_another_program_does_not_replace_one_that_fails(
+def test_failing_program_is_not_replaced_by_a_different_file(
     exit_code: int | None, output: str, for_same_file: bool, for_other_file: bool
 ) -> None:
     result = diagnose_failure(Facts(exit_code=exit_code, output=output))

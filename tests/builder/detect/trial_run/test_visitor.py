@@ -1,4 +1,8 @@
-"""The visitor of the first start: what a program writes at its first use."""
+"""Tests for the crawler that exercises a web application during a trial run.
+
+The crawler follows links and submits forms, so that Stead can observe which files the application
+writes.
+"""
 
 from __future__ import annotations
 
@@ -8,23 +12,23 @@ from http.server import BaseHTTPRequestHandler
 from urllib.parse import parse_qs
 
 from builder.detect.trial_run import start
-from tests.support.builder.page_server import pages
+from tests.support.builder.page_server import serve_pages
 
-FIRST = '<a href="/about">About</a> <a href="/logout">Sign out</a> <a href="http://other.example/">Elsewhere</a>'
-REGISTER = """<form action="/register" method="post"><input type="hidden" name="token" value="t1"><input name="email" type="email">
+HOME_PAGE = '<a href="/about">About</a> <a href="/logout">Sign out</a> <a href="http://other.example/">Elsewhere</a>'
+REGISTER_FORM = """<form action="/register" method="post"><input type="hidden" name="token" value="t1"><input name="email" type="email">
 <input name="password" type="password"><select name="plan"><option value="free"><option value="big"></select><input type="submit"></form>"""  # noqa: E501
-UPLOAD = (
+UPLOAD_FORM = (
     '<form method="post" enctype="multipart/form-data"><textarea name="text"></textarea><input '
     'type="file" name="picture"></form>'
 )
 
 
 def test_links_are_followed_and_forms_are_sent_once() -> None:
-    """With the values of a person. The pages behind them are used too; nothing signs out."""
-    asked, sent = list[str](), list[tuple[str, str]]()
+    """The crawler enters realistic values, follows redirects, and avoids logout links."""
+    visited_paths, submissions = list[str](), list[tuple[str, str]]()
 
     class Site(BaseHTTPRequestHandler):
-        def answer(self, text: str, status: int = 200, **headers: str) -> None:
+        def respond(self, text: str, status: int = 200, **headers: str) -> None:
             self.send_response(status)
             for name, value in {
                 "Content-Type": "text/html",
@@ -36,26 +40,30 @@ def test_links_are_followed_and_forms_are_sent_once() -> None:
             self.wfile.write(text.encode())
 
         def do_GET(self) -> None:
-            asked.append(self.path)
-            self.answer(
-                {"/": FIRST, "/about": REGISTER, "/own": UPLOAD + REGISTER}.get(self.path, "")
+            visited_paths.append(self.path)
+            self.respond(
+                {"/": HOME_PAGE, "/about": REGISTER_FORM, "/own": UPLOAD_FORM + REGISTER_FORM}.get(
+                    self.path, ""
+                )
             )
 
         def do_POST(self) -> None:
-            sent.append((self.path, self.rfile.read(int(self.headers["Content-Length"])).decode()))
+            submissions.append(
+                (self.path, self.rfile.read(int(self.headers["Content-Length"])).decode())
+            )
             if self.path == "/register":
-                self.answer("", 303, Location="/own")
+                self.respond("", 303, Location="/own")
             else:
-                self.answer("")
+                self.respond("")
 
         def log_message(self, *_: object) -> None: ...
 
-    with pages(Site) as port:
+    with serve_pages(Site) as port:
         subprocess.run(
             [sys.executable, "-I", start.VISITOR_SCRIPT, str(port), "30"], check=True, timeout=60
         )
-    assert asked == ["/", "/about", "/own"]
-    (register, values), (upload, text) = sent
+    assert visited_paths == ["/", "/about", "/own"]
+    (register, values), (upload, text) = submissions
     assert (register, upload) == ("/register", "/own")
     assert parse_qs(values) == {
         "token": ["t1"],

@@ -1,4 +1,4 @@
-"""Included plans that take their program from conda-forge."""
+"""Tests for the runtimes and databases (`included/NAME`) that Stead builds from conda-forge."""
 
 import shutil
 import subprocess

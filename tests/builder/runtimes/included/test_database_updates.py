@@ -1,4 +1,4 @@
-"""The updates of a database keep its source, its series and its collation library."""
+"""Tests that a database update keeps the package source, major version and ICU version."""
 
 import pytest
 from msgspec.structs import replace
@@ -14,7 +14,7 @@ from tests.support.builder.conda_mirror import Mirror
 from tests.support.builder.workshop import Workshop
 
 
-def describe(program, options):
+def make_release(program, options):
     return BundledRelease(
         ident=Ident("acme", "postgresql", program.version, "20260101000000"),
         built_at=0,
@@ -34,14 +34,14 @@ def test_an_update_that_needs_another_icu_is_reported_but_not_built(tmp_path):
             mirror.add("postgresql", version, depends=["icu 78.*"])
         options = mirror.create_workshop(tmp_path).options
         program = provide.choose_version(Ident("included", "postgresql"), options, print)
-        release = describe(program, options)
+        release = make_release(program, options)
         assert (program.version, find_update(release, options)) == ("18.1", None)
         mirror.add("postgresql", "18.2", depends=["icu 78.*"])
         mirror.add("postgresql", "18.3", depends=["icu 80.*"])
         program = find_update(release, options).program
         assert program.environment.versions == {"icu": "78.1", "postgresql": "18.2"}
         with pytest.raises(ConflictError):
-            find_update(describe(program, options), options)
+            find_update(make_release(program, options), options)
 
 
 def test_a_server_from_debian_keeps_debian_and_its_icu(tmp_path, monkeypatch):
@@ -49,7 +49,7 @@ def test_a_server_from_debian_keeps_debian_and_its_icu(tmp_path, monkeypatch):
     archive = [deb.BinaryPackage("libicu72", "72.1-3")]
     monkeypatch.setattr(deb, "list_packages", lambda *_: archive)
     monkeypatch.setattr(deb, "query_version", lambda *_: "15")
-    release = replace(describe(Program(version="15"), options), libraries=["libicuuc.so.72"])
+    release = replace(make_release(Program(version="15"), options), libraries=["libicuuc.so.72"])
     archive[0] = deb.BinaryPackage("libicu72", "72.1-4")
     assert find_update(release, options).program == Program(version="15")
     archive[0] = deb.BinaryPackage("libicu76", "76.1-1")
@@ -67,7 +67,9 @@ def test_an_update_keeps_the_chosen_version_and_extension(tmp_path):
         options = mirror.create_workshop(tmp_path).options
         with pytest.raises(NotFoundError):
             provide.solve_postgresql(Variant(18, vector), options, print)
-        release = describe(provide.solve_postgresql(Variant(17, vector), options, print), options)
+        release = make_release(
+            provide.solve_postgresql(Variant(17, vector), options, print), options
+        )
         assert find_update(release, options) is None
         mirror.add("pgvector", "0.8.1", depends=["postgresql 17.*"])
         program = find_update(release, options).program

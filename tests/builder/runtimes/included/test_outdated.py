@@ -1,4 +1,4 @@
-"""Whether an included package lacks updates that a new build would contain."""
+"""Tests for finding updates to the runtimes and databases that Stead provides (`included/NAME`)."""
 
 import os
 
@@ -53,7 +53,7 @@ def check(tmp_path, monkeypatch):
         ("python", "3.11.7", None, ["3.11.2"], None),
     ],
 )
-def test_an_update_stays_in_the_series_and_the_plan_accepts_it(
+def test_update_stays_within_the_release_series_and_the_requirement(
     check, name, version, requirement, available, expected
 ) -> None:
     update = check(name, version, available, requirement=requirement)
@@ -65,8 +65,8 @@ def test_a_database_never_moves_to_another_major_version(check) -> None:
         check("postgresql", "15", ["17"])
 
 
-def test_an_update_of_any_bundled_debian_package_counts(check, monkeypatch) -> None:
-    """PostgreSQL's package has the version 15 before and after."""
+def test_newer_bundled_debian_package_triggers_an_update(check, monkeypatch) -> None:
+    """The update is detected even though the PostgreSQL package version remains 15."""
     archive = [BinaryPackage("postgresql-15", "15.8-0"), BinaryPackage("libssl3", "3.0.14-1")]
     monkeypatch.setattr(deb, "list_packages", lambda *_: archive)
     manifest = provide.render_plan("postgresql", Program(version="15"), check.options)
@@ -79,7 +79,7 @@ def test_an_update_of_any_bundled_debian_package_counts(check, monkeypatch) -> N
 
 
 @pytest.mark.parametrize("replaced", ["php", "libssl.so.3"])
-def test_a_file_that_the_build_host_installed_after_the_build_counts(
+def test_host_file_replaced_after_the_build_triggers_an_update(
     check, tmp_path, monkeypatch, replaced
 ) -> None:
     """Debian's updates keep the version, and give files an earlier modification time."""

@@ -1,4 +1,4 @@
-"""Runtimes that are built when an application needs them, and run on hosts that have none."""
+"""Tests for `included/NAME` dependencies: runtimes that Stead packages on demand."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ PLAN = """
     [steps]
     install = 'command -v {program} >"$out/program"'
     """
-TELLS = {  # runtime → a program, and words that it says about itself on any host
+SMOKE_TESTS = {  # Maps each runtime to (program, option, code, expected output).
     "node": (
         "node",
         "-p",
@@ -62,7 +62,9 @@ TELLS = {  # runtime → a program, and words that it says about itself on any h
 }
 
 
-def application(workshop: Workshop, name: str, runtime: str, program: str) -> InstalledPackage:
+def build_application(
+    workshop: Workshop, name: str, runtime: str, program: str
+) -> InstalledPackage:
     plan = workshop.plan(PLAN.format(name=name, runtime=runtime, program=program), name=name)
     return workshop.install(workshop.build(plan, environ=dict(os.environ)))
 
@@ -70,9 +72,9 @@ def application(workshop: Workshop, name: str, runtime: str, program: str) -> In
 @pytest.mark.network
 @pytest.mark.slow
 def test_applications_share_a_runtime_that_is_built_once(tmp_path: Path) -> None:
-    """It has the origin of the application, and its steps use it, too."""
+    """The runtime is published under the application's origin and used by its build steps."""
     workshop = Workshop(tmp_path)
-    first, second = (application(workshop, name, "node", "node") for name in ("shop", "blog"))
+    first, second = (build_application(workshop, name, "node", "node") for name in ("shop", "blog"))
     (runtime,) = first.metadata.deps
     assert (runtime.origin, runtime.name) == ("acme", "node")
     assert second.metadata.deps == (runtime,)
@@ -85,8 +87,7 @@ def test_applications_share_a_runtime_that_is_built_once(tmp_path: Path) -> None
     }
 
 
-def test_an_unknown_runtime_is_an_error_that_names_the_known_ones(tmp_path: Path) -> None:
-    """Before anything is built."""
+def test_unknown_runtime_is_rejected_with_a_suggestion(tmp_path: Path) -> None:
     workshop = Workshop(tmp_path)
     with pytest.raises(NotFoundError) as caught:
         workshop.build(workshop.plan(PLAN.format(name="shop", runtime="nodejs", program="node")))
@@ -97,14 +98,14 @@ def test_an_unknown_runtime_is_an_error_that_names_the_known_ones(tmp_path: Path
 
 
 def test_an_application_cannot_have_the_name_of_its_runtime(tmp_path: Path) -> None:
-    """Both are packages of one origin."""
+    """The names would collide because both packages have the same origin."""
     workshop = Workshop(tmp_path)
     with pytest.raises(PlanError, match="has the same name as this package"):
         workshop.build(workshop.plan(PLAN.format(name="node", runtime="node", program="node")))
 
 
 def test_a_runtime_never_gets_the_name_of_an_application(tmp_path: Path) -> None:
-    """Hosts would take it for the application's newest release."""
+    """Hosts would mistake the runtime for the application's newest release."""
     workshop = Workshop(tmp_path)
     workshop.install(
         workshop.build(
@@ -125,10 +126,8 @@ def closed_port():
 
 
 @pytest.mark.slow
-def test_a_host_without_a_network_uses_the_package_that_is_there(
-    tmp_path: Path, closed_port: int
-) -> None:
-    """Without one, the error says how to do without it."""
+def test_offline_build_uses_an_existing_runtime_package(tmp_path: Path, closed_port: int) -> None:
+    """If no such package exists, the error suggests --host-runtime."""
     workshop = Workshop(tmp_path)
     for tool in ("apt-get",):
         (tmp_path / tool).write_text("#!/bin/sh\necho 'error: no network'; exit 1\n")
@@ -153,7 +152,7 @@ def test_a_host_without_a_network_uses_the_package_that_is_there(
     assert "--host-runtime" in caught.value.next
 
 
-def test_an_application_in_a_folder_with_the_name_of_a_runtime_gets_another(tmp_path: Path) -> None:
+def test_application_directory_named_after_a_runtime_gets_a_name_suffix(tmp_path: Path) -> None:
     folder = tmp_path / "python"
     folder.mkdir()
     (folder / "requirements.txt").touch()
@@ -164,10 +163,10 @@ def test_an_application_in_a_folder_with_the_name_of_a_runtime_gets_another(tmp_
 
 
 @pytest.fixture(scope="module")
-def minimal() -> Path:
+def minimal_root() -> Path:
     """The root directory of a Debian without interpreters."""
-    if why := debian.impossible():
-        pytest.skip(why)
+    if reason := debian.impossible():
+        pytest.skip(reason)
     return debian.minimal_system("libstdc++6")
 
 
@@ -176,21 +175,23 @@ def minimal() -> Path:
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(shutil.which("bwrap") is None, reason="needs bubblewrap")
 @pytest.mark.parametrize(
-    "runtime", [*TELLS, "node/18", "node/26", "python/3.9", "python/3.13", "java/25"]
+    "runtime", [*SMOKE_TESTS, "node/18", "node/26", "python/3.9", "python/3.13", "java/25"]
 )
-def test_a_runtime_works_on_a_minimal_host(runtime: str, minimal: Path, tmp_path: Path) -> None:
-    """With all libraries that its modules load."""
+def test_a_runtime_works_on_a_minimal_host(
+    runtime: str, minimal_root: Path, tmp_path: Path
+) -> None:
+    """The package must include every shared library that the runtime's modules load."""
     name = runtime.partition("/")[0]
-    program, option, code, says = TELLS[name]
+    program, option, code, expected_output = SMOKE_TESTS[name]
     workshop = Workshop(tmp_path)
-    package = application(workshop, "shop", runtime, program)
+    package = build_application(workshop, "shop", runtime, program)
     environ = InstalledTree(workshop.root).environment(package, {"PATH": "/usr/bin:/bin"})
-    assert not list(minimal.glob(f"usr/bin/{program}*"))
-    inside = [
+    assert not list(minimal_root.glob(f"usr/bin/{program}*"))
+    sandbox_command = [
         "bwrap",
         "--unshare-all",
         "--ro-bind",
-        str(minimal),
+        str(minimal_root),
         "/",
         "--proc",
         "/proc",
@@ -199,16 +200,22 @@ def test_a_runtime_works_on_a_minimal_host(runtime: str, minimal: Path, tmp_path
         "--tmpfs",
         "/tmp",
     ]
-    inside += ["--tmpfs", "/mnt", "--ro-bind", str(workshop.root.path), str(workshop.root.path)]
-    done = subprocess.run(
-        [*inside, program, option, *filter(None, [code])],
+    sandbox_command += [
+        "--tmpfs",
+        "/mnt",
+        "--ro-bind",
+        str(workshop.root.path),
+        str(workshop.root.path),
+    ]
+    result = subprocess.run(
+        [*sandbox_command, program, option, *filter(None, [code])],
         env=environ,
         capture_output=True,
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stderr
-    assert says in done.stdout
+    assert result.returncode == 0, result.stderr
+    assert expected_output in result.stdout
 
 
 @pytest.mark.network
@@ -218,7 +225,7 @@ def test_a_runtime_works_on_a_minimal_host(runtime: str, minimal: Path, tmp_path
     shutil.which("bwrap") is None or shutil.which("php") is None, reason="needs bubblewrap and PHP"
 )
 def test_php_finds_the_ca_bundle_of_each_distribution(tmp_path: Path) -> None:
-    """Streams and curl verify a server with it, and refuse the server if the host has no bundle."""
+    """PHP streams and curl use the host's CA bundle, and reject the server if there is none."""
     certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
     request = (
         "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext "
@@ -232,7 +239,7 @@ def test_php_finds_the_ca_bundle_of_each_distribution(tmp_path: Path) -> None:
     (tmp_path / "page").write_text("ok")
     workshop = Workshop(tmp_path)
     environ = InstalledTree(workshop.root).environment(
-        application(workshop, "shop", "php", "php"), {"PATH": "/usr/bin:/bin"}
+        build_application(workshop, "shop", "php", "php"), {"PATH": "/usr/bin:/bin"}
     )
     server = ThreadingHTTPServer(
         ("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=tmp_path)

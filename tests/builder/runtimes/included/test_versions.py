@@ -1,4 +1,4 @@
-"""Which program of this host becomes a runtime."""
+"""Tests for choosing which executable on the build host is packaged as a runtime."""
 
 from __future__ import annotations
 
@@ -13,37 +13,39 @@ from hart.target import Target, host_target
 from steadlib.errors import NotFoundError
 
 
-def test_the_program_that_a_version_manager_starts_is_packaged(tmp_path: Path) -> None:
-    """Its own one starts another version where the steps run."""
+def test_version_manager_shim_is_resolved_to_the_real_executable(tmp_path: Path) -> None:
+    """In the build directory, the shim might start a different version."""
     shim = tmp_path / "php"
     shim.write_text("#!/bin/sh\n[ $1 = --version ] && echo PHP 8.2.1 || echo /real/php\n")
     shim.chmod(0o755)
-    around = FetchContext(plan_dir=tmp_path, cache=tmp_path, environ={"PATH": str(tmp_path)})
-    assert choose_program_version(Ident("included", "php"), around).executable == "/real/php"
+    context = FetchContext(plan_dir=tmp_path, cache=tmp_path, environ={"PATH": str(tmp_path)})
+    assert choose_program_version(Ident("included", "php"), context).executable == "/real/php"
 
 
-def test_a_version_that_a_version_manager_has_need_not_be_the_active_one(tmp_path: Path) -> None:
-    """Its own programs on PATH only start that."""
+def test_inactive_version_of_a_version_manager_can_be_selected(tmp_path: Path) -> None:
+    """The shims on PATH start only the active version."""
     other = tmp_path / "versions/8.9.1/bin/php"
     for file, version in {tmp_path / "shims/php": "8.8.1", other: "8.9.1"}.items():
         file.parent.mkdir(parents=True)
         file.write_text(f"#!/bin/sh\necho PHP {version}\n")
         file.chmod(0o755)
-    around = FetchContext(plan_dir=tmp_path, cache=tmp_path, environ={"PATH": f"{tmp_path}/shims"})
-    assert choose_program_version(Ident("included", "php", "8.9"), around).executable == str(other)
+    context = FetchContext(plan_dir=tmp_path, cache=tmp_path, environ={"PATH": f"{tmp_path}/shims"})
+    assert choose_program_version(Ident("included", "php", "8.9"), context).executable == str(other)
 
 
-def test_a_copy_of_a_program_is_for_such_a_machine_only(tmp_path: Path) -> None:
+def test_runtime_copied_from_the_host_cannot_be_cross_compiled(tmp_path: Path) -> None:
     (other,) = (
         target
         for target in (Target.parse("x86_64-linux"), Target.parse("aarch64-linux"))
         if target != host_target()
     )
-    around = FetchContext(plan_dir=tmp_path, cache=tmp_path, environ={"PATH": "/bin"}, target=other)
+    context = FetchContext(
+        plan_dir=tmp_path, cache=tmp_path, environ={"PATH": "/bin"}, target=other
+    )
     with pytest.raises(
         NotFoundError,
         match=(
             f"php for {other}: cannot be cross-compiled, because it is copied from the build host"
         ),
     ):
-        choose_program_version(Ident("included", "php"), around)
+        choose_program_version(Ident("included", "php"), context)

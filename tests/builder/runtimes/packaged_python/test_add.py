@@ -1,4 +1,4 @@
-"""A package with its own Python, on a host that has none."""
+"""Tests for `interpreter = true`, which bundles a Python interpreter into a package."""
 
 from __future__ import annotations
 
@@ -33,9 +33,10 @@ WAITRESS = (
 
 @pytest.mark.network
 @pytest.mark.timeout(600)
-def test_the_programs_of_the_package_find_its_interpreter_first(tmp_path: Path) -> None:
-    """With its libraries and byte code, from where the package is installed; other packages do not
-    see it.
+def test_package_uses_its_bundled_interpreter(tmp_path: Path) -> None:
+    """Libraries and bytecode load from the installed package.
+
+    The interpreter is not added to the PATH of other packages.
     """
     workshop = Workshop(tmp_path)
     built = workshop.build(
@@ -51,7 +52,7 @@ def test_the_programs_of_the_package_find_its_interpreter_first(tmp_path: Path) 
     code = (
         "import ssl, sqlite3, sys, waitress; print(sys.prefix, waitress.__file__, ssl.__cached__)"
     )
-    told = subprocess.run(
+    paths = subprocess.run(
         [
             "/usr/bin/env",
             "-i",
@@ -64,12 +65,11 @@ def test_the_programs_of_the_package_find_its_interpreter_first(tmp_path: Path) 
         text=True,
         check=True,
     ).stdout.split()
-    assert told[:2] == [f"{package.path}/python", f"{package.path}/lib/waitress/__init__.py"]
-    assert Path(told[2]).is_file()
+    assert paths[:2] == [f"{package.path}/python", f"{package.path}/lib/waitress/__init__.py"]
+    assert Path(paths[2]).is_file()
 
 
-def test_only_lock_files_of_python_have_an_interpreter() -> None:
-    """There is no Node to copy."""
+def test_interpreter_option_requires_a_python_lock_file() -> None:
     text = (
         '[package]\nname = "shop"\nversion = "1"\n[[source]]\nlock = "package-lock.json"\n'
         "interpreter = true\n"

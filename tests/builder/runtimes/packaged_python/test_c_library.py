@@ -1,4 +1,4 @@
-"""Programs that are linked here run with the C library of older systems."""
+"""Tests for keeping packaged binaries compatible with older glibc versions."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from builder.runtimes.packaged_python.c_library import (
 pytestmark = pytest.mark.skipif(shutil.which("cc") is None, reason="needs a C compiler")
 
 
-def library(folder: Path, name: str, code: str) -> Path:
-    """A shared library with this code."""
+def compile_library(folder: Path, name: str, code: str) -> Path:
+    """Compile C code into a shared library and return its path."""
     folder.mkdir(exist_ok=True)
     (folder / "code.c").write_text(code)
     subprocess.run(
@@ -29,32 +29,32 @@ def library(folder: Path, name: str, code: str) -> Path:
     return folder / name
 
 
-def test_the_first_version_of_an_unchanged_function_is_enough(tmp_path: Path) -> None:
-    """The linker asks for 2.35 on newer hosts. What the function answers stays the same."""
+def test_unchanged_function_is_relinked_to_its_oldest_symbol_version(tmp_path: Path) -> None:
+    """On newer hosts, the linker selects `hypot` from glibc 2.35, which gives the same results."""
     code = (
         "double hypot(double, double);\ndouble sqrt(double);\n"
         "double far(double a, double b) { return sqrt(hypot(a, b)); }\n"
     )
-    made = library(tmp_path / "lib", "libfar.so", code)
-    use_older_functions(made.parent)
-    needed, _ = find_required_glibc(made.parent)
-    assert needed < (2, 30)
-    far = ctypes.CDLL(str(made)).far
+    library = compile_library(tmp_path / "lib", "libfar.so", code)
+    use_older_functions(library.parent)
+    required_version, _ = find_required_glibc(library.parent)
+    assert required_version < (2, 30)
+    far = ctypes.CDLL(str(library)).far
     far.argtypes, far.restype = [ctypes.c_double] * 2, ctypes.c_double
     assert far(0, 16) == 4
 
 
-def test_functions_that_are_new_are_named_before_a_host_fails(
+def test_too_new_glibc_requirement_fails_the_build(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Each system has `memcpy` of 2.14, aarch64 that of 2.17."""
-    made = library(
+    """`memcpy` requires glibc 2.14 on x86-64 and 2.17 on aarch64."""
+    library = compile_library(
         tmp_path / "lib",
         "libcopy.so",
         "#include <string.h>\nvoid *copy(void *a, void *b, int n) { return memcpy(a, b, n); }\n",
     )
-    (made.parent / "link.so").symlink_to(made.name)
-    main(made.parent, "2.34")
+    (library.parent / "link.so").symlink_to(library.name)
+    main(library.parent, "2.34")
     assert capsys.readouterr().out.strip() in ("2.14", "2.17")
     with pytest.raises(
         SystemExit,
@@ -63,10 +63,10 @@ def test_functions_that_are_new_are_named_before_a_host_fails(
             r"  next: build on an older system"
         ),
     ):
-        main(made.parent, "2.2")
+        main(library.parent, "2.2")
 
 
-def test_files_that_are_no_programs_need_nothing(tmp_path: Path) -> None:
+def test_non_elf_files_are_ignored(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("\x7fELF is how a program begins\n")
     (tmp_path / "cut").write_bytes(Path(sys.executable).resolve().read_bytes()[:3])
     assert find_required_glibc(tmp_path)[0] == (2, 0)

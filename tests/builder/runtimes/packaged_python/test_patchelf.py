@@ -1,3 +1,5 @@
+"""Tests for downloading the pinned version of patchelf."""
+
 import os
 
 import pytest

@@ -1,4 +1,4 @@
-"""Shared libraries of the host that builds, in the package."""
+"""Tests for `host_libraries = true`, which copies the build host's libraries into a package."""
 
 from __future__ import annotations
 
@@ -33,19 +33,19 @@ PLAN = """
 CODE = "#include <stdio.h>\n#include <zlib.h>\nint main(void) { puts(zlibVersion()); return 0; }\n"
 
 
-def test_only_what_neither_a_package_nor_a_host_has_is_copied() -> None:
-    """The rule also applies to the libraries that a copy needs."""
+def test_only_libraries_missing_from_packages_and_the_base_system_are_copied() -> None:
+    """The rule also applies to the dependencies of each copied library."""
 
-    def needing(*names: str) -> Binary:
+    def make_binary(*names: str) -> Binary:
         return Binary(machine=62, needed=names, search_dirs=())
 
     host = {
-        "libvips.so.42": needing("libglib-2.0.so.0", "libc.so.6", "libz.so.1"),
-        "libglib-2.0.so.0": needing("libpcre2-8.so.0"),
-        "libz.so.1": needing(),
+        "libvips.so.42": make_binary("libglib-2.0.so.0", "libc.so.6", "libz.so.1"),
+        "libglib-2.0.so.0": make_binary("libpcre2-8.so.0"),
+        "libz.so.1": make_binary(),
     }
     packaged = {"libown.so": "/p/lib", "libz.so.1": "/dependency/lib"}
-    found = collect_missing_libraries(
+    result = collect_missing_libraries(
         [
             Link("/p/image.node", name, "")
             for name in ("libvips.so.42", "libstdc++.so.6", "libown.so")
@@ -54,25 +54,24 @@ def test_only_what_neither_a_package_nor_a_host_has_is_copied() -> None:
         lambda name, _user: packaged.get(name, ""),
         lambda name, _user: (f"/lib/{name}", host[name]) if name in host else None,
     )
-    assert found.to_copy == {
+    assert result.to_copy == {
         "libvips.so.42": "/lib/libvips.so.42",
         "libglib-2.0.so.0": "/lib/libglib-2.0.so.0",
     }
-    assert found.search_dirs == {
+    assert result.search_dirs == {
         "/p/image.node": {"/p/copies", "/p/lib"},
         "/p/copies/libvips.so.42": {"/p/copies", "/dependency/lib"},
         "/p/copies/libglib-2.0.so.0": {"/p/copies"},
     }
-    assert found.not_found == {"libpcre2-8.so.0": "/p/copies/libglib-2.0.so.0"}
+    assert result.not_found == {"libpcre2-8.so.0": "/p/copies/libglib-2.0.so.0"}
 
 
-def test_a_damaged_program_counts_as_none() -> None:
-    """Whatever its numbers say."""
-    whole = Path(os.path.realpath("/bin/sh")).read_bytes()
-    assert (parse_binary(whole) or Binary(machine=0, needed=(), search_dirs=())).needed == (
+def test_truncated_elf_file_is_not_parsed_as_a_binary() -> None:
+    content = Path(os.path.realpath("/bin/sh")).read_bytes()
+    assert (parse_binary(content) or Binary(machine=0, needed=(), search_dirs=())).needed == (
         "libc.so.6",
     )
-    assert [parse_binary(whole[:size]) for size in (0, 10, 70, 200)] == [None] * 4
+    assert [parse_binary(content[:size]) for size in (0, 10, 70, 200)] == [None] * 4
 
 
 @pytest.mark.network
@@ -81,13 +80,13 @@ def test_a_damaged_program_counts_as_none() -> None:
     reason="needs a C compiler and zlib",
 )
 def test_a_program_finds_the_libraries_in_its_package(tmp_path: Path) -> None:
-    """Also where the package is installed, and not those of the host. Programs can be read-only."""
+    """The installed program prefers the bundled library, even if its binary is read-only."""
     workshop = Workshop(tmp_path)
     package = workshop.install(
         workshop.build(workshop.plan(PLAN, counter_dot_c=CODE), environ=dict(os.environ))
     )
-    told = subprocess.run(
+    ldd_output = subprocess.run(
         ["ldd", package.path / "bin/counter"], capture_output=True, text=True, check=True
     ).stdout
-    assert f"{package.path}/bin/../host-libraries/libz.so.1" in told
+    assert f"{package.path}/bin/../host-libraries/libz.so.1" in ldd_output
     assert subprocess.run([package.path / "bin/counter"], capture_output=True, check=True).stdout

@@ -1,4 +1,4 @@
-"""The check of a package's interpreters and libraries, compared with the real loader."""
+"""Tests for the build-time check that a package's interpreters and shared libraries resolve."""
 
 import os
 import shutil
@@ -44,10 +44,15 @@ def warnings(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 def write_plan(
-    workshop: Workshop, steps: str, more: str = "", *, name: str = "app", bundles: bool = False
+    workshop: Workshop,
+    steps: str,
+    extra_toml: str = "",
+    *,
+    name: str = "app",
+    bundles: bool = False,
 ) -> Path:
     return workshop.plan(
-        f'[package]\nname = "{name}"\nversion = "1"\n{more}\n'
+        f'[package]\nname = "{name}"\nversion = "1"\n{extra_toml}\n'
         f"[build]\nnetwork = false\nhost_libraries = {str(bundles).lower()}\n"
         f"[steps]\ninstall = '''{FUNCTIONS}{steps}\n'''\n",
         name=name,
@@ -89,7 +94,7 @@ def test_the_check_agrees_with_the_loader(workshop, warnings, steps: str, missin
 
 
 @pytest.mark.parametrize(
-    ("steps", "more", "missing"),
+    ("steps", "extra_toml", "missing"),
     [
         ("libraries; program", "", "libouter.so"),
         ("libraries; program; mv bin/app bin/other", "", "libouter.so"),
@@ -99,9 +104,11 @@ def test_the_check_agrees_with_the_loader(workshop, warnings, steps: str, missin
         ("", '[service]\nrun = "{{pkg.path}}/bin/absent"', "bin/absent"),
     ],
 )
-def test_a_package_whose_command_cannot_start_is_not_built(workshop, steps, more, missing) -> None:
+def test_a_package_whose_command_cannot_start_is_not_built(
+    workshop, steps, extra_toml, missing
+) -> None:
     with pytest.raises(BuildError) as raised:
-        workshop.build(write_plan(workshop, steps, more))
+        workshop.build(write_plan(workshop, steps, extra_toml))
     assert raised.value.data["missing"] == [missing]
     assert workshop.leftovers() == []
 
@@ -113,14 +120,14 @@ def test_a_plan_sh_is_checked_too(workshop) -> None:
 
 
 @pytest.mark.parametrize(
-    "more",
+    "extra_toml",
     [
         '[environment.set]\nLD_LIBRARY_PATH = "$prefix/lib"',
         '[service]\nrun = "LD_LIBRARY_PATH={{pkg.path}}/lib app"',
     ],
 )
-def test_a_plan_may_set_the_library_path(workshop, warnings, more: str) -> None:
-    workshop.build(write_plan(workshop, "libraries; program", more))
+def test_a_plan_may_set_the_library_path(workshop, warnings, extra_toml: str) -> None:
+    workshop.build(write_plan(workshop, "libraries; program", extra_toml))
     assert warnings == []
 
 

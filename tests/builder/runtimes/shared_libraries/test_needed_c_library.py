@@ -21,5 +21,5 @@ def test_a_package_that_brings_libstdcxx_needs_none_from_the_host(tmp_path) -> N
     assert find_minimum_glibcxx(VERSIONS, [tmp_path / "app", tmp_path / "gcc-libs"]) == ""
 
 
-def test_the_test_data_of_a_conda_package_excludes_no_host() -> None:
+def test_binaries_in_a_conda_package_do_not_raise_the_minimum_version() -> None:
     assert select_solved_versions({"GLIBC_2.34", "GLIBC_2.38", "GLIBCXX_3.4.32"}) == {"GLIBC_2.34"}

@@ -1,4 +1,4 @@
-"""The programs that scripts need in order to start."""
+"""Tests for extracting the interpreter from a shebang and the command from a run hook."""
 
 import pytest
 

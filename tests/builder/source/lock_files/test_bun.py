@@ -1,4 +1,4 @@
-"""Packages of a bun.lock."""
+"""Tests for fetching and verifying the packages in a bun.lock."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from tests.support.builder.package_managers import (
     PACKAGE_JSON,
     PLAN,
     SHA512,
+    install_package_manager,
     needs_npm,
-    with_client,
 )
 from tests.support.builder.workshop import RELEASE, Workshop
 
@@ -37,8 +37,8 @@ LOCK = f"""{{
 @needs_npm
 @pytest.mark.network
 def test_bun_installs_the_locked_packages_without_a_network(tmp_path: Path) -> None:
-    """A package with another hash is refused."""
-    workshop, environ = Workshop(tmp_path), with_client("bun", tmp_path / "client")
+    """The build succeeds offline, and fails if a package does not match its hash."""
+    workshop, environ = Workshop(tmp_path), install_package_manager("bun", tmp_path / "client")
     folder = workshop.plan(
         PLAN.format(lock="bun.lock", build="bun install --frozen-lockfile"),
         package_dot_json=PACKAGE_JSON,
@@ -51,7 +51,7 @@ def test_bun_installs_the_locked_packages_without_a_network(tmp_path: Path) -> N
 
 
 def test_packages_without_a_hash_are_refused() -> None:
-    """Folders of the application need none."""
+    """Workspace members are local directories, so they need no hash."""
     require_hashes("bun.lock", LOCK)
     require_hashes(
         "bun.lock",

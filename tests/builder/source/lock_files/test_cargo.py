@@ -1,4 +1,4 @@
-"""Crates of a Cargo.lock."""
+"""Tests for vendoring and verifying the crates in a Cargo.lock."""
 
 from __future__ import annotations
 
@@ -38,27 +38,28 @@ MAIN = 'fn main() { println!("{}", itoa::Buffer::new().format(42)); }\n'
 @pytest.mark.network
 def test_cargo_builds_with_the_locked_crates_without_a_network(tmp_path: Path) -> None:
     workshop = Workshop(tmp_path)
-    rustup = os.environ.get("RUSTUP_HOME") or Path.home() / ".rustup"  # the steps have another home
+    # Build steps run with a different HOME.
+    rustup = os.environ.get("RUSTUP_HOME") or Path.home() / ".rustup"
     folder = workshop.plan(
         PLAN.format(variables=f"RUSTUP_HOME={rustup}"), Cargo_dot_toml=CARGO_TOML
     )
     (folder / "src").mkdir()
     (folder / "src/main.rs").write_text(MAIN)
     subprocess.run(["cargo", "generate-lockfile", "--quiet"], cwd=folder, check=True)
-    locked = (folder / "Cargo.lock").read_text()
+    lock_text = (folder / "Cargo.lock").read_text()
     installed = workshop.install(workshop.build(folder, environ=dict(os.environ)))
     assert (
         subprocess.run([installed.path / "shop"], capture_output=True, check=True).stdout == b"42\n"
     )
-    (folder / "Cargo.lock").write_text(locked.replace(CHECKSUM, "0" * 64))
+    (folder / "Cargo.lock").write_text(lock_text.replace(CHECKSUM, "0" * 64))
     with pytest.raises(TrustError, match="checksum mismatch"):
         workshop.build(folder, environ=dict(os.environ), release=str(int(RELEASE) + 1))
-    (folder / "Cargo.lock").write_text(locked.replace("1.0.11", "1.0.10"))
+    (folder / "Cargo.lock").write_text(lock_text.replace("1.0.11", "1.0.10"))
     with pytest.raises(PlanError, match="is out of date"):
         workshop.build(folder, environ=dict(os.environ), release=str(int(RELEASE) + 2))
 
 
-def test_the_settings_replace_all_registries_by_the_directory() -> None:
+def test_vendor_config_replaces_all_registries_with_the_vendor_directory() -> None:
     output = """\
    Vendoring itoa v1.0.11 (/home/alice/.cargo/registry/src/itoa-1.0.11) to /tmp/vendor/itoa-1.0.11
 To use vendored sources, add this to your .cargo/config.toml for this project:
@@ -79,5 +80,5 @@ directory = "/tmp/vendor"
     assert len(sources) == 3
 
 
-def test_an_application_without_crates_needs_no_settings() -> None:
+def test_vendor_config_is_empty_without_dependencies() -> None:
     assert extract_vendor_config("There is no dependency to vendor in this project.\n") == ""

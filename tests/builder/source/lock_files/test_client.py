@@ -1,4 +1,4 @@
-"""What all package managers have in common."""
+"""Tests for the error handling and file copying that all package manager integrations share."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from builder.source.lock_files.go import GO
 from builder.source.lock_files.locked import LockFetch
 from builder.source.lock_files.pnpm import PNPM
 from steadlib.errors import NotFoundError, PlanError, SteadError, TrustError, UnavailableError
-from tests.support.builder.package_managers import AROUND
+from tests.support.builder.package_managers import FETCH_CONTEXT
 
-CLIENT = PackageManager(
+FAKE_MANAGER = PackageManager(
     install_hint="apt-get install x",
     checksum_mismatch=re.compile("EINTEGRITY"),
     lock_outdated=re.compile("EUSAGE"),
@@ -30,22 +30,22 @@ CLIENT = PackageManager(
 )
 
 
-def locked(base: Path) -> LockFetch:
+def make_lock_fetch(base: Path) -> LockFetch:
     application, work = base / "application", base / "work"
     application.mkdir()
     work.mkdir()
-    around = replace(AROUND, environ={"PATH": "/usr/bin:/bin"})
+    context = replace(FETCH_CONTEXT, environ={"PATH": "/usr/bin:/bin"})
     return LockFetch(
         source=LockSource(path="x.lock"),
         lock_file=application / "x.lock",
         output_dir=base / "to",
         work_dir=work,
-        context=around,
+        context=context,
     )
 
 
 @pytest.mark.parametrize(
-    ("printed", "error", "following"),
+    ("output", "error", "next_step"),
     [
         (
             "EINTEGRITY",
@@ -56,45 +56,49 @@ def locked(base: Path) -> LockFetch:
         ("getaddrinfo failed", UnavailableError, "in {}: sh -c echo getaddrinfo failed; exit 1"),
     ],
 )
-def test_a_failure_says_what_to_do(
-    tmp_path: Path, printed: str, error: type[SteadError], following: str
+def test_failure_is_classified_and_suggests_a_next_step(
+    tmp_path: Path, output: str, error: type[SteadError], next_step: str
 ) -> None:
-    lock = locked(tmp_path)
-    with pytest.raises(error, match=printed) as raised:
+    lock = make_lock_fetch(tmp_path)
+    with pytest.raises(error, match=output) as raised:
         run_package_manager(
-            CLIENT, lock, ["sh", "-c", f"echo {printed}; exit 1"], cwd=lock.work_dir, variables={}
+            FAKE_MANAGER,
+            lock,
+            ["sh", "-c", f"echo {output}; exit 1"],
+            cwd=lock.work_dir,
+            variables={},
         )
-    assert raised.value.next == following.format(lock.app_dir)
+    assert raised.value.next == next_step.format(lock.app_dir)
 
 
-def test_a_client_that_is_too_old_comes_with_the_version_to_install(tmp_path: Path) -> None:
-    lock = locked(tmp_path)
-    printed = "go: go.mod requires go >= 1.27 (running go 1.26.8; GOTOOLCHAIN=local)"
+def test_outdated_package_manager_error_suggests_the_required_version(tmp_path: Path) -> None:
+    lock = make_lock_fetch(tmp_path)
+    output = "go: go.mod requires go >= 1.27 (running go 1.26.8; GOTOOLCHAIN=local)"
     with pytest.raises(UnavailableError, match=r"is too old: .* requires go >= 1\.27") as raised:
         run_package_manager(
-            GO, lock, ["sh", "-c", f"echo '{printed}'; exit 1"], cwd=lock.work_dir, variables={}
+            GO, lock, ["sh", "-c", f"echo '{output}'; exit 1"], cwd=lock.work_dir, variables={}
         )
     assert raised.value.next == "install sh 1.27 or newer"
 
 
-def test_a_package_that_was_withdrawn_is_no_breach_of_a_rule(tmp_path: Path) -> None:
-    """pnpm cannot find out how old it is, and says that its rules refuse it."""
-    lock = locked(tmp_path)
-    why = (
+def test_unpublished_package_is_not_reported_as_a_policy_violation(tmp_path: Path) -> None:
+    """pnpm cannot determine the age of such a package, so it blames its release age policy."""
+    lock = make_lock_fetch(tmp_path)
+    reason = (
         "could not be checked against minimumReleaseAge (version not present in registry manifest)"
     )
-    printed = f"Error: ERR_PNPM_MINIMUM_RELEASE_AGE_VIOLATION\n  shop-api@0.9.2 {why}"
+    output = f"Error: ERR_PNPM_MINIMUM_RELEASE_AGE_VIOLATION\n  shop-api@0.9.2 {reason}"
     with pytest.raises(
         PlanError, match=r"lists packages that are not in the registry: shop-api@0\.9\.2$"
     ):
         run_package_manager(
-            PNPM, lock, ["sh", "-c", f"echo '{printed}'; exit 1"], cwd=lock.work_dir, variables={}
+            PNPM, lock, ["sh", "-c", f"echo '{output}'; exit 1"], cwd=lock.work_dir, variables={}
         )
 
 
-def test_a_client_that_succeeds_without_the_lock_file_has_failed(tmp_path: Path) -> None:
-    """As pnpm with a file of another version: it fetches nothing, and says so in a warning."""
-    lock = locked(tmp_path)
+def test_ignored_lock_file_is_an_error_despite_exit_code_zero(tmp_path: Path) -> None:
+    """Given an incompatible lock file, pnpm fetches nothing and only prints a warning."""
+    lock = make_lock_fetch(tmp_path)
     with pytest.raises(
         PlanError,
         match="was written by an incompatible version of sh, so the installed version ignores it",
@@ -109,15 +113,15 @@ def test_a_client_that_succeeds_without_the_lock_file_has_failed(tmp_path: Path)
     assert raised.value.next == "pnpm install --lockfile-only"
 
 
-def test_a_missing_client_comes_with_the_command_that_installs_it(tmp_path: Path) -> None:
-    lock = locked(tmp_path)
+def test_missing_package_manager_error_suggests_the_install_command(tmp_path: Path) -> None:
+    lock = make_lock_fetch(tmp_path)
     with pytest.raises(NotFoundError, match="no-such-client") as raised:
-        run_package_manager(CLIENT, lock, ["no-such-client"], cwd=lock.work_dir, variables={})
+        run_package_manager(FAKE_MANAGER, lock, ["no-such-client"], cwd=lock.work_dir, variables={})
     assert raised.value.next == "apt-get install x"
 
 
-def test_the_client_has_settings_that_git_ignores(tmp_path: Path) -> None:
-    lock = locked(tmp_path)
+def test_git_ignored_package_manager_settings_are_copied(tmp_path: Path) -> None:
+    lock = make_lock_fetch(tmp_path)
     subprocess.run(["git", "init", "--quiet", lock.app_dir], check=True)
     for name, text in {
         ".gitignore": ".npmrc\n.env\n",
@@ -133,7 +137,7 @@ def test_the_client_has_settings_that_git_ignores(tmp_path: Path) -> None:
     }
 
 
-def test_copied_files_keep_their_places_above_the_folder(tmp_path: Path) -> None:
+def test_copied_files_keep_their_relative_paths(tmp_path: Path) -> None:
     for name in ("web", "shared"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "go.mod").write_text(name)

@@ -1,4 +1,4 @@
-"""Packages of a composer.lock."""
+"""Tests for fetching and verifying the packages in a composer.lock."""
 
 from __future__ import annotations
 
@@ -34,28 +34,30 @@ PLAN = """
 @pytest.mark.skipif(shutil.which("composer") is None, reason="composer is not installed")
 @pytest.mark.slow
 def test_composer_installs_the_locked_packages_without_a_network(tmp_path: Path) -> None:
-    workshop, served = Workshop(tmp_path), tmp_path / "served"
-    served.mkdir()
-    with zipfile.ZipFile(served / "theme.zip", "w") as archive:
+    workshop, server_dir = Workshop(tmp_path), tmp_path / "served"
+    server_dir.mkdir()
+    with zipfile.ZipFile(server_dir / "theme.zip", "w") as archive:
         archive.writestr("theme/Colour.php", "<?php class Colour {}\n")
-    sha1 = hashlib.sha1((served / "theme.zip").read_bytes(), usedforsecurity=False).hexdigest()
-    with package_server(served) as address:
+    sha1 = hashlib.sha1((server_dir / "theme.zip").read_bytes(), usedforsecurity=False).hexdigest()
+    with package_server(server_dir) as address:
         theme = {
             "name": "shop/theme",
             "version": "1.0.0",
             "dist": {"type": "zip", "url": f"{address}/theme.zip", "shasum": sha1},
         }
-        own = {
+        manifest = {
             "name": "shop/web",
             "require": {"shop/theme": "1.0.0"},
             "config": {"secure-http": False},
         }
-        locked = json.dumps(
+        lock_text = json.dumps(
             {"packages": [theme], "packages-dev": [], "platform": {}, "platform-dev": {}}
         )
-        folder = workshop.plan(PLAN, composer_dot_json=json.dumps(own), composer_dot_lock=locked)
+        folder = workshop.plan(
+            PLAN, composer_dot_json=json.dumps(manifest), composer_dot_lock=lock_text
+        )
         built = workshop.build(folder, environ=dict(os.environ))
         assert (workshop.install(built).path / "Colour.php").is_file()
-        (folder / "composer.lock").write_text(locked.replace(sha1, "0" * 40))
+        (folder / "composer.lock").write_text(lock_text.replace(sha1, "0" * 40))
         with pytest.raises(TrustError, match="checksum mismatch"):
             workshop.build(folder, environ=dict(os.environ), release=str(int(RELEASE) + 1))

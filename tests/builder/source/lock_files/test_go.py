@@ -1,4 +1,4 @@
-"""Modules of a go.sum."""
+"""Tests for fetching and verifying the modules in a go.sum."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from builder.source.lock_files.go import find_manifests, inputs
 from steadlib.errors import NotFoundError, TrustError
-from tests.support.builder.package_managers import AROUND
+from tests.support.builder.package_managers import FETCH_CONTEXT
 from tests.support.builder.workshop import RELEASE, Workshop
 
 needs_go = pytest.mark.skipif(shutil.which("go") is None, reason="go is not installed")
@@ -37,7 +37,7 @@ MAIN = (
 )
 
 
-def application(workshop: Workshop, command: str) -> Path:
+def write_application(workshop: Workshop, command: str) -> Path:
     folder = workshop.plan(PLAN.format(command=command), main_go=MAIN)
     (folder / "main_go").rename(folder / "main.go")
     (folder / "go.mod").write_text(GO_MOD)
@@ -49,8 +49,8 @@ def application(workshop: Workshop, command: str) -> Path:
 @pytest.mark.network
 def test_go_finds_the_modules_without_a_network(tmp_path: Path) -> None:
     workshop = Workshop(tmp_path)
-    # a build would first compile the standard library
-    folder = application(workshop, "list -deps ./... >shop")
+    # `go list` is faster than a build, which would compile the standard library.
+    folder = write_application(workshop, "list -deps ./... >shop")
     built = workshop.build(folder, environ=dict(os.environ))
     assert "github.com/pkg/errors" in (workshop.install(built).path / "shop").read_text().split()
     assert (folder / "go.sum").read_text() == GO_SUM
@@ -63,13 +63,13 @@ def test_go_finds_the_modules_without_a_network(tmp_path: Path) -> None:
 @pytest.mark.network
 def test_a_program_is_built_from_the_modules(tmp_path: Path) -> None:
     workshop = Workshop(tmp_path)
-    built = workshop.build(application(workshop, "build -o shop ."), environ=dict(os.environ))
+    built = workshop.build(write_application(workshop, "build -o shop ."), environ=dict(os.environ))
     program = (workshop.install(built).path / "shop").read_bytes()
-    assert str(tmp_path).encode() not in program  # the same bytes for every root
+    assert str(tmp_path).encode() not in program  # The binary must not depend on the build path.
 
 
 def test_a_workspace_depends_on_all_its_modules(tmp_path: Path) -> None:
-    """Also on those beside the folder, and on replacements; not on what a comment names."""
+    """Replacement modules outside the directory are inputs, but commented-out modules are not."""
     texts = {
         "app/go.work": "go 1.21\n\nuse (\n\t.\n\t./web // not ./old\n)\n",
         "app/go.mod": "module a\n",
@@ -81,13 +81,13 @@ def test_a_workspace_depends_on_all_its_modules(tmp_path: Path) -> None:
     for name, text in texts.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    found = {str(path.relative_to(tmp_path)) for path in find_manifests(tmp_path / "app")}
-    assert found == set(texts) - {"app/old/go.mod"}
-    before = inputs(tmp_path / "app/go.work", AROUND)
+    manifests = {str(path.relative_to(tmp_path)) for path in find_manifests(tmp_path / "app")}
+    assert manifests == set(texts) - {"app/old/go.mod"}
+    before = inputs(tmp_path / "app/go.work", FETCH_CONTEXT)
     (tmp_path / "shared/go.mod").write_text(
         "module example.com/shared\n\nrequire github.com/pkg/errors v0.9.1\n"
     )
-    assert inputs(tmp_path / "app/go.work", AROUND) != before
+    assert inputs(tmp_path / "app/go.work", FETCH_CONTEXT) != before
 
 
 def test_go_sum_needs_its_go_mod(tmp_path: Path) -> None:

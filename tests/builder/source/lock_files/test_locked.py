@@ -1,4 +1,4 @@
-"""What is refused before a package manager sees the lock file."""
+"""Tests for the validation and caching that apply to every type of lock file."""
 
 from __future__ import annotations
 
@@ -26,13 +26,14 @@ MAY_BE_EMPTY = ("requirements.txt", "go.sum", "go.work.sum")
 def test_a_lock_file_that_cannot_be_read_is_an_error(
     name: str, content: bytes, cause: str, tmp_path: Path
 ) -> None:
-    """Never an application without packages. What a failed download or a full disk leaves is
-    empty.
+    """An unreadable lock file must not be treated as having no dependencies.
+
+    A failed download or a full disk can leave an empty file.
     """
     (tmp_path / name).write_bytes(content)
-    around = FetchContext(plan_dir=tmp_path, cache=tmp_path / "cache", environ={})
+    context = FetchContext(plan_dir=tmp_path, cache=tmp_path / "cache", environ={})
     with pytest.raises(FormatError, match=cause) as caught:
-        fetch_locked_packages(LockSource(path=name), tmp_path, around, [].append)
+        fetch_locked_packages(LockSource(path=name), tmp_path, context, [].append)
     assert name in caught.value.thing
 
 

@@ -1,4 +1,4 @@
-"""Artifacts of a maven.lock."""
+"""Tests for maven.lock, the file in which Stead records the checksums of Maven artifacts."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from builder.source.lock_files.maven import (
 )
 from builder.source.scheme import FetchContext
 from steadlib.errors import PlanError, TrustError
-from tests.support.builder.package_managers import AROUND
+from tests.support.builder.package_managers import FETCH_CONTEXT
 from tests.support.builder.workshop import RELEASE, Workshop
 
 SHA256 = "0" * 64
@@ -63,14 +63,17 @@ MAIN = 'class Main { String name = org.apache.commons.lang3.StringUtils.capitali
 @pytest.mark.timeout(600)
 def test_maven_builds_with_the_recorded_artifacts_without_a_network(tmp_path: Path) -> None:
     workshop, environ = Workshop(tmp_path), dict(os.environ)
-    test, ran = "src__test__java__ShopTest_dot_java", tmp_path / "ran"
+    test, test_marker = "src__test__java__ShopTest_dot_java", tmp_path / "ran"
     folder = workshop.plan(
-        PLAN, pom_dot_xml=POM, src__main__java__Main_dot_java=MAIN, **{test: TEST.format(ran)}
+        PLAN,
+        pom_dot_xml=POM,
+        src__main__java__Main_dot_java=MAIN,
+        **{test: TEST.format(test_marker)},
     )
-    around = FetchContext(plan_dir=folder, cache=workshop.root.sources, environ=environ)
-    assert len(read_lock_file(pin(folder / "pom.xml", around))) > 100
-    assert not (folder / "target").exists(), "Maven built a copy"
-    assert not ran.exists(), "the tests can take minutes, and need what is not here"
+    context = FetchContext(plan_dir=folder, cache=workshop.root.sources, environ=environ)
+    assert len(read_lock_file(pin(folder / "pom.xml", context))) > 100
+    assert not (folder / "target").exists(), "Maven must build in a copy of the project"
+    assert not test_marker.exists(), "locking must not run the project's tests"
     built = workshop.build(folder, environ=environ)
     assert (workshop.install(built).path / "shop-1.0.0.jar").is_file()
     text = (folder / "maven.lock").read_text()
@@ -97,7 +100,7 @@ def test_maven_builds_with_the_recorded_artifacts_without_a_network(tmp_path: Pa
         ),
     ],
 )
-def test_a_path_says_which_artifact_it_is(path: str, parts: str) -> None:
+def test_artifact_coordinates_are_derived_from_the_path(path: str, parts: str) -> None:
     assert parts + "<outputDirectory>" in Artifact(SHA256, path).xml_element
 
 
@@ -111,86 +114,88 @@ def test_a_path_says_which_artifact_it_is(path: str, parts: str) -> None:
         "x" * 64 + "  a/b/1/b-1.jar",
     ],
 )
-def test_other_lines_are_refused(tmp_path: Path, line: str) -> None:
+def test_malformed_lines_are_rejected(tmp_path: Path, line: str) -> None:
     (tmp_path / "maven.lock").write_text(f"# a comment\n{SHA256}  a/b/1/b-1.jar\n{line}\n")
     with pytest.raises(PlanError, match="line 3"):
         read_lock_file(tmp_path / "maven.lock")
 
 
 def test_an_outdated_lock_file_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A new version of the project itself, another layout or a comment change nothing."""
+    """Changes to the project's own version, whitespace or comments keep the lock file valid."""
     monkeypatch.chdir(tmp_path)
-    around = replace(AROUND, plan_dir=tmp_path)
+    context = replace(FETCH_CONTEXT, plan_dir=tmp_path)
     (tmp_path / "pom.xml").write_text(POM)
     lock = tmp_path / "maven.lock"
     lock.write_text(f"# project {hash_poms(find_pom_files(tmp_path))}\n")
     (tmp_path / "pom.xml").write_text(POM.replace("1.0.0", "1.0.1").replace("\n  ", "\n<!-- -->\t"))
-    assert inputs(lock, around)
+    assert inputs(lock, context)
     (tmp_path / "pom.xml").write_text(POM.replace("3.12.0", "3.13.0"))
     with pytest.raises(
         PlanError, match=r"out of date: the dependencies or plugins in pom\.xml"
     ) as raised:
-        inputs(lock, around)
+        inputs(lock, context)
     assert raised.value.next == "rm maven.lock && stead plan pin"
     (tmp_path / "api").mkdir()
     monkeypatch.chdir(tmp_path / "api")
     with pytest.raises(PlanError) as raised:
-        inputs(lock, replace(AROUND, plan_dir=tmp_path / "habitat/api"))
+        inputs(lock, replace(FETCH_CONTEXT, plan_dir=tmp_path / "habitat/api"))
     assert raised.value.next == f"rm ../maven.lock && stead plan pin {tmp_path}/habitat/api"
 
 
-def test_a_lock_file_is_outdated_by_a_change_of_the_parent(tmp_path: Path) -> None:
-    """Older lock files, which do not know the parent, stay valid."""
+def test_changed_parent_pom_invalidates_the_lock_file(tmp_path: Path) -> None:
+    """Older lock files, whose hash does not cover the parent, stay valid."""
     (tmp_path / "api").mkdir()
     (tmp_path / "pom.xml").write_text(POM)
     (tmp_path / "api/pom.xml").write_text(
         "<project><parent><artifactId>shop</artifactId></parent><artifactId>api</artifactId></project>"
     )
     new, old = (
-        f"# project {hash_poms(find_pom_files(tmp_path / 'api', with_parents=each))}\n"
-        for each in (True, False)
+        f"# project {hash_poms(find_pom_files(tmp_path / 'api', with_parents=with_parents))}\n"
+        for with_parents in (True, False)
     )
     lock = tmp_path / "api/maven.lock"
     (tmp_path / "pom.xml").write_text(POM.replace("3.12.0", "3.13.0"))
     lock.write_text(old)
-    assert inputs(lock, AROUND)
+    assert inputs(lock, FETCH_CONTEXT)
     lock.write_text(new)
     with pytest.raises(PlanError, match="is out of date"):
-        inputs(lock, AROUND)
+        inputs(lock, FETCH_CONTEXT)
 
 
 def test_artifacts_come_from_the_repositories_of_all_modules(tmp_path: Path) -> None:
-    named = "<repository><id>{0}</id><url>https://example.org/{0}</url></repository>"
-    plugins = named.format("c").replace("repository", "pluginRepository")
+    template = "<repository><id>{0}</id><url>https://example.org/{0}</url></repository>"
+    plugins = template.format("c").replace("repository", "pluginRepository")
     (tmp_path / "web").mkdir()
     (tmp_path / "pom.xml").write_text(
-        f"<project><modules><module>web</module></modules><repositories>{named.format('a')}</repositories></project>"
+        f"<project><modules><module>web</module></modules><repositories>{template.format('a')}</repositories></project>"
     )
     (tmp_path / "web/pom.xml").write_text(
-        f"<project><repositories>{named.format('a')}{named.format('b')}</repositories><!-- "
-        f"{named.format('x')} --><pluginRepositories>{plugins}</pluginRepositories></project>"
+        f"<project><repositories>{template.format('a')}{template.format('b')}</repositories><!-- "
+        f"{template.format('x')} --><pluginRepositories>{plugins}</pluginRepositories></project>"
     )
     text = render_copy_pom([Artifact(SHA256, "a/b/1/b-1.jar")], find_pom_files(tmp_path))
-    assert f"<repositories>{''.join(named.format(name) for name in 'abc')}</repositories>" in text
+    assert (
+        f"<repositories>{''.join(template.format(name) for name in 'abc')}</repositories>" in text
+    )
 
 
 @pytest.mark.parametrize(
-    ("here", "is_wanted"), [("3.8.7", True), ("3.9.9", False), ("4.0.0", False)]
+    ("installed_version", "uses_wrapper"), [("3.8.7", True), ("3.9.9", False), ("4.0.0", False)]
 )
-def test_the_maven_of_a_wrapper_replaces_an_older_one(
-    here: str, is_wanted: bool, tmp_path: Path
+def test_wrapper_version_is_used_if_the_installed_maven_is_older(
+    installed_version: str, uses_wrapper: bool, tmp_path: Path
 ) -> None:
-    """Projects refuse versions that they do not know. A module has the wrapper of its project."""
+    """Projects may reject other Maven versions. A module uses its parent project's wrapper."""
     path = "org/apache/maven/apache-maven/3.9.9/apache-maven-3.9.9-bin.zip"
     settings = tmp_path / maven_wrapper.PROPERTIES_FILE
     settings.parent.mkdir(parents=True)
     settings.write_text(
         f"distributionType=bin\ndistributionUrl=https://repo.example.org/maven2/{path}\n"
     )
-    (tmp_path / "mvn").write_text(f"#!/bin/sh\necho Apache Maven {here}\n")
+    (tmp_path / "mvn").write_text(f"#!/bin/sh\necho Apache Maven {installed_version}\n")
     (tmp_path / "mvn").chmod(0o755)
     (module := tmp_path / "api").mkdir()
-    around = replace(AROUND, environ={"PATH": f"{tmp_path}:/bin"})
-    assert maven_wrapper.find_required_distribution(module, around, "") == (
-        path if is_wanted else ""
+    context = replace(FETCH_CONTEXT, environ={"PATH": f"{tmp_path}:/bin"})
+    assert maven_wrapper.find_required_distribution(module, context, "") == (
+        path if uses_wrapper else ""
     )

@@ -1,4 +1,4 @@
-"""Packages of a package-lock.json."""
+"""Tests for fetching and verifying the packages in a package-lock.json."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from builder.source.lock_files.npm import (
     require_hashes,
 )
 from steadlib.errors import PlanError, TrustError
-from tests.support.builder.npm_project import PLAN, lock_file, with_ms
-from tests.support.builder.package_managers import AROUND, SHA512, needs_npm
+from tests.support.builder.npm_project import PLAN, write_lock_file, write_ms_project
+from tests.support.builder.package_managers import FETCH_CONTEXT, SHA512, needs_npm
 from tests.support.builder.workshop import RELEASE, Workshop
 
 HASHLESS = {
@@ -41,22 +41,22 @@ def test_npm_ci_installs_the_locked_packages_without_a_network(
         dict(os.environ) | {"npm_config_cache": str(tmp_path / "cache")},
     )
     folder = workshop.plan(PLAN)
-    with_ms(folder, address=address)
+    write_ms_project(folder, has_resolved_url=address)
     built = workshop.build(folder, environ=environ)
     assert (workshop.install(built).path / "node_modules/ms/index.js").is_file()
     assert not (folder / "node_modules").exists()
-    with_ms(folder, "sha512-" + "A" * 86 + "==")
+    write_ms_project(folder, "sha512-" + "A" * 86 + "==")
     with pytest.raises(TrustError, match="checksum mismatch"):
         workshop.build(folder, environ=environ, release=str(int(RELEASE) + 1))
 
 
 @needs_npm
 @pytest.mark.network
-def test_packages_for_development_are_there_whatever_the_caller_has_set(tmp_path: Path) -> None:
-    """Steps build with them. `NODE_ENV=production` is usual on servers and in images."""
+def test_dev_dependencies_are_fetched_regardless_of_node_env(tmp_path: Path) -> None:
+    """Build steps need them, and `NODE_ENV=production` is common on servers and in images."""
     workshop, folder = Workshop(tmp_path), tmp_path / "plan"
     workshop.plan(PLAN)
-    with_ms(folder)
+    write_ms_project(folder)
     for name in ("package.json", "package-lock.json"):
         text = (folder / name).read_text().replace('"dependencies"', '"devDependencies"')
         (folder / name).write_text(
@@ -72,8 +72,8 @@ def test_packages_for_development_are_there_whatever_the_caller_has_set(tmp_path
     ).is_file()
 
 
-def test_a_lock_file_depends_on_the_folders_of_its_workspaces(tmp_path: Path) -> None:
-    file = lock_file(
+def test_workspace_manifests_are_inputs_of_the_lock_file(tmp_path: Path) -> None:
+    file = write_lock_file(
         tmp_path,
         {"web": {"version": "1"}, "node_modules/web": {"resolved": "web", "link": True}},
         workspaces=["web"],
@@ -88,13 +88,13 @@ def test_a_lock_file_depends_on_the_folders_of_its_workspaces(tmp_path: Path) ->
         "package.json",
         "web/package.json",
     }
-    before = inputs(file, AROUND)
+    before = inputs(file, FETCH_CONTEXT)
     (tmp_path / "web/package.json").write_text('{"name": "web"}')
-    assert inputs(file, AROUND) != before
+    assert inputs(file, FETCH_CONTEXT) != before
 
 
-def test_all_packages_without_a_hash_are_named_at_once(tmp_path: Path) -> None:
-    file = lock_file(
+def test_all_packages_without_a_hash_are_reported_together(tmp_path: Path) -> None:
+    file = write_lock_file(
         tmp_path,
         HASHLESS
         | {
@@ -109,7 +109,7 @@ def test_all_packages_without_a_hash_are_named_at_once(tmp_path: Path) -> None:
 
 def test_packages_from_git_are_refused(tmp_path: Path) -> None:
     """npm would run their scripts to fetch them."""
-    file = lock_file(
+    file = write_lock_file(
         tmp_path,
         {
             "node_modules/a": {
@@ -135,39 +135,39 @@ def test_lock_files_of_npm_6_are_read(tmp_path: Path) -> None:
             }
         )
     )
-    assert [(one.name, one.location) for one in read_lock_entries(file)] == [
+    assert [(entry.name, entry.location) for entry in read_lock_entries(file)] == [
         ("a", "node_modules/a"),
         ("b", "node_modules/a/node_modules/b"),
     ]
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"lockfileVersion": 3, "packages": 3}'])
-def test_another_file_is_refused(tmp_path: Path, text: str) -> None:
+def test_invalid_lock_file_is_rejected(tmp_path: Path, text: str) -> None:
     (tmp_path / "package-lock.json").write_text(text)
     with pytest.raises(PlanError, match="cannot be read"):
         read_lock_entries(tmp_path / "package-lock.json")
 
 
-def test_hashes_lead_to_files_of_the_cache() -> None:
+def test_integrity_hashes_map_to_npm_cache_paths() -> None:
     assert list(iter_content_paths("sha1-2jmj7l5rSw0yVb/vlWAYkK/YBwk= sha512-_")) == [
         "sha1/da/39/a3ee5e6b4b0d3255bfef95601890afd80709"
     ]
 
 
 def test_packages_of_an_earlier_fetch_are_not_fetched_again(tmp_path: Path) -> None:
-    (part,) = iter_content_paths(SHA512)
-    earlier = tmp_path / "locked/0123/_cacache/content-v2" / part
-    earlier.parent.mkdir(parents=True)
-    earlier.write_text("ms")
-    to = tmp_path / "locked/.fetch-1/files"
-    to.mkdir(parents=True)
+    (content_path,) = iter_content_paths(SHA512)
+    cached_file = tmp_path / "locked/0123/_cacache/content-v2" / content_path
+    cached_file.parent.mkdir(parents=True)
+    cached_file.write_text("ms")
+    output_dir = tmp_path / "locked/.fetch-1/files"
+    output_dir.mkdir(parents=True)
     file = tmp_path / "package-lock.json"
     lock = LockFetch(
         source=LockSource(path=file.name),
         lock_file=file,
-        output_dir=to,
-        work_dir=to.parent,
-        context=AROUND,
+        output_dir=output_dir,
+        work_dir=output_dir.parent,
+        context=FETCH_CONTEXT,
     )
     copy_cached_packages(
         lock,
@@ -177,7 +177,7 @@ def test_packages_of_an_earlier_fetch_are_not_fetched_again(tmp_path: Path) -> N
         ],
     )
     assert [
-        path.relative_to(to / "_cacache/content-v2").as_posix()
-        for path in to.rglob("*")
+        path.relative_to(output_dir / "_cacache/content-v2").as_posix()
+        for path in output_dir.rglob("*")
         if path.is_file()
-    ] == [part]
+    ] == [content_path]

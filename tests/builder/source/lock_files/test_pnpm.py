@@ -1,4 +1,4 @@
-"""Packages of a pnpm-lock.yaml."""
+"""Tests for fetching and verifying the packages in a pnpm-lock.yaml."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from tests.support.builder.package_managers import (
     PACKAGE_JSON,
     PLAN,
     SHA512,
+    install_package_manager,
     needs_npm,
-    with_client,
 )
 from tests.support.builder.workshop import RELEASE, Workshop
 
@@ -49,12 +49,14 @@ snapshots:
 @pytest.mark.network
 @pytest.mark.parametrize("client", ["pnpm@10", "pnpm@12"])
 def test_pnpm_installs_the_locked_packages_without_a_network(client: str, tmp_path: Path) -> None:
-    """Also where the project has rules for new packages, and names another release of pnpm."""
-    workshop, environ = Workshop(tmp_path), with_client(client, tmp_path / "client")
+    """This works even if the project sets a release age policy and pins another pnpm version."""
+    workshop, environ = Workshop(tmp_path), install_package_manager(client, tmp_path / "client")
     plan = PLAN.format(lock="pnpm-lock.yaml", build="pnpm install --frozen-lockfile")
-    named = PACKAGE_JSON.replace("{", f'{{"packageManager": "{client}.0.0", ', 1)
-    named = named.replace("{", '{"scripts": {"prepare": "pnpm run inner", "inner": "true"}, ', 1)
-    folder = workshop.plan(plan, package_dot_json=named)
+    manifest = PACKAGE_JSON.replace("{", f'{{"packageManager": "{client}.0.0", ', 1)
+    manifest = manifest.replace(
+        "{", '{"scripts": {"prepare": "pnpm run inner", "inner": "true"}, ', 1
+    )
+    folder = workshop.plan(plan, package_dot_json=manifest)
     (folder / "pnpm-lock.yaml").write_text(LOCK)
     (folder / "pnpm-workspace.yaml").write_text(
         "packages: ['.']\nminimumReleaseAge: 1440\ntrustPolicy: no-downgrade\n"
@@ -69,27 +71,27 @@ def test_pnpm_installs_the_locked_packages_without_a_network(client: str, tmp_pa
 @pytest.mark.network
 def test_a_lock_file_of_an_older_pnpm_is_refused(tmp_path: Path) -> None:
     """pnpm would fetch nothing and succeed, and the build step would then blame package.json."""
-    workshop, environ = Workshop(tmp_path), with_client("pnpm@10", tmp_path / "client")
+    workshop, environ = Workshop(tmp_path), install_package_manager("pnpm@10", tmp_path / "client")
     folder = workshop.plan(
         PLAN.format(lock="pnpm-lock.yaml", build="true"), package_dot_json=PACKAGE_JSON
     )
     packages = (
         f"packages:\n\n  /ms@2.1.3:\n    resolution: {{integrity: {SHA512}}}\n    dev: false\n"
     )
-    older = (
+    old_lock = (
         "lockfileVersion: '6.0'\n\ndependencies:\n  ms:\n    specifier: 2.1.3\n    version: 2.1.3\n"
         f"\n{packages}"
     )
-    (folder / "pnpm-lock.yaml").write_text(older)
+    (folder / "pnpm-lock.yaml").write_text(old_lock)
     with pytest.raises(PlanError, match="was written by an incompatible version of pnpm"):
         workshop.build(folder, environ=environ)
 
 
 @needs_npm
 @pytest.mark.network
-def test_the_rules_for_new_packages_hold_while_they_are_fetched(tmp_path: Path) -> None:
-    """Also for a lock file whose packages were fetched under weaker rules."""
-    workshop, environ = Workshop(tmp_path), with_client("pnpm@12", tmp_path / "client")
+def test_release_age_policy_is_enforced_during_the_fetch(tmp_path: Path) -> None:
+    """The policy applies even if the packages were already fetched under a weaker one."""
+    workshop, environ = Workshop(tmp_path), install_package_manager("pnpm@12", tmp_path / "client")
     folder = workshop.plan(
         PLAN.format(lock="pnpm-lock.yaml", build="pnpm install --frozen-lockfile"),
         package_dot_json=PACKAGE_JSON,
@@ -103,8 +105,8 @@ def test_the_rules_for_new_packages_hold_while_they_are_fetched(tmp_path: Path) 
         workshop.build(folder, environ=environ, release=str(int(RELEASE) + 1))
 
 
-def test_all_packages_without_a_hash_are_named_at_once() -> None:
-    more = """
+def test_all_packages_without_a_hash_are_reported_together() -> None:
+    extra_entries = """
   '@shop/theme@https://codeload.github.com/shop/theme/tar.gz/0123':
     resolution: {tarball: https://codeload.github.com/shop/theme/tar.gz/0123}
     version: 1.0.0
@@ -120,33 +122,35 @@ def test_all_packages_without_a_hash_are_named_at_once() -> None:
     with pytest.raises(
         PlanError, match=r"no hash for 2 packages that .*: @shop/theme@https\S+, tools@git"
     ):
-        require_hashes("pnpm-lock.yaml", LOCK.replace("\nsnapshots:", f"{more}\nsnapshots:"))
+        require_hashes(
+            "pnpm-lock.yaml", LOCK.replace("\nsnapshots:", f"{extra_entries}\nsnapshots:")
+        )
 
 
-ALL = {
+ALLOW_ALL = {
     "npm_config_dangerously_allow_all_builds": "true",
     "pnpm_config_dangerously_allow_all_builds": "true",
 }
-ESBUILD = {"pnpm_config_allow_builds": '{"esbuild": true}'}
+ALLOW_ESBUILD = {"pnpm_config_allow_builds": '{"esbuild": true}'}
 
 
 @pytest.mark.parametrize(
-    ("manifest", "rules", "wanted"),
+    ("manifest", "workspace_yaml", "expected"),
     [
-        ({"packageManager": "pnpm@9.11.0"}, "", ALL),
+        ({"packageManager": "pnpm@9.11.0"}, "", ALLOW_ALL),
         ({"packageManager": "pnpm@10.2.0"}, "", {}),
         ({}, "packages:\n  - .\n", {}),
         (
             {"packageManager": "pnpm@9.11.0", "pnpm": {"onlyBuiltDependencies": ["esbuild"]}},
             "",
-            ESBUILD,
+            ALLOW_ESBUILD,
         ),
-        ({}, "onlyBuiltDependencies:\n  - 'esbuild'\n\npackages:\n  - .\n", ESBUILD),
+        ({}, "onlyBuiltDependencies:\n  - 'esbuild'\n\npackages:\n  - .\n", ALLOW_ESBUILD),
         ({"packageManager": "pnpm@9.11.0"}, "allowBuilds:\n  esbuild: true\n", {}),
     ],
 )
-def test_install_scripts_run_as_with_the_pnpm_of_the_application(
-    manifest: dict[str, Any], rules: str, wanted: dict[str, str]
+def test_install_script_policy_follows_the_projects_pnpm_version(
+    manifest: dict[str, Any], workspace_yaml: str, expected: dict[str, str]
 ) -> None:
-    """pnpm 11 and later run only those that a setting allows which earlier ones did not have."""
-    assert build_script_variables(Fields(manifest, "package.json"), rules) == wanted
+    """pnpm 11 and later run only scripts allowed by a setting that older versions lack."""
+    assert build_script_variables(Fields(manifest, "package.json"), workspace_yaml) == expected

@@ -1,4 +1,4 @@
-"""Packages of Python lock files: fetched by pip from a folder of the test in place of an index."""
+"""Tests for fetching locked Python packages, mostly from a local directory used as the index."""
 
 from __future__ import annotations
 
@@ -25,16 +25,14 @@ WAITRESS = (
 
 @pytest.mark.slow
 def test_packages_are_installed_into_the_sources(tmp_path: Path) -> None:
-    """Once fetched, they come from the cache; other bytes are refused, with the exit code for
-    that.
-    """
+    """A second build uses the cache, and a checksum mismatch raises TrustError."""
     workshop, index = Workshop(tmp_path), tmp_path / "index"
     folder = workshop.plan(PLAN)
     lock, text = (
         folder / "requirements.txt",
         f"{wheel(index, 'alpha')}\n{wheel(index, 'beta', script=True)}\n",
     )
-    # as editors on Windows save it
+    # Use a byte order mark and CRLF, as Windows editors do.
     lock.write_bytes(codecs.BOM_UTF8 + text.replace("\n", "\r\n").encode())
     installed = workshop.install(workshop.build(folder, environ=pip(index))).path / "lib"
     assert {"alpha.py", "beta.py"} <= {path.name for path in installed.iterdir()}
@@ -50,8 +48,7 @@ def test_packages_are_installed_into_the_sources(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_package_that_the_index_lacks_is_named(tmp_path: Path) -> None:
-    """It may be in an index that pip does not know."""
+def test_package_missing_from_the_index_is_reported(tmp_path: Path) -> None:
     workshop, index = Workshop(tmp_path), tmp_path / "index"
     wheel(index, "alpha")
     folder = workshop.plan(PLAN, requirements_dot_txt=f"alpha==2.0 --hash=sha256:{'0' * 64}\n")
@@ -60,7 +57,7 @@ def test_a_package_that_the_index_lacks_is_named(tmp_path: Path) -> None:
 
 
 def test_all_missing_hashes_are_reported_at_once(tmp_path: Path) -> None:
-    """With the command that adds them."""
+    """The error suggests the command that adds the hashes."""
     workshop = Workshop(tmp_path)
     folder = workshop.plan(PLAN, requirements_dot_txt="alpha==1.0\nbeta>=1\n")
     with pytest.raises(
@@ -72,19 +69,20 @@ def test_all_missing_hashes_are_reported_at_once(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_another_python_can_be_chosen(tmp_path: Path) -> None:
-    """One that is not on this machine is described by the one that is; a short version stands for
-    its first release.
+    """A version that is not installed is described using the local interpreter.
+
+    A version without a patch number means patch 0.
     """
-    found = interpreter.find_interpreter("3.99", os.environ["PATH"], tmp_path)
-    assert found.program is None
-    assert found.pip_options == ["--python-version", "3.99.0"]
-    here = interpreter.find_interpreter(None, os.environ["PATH"], tmp_path)
-    short = here.markers["python_version"]
+    missing = interpreter.find_interpreter("3.99", os.environ["PATH"], tmp_path)
+    assert missing.program is None
+    assert missing.pip_options == ["--python-version", "3.99.0"]
+    local = interpreter.find_interpreter(None, os.environ["PATH"], tmp_path)
+    minor_version = local.markers["python_version"]
     assert (
-        interpreter.find_interpreter(short, os.environ["PATH"], tmp_path).markers[
+        interpreter.find_interpreter(minor_version, os.environ["PATH"], tmp_path).markers[
             "python_full_version"
         ]
-        == f"{short}.0"
+        == f"{minor_version}.0"
     )
     with pytest.raises(SteadError, match="not on PATH"):
         interpreter.find_interpreter(None, str(tmp_path), tmp_path)
@@ -92,7 +90,7 @@ def test_another_python_can_be_chosen(tmp_path: Path) -> None:
 
 @pytest.mark.network
 def test_packages_come_from_the_package_index(tmp_path: Path) -> None:
-    """With pip's own settings."""
+    """The real index is reached through the user's pip configuration."""
     workshop = Workshop(tmp_path)
     built = workshop.build(
         workshop.plan(PLAN, requirements_dot_txt=WAITRESS), environ=dict(os.environ)
@@ -117,8 +115,8 @@ def build_wheel(directory, config_settings=None, metadata_directory=None):
 BUILD_SYSTEM = '[build-system]\nrequires = ["backend"]\nbuild-backend = "backend"\n'
 
 
-def source(index: Path, name: str) -> str:
-    """A package without a wheel in the index, as a requirement with its hash."""
+def add_sdist(index: Path, name: str) -> str:
+    """Add an sdist to the index and return its requirement line, with the hash."""
     file = index / f"{name}-1.0.tar.gz"
     with tarfile.open(file, "w:gz") as archive:
         for path, text in {
@@ -134,17 +132,17 @@ def source(index: Path, name: str) -> str:
 
 @pytest.mark.slow
 def test_steps_build_the_application_and_packages_without_a_wheel(tmp_path: Path) -> None:
-    """What builds them is fetched too, and is no part of the package."""
+    """The build backend is fetched too, but is not included in the package."""
     workshop, index = Workshop(tmp_path), tmp_path / "index"
     wheel(index, "backend", code=BACKEND)
-    folder = workshop.plan(STEP, requirements_dot_txt=source(index, "gamma"), NAME="shop")
+    folder = workshop.plan(STEP, requirements_dot_txt=add_sdist(index, "gamma"), NAME="shop")
     (folder / "pyproject.toml").write_text(BUILD_SYSTEM)
     installed = workshop.install(workshop.build(folder, environ=pip(index))).path
     assert {path.name for path in (installed / "lib").glob("*.py")} == {"gamma.py", "shop.py"}
 
 
-def test_a_build_tool_leaves_nothing_in_the_application(tmp_path: Path) -> None:
-    """It is asked for the dependencies that it computes. What was there before stays."""
+def test_directories_created_by_the_build_backend_are_removed(tmp_path: Path) -> None:
+    """The backend runs to compute dynamic dependencies. Existing directories are kept."""
     (tmp_path / "build").mkdir()
     (tmp_path / "src").mkdir()
     with removing_build_dirs(tmp_path):

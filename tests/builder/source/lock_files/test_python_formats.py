@@ -1,4 +1,4 @@
-"""The lock files of Python's package managers."""
+"""Tests for parsing uv.lock, poetry.lock, pylock.toml and requirements.txt."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ LINUX = {
 A, B, C = "sha256:" + "a" * 64, "sha256:" + "b" * 64, "sha256:" + "c" * 64
 
 
-def choice(*, extras: str = "", groups: str = "", **environment: str) -> PackageSelector:
+def make_selector(*, extras: str = "", groups: str = "", **environment: str) -> PackageSelector:
     return PackageSelector(
         environment=LINUX | environment,
         extras=frozenset(extras.split()),
@@ -37,15 +37,15 @@ def choice(*, extras: str = "", groups: str = "", **environment: str) -> Package
     )
 
 
-def names(packages: list[LockedPackage]) -> str:
+def format_packages(packages: list[LockedPackage]) -> str:
     return " ".join(map(str, packages))
 
 
-def toml(text: str) -> dict[str, Any]:
+def parse_toml(text: str) -> dict[str, Any]:
     return tomllib.loads(dedent(text))
 
 
-UV = toml(
+UV = parse_toml(
     """
     version = 1
     requires-python = ">=3.11"
@@ -94,9 +94,9 @@ UV = toml(
 )
 
 
-def test_a_member_of_a_uv_workspace_gets_what_it_needs() -> None:
-    """Also by way of other members, which are in the repository and not in an index."""
-    lock = toml(
+def test_uv_workspace_member_gets_its_transitive_dependencies() -> None:
+    """Other members contribute their dependencies, but are not fetched from an index."""
+    lock = parse_toml(
         """
         version = 1
         package = [
@@ -108,38 +108,46 @@ def test_a_member_of_a_uv_workspace_gets_what_it_needs() -> None:
         ]
         """  # noqa: E501
     )
-    assert names(uv.read(lock, choice())) == "ruff==0.12"
-    assert names(uv.read(lock, replace(choice(), member="packages/api"))) == "click==8.5.1"
+    assert format_packages(uv.read(lock, make_selector())) == "ruff==0.12"
+    assert (
+        format_packages(uv.read(lock, replace(make_selector(), member="packages/api")))
+        == "click==8.5.1"
+    )
     with pytest.raises(PlanError, match="has no workspace member 'api'") as caught:
-        uv.read(lock, replace(choice(), member="api"))
+        uv.read(lock, replace(make_selector(), member="api"))
     assert "packages/api" in caught.value.next
 
 
-def test_uv_lock_names_what_the_application_needs_here() -> None:
-    """Following dependencies, markers, extras of extras and groups; never the application
-    itself.
-    """
-    assert names(uv.read(UV, choice())) == "numpy==1.26.0"
-    assert names(uv.read(UV, choice(python_full_version="3.12.1"))) == "numpy==2.3.0"
-    assert names(uv.read(UV, choice(groups="dev"))) == "iniconfig==2.3.1 numpy==1.26.0"
-    assert names(uv.read(UV, choice(extras="fast"))) == "click==8.5.1 numpy==1.26.0 torch==2.0"
-    assert uv.read(UV, choice(extras="fast"))[0].hashes == ("sha256:b", "sha256:a")
+def test_uv_packages_are_selected_by_markers_extras_and_groups() -> None:
+    """The application itself is never selected."""
+    assert format_packages(uv.read(UV, make_selector())) == "numpy==1.26.0"
+    assert (
+        format_packages(uv.read(UV, make_selector(python_full_version="3.12.1"))) == "numpy==2.3.0"
+    )
+    assert (
+        format_packages(uv.read(UV, make_selector(groups="dev")))
+        == "iniconfig==2.3.1 numpy==1.26.0"
+    )
+    assert (
+        format_packages(uv.read(UV, make_selector(extras="fast")))
+        == "click==8.5.1 numpy==1.26.0 torch==2.0"
+    )
+    assert uv.read(UV, make_selector(extras="fast"))[0].hashes == ("sha256:b", "sha256:a")
 
 
-def test_an_unknown_extra_or_another_python_is_an_error() -> None:
-    """With what is known."""
+def test_unknown_extra_or_incompatible_python_is_rejected() -> None:
     with pytest.raises(PlanError, match="no extra 'quick'") as caught:
-        uv.read(UV, choice(extras="quick"))
+        uv.read(UV, make_selector(extras="quick"))
     assert caught.value.next == "use one of: all, fast"
     with pytest.raises(
         PlanError, match=r"requires Python >=3.11, but the build uses Python 3.10.2"
     ):
-        uv.read(UV, choice(python_full_version="3.10.2"))
+        uv.read(UV, make_selector(python_full_version="3.10.2"))
 
 
 def test_poetry_lock_is_read_by_groups_and_markers() -> None:
-    """One marker, or one for each group."""
-    lock = toml(
+    """A package has either a single marker or one marker per group."""
+    lock = parse_toml(
         """
         [[package]]
         name = "Redis"
@@ -166,20 +174,20 @@ def test_poetry_lock_is_read_by_groups_and_markers() -> None:
         python-versions = "^3.11"
         """
     )
-    assert names(poetry.read(lock, choice(), {})) == "own"
+    assert format_packages(poetry.read(lock, make_selector(), {})) == "own"
     assert (
-        poetry.read(lock, choice(), {})[0].source_description
+        poetry.read(lock, make_selector(), {})[0].source_description
         == "the repository https://example.org/own.git"
     )
     assert (
-        names(poetry.read(lock, choice(extras="fast", groups="dev"), {}))
+        format_packages(poetry.read(lock, make_selector(extras="fast", groups="dev"), {}))
         == "redis==8.2.1 click==8.5.1 own"
     )
 
 
-def test_a_lock_file_of_poetry_1_is_read_with_the_application_s_dependencies() -> None:
-    """It does not say itself which packages are for development."""
-    lock = toml(
+def test_poetry_1_lock_is_filtered_using_pyproject() -> None:
+    """A Poetry 1 lock file does not record which packages are development dependencies."""
+    lock = parse_toml(
         """
         [[package]]
         name = "uvicorn"
@@ -207,7 +215,7 @@ def test_a_lock_file_of_poetry_1_is_read_with_the_application_s_dependencies() -
         database = ["psycopg2"]
         """  # noqa: E501
     )
-    project = toml(
+    project = parse_toml(
         """
         [tool.poetry.dependencies]
         python = "^3.11"
@@ -220,18 +228,18 @@ def test_a_lock_file_of_poetry_1_is_read_with_the_application_s_dependencies() -
         """
     )
     assert (
-        names(poetry.read(lock, choice(), project))
+        format_packages(poetry.read(lock, make_selector(), project))
         == "uvicorn==0.30.0 click==8.1.0 httptools==0.6.0"
     )
-    more = choice(extras="database", groups="dev")
-    assert names(poetry.read(lock, more, project)).endswith(
+    selector = make_selector(extras="database", groups="dev")
+    assert format_packages(poetry.read(lock, selector, project)).endswith(
         "httptools==0.6.0 pytest==8.0 psycopg2==2.9"
     )
 
 
 def test_pylock_is_read_with_its_markers() -> None:
-    """Extras and groups are sets there."""
-    lock = toml(
+    """In pylock markers, `extras` and `dependency_groups` are sets."""
+    lock = parse_toml(
         f"""
         lock-version = "1.0"
         created-by = "test"
@@ -244,15 +252,18 @@ def test_pylock_is_read_with_its_markers() -> None:
         ]
         """.replace("\n             ", " ")  # noqa: E501
     )
-    assert [package.requirement for package in pylock.read(lock, choice())] == [
+    assert [package.requirement for package in pylock.read(lock, make_selector())] == [
         f"click==8.5.1 --hash={A}"
     ]
-    assert names(pylock.read(lock, choice(groups="dev"))) == "click==8.5.1 six==1.17.0"
+    assert (
+        format_packages(pylock.read(lock, make_selector(groups="dev")))
+        == "click==8.5.1 six==1.17.0"
+    )
     with pytest.raises(PlanError, match="is not valid"):
-        pylock.read({"lock-version": "1.0"}, choice())
+        pylock.read({"lock-version": "1.0"}, make_selector())
 
 
-PDM = toml(
+PDM = parse_toml(
     f"""
     lock-version = "1.0"
     environments = ['python_version >= "3.11"']
@@ -279,35 +290,35 @@ PDM = toml(
 )
 
 
-def test_the_default_groups_of_a_pylock_belong_to_every_choice() -> None:
-    """PDM writes the main dependencies into one."""
-    assert names(pylock.read(PDM, choice())) == "idna==3.22"
+def test_pylock_default_groups_are_always_selected() -> None:
+    """PDM writes the main dependencies into a default group."""
+    assert format_packages(pylock.read(PDM, make_selector())) == "idna==3.22"
     assert (
-        names(pylock.read(PDM, choice(groups="dev", extras="fast")))
+        format_packages(pylock.read(PDM, make_selector(groups="dev", extras="fast")))
         == "idna==3.22 iniconfig==2.3.1 six==1.17.0"
     )
     with pytest.raises(PlanError, match="has no group 'test'"):
-        pylock.read(PDM, choice(groups="test"))
+        pylock.read(PDM, make_selector(groups="test"))
 
 
 def test_a_pylock_for_other_systems_or_without_a_chosen_package_is_refused() -> None:
-    """Both would give a package without its dependencies."""
+    """Either case would produce a package without its dependencies."""
     with pytest.raises(PlanError, match='supports only other platforms: sys_platform == "win32"'):
-        pylock.read(PDM | {"environments": ['sys_platform == "win32"']}, choice())
-    with pytest.raises(PlanError, match="none of its 3 packages is selected") as refused:
-        pylock.read(PDM | {"default-groups": []}, choice())
-    assert 'groups = ["default"]' in refused.value.next
+        pylock.read(PDM | {"environments": ['sys_platform == "win32"']}, make_selector())
+    with pytest.raises(PlanError, match="none of its 3 packages is selected") as caught:
+        pylock.read(PDM | {"default-groups": []}, make_selector())
+    assert 'groups = ["default"]' in caught.value.next
     assert (
         pylock.read(
             PDM | {"packages": [PDM["packages"][0] | {"marker": 'sys_platform == "win32"'}]},
-            choice(),
+            make_selector(),
         )
         == []
     )
 
 
 def test_requirements_are_read_as_pip_does() -> None:
-    """Continued lines, comments, includes, markers, and options for the index."""
+    """The parser handles line continuations, comments, includes, markers and index options."""
     files = {
         "requirements.txt": f"""
             # by hand
@@ -325,10 +336,12 @@ def test_requirements_are_read_as_pip_does() -> None:
         "more/base.txt": "-r ../last.txt\nclick==8.5.1 --hash sha256:1",
         "more/../last.txt": "six == 1.17.0",
     }
-    found = requirements.read("requirements.txt", lambda name: dedent(files[name]), choice())
-    assert found.options == ("--index-url https://example.org/simple",)
-    assert found.included == ("more/base.txt", "more/../last.txt")
-    assert [package.requirement for package in found.packages] == [
+    parsed = requirements.read(
+        "requirements.txt", lambda name: dedent(files[name]), make_selector()
+    )
+    assert parsed.options == ("--index-url https://example.org/simple",)
+    assert parsed.included == ("more/base.txt", "more/../last.txt")
+    assert [package.requirement for package in parsed.packages] == [
         f"flask-login==1.0 --hash={A} --hash={B}",
         f"own @ https://example.org/own-2.0-py3-none-any.whl --hash={C}",
         "other",
@@ -336,9 +349,9 @@ def test_requirements_are_read_as_pip_does() -> None:
         "click==8.5.1 --hash=sha256:1",
         "six==1.17.0",
     ]
-    for text, fault in (
+    for text, message in (
         ("click=8", "not a requirement: click=8"),
         ("--unknown x", "not supported: --unknown x"),
     ):
-        with pytest.raises(PlanError, match=fault):
-            requirements.read("a", lambda _, text=text: text, choice())  # type: ignore[misc]
+        with pytest.raises(PlanError, match=message):
+            requirements.read("a", lambda _, text=text: text, make_selector())  # type: ignore[misc]

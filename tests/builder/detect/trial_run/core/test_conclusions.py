@@ -1,4 +1,7 @@
-"""What the behaviour of a program says about its plan."""
+"""Tests for interpreting a trial run, in which the first build starts the program in a sandbox.
+
+`Facts` holds the observations: the exit code, output, open ports and HTTP statuses.
+"""
 
 from __future__ import annotations
 
@@ -56,18 +59,18 @@ PROBLEMS = {
         "/observe/run: 7: exec: entry.sh: not found\n",
         "is missing the program entry.sh",
     ),
-    "a port of root": (
+    "a privileged port": (
         "2026/01/31 12:00:00 listen tcp :80: bind: permission denied\n",
         "cannot listen on its port, which requires root",
     ),
-    "a port of root, in Python": (
+    "a privileged port, in Python": (
         (
             "    self.socket.bind(self.server_address)\n"
             "PermissionError: [Errno 13] Permission denied\n"
         ),
         "cannot listen on its port, which requires root",
     ),
-    "a file of root": (
+    "an unreadable file": (
         "Listening\nopen /etc/x: permission denied\n",
         "exited with code 1: open /etc/x: permission denied",
     ),
@@ -92,11 +95,11 @@ PROBLEMS = {
 
 
 @pytest.mark.parametrize("name", PROBLEMS)
-def test_the_last_words_of_a_program_say_what_it_needs(name: str) -> None:
+def test_failure_is_diagnosed_from_the_output(name: str) -> None:
     output, problem = PROBLEMS[name]
-    seen = diagnose_failure(Facts(exit_code=1, output=output))
-    assert seen.problem == problem
-    assert seen.advice
+    diagnosis = diagnose_failure(Facts(exit_code=1, output=output))
+    assert diagnosis.problem == problem
+    assert diagnosis.advice
 
 
 @pytest.mark.parametrize(
@@ -121,26 +124,31 @@ def test_the_last_words_of_a_program_say_what_it_needs(name: str) -> None:
         ("ERROR: bad things\n", ""),
     ],
 )
-def test_a_missing_variable_is_named(output: str, name: str) -> None:
+def test_missing_variable_is_identified(output: str, name: str) -> None:
     assert find_missing_variable(Facts(exit_code=1, output=output), ["TOKEN"]) == name
     assert find_missing_variable(Facts(exit_code=None, output=output), ["TOKEN"]) == ""
 
 
-def test_the_advice_is_not_to_change_a_command_that_started_the_program() -> None:
-    """It ran, and named what it lacks."""
-    said = diagnose_failure(
+def test_advice_points_to_the_error_if_the_program_printed_one() -> None:
+    """An error message shows that the start command probably worked."""
+    diagnosis = diagnose_failure(
         Facts(
             exit_code=1, output="Error: ENOENT: no such file or directory, open '/etc/shop.json'\n"
         )
     )
-    assert said.advice == "fix this error, or correct [service] run if the start command is wrong"
+    assert (
+        diagnosis.advice == "fix this error, or correct [service] run if the start command is wrong"
+    )
     assert diagnose_failure(Facts(exit_code=1)).advice == "correct [service] run"
 
 
-def test_a_program_that_never_listens_says_for_what_it_waits() -> None:
-    """Many try again for ever until their database answers."""
-    waits = "redis is not there yet: connect ECONNREFUSED 127.0.0.1:6379\n"
-    assert diagnose_missing_port(Facts(output=waits * 3), 45).problem == "needs Redis at startup"
+def test_missing_port_is_diagnosed_from_the_output() -> None:
+    """Many programs retry forever until their database responds."""
+    retry_message = "redis is not there yet: connect ECONNREFUSED 127.0.0.1:6379\n"
+    assert (
+        diagnose_missing_port(Facts(output=retry_message * 3), 45).problem
+        == "needs Redis at startup"
+    )
     assert (
         diagnose_missing_port(Facts(output="loading\n"), 45).problem
         == "did not open a port within 45 s; last output: loading"
@@ -148,23 +156,27 @@ def test_a_program_that_never_listens_says_for_what_it_waits() -> None:
     assert diagnose_missing_port(Facts(), 45).problem == "did not open a port within 45 s"
 
 
-def test_a_program_that_leaves_its_shell_is_not_supervised() -> None:
+def test_daemonizing_program_is_reported() -> None:
     assert "background" in diagnose_failure(Facts(exit_code=0, in_background=True)).problem
     assert diagnose_failure(Facts(exit_code=None)).problem == ""
 
 
-def test_the_port_of_the_service_is_the_one_that_it_was_told() -> None:
-    """Else one that answers HTTP: others are for metrics or debuggers."""
+def test_main_port_is_the_configured_port_or_an_http_port() -> None:
+    """Other open ports usually serve metrics or a debugger."""
     facts = Facts(
         ports={9000: 0.1, 8081: 0.2, 9001: 0.2},
         answers={9000: {"/": 0}, 8081: {"/": 0}, 9001: {"/": 404}},
     )
-    assert [choose_main_port(facts, wanted) for wanted in ([9000], [], [1])] == [9000, 9001, 9001]
+    assert [choose_main_port(facts, preferred) for preferred in ([9000], [], [1])] == [
+        9000,
+        9001,
+        9001,
+    ]
     assert choose_main_port(Facts(), [1]) is None
 
 
 @pytest.mark.parametrize(
-    ("answers", "guessed", "path"),
+    ("statuses", "guessed", "path"),
     [
         ({"/": 200, NONEXISTENT_PATH: 404, "/health": 404, "/up": 200}, "/health", "/up"),
         (
@@ -172,24 +184,24 @@ def test_the_port_of_the_service_is_the_one_that_it_was_told() -> None:
             "/internal/ok",
             "/internal/ok",
         ),
-        # a page with routes of its own
+        # A single-page application returns 200 for every path.
         ({"/": 200, NONEXISTENT_PATH: 200, "/health": 200}, None, "/"),
-        # its code has that route
+        # The route appears in the source code.
         ({"/": 200, NONEXISTENT_PATH: 200, "/healthz": 200}, "/healthz", "/healthz"),
-        # it tells that a database is missing
+        # The endpoint exists and reports a missing database.
         ({"/": 200, NONEXISTENT_PATH: 404, "/check": 503}, "/check", "/check"),
         ({"/": 302, NONEXISTENT_PATH: 404}, None, None),
         ({"/": 0}, "/health", None),
     ],
 )
-def test_a_health_path_is_one_that_answers_as_no_other(
-    answers: dict[str, int], guessed: str | None, path: str | None
+def test_health_path_is_chosen_by_comparison_with_a_nonexistent_path(
+    statuses: dict[str, int], guessed: str | None, path: str | None
 ) -> None:
-    assert choose_health_path(answers, guessed) == path
+    assert choose_health_path(statuses, guessed) == path
 
 
-def test_caches_are_no_data() -> None:
-    written = [
+def test_caches_are_not_treated_as_data() -> None:
+    written_paths = [
         "app/__pycache__/",
         "app/db.sqlite3",
         "app/data/",
@@ -198,24 +210,24 @@ def test_caches_are_no_data() -> None:
         "lib/x",
         "app/src/notes.json",
     ]
-    assert filter_data_paths(written) == ("db.sqlite3", "data/", "src/notes.json")
+    assert filter_data_paths(written_paths) == ("db.sqlite3", "data/", "src/notes.json")
 
 
-def test_data_beside_the_folder_of_the_code_is_found() -> None:
-    """In a workspace that folder lies deeper."""
-    written = ["datastore/", "lib/flask/cache.db", "workspace/api/uploads/"]
-    assert filter_data_paths(written) == ("../datastore/",)
-    assert filter_data_paths(written, "workspace/api/") == ("../datastore/", "uploads/")
+def test_data_next_to_the_code_directory_is_detected() -> None:
+    """In a workspace, the code directory is nested more deeply."""
+    written_paths = ["datastore/", "lib/flask/cache.db", "workspace/api/uploads/"]
+    assert filter_data_paths(written_paths) == ("../datastore/",)
+    assert filter_data_paths(written_paths, "workspace/api/") == ("../datastore/", "uploads/")
 
 
-def test_another_port_is_tried_only_where_that_can_help() -> None:
+def test_other_port_settings_are_tried_only_after_a_port_error() -> None:
     assert should_try_other_port_settings(
         Facts(exit_code=1, output="listen tcp :80: bind: permission denied")
     )
     assert not should_try_other_port_settings(Facts(exit_code=1, output="KeyError: 'API_TOKEN'"))
 
 
-SECOND = {
+HEALTHY_SECOND_INSTANCE = {
     "listens": True,
     "code": None,
     "first_code": None,
@@ -227,52 +239,61 @@ SECOND = {
 
 
 @pytest.mark.parametrize(
-    ("second", "first", "found"),
+    ("second", "first_output", "expected"),
     [
         (None, "", None),
-        (SECOND, "ready\n", ""),
-        (SECOND | {"shared": False}, "", None),  # neither has written anything
-        (SECOND | {"answers": [500, 500, 500]}, "", ""),  # something else is missing
-        # the first copy does not work either
-        (SECOND | {"answers": [0, 0, 0], "listens": False, "code": 1}, "", None),
-        (SECOND | {"answers": [200, 500, 200]}, "", "a second instance returns HTTP 500"),
+        (HEALTHY_SECOND_INSTANCE, "ready\n", ""),
+        (HEALTHY_SECOND_INSTANCE | {"shared": False}, "", None),  # Neither instance wrote any data.
+        # The errors are unrelated to concurrency.
+        (HEALTHY_SECOND_INSTANCE | {"answers": [500, 500, 500]}, "", ""),
+        # The first instance does not work either.
+        (HEALTHY_SECOND_INSTANCE | {"answers": [0, 0, 0], "listens": False, "code": 1}, "", None),
         (
-            SECOND | {"answers": [200, 200, 500]},
+            HEALTHY_SECOND_INSTANCE | {"answers": [200, 500, 200]},
+            "",
+            "a second instance returns HTTP 500",
+        ),
+        (
+            HEALTHY_SECOND_INSTANCE | {"answers": [200, 200, 500]},
             "",
             "a second instance causes the first instance to fail",
         ),
-        (SECOND | {"first_code": 1}, "", "a second instance causes the first instance to fail"),
         (
-            SECOND,
+            HEALTHY_SECOND_INSTANCE | {"first_code": 1},
+            "",
+            "a second instance causes the first instance to fail",
+        ),
+        (
+            HEALTHY_SECOND_INSTANCE,
             "sqlite3.OperationalError: database is locked\n",
             "a second instance fails on a lock: sqlite3.OperationalError: database is locked",
         ),
         (
-            SECOND | {"listens": False, "code": 1, "output": "Error: no way\n\n"},
+            HEALTHY_SECOND_INSTANCE | {"listens": False, "code": 1, "output": "Error: no way\n\n"},
             "ready\n",
             "a second instance fails to start: Error: no way",
         ),
         (
-            SECOND | {"listens": False, "output": ""},
+            HEALTHY_SECOND_INSTANCE | {"listens": False, "output": ""},
             "ready\n",
             "a second instance fails to start: no output",
         ),
         (
-            SECOND | {"rewritten": ["/changes/app/notes.json"]},
+            HEALTHY_SECOND_INSTANCE | {"rewritten": ["/changes/app/notes.json"]},
             "",
             "two instances would both modify notes.json",
         ),
     ],
 )
-def test_two_copies_may_run_only_if_neither_harms_the_data(
-    second: dict[str, object] | None, first: str, found: str | None
+def test_conflicts_between_two_instances_are_detected(
+    second: dict[str, object] | None, first_output: str, expected: str | None
 ) -> None:
-    """What was not tried is not known."""
+    """An empty string means that there is no conflict, and None means that this is unknown."""
     assert (
         find_concurrency_problem(
-            msgspec.convert({"second": second, "output": first}, Facts), keeps_data=True
+            msgspec.convert({"second": second, "output": first_output}, Facts), keeps_data=True
         )
-        == found
+        == expected
     )
 
 
@@ -282,7 +303,9 @@ def test_the_trial_verifies_a_path_that_the_code_mentions(status: int, path: str
     assert choose_health_path(statuses, guess_health_path(["get('/health')"])) == path
 
 
-@pytest.mark.parametrize(("on_host", "kept"), [("2: no settings", "1: no git"), ("2: no git", "")])
-def test_a_later_failure_does_not_hide_missing_software(on_host: str, kept: str) -> None:
+@pytest.mark.parametrize(
+    ("on_host", "expected"), [("2: no settings", "1: no git"), ("2: no git", "")]
+)
+def test_a_later_failure_does_not_hide_missing_software(on_host: str, expected: str) -> None:
     results = (TrialResult(problem=text, depends_on_code=True) for text in ("1: no git", on_host))
-    assert compare_with_host(*results).base_problem == kept
+    assert compare_with_host(*results).base_problem == expected

@@ -1,4 +1,7 @@
-"""How a program learns its port, by the port that opened."""
+"""Tests for discovering which variable or option sets a program's port.
+
+A trial run gives each candidate variable a different port number and checks which port opens.
+"""
 
 from __future__ import annotations
 
@@ -16,28 +19,28 @@ CODE = (
 )
 
 
-def test_every_variable_gets_a_number_of_its_own() -> None:
-    """Not those of other services."""
-    told = build_port_variables([CODE])
-    assert {"SHOP_PORT", "LISTEN_ADDR", "PORT"} <= told.keys()
-    assert not {"DB_PORT", "REPORT"} & told.keys()
-    assert len({value.rpartition(":")[2] for value in told.values()}) == len(told)
+def test_each_candidate_variable_gets_a_unique_port() -> None:
+    """Variables for other services, such as DB_PORT, are not candidates."""
+    variables = build_port_variables([CODE])
+    assert {"SHOP_PORT", "LISTEN_ADDR", "PORT"} <= variables.keys()
+    assert not {"DB_PORT", "REPORT"} & variables.keys()
+    assert len({value.rpartition(":")[2] for value in variables.values()}) == len(variables)
 
 
-def test_the_open_port_names_the_variable() -> None:
-    told = build_port_variables([CODE])
-    assert identify_port_variable(told, int(told["SHOP_PORT"]), 80) == Port(
+def test_open_port_identifies_the_variable() -> None:
+    variables = build_port_variables([CODE])
+    assert identify_port_variable(variables, int(variables["SHOP_PORT"]), 80) == Port(
         number=80, variable="SHOP_PORT"
     )
-    address = int(told["LISTEN_ADDR"].rpartition(":")[2])
-    assert identify_port_variable(told, address, 3000) == Port(
+    address = int(variables["LISTEN_ADDR"].rpartition(":")[2])
+    assert identify_port_variable(variables, address, 3000) == Port(
         number=3000, variable="LISTEN_ADDR", value="0.0.0.0:{port}"
     )
-    assert identify_port_variable(told, 3000, 3000) is None
-    assert identify_port_variable(told, None, 3000) is None
+    assert identify_port_variable(variables, 3000, 3000) is None
+    assert identify_port_variable(variables, None, 3000) is None
 
 
-COBRA = """Usage:
+COBRA_HELP = """Usage:
   shop [command]
 
 Available Commands:
@@ -51,7 +54,7 @@ Flags:
       --https string  TCP address to listen for the HTTPS server
   -h, --help          help for serve
 """
-CLAP = """Usage: shop [OPTIONS]
+CLAP_HELP = """Usage: shop [OPTIONS]
 
 Commands:
   start  Run it
@@ -61,7 +64,7 @@ Options:
   -p, --port <port>          Specify port to listen on [default: 5000]
       --metrics-port <port>  For Prometheus
 """
-GO = """Usage of shop:
+GO_HELP = """Usage of shop:
   -dir string
     \tdata
   -listen string
@@ -69,9 +72,10 @@ GO = """Usage of shop:
 """
 
 
-def test_the_help_of_a_program_names_the_command_that_serves() -> None:
-    """Not that of a program without commands."""
-    assert [find_serve_subcommand(text) for text in (COBRA, CLAP, GO, "run: failed\n")] == [
+def test_serve_subcommand_is_found_in_the_help_text() -> None:
+    assert [
+        find_serve_subcommand(text) for text in (COBRA_HELP, CLAP_HELP, GO_HELP, "run: failed\n")
+    ] == [
         "serve",
         "start",
         "",
@@ -79,8 +83,8 @@ def test_the_help_of_a_program_names_the_command_that_serves() -> None:
     ]
 
 
-def test_the_help_of_a_program_names_what_moves_its_port() -> None:
-    """An address where one is expected; the usual options follow."""
-    assert list_port_options(COBRA) == ("--http=0.0.0.0:{port}", *CONVENTIONAL_OPTIONS)
-    assert list_port_options(CLAP) == CONVENTIONAL_OPTIONS
-    assert list_port_options(GO) == ("-listen=0.0.0.0:{port}", *CONVENTIONAL_OPTIONS)
+def test_port_options_are_found_in_the_help_text() -> None:
+    """Address options get a host and a port, and are tried before the conventional options."""
+    assert list_port_options(COBRA_HELP) == ("--http=0.0.0.0:{port}", *CONVENTIONAL_OPTIONS)
+    assert list_port_options(CLAP_HELP) == CONVENTIONAL_OPTIONS
+    assert list_port_options(GO_HELP) == ("-listen=0.0.0.0:{port}", *CONVENTIONAL_OPTIONS)
