@@ -38,7 +38,7 @@ STEAD = str(Path(sys.executable).with_name("stead"))
 STEAD_MODULE_PREFIXES = ("hart.", "builder.", "depot.", "supervisor.", "stead.", "steadlib.")
 HOLDER, SUPERVISOR = "supervisor.holder.main", "supervisor.run"
 PRELOADED_MODULES = {
-    "sup": ("supervisor.cli.sup_run", "depot.client.transport", HOLDER, SUPERVISOR),
+    "sup": ("supervisor.cli.host.sup_run", "depot.client.transport", HOLDER, SUPERVISOR),
     "depot": ("depot.cli.server", "depot.server.app"),
     "pkg": ("depot.cli.install", "depot.client.install"),
 }

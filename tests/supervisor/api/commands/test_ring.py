@@ -246,7 +246,7 @@ async def test_cli_lists_dead_members_even_if_the_member_list_is_truncated(
         for command in ("members", "status")
     }
     monkeypatch.setattr(
-        "supervisor.cli.ring.send",
+        "supervisor.cli.rings.ring.send",
         lambda _, request: request.read_reply(responses[request.command_name()]),
     )
     monkeypatch.setattr(

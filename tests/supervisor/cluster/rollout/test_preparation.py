@@ -19,7 +19,7 @@ def test_rollout_is_rolled_back_if_its_configuration_never_arrives(tmp_path: Pat
     """
     with scene(tmp_path) as harness:
         harness.load("api")
-        with patch("supervisor.api.commands.deploy_request.store_for_release", return_value=1):
+        with patch("supervisor.api.commands.rollouts.deploy_request.store_for_release", return_value=1):
             harness.deploy("api", 2, body=b'word = "new"', wait_s=0)
         harness.host.wait(60)
         assert harness.host.ask("deploy status", group="api")["open"], (
