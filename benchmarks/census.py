@@ -41,10 +41,15 @@ from supervisor.model.groups import facts
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.web_table import WebTable
 from supervisor.model.spec.spec import ServiceGroup
-from tests.support.ring.large_ring import many_members
-from tests.support.rollouts.large_group import key_of, signed, tell, without_gossip
-from tests.support.supervisor.real_supervisor import SERVICE_TOML, lay_package
-from tests.support.supervisor.simulated_supervisor import Simulated
+from tests.support.ring.large_ring import add_fake_members
+from tests.support.rollouts.large_group import (
+    key_of,
+    publish_peer_facts,
+    sign_next_fact,
+    without_gossip,
+)
+from tests.support.supervisor.real_supervisor import SERVICE_TOML, install_package
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor
 
 GOALS_MS = {1024: 2.0, 5000: 5.0}  # Keyed by the number of hosts.
 SERVICES, MAX_GROUP_SIZE, ROUNDS = 5, 1000, 60
@@ -57,20 +62,22 @@ PEER_LIST_FILES = {
 MEMORY_ROW = "memory used by the ring's tables"
 
 
-def measure_fact_update_ms(host: Simulated, fact: str, bodies: Sequence[bytes]) -> float:
+def measure_fact_update_ms(host: SimulatedSupervisor, fact: str, bodies: Sequence[bytes]) -> float:
     """Return the median CPU time of an update to a peer's fact, cycling through `bodies`."""
     cpu_times_s = []
     for round_number in range(ROUNDS):
-        record = signed(host, 0, fact, bodies[round_number % len(bodies)])
+        record = sign_next_fact(host, 0, fact, bodies[round_number % len(bodies)])
         cpu_before_s = time.process_time()
-        assert host.inside.records.merge(record)
-        host.soon(host.inside.sync.notify_services_soon)
+        assert host.internals.records.merge(record)
+        host.soon(host.internals.sync.notify_services_soon)
         host.wait(0.05)
         cpu_times_s.append(time.process_time() - cpu_before_s)
     return statistics.median(cpu_times_s) * 1000
 
 
-def measure_service_update_ms(host: Simulated, field: str, values: Sequence[object]) -> float:
+def measure_service_update_ms(
+    host: SimulatedSupervisor, field: str, values: Sequence[object]
+) -> float:
     """Return the median CPU time of an update to one field of a peer's service fact."""
     member = get_member(host, 0)
     return measure_fact_update_ms(
@@ -83,28 +90,30 @@ def measure_service_update_ms(host: Simulated, field: str, values: Sequence[obje
     )
 
 
-def get_member(host: Simulated, number: int) -> GroupMember:
+def get_member(host: SimulatedSupervisor, number: int) -> GroupMember:
     return facts.parse_service_fact(
-        host.inside.records.get(
+        host.internals.records.get(
             f"{fact_prefix(key_of(number).id)}{facts.SERVICE_FACT_PREFIX}{GROUP}"
         )
     )
 
 
-def measure_rollout_cases(host: Simulated, peer_count: int) -> Iterator[tuple[str, float]]:
+def measure_rollout_cases(
+    host: SimulatedSupervisor, peer_count: int
+) -> Iterator[tuple[str, float]]:
     """Yield the name and CPU time in milliseconds of each update in a rollout and its rollback.
 
     All members are prepared, and the measured host is waiting for its batch.
     """
-    lay_package(host.root, "t/app-0/2.0/20260101000000")
-    host.ask(
+    install_package(host.root, "t/app-0/2.0/20260101000000")
+    host.send_command(
         "deploy start",
         group=str(GROUP),
         release="t/app-0/2.0/20260101000000",
         by="benchmark",
         wait_s=0,
     )
-    rollout, fact = host.inside.rollouts.get_rollout(GROUP), f"{REPORT_FACT_PREFIX}{GROUP}"
+    rollout, fact = host.internals.rollouts.get_rollout(GROUP), f"{REPORT_FACT_PREFIX}{GROUP}"
     prepared = MemberReport(
         revision_id=rollout.revision_id,
         rollout_id=rollout.id,
@@ -113,9 +122,9 @@ def measure_rollout_cases(host: Simulated, peer_count: int) -> Iterator[tuple[st
         running_state=RunningState.BASE,
         serving=True,
     )
-    tell(host, fact, [prepared.body()] * peer_count)
+    publish_peer_facts(host, fact, [prepared.body()] * peer_count)
     assert (
-        host.inside.rollout_driver.local_members[GROUP].local_state.report.step
+        host.internals.rollout_driver.local_members[GROUP].local_state.report.step
         is RolloutStep.PREPARED
     )
     steps = [
@@ -128,13 +137,13 @@ def measure_rollout_cases(host: Simulated, peer_count: int) -> Iterator[tuple[st
         measure_service_update_ms(host, "serving", (False, True)),
     )
     # Abort the rollout after half of the peers have been updated.
-    host.ask("deploy abort", group=str(GROUP), by="benchmark", wait_s=0)
+    host.send_command("deploy abort", group=str(GROUP), by="benchmark", wait_s=0)
     rollback_report = replace(
         prepared,
-        revision_id=host.inside.rollouts.get_rollout(GROUP).revision_id,
+        revision_id=host.internals.rollouts.get_rollout(GROUP).revision_id,
         step=RolloutStep.NOT_STARTED,
     )
-    tell(
+    publish_peer_facts(
         host,
         fact,
         [
@@ -153,9 +162,9 @@ def measure_rollout_cases(host: Simulated, peer_count: int) -> Iterator[tuple[st
     yield "time to process a member's rollback step", measure_fact_update_ms(host, fact, steps)
 
 
-def measure_proxy_cases(host: Simulated, peer_count: int) -> Iterator[tuple[str, float]]:
+def measure_proxy_cases(host: SimulatedSupervisor, peer_count: int) -> Iterator[tuple[str, float]]:
     """Yield the name and CPU time in milliseconds of each update with a reverse proxy loaded."""
-    tell(
+    publish_peer_facts(
         host,
         f"{facts.SERVICE_FACT_PREFIX}{GROUP}",
         [
@@ -166,7 +175,7 @@ def measure_proxy_cases(host: Simulated, peer_count: int) -> Iterator[tuple[str,
         ],
     )
     files = {"config/routes.json": "{{toJson routes}}", "hooks/reconfigure": "#!/bin/sh\n"}
-    lay_package(
+    install_package(
         host.root,
         "t/front/1.0/20260101000000",
         files=files,
@@ -181,10 +190,10 @@ def measure_proxy_cases(host: Simulated, peer_count: int) -> Iterator[tuple[str,
         "time to add or remove a backend address of the reverse proxy",
         measure_service_update_ms(host, "serving", (False, True)),
     )
-    host.ask("unload", name="front")
+    host.send_command("unload", name="front")
 
 
-def measure_all_cases(host: Simulated, peer_count: int) -> Iterator[tuple[str, float]]:
+def measure_all_cases(host: SimulatedSupervisor, peer_count: int) -> Iterator[tuple[str, float]]:
     yield (
         "time to process a fact that no template uses",
         measure_service_update_ms(host, "state", ("starting", "ready")),
@@ -210,15 +219,15 @@ def measure(
         without_gossip(Root(Path(directory))) as host,
     ):
         for number in range(SERVICES):
-            lay_package(
+            install_package(
                 host.root,
                 f"t/app-{number}/1.0/20260101000000",
                 files=PEER_LIST_FILES if list_peers else {},
             )
             host.load(f"t/app-{number}", strategy="rolling")
         memory_before_mib = resident_mib()
-        many_members(host.inside, host_count, SERVICES, MAX_GROUP_SIZE)
-        tell(host, "", [])
+        add_fake_members(host.internals, host_count, SERVICES, MAX_GROUP_SIZE)
+        publish_peer_facts(host, "", [])
         memory, profiler = resident_mib() - memory_before_mib, cProfile.Profile()
         gc.freeze()
         if profile:

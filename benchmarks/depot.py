@@ -362,7 +362,7 @@ def running_postgres_depot(directory: Path) -> Iterator[str]:
             str(directory / "depot"),
             str(directory / "copy"),
             "--catalog",
-            server.place("bench"),
+            server.create_schema("bench"),
         )
         with running_depot(directory / "copy") as (_, url):
             yield url

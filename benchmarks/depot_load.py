@@ -311,7 +311,7 @@ def shared_storage_options() -> Iterator[list[str]]:
         os.environ |= {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
         yield [
             "--catalog",
-            postgres.place("load"),
+            postgres.create_schema("load"),
             "--blobs",
             f"s3://packages/load?endpoint={endpoint}",
         ]

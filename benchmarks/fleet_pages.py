@@ -32,10 +32,10 @@ from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
 from supervisor.api.gateway.pages.context import COOKIE
 from supervisor.monitoring.metrics.core.spans import SAMPLE_S
-from tests.support.gateway.control_client import operator
+from tests.support.gateway.control_client import create_operator_token
 from tests.support.gateway.fake_host import FakeHost
-from tests.support.gateway.running_gateway import served, url
-from tests.support.ring.large_ring import busy_figures, many_members
+from tests.support.gateway.running_gateway import serve_gateway, url
+from tests.support.ring.large_ring import add_fake_members, write_sample_metrics
 
 ROUNDS = 15
 SAMPLED_SERVICES = 100  # The number of local services when measuring metrics sampling.
@@ -54,13 +54,13 @@ def resident_mib() -> float:
 
 async def measure(members: int, services: int, *, profile: bool) -> None:
     with tempfile.TemporaryDirectory() as directory:
-        async with served(Path(directory)) as (host, gateway):
+        async with serve_gateway(Path(directory)) as (host, gateway):
             host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
-            many_members(host, members, services)
-            busy_figures(
+            add_fake_members(host, members, services)
+            write_sample_metrics(
                 host.settings.metrics_path, [f"app-{number}.default" for number in range(services)]
             )
-            cookie = {COOKIE: operator(host)}
+            cookie = {COOKIE: create_operator_token(host)}
             host.census  # noqa: B018  Build the census, as the first announcement would.
             async with aiohttp.ClientSession(
                 cookies=cookie,

@@ -26,9 +26,9 @@ from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO
 from benchmarks.up import APPLICATIONS, report, time_up
 from tests.support import debian, release_builds
-from tests.support.lab.lab import INSTALL_ON_DEMAND, PACKAGES, find_skip_reason, lab
-from tests.support.lab.laptop import Laptop, naming
-from tests.support.released.releases import code_of, python_for
+from tests.support.lab.lab import INSTALL_ON_DEMAND, PACKAGES, create_lab, find_skip_reason
+from tests.support.lab.laptop import Laptop, format_host_options
+from tests.support.released.releases import extract_release, write_python_wrapper
 
 STEAD_PROGRAM = re.compile(r"/hab/pkgs/stead/|/pg_receivewal$")
 
@@ -71,19 +71,19 @@ def deploy(commit: str | None, args: argparse.Namespace) -> Iterator[list[Path]]
     with tempfile.TemporaryDirectory(prefix="stead-idle-") as temporary:
         directory = Path(temporary)
         if commit:
-            python = python_for(code_of(commit, directory), directory / "python")
+            python = write_python_wrapper(extract_release(commit, directory), directory / "python")
             release = release_builds.build_released(commit)
         else:
             python, release = sys.executable, args.release or release_builds.build_current()
         (directory / "lab").mkdir()
-        with lab(directory / "lab", debian.minimal_system(*PACKAGES)) as network:
+        with create_lab(directory / "lab", debian.minimal_system(*PACKAGES)) as network:
             hosts = network.boot(args.hosts)
-            network.point(domain, *hosts)
+            network.point_dns(domain, *hosts)
             for host in hosts:  # Earlier releases do not install nftables themselves.
-                network.feed(host, INSTALL_ON_DEMAND, b"")
+                network.run_checked(host, INSTALL_ON_DEMAND, b"")
             laptop = Laptop(network, release.absolute(), directory / "laptop")
             laptop.create(args.application)
-            time_up(laptop, python, *naming(hosts), f"--domain={domain}", *options)
+            time_up(laptop, python, *format_host_options(hosts), f"--domain={domain}", *options)
             yield [network.get_namespace(host) for host in hosts]
             assert all(network.get(host, domain).startswith(response) for host in hosts)
 

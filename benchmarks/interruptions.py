@@ -37,7 +37,7 @@ from benchmarks.web_servers import find_proxy_program
 from hart.root import Root
 from steadlib.errors import SteadError
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import STEAD, Supervised, supervised
+from tests.support.supervisor.real_supervisor import STEAD, RealSupervisor, run_supervisor
 
 COMPILERS = {"python": "python3", "node": "node", "go": "go", "java": "javac"}
 CONTROL_INTERVAL = 10  # The number of updates between control measurements.
@@ -55,13 +55,15 @@ def wait_until(description: str, condition: Callable[[], object]) -> None:
     sys.exit(f"timed out after {DEADLINE_S:g} s waiting until {description}")
 
 
-def apply_change(host: Supervised, application: Application, change_kind: str, number: int) -> None:
+def apply_change(
+    host: RealSupervisor, application: Application, change_kind: str, number: int
+) -> None:
     """Apply one update and wait until a single instance of the expected release is ready.
 
     Exit if that does not happen before the deadline.
     """
     name = "web-server" if change_kind.startswith("reverse proxy") else "web"
-    before = host.row(name)
+    before = host.service_status(name)
     # A faulty release or a supervisor upgrade must leave the original process running.
     expected_release, keeps_process = (
         before["release"],
@@ -69,15 +71,17 @@ def apply_change(host: Supervised, application: Application, change_kind: str, n
     )
     match change_kind:
         case "configuration":
-            host.ask("config apply", group="web.default", body=f'colour = "{number}"\n'.encode())
+            host.send_command(
+                "config apply", group="web.default", body=f'colour = "{number}"\n'.encode()
+            )
         case "reverse proxy configuration":
-            host.ask(
+            host.send_command(
                 "config apply",
                 group="web-server.default",
                 body=f"wait-s = {30 + number}\n".encode(),
             )
         case "reverse proxy restart":
-            host.ask("restart", name=name, wait_s=DEADLINE_S)
+            host.send_command("restart", name=name, wait_s=DEADLINE_S)
         case "supervisor":
             subprocess.run(
                 [*STEAD, "sup", "upgrade", f"--root={host.root.path}"],
@@ -91,7 +95,7 @@ def apply_change(host: Supervised, application: Application, change_kind: str, n
                 host.load("bench/web", force=True, wait_s=DEADLINE_S)
 
     def is_done() -> bool:
-        row = host.row(name)
+        row = host.service_status(name)
         has_one_instance = not row.keys() & {"next", "earlier"}
         return has_one_instance and (row["state"], row["release"], row["pid"] == before["pid"]) == (
             "ready",
@@ -109,12 +113,14 @@ def run_control_instance(application: Application, seconds: float) -> None:
         process.terminate()
 
 
-def load_reverse_proxy(host: Supervised, package: Path) -> int:
+def load_reverse_proxy(host: RealSupervisor, package: Path) -> int:
     """Load the reverse proxy in front of the service, and return its HTTP port."""
     ident, port = "/".join(package.parts[-4:]), free_port()
     shutil.copytree(package, host.root.path / "pkgs" / ident)
-    host.ask("config apply", group="web.default", body=f'web.domains = "{DOMAIN}"\n'.encode())
-    host.ask(
+    host.send_command(
+        "config apply", group="web.default", body=f'web.domains = "{DOMAIN}"\n'.encode()
+    )
+    host.send_command(
         "config apply",
         group="web-server.default",
         body=f"http-port = {port}\nhttps-port = {free_port()}\n".encode(),
@@ -141,7 +147,7 @@ def measure(language: str, args: argparse.Namespace, web_server: Path | None) ->
         root, port, control_latencies_s = Root(Path(home) / "root"), free_port(), list[float]()
         application = Application(language, Path(home), port, drain_s=args.upload + 5)
         application.install_release(root)
-        with supervised(root, "--own-user", stead=STEAD) as host:
+        with run_supervisor(root, "--own-user", stead=STEAD) as host:
             host.load("bench/web", warm_up_s=args.warm_up)
             load = LoadGenerator(
                 load_reverse_proxy(host, web_server) if web_server else port, args.rate, args.upload

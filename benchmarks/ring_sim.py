@@ -190,7 +190,7 @@ def measure_crash(ring: Ring, victim: Host) -> tuple[float, float, float]:
                 elif effect.health is MemberHealth.DEAD:
                     dead.append(ring.world.now)
 
-    ring.run(ring.world.chance.random())
+    ring.run(ring.world.rng.random())
     ring.listeners.append(on_effects)
     started_at = ring.world.now
     victim.crash(silent=True)
@@ -276,7 +276,7 @@ def simulate_slow_members(
 ) -> FalsePositives:
     """Simulate a ring with five slow members, and count the false suspicions and deaths."""
     ring, hosts = create_settled_ring(count, seed, preset=preset)
-    slow = ring.world.chance.sample(hosts, 5)
+    slow = ring.world.rng.sample(hosts, 5)
     slow_ids = {host.id for host in slow}
     counts = FalsePositives()
     dead: set[tuple[bytes, int, int]] = set()
@@ -314,7 +314,7 @@ def simulate_slow_members(
         if slowdown.packet_delay_s:
             host.slow_s = slowdown.packet_delay_s
         else:
-            delay_s = ring.world.chance.random() * (slowdown.run + slowdown.stall_s)
+            delay_s = ring.world.rng.random() * (slowdown.run + slowdown.stall_s)
             ring.world.after(delay_s, host.starve, slowdown.run, slowdown.stall_s, seconds)
     ring.run(seconds)
     return counts

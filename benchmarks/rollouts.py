@@ -49,10 +49,10 @@ from hart.root import Root  # noqa: E402
 from steadlib.errors import SteadError, UnavailableError  # noqa: E402
 from supervisor.base import clock  # noqa: E402
 from tests.support.fleet.fleet import GROUP, Fleet, fleet  # noqa: E402
-from tests.support.fleet.web_service import give_port, lay_web  # noqa: E402
+from tests.support.fleet.web_service import assign_port, install_web_release  # noqa: E402
 from tests.support.ports import free_port  # noqa: E402
 from tests.support.supervisor.real_depot import TestDepot, depot  # noqa: E402
-from tests.support.supervisor.real_supervisor import Supervised, supervised  # noqa: E402
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor  # noqa: E402
 
 # The deadline for updating one member. It grows once there are more members per core than this.
 DEADLINE_S, MEMBERS_PER_CORE = 6.0, 5
@@ -168,25 +168,25 @@ def measure_promotions(count: int, *, quick: bool) -> None:
 
 def start_promotion_hosts(
     stack: ExitStack, directory: Path, test_depot: TestDepot, min_healthy_s: float
-) -> list[Supervised]:
+) -> list[RealSupervisor]:
     """Start a ring whose hosts run the service and update it from the depot."""
-    ports, hosts = [free_port() for _ in range(HOSTS)], list[Supervised]()
+    ports, hosts = [free_port() for _ in range(HOSTS)], list[RealSupervisor]()
     for number, port in enumerate(ports):
         root = Root(directory / f"h{number}")
-        test_depot.trusted_by(root)
-        give_port(root, free_port())
+        test_depot.install_key_in(root)
+        assign_port(root, free_port())
         ring_options = [
             f"--listen-gossip=127.0.0.1:{port}",
             f"--peer=127.0.0.1:{ports[0 if number else 1]}",
             "--http-disable",
         ]
         hosts.append(
-            stack.enter_context(supervised(root, *ring_options, f"--url={test_depot.url}"))
+            stack.enter_context(run_supervisor(root, *ring_options, f"--url={test_depot.url}"))
         )
     for host in hosts:
         host.until(
             "the ring is complete",
-            lambda host=host: host.ask("ring status")["counts"]["alive"] == HOSTS,
+            lambda host=host: host.send_command("ring status")["counts"]["alive"] == HOSTS,
         )
         host.load(
             "t/web",
@@ -197,10 +197,10 @@ def start_promotion_hosts(
     return hosts
 
 
-def wait_for_rollout(host: Supervised, release: str) -> None:
+def wait_for_rollout(host: RealSupervisor, release: str) -> None:
     """Wait until `host` reports that the rollout of `release` has finished."""
     while True:
-        status = host.ask("deploy status", group=GROUP)
+        status = host.send_command("deploy status", group=GROUP)
         if not status["open"] and release in str(status["to"]):
             return
         time.sleep(0.1)
@@ -208,8 +208,8 @@ def wait_for_rollout(host: Supervised, release: str) -> None:
 
 def publish(test_depot: TestDepot, number: int) -> str:
     """Upload a release of the service with the default drain settings, and return its ident."""
-    release = lay_web(test_depot.bench, number)
-    package = test_depot.bench.package(Ident.parse(release))
+    release = install_web_release(test_depot.build_root, number)
+    package = test_depot.build_root.package(Ident.parse(release))
     settings = package / "service.toml"
     settings.write_text(settings.read_text().replace("[drain]\nwait_s = 2\n", ""))
     (package / "RELOCATABLE").write_text("yes\n")
@@ -217,7 +217,7 @@ def publish(test_depot: TestDepot, number: int) -> str:
     return release
 
 
-def started_at(host: Supervised, number: int) -> float:
+def started_at(host: RealSupervisor, number: int) -> float:
     """Return the Unix time at which release `number` wrote its first log line on a host."""
     log = (host.root.service("web") / "logs" / "run.log").read_text()
     line = next(line for line in log.splitlines() if f" web {number} says " in line)
@@ -250,15 +250,17 @@ class RolloutRunner:
             rollout_kind, is_faulty = "configuration", rng.random() < 0.4
             text = f'word = "w{self.release_number}"\npoison = {"true" if is_faulty else "false"}\n'
             response = self.send_with_retries(
-                lambda: host.ask(
+                lambda: host.send_command(
                     "config apply", group=GROUP, body=text.encode(), by="rollouts", wait_s=0
                 )
             )
             target_label = f"configuration {response['version']}" if response else ""
         else:
-            target = cluster.lay(self.release_number, **behavior)
+            target = cluster.install_release(self.release_number, **behavior)
             response = self.send_with_retries(
-                lambda: host.ask("deploy start", group=GROUP, release=target, by="rollouts")
+                lambda: host.send_command(
+                    "deploy start", group=GROUP, release=target, by="rollouts"
+                )
             )
             target_label = target
         if response is None:
@@ -302,7 +304,7 @@ class RolloutRunner:
                 time.sleep(0.2)
         return None
 
-    def inject_fault(self, proposer: Supervised) -> str:
+    def inject_fault(self, proposer: RealSupervisor) -> str:
         """Inject a random fault after a random delay, and return its kind."""
         rng, cluster = self.rng, self.cluster
         time.sleep(rng.uniform(0.2, 6.0))
@@ -312,19 +314,19 @@ class RolloutRunner:
         host = rng.choice(cluster.members)
         with suppress(SteadError, OSError, LookupError):
             if kind == "updating member":
-                host = cluster.named(cluster.switching())
+                host = cluster.find_member(cluster.get_updating_host())
             elif kind == "proposer":
                 host = proposer
             if kind == "service":
-                if pid := host.row("web")["pid"]:  # There is no PID during a restart.
+                if pid := host.service_status("web")["pid"]:  # There is no PID during a restart.
                     os.kill(pid, signal.SIGKILL)
             elif kind == "stopped":
-                pid = host.ask("sup status")["pid"]
+                pid = host.send_command("sup status")["pid"]
                 os.kill(pid, signal.SIGSTOP)
                 time.sleep(rng.uniform(0.5, 4.0))
                 os.kill(pid, signal.SIGCONT)
             elif kind != "nothing":
-                os.kill(host.ask("sup status")["pid"], signal.SIGKILL)
+                os.kill(host.send_command("sup status")["pid"], signal.SIGKILL)
         return kind
 
     def wait_for_result(self, index: int, target_label: str, *, bad: bool) -> str:
@@ -360,20 +362,20 @@ class RolloutRunner:
                         )
                     self.last_reason = str(status.get("because"))
                     return str(status["result"])
-        self.stuck.append(f"{index}: {self.cluster.told()}")
+        self.stuck.append(f"{index}: {self.cluster.format_status()}")
         return "stuck"
 
     def is_active(self, name: str) -> bool:
         """Ask a member itself whether it is updating, because gossip about it may be stale."""
         with suppress(SteadError, LookupError):
-            rows = self.cluster.named(name).ask("deploy status", group=GROUP)["rows"]
+            rows = self.cluster.find_member(name).send_command("deploy status", group=GROUP)["rows"]
             return any(row["host"] == name and row["step"] in ACTIVE_STEPS for row in rows)
         return False
 
     def describe_recent_rollouts(self) -> str:
         """Describe the last three rollouts, to help diagnose a violation."""
         with suppress(SteadError):
-            rows = self.cluster.watcher.ask("deploy history", group=GROUP)["rows"][:3]
+            rows = self.cluster.watcher.send_command("deploy history", group=GROUP)["rows"][:3]
             return "; ".join(
                 f"{row['result']} to {row['to']} by {row['by']} ({row['why']})" for row in rows
             )
@@ -423,7 +425,7 @@ def main() -> int:
             )
             printed_count = len(problems)
         with suppress(SteadError):
-            rows = cluster.watcher.ask("deploy history", group=GROUP)["rows"]
+            rows = cluster.watcher.send_command("deploy history", group=GROUP)["rows"]
             if rollouts.overheads:
                 print(
                     f"working releases without faults took at most {max(rollouts.overheads):.2f} "

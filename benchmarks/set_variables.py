@@ -17,8 +17,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
 from tests.support import debian
-from tests.support.lab.lab import PACKAGES, find_skip_reason, lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.lab import PACKAGES, create_lab, find_skip_reason
+from tests.support.lab.laptop import Laptop, format_host_options
 from tests.support.paths import PROJECT
 
 
@@ -37,7 +37,7 @@ def measure(laptop: Laptop, hosts: list[str], count: int, pairs: int) -> list[tu
     """Time the two commands alternately, each in its own project environment."""
     for port, environment in enumerate(("one", "many"), start=8001):
         laptop.commit("habitat/default.toml", f"port = {port - 1}", f"port = {port}")
-        laptop.run("up", f"--env={environment}", *naming(hosts))
+        laptop.run("up", f"--env={environment}", *format_host_options(hosts))
     return [
         (time_import(laptop, "one", 1), time_import(laptop, "many", count)) for _ in range(pairs)
     ]
@@ -67,7 +67,7 @@ def main() -> None:
         directory = Path(name)
         system = options.system or debian.minimal_system(*PACKAGES)
         (directory / "lab").mkdir()
-        with lab(directory / "lab", system) as network:
+        with create_lab(directory / "lab", system) as network:
             laptop = Laptop(network, options.release.absolute(), directory / "laptop")
             laptop.create("greeter", f'healthy-for = "{options.healthy_for}"\n')
             pairs = measure(laptop, network.boot(options.hosts), options.variables, options.pairs)

@@ -24,7 +24,7 @@ from benchmarks.report.figure import RATIO, record
 from stead.project.agent_protocol.operations import SurveyCopy
 from stead.project.agent_protocol.protocol import Call, pack_frame
 from tests.support.paths import PROJECT
-from tests.support.released.releases import code_of
+from tests.support.released.releases import extract_release
 
 # Each program's arguments, its goal, and the word in its output that shows that it has started.
 PROGRAMS = {
@@ -59,7 +59,7 @@ def main() -> None:
     parser.add_argument("--pairs", type=int, default=7)
     args = parse_arguments(parser, pairs=1)
     with tempfile.TemporaryDirectory() as directory:
-        former = code_of(args.against, Path(directory))
+        former = extract_release(args.against, Path(directory))
         for program, (_, goal, _) in PROGRAMS.items():
             for code in (PROJECT, former):
                 measure(code, program)  # Python writes its bytecode.

@@ -23,10 +23,10 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO, record
 from tests.support import debian, release_builds
-from tests.support.lab.lab import PACKAGES, find_skip_reason, lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.lab import PACKAGES, create_lab, find_skip_reason
+from tests.support.lab.laptop import Laptop, format_host_options
 from tests.support.projects import round_trips
-from tests.support.released.releases import code_of, python_for
+from tests.support.released.releases import extract_release, write_python_wrapper
 
 # Each application's file with its response, that response, and the options for its first `up`.
 APPLICATIONS = {
@@ -66,17 +66,19 @@ def measure(name: str, commit: str | None, args: argparse.Namespace) -> list[Tim
     with tempfile.TemporaryDirectory(prefix="stead-up-") as temporary:
         directory = Path(temporary)
         if commit:
-            python = python_for(code_of(commit, directory), directory / "python")
+            python = write_python_wrapper(extract_release(commit, directory), directory / "python")
             release = release_builds.build_released(commit)
         else:
             python, release = sys.executable, args.release or release_builds.build_current()
         (directory / "lab").mkdir()
-        with lab(directory / "lab", system) as network:
+        with create_lab(directory / "lab", system) as network:
             hosts = network.boot(args.hosts)
-            network.point(domain, *hosts)
+            network.point_dns(domain, *hosts)
             network.delay_ssh(args.latency_ms)
             laptop = Laptop(network, release.absolute(), directory / "laptop").create(name)
-            timings = [time_up(laptop, python, *naming(hosts), f"--domain={domain}", *options)]
+            timings = [
+                time_up(laptop, python, *format_host_options(hosts), f"--domain={domain}", *options)
+            ]
             for _ in range(args.changes):
                 laptop.commit(file, response, f"{response}1")
                 response += "1"

@@ -11,7 +11,7 @@ import pytest
 
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.groups.release_hooks import RELEASE_HOOKS
-from tests.support.ring.records import PEER, records_with
+from tests.support.ring.records import PEER, make_record_store
 
 SOURCE = Path(__file__).parent.parent / "supervisor"
 # This matches code that reads unfiltered facts or checks permits itself.
@@ -45,4 +45,4 @@ def test_only_exempt_modules_bypass_the_view():
 @pytest.mark.parametrize("name", [RELEASE_HOOKS, "change/web.default", "a-new-fact"])
 def test_read_host_fact_rejects_facts_that_are_not_exempt_from_permits(name):
     with pytest.raises(AssertionError):
-        read_host_fact(records_with([]), PEER.id, name)
+        read_host_fact(make_record_store([]), PEER.id, name)

@@ -64,7 +64,7 @@ def test_linux_only_command_still_shows_its_help(tmp_path: Path) -> None:
 def test_packages_can_be_searched_and_downloaded(tmp_path: Path) -> None:
     with depot(tmp_path / "depot") as server:
         server.publish("t/web/1.0/20260101000000")
-        server.trusted_by(Root(tmp_path / "root"))
+        server.install_key_in(Root(tmp_path / "root"))
         for line in (
             "pkg search web",
             "pkg download t/web --target x86_64-linux --download-directory copy",

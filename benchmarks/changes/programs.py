@@ -11,7 +11,7 @@ import subprocess
 from pathlib import Path
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 # "crashes" exits at startup, "sick" never becomes ready, and "dies" exits after five seconds.
 FAILURE_MODES = ("crashes", "sick", "dies")
@@ -157,7 +157,7 @@ class Application:
             "default.toml": f'port = {self._port}\ncolour = "red"\n',
             "EXPORTS": "port=port\n",
         }
-        lay_package(
+        install_package(
             root,
             ident,
             files={"hooks/run": run_hook, "service.py": "", "config/service.json": ""},

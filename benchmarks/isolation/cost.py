@@ -31,7 +31,12 @@ from hart.root import Root
 from steadlib.linux.service_user import list_service_users
 from tests.support.fleet.tunnel_ring import FRONT, OUTSIDER, Ring, running_ring
 from tests.support.network_isolation import loopback_only
-from tests.support.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import (
+    STEAD,
+    RealSupervisor,
+    install_package,
+    run_supervisor,
+)
 
 REQUIRED_PROGRAMS = ("go", "ip", "nft", "nginx", "wrk")
 START_GOAL_MS = 20
@@ -51,28 +56,28 @@ def report(name: str, samples: Sequence[float], unit: str, **goal: float) -> Non
 
 
 @contextmanager
-def running_host(root: Root) -> Iterator[Supervised]:
+def running_host(root: Root) -> Iterator[RealSupervisor]:
     """Run a supervisor in a network namespace of its own, and delete its services' users."""
     try:
-        with loopback_only(), supervised(root, "--no-mdns", stead=STEAD) as host:
+        with loopback_only(), run_supervisor(root, "--no-mdns", stead=STEAD) as host:
             yield host
     finally:
         for user in list_service_users(root.path / "svc"):
             subprocess.run(["userdel", user], check=True)
 
 
-def time_request_ms(host: Supervised, service: str, command: str, **fields: object) -> float:
+def time_request_ms(host: RealSupervisor, service: str, command: str, **fields: object) -> float:
     """Send a request that starts a service, and return the time until its run hook executes."""
     path = host.root.service(service) / "data/started"
     path.unlink(missing_ok=True)
     time.sleep(PAUSE_S)
     requested_at = time.time()  # noqa: TID251  The run hook reads the same clock.
-    host.ask(command, wait_s=60, **fields)
+    host.send_command(command, wait_s=60, **fields)
     host.until("the run hook executes", path.read_text)
     return (float(path.read_text().replace(",", ".")) - requested_at) * 1000
 
 
-def time_starts_ms(host: Supervised, number: int, *, isolate: bool) -> dict[str, float]:
+def time_starts_ms(host: RealSupervisor, number: int, *, isolate: bool) -> dict[str, float]:
     """Time the first start of a new service with one port, a restart, and a start after a stop."""
     name = f"bench{os.getpid()}n{number}"
     files = {
@@ -82,14 +87,14 @@ def time_starts_ms(host: Supervised, number: int, *, isolate: bool) -> dict[str,
         "default.toml": "port = 8000\n",
         "EXPORTS": "port=port\n",
     }
-    ident = str(lay_package(host.root, f"t/{name}/1/20260101000000", files=files))
+    ident = str(install_package(host.root, f"t/{name}/1/20260101000000", files=files))
     load_ms = time_request_ms(host, name, "load", ident=ident, options={"isolate": isolate})
     restart_ms = time_request_ms(host, name, "restart", name=name)
-    host.ask("stop", name=name, wait_s=60)
+    host.send_command("stop", name=name, wait_s=60)
     start_ms = time_request_ms(host, name, "start", name=name)
-    if gaps := host.row(name).get("isolation"):
+    if gaps := host.service_status(name).get("isolation"):
         sys.exit(f"this machine cannot isolate services completely: {gaps}")
-    host.ask("unload", name=name, wait_s=60)
+    host.send_command("unload", name=name, wait_s=60)
     return {"`svc restart`": restart_ms, "`svc start`": start_ms, FIRST_LOAD: load_ms}
 
 

@@ -27,7 +27,7 @@ from benchmarks.web_servers import CONNECTIONS, NGINX_CONFIG
 from hart.root import Root
 from tests.support.packages.image_services import BLOG, PORTS, SHOP, build, get, stead
 from tests.support.packages.oci_archive import file, host_programs
-from tests.support.supervisor.real_supervisor import Supervised, lay_package
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package
 from tests.support.waiting import until
 
 THROUGHPUT_GOAL = 0.9
@@ -58,14 +58,14 @@ def install_packages(root: Root, nginx: str) -> None:
         "hooks/run": f"#!/bin/sh\nexec {' '.join(command)} $PWD/config/nginx.conf\n",
         "service.toml": "[limits]\n",
     }
-    lay_package(root, f"t/{NATIVE}/1/20260101000000", files=files)
+    install_package(root, f"t/{NATIVE}/1/20260101000000", files=files)
 
 
-def time_start_ms(host: Supervised, name: str) -> float:
+def time_start_ms(host: RealSupervisor, name: str) -> float:
     """Return the time from `svc start` to the first response."""
-    host.ask("stop", name=name, wait_s=60)
+    host.send_command("stop", name=name, wait_s=60)
     started_at = time.monotonic()
-    host.ask("start", name=name, wait_s=0)
+    host.send_command("start", name=name, wait_s=0)
     until("the service responds", lambda: get(PORTS[name]) == "ok", interval_s=0.005)
     return (time.monotonic() - started_at) * 1000
 
@@ -87,7 +87,7 @@ def measure_rate(name: str, path: str, seconds: int) -> float:
     return float(rate[1])
 
 
-def compare(host: Supervised, rounds: int, seconds: int) -> None:
+def compare(host: RealSupervisor, rounds: int, seconds: int) -> None:
     names = (NATIVE, IMAGE)
     for name in names:
         host.load(f"t/{name}", isolate=True)

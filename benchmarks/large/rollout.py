@@ -16,7 +16,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.quick import parse_arguments
-from tests.support.sim.rollouts.large_fleet import STORIES, roll_out
+from tests.support.sim.rollouts.large_fleet import SCENARIOS, roll_out
 
 
 def main() -> None:
@@ -36,7 +36,7 @@ def main() -> None:
             ("good", *case)
             for case in ((count // 10, 10), (count // 2, 10), (count, 10), (count, 20), (count, 5))
         ],
-        "faults": [(story, count, 10) for story in STORIES[1:]],
+        "faults": [(story, count, 10) for story in SCENARIOS[1:]],
     }
     if unknown := {*args.sections} - sections.keys():
         parser.error(f"there is no section {min(unknown)}")
@@ -50,11 +50,11 @@ def main() -> None:
         run = roll_out(scenario, members, batch_percent, args.seed)
         steps = ", ".join(f"{number} {step}" for step, number in run.steps.items())
         cells = (
-            f"{run.took_s:.0f} s | {run.most_away} of {run.may_be_away} | {run.revisions} | "
+            f"{run.took_s:.0f} s | {run.peak_unavailable} of {run.max_unavailable} | {run.revisions} | "
             f"{run.largest / 1024:.0f} KiB"
         )
         print(
-            f"| {scenario} | {members:,} | {-(-members // run.may_be_away)} | {run.result} | "
+            f"| {scenario} | {members:,} | {-(-members // run.max_unavailable)} | {run.result} | "
             f"{cells} | {steps} |",
             flush=True,
         )

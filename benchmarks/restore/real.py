@@ -33,7 +33,7 @@ def time_restore(fleet: ChangedFleet, expected: tuple[int, str], *options: str) 
         command, env={**os.environ, "STEAD_ROOT": str(fleet.watcher.root.path)}, check=True
     )
     elapsed_s = time.monotonic() - started_at
-    if set(responses := fleet.answers()) != {expected}:
+    if set(responses := fleet.fetch_responses()) != {expected}:
         sys.exit(f"the restore failed: {responses}")
     return elapsed_s
 

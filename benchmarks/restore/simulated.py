@@ -19,7 +19,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.quick import parse_arguments
-from tests.support.rollouts.restore_histories import restore_moments
+from tests.support.rollouts.restore_histories import run_random_restores
 
 RESTORES_PER_HISTORY = 25
 
@@ -44,7 +44,7 @@ def main() -> None:
             Path(os.devnull).open("w") as null_output,
             contextlib.redirect_stderr(null_output),
         ):
-            counts += restore_moments(
+            counts += run_random_restores(
                 Path(directory),
                 seed,
                 changes=args.changes,

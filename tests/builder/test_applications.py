@@ -17,7 +17,7 @@ from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
 from tests.support.builder.application_commands import APPLICATIONS, run
 from tests.support.network_isolation import Isolation
-from tests.support.supervisor.real_supervisor import supervised
+from tests.support.supervisor.real_supervisor import run_supervisor
 
 REQUIRED_PROGRAMS = {  # application → the programs that build and run it
     "static": (),
@@ -77,9 +77,11 @@ def assert_becomes_healthy(
     built = json.loads(run("build", "--json"))
     package = InstalledTree(root).install(Path(built["artifact"]), keys.public)
     service = package.ident.name  # An application that is named after its runtime gets a suffix.
-    with network_context or nullcontext(), supervised(root, "--own-user") as host:
+    with network_context or nullcontext(), run_supervisor(root, "--own-user") as host:
         host.load(f"acme/{service}", wait_s=60)
-        host.until(f"{name} is healthy", lambda: host.row(service)["health"] == "healthy")
+        host.until(
+            f"{name} is healthy", lambda: host.service_status(service)["health"] == "healthy"
+        )
         if document_root is not None:
             assert [
                 fetch_status(name, file)

@@ -20,7 +20,7 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from steadlib.errors import BuildError, NotFoundError, PlanError, TrustError, UsageError
-from tests.support.builder.sample_projects import c_project
+from tests.support.builder.sample_projects import write_c_project
 from tests.support.builder.workshop import RELEASE, Workshop
 
 TINY = """
@@ -38,7 +38,7 @@ def workshop(tmp_path: Path) -> Workshop:
 
 
 def write_c_plan(workshop: Workshop, name: str = "plan") -> Path:
-    archive, sha256 = c_project(workshop.base / f"{name}-source")
+    archive, sha256 = write_c_project(workshop.base / f"{name}-source")
     plan_dir = workshop.plan(
         f"""
         [package]

@@ -15,7 +15,7 @@ from hart.root import Root
 from steadlib.errors import ConflictError, UsageError
 from tests.support.builder.workshop import Workshop
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import supervised
+from tests.support.supervisor.real_supervisor import run_supervisor
 
 PLAN = '[package]\nname = "tiny"\nversion = "{version}"\n[service]\nrun = "exec sleep {seconds}"\n'
 
@@ -31,12 +31,12 @@ def test_each_build_replaces_the_running_release(
     monkeypatch.setenv("STEAD_ORIGIN", "acme")
     monkeypatch.setenv("STEAD_ROOT", str(root.path))
     monkeypatch.setenv("STEAD_KEYS", str(workshop.keys.path))
-    with supervised(root, "--own-user") as host:
+    with run_supervisor(root, "--own-user") as host:
         for seconds in (1000, 1001):
             plan_dir = workshop.plan(PLAN.format(version=2, seconds=seconds))
             assert stead.run(["pkg", "build", str(plan_dir), "--load", "--json"]) == 0
             built = json.loads(capsys.readouterr().out)
-            assert host.row("tiny")["release"] == built["ident"]
+            assert host.service_status("tiny")["release"] == built["ident"]
         overlaps = f'{PLAN}listen = ["127.0.0.1:{free_port()}"]\noverlap = true\n'
         for seconds in (1002, 1003):  # The old instance keeps serving while the new one starts.
             assert (
@@ -53,12 +53,13 @@ def test_each_build_replaces_the_running_release(
             )
             built = json.loads(capsys.readouterr().out)
         host.until(
-            "the new release is running", lambda: host.row("tiny")["release"] == built["ident"]
+            "the new release is running",
+            lambda: host.service_status("tiny")["release"] == built["ident"],
         )
         older = workshop.plan(PLAN.format(version=1, seconds=1))
         with pytest.raises(ConflictError, match="newer"):
             stead.run(["pkg", "build", str(older), "--load"])
-        assert host.row("tiny")["release"] == built["ident"]
+        assert host.service_status("tiny")["release"] == built["ident"]
         host.load("acme/tiny", force=True, strategy="rolling")
         with pytest.raises(ConflictError, match="its update strategy is rolling"):
             stead.run(
@@ -83,8 +84,8 @@ def test_a_bundle_is_loaded_with_all_of_its_services(
     monkeypatch.setenv("STEAD_KEYS", str(workshop.keys.path))
     tiny = workshop.install(workshop.build(workshop.plan(PLAN.format(version=1, seconds=1000))))
     text = '[package]\nname = "shop"\nversion = "1"\n'
-    with supervised(workshop.root, "--own-user") as host:
+    with run_supervisor(workshop.root, "--own-user") as host:
         for name in ("one", "two"):
             text += f'[bundle.{name}]\nident = "acme/tiny"\n'
             assert stead.run(["pkg", "build", str(workshop.plan(text, name="shop")), "--load"]) == 0
-            assert host.row(name)["release"] == str(tiny.ident)
+            assert host.service_status(name)["release"] == str(tiny.ident)

@@ -27,7 +27,7 @@ from tests.support.depot.bad_requests import (
     build_request,
 )
 from tests.support.depot.process import DepotProcess, create_depot_token, run_depot_process
-from tests.support.depot.running_depot import parts
+from tests.support.depot.running_depot import ident_params
 from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
@@ -62,7 +62,7 @@ async def publish_package(depot: DepotProcess, secret: str, workspace: Path) -> 
         await http.post("depot/origins", json={"name": "acme"})
         await http.post(f"depot/origins/acme/keys/{KEY.key.revision}", data=KEY.public.text())
         await http.post(
-            routes.UPLOAD.path(**parts(package.ident))[1:], params=query, data=package.data
+            routes.UPLOAD.path(**ident_params(package.ident))[1:], params=query, data=package.data
         )
 
 

@@ -38,7 +38,14 @@ from steadlib.errors import (
     TrustError,
     UnavailableError,
 )
-from tests.support.depot.simulator import RELEASE, TARGET, ident, key_of, make_package, trusting
+from tests.support.depot.simulator import (
+    RELEASE,
+    TARGET,
+    create_trusted_keys,
+    ident,
+    key_of,
+    make_package,
+)
 from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
@@ -110,7 +117,7 @@ class Workspace:
 
     def __init__(self, server: RealDepot, home: Path, origin: str) -> None:
         self.server, self.home, self.origin = server, home, origin
-        self.keys = trusting(home / "keys", origin)
+        self.keys = create_trusted_keys(home / "keys", origin)
         self.tree = InstalledTree(Root(home / "root"))
         self.app, self.lib = ident(f"{origin}/app"), ident(f"{origin}/lib")
 

@@ -8,7 +8,7 @@ from depot.channel_state import DAY_US, ChannelState, check, read, sign
 from hart.ident import Ident
 from hart.keys.format import KeyName, PublicSigningKey
 from steadlib.errors import FormatError, TrustError
-from tests.support.depot.artifacts import KEY, OTHER, RELEASE, STRANGER
+from tests.support.depot.artifacts import KEY, OTHER_ORIGIN_KEY, RELEASE, SECOND_KEY
 
 NOW = 1_800_000_000_000_000
 TARGET = "x86_64-linux"
@@ -24,7 +24,9 @@ STATE = ChannelState(
 
 
 def get_public_key(name: KeyName) -> PublicSigningKey:
-    return {KEY.key: KEY, STRANGER.key: STRANGER, OTHER.key: OTHER}[name].public
+    return {KEY.key: KEY, SECOND_KEY.key: SECOND_KEY, OTHER_ORIGIN_KEY.key: OTHER_ORIGIN_KEY}[
+        name
+    ].public
 
 
 def test_newest_returns_the_latest_matching_release() -> None:
@@ -45,7 +47,7 @@ def test_change_increments_the_version_and_renews_the_expiry() -> None:
 
 
 def test_sign_and_read_round_trip() -> None:
-    state = STATE.following(NOW, revoked=frozenset({STRANGER.key}))
+    state = STATE.following(NOW, revoked=frozenset({SECOND_KEY.key}))
     assert read(sign(state, KEY), "acme", "stable", get_public_key).following(
         NOW
     ) == state.following(NOW, key=KEY.key)
@@ -61,7 +63,7 @@ def test_state_for_another_channel_or_from_another_origin_is_rejected() -> None:
     with pytest.raises(FormatError, match="not the requested channel"):
         read(sign(STATE, KEY), "acme", "nightly", get_public_key)
     with pytest.raises(TrustError, match="is not signed by acme"):
-        read(sign(STATE, OTHER), "acme", "stable", get_public_key)
+        read(sign(STATE, OTHER_ORIGIN_KEY), "acme", "stable", get_public_key)
 
 
 @pytest.mark.parametrize(

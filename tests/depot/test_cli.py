@@ -22,10 +22,10 @@ from tests.support.depot.simulator import (
     RELEASE,
     Faults,
     Simulator,
+    create_trusted_keys,
     ident,
     key_of,
     make_package,
-    trusting,
 )
 
 APP, LIB, BASE = ident("acme/app"), ident("acme/lib"), ident("base/libc")
@@ -62,7 +62,7 @@ class Shell:
         monkeypatch.setenv("STEAD_ROOT", str(self.root))
         monkeypatch.setenv("STEAD_DEPOT_URL", simulator.url)
         monkeypatch.setenv("STEAD_TOKEN", TOKEN)
-        self.keys = trusting(self.root / "cache/keys", "acme", "base")
+        self.keys = create_trusted_keys(self.root / "cache/keys", "acme", "base")
 
     def stead(self, *args: object) -> CommandResult:
         argv = [str(arg) for arg in args]

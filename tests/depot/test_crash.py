@@ -21,7 +21,14 @@ from hart.root import Root
 from hart.target import host_target
 from steadlib.limits import COPY_CHUNK_SIZE
 from tests.support import forked
-from tests.support.depot.simulator import TARGET, Simulator, ident, key_of, make_package, trusting
+from tests.support.depot.simulator import (
+    TARGET,
+    Simulator,
+    create_trusted_keys,
+    ident,
+    key_of,
+    make_package,
+)
 from tests.support.packages.uncompressed import StoredXz
 from tests.support.waiting import DEADLINE_S, until
 
@@ -186,7 +193,7 @@ def test_killed_install_leaves_only_complete_packages(
     rng = random.Random(SEED)
     outcomes: set[frozenset[str]] = set()
     root = tmp_path / "root-0"
-    trusting(root / "cache/keys", "acme")
+    create_trusted_keys(root / "cache/keys", "acme")
     for number in range(1, kills + 1):
         stages = list_stages(root)
         kill_when(root, stages[number % len(stages)])
@@ -204,7 +211,7 @@ def test_killed_install_leaves_only_complete_packages(
             )
             shutil.rmtree(root)
             root = tmp_path / f"root-{number}"
-            trusting(root / "cache/keys", "acme")
+            create_trusted_keys(root / "cache/keys", "acme")
     assert {frozenset(), frozenset({str(LIB)})} <= outcomes, (
         f"kills came too late to matter: {outcomes}"
     )
@@ -219,7 +226,7 @@ def test_installing_a_large_package_takes_little_memory(
     digest, path = build_large_artifact(tmp_path, MEMORY_MAX)
     simulator.add_file(path, APP)
     root, report = tmp_path / "root", tmp_path / "peak"
-    trusting(root / "cache/keys", "acme")
+    create_trusted_keys(root / "cache/keys", "acme")
     result = subprocess.run(
         [
             sys.executable,

@@ -23,8 +23,8 @@ from steadlib.limits import MIB
 from tests.support.depot.artifacts import KEY, artifact, ident
 from tests.support.depot.client import Client, session
 from tests.support.depot.process import START_S, create_depot_token, run_depot_process, stead
-from tests.support.depot.running_depot import parts
-from tests.support.disks import fill, small_disk
+from tests.support.depot.running_depot import ident_params
+from tests.support.disks import fill_disk, small_disk
 from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.asyncio]
@@ -123,7 +123,7 @@ async def test_startup_on_a_full_disk_waits_for_free_space(tmp_path: Path, *, fr
     log = tmp_path / "depot.log"
     with small_disk(tmp_path / "disk", "1m") as disk:
         await (await asyncio.to_thread(open_store, disk / "depot")).close()
-        fill(disk / "hog")
+        fill_disk(disk / "hog")
         with log.open("w") as stderr:
             command = stead("depot", "serve", "--data", str(disk / "depot"), "--port", "0")
             process = await asyncio.to_thread(subprocess.Popen, command, stderr=stderr)
@@ -150,7 +150,7 @@ async def test_upload_over_the_file_size_limit_returns_507(tmp_path: Path) -> No
     with run_depot_process(data, largest_file=800_000) as server:
         async with session(await asyncio.to_thread(create_depot_token, data)) as http:
             client = Client(http, server.url)
-            await client.acme()
+            await client.create_acme_origin()
             assert await client.upload(small) == 201
             assert await client.upload(large) == 507
             assert not list((data / "tmp").iterdir())
@@ -166,7 +166,7 @@ async def test_catalog_recovers_without_a_restart_when_the_file_size_limit_is_ra
     with run_depot_process(data, largest_file=600_000) as server:
         async with session(await asyncio.to_thread(create_depot_token, data)) as http:
             client = Client(http, server.url)
-            await client.acme()
+            await client.create_acme_origin()
             statuses = {
                 await client.status(routes.CHANNEL_CREATE, origin="acme", channel=f"c{number}")
                 for number in range(60)
@@ -204,11 +204,11 @@ async def test_large_files_are_streamed_in_constant_memory(tmp_path: Path) -> No
     with run_depot_process(data) as server:
         async with session(await asyncio.to_thread(create_depot_token, data)) as http:
             client = Client(http, server.url)
-            await client.acme()
+            await client.create_acme_origin()
             query = {"checksum": digest, "target": str(package.target)}
             assert (
                 await client.status(
-                    routes.UPLOAD, query=query, data=stream_chunks(), **parts(package.ident)
+                    routes.UPLOAD, query=query, data=stream_chunks(), **ident_params(package.ident)
                 )
                 == 201
             )
@@ -224,7 +224,7 @@ async def test_sigterm_waits_for_an_upload_in_progress(tmp_path: Path) -> None:
     with run_depot_process(data) as server:
         async with session(await asyncio.to_thread(create_depot_token, data)) as http:
             client = Client(http, server.url)
-            await client.acme()
+            await client.create_acme_origin()
 
             async def stream_chunks() -> AsyncIterator[bytes]:
                 yield package.data[:1000]

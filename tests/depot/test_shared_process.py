@@ -31,8 +31,8 @@ from tests.support.depot.forks import ServerForks, server_forks
 from tests.support.depot.ledger import Ledger
 from tests.support.depot.postgres import Database
 from tests.support.depot.process import create_depot_token
-from tests.support.depot.running_depot import parts
-from tests.support.depot.tcp_relay import Line
+from tests.support.depot.running_depot import ident_params
+from tests.support.depot.tcp_relay import TcpRelay
 from tests.support.marks import mark_long_after_first
 from tests.support.waiting import until_async
 
@@ -61,7 +61,7 @@ def schema(postgres: Database) -> Iterator[str]:
 @pytest.fixture
 def data_dirs(tmp_path: Path, postgres: Database, schema: str, bucket_url: str) -> list[Path]:
     """Return two data directories that share a PostgreSQL catalog and an object store."""
-    storage = StorageLocations(postgres.place(schema), bucket_url)
+    storage = StorageLocations(postgres.create_schema(schema), bucket_url)
     directories = [tmp_path / "one", tmp_path / "other"]
     for directory in directories:
         directory.mkdir(mode=0o700)
@@ -114,7 +114,7 @@ class Race:
         self.channel = f"c{package.ident.name}"  # a channel that no other race uses
 
     async def send(self, client: Client, route: routes.Route, **query: str) -> int:
-        path_params = parts(self.package.ident)
+        path_params = ident_params(self.package.ident)
         if route is routes.UPLOAD:
             return await client.upload(self.package)
         if route in (routes.CHANNEL_CREATE, routes.CHANNEL_REVERT):
@@ -204,7 +204,7 @@ async def test_each_race_between_servers_has_one_winner(
     urls = [(await asyncio.to_thread(forks.start, directory)).url for directory in data_dirs]
     semaphore, remaining = asyncio.Semaphore(8), 0
     async with open_clients(secret, *urls) as clients:
-        await clients[0].acme()
+        await clients[0].create_acme_origin()
 
         async def race(number: int) -> None:
             nonlocal remaining
@@ -249,7 +249,7 @@ async def kill_repeatedly(
     secret, rng = await asyncio.to_thread(create_depot_token, directories[0]), random.Random(seed)
     servers = [await asyncio.to_thread(forks.start, directory) for directory in directories]
     async with open_clients(secret, servers[0].url) as (first,):
-        await first.acme()
+        await first.create_acme_origin()
     async with session(secret) as http:
 
         def start_workers(index: int) -> list[asyncio.Future[None]]:
@@ -329,7 +329,7 @@ async def test_servers_recover_from_database_and_object_store_outages(
     Rejected requests change nothing, and no server needs a restart.
     """
     relay, ledger, secret = (
-        Line(urlsplit(endpoint).port or 0),
+        TcpRelay(urlsplit(endpoint).port or 0),
         Ledger(tmp_path / "w", 1),
         await asyncio.to_thread(create_depot_token, data_dirs[0]),
     )
@@ -346,12 +346,12 @@ async def test_servers_recover_from_database_and_object_store_outages(
         )
     servers = [await asyncio.to_thread(forks.start, directory) for directory in data_dirs]
     async with open_clients(secret, *(server.url for server in servers)) as clients:
-        await clients[0].acme()
+        await clients[0].create_acme_origin()
         package = artifact(tmp_path / "w", ident("other"))
         assert await clients[0].upload(package) == 201
         workers = [asyncio.ensure_future(ledger.run_workload(client)) for client in clients * 2]
         await ledger.wait_for_changes(8)
-        with postgres.away():
+        with postgres.outage():
             await ledger.wait_for_503()
             third_start = asyncio.ensure_future(asyncio.to_thread(forks.start, third))
             await until_async("the third server waits", lambda: '"start.waits"' in read_log(third))
@@ -361,11 +361,12 @@ async def test_servers_recover_from_database_and_object_store_outages(
         await relay.cut()
         await ledger.wait_for_503()
         assert (
-            await clients[1].status(routes.DEMOTE, channel="stable", **parts(package.ident)) == 200
+            await clients[1].status(routes.DEMOTE, channel="stable", **ident_params(package.ident))
+            == 200
         ), "a demotion must not need the object store"
         await relay.connect()
         await ledger.wait_for_changes(8)
-        async with relay.silent():
+        async with relay.stalled():
             await ledger.wait_for_503()
             assert await clients[0].promote(package) == 200
         await ledger.wait_for_changes(8)

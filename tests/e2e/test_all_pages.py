@@ -28,8 +28,8 @@ from tests.support.page_checks import (
     press_enter_on,
     tab_to,
 )
-from tests.support.ring.large_ring import busy_figures
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.ring.large_ring import write_sample_metrics
+from tests.support.supervisor.real_supervisor import install_package
 
 PAGE_URLS = {  # The keys are template names. A suffix marks another view of the same template.
     "home": "/",
@@ -81,8 +81,8 @@ def failing_fleet(tmp_path: Path) -> Iterator[tuple[Fleet, dict[str, str]]]:
     ):
         first = cluster.members[0]
         for host in (*cluster.members, cluster.watcher):
-            busy_figures(host.settings.metrics_path, [GROUP])
-        lay_package(
+            write_sample_metrics(host.settings.metrics_path, [GROUP])
+        install_package(
             first.root,
             "t/report/1.0/20260101000000",
             files={"hooks/run": "#!/bin/sh\necho no space left on device\nexit 1\n"},
@@ -91,15 +91,17 @@ def failing_fleet(tmp_path: Path) -> Iterator[tuple[Fleet, dict[str, str]]]:
         cluster.until(
             "the group has a restorable history",
             lambda: (
-                cluster.watcher.ask("deploy restore difference", at="2s")["groups"][0]["action"]
+                cluster.watcher.send_command("deploy restore difference", at="2s")["groups"][0][
+                    "action"
+                ]
                 != "blocked"
             ),
         )
         restore_time, bad_release = (
             clock.format_timestamp(clock.wall() - 1),
-            cluster.lay(2, fails="when told"),
+            cluster.install_release(2, fails="when told"),
         )
-        first.ask(
+        first.send_command(
             "deploy start",
             group=GROUP,
             release=bad_release,
@@ -107,8 +109,8 @@ def failing_fleet(tmp_path: Path) -> Iterator[tuple[Fleet, dict[str, str]]]:
             body=b'word = "second"\n',
             why="the new checkout",
         )
-        assert cluster.until_over(first)["result"] == "done"
-        first.ask("run once", ident="report", id="firstrun")
+        assert cluster.wait_for_rollout(first)["result"] == "done"
+        first.send_command("run once", ident="report", id="firstrun")
         for host in cluster.members:
             (host.root.package(Ident.parse(bad_release)) / "sick").touch()
         cluster.until(
@@ -118,7 +120,7 @@ def failing_fleet(tmp_path: Path) -> Iterator[tuple[Fleet, dict[str, str]]]:
                 <= {row["event"] for row in list_incidents(cluster)["incidents"]}
             ),
         )
-        cluster.watcher.ask(
+        cluster.watcher.send_command(
             "incident silence",
             matchers=["group=report"],
             for_s=3600,
@@ -126,14 +128,14 @@ def failing_fleet(tmp_path: Path) -> Iterator[tuple[Fleet, dict[str, str]]]:
             why="the disk is ordered",
         )
         values = {
-            "member": first.ask("sup status")["member_id"],
+            "member": first.send_command("sup status")["member_id"],
             "moment": urlencode({"at": restore_time}),
         }
         yield cluster, {name: address.format(**values) for name, address in PAGE_URLS.items()}
 
 
 def list_incidents(cluster: Fleet) -> dict[str, list[dict[str, str]]]:
-    return cluster.watcher.ask("incident list")
+    return cluster.watcher.send_command("incident list")
 
 
 async def silence_and_find_events(page: Page, cluster: Fleet) -> None:
@@ -182,10 +184,13 @@ async def test_all_pages_fit_are_accessible_and_work_by_keyboard_without_scripts
 ) -> None:
     """All pages share one test because the incidents are slow to set up."""
     cluster, urls = failing_fleet
-    token, faults = cluster.watcher.ask("sup token create", name="ann", role="operate")["token"], []
+    token, faults = (
+        cluster.watcher.send_command("sup token create", name="ann", role="operate")["token"],
+        [],
+    )
     cluster.until(
         "every host has the token",
-        lambda: all(host.ask("sup token list") for host in cluster.members),
+        lambda: all(host.send_command("sup token list") for host in cluster.members),
     )
     for scripts, find_faults in ((False, find_usability_problems), (True, find_axe_violations)):
         async with browser_page(

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.fleet.demo_stages import running_under
+from tests.support.fleet.demo_stages import find_processes_in
 from tests.support.paths import PROJECT
 from tests.support.ports import free_port
-from tests.support.tutorials import blocks, find_missing_lines, run_shell_script
+from tests.support.tutorials import find_missing_lines, parse_shell_blocks, run_shell_script
 
 SET_UP_HOST = """
 export STEAD_ORIGIN=me
@@ -48,7 +48,7 @@ def test_documented_backup_restores_onto_an_empty_host(tmp_path: Path) -> None:
     """The documented commands must be sufficient, without any additional step."""
     page = (PROJECT / "docs/reference/operations.md").read_text()
     (section,) = re.findall(r"^## Backup\n(.*?)(?=^## |\Z)", page, re.MULTILINE | re.DOTALL)
-    (export, _), (restore, _) = blocks(section)
+    (export, _), (restore, _) = parse_shell_blocks(section)
     port = free_port()
     script = (
         "set -eu\n"
@@ -70,4 +70,4 @@ def test_documented_backup_restores_onto_an_empty_host(tmp_path: Path) -> None:
         ["+ restore key me-…", "+ restore secret message…", "hello …ready…", "…first-secret…"],
         output.splitlines(),
     ), output
-    assert not running_under(tmp_path), "processes are still running"
+    assert not find_processes_in(tmp_path), "processes are still running"

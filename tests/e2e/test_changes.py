@@ -29,7 +29,7 @@ def assert_rolled_back(
     cluster: Fleet, status: dict[str, object], traffic: Traffic, *, reason: str, detail: str = ""
 ) -> None:
     """Assert that the first batch failed and was rolled back without a failed request."""
-    assert status["result"] == "rolled back", cluster.told()
+    assert status["result"] == "rolled back", cluster.format_status()
     rows = status["rows"]
     assert isinstance(rows, list)
     failed = [row for row in rows if row["step"] == "failed"]
@@ -41,24 +41,26 @@ def assert_rolled_back(
     assert detail in explanation, explanation
     cluster.until("all members serve the first release", lambda: cluster.all_serve(FIRST_RELEASE))
     assert traffic.report.failed == []
-    assert traffic.report.most_away <= 1
+    assert traffic.report.max_unavailable <= 1
 
 
 def test_good_release_rolls_out_to_nine_members_one_at_a_time(tmp_path: Path) -> None:
     """No request fails, and the history records the author, the reason and each host's result."""
     with fleet(tmp_path, 9) as cluster:
-        good_release = cluster.lay(2)
+        good_release = cluster.install_release(2)
         with Traffic(cluster.gateways, members=9) as traffic:
             cluster.deploy(good_release, why="a release")
-            status = cluster.until_over(within_s=90)
-        assert status["result"] == "done", cluster.told()
+            status = cluster.wait_for_rollout(within_s=90)
+        assert status["result"] == "done", cluster.format_status()
         assert cluster.all_serve(good_release)
         assert traffic.report.failed == []
-        assert traffic.report.most_away <= 1
+        assert traffic.report.max_unavailable <= 1
         assert traffic.report.releases.keys() == {1, 2}, "requests went to one release only"
         assert min(traffic.report.releases.values()) > 50
-        cluster.until_over(cluster.members[3])  # This member learns the result slightly later.
-        (row,) = cluster.members[3].ask("deploy history", group=GROUP)["rows"]
+        cluster.wait_for_rollout(
+            cluster.members[3]
+        )  # This member learns the result slightly later.
+        (row,) = cluster.members[3].send_command("deploy history", group=GROUP)["rows"]
         assert (row["result"], row["why"], row["by"].partition("@")[0], len(row["hosts"])) == (
             "done",
             "a release",
@@ -83,10 +85,10 @@ def test_bad_release_is_rolled_back_in_the_first_batch(
 ) -> None:
     """The status names the host, the failed check and its output. The release is quarantined."""
     with fleet(tmp_path, 4, deadline=deadline, min_healthy_time="3s") as cluster:
-        bad_release = cluster.lay(2, **behaviour)
+        bad_release = cluster.install_release(2, **behaviour)
         with Traffic(cluster.gateways, members=4) as traffic:
             cluster.deploy(bad_release)
-            status = cluster.until_over()
+            status = cluster.wait_for_rollout()
             assert_rolled_back(cluster, status, traffic, reason=reason, detail=detail)
         with pytest.raises(ConflictError, match="quarantine"):
             cluster.deploy(bad_release)
@@ -96,10 +98,10 @@ def test_bad_release_is_rolled_back_in_the_first_batch(
 def test_release_that_becomes_unhealthy_later_is_rolled_back_on_all_hosts(tmp_path: Path) -> None:
     """Health is monitored throughout the rollout, also on hosts that are already updated."""
     with fleet(tmp_path, 4, min_healthy_time="0.5s") as cluster:
-        bad_release = cluster.lay(2, fails="sickens", after_s=3.0)
+        bad_release = cluster.install_release(2, fails="sickens", after_s=3.0)
         cluster.deploy(bad_release)
-        status = cluster.until_over()
-        assert status["result"] == "rolled back", cluster.told()
+        status = cluster.wait_for_rollout()
+        assert status["result"] == "rolled back", cluster.format_status()
         cluster.until(
             "all members serve the first release", lambda: cluster.all_serve(FIRST_RELEASE)
         )
@@ -113,56 +115,62 @@ def test_rollout_waits_for_a_rebooting_host_and_then_completes(
     The host keeps its new release and does not need a second rollout.
     """
     with fleet(tmp_path, 3, min_healthy_time="2s") as cluster:
-        good_release = cluster.lay(2)
+        good_release = cluster.install_release(2)
         cluster.deploy(good_release)
         cluster.until(
             "one member is updated",
             lambda: "done" in [row["step"] for row in cluster.status()["rows"]],
         )
-        host = cluster.named(
+        host = cluster.find_member(
             next(row["host"] for row in cluster.status()["rows"] if row["step"] == "done")
         )
         host.stop()
         cluster.until(
             "the rollout waits for the stopped host",
-            lambda: "was stopped" in cluster.told() or "not serving" in cluster.told(),
+            lambda: (
+                "was stopped" in cluster.format_status() or "not serving" in cluster.format_status()
+            ),
         )
         running = [member for member in cluster.members if member is not host]
-        cluster.until("no member is being updated", lambda: not cluster.switching())
+        cluster.until("no member is being updated", lambda: not cluster.get_updating_host())
         time.sleep(2.0)
-        assert not cluster.switching()
-        assert all(member.row("web")["state"] == "ready" for member in running)
+        assert not cluster.get_updating_host()
+        assert all(member.service_status("web")["state"] == "ready" for member in running)
         cluster.boot(host)
-        assert cluster.until_over()["result"] == "done", cluster.told()
+        assert cluster.wait_for_rollout()["result"] == "done", cluster.format_status()
         assert cluster.all_serve(good_release)
-        assert len(cluster.watcher.ask("deploy history", group=GROUP)["rows"]) == 1
+        assert len(cluster.watcher.send_command("deploy history", group=GROUP)["rows"]) == 1
 
 
 def test_invalid_configuration_is_rejected_and_unhealthy_one_is_rolled_back(tmp_path: Path) -> None:
     """A schema violation restarts nothing. A failed health check restores the previous version."""
     with fleet(tmp_path, 3, deadline="20s", min_healthy_time="1.5s") as cluster:
-        send = cluster.members[0].ask
-        pids = [host.row("web")["pid"] for host in cluster.members]
+        send = cluster.members[0].send_command
+        pids = [host.service_status("web")["pid"] for host in cluster.members]
         with pytest.raises(InputError, match="wrod"):
             send("config apply", group=GROUP, body=b'wrod = "x"\n', by="ann")
-        assert [host.row("web")["pid"] for host in cluster.members] == pids
+        assert [host.service_status("web")["pid"] for host in cluster.members] == pids
         with Traffic(cluster.gateways, members=3) as traffic:
             response = send(
                 "config apply", group=GROUP, body=b'word = "second"\n', by="ann", wait_s=60
             )
-            assert response["change"]["result"] == "done", cluster.told()
+            assert response["change"]["result"] == "done", cluster.format_status()
             cluster.until(
                 "all members use the new configuration",
-                lambda: [host.row("web")["config"] for host in cluster.members] == [1, 1, 1],
+                lambda: (
+                    [host.service_status("web")["config"] for host in cluster.members] == [1, 1, 1]
+                ),
             )
             with pytest.raises(ServiceError, match="rolled back"):
                 send("config apply", group=GROUP, body=b"poison = true\n", by="ann", wait_s=60)
             cluster.until(
                 "all members use the previous configuration",
-                lambda: [host.row("web")["config"] for host in cluster.members] == [1, 1, 1],
+                lambda: (
+                    [host.service_status("web")["config"] for host in cluster.members] == [1, 1, 1]
+                ),
             )
         assert traffic.report.failed == []
-        assert traffic.report.most_away <= 1
+        assert traffic.report.max_unavailable <= 1
         current = send("config show", target=GROUP)
         assert (current["config"]["word"], current["config"]["poison"]) == ("second", False)
         send("config apply", group=GROUP, body=b'word = "third"\n', by="ann", wait_s=60)
@@ -175,24 +183,25 @@ def test_release_and_configuration_roll_out_and_roll_back_together(tmp_path: Pat
     with fleet(tmp_path, 3, deadline="40s", min_healthy_time="1s") as cluster:
         text = b'word = "both"\ncolour = "red"\n'
         with pytest.raises(InputError, match="colour"):
-            cluster.members[0].ask("config apply", group=GROUP, body=text, by="ann")
-        bad_release = cluster.lay(2, fails="crash", extra_keys=("colour",))
+            cluster.members[0].send_command("config apply", group=GROUP, body=text, by="ann")
+        bad_release = cluster.install_release(2, fails="crash", extra_keys=("colour",))
         with Traffic(cluster.gateways, members=3) as traffic:
-            cluster.members[0].ask(
+            cluster.members[0].send_command(
                 "deploy start", group=GROUP, release=bad_release, body=text, by="ann"
             )
-            status = cluster.until_over(cluster.members[0])
+            status = cluster.wait_for_rollout(cluster.members[0])
             assert_rolled_back(cluster, status, traffic, reason="exited with code 1")
-        assert [host.row("web")["config"] for host in cluster.members] == [0, 0, 0]
-        good_release = cluster.lay(3, extra_keys=("colour",))
-        status = cluster.members[1].ask(
+        assert [host.service_status("web")["config"] for host in cluster.members] == [0, 0, 0]
+        good_release = cluster.install_release(3, extra_keys=("colour",))
+        status = cluster.members[1].send_command(
             "deploy start", group=GROUP, release=good_release, body=text, by="ann", wait_s=60
         )
         # This must succeed even if the request races with the end of the previous rollout.
-        assert status["result"] == "done", cluster.told()
+        assert status["result"] == "done", cluster.format_status()
         assert cluster.all_serve(good_release)
         assert [
-            host.ask("config show", target=GROUP)["config"]["colour"] for host in cluster.members
+            host.send_command("config show", target=GROUP)["config"]["colour"]
+            for host in cluster.members
         ] == ["red"] * 3
 
 
@@ -205,18 +214,20 @@ def test_rollout_survives_a_killed_supervisor_or_host(tmp_path: Path, victim: st
     If a whole host is killed, the rollout stays open and reports the host as unreachable.
     """
     with fleet(tmp_path, 4) as cluster:
-        good_release = cluster.lay(2)
+        good_release = cluster.install_release(2)
         with Traffic(cluster.gateways, members=4) as traffic:
-            cluster.members[0].ask("deploy start", group=GROUP, release=good_release, by="ann")
-            cluster.until("a member is being updated", cluster.switching)
+            cluster.members[0].send_command(
+                "deploy start", group=GROUP, release=good_release, by="ann"
+            )
+            cluster.until("a member is being updated", cluster.get_updating_host)
             host = (
                 cluster.members[0]
                 if victim == "initiating supervisor"
-                else cluster.named(cluster.switching())
+                else cluster.find_member(cluster.get_updating_host())
             )
             if victim == "updating host":
-                service_pid = host.row("web")["pid"]
-                os.kill(host.ask("sup status")["holder_pid"], signal.SIGKILL)
+                service_pid = host.service_status("web")["pid"]
+                os.kill(host.send_command("sup status")["holder_pid"], signal.SIGKILL)
                 host.process.wait(timeout=DEADLINE_S)
                 # The service may be restarting and have no process.
                 with suppress(ProcessLookupError, TypeError):
@@ -232,36 +243,38 @@ def test_rollout_survives_a_killed_supervisor_or_host(tmp_path: Path, victim: st
                 assert cluster.status()["open"]
                 return
             kill_supervisor(host)
-            status = cluster.until_over()
-        assert status["result"] == "done", cluster.told()
+            status = cluster.wait_for_rollout()
+        assert status["result"] == "done", cluster.format_status()
         assert cluster.all_serve(good_release)
         assert traffic.report.failed == []
-        assert traffic.report.most_away <= 1
+        assert traffic.report.max_unavailable <= 1
 
 
 def test_rollout_can_be_controlled_from_any_member(tmp_path: Path) -> None:
     """Two members alternately send hold, lift, pause, abort, retry and rollback commands."""
     with fleet(tmp_path, 3) as cluster:
         good_release, send_to_first, send_to_second = (
-            cluster.lay(2),
-            cluster.members[0].ask,
-            cluster.members[1].ask,
+            cluster.install_release(2),
+            cluster.members[0].send_command,
+            cluster.members[1].send_command,
         )
         send_to_first("deploy hold", group=GROUP, by="ann", why="a match")
         send_to_first("deploy start", group=GROUP, release=good_release, by="ann")
-        cluster.until("the hold blocks the rollout", lambda: "frozen by ann" in cluster.told())
+        cluster.until(
+            "the hold blocks the rollout", lambda: "frozen by ann" in cluster.format_status()
+        )
         cluster.until(
             "the second member sees the hold",
             lambda: send_to_second("deploy status", group=GROUP)["frozen"],
         )
         send_to_second("deploy lift", group=GROUP, by="bob")
-        cluster.until("a member is being updated", cluster.switching)
+        cluster.until("a member is being updated", cluster.get_updating_host)
         send_to_second("deploy pause", group=GROUP, by="bob")
         cluster.until(
             "the rollout is paused",
             lambda: (
-                "done" in cluster.told()
-                and not cluster.switching()
+                "done" in cluster.format_status()
+                and not cluster.get_updating_host()
                 and cluster.status()["result"] == "paused"
             ),
         )
@@ -271,17 +284,17 @@ def test_rollout_can_be_controlled_from_any_member(tmp_path: Path) -> None:
         with pytest.raises(ConflictError, match="already paused"):
             send_to_first("deploy pause", group=GROUP, by="ann")
         send_to_first("deploy abort", group=GROUP, by="ann", why="no")
-        status = cluster.until_over(cluster.members[0])
+        status = cluster.wait_for_rollout(cluster.members[0])
         assert (status["result"], "aborted by ann" in status["because"]) == ("aborted", True)
         cluster.until(
             "all members serve the first release", lambda: cluster.all_serve(FIRST_RELEASE)
         )
         send_to_first("deploy retry", group=GROUP, by="ann")
-        assert cluster.until_over(cluster.members[0])["result"] == "done"
+        assert cluster.wait_for_rollout(cluster.members[0])["result"] == "done"
         assert cluster.all_serve(good_release)
         # The second member may not know yet that the rollout has finished.
         send_to_second("deploy rollback", group=GROUP, by="bob")
-        assert cluster.until_over(cluster.members[1])["result"] == "rolled back"
+        assert cluster.wait_for_rollout(cluster.members[1])["result"] == "rolled back"
         assert cluster.all_serve(FIRST_RELEASE)
         with pytest.raises(ConflictError, match="already rolled back"):
             send_to_second("deploy rollback", group=GROUP, by="ann")

@@ -21,14 +21,14 @@ from steadlib.errors import NotFoundError
 from tests.support.fleet.channel_ring import FIRST, GROUP, OPTIONS, SECOND, THIRD, Ring
 from tests.support.ports import free_port
 from tests.support.supervisor.real_depot import depot
-from tests.support.supervisor.real_supervisor import Supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor
 from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
-def list_rollout_results(host: Supervised) -> list[str]:
-    return [row["result"] for row in host.ask("deploy history", group=GROUP)["rows"]]
+def list_rollout_results(host: RealSupervisor) -> list[str]:
+    return [row["result"] for row in host.send_command("deploy history", group=GROUP)["rows"]]
 
 
 @contextmanager
@@ -47,17 +47,21 @@ def test_group_follows_promotions_and_demotions(tmp_path: Path) -> None:
     with running_ring(tmp_path, 3) as ring:
         ring.depot.publish(SECOND)
         ring.until_all_run(SECOND)
-        ring.hosts[1].ask("deploy rollback", group=GROUP, by="ann", wait_s=60)
+        ring.hosts[1].send_command("deploy rollback", group=GROUP, by="ann", wait_s=60)
         time.sleep(3)  # None of the next three polls may retry the rolled-back release.
         ring.until_all_run(FIRST)
         with pytest.raises(
             NotFoundError, match="not installed on this host and is not in the depot"
         ):
-            ring.hosts[0].ask("deploy start", group=GROUP, release=f"{FIRST[:-4]}7777", by="ann")
-        ring.hosts[2].ask("deploy retry", group=GROUP, by="ann")
+            ring.hosts[0].send_command(
+                "deploy start", group=GROUP, release=f"{FIRST[:-4]}7777", by="ann"
+            )
+        ring.hosts[2].send_command("deploy retry", group=GROUP, by="ann")
         ring.until_all_run(SECOND)
         polling_hosts = [
-            host for host in ring.hosts if "channel stable" in str(host.row("web")["update"])
+            host
+            for host in ring.hosts
+            if "channel stable" in str(host.service_status("web")["update"])
         ]
         assert len(polling_hosts) == 1, "more than one host polls the depot"
         ring.depot.demote(SECOND)
@@ -115,7 +119,7 @@ def test_host_that_joins_during_a_rollout_starts_the_last_good_release(tmp_path:
     }
     options = {**OPTIONS, "policy": {"min_healthy_time": "6s", "deadline": "40s"}}
     with running_ring(tmp_path, 2, **options) as ring:
-        ring.hosts[0].ask("deploy hold", group=GROUP, by="ann")
+        ring.hosts[0].send_command("deploy hold", group=GROUP, by="ann")
         ring.depot.publish(SECOND, files=crashing_files)
         ring.hosts[0].until(
             "all hosts have prepared the release",
@@ -123,9 +127,9 @@ def test_host_that_joins_during_a_rollout_starts_the_last_good_release(tmp_path:
         )
         new_host = ring.add_loaded()
         new_host.until_listed("web", "ready")
-        assert new_host.row("web")["release"] == FIRST
+        assert new_host.service_status("web")["release"] == FIRST
         assert f"of {SECOND} is up" not in new_host.log(), "the new host started the bad release"
-        ring.hosts[1].ask("deploy lift", group=GROUP, by="ann")
+        ring.hosts[1].send_command("deploy lift", group=GROUP, by="ann")
         ring.hosts[0].until(
             "the release is rolled back", lambda: ring.status()["result"] == "rolled back"
         )
@@ -149,7 +153,7 @@ def test_a_release_that_is_promoted_again_is_tried_again(tmp_path: Path) -> None
         for host in ring.hosts:
             host.until(
                 "the quarantine ends",
-                lambda host=host: not host.ask("deploy status", group=GROUP)["quarantine"],
+                lambda host=host: not host.send_command("deploy status", group=GROUP)["quarantine"],
             )
         ring.until_all_run(FIRST)
         ring.depot.stead("pkg", "promote", SECOND, "stable")
@@ -162,13 +166,13 @@ def test_a_release_that_is_promoted_again_is_tried_again(tmp_path: Path) -> None
 def test_another_host_polls_when_the_first_cannot_reach_the_depot(tmp_path: Path) -> None:
     """One host's broken connection must not block updates for the whole group."""
     with running_ring(tmp_path, 2) as ring:
-        first = min(ring.hosts, key=lambda host: host.ask("sup status")["member_id"])
+        first = min(ring.hosts, key=lambda host: host.send_command("sup status")["member_id"])
         first.load("t/web", wait_s=0, force=True, url=f"http://127.0.0.1:{free_port()}")
         ring.depot.publish(SECOND)
         other = next(host for host in ring.hosts if host is not first)
         other.until(
             "the other host finds the release",
-            lambda: "starting a rollout" in str(other.row("web")["update"]),
+            lambda: "starting a rollout" in str(other.service_status("web")["update"]),
         )
 
 
@@ -243,10 +247,10 @@ def test_rollout_waits_for_manual_approval(tmp_path: Path) -> None:
                 "the status asks for approval",
                 lambda host=host: (
                     "requires manual approval"
-                    in str(host.ask("deploy status", group=GROUP)["channel"])
+                    in str(host.send_command("deploy status", group=GROUP)["channel"])
                 ),
             )
         assert ring.status()["result"] == "never changed"
-        ring.hosts[1].ask("deploy start", group=GROUP, by="ann")
+        ring.hosts[1].send_command("deploy start", group=GROUP, by="ann")
         ring.until_all_run(SECOND)
         ring.hosts[0].until("no approval is pending", lambda: not ring.status()["channel"])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.disks import fill, small_disk
+from tests.support.disks import fill_disk, small_disk
 from tests.support.fleet.fleet import GROUP, fleet
 
 pytestmark = pytest.mark.slow
@@ -23,18 +23,23 @@ def small_root(tmp_path: Path) -> Iterator[Path]:
 def test_rollout_waits_for_free_disk_space(tmp_path: Path, small_root: Path) -> None:
     """A host must persist each step before taking it. Other hosts report why it is waiting."""
     with fleet(tmp_path, 2) as cluster:
-        release = cluster.lay(2)
-        cluster.watcher.ask("deploy hold", group=GROUP, by="ann")
+        release = cluster.install_release(2)
+        cluster.watcher.send_command("deploy hold", group=GROUP, by="ann")
         cluster.deploy(release)
         cluster.until(
             "both hosts have prepared the release",
             lambda: [row["step"] for row in cluster.status()["rows"]] == ["prepared"] * 2,
         )
-        filler_file = fill(small_root / "hog")
-        cluster.watcher.ask("deploy lift", group=GROUP, by="ann")
-        cluster.until("the status reports the full disk", lambda: "no space left" in cluster.told())
+        filler_file = fill_disk(small_root / "hog")
+        cluster.watcher.send_command("deploy lift", group=GROUP, by="ann")
+        cluster.until(
+            "the status reports the full disk", lambda: "no space left" in cluster.format_status()
+        )
         full_host = cluster.members[0]
-        assert (full_host.row("web")["state"], cluster.status()["open"]) == ("ready", True)
+        assert (full_host.service_status("web")["state"], cluster.status()["open"]) == (
+            "ready",
+            True,
+        )
         filler_file.unlink()
-        assert cluster.until_over()["result"] == "done", cluster.told()
+        assert cluster.wait_for_rollout()["result"] == "done", cluster.format_status()
         assert cluster.all_serve(release)

@@ -11,9 +11,9 @@ import pytest
 
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
-from tests.support.fleet.namespaces import network, possible
-from tests.support.fleet.web_service import give_port, lay_web
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.fleet.namespaces import find_namespace_obstacle, network
+from tests.support.fleet.web_service import assign_port, install_web_release
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 from tests.support.waiting import until
 
 GROUP = "web.default"
@@ -22,12 +22,12 @@ PARTITION_S = float(os.environ.get("STEAD_CUT_S", "20"))  # Use 120 seconds befo
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.timeout(300 + PARTITION_S),
-    pytest.mark.skipif(bool(skip_reason := possible()), reason=skip_reason),
+    pytest.mark.skipif(bool(skip_reason := find_namespace_obstacle()), reason=skip_reason),
 ]
 
 
-def list_steps(host: Supervised) -> list[str]:
-    return [row["step"] for row in host.ask("deploy status", group=GROUP)["rows"]]
+def list_steps(host: RealSupervisor) -> list[str]:
+    return [row["step"] for row in host.send_command("deploy status", group=GROUP)["rows"]]
 
 
 def test_rollout_waits_during_a_partition_and_completes_after_it_heals(tmp_path: Path) -> None:
@@ -39,15 +39,15 @@ def test_rollout_waits_during_a_partition_and_completes_after_it_heals(tmp_path:
         hosts = []
         for number in range(9):
             root = Root(tmp_path / f"h{number}")
-            lay_web(root, 1)
-            give_port(root, 8000)
+            install_web_release(root, 1)
+            assign_port(root, 8000)
             listen = f"--listen-gossip={net.address(number)}:9638"
             peers = [f"--peer={net.address(0)}:9638"] if number else []
             root.path.mkdir(parents=True, exist_ok=True)
             KeyCache(root.keys).store(KEY)
             hosts.append(
                 stack.enter_context(
-                    supervised(
+                    run_supervisor(
                         root,
                         listen,
                         *peers,
@@ -59,7 +59,7 @@ def test_rollout_waits_during_a_partition_and_completes_after_it_heals(tmp_path:
             )
         hosts[0].until(
             "all hosts have joined the ring",
-            lambda: all(host.ask("ring status")["counts"]["alive"] == 9 for host in hosts),
+            lambda: all(host.send_command("ring status")["counts"]["alive"] == 9 for host in hosts),
         )
         for host in hosts:
             host.load(
@@ -70,17 +70,18 @@ def test_rollout_waits_during_a_partition_and_completes_after_it_heals(tmp_path:
             )
         hosts[0].until(
             "all services are ready",
-            lambda: all(host.row("web")["state"] == "ready" for host in hosts),
+            lambda: all(host.service_status("web")["state"] == "ready" for host in hosts),
         )
         hosts[0].until(
-            "the service group is known", lambda: len(hosts[0].ask("deploy status")["groups"]) == 1
+            "the service group is known",
+            lambda: len(hosts[0].send_command("deploy status")["groups"]) == 1,
         )
         hosts[0].until(
             "nine members are serving",
-            lambda: hosts[0].ask("deploy status")["groups"][0]["serving"] == 9,
+            lambda: hosts[0].send_command("deploy status")["groups"][0]["serving"] == 9,
         )
-        ident = {lay_web(host.root, 2) for host in hosts}.pop()
-        hosts[0].ask("deploy start", group=GROUP, release=ident, by="ann")
+        ident = {install_web_release(host.root, 2) for host in hosts}.pop()
+        hosts[0].send_command("deploy start", group=GROUP, release=ident, by="ann")
         hosts[0].until("two hosts are updated", lambda: list_steps(hosts[0]).count("done") >= 2)
         assert "prepared" in list_steps(hosts[0]), "the rollout finished before the partition"
         net.part([5, 6, 7, 8])
@@ -88,13 +89,13 @@ def test_rollout_waits_during_a_partition_and_completes_after_it_heals(tmp_path:
         while (elapsed_s := time.monotonic() - partitioned_at) < PARTITION_S or (
             not is_reported and elapsed_s < PARTITION_S + 90
         ):
-            unavailable = sum(host.row("web")["state"] != "ready" for host in hosts)
+            unavailable = sum(host.service_status("web")["state"] != "ready" for host in hosts)
             max_unavailable = max(max_unavailable, unavailable)
             is_reported = is_reported or "has been unreachable" in str(
-                hosts[0].ask("deploy status", group=GROUP)["because"]
+                hosts[0].send_command("deploy status", group=GROUP)["because"]
             )
             time.sleep(0.1)
-        assert hosts[0].ask("deploy status", group=GROUP)["open"], (
+        assert hosts[0].send_command("deploy status", group=GROUP)["open"], (
             "one side finished the rollout alone"
         )
         assert is_reported, "the unreachable host is not named"
@@ -102,17 +103,18 @@ def test_rollout_waits_during_a_partition_and_completes_after_it_heals(tmp_path:
 
         def are_all_updated() -> bool:
             nonlocal max_unavailable
-            if all(host.row("web")["release"] == ident for host in hosts):
+            if all(host.service_status("web")["release"] == ident for host in hosts):
                 return True
             max_unavailable = max(
-                max_unavailable, sum(host.row("web")["state"] != "ready" for host in hosts)
+                max_unavailable,
+                sum(host.service_status("web")["state"] != "ready" for host in hosts),
             )
             return False
 
         until("all hosts are updated", are_all_updated, within_s=240, retry_on=(), interval_s=0.1)
         hosts[0].until(
             "the rollout is done",
-            lambda: hosts[0].ask("deploy status", group=GROUP)["result"] == "done",
+            lambda: hosts[0].send_command("deploy status", group=GROUP)["result"] == "done",
         )
-        assert all(host.row("web")["release"] == ident for host in hosts)
+        assert all(host.service_status("web")["release"] == ident for host in hosts)
         assert max_unavailable <= 1

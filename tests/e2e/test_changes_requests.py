@@ -18,13 +18,13 @@ FIRST_RELEASE = "t/web/1.0/20260101000001"
 def test_configuration_applied_during_a_rollback_is_rolled_out_afterwards(tmp_path: Path) -> None:
     """One host crashes while it is being updated. The rollback does not wait for that host."""
     with fleet(tmp_path, 3, deadline="20s", min_healthy_time="0.5s") as cluster:
-        bad_release = cluster.lay(2, fails="sickens", after_s=4.0)
+        bad_release = cluster.install_release(2, fails="sickens", after_s=4.0)
         cluster.deploy(bad_release)
         cluster.until(
             "the second host is being updated",
             lambda: [row["step"] for row in cluster.status()["rows"]][:2] == ["done", "switching"],
         )
-        crashed_host = cluster.named(cluster.status()["rows"][1]["host"])
+        crashed_host = cluster.find_member(cluster.status()["rows"][1]["host"])
         crash(crashed_host)
         survivors = [host for host in cluster.members if host is not crashed_host]
         cluster.until(
@@ -32,19 +32,22 @@ def test_configuration_applied_during_a_rollback_is_rolled_out_afterwards(tmp_pa
             lambda: cluster.status(survivors[0])["result"] == "turning back",
         )
 
-        response = survivors[0].ask(
+        response = survivors[0].send_command(
             "config apply", group=GROUP, body=b'word = "later"\n', by="ann", wait_s=0
         )
         assert response["change"]["result"] == "turning back"
         assert response["change"]["next"].startswith("configuration 1, requested by ann@")
         with pytest.raises(ConflictError, match="is quarantined"):
-            survivors[1].ask("deploy start", group=GROUP, release=bad_release, by="bob")
+            survivors[1].send_command("deploy start", group=GROUP, release=bad_release, by="bob")
         cluster.until(
             "the survivors run the first release",
-            lambda: {host.row("web")["release"] for host in survivors} == {FIRST_RELEASE},
+            lambda: (
+                {host.service_status("web")["release"] for host in survivors} == {FIRST_RELEASE}
+            ),
         )
         cluster.until(
-            "the survivors are ready", lambda: all(host.row("web")["ready"] for host in survivors)
+            "the survivors are ready",
+            lambda: all(host.service_status("web")["ready"] for host in survivors),
         )
 
         cluster.until(
@@ -53,10 +56,11 @@ def test_configuration_applied_during_a_rollback_is_rolled_out_afterwards(tmp_pa
         )
         assert cluster.status()["next"] is None
         cluster.boot(crashed_host)
-        assert cluster.until_over()["result"] == "done", cluster.told()
+        assert cluster.wait_for_rollout()["result"] == "done", cluster.format_status()
         assert cluster.all_serve(FIRST_RELEASE)
         assert [
-            host.ask("config show", target=GROUP)["config"]["word"] for host in cluster.members
+            host.send_command("config show", target=GROUP)["config"]["word"]
+            for host in cluster.members
         ] == ["later"] * 3
-        history = cluster.watcher.ask("deploy history", group=GROUP)["rows"]
+        history = cluster.watcher.send_command("deploy history", group=GROUP)["rows"]
         assert [row["result"] for row in history] == ["done", "rolled back"]

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.conftest import ISOLATION
-from tests.support.fleet.demo_stages import running_under
+from tests.support.fleet.demo_stages import find_processes_in
 from tests.support.paths import PROJECT
 
 NOBODY = 65534
@@ -71,7 +71,7 @@ def run_demo(command: list[str], clone: Path, **user: Any) -> str:
     assert result.returncode == 0, output
     assert "\x1b[" not in output, "The output has colors, although it is not a terminal."
     assert re.search(r"All \d+ claims checked", output)
-    assert not running_under(clone.parent)
+    assert not find_processes_in(clone.parent)
     assert len(list((clone / ".demo/build/cache/artifacts").glob("*.hart"))) == 7
     return output
 

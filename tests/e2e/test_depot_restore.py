@@ -21,7 +21,7 @@ from depot.server.storage import locations
 from depot.server.storage.locations import StorageLocations
 from tests.support.depot.artifacts import artifact
 from tests.support.depot.postgres import Database
-from tests.support.depot.running_depot import parts, running_depot
+from tests.support.depot.running_depot import ident_params, running_depot
 from tests.support.depot.storage_fixtures import bucket_url, endpoint, postgres  # noqa: F401  fixtures
 from tests.support.forked import STEAD
 from tests.support.paths import PROJECT
@@ -74,7 +74,7 @@ def build_environment(lines: list[str], **values: str) -> dict[str, str]:
 @pytest.fixture
 def databases(postgres: Database) -> Iterator[list[str]]:  # noqa: F811
     names = [f"restored_{os.getpid()}_{number}" for number in range(2)]
-    yield [postgres.place(name) for name in names]
+    yield [postgres.create_schema(name) for name in names]
     for name in names:
         postgres.remove(name)
 
@@ -125,10 +125,10 @@ def test_the_documented_backup_and_restore_work_for_two_servers(
 
 async def populate_depot(data: Path, workspace: Path) -> tuple[object, str]:
     async with running_depot(data) as depot:
-        owner_token, package = await depot.acme(), artifact(workspace)
+        owner_token, package = await depot.create_acme_origin(), artifact(workspace)
         assert (await depot.upload(package, owner_token)).status == 201
         assert (
-            await depot.ask(routes.KEY_GENERATE, token=owner_token, origin="acme")
+            await depot.request(routes.KEY_GENERATE, token=owner_token, origin="acme")
         ).status == 201
     return package, owner_token
 
@@ -137,9 +137,9 @@ async def assert_restored(servers: list[Path], checksum: str, owner_token: str) 
     async with running_depot(servers[0]) as one, running_depot(servers[1]) as two:
         for depot in (one, two):
             assert (
-                await depot.ask(routes.SECRET_KEY_LATEST, token=owner_token, origin="acme")
+                await depot.request(routes.SECRET_KEY_LATEST, token=owner_token, origin="acme")
             ).status == 200
-            response = await depot.ask(
-                routes.DOWNLOAD, **parts(artifact(servers[0].parent / "w").ident)
+            response = await depot.request(
+                routes.DOWNLOAD, **ident_params(artifact(servers[0].parent / "w").ident)
             )
             assert (response.status, response.headers[routes.X_CHECKSUM]) == (200, checksum)

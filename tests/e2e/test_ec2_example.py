@@ -10,9 +10,14 @@ import pytest
 from steadlib.clouds.aws.client import with_aws
 from supervisor.clouds.aws.ring_key import get_or_create_key
 from tests.support.aws.cloudformation import delete_routes
-from tests.support.aws.fixtures import aws, front  # noqa: F401  fixtures
+from tests.support.aws.fixtures import aws, aws_proxy  # noqa: F401  fixtures
 from tests.support.paths import PROJECT
-from tests.support.tutorials import BLOCK_END_MARKER, blocks, find_missing_lines, run_shell_script
+from tests.support.tutorials import (
+    BLOCK_END_MARKER,
+    find_missing_lines,
+    parse_shell_blocks,
+    run_shell_script,
+)
 
 pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(900)]
 AWS_CLI_REQUIREMENT = "awscli==1.46.3"
@@ -56,7 +61,7 @@ def test_example_commands_print_the_documented_output(aws, tmp_path):  # noqa: F
         f"{sha256(b'the archive').hexdigest()}  {archive.name}\n"
     )
     aws.rules.append(simulate_side_effects)
-    steps = blocks((PROJECT / "examples" / "ec2" / "README.md").read_text())
+    steps = parse_shell_blocks((PROJECT / "examples" / "ec2" / "README.md").read_text())
     # Use a long timeout, because a retry would conflict with the resources from the first call.
     aws_wrapper = f'aws() {{ "{program}" --cli-read-timeout 300 "$@"; }}\n'
     script = f"set -eu\n{aws_wrapper}" + "".join(

@@ -15,7 +15,7 @@ from hart.keys.cache import generate_ring_key
 from tests.support.browser import browser_page, needs_chromium
 from tests.support.fleet.fleet import GROUP, Fleet, fleet
 from tests.support.page_checks import tab_to
-from tests.support.ring.large_ring import busy_figures
+from tests.support.ring.large_ring import write_sample_metrics
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.asyncio, needs_chromium]
 
@@ -30,15 +30,15 @@ def cluster(tmp_path: Path) -> Iterator[Fleet]:
         tmp_path, 2, environ=lambda _: {"STEAD_RING_KEY": key}, extra_arguments=["--no-mdns"]
     ) as hosts:
         for host in (*hosts.members, hosts.watcher):
-            busy_figures(host.settings.metrics_path, [GROUP])
+            write_sample_metrics(host.settings.metrics_path, [GROUP])
         yield hosts
 
 
 async def sign_in_as_operator(page: Page, cluster: Fleet) -> None:
-    token = cluster.watcher.ask("sup token create", name="ann", role="operate")["token"]
+    token = cluster.watcher.send_command("sup token create", name="ann", role="operate")["token"]
     cluster.until(
         "every host has the token",
-        lambda: all(host.ask("sup token list") for host in cluster.members),
+        lambda: all(host.send_command("sup token list") for host in cluster.members),
     )
     page.set_default_timeout(TIMEOUT_MS)
     await page.goto("/")
@@ -71,19 +71,21 @@ async def test_graphs_and_the_form_work_by_keyboard_and_without_scripts(cluster:
         await tab_to(page, "button:text-is('Apply')")
         await page.keyboard.press("Enter")
         await expect(page.get_by_role("status")).to_contain_text("is saved", timeout=TIMEOUT_MS)
-    assert cluster.until_over()["result"] == "done"
+    assert cluster.wait_for_rollout()["result"] == "done"
     assert [
-        host.ask("config show", target="web")["config"]["word"] for host in cluster.members
+        host.send_command("config show", target="web")["config"]["word"] for host in cluster.members
     ] == ["second"] * 2
 
 
 async def test_live_update_keeps_the_text_in_the_log_filter(cluster: Fleet) -> None:
     async with browser_page(f"http://127.0.0.1:{cluster.gateways[-1]}") as page:
         await sign_in_as_operator(page, cluster)
-        await page.goto(f"/hosts/{cluster.members[0].ask('sup status')['member_id']}/services/web")
+        await page.goto(
+            f"/hosts/{cluster.members[0].send_command('sup status')['member_id']}/services/web"
+        )
         await page.get_by_label("Text").fill("says")
         await tab_to(page, "#log-download")
-        cluster.members[0].ask("restart", name="web", wait_s=60)
+        cluster.members[0].send_command("restart", name="web", wait_s=60)
         await expect(page.locator("p.summary")).to_contain_text("1 restart", timeout=TIMEOUT_MS)
         await expect(page.get_by_label("Text")).to_have_value("says")
         async with page.expect_download() as download:

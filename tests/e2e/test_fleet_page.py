@@ -38,14 +38,18 @@ async def test_a_bad_release_is_rolled_back_from_the_page_of_a_host_without_serv
                 auto_rollback=False,
             )
         )
-        bad_release = cluster.lay(2, fails="crash")
-        token = cluster.watcher.ask("sup token create", name="ann", role="operate")["token"]
+        bad_release = cluster.install_release(2, fails="crash")
+        token = cluster.watcher.send_command("sup token create", name="ann", role="operate")[
+            "token"
+        ]
         cluster.until(
             "every host has the token",
-            lambda: all(host.ask("sup token list") for host in cluster.members),
+            lambda: all(host.send_command("sup token list") for host in cluster.members),
         )
         with Traffic(cluster.gateways, members=count) as traffic:
-            cluster.members[0].ask("deploy start", group=GROUP, release=bad_release, by="ann")
+            cluster.members[0].send_command(
+                "deploy start", group=GROUP, release=bad_release, by="ann"
+            )
             async with signed_in(cluster.gateways[-1], token) as page:
                 rollout = page.locator("#rollouts tr", has=page.get_by_role("link", name=GROUP))
                 await expect(rollout).to_contain_text("halted", timeout=TIMEOUT_MS)
@@ -60,7 +64,7 @@ async def test_a_bad_release_is_rolled_back_from_the_page_of_a_host_without_serv
                     "is cancelled", timeout=TIMEOUT_MS
                 )
                 result_path = page.url.partition(str(cluster.gateways[-1]))[2]
-                cluster.until_over()
+                cluster.wait_for_rollout()
                 await expect(page.locator("#page")).to_contain_text("aborted", timeout=TIMEOUT_MS)
         assert traffic.report.failed == []
         kill_supervisor(cluster.watcher)
@@ -71,7 +75,8 @@ async def test_a_bad_release_is_rolled_back_from_the_page_of_a_host_without_serv
             )
             await expect(page.locator("#page")).to_contain_text("aborted")
         results = [
-            row["result"] for row in cluster.members[0].ask("deploy history", group=GROUP)["rows"]
+            row["result"]
+            for row in cluster.members[0].send_command("deploy history", group=GROUP)["rows"]
         ]
         assert results == ["aborted"], "the command must run exactly once"
 
@@ -84,12 +89,14 @@ async def test_incident_after_a_rollout_shows_its_cause_and_offers_a_rollback(
         tmp_path, 2, environ=lambda _: {"STEAD_RING_KEY": key}, extra_arguments=["--no-mdns"]
     ) as cluster:
         first_release, bad_release = (
-            cluster.members[0].row("web")["release"],
-            cluster.lay(2, fails="when told"),
+            cluster.members[0].service_status("web")["release"],
+            cluster.install_release(2, fails="when told"),
         )
-        token = cluster.watcher.ask("sup token create", name="ann", role="operate")["token"]
+        token = cluster.watcher.send_command("sup token create", name="ann", role="operate")[
+            "token"
+        ]
         cluster.deploy(bad_release)
-        assert cluster.until_over()["result"] == "done"
+        assert cluster.wait_for_rollout()["result"] == "done"
         for host in cluster.members:
             (host.root.package(Ident.parse(bad_release)) / "sick").touch()
         async with signed_in(cluster.gateways[-1], token) as page:

@@ -26,32 +26,37 @@ from tests.support.fleet.witness import (
     is_healthy_service_up,
     stead,
 )
-from tests.support.supervisor.cgroups import needs_groups
-from tests.support.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
+from tests.support.supervisor.cgroups import needs_cgroups
+from tests.support.supervisor.real_supervisor import (
+    STEAD,
+    RealSupervisor,
+    install_package,
+    run_supervisor,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module")
-def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
+def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealSupervisor]:
     """Yield a shared supervisor that uses cgroups if this machine has them."""
     root = Root(tmp_path_factory.mktemp("hostile") / "root")
     install_healthy_service(root)
-    with supervised(root, stead=STEAD) as supervisor:
+    with run_supervisor(root, stead=STEAD) as supervisor:
         supervisor.load("t/calm")
         yield supervisor
 
 
 @pytest.fixture(scope="module")
-def bare_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
+def bare_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealSupervisor]:
     """Yield a shared supervisor that has no access to cgroups."""
     hide_cgroups = ["unshare", "--mount", "sh", "-c", 'umount -R /sys/fs/cgroup && exec "$@"', "sh"]
     if subprocess.run([*hide_cgroups, "true"], check=False, capture_output=True).returncode:
         pytest.skip("hiding cgroups requires root and a mounted cgroup file system")
     root = Root(tmp_path_factory.mktemp("bare") / "root")
     install_healthy_service(root)
-    with supervised(root, within=hide_cgroups) as supervisor:
-        assert supervisor.ask("sup status")["containment"].startswith("session only")
+    with run_supervisor(root, within=hide_cgroups) as supervisor:
+        assert supervisor.send_command("sup status")["containment"].startswith("session only")
         supervisor.load("t/calm")
         yield supervisor
 
@@ -59,7 +64,7 @@ def bare_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
 class HostileService:
     """A service with a unique name, which appears in the command line of all its processes."""
 
-    def __init__(self, host: Supervised) -> None:
+    def __init__(self, host: RealSupervisor) -> None:
         self.host, self.name = host, f"villain-{secrets.token_hex(4)}"
         self.data = host.root.service(self.name) / "data"
         self.logs = host.root.service(self.name) / "logs"
@@ -70,7 +75,7 @@ class HostileService:
         """Install a Python script as the service. `{name}` is replaced with the service's name."""
         files = {f"hooks/{hook}": text for hook, text in (hooks or {}).items()}
         ident = f"t/{self.name}/1.0/20260101000000"
-        lay_package(
+        install_package(
             self.host.root,
             ident,
             files={
@@ -94,12 +99,12 @@ class HostileService:
 
     def stop(self) -> None:
         """Stop the service, and assert that none of its processes remain."""
-        assert self.host.ask("stop", name=self.name)["state"] == "down"
+        assert self.host.send_command("stop", name=self.name)["state"] == "down"
         assert self.list_pids() == []
 
     def stop_and_wait(self) -> None:
         """Stop the service and wait for its processes, because a killed hook may exit later."""
-        assert self.host.ask("stop", name=self.name)["state"] == "down"
+        assert self.host.send_command("stop", name=self.name)["state"] == "down"
         self.host.until("all processes have exited", lambda: self.list_pids() == [])
 
     def log_bytes(self, stream: str) -> int:
@@ -112,7 +117,7 @@ class HostileService:
 def hostile(request: pytest.FixtureRequest) -> Iterator[HostileService]:
     service = HostileService(request.getfixturevalue(getattr(request, "param", "host")))
     yield service
-    service.host.ask("unload", name=service.name)
+    service.host.send_command("unload", name=service.name)
     assert service.list_pids() == []
 
 
@@ -141,7 +146,7 @@ def test_stop_kills_a_double_forked_daemon(hostile: HostileService) -> None:
         hostile.stop()
 
 
-@needs_groups
+@needs_cgroups
 def test_stop_kills_a_daemon_that_clears_its_environment(hostile: HostileService) -> None:
     """Only a cgroup can track such a process."""
     hostile.install(
@@ -166,7 +171,7 @@ def test_daemons_do_not_accumulate_across_restarts(hostile: HostileService) -> N
         hostile.load(wait_s=0)
         hostile.host.until(
             "the service has restarted four times",
-            lambda: hostile.host.row(hostile.name)["restarts"] >= 4,
+            lambda: hostile.host.service_status(hostile.name)["restarts"] >= 4,
         )
         assert len(hostile.list_pids()) <= 2
         hostile.stop()
@@ -209,7 +214,7 @@ def test_stop_kills_a_bounded_fork_bomb_without_resource_limits(hostile: Hostile
         hostile.stop()
 
 
-@needs_groups
+@needs_cgroups
 def test_stop_kills_a_fork_bomb_at_its_pid_limit(hostile: HostileService) -> None:
     """Killed processes are replaced immediately, so the whole cgroup must be killed at once."""
     hostile.install(
@@ -218,7 +223,7 @@ def test_stop_kills_a_fork_bomb_at_its_pid_limit(hostile: HostileService) -> Non
     )
     with assert_unaffected(hostile.host):
         hostile.load(limits=("pids=40", "cpu=0.1"))
-        unenforced_limits = hostile.host.row(hostile.name)["less"]
+        unenforced_limits = hostile.host.service_status(hostile.name)["less"]
         if any(word in line for line in unenforced_limits for word in ("pids", "cpu")):
             pytest.skip("; ".join(unenforced_limits))
         hostile.wait_for_processes(38)
@@ -276,9 +281,10 @@ def test_service_that_closes_its_standard_streams_can_be_restarted_and_stopped(
     with assert_unaffected(hostile.host):
         hostile.load()
         hostile.host.until("the streams are closed", (hostile.data / "refused").exists)
-        os.kill(hostile.host.row(hostile.name)["pid"], signal.SIGKILL)
+        os.kill(hostile.host.service_status(hostile.name)["pid"], signal.SIGKILL)
         hostile.host.until(
-            "the service has restarted", lambda: hostile.host.row(hostile.name)["restarts"] == 1
+            "the service has restarted",
+            lambda: hostile.host.service_status(hostile.name)["restarts"] == 1,
         )
         hostile.host.until_state(hostile.name, "ready")
         hostile.stop()
@@ -310,13 +316,13 @@ def test_hanging_pre_stop_hook_does_not_block_other_services(hostile: HostileSer
     hostile.install(SLEEP_SCRIPT, hooks={"pre-stop": build_hanging_hook(hostile)})
     with assert_unaffected(hostile.host):
         hostile.load()
-        hostile.host.ask("stop", name=hostile.name, wait_s=0)
+        hostile.host.send_command("stop", name=hostile.name, wait_s=0)
         hostile.host.until("the hook hangs", (hostile.data / "hangs").exists)
         other = HostileService(hostile.host)
         other.install(SLEEP_SCRIPT)
         other.load()
         other.stop()
-        hostile.host.ask("unload", name=other.name)
+        hostile.host.send_command("unload", name=other.name)
         for pid in find_marked_processes(f"{hostile.name}/hooks/pre-stop"):
             os.killpg(os.getpgid(pid), signal.SIGKILL)
         hostile.host.until_state(hostile.name, "down")
@@ -367,7 +373,7 @@ def test_host_keeps_running_when_a_service_fills_the_disk(small_root: Root) -> N
     Operations that need disk space report the cause, and succeed once space is available.
     """
     install_healthy_service(small_root)
-    with supervised(small_root, stead=STEAD) as host:
+    with run_supervisor(small_root, stead=STEAD) as host:
         host.load("t/calm")
         hostile = HostileService(host)
         hostile.install(FILL_DISK_SCRIPT)
@@ -375,27 +381,27 @@ def test_host_keeps_running_when_a_service_fills_the_disk(small_root: Root) -> N
             hostile.load(wait_s=0)
             host.until("the disk is full", lambda: os.statvfs(small_root.path).f_bavail == 0)
             with pytest.raises(StorageError, match="no space left") as caught:
-                host.ask("stop", name=hostile.name)
+                host.send_command("stop", name=hostile.name)
             assert "stead svc unload" in caught.value.next
             stead(small_root, "svc", "status", "--json")
-        pid = host.row("calm")["pid"]
+        pid = host.service_status("calm")["pid"]
         host.kill_supervisor()
         host.until_state("calm", "ready")
-        assert host.row("calm")["pid"] == pid
+        assert host.service_status("calm")["pid"] == pid
         host.process.kill()
         host.process.wait(30)
-    with supervised(small_root, stead=STEAD) as host:
+    with run_supervisor(small_root, stead=STEAD) as host:
         host.until_state("calm", "ready")
-        assert host.row("calm")["pid"] == pid
+        assert host.service_status("calm")["pid"] == pid
         assert is_healthy_service_up(host)
         os.kill(pid, signal.SIGKILL)
         host.until(
             "the status reports the full disk",
-            lambda: "no space left" in host.row("calm")["because"].lower(),
+            lambda: "no space left" in host.service_status("calm")["because"].lower(),
         )
-        host.ask("unload", name=hostile.name)
+        host.send_command("unload", name=hostile.name)
         assert hostile.list_pids() == []
         (hostile.data / "hog").unlink()
         host.until("the healthy service responds again", lambda: is_healthy_service_up(host))
-        assert host.row("calm")["pid"] != pid
+        assert host.service_status("calm")["pid"] != pid
         assert b"dropped: No space left" in (hostile.logs / "run.log").read_bytes()

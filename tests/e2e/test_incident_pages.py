@@ -42,11 +42,13 @@ async def test_notification_links_to_the_events_and_the_incident_can_be_silenced
         environ=lambda _: {"STEAD_RING_KEY": key},
         extra_arguments=["--no-mdns", f"--notify=exec:{hook}"],
     ) as cluster:
-        bad_release = cluster.lay(2, fails="when told")
-        token = cluster.watcher.ask("sup token create", name="bob", role="operate")["token"]
-        cluster.members[0].ask("restart", name="web", by="eve")
+        bad_release = cluster.install_release(2, fails="when told")
+        token = cluster.watcher.send_command("sup token create", name="bob", role="operate")[
+            "token"
+        ]
+        cluster.members[0].send_command("restart", name="web", by="eve")
         cluster.deploy(bad_release)
-        assert cluster.until_over()["result"] == "done"
+        assert cluster.wait_for_rollout()["result"] == "done"
         for host in cluster.members:
             (host.root.package(Ident.parse(bad_release)) / "sick").touch()
         cluster.until(
@@ -63,7 +65,9 @@ async def test_notification_links_to_the_events_and_the_incident_can_be_silenced
             await page.get_by_role("link", name="All events").click()
             for text in ("stead svc restart web by eve@", "began by ann@", "is unhealthy", "500"):
                 await expect(page.locator("#events")).to_contain_text(text, timeout=TIMEOUT_MS)
-            await page.goto(f"/hosts/{cluster.members[0].ask('sup status')['member_id'][:8]}")
+            await page.goto(
+                f"/hosts/{cluster.members[0].send_command('sup status')['member_id'][:8]}"
+            )
             await expect(page.locator("#events")).to_contain_text("began by ann@")
             await page.get_by_role("link", name="Incidents").click()
             await expect(page.locator(".command")).to_contain_text(
@@ -76,7 +80,9 @@ async def test_notification_links_to_the_events_and_the_incident_can_be_silenced
             )
             cluster.until(
                 "all hosts have the silence",
-                lambda: all(host.ask("incident list")["silences"] for host in cluster.members),
+                lambda: all(
+                    host.send_command("incident list")["silences"] for host in cluster.members
+                ),
             )
             await page.locator("#silences summary").click()
             await page.get_by_role("button", name="Unsilence").click()

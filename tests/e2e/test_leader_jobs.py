@@ -13,15 +13,15 @@ from hart.root import Root
 from supervisor.model.lifecycle.job_runs import Run
 from supervisor.service.jobs import job
 from tests.support.ports import free_port
-from tests.support.supervisor.jobs import lay
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.supervisor.jobs import install_job
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 GROUP = "job.default"
 
 
-def read_runs(host: Supervised) -> tuple[Run, ...]:
+def read_runs(host: RealSupervisor) -> tuple[Run, ...]:
     return job.read_history(host.settings.jobs_dir, "job").runs
 
 
@@ -32,11 +32,11 @@ def test_new_leader_continues_the_schedule_of_the_killed_leader(tmp_path: Path) 
         hosts = []
         for number, port in enumerate(ports):
             root = Root(tmp_path / f"h{number}")
-            lay(root)
+            install_job(root)
             peers = [f"--peer=127.0.0.1:{ports[0]}"] if number else []
             hosts.append(
                 stack.enter_context(
-                    supervised(
+                    run_supervisor(
                         root,
                         f"--listen-gossip=127.0.0.1:{port}",
                         *peers,
@@ -47,12 +47,12 @@ def test_new_leader_continues_the_schedule_of_the_killed_leader(tmp_path: Path) 
             )
         hosts[0].until(
             "all hosts have joined the ring",
-            lambda: all(host.ask("ring status")["counts"]["alive"] == 3 for host in hosts),
+            lambda: all(host.send_command("ring status")["counts"]["alive"] == 3 for host in hosts),
         )
-        hosts[0].ask(
+        hosts[0].send_command(
             "lease electorate",
             group=GROUP,
-            hosts=[host.ask("sup status")["member_id"] for host in hosts],
+            hosts=[host.send_command("sup status")["member_id"] for host in hosts],
         )
         for host in hosts:
             host.load("t/job", topology="leader", every="3s")
@@ -61,7 +61,7 @@ def test_new_leader_continues_the_schedule_of_the_killed_leader(tmp_path: Path) 
         )
         (leader,) = [host for host in hosts if read_runs(host)]
         survivors = [host for host in hosts if host is not leader]
-        os.kill(leader.ask("sup status")["holder_pid"], signal.SIGKILL)
+        os.kill(leader.send_command("sup status")["holder_pid"], signal.SIGKILL)
         leader.process.wait(timeout=20)
         old_runs = read_runs(leader)
         survivors[0].until(

@@ -20,34 +20,34 @@ from steadlib.errors import ConflictError
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import (
     RECONFIGURE,
-    Supervised,
-    config,
-    lay_package,
-    supervised,
+    RealSupervisor,
+    config_template,
+    install_package,
+    run_supervisor,
 )
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 WEB = "t/web/1.0/20260101000000"
-TEMPLATE = config(
+TEMPLATE = config_template(
     ', "term": {{svc.leader_term}}, "leads": {{toJson svc.me.leader}}, "leader": '
     '"{{svc.leader.sys.hostname}}"'
 )
 GROUP = "web.default"
 
 
-def start_ring(tmp_path: Path, stack: ExitStack, count: int) -> list[Supervised]:
+def start_ring(tmp_path: Path, stack: ExitStack, count: int) -> list[RealSupervisor]:
     ports = [free_port() for _ in range(count)]
     hosts = []
     for number, port in enumerate(ports):
         root = Root(tmp_path / f"h{number}")
-        lay_package(
+        install_package(
             root, WEB, files={"config/service.json": TEMPLATE, "hooks/reconfigure": RECONFIGURE}
         )
         peers = [f"--peer=127.0.0.1:{ports[0]}"] if number else []
         hosts.append(
             stack.enter_context(
-                supervised(
+                run_supervisor(
                     root,
                     f"--listen-gossip=127.0.0.1:{port}",
                     *peers,
@@ -58,25 +58,25 @@ def start_ring(tmp_path: Path, stack: ExitStack, count: int) -> list[Supervised]
         )
     hosts[0].until(
         "all hosts have joined the ring",
-        lambda: all(host.ask("ring status")["counts"]["alive"] == count for host in hosts),
+        lambda: all(host.send_command("ring status")["counts"]["alive"] == count for host in hosts),
     )
     return hosts
 
 
-def get_lease(host: Supervised) -> tuple[str | None, int]:
+def get_lease(host: RealSupervisor) -> tuple[str | None, int]:
     """Return the leader and the fencing token as this host sees them."""
-    status: dict[str, Any] = host.ask("lease status", group=GROUP)
+    status: dict[str, Any] = host.send_command("lease status", group=GROUP)
     return status["leader"], status["token"] or 0
 
 
-def read_config(host: Supervised) -> dict[str, Any]:
+def read_config(host: RealSupervisor) -> dict[str, Any]:
     return dict(json.loads((host.root.service("web") / "config" / "service.json").read_text()))
 
 
-def kill_host(host: Supervised) -> None:
+def kill_host(host: RealSupervisor) -> None:
     """Simulate a machine failure by killing the supervisor's parent process and the service."""
-    service_pid = host.row("web")["pid"]
-    os.kill(host.ask("sup status")["holder_pid"], signal.SIGKILL)
+    service_pid = host.service_status("web")["pid"]
+    os.kill(host.send_command("sup status")["holder_pid"], signal.SIGKILL)
     host.process.wait(timeout=20)
     os.kill(service_pid, signal.SIGKILL)
 
@@ -88,15 +88,15 @@ def test_each_change_of_leader_increases_the_fencing_token(tmp_path: Path) -> No
     """
     with ExitStack() as stack:
         hosts = start_ring(tmp_path, stack, 3)
-        ids = [host.ask("sup status")["member_id"] for host in hosts]
+        ids = [host.send_command("sup status")["member_id"] for host in hosts]
         hosts[0].load("t/web", wait_s=0, topology="leader")
         hosts[0].until(
             "the status reports the missing electorate",
-            lambda: "no electorate is configured" in hosts[0].row("web")["because"],
+            lambda: "no electorate is configured" in hosts[0].service_status("web")["because"],
         )
-        hosts[1].ask("lease electorate", group=GROUP, hosts=ids)
+        hosts[1].send_command("lease electorate", group=GROUP, hosts=ids)
         with pytest.raises(ConflictError, match="one member at a time"):
-            hosts[1].ask("lease electorate", group=GROUP, hosts=ids[:1])
+            hosts[1].send_command("lease electorate", group=GROUP, hosts=ids[:1])
         for host in hosts[1:]:
             host.load("t/web", wait_s=0, topology="leader")
         hosts[0].until(
@@ -105,7 +105,7 @@ def test_each_change_of_leader_increases_the_fencing_token(tmp_path: Path) -> No
         )
         hosts[0].until(
             "all services are ready",
-            lambda: all(host.row("web")["state"] == "ready" for host in hosts),
+            lambda: all(host.service_status("web")["state"] == "ready" for host in hosts),
         )
         first_token = get_lease(hosts[0])[1]
         hosts[0].until(
@@ -116,7 +116,7 @@ def test_each_change_of_leader_increases_the_fencing_token(tmp_path: Path) -> No
             "exactly one host is the leader",
             lambda: sorted(read_config(host)["leads"] for host in hosts) == [False, False, True],
         )
-        hosts[0].ask("lease step-down", group=GROUP, wait_s=60)
+        hosts[0].send_command("lease step-down", group=GROUP, wait_s=60)
         second_token = get_lease(hosts[0])[1]
         assert second_token > first_token
         hosts[0].until(
@@ -124,14 +124,14 @@ def test_each_change_of_leader_increases_the_fencing_token(tmp_path: Path) -> No
             lambda: [read_config(host)["term"] for host in hosts] == [second_token] * 3,
         )
         leader = next(host for host in hosts if read_config(host)["leads"])
-        leader.ask("stop", name="web")
+        leader.send_command("stop", name="web")
         hosts[0].until(
             "the stopped leader is replaced", lambda: get_lease(hosts[0])[1] > second_token
         )
-        stopped_id = leader.ask("sup status")["member_id"]
+        stopped_id = leader.send_command("sup status")["member_id"]
         with pytest.raises(ConflictError, match="is not running"):
-            hosts[0].ask("lease promote", group=GROUP, host=stopped_id, wait_s=5)
-        leader.ask("start", name="web")
+            hosts[0].send_command("lease promote", group=GROUP, host=stopped_id, wait_s=5)
+        leader.send_command("start", name="web")
         second_token = get_lease(hosts[0])[1]
         hosts[0].until(
             "all hosts have rendered the new token",
@@ -143,16 +143,16 @@ def test_each_change_of_leader_increases_the_fencing_token(tmp_path: Path) -> No
         )
         leader = next(host for host in hosts if read_config(host)["leads"])
         other = next(host for host in hosts if host is not leader)
-        killed_id = leader.ask("sup status")["member_id"]
+        killed_id = leader.send_command("sup status")["member_id"]
         kill_host(leader)
         other.until("the killed leader is replaced", lambda: get_lease(other)[1] > second_token)
         survivors = [host for host in hosts if host is not leader]
         with pytest.raises(ConflictError, match="is unreachable"):
-            survivors[0].ask("lease pin", group=GROUP, host=killed_id, wait_s=5)
+            survivors[0].send_command("lease pin", group=GROUP, host=killed_id, wait_s=5)
         third_token = get_lease(survivors[0])[1]
         kill_host(survivors[1])
         survivors[0].until(
             "the last host reports no leader", lambda: get_lease(survivors[0])[0] is None
         )
-        assert "no quorum" in survivors[0].ask("lease status", group=GROUP)["because"]
+        assert "no quorum" in survivors[0].send_command("lease status", group=GROUP)["because"]
         assert third_token > second_token

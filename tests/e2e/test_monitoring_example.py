@@ -23,9 +23,9 @@ from tests.support.certificates.loopback import self_signed
 from tests.support.documented_commands import assert_commands_exist
 from tests.support.paths import PROJECT
 from tests.support.ports import free_port
-from tests.support.ring.queries import OWN_PORTS, WEB, journal, status
+from tests.support.ring.queries import EPHEMERAL_PORTS, WEB, get_ring_status, read_journal_entries
 from tests.support.supervisor.real_depot import depot
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 from tests.support.waiting import DEADLINE_S, until
 
 EXAMPLE = PROJECT / "examples" / "monitoring"
@@ -147,27 +147,31 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]
     shutil.copy(tls.certificate, files / "ca.pem")
     with ExitStack() as stack:
         depot_server = stack.enter_context(depot(path / "depot"))
-        hosts = list[Supervised]()
+        hosts = list[RealSupervisor]()
         for name in ("a", "b", "c"):
             root = Root(path / name)
-            lay_package(root, WEB)
+            install_package(root, WEB)
             hosts.append(
                 stack.enter_context(
-                    supervised(root, *OWN_PORTS, f"--key={tls.key}", f"--certs={tls.certificate}")
+                    run_supervisor(
+                        root, *EPHEMERAL_PORTS, f"--key={tls.key}", f"--certs={tls.certificate}"
+                    )
                 )
             )
         first = hosts[0]
         for host in hosts[1:]:
-            host.ask("ring join", addresses=[status(first)["address"]])
+            host.send_command("ring join", addresses=[get_ring_status(first)["address"]])
         first.until(
             "all hosts have joined the ring",
-            lambda: all(status(host)["counts"]["alive"] == len(hosts) for host in hosts),
+            lambda: all(get_ring_status(host)["counts"]["alive"] == len(hosts) for host in hosts),
         )
         for host in hosts:
             host.load("t/web", strategy="rolling")
-        first.ask("deploy start", group="web.default", release=WEB, by="ann", wait_s=DEADLINE_S)
+        first.send_command(
+            "deploy start", group="web.default", release=WEB, by="ann", wait_s=DEADLINE_S
+        )
         (files / "stead-token").write_text(
-            first.ask("sup token create", name="prometheus", role="view")["token"]
+            first.send_command("sup token create", name="prometheus", role="view")["token"]
         )
         targets = {
             "stead": [get_gateway_address(host) for host in hosts],
@@ -185,10 +189,12 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]
         yield server
 
 
-def get_gateway_address(host: Supervised) -> str:
+def get_gateway_address(host: RealSupervisor) -> str:
     """Return the address of the supervisor's HTTP server."""
     return [
-        line["because"] for line in journal(host) if line["because"].startswith("listening on ")
+        line["because"]
+        for line in read_journal_entries(host)
+        if line["because"].startswith("listening on ")
     ][-1].rpartition("/")[2]
 
 

@@ -16,7 +16,7 @@ from hart.keys.format import generate_signing_pair
 from tests.support import forked
 from tests.support.fleet.channel_ring import FIRST, GROUP, SECOND, Ring
 from tests.support.supervisor import real_depot
-from tests.support.supervisor.real_supervisor import Supervised, lay_package
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -37,19 +37,21 @@ def start_bad_rollout(ring: Ring, fault: str) -> None:
     if fault in ("unknown key", "missing bind"):
         # A rollout ends if all members refuse it, so one has the release installed without the
         # fault.
-        lay_package(ring.hosts[1].root, SECOND)
+        install_package(ring.hosts[1].root, SECOND)
     if fault == "bad configuration":
-        ring.hosts[0].ask("config apply", group=GROUP, body=b'word = "bad"\ncrash = true', wait_s=0)
+        ring.hosts[0].send_command(
+            "config apply", group=GROUP, body=b'word = "bad"\ncrash = true', wait_s=0
+        )
     elif fault == "unknown key":
         key = generate_signing_pair("t", "20260202000000", seed=bytes([1]) * 32)
-        KeyCache(ring.depot.bench.keys).store(key.public)
+        KeyCache(ring.depot.build_root.keys).store(key.public)
         with patch.object(real_depot, "KEY", key):
             ring.depot.publish(SECOND)
     else:
         ring.depot.publish(SECOND, files=FAULTS[fault])
 
 
-def join_by_apply(ring: Ring) -> Supervised:
+def join_by_apply(ring: Ring) -> RealSupervisor:
     host, file = ring.start(), ring.tmp_path / "host.toml"
     file.write_text(HOST_FILE)
     result = forked.stead(
@@ -61,9 +63,9 @@ def join_by_apply(ring: Ring) -> Supervised:
     return host
 
 
-def assert_serves_desired_state(host: Supervised) -> None:
+def assert_serves_desired_state(host: RealSupervisor) -> None:
     assert host.until_listed("web", "ready")["release"] == FIRST
-    assert host.notes("web") == ["start desired"]
+    assert host.recorded_events("web") == ["start desired"]
 
 
 @pytest.mark.parametrize("fault", ["unknown key", "missing bind", "crash", "bad configuration"])
@@ -76,7 +78,7 @@ def test_new_hosts_join_during_and_after_a_failed_rollout(tmp_path: Path, fault:
             ring.add(policy={"min_healthy_time": "0.5s", "deadline": "60s", "auto_rollback": False})
         ring.until_all_run(FIRST)
         first = ring.hosts[0]
-        first.ask("config apply", group=GROUP, body=b'word = "desired"', wait_s=60)
+        first.send_command("config apply", group=GROUP, body=b'word = "desired"', wait_s=60)
 
         first.until("the configuration is rolled out", lambda: not ring.status()["open"])
         previous = ring.status()["change"]
@@ -92,7 +94,7 @@ def test_new_hosts_join_during_and_after_a_failed_rollout(tmp_path: Path, fault:
         assert_serves_desired_state(join_by_apply(ring))
         assert ring.status()["open"]
 
-        first.ask("deploy abort", group=GROUP, wait_s=0)
+        first.send_command("deploy abort", group=GROUP, wait_s=0)
         first.until("the rollout has ended", lambda: not ring.status()["open"])
         assert_serves_desired_state(join_by_apply(ring))
         assert_serves_desired_state(ring.add_loaded())
@@ -106,15 +108,15 @@ def test_a_rollout_continues_when_its_only_host_is_replaced(tmp_path: Path, comm
         ring = Ring(tmp_path, stack, depot)
         old = ring.add(policy={"min_healthy_time": "300s", "deadline": "600s"})
         old.until_listed("web", "ready")
-        member = old.ask("sup status")["member_id"]
-        old.ask("config apply", group=GROUP, body=b'word = "next"', wait_s=0)
+        member = old.send_command("sup status")["member_id"]
+        old.send_command("config apply", group=GROUP, body=b'word = "next"', wait_s=0)
         new = ring.add()
         new.until_listed("web", "ready")
-        old.ask("term")
+        old.send_command("term")
         new.until(
             "the old host has stopped",
-            lambda: "was stopped" in new.ask("deploy status", group=GROUP)["because"],
+            lambda: "was stopped" in new.send_command("deploy status", group=GROUP)["because"],
         )
 
-        new.ask(command, group=GROUP, host=member, member=member)
-        new.until("the new host is updated", lambda: "start next" in new.notes("web"))
+        new.send_command(command, group=GROUP, host=member, member=member)
+        new.until("the new host is updated", lambda: "start next" in new.recorded_events("web"))

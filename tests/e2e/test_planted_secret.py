@@ -30,7 +30,7 @@ from supervisor.api.commands.table import HANDLERS
 from supervisor.base.control.client import UnavailableError
 from tests.support import forked
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -120,7 +120,7 @@ ALL_COMMANDS = (
 class LeakScanner:
     """A collector of one host's observable output, which it searches for secrets."""
 
-    def __init__(self, host: Supervised) -> None:
+    def __init__(self, host: RealSupervisor) -> None:
         self.host, self.root = host, host.root
         self.outputs: dict[str, bytes] = {}
 
@@ -167,7 +167,9 @@ class LeakScanner:
                 except urllib.error.HTTPError as error:
                     with error:
                         self.record(path, error.read() + str(error.headers).encode())
-        supervisor_pids = {self.host.ask("sup status")[name] for name in ("pid", "holder_pid")}
+        supervisor_pids = {
+            self.host.send_command("sup status")[name] for name in ("pid", "holder_pid")
+        }
         root_path = str(self.root.path).encode()
         for pid in procfs.iter_pids():
             if root_path in (
@@ -223,7 +225,7 @@ def write_user_config(root: Root, *lines: str) -> None:
 @pytest.fixture
 def scanner(tmp_path: Path) -> Iterator[LeakScanner]:
     root = Root(tmp_path / "root")
-    lay_package(root, WEB, files={**web_files(), "service.toml": ""})
+    install_package(root, WEB, files={**web_files(), "service.toml": ""})
     user = root.user_config("web")
     user.parent.mkdir(parents=True)
     user.touch(0o600)
@@ -241,7 +243,7 @@ def scanner(tmp_path: Path) -> Iterator[LeakScanner]:
         f'cd {tmp_path} && mkdir -p root/cores && cd root/cores && ulimit -c unlimited; exec "$@"',
         "sh",
     ]
-    with supervised(
+    with run_supervisor(
         root, f"--listen-http=127.0.0.1:{free_port()}", env=env, within=enable_core_dumps
     ) as host:
         yield LeakScanner(host)
@@ -291,24 +293,30 @@ def test_secrets_appear_only_in_the_files_that_need_them(scanner: LeakScanner) -
         )
         scanner.run("config", "apply", "web.default", "--dry-run", "--json", stdin=invalid_config)
     scanner.root.user_config("web").write_text(f'password = "{USER_SECRET}-{"x" * 60}"\n')
-    host.until("the overlong value is rejected", lambda: host.row("web")["degraded"])
+    host.until("the overlong value is rejected", lambda: host.service_status("web")["degraded"])
     scanner.collect()
     scanner.root.user_config("web").write_text(f"password = {USER_SECRET}\n")
-    host.until("the syntax error is reported", lambda: "user.toml" in host.row("web")["degraded"])
+    host.until(
+        "the syntax error is reported",
+        lambda: "user.toml" in host.service_status("web")["degraded"],
+    )
     scanner.collect()
     scanner.write_user_config()
-    host.until("the configuration is valid again", lambda: not host.row("web")["degraded"])
+    host.until(
+        "the configuration is valid again", lambda: not host.service_status("web")["degraded"]
+    )
     send_malformed_requests(host)
     scanner.write_user_config("crash = true")
     host.until_state("web", "crash-looping")
     scanner.collect()
     for number in (signal.SIGKILL, signal.SIGABRT, signal.SIGSEGV, signal.SIGINT):
-        pid = host.ask("sup status")["pid"]
+        pid = host.send_command("sup status")["pid"]
         os.kill(pid, number)
         host.until(
-            "the supervisor has restarted", lambda pid=pid: host.ask("sup status")["pid"] != pid
+            "the supervisor has restarted",
+            lambda pid=pid: host.send_command("sup status")["pid"] != pid,
         )
-    host.until("the service is listed", lambda: host.row("web"))
+    host.until("the service is listed", lambda: host.service_status("web"))
     scanner.collect(all_commands=True)
     scanner.run("svc", "logs", "web", "--all")
     scanner.run("svc", "stop", "web")
@@ -336,7 +344,7 @@ def list_invalid_configs() -> list[str]:
     ]
 
 
-def send_malformed_requests(host: Supervised) -> None:
+def send_malformed_requests(host: RealSupervisor) -> None:
     """Send malformed requests that contain secrets, which the supervisor must not log.
 
     The requests run concurrently because some of them wait for an unreachable depot.
@@ -345,10 +353,10 @@ def send_malformed_requests(host: Supervised) -> None:
         list(pool.map(partial(send_ignoring_errors, host), generate_malformed_requests()))
 
 
-def send_ignoring_errors(host: Supervised, request: tuple[str, dict[str, Any]]) -> None:
+def send_ignoring_errors(host: RealSupervisor, request: tuple[str, dict[str, Any]]) -> None:
     command, fields = request
     with suppress(SteadError, UnavailableError):
-        host.ask(command, **fields)
+        host.send_command(command, **fields)
 
 
 def generate_malformed_requests() -> Iterator[tuple[str, dict[str, Any]]]:
@@ -395,14 +403,15 @@ def test_secrets_are_redacted_when_service_output_is_quoted(scanner: LeakScanner
     )
     scanner.write_user_config("indiscreet = true")
     host.until(
-        "a hook has printed the secrets", lambda: "exited with code 3" in str(host.row("web"))
+        "a hook has printed the secrets",
+        lambda: "exited with code 3" in str(host.service_status("web")),
     )
     scanner.collect()
     scanner.write_user_config("indiscreet = true", "crash = true")
-    host.until("the service crashes", lambda: host.row("web")["failures"] > 2)
+    host.until("the service crashes", lambda: host.service_status("web")["failures"] > 2)
     scanner.collect()
     host.kill_supervisor()
-    host.until("the service is listed", lambda: host.row("web"))
+    host.until("the service is listed", lambda: host.service_status("web"))
     scanner.collect()
     scanner.run("svc", "stop", "web")
     scanner.collect(all_commands=True)

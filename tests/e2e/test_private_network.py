@@ -30,7 +30,7 @@ from tests.support.fleet.tunnel_ring import (
 )
 from tests.support.network_isolation import capture
 from tests.support.supervisor.real_supervisor import (
-    Supervised,
+    RealSupervisor,
 )
 
 pytestmark = [
@@ -63,7 +63,7 @@ def ring(tmp_path: Path) -> Iterator[Ring]:
         yield ring
 
 
-def read_bound_address(host: Supervised) -> str:
+def read_bound_address(host: RealSupervisor) -> str:
     """Return the address of `shop` in the rendered configuration of the client service."""
     return json.loads((host.root.service("client") / "config/service.json").read_text())["shop"]
 
@@ -81,13 +81,13 @@ def test_traffic_moves_into_the_tunnel_and_out_of_it_without_a_failed_request(ri
         )
         back.until(
             "shop has the tunnel address",
-            lambda: back.row("shop")["address"] == TUNNEL_ADDRESSES[1],
+            lambda: back.service_status("shop")["address"] == TUNNEL_ADDRESSES[1],
         )
         back.kill_supervisor()
         for host in (front, back):
-            pid = host.row(NETWORK_SERVICE)["pid"]
-            host.ask("restart", name=NETWORK_SERVICE)
-            host.until_again(NETWORK_SERVICE, pid)
+            pid = host.service_status(NETWORK_SERVICE)["pid"]
+            host.send_command("restart", name=NETWORK_SERVICE)
+            host.until_restarted(NETWORK_SERVICE, pid)
     assert ring.count_visible_markers() == 0
     assert ring.post(OUTSIDER)[0] == ring.net.address(OUTSIDER)
 
@@ -103,7 +103,7 @@ def test_traffic_moves_into_the_tunnel_and_out_of_it_without_a_failed_request(ri
             "the client uses the public address",
             lambda: read_bound_address(front) == ring.net.address(BACK),
         )
-        front.ask("config apply", group=NETWORK_GROUP, body=b"", replace=True)
+        front.send_command("config apply", group=NETWORK_GROUP, body=b"", replace=True)
         listing = ["ip", "-n", ring.net.space(FRONT), "route", "show", "root", "10.213.0.0/20"]
         front.until("the tunnel routes are removed", lambda: not subprocess.check_output(listing))
 
@@ -122,7 +122,8 @@ def test_a_broken_link_is_diagnosed_and_reported_until_it_is_repaired(ring: Ring
     ):
         ring.await_link("up")
         front.until(
-            "the network service is healthy", lambda: not front.row(NETWORK_SERVICE)["degraded"]
+            "the network service is healthy",
+            lambda: not front.service_status(NETWORK_SERVICE)["degraded"],
         )
         rules = f"table ip t {{ chain c {{ type filter hook input priority 0; {match} drop; }}; }}"
         subprocess.run([*ring.net.within(BACK), "nft", rules], check=True)
@@ -131,7 +132,8 @@ def test_a_broken_link_is_diagnosed_and_reported_until_it_is_repaired(ring: Ring
         assert time.monotonic() - broken_at < 10
         ring.await_link(state)
         front.until(
-            "the network service is degraded", lambda: front.row(NETWORK_SERVICE)["degraded"]
+            "the network service is degraded",
+            lambda: front.service_status(NETWORK_SERVICE)["degraded"],
         )
         subprocess.run([*ring.net.within(BACK), "nft", "delete table ip t"], check=True)
     ring.await_link("up")
@@ -142,7 +144,7 @@ def test_nothing_leaves_unencrypted_after_a_reboot_without_the_tunnel(ring: Ring
     ring.move_traffic(is_used=True)
     front = ring.hosts[FRONT]
     key = ring.read_status(FRONT)["public_key"]
-    front.ask("stop", name=NETWORK_SERVICE)
+    front.send_command("stop", name=NETWORK_SERVICE)
     front.stop()
     ring.ip(FRONT, "link del stead0")
     ring.ip(FRONT, "route del unreachable 10.213.0.0/20")
@@ -154,7 +156,7 @@ def test_nothing_leaves_unencrypted_after_a_reboot_without_the_tunnel(ring: Ring
             ring.connect(FRONT, TUNNEL_ADDRESSES[BACK], 8000)
     assert not any(socket.inet_aton(TUNNEL_ADDRESSES[BACK]) == frame[30:34] for frame in frames)
 
-    front.ask("start", name=NETWORK_SERVICE)
+    front.send_command("start", name=NETWORK_SERVICE)
     front.until("requests pass", lambda: ring.post(FRONT)[0] == TUNNEL_ADDRESSES[FRONT])
     assert ring.read_status(FRONT)["public_key"] == key
 
@@ -166,7 +168,7 @@ def test_a_link_falls_back_while_its_preferred_path_is_broken(ring: Ring, key: s
     for number, address in ((FRONT, "100.64.0.1"), (BACK, "100.64.0.2")):
         ring.ip(number, f"address add {address}/24 dev {ring.net.mark}p{number}")
         hosts[ring.get_id(number)] = {key: address if key == "endpoint" else [address]}
-    front.ask("config apply", group=NETWORK_GROUP, body=dumps({"hosts": hosts}).encode())
+    front.send_command("config apply", group=NETWORK_GROUP, body=dumps({"hosts": hosts}).encode())
     paths = ["100.64.0.2", ring.net.address(BACK)]
     preferred, fallback = paths if key == "endpoint" else reversed(paths)
 

@@ -20,7 +20,7 @@ from steadlib.errors import ServiceError
 from tests.support.builder.application_commands import APPLICATIONS
 from tests.support.fleet.fleet import GROUP, Fleet, fleet
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 from tests.support.waiting import DEADLINE_S
 
 # These tests need the network because the first build of an interpreter downloads patchelf.
@@ -59,8 +59,11 @@ def build(root: Root) -> str:
     return built["ident"]
 
 
-def get_process_states(host: Supervised, name: str = "invoices") -> dict[str, str]:
-    return {process["process"]: process["state"] for process in host.row(name).get("processes", [])}
+def get_process_states(host: RealSupervisor, name: str = "invoices") -> dict[str, str]:
+    return {
+        process["process"]: process["state"]
+        for process in host.service_status(name).get("processes", [])
+    }
 
 
 def test_a_procfile_becomes_one_service(root: Root) -> None:
@@ -76,7 +79,7 @@ def test_a_procfile_becomes_one_service(root: Root) -> None:
         with urlopen(f"http://127.0.0.1:{port}/", timeout=DEADLINE_S) as response:
             return json.load(response)
 
-    with supervised(root, "--own-user") as host:
+    with run_supervisor(root, "--own-user") as host:
         host.load("me/invoices", wait_s=60)
         assert get_process_states(host) == EXPECTED_STATES
         urlopen(f"http://127.0.0.1:{port}/", data=b"Ann", timeout=DEADLINE_S).close()
@@ -85,17 +88,19 @@ def test_a_procfile_becomes_one_service(root: Root) -> None:
             lambda: fetch_page() == {"currency": "EUR", "invoices": [["Ann", "in EUR"]]},
         )
         assert (
-            host.ask("run once", id="0123456789", ident="invoices", process="nightly")["exit_code"]
+            host.send_command("run once", id="0123456789", ident="invoices", process="nightly")[
+                "exit_code"
+            ]
             == 0
         )
         assert "1 invoices" in (root.service("invoices") / "logs/process-nightly.log").read_text()
-        pids = [process["pid"] for process in host.row("invoices")["processes"]]
+        pids = [process["pid"] for process in host.service_status("invoices")["processes"]]
         host.kill_supervisor()
         host.until(
             "the new supervisor adopts the processes",
             lambda: get_process_states(host) == EXPECTED_STATES,
         )
-        assert [process["pid"] for process in host.row("invoices")["processes"]] == pids
+        assert [process["pid"] for process in host.service_status("invoices")["processes"]] == pids
         host.apply("invoices.default", 1, 'currency = "CHF"')
         host.until(
             "the new currency is applied",
@@ -116,7 +121,7 @@ def test_a_procfile_becomes_one_service(root: Root) -> None:
             "all processes run the previous release",
             lambda: (
                 get_process_states(host) == EXPECTED_STATES
-                and host.row("invoices")["release"] == first_release
+                and host.service_status("invoices")["release"] == first_release
             ),
         )
         assert len(fetch_page()["invoices"]) == 2
@@ -124,7 +129,7 @@ def test_a_procfile_becomes_one_service(root: Root) -> None:
 
 def install_with_processes(cluster: Fleet, number: int, worker: str, release_hook: str = "") -> str:
     """Install a release with a worker and a job on all members. Its release hook logs each run."""
-    ident = cluster.lay(number)
+    ident = cluster.install_release(number)
     for host in cluster.members:
         package_dir = host.root.path / "pkgs" / ident
         hook_log = host.root.path.parent / "released"
@@ -144,21 +149,21 @@ def test_rollout_updates_all_processes_together(tmp_path: Path) -> None:
     with fleet(tmp_path, 3, max_unavailable="2") as cluster:
         good_release = install_with_processes(cluster, 2, "exec sleep 1000")
         cluster.deploy(good_release)
-        assert cluster.until_over()["result"] == "done", cluster.told()
+        assert cluster.wait_for_rollout()["result"] == "done", cluster.format_status()
         assert all(get_process_states(host, "web") == EXPECTED_STATES for host in cluster.members)
         assert (tmp_path / "released").read_text() == "2\n"
         cluster.watcher.apply(GROUP, 1, 'word = "second"')
         cluster.until(
             "all members use the new configuration",
             lambda: all(
-                host.row("web")["config"] == 1
+                host.service_status("web")["config"] == 1
                 and get_process_states(host, "web") == EXPECTED_STATES
                 for host in cluster.members
             ),
         )
         cluster.deploy(install_with_processes(cluster, 3, "echo no mail server; exit 7"))
-        status = cluster.until_over()
-        assert status["result"] == "rolled back", cluster.told()
+        status = cluster.wait_for_rollout()
+        assert status["result"] == "rolled back", cluster.format_status()
         assert "process worker" in status["because"]
         cluster.until(
             "all processes run the previous release",
@@ -175,9 +180,9 @@ def test_rollout_updates_all_processes_together(tmp_path: Path) -> None:
                 cluster, 4, "exec sleep 1000", release_hook="echo the table is locked; exit 4"
             )
         )
-        status = cluster.until_over()
+        status = cluster.wait_for_rollout()
         assert (status["result"], "the table is locked" in status["because"]) == (
             "rolled back",
             True,
-        ), cluster.told()
+        ), cluster.format_status()
         assert (tmp_path / "released").read_text() == "2\n3\n4\n"

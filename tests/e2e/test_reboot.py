@@ -19,7 +19,7 @@ import pytest
 
 from hart.root import Root
 from steadlib.linux import procfs
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 pytestmark = pytest.mark.slow
 
@@ -70,8 +70,8 @@ def running_bystander(signal_log: Path, **env: str) -> Iterator[Bystander]:
 
 def lose_power(root: Root) -> dict[Path, dict[str, Any]]:
     """Start a service, kill all processes at once, and return the stale process records."""
-    with supervised(root) as host:
-        pids = [host.load("t/web")["pid"], host.ask("sup status")["pid"]]
+    with run_supervisor(root) as host:
+        pids = [host.load("t/web")["pid"], host.send_command("sup status")["pid"]]
         processes = [procfs.read_stat(pid) for pid in pids]
         host.process.kill()
         for pid in pids:
@@ -117,7 +117,7 @@ def test_stale_records_are_ignored_and_the_service_starts_once(
     Without a reboot, the start time distinguishes a process that has reused the PID.
     """
     root = Root(tmp_path / "root")
-    lay_package(root, WEB)
+    install_package(root, WEB)
     records = lose_power(root)
     with ExitStack() as stack:
         bystanders = []
@@ -136,14 +136,16 @@ def test_stale_records_are_ignored_and_the_service_starts_once(
                 }
                 stack.enter_context(in_cgroups(bystander.process.pid, record.get("groups", [])))
             path.write_text(json.dumps(record))
-        with supervised(root) as host:
+        with run_supervisor(root) as host:
             pid = host.until_listed("web", "ready")["pid"]
             assert pid not in [bystander.process.pid for bystander in bystanders]
-            assert host.notes("web") == ["start first", "start first"]
+            assert host.recorded_events("web") == ["start first", "start first"]
             os.kill(pid, signal.SIGKILL)
-            host.until("the service has restarted", lambda: host.row("web")["restarts"] > 0)
+            host.until(
+                "the service has restarted", lambda: host.service_status("web")["restarts"] > 0
+            )
             host.until_state("web", "ready")
             host.kill_supervisor()
-            assert host.ask("stop", name="web")["state"] == "down"
+            assert host.send_command("stop", name="web")["state"] == "down"
         for bystander in bystanders:
             bystander.assert_undisturbed()

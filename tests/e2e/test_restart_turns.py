@@ -14,9 +14,9 @@ from tests.support.fleet.balancer import Traffic
 from tests.support.fleet.fleet import GROUP, fleet
 from tests.support.fleet.web_service import TEMPLATE
 from tests.support.ports import free_port
-from tests.support.released.releases import STEAD, code_of, python_for
+from tests.support.released.releases import STEAD, extract_release, write_python_wrapper
 from tests.support.supervisor.real_command import stead
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 pytestmark = pytest.mark.slow
 
@@ -24,7 +24,7 @@ DATABASES = '"databases": {{#if bind.db}}{{len bind.db.members}}{{else}}0{{/if}}
 
 
 def install_release_with_bind(hosts, number):
-    release = hosts.lay(number, start_s=0.5)
+    release = hosts.install_release(number, start_s=0.5)
     for host in hosts.members:
         package = host.root.pkgs / release
         (package / "config" / "web.json").write_text(TEMPLATE.replace("{", "{" + DATABASES, 1))
@@ -33,14 +33,16 @@ def install_release_with_bind(hosts, number):
 
 
 def start_database(host):
-    lay_package(host.root, "t/db/1.0/20260101000000", metafiles={"EXPORTS": "word=word\n"})
+    install_package(host.root, "t/db/1.0/20260101000000", metafiles={"EXPORTS": "word=word\n"})
     host.load("t/db")
 
 
 def until_applied(hosts, **values):
     def has_applied(host):
         rendered = json.loads((host.root.service("web") / "config" / "web.json").read_text())
-        return rendered.items() >= values.items() and host.row("web")["health"] == "healthy"
+        return (
+            rendered.items() >= values.items() and host.service_status("web")["health"] == "healthy"
+        )
 
     hosts.until(f"all hosts run with {values}", lambda: all(map(has_applied, hosts.members)))
 
@@ -57,7 +59,7 @@ def test_no_request_fails_for_any_cause_of_a_restart(tmp_path):
         first, second, _ = hosts.members
         start_database(first)
         hosts.deploy(install_release_with_bind(hosts, 2))
-        assert hosts.until_over()["result"] == "done"
+        assert hosts.wait_for_rollout()["result"] == "done"
         for host in hosts.members:
             host.load("t/web", force=True, binds=["db:db.default"])
 
@@ -66,35 +68,39 @@ def test_no_request_fails_for_any_cause_of_a_restart(tmp_path):
             until_applied(hosts, databases=2)
             set_secret(hosts, "one", "--for", "h1,h2,h3")  # This rolls out a configuration.
             set_secret(hosts, "two")
-            first.ask("file upload", group=GROUP, name="site.pem", data=b"certificate")
+            first.send_command("file upload", group=GROUP, name="site.pem", data=b"certificate")
 
             release = install_release_with_bind(hosts, 3)
             hosts.deploy(release)
             assert stead(second.root, "svc", "stop", "db").returncode == 0
-            assert hosts.until_over()["result"] == "done"
+            assert hosts.wait_for_rollout()["result"] == "done"
             until_applied(hosts, databases=1)
 
         assert hosts.all_serve(release)
         assert traffic.report.releases.keys() == {2, 3}
-        assert (traffic.report.failed, traffic.report.most_away) == ([], 1)
+        assert (traffic.report.failed, traffic.report.max_unavailable) == ([], 1)
 
 
 def test_secret_reaches_an_older_version_that_does_not_coordinate_restarts(tmp_path):
-    older = (python_for(code_of("d3c39a4f", tmp_path), tmp_path / "python"), *STEAD)
+    older = (
+        write_python_wrapper(extract_release("d3c39a4f", tmp_path), tmp_path / "python"),
+        *STEAD,
+    )
     ports = {name: free_port() for name in ("h1", "h2", "h3")}
     with ExitStack() as stack:
         hosts = []
         for name, port in ports.items():
             root = Root(tmp_path / name)
-            lay_package(root, "t/web/1.0/20260101000000")
+            install_package(root, "t/web/1.0/20260101000000")
             options = [f"--hostname={name}", f"--listen-gossip=127.0.0.1:{port}"]
             options += [f"--peer=127.0.0.1:{ports['h1']}", "--own-user", "--no-mdns"]
             program = older if name == "h3" else ()
-            hosts.append(stack.enter_context(supervised(root, *options, stead=program)))
+            hosts.append(stack.enter_context(run_supervisor(root, *options, stead=program)))
             hosts[-1].load("t/web", strategy="rolling", policy={"min_healthy_time": "1s"})
         first = hosts[0]
         first.until(
-            "all members are known", lambda: first.ask("deploy status")["groups"][0]["members"] == 3
+            "all members are known",
+            lambda: first.send_command("deploy status")["groups"][0]["members"] == 3,
         )
         # The first value starts a rollout. The second only causes coordinated restarts, which the
         # older host h3 cannot confirm.
@@ -105,5 +111,7 @@ def test_secret_reaches_an_older_version_that_does_not_coordinate_restarts(tmp_p
             for host in hosts:
                 host.until(
                     f"the service starts with {value}",
-                    lambda host=host, value=value: host.notes("web")[-1] == f"start {value}",
+                    lambda host=host, value=value: (
+                        host.recorded_events("web")[-1] == f"start {value}"
+                    ),
                 )

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.fleet.demo_stages import DemoScenario, running_under, stead
+from tests.support.fleet.demo_stages import DemoScenario, find_processes_in, stead
 from tests.support.paths import PROJECT
 
 pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(600)]
@@ -23,7 +23,7 @@ def demo(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DemoScenario]:
     scenario = DemoScenario(tmp_path_factory.mktemp("story"))
     yield scenario
     scenario.close()
-    assert not running_under(scenario.home), "something is left running"
+    assert not find_processes_in(scenario.home), "something is left running"
 
 
 def test_secret_origin_key_is_readable_only_by_its_owner(demo: DemoScenario) -> None:
@@ -121,5 +121,5 @@ def test_shutdown_leaves_no_process_or_open_port(demo: DemoScenario) -> None:
     for port in demo.ports.values():
         with socket.socket() as probe:
             assert probe.connect_ex(("127.0.0.1", port)) != 0
-    assert not running_under(demo.home / "host")
+    assert not find_processes_in(demo.home / "host")
     assert (demo.home / "host").stat().st_uid == os.getuid()

@@ -8,17 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.fleet.demo_stages import running_under
+from tests.support.fleet.demo_stages import find_processes_in
 from tests.support.paths import PROJECT
 from tests.support.tutorials import (
-    WITH_HOSTS,
-    blocks,
+    OWN_HOSTS_TUTORIAL,
     find_missing_lines,
+    parse_shell_blocks,
     run_shell_script,
-    type_page,
+    run_tutorial,
 )
 
-TUTORIALS = sorted({*(PROJECT / "docs" / "tutorials").glob("*.md")} - {WITH_HOSTS})
+TUTORIALS = sorted({*(PROJECT / "docs" / "tutorials").glob("*.md")} - {OWN_HOSTS_TUTORIAL})
 
 
 def test_output_comparison_reports_missing_lines() -> None:
@@ -32,7 +32,9 @@ def test_output_comparison_reports_missing_lines() -> None:
 def test_readme_tour_works_without_pauses_between_commands(tmp_path: Path) -> None:
     """Commands must tolerate servers that are still starting. Only the depot's port is changed."""
     (tour,) = (
-        body for body, _ in blocks((PROJECT / "README.md").read_text()) if "stead plan init" in body
+        body
+        for body, _ in parse_shell_blocks((PROJECT / "README.md").read_text())
+        if "stead plan init" in body
     )
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
@@ -55,7 +57,7 @@ def test_readme_tour_works_without_pauses_between_commands(tmp_path: Path) -> No
         "stopped hello",
     ]
     assert not find_missing_lines(expected, output.splitlines()), output
-    assert not running_under(tmp_path), "processes are still running"
+    assert not find_processes_in(tmp_path), "processes are still running"
 
 
 @pytest.mark.slow
@@ -63,4 +65,4 @@ def test_readme_tour_works_without_pauses_between_commands(tmp_path: Path) -> No
 @pytest.mark.parametrize("page", TUTORIALS, ids=lambda page: page.stem)
 def test_tutorial_prints_the_documented_output(page: Path, tmp_path: Path) -> None:
     """The tutorial runs in an empty directory, which is also the home directory."""
-    type_page(page, tmp_path, timeout_s=300)
+    run_tutorial(page, tmp_path, timeout_s=300)

@@ -41,7 +41,7 @@ from supervisor.monitoring.metrics.counters import read_request_counts
 from supervisor.service.request_counters import REQUEST_COUNTERS_DIR
 from tests.support.ports import free_port
 from tests.support.release_builds import build_proxy
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
@@ -151,7 +151,7 @@ def install_application(root: Root, name: str, version: int = 0) -> Path:
         root.path
         / "pkgs"
         / str(
-            lay_package(
+            install_package(
                 root, f"t/{name}/1.{version}/20260101000000", files=files, metafiles=metafiles
             )
         )
@@ -201,11 +201,11 @@ class Clients:
 
 
 @contextmanager
-def running_proxy(root: Root, extra_config: str = "") -> Iterator[tuple[Supervised, int, int]]:
+def running_proxy(root: Root, extra_config: str = "") -> Iterator[tuple[RealSupervisor, int, int]]:
     """Run the proxy and both applications. Yield the host, the HTTP port and the HTTPS port."""
     port, https_port = free_port(), free_port()
-    with supervised(root, "--own-user") as host:
-        host.ask(
+    with run_supervisor(root, "--own-user") as host:
+        host.send_command(
             "config apply",
             group="web-server.default",
             body=f"http-port = {port}\nhttps-port = {https_port}\n{extra_config}".encode(),
@@ -213,7 +213,7 @@ def running_proxy(root: Root, extra_config: str = "") -> Iterator[tuple[Supervis
         for name in ("stead/web-server", "t/shop", "t/blog"):
             host.load(name, warm_up_s=0)
         for name in ("shop", "blog"):
-            host.ask(
+            host.send_command(
                 "config apply",
                 group=f"{name}.default",
                 body=f'web.domains = "{name}.example.org"\n'.encode(),
@@ -259,7 +259,7 @@ def get(port: int, domain: str, path: str = "/", **headers: str) -> tuple[int, s
         return response.status, response.getheader("Location") or response.read().decode()
 
 
-def until_served(host: Supervised, port: int) -> None:
+def until_served(host: RealSupervisor, port: int) -> None:
     host.until(
         "the domains are served",
         lambda: all(
@@ -281,7 +281,9 @@ def test_requests_and_errors_are_counted_per_service_group(root: Root) -> None:
             with socket.create_connection(("127.0.0.1", port)) as client:
                 client.sendall(f"GET /hangs HTTP/1.1\r\nHost: {name}.example.org\r\n\r\n".encode())
                 time.sleep(wait_s)
-        host.ask("stop", name="web-server", wait_s=60)  # The proxy writes its counters on exit.
+        host.send_command(
+            "stop", name="web-server", wait_s=60
+        )  # The proxy writes its counters on exit.
         (counts,) = read_request_counts(root.service("web-server") / REQUEST_COUNTERS_DIR).values()
         assert {group: counters["errors"] for group, counters in counts.items()} == {
             "shop.default": 3,
@@ -307,9 +309,9 @@ def test_restarts_and_configuration_changes_fail_no_request(root: Root) -> None:
                 )
 
             wait_for_traffic()
-            host.ask("restart", name="shop", wait_s=60)
+            host.send_command("restart", name="shop", wait_s=60)
             wait_for_traffic()
-            host.ask(
+            host.send_command(
                 "config apply",
                 group="blog.default",
                 body=b'web.domains = ["blog.example.org", "www.example.org"]\n',
@@ -318,14 +320,16 @@ def test_restarts_and_configuration_changes_fail_no_request(root: Root) -> None:
                 "the new domain is served",
                 lambda: get(port, "www.example.org") == (200, "blog / http"),
             )
-            host.ask("restart", name="web-server", wait_s=60)
+            host.send_command("restart", name="web-server", wait_s=60)
             wait_for_traffic()
-            host.ask("config apply", group="web-server.default", body=b"access-log = false\n")
+            host.send_command(
+                "config apply", group="web-server.default", body=b"access-log = false\n"
+            )
             wait_for_traffic()
             host.kill_supervisor()
             wait_for_traffic()
             assert set(responses) == {"shop", "blog"}, responses
-            os.kill(host.row("web-server")["pid"], signal.SIGKILL)
+            os.kill(host.service_status("web-server")["pid"], signal.SIGKILL)
             wait_for_traffic()
         failed = sum(count for name, count in responses.items() if name not in ("shop", "blog"))
         # Only the requests that were in progress when the proxy was killed may fail.
@@ -348,11 +352,13 @@ def test_expelling_one_of_ten_hosts_fails_no_request(root: Root, tmp_path: Path)
                 f"--hostname=h{number}",
                 f"--peer=127.0.0.1:{seed}",
             ]
-            hosts.append(stack.enter_context(supervised(own_root, *options)))
+            hosts.append(stack.enter_context(run_supervisor(own_root, *options)))
         ports = f"http-port = {port}\nhttps-port = {free_port()}\n"
-        hosts[0].ask("config apply", group="web-server.default", body=ports.encode())
-        hosts[0].ask("config apply", group="shop.default", body=b'web.domains = "shop.example.org"')
-        token = hosts[0].ask("sup token create", name="ann", role="administer")["token"]
+        hosts[0].send_command("config apply", group="web-server.default", body=ports.encode())
+        hosts[0].send_command(
+            "config apply", group="shop.default", body=b'web.domains = "shop.example.org"'
+        )
+        token = hosts[0].send_command("sup token create", name="ann", role="administer")["token"]
         request = {"command": "ring expel", "member": "h9"}
         hosts[0].load("stead/web-server")
         for host in hosts[1:]:
@@ -361,17 +367,17 @@ def test_expelling_one_of_ten_hosts_fails_no_request(root: Root, tmp_path: Path)
         hosts[0].until("the application is served", lambda: get(port, "shop.example.org")[0] == 200)
         with Clients(port, "shop.example.org").running() as responses:
             started_at = time.monotonic()
-            reply = hosts[2].ask(
+            reply = hosts[2].send_command(
                 "remote", call={"token": token, "on": "h1", "id": "0" * 32, "request": request}
             )
             elapsed_s = time.monotonic() - started_at
             hosts[9].until(
                 "the expelled host is disconnected",
-                lambda: hosts[9].ask("ring status")["counts"]["suspect"],
+                lambda: hosts[9].send_command("ring status")["counts"]["suspect"],
             )
         print(f"expelled in {elapsed_s:.1f} s; {responses}")
         assert (len(reply["members"]), set(responses)) == (9, {"shop"})
-        assert all(host.ask("ring status")["counts"]["alive"] == 9 for host in hosts[:9])
+        assert all(host.send_command("ring status")["counts"]["alive"] == 9 for host in hosts[:9])
 
 
 def test_upgrades_event_streams_and_large_uploads_pass_through(root: Root) -> None:
@@ -486,9 +492,11 @@ def test_requests_move_to_the_new_instance_of_a_restarted_service(
     application = Application("python", tmp_path, free_port(), drain_s=5)
     application.install_release(root)
     with running_proxy(root) as (host, port, _):
-        host.ask("unload", name="shop")
+        host.send_command("unload", name="shop")
         host.load("bench/web", warm_up_s=0)
-        host.ask("config apply", group="web.default", body=b'web.domains = "shop.example.org"\n')
+        host.send_command(
+            "config apply", group="web.default", body=b'web.domains = "shop.example.org"\n'
+        )
         host.until(
             "the application is served", lambda: get(port, "shop.example.org") == (200, "ok")
         )
@@ -496,7 +504,7 @@ def test_requests_move_to_the_new_instance_of_a_restarted_service(
         with load.running():
             host.until("a WebSocket is open", lambda: load.websocket_connect_times_s)
             for _ in range(2):  # The second restart ends the first one's health-check period.
-                host.ask("restart", name="web", wait_s=60)
+                host.send_command("restart", name="web", wait_s=60)
             host.until(
                 "the WebSocket has reconnected", lambda: len(load.websocket_connect_times_s) > 1
             )
@@ -529,7 +537,7 @@ def test_error_response_names_the_relevant_setting(root: Root) -> None:
                 assert (response.status, b"upload-mb" in response.read()) == (status, status == 413)
         status, text = get(port, "shop.example.org", "/breaks")
         assert (status, "closed the connection" in text) == (502, True), text
-        host.ask("stop", name="shop", wait_s=60)
+        host.send_command("stop", name="shop", wait_s=60)
         host.until(
             "the application is unavailable", lambda: get(port, "shop.example.org")[0] == 503
         )
@@ -544,7 +552,7 @@ def test_error_response_names_the_relevant_setting(root: Root) -> None:
 def test_a_request_cannot_leave_the_published_paths(root: Root) -> None:
     with running_proxy(root) as (host, port, _):
         until_served(host, port)
-        host.ask("config apply", group="shop.default", body=b'web.paths = "/public"\n')
+        host.send_command("config apply", group="shop.default", body=b'web.paths = "/public"\n')
         host.until(
             "only one path is published",
             lambda: get(port, "shop.example.org", "/private")[0] == 404,
@@ -619,15 +627,16 @@ def test_assets_of_the_previous_release_are_served_for_an_hour(root: Root) -> No
             "the old asset is served",
             lambda: get(port, "shop.example.org", "/js/0.js") == (200, "script 0"),
         )
-        host.ask("restart", name="web-server", wait_s=60)
+        host.send_command("restart", name="web-server", wait_s=60)
         host.until(
-            "the old proxy instance has exited", lambda: "earlier" not in host.row("web-server")
+            "the old proxy instance has exited",
+            lambda: "earlier" not in host.service_status("web-server"),
         )
         assert get(port, "shop.example.org", "/js/0.js") == (200, "script 0")
         for path in ("0.js.map", ".0.js", "../private.js", "%2e%2e/private.js", "link.js"):
             assert get(port, "shop.example.org", f"/js/{path}")[0] == 404, path
         assert get(port, "blog.example.org", "/js/0.js")[0] == 404
-        host.ask("stop", name="web-server", wait_s=60)
+        host.send_command("stop", name="web-server", wait_s=60)
         record = root.service("web-server") / "data" / "state" / "assets.json"
         earlier = (datetime.fromtimestamp(clock.wall(), UTC) - timedelta(minutes=61)).isoformat()
         record.write_text(
@@ -638,7 +647,7 @@ def test_assets_of_the_previous_release_are_served_for_an_hour(root: Root) -> No
                 ]
             )
         )
-        host.ask("start", name="web-server", wait_s=60)
+        host.send_command("start", name="web-server", wait_s=60)
         until_served(host, port)
         assert get(port, "shop.example.org", "/js/0.js")[0] == 404
 
@@ -684,10 +693,12 @@ def test_http3_is_advertised_and_its_requests_survive_a_proxy_restart(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         ) as upload:
             assert upload.stdout.readline() == "connected\n"
-            host.ask("restart", name="web-server", wait_s=60)
+            host.send_command("restart", name="web-server", wait_s=60)
             host.until(
                 "the old proxy instance is stopping",
-                lambda: host.row("web-server").get("earlier", {}).get("state") == "stopping",
+                lambda: (
+                    host.service_status("web-server").get("earlier", {}).get("state") == "stopping"
+                ),
             )
             assert subprocess.check_output(command, input=body, text=True) == "connected\n1000000"
             assert (upload.communicate(body)[0], upload.returncode) == ("1000000", 0)
@@ -714,7 +725,7 @@ def test_configuration_that_caddy_rejects_is_rolled_back_before_serving(root: Ro
             f'http-port = {port}\nhttps-port = {https_port}\ntrusted-proxies = ["10.0.0.0/33"]\n'
         )
         with suppress(SteadError):
-            host.ask("config apply", group="web-server.default", body=settings.encode())
+            host.send_command("config apply", group="web-server.default", body=settings.encode())
         host.until("the configuration is rolled back", lambda: "rolled back" in host.log())
         assert [
             line
@@ -724,15 +735,15 @@ def test_configuration_that_caddy_rejects_is_rolled_back_before_serving(root: Ro
         assert host.log().count("web-server: ready: the service reported") == 1
 
 
-def set_rules(host: Supervised, rules: str) -> None:
+def set_rules(host: RealSupervisor, rules: str) -> None:
     body = f"[sites.shop]\n{rules}".encode()
-    host.ask("config apply", group="web-server.default", body=body, wait_s=60)
+    host.send_command("config apply", group="web-server.default", body=body, wait_s=60)
 
 
 def test_https_redirect_to_the_canonical_domain_waits_for_its_certificate(root: Root) -> None:
     with running_proxy(root) as (host, port, https_port):
         domains = b'web.domains = "shop.example.org,www.example.org"'
-        host.ask("config apply", group="shop.default", body=domains, wait_s=60)
+        host.send_command("config apply", group="shop.default", body=domains, wait_s=60)
         set_rules(host, 'canonical-domain = "www.example.org"')
 
         def await_redirect(location):
@@ -748,9 +759,9 @@ def test_https_redirect_to_the_canonical_domain_waits_for_its_certificate(root: 
 def test_a_site_has_a_canonical_domain_access_rules_and_a_maintenance_page(root: Root) -> None:
     with running_proxy(root) as (host, port, _):
         until_served(host, port)
-        pid = host.row("web-server")["pid"]
+        pid = host.service_status("web-server")["pid"]
         domains = b'web.domains = "shop.example.org,www.example.org"'
-        host.ask("config apply", group="shop.default", body=domains, wait_s=60)
+        host.send_command("config apply", group="shop.default", body=domains, wait_s=60)
         set_rules(host, 'canonical-domain = "shop.example.org"')
         redirect = (308, "http://shop.example.org/a?b")
         host.until("the proxy redirects", lambda: get(port, "www.example.org", "/a?b") == redirect)
@@ -771,4 +782,4 @@ def test_a_site_has_a_canonical_domain_access_rules_and_a_maintenance_page(root:
         set_rules(host, 'allow-from = ["127.0.0.1"]\nmaintenance = "Back soon"')
         status, page = get(port, "shop.example.org")
         assert (status, "Back soon" in page) == (503, True)
-        assert host.row("web-server")["pid"] == pid
+        assert host.service_status("web-server")["pid"] == pid

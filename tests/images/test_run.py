@@ -42,7 +42,7 @@ from tests.support.packages.image_services import (
     stead,
 )
 from tests.support.released import releases
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 from tests.support.waiting import until
 
 pytestmark = [
@@ -91,8 +91,8 @@ def root(root_with_runtime: Root) -> Iterator[Root]:
 
 
 @pytest.fixture
-def host(root: Root) -> Iterator[Supervised]:
-    with supervised(root) as host:
+def host(root: Root) -> Iterator[RealSupervisor]:
+    with run_supervisor(root) as host:
         yield host
 
 
@@ -103,12 +103,15 @@ def run_in_container(root: Root, script: str, name: str = SHOP) -> str:
     return result.stdout.strip()
 
 
-def update(host: Supervised, release: str) -> None:
+def update(host: RealSupervisor, release: str) -> None:
     """Load `release` and wait until it has replaced the old instance."""
     ident = Ident.parse(release)
     host.load(release, force=True)
     host.until("the release serves", lambda: get(PORTS[ident.name]) == ident.version)
-    host.until("one instance is left", lambda: {"earlier", "next"}.isdisjoint(host.row(ident.name)))
+    host.until(
+        "one instance is left",
+        lambda: {"earlier", "next"}.isdisjoint(host.service_status(ident.name)),
+    )
 
 
 def test_image_settings_apply_and_container_root_is_unprivileged(root, host) -> None:
@@ -128,10 +131,10 @@ def test_image_settings_apply_and_container_root_is_unprivileged(root, host) -> 
     assert len({Path(f"/proc/{pid}/cgroup").read_text() for pid in pids}) == 1
 
     host.apply(f"{SHOP}.default", 1, "port = 9000\n[env]\nGREETING = \"a 'b'\\n$c\"")
-    host.until_again(SHOP, pid)
+    host.until_restarted(SHOP, pid)
     assert (get(9000), run_in_container(root, "cat /etc/greeting")) == ("1", "a 'b'\n$c")
     assert "got QUIT" in (root.service(SHOP) / "logs/run.log").read_text()
-    host.ask("stop", name=SHOP, wait_s=60)
+    host.send_command("stop", name=SHOP, wait_s=60)
     assert run_in_container(root, "ls /data").split() == ["by-root", "seed"]
 
 
@@ -143,7 +146,7 @@ def test_the_port_is_discovered_and_stays_closed_until_the_image_listens(root, h
     )
     log = root.service(SHOP) / "logs/run.log"
     host.until("the entry point runs", lambda: "started" in log.read_text())
-    host.until("a probe has failed", lambda: "code 125" in host.row(SHOP)["because"])
+    host.until("a probe has failed", lambda: "code 125" in host.service_status(SHOP)["because"])
     assert get() == "ConnectionRefusedError"
     run_in_container(root, "echo >/tmp/go")
     host.until_state(SHOP, "ready")
@@ -157,9 +160,11 @@ def test_the_health_check_runs_in_the_instance_and_is_killed_if_it_hangs(root, h
     host.apply(f"{SHOP}.default", 1, '[env]\nMARKER = "/tmp/hang"')
     host.load(build(root, 1, Healthcheck=check | {"Interval": 10**9, "Retries": 2}))
     run_in_container(root, "echo >/tmp/hang")
-    host.until("the service is unhealthy", lambda: host.row(SHOP)["health"] == "unhealthy")
+    host.until(
+        "the service is unhealthy", lambda: host.service_status(SHOP)["health"] == "unhealthy"
+    )
     run_in_container(root, "rm /tmp/hang")
-    host.until("the service is healthy", lambda: host.row(SHOP)["health"] == "healthy")
+    host.until("the service is healthy", lambda: host.service_status(SHOP)["health"] == "healthy")
     assert run_in_container(root, "grep -las '77[7]' /proc/*/cmdline | grep -c . || :") in (
         "0",
         "1",
@@ -184,7 +189,7 @@ def test_names_are_resolved_by_a_server_on_the_loopback_of_the_host(root, tmp_pa
     (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.53\n")
     script = f'mount --bind {tmp_path}/resolv.conf /etc/resolv.conf; exec "$@"'
     with (
-        supervised(root, within=["unshare", "--mount", "sh", "-ec", script, "sh"]) as host,
+        run_supervisor(root, within=["unshare", "--mount", "sh", "-ec", script, "sh"]) as host,
         socket.socket(type=socket.SOCK_DGRAM) as server,
     ):
         server.bind(("127.0.0.53", 53))
@@ -230,13 +235,13 @@ def test_two_images_on_port_80_serve_through_updates_and_kills(root, host) -> No
         with pytest.raises(ServiceError):
             host.load(broken, force=True)
         update(host, first)
-        pids = [host.row(name)["pid"] for name in PORTS]
+        pids = [host.service_status(name)["pid"] for name in PORTS]
         host.kill_supervisor()
-        supervisor_pid = host.ask("sup status")["pid"]
+        supervisor_pid = host.send_command("sup status")["pid"]
         host.process.send_signal(signal.SIGKILL)
         host.process.wait(timeout=60)
         until("the supervisor has exited", lambda: not procfs.is_alive(supervisor_pid))
-        successor = stack.enter_context(supervised(root))
+        successor = stack.enter_context(run_supervisor(root))
         assert [successor.until_listed(name, "ready")["pid"] for name in PORTS] == pids
         update(successor, second)
     print(responses)
@@ -246,22 +251,22 @@ def test_two_images_on_port_80_serve_through_updates_and_kills(root, host) -> No
 def test_data_outside_volumes_blocks_updates_until_the_plan_declares_it(root, host) -> None:
     first = build(root, 1)
     pid = host.load(first)["pid"]
-    assert "unsaved" not in host.row(SHOP)
+    assert "unsaved" not in host.service_status(SHOP)
     run_in_container(
         root,
         "mkdir uploads; echo a >uploads/a; chown -R 33 uploads; echo b >x.db; echo c >x.db-wal",
     )
     read_script, data = "cat uploads/a x.db; stat -c %u uploads/a", ["a", "b", "33"]
     os.kill(pid, signal.SIGKILL)
-    pid = host.until_again(SHOP, pid)["pid"]
+    pid = host.until_restarted(SHOP, pid)["pid"]
     host.apply(f"{SHOP}.default", 1, '[env]\nGREETING = "hi"')
-    pid = host.until_again(SHOP, pid)["pid"]
+    pid = host.until_restarted(SHOP, pid)["pid"]
     assert run_in_container(root, read_script).split() == data
 
     with pytest.raises(ServiceError) as caught:
         host.load(build(root, 2), force=True)
     assert caught.value.error_code == ErrorCode.UNSAVED_DATA
-    row = host.row(SHOP)
+    row = host.service_status(SHOP)
     assert row["pid"] == pid
     assert row["unsaved"]["volumes"] == {"directories": ["/app/uploads"], "files": ["/app/x.db"]}
 
@@ -271,10 +276,10 @@ def test_data_outside_volumes_blocks_updates_until_the_plan_declares_it(root, ho
     ):
         update(host, release)
         assert run_in_container(root, read_script).split() == data
-        assert "unsaved" not in host.row(SHOP)
+        assert "unsaved" not in host.service_status(SHOP)
     assert (root.service(SHOP) / "data/.files/app/x.db-wal").read_text() == "c\n"
     with pytest.raises(ServiceError) as caught:
-        host.load(str(lay_package(root, f"t/{SHOP}/4/20260101000000")), force=True)
+        host.load(str(install_package(root, f"t/{SHOP}/4/20260101000000")), force=True)
     assert caught.value.error_code == ErrorCode.UNSAVED_DATA
 
 
@@ -298,13 +303,13 @@ def test_no_sequence_of_changes_loses_a_write(root, host, seed) -> None:
         script = rng.choice([f"echo {step} >{path}", f"echo {step} >{path}~; mv {path}~ {path}"])
         print(f"{script}; then {action}")
         run_in_container(root, f"mkdir -p {Path(path).parent}; {script}")
-        written[path], row = str(step), host.row(SHOP)
+        written[path], row = str(step), host.service_status(SHOP)
         if action == "kill":
             os.kill(row["pid"], signal.SIGKILL)
-            host.until_again(SHOP, row["pid"])
+            host.until_restarted(SHOP, row["pid"])
         elif action == "configure":
             host.apply(f"{SHOP}.default", step, f'[env]\nGREETING = "{step}"')
-            host.until_again(SHOP, row["pid"])
+            host.until_restarted(SHOP, row["pid"])
         elif action == "roll back" and len(releases) > 1:
             releases.pop()
             update(host, releases[-1])
@@ -346,9 +351,9 @@ cron = "0 0 1 1 *"
     finally:
         shutil.rmtree(hooks)
     run_in_container(root, "sed s/a/b/ db.json >new; mv new db.json")  # This replaces the link.
-    assert "unsaved" not in host.row(SHOP)
-    host.ask("restart", name=SHOP, wait_s=60)
-    host.until_again(SHOP, pid)
+    assert "unsaved" not in host.service_status(SHOP)
+    host.send_command("restart", name=SHOP, wait_s=60)
+    host.until_restarted(SHOP, pid)
     result = stead(root, "svc", "run-once", SHOP, "--process=report")
     assert result.returncode == 0, result.stderr
     assert run_in_container(root, "cat db.json /data/report").split() == ["b", "b"]
@@ -366,11 +371,13 @@ def test_older_supervisor_versions_refuse_an_image_package(root, tmp_path) -> No
     for commit in releases.RELEASES:
         directory = tmp_path / commit
         directory.mkdir()
-        python = releases.python_for(releases.code_of(commit, directory), directory / "python")
-        with supervised(root, stead=(python, *releases.STEAD)) as old_host:
+        python = releases.write_python_wrapper(
+            releases.extract_release(commit, directory), directory / "python"
+        )
+        with run_supervisor(root, stead=(python, *releases.STEAD)) as old_host:
             with pytest.raises(SteadError, match=SIGNAL_MARKER):
                 old_host.load(release)
-            assert old_host.ask("status") == []
+            assert old_host.send_command("status") == []
         shutil.rmtree(root.sup)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.support.aws.fake_aws import Front, moto, serving
+from tests.support.aws.fake_aws import AwsProxy, moto, serving
 from tests.support.aws.fixtures import aws
 from tests.support.aws.service_role import (
     APPLICATION,
@@ -21,7 +21,7 @@ from tests.support.aws.service_role import (
 from tests.support.machines.guest import Guest
 from tests.support.machines.host_setup import SET_UP_HOST, STEAD
 from tests.support.machines.image import Platform
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 __all__ = ["aws", "host_env"]
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
@@ -29,9 +29,9 @@ RELEASE = "1.0/20260101000000"
 
 
 @pytest.fixture
-def front(guest: Guest) -> Iterator[Front]:
+def front(guest: Guest) -> Iterator[AwsProxy]:
     """Run moto in the guest's network namespace."""
-    with moto() as port, serving((front := Front(port)).server):
+    with moto() as port, serving((front := AwsProxy(port)).server):
         yield front
 
 
@@ -40,14 +40,14 @@ def pack_services(root: Root, dependency: str) -> bytes:
     metafiles = {"BUILD_ROOT": "/hab\n", "DEPS": f"{dependency}\n", "TDEPS": f"{dependency}\n"}
     for name in ("web", "other"):
         files = {**SLEEPER, "app.py": APPLICATION}
-        lay_package(root, f"t/{name}/{RELEASE}", files=files, metafiles=metafiles)
+        install_package(root, f"t/{name}/{RELEASE}", files=files, metafiles=metafiles)
     copy_boto3(root.path / "pkgs/t/web" / RELEASE)
     return subprocess.check_output(["tar", "-c", "--exclude=__pycache__", "pkgs/t"], cwd=root.path)
 
 
 @pytest.mark.parametrize("platform", [Platform(12, "x86_64")], ids=str, indirect=True)
 def test_a_service_gets_only_its_own_role(
-    guest: Guest, archive: Path, aws: Front, host_env: dict[str, str], tmp_path: Path
+    guest: Guest, archive: Path, aws: AwsProxy, host_env: dict[str, str], tmp_path: Path
 ) -> None:
     guest.preinstall(archive)
     guest.boot()

@@ -20,7 +20,7 @@ import pytest
 from builder.plan_test.suites import read_suites
 from tests.support.fleet.demo_stages import STEAD, stead
 from tests.support.paths import PROJECT
-from tests.support.plans.another_user import another_user
+from tests.support.plans.another_user import get_unprivileged_prefix
 from tests.support.waiting import until
 
 SMALLEST = "node-users"  # This plan downloads and compiles nothing.
@@ -120,7 +120,7 @@ class Builder:
 def builder(tmp_path_factory: pytest.TempPathFactory) -> Builder:
     home = tmp_path_factory.mktemp("plans")
     instance = Builder(
-        home, PROJECT, home / "keys", jobs=CPU_COUNT, umask=0o022, user=another_user()
+        home, PROJECT, home / "keys", jobs=CPU_COUNT, umask=0o022, user=get_unprivileged_prefix()
     )
     assert stead("origin", "key", "generate", "tale", env=instance.env).code == 0
     return instance

@@ -22,9 +22,9 @@ from stead.project.agent.programs import DiskGuard, ProgramRunner
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.paths import PROJECT
-from tests.support.plans.another_user import another_user
+from tests.support.plans.another_user import get_unprivileged_prefix
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import supervised
+from tests.support.supervisor.real_supervisor import run_supervisor
 from tests.support.waiting import until
 
 pytestmark = [
@@ -42,10 +42,10 @@ class UnprivilegedRunner(ProgramRunner):
     """A runner whose programs have the same user as the test's supervisor."""
 
     def try_run(self, *argv, **files):
-        return super().try_run(*another_user(), *argv, **files)
+        return super().try_run(*get_unprivileged_prefix(), *argv, **files)
 
     def serve(self, argv, **options):
-        return super().serve([*another_user(), *argv], **options)
+        return super().serve([*get_unprivileged_prefix(), *argv], **options)
 
 
 def build_servers(workshop, kind):
@@ -113,7 +113,7 @@ def test_data_reaches_another_major_version_only_through_a_restore(tmp_path, mon
     monkeypatch.setattr(databases, "can_switch_user", lambda: False)
     debian, conda = build_servers(workshop, kind)
     is_upgrade = debian.ident.version.split(".")[0] != conda.ident.version.split(".")[0]
-    with supervised(root, "--http-disable", within=another_user()) as host:
+    with run_supervisor(root, "--http-disable", within=get_unprivileged_prefix()) as host:
 
         def load(name, ident=f"acme/{kind}"):
             return run_svc(root, "load", str(ident), f"--name={name}", "--wait=120")
@@ -142,7 +142,7 @@ def test_data_reaches_another_major_version_only_through_a_restore(tmp_path, mon
             assert server.load(source, dump, compare=True) == []
             assert bool(versions.adopt_data(source, conda, dump)) == changes_version
             load(name)
-            assert host.row(name)["release"] == str(conda.ident)
+            assert host.service_status(name)["release"] == str(conda.ident)
             assert query(source, *QUERIES[kind]) == "1000"
         create_runner(root, "new", conda)
         load("new")

@@ -26,9 +26,9 @@ from hart.toml import dumps
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.paths import PROJECT
-from tests.support.plans.another_user import another_user
+from tests.support.plans.another_user import get_unprivileged_prefix
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 
 PROGRAMS = Path(min(Path("/usr/lib/postgresql").glob("*/bin"), default="/nowhere"))
 GROUP = "postgresql.default"
@@ -82,7 +82,7 @@ class Cluster:
         return self.root(number).service("postgresql") / "data" / "pgdata"
 
     def get_id(self, number: int) -> str:
-        return str(self.hosts[number].ask("sup status")["member_id"])
+        return str(self.hosts[number].send_command("sup status")["member_id"])
 
     def read_log(self, number: int, hook: str) -> str:
         return (self.root(number).service("postgresql") / f"logs/{hook}.log").read_text()
@@ -91,7 +91,7 @@ class Cluster:
         result = stead(*arguments, env={"STEAD_ROOT": str(self.root(number).path)})
         assert result.code == 0, result
 
-    def boot(self, number: int) -> Supervised:
+    def boot(self, number: int) -> RealSupervisor:
         ring = (
             f"--listen-gossip=127.0.0.1:{self.gossip[number]}",
             f"--peer=127.0.0.1:{self.gossip[number - 1]}",
@@ -99,14 +99,14 @@ class Cluster:
         )
         host = ("--sys-ip-address=127.0.0.1", "--service-max-backoff-period=10", "--http-disable")
         return self.stack.enter_context(
-            supervised(self.root(number), *ring, *host, within=another_user())
+            run_supervisor(self.root(number), *ring, *host, within=get_unprivileged_prefix())
         )
 
     def crash(self, number: int) -> None:
         """Kill a host's supervisor and server, as if the machine had failed."""
         service, holder = (
-            self.hosts[number].row("postgresql")["pid"],
-            self.hosts[number].ask("sup status")["holder_pid"],
+            self.hosts[number].service_status("postgresql")["pid"],
+            self.hosts[number].send_command("sup status")["holder_pid"],
         )
         os.kill(holder, signal.SIGKILL)
         self.hosts[number].process.wait(timeout=20)
@@ -142,7 +142,7 @@ class Cluster:
     def wait_for_sum(self, total: int) -> None:
         def is_replicated() -> bool:
             return all(
-                self.hosts[number].row("postgresql")["state"] == "ready"
+                self.hosts[number].service_status("postgresql")["state"] == "ready"
                 and self.sql(number, "SELECT sum(n) FROM t") == str(total)
                 for number in range(3)
             )
@@ -158,21 +158,23 @@ class Cluster:
 
 @contextmanager
 def start_cluster(base: Path, *, is_pinned: bool = True) -> Iterator[Cluster]:
-    if os.geteuid() == 0 and not another_user():
+    if os.geteuid() == 0 and not get_unprivileged_prefix():
         pytest.skip("PostgreSQL does not run as root")
     with ExitStack() as stack:
         group = Cluster(base, stack)
         first = group.hosts[0]
         first.until(
             "all hosts see each other",
-            lambda: all(host.ask("ring status")["counts"]["alive"] == 3 for host in group.hosts),
+            lambda: all(
+                host.send_command("ring status")["counts"]["alive"] == 3 for host in group.hosts
+            ),
         )
         first.load("acme/postgresql", wait_s=60)
         assert group.sql(0, "CREATE TABLE t (n int); INSERT INTO t VALUES (1) RETURNING n") == "1"
-        first.ask(
+        first.send_command(
             "lease electorate",
             group=GROUP,
-            hosts=[host.ask("sup status")["member_id"] for host in group.hosts],
+            hosts=[host.send_command("sup status")["member_id"] for host in group.hosts],
         )
         if is_pinned:  # This saves the elections of members without data.
             group.run(0, "lease", "pin", GROUP, group.get_id(0))
@@ -190,7 +192,7 @@ def test_followers_replicate_and_take_over_from_the_leader(tmp_path: Path) -> No
     with start_cluster(tmp_path, is_pinned=False) as group:
         leader = group.leader()
         assert leader == 0  # the only one that had data
-        group.hosts[0].ask("lease step-down", group=GROUP, wait_s=60)
+        group.hosts[0].send_command("lease step-down", group=GROUP, wait_s=60)
         leader = group.wait_for_new_leader(leader)
         group.sql(leader, "INSERT INTO t VALUES (2)")
         group.wait_for_sum(3)
@@ -218,7 +220,7 @@ def test_a_step_down_loses_no_acknowledged_write(tmp_path: Path) -> None:
             return sum(1 for _ in takewhile(lambda _: group.sql(0, insert), range(5000)))
 
         writes = pool.submit(write_until_refused)
-        group.hosts[0].ask("lease step-down", group=GROUP, wait_s=60)
+        group.hosts[0].send_command("lease step-down", group=GROUP, wait_s=60)
         acknowledged = 1 + writes.result()
         stored = int(group.sql(group.wait_for_new_leader(0), "SELECT sum(n) FROM t"))
         assert stored >= acknowledged > 1
@@ -233,7 +235,7 @@ def test_diverged_former_leader_keeps_its_data_and_is_not_ready(
     with start_cluster(tmp_path) as group:
         group.crash(0)
         group.wait_for_new_leader(0)
-        control = [*another_user(), PROGRAMS / "pg_ctl", "-w", "-s", "-D", group.data(0)]
+        control = [*get_unprivileged_prefix(), PROGRAMS / "pg_ctl", "-w", "-s", "-D", group.data(0)]
         subprocess.run(
             [*control, "-l", tmp_path / "log", "-o", f"-p {group.ports[0]} -k .", "start"],
             check=True,
@@ -252,11 +254,11 @@ def test_diverged_former_leader_keeps_its_data_and_is_not_ready(
             "the post-run hook has finished", lambda: "# post-run" in log.read_text()[before:]
         )
         assert "not replicating" in log.read_text()[before:]
-        assert group.hosts[0].row("postgresql")["state"] == "starting"
+        assert group.hosts[0].service_status("postgresql")["state"] == "starting"
 
-        group.hosts[0].ask("stop", name="postgresql")
+        group.hosts[0].send_command("stop", name="postgresql")
         group.data(0).rename(group.data(0).with_name("former"))
-        group.hosts[0].ask("start", name="postgresql")
+        group.hosts[0].send_command("start", name="postgresql")
         group.wait_for_sum(1)
 
 
@@ -270,7 +272,7 @@ def enable_synchronous_replication(group: Cluster) -> None:
         (group.data(number) / "postgresql.auto.conf").write_text(
             "".join(f"{name} = '{value}'\n" for name, value in settings.items())
         )
-        os.kill(group.hosts[number].row("postgresql")["pid"], signal.SIGHUP)
+        os.kill(group.hosts[number].service_status("postgresql")["pid"], signal.SIGHUP)
     group.until(
         "replication is synchronous", lambda: group.sql(0, "SHOW synchronous_standby_names") == "*"
     )
@@ -287,12 +289,12 @@ def test_a_lagging_follower_is_promoted_only_with_the_confirmed_commits(tmp_path
         os.kill(receiver, signal.SIGSTOP)
         group.until(
             "the lagging follower is unhealthy",
-            lambda: lagging.row("postgresql")["health"] == "unhealthy",
+            lambda: lagging.service_status("postgresql")["health"] == "unhealthy",
         )
         assert group.sql(0, "SELECT count(*) FROM pg_stat_replication") == "1"
         assert group.sql(0, "INSERT INTO t VALUES (2) RETURNING n") == "2"
 
-        confirming.ask("stop", name="postgresql")
+        confirming.send_command("stop", name="postgresql")
         lost, survivor = group.get_id(0), group.get_id(2)
         group.crash(0)
         os.kill(receiver, signal.SIGCONT)
@@ -304,7 +306,7 @@ def test_a_lagging_follower_is_promoted_only_with_the_confirmed_commits(tmp_path
         )
         assert (group.leader(), group.sql(2, "SELECT sum(n) FROM t")) == (None, "1")
 
-        confirming.ask("start", name="postgresql", wait_s=0)
+        confirming.send_command("start", name="postgresql", wait_s=0)
         assert group.wait_for_new_leader(0) == 2
         assert group.sql(2, "SELECT sum(n) FROM t") == "3"
 
@@ -315,13 +317,13 @@ def test_a_former_leader_with_more_wal_does_not_replace_its_successor(tmp_path: 
     with start_cluster(tmp_path) as group:
         enable_synchronous_replication(group)
         for host in group.hosts[1:]:
-            host.ask("stop", name="postgresql")
+            host.send_command("stop", name="postgresql")
         group.sql(
             0, "SET synchronous_commit = local; INSERT INTO t SELECT generate_series(1, 9999)"
         )
         group.crash(0)
         for host in group.hosts[1:]:
-            host.ask("start", name="postgresql", wait_s=0)
+            host.send_command("start", name="postgresql", wait_s=0)
         leader = group.wait_for_new_leader(0)
         group.until(
             "the new leader commits a write",
@@ -352,7 +354,7 @@ def test_a_former_leader_with_more_wal_does_not_replace_its_successor(tmp_path: 
 def test_an_operator_can_promote_the_last_follower(tmp_path: Path) -> None:
     with start_cluster(tmp_path) as group:
         enable_synchronous_replication(group)
-        group.hosts[1].ask("stop", name="postgresql")
+        group.hosts[1].send_command("stop", name="postgresql")
         group.crash(0)
         group.until(
             "the last follower declines promotion",
@@ -375,8 +377,8 @@ def test_the_server_from_conda_forge_opens_existing_data(tmp_path: Path) -> None
     root.user_config("postgresql").parent.mkdir(parents=True)
     root.user_config("postgresql").write_text(f'port = {port}\naccounts.shop.password = "one"\n')
     psql = [PROGRAMS / "psql", "-XAtq", f"postgresql://shop:one@127.0.0.1:{port}/shop", "-c"]
-    with supervised(root, "--http-disable", within=another_user()) as host:
-        host.ask("load", ident="acme/postgresql", wait_s=120)
+    with run_supervisor(root, "--http-disable", within=get_unprivileged_prefix()) as host:
+        host.send_command("load", ident="acme/postgresql", wait_s=120)
         fill = "CREATE TABLE names (name text PRIMARY KEY); INSERT INTO names VALUES ('ä'), ('B')"
         subprocess.run([*psql, fill], check=True)
         built = workshop.build(
@@ -386,7 +388,7 @@ def test_the_server_from_conda_forge_opens_existing_data(tmp_path: Path) -> None
             compression=1,
         )
         workshop.install(built)
-        host.ask("load", ident="acme/postgresql", force=True, wait_s=120)
-        assert host.row("postgresql")["release"] == str(built.ident)
+        host.send_command("load", ident="acme/postgresql", force=True, wait_s=120)
+        assert host.service_status("postgresql")["release"] == str(built.ident)
         read = "SET enable_seqscan = off; SELECT name FROM names WHERE name > 'a'"
         assert subprocess.check_output([*psql, read], text=True) == "ä\n"

@@ -16,7 +16,13 @@ from hart.root import Root
 from steadlib.errors import ServiceError, UnavailableError
 from tests.support.ports import free_port
 from tests.support.released import releases
-from tests.support.supervisor.real_supervisor import DEFAULT, STEAD, config, lay_package, supervised
+from tests.support.supervisor.real_supervisor import (
+    DEFAULT_TOML,
+    STEAD,
+    config_template,
+    install_package,
+    run_supervisor,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -24,8 +30,8 @@ PREVIOUS = "89ebd8b4"
 GROUP = "web.default"
 FIRST, GOOD, BAD = (f"t/web/{number}/20260101000000" for number in (1, 2, 3))
 FILES = {
-    "default.toml": DEFAULT + 'password = "none"\n',
-    "config/service.json": config(
+    "default.toml": DEFAULT_TOML + 'password = "none"\n',
+    "config/service.json": config_template(
         ', "release": "{{pkg.ident}}", "password": {{toJson cfg.password}}'
     ),
 }
@@ -63,7 +69,7 @@ class MixedRing:
             return (
                 values.items() <= json.loads(path.read_text()).items()
                 and marker.stat().st_mtime >= path.stat().st_mtime
-                and host.row("web")["ready"]
+                and host.service_status("web")["ready"]
             )
 
         self.until_all(f"the service uses {values}", is_serving)
@@ -71,7 +77,9 @@ class MixedRing:
 
 @pytest.fixture(params=["new", "old"])
 def ring(request, tmp_path, strategy):
-    python = releases.python_for(releases.code_of(PREVIOUS, tmp_path), tmp_path / "python")
+    python = releases.write_python_wrapper(
+        releases.extract_release(PREVIOUS, tmp_path), tmp_path / "python"
+    )
     programs = {"new": STEAD, "old": (python, *releases.STEAD)}
     ports = {name: free_port() for name in programs}
     key, hosts = generate_ring_key("prod", "20260101000000"), {}
@@ -79,29 +87,30 @@ def ring(request, tmp_path, strategy):
         for name, program in programs.items():
             root = Root(tmp_path / name)
             KeyCache.choose(root, {}).store(key)
-            lay_package(root, FIRST, files=FILES)
+            install_package(root, FIRST, files=FILES)
             options = ["--own-user", "--no-mdns", f"--hostname={name}"]
             options += [f"--listen-gossip=127.0.0.1:{ports[name]}"]
             options += [f"--peer=127.0.0.1:{ports['new']}"]
-            hosts[name] = stack.enter_context(supervised(root, *options, stead=program))
+            hosts[name] = stack.enter_context(run_supervisor(root, *options, stead=program))
             hosts[name].load("t/web", strategy=strategy, policy={"min_healthy_time": "1s"})
         ring = MixedRing(list(hosts.values()), hosts[request.param], programs[request.param])
         ring.until_all(
-            "the health-check period has passed", lambda host: host.row("web")["has_served"]
+            "the health-check period has passed",
+            lambda host: host.service_status("web")["has_served"],
         )
         ring.until_all(
             "both members are known",
-            lambda host: host.ask("deploy status")["groups"][0]["members"] == 2,
+            lambda host: host.send_command("deploy status")["groups"][0]["members"] == 2,
         )
         yield ring
-        assert [host.ask("ring conflicts") for host in ring.hosts] == [[], []]
+        assert [host.send_command("ring conflicts") for host in ring.hosts] == [[], []]
 
 
 @pytest.mark.parametrize("strategy", ["rolling"])
 def test_rollouts_and_rollbacks_complete(ring):
     for host in ring.hosts:
-        lay_package(host.root, GOOD, files=FILES)
-        lay_package(host.root, BAD, files={**FILES, "hooks/run": "#!/bin/sh\nexit 1\n"})
+        install_package(host.root, GOOD, files=FILES)
+        install_package(host.root, BAD, files={**FILES, "hooks/run": "#!/bin/sh\nexit 1\n"})
     ring.run("config", "apply", GROUP, "word=good")
     ring.run("rollout", "start", GROUP, "--release", GOOD, *WAIT)
     ring.until_serving(release=GOOD, word="good")
@@ -142,9 +151,9 @@ def test_configurations_secrets_files_and_restarts_complete(ring, tmp_path):
         lambda host: (host.root.path / "svc/web/files/motd").read_text() == "hello",
     )
 
-    pids = {host: host.row("web")["pid"] for host in ring.hosts}
+    pids = {host: host.service_status("web")["pid"] for host in ring.hosts}
     token = ring.run("sup", "token", "create", "--role", "operate").strip()
-    ring.until_all("the host has the token", lambda host: host.ask("sup token list"))
+    ring.until_all("the host has the token", lambda host: host.send_command("sup token list"))
     ring.run("--on", "all", "svc", "restart", "web", STEAD_SUP_TOKEN=token)
-    assert all(host.row("web")["pid"] not in (pid, None) for host, pid in pids.items())
+    assert all(host.service_status("web")["pid"] not in (pid, None) for host, pid in pids.items())
     ring.until_serving(word="good", password=password)

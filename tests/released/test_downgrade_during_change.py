@@ -16,9 +16,15 @@ from hart.root import Root
 from steadlib.linux import procfs
 from tests.support.paths import PROJECT
 from tests.support.ports import free_port
-from tests.support.released.releases import STEAD, code_of, python_for
-from tests.support.supervisor.overlap_clients import LISTEN, clients, is_free, listeners, release
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.released.releases import STEAD, extract_release, write_python_wrapper
+from tests.support.supervisor.overlap_clients import (
+    LISTEN,
+    count_listeners,
+    generate_load,
+    install_web_release,
+    is_port_free,
+)
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -32,13 +38,17 @@ BIND_SOCKET_PATCH = '    socket.create_server(("127.0.0.1", 0)).close()\n    sta
 def old_python(tmp_path_factory: pytest.TempPathFactory) -> str:
     """Return the Python interpreter of the older release."""
     directory = tmp_path_factory.mktemp("code")
-    return python_for(code_of(SINGLE_INSTANCE_RELEASE, directory), directory / "python")
+    return write_python_wrapper(
+        extract_release(SINGLE_INSTANCE_RELEASE, directory), directory / "python"
+    )
 
 
-def start_blocked_update(host: Supervised, port: int, listen: str) -> Path:
+def start_blocked_update(host: RealSupervisor, port: int, listen: str) -> Path:
     """Start an update whose new instance blocks until the returned file is created."""
     package, unblock_file = (
-        host.root.package(Ident.parse(release(host.root, 1, "two", port, listen=listen, slow=0))),
+        host.root.package(
+            Ident.parse(install_web_release(host.root, 1, "two", port, listen=listen, slow=0))
+        ),
         host.root.path / "goes-on",
     )
     for name, old, new in (
@@ -69,36 +79,36 @@ def test_downgrade_during_an_update_fails_no_request(
     root, port, current_python = (
         Root(tmp_path / "root"),
         free_port(),
-        python_for(PROJECT, tmp_path / "python"),
+        write_python_wrapper(PROJECT, tmp_path / "python"),
     )
-    release(root, 0, "one", port, listen=listen, slow=0)
-    with supervised(root, *OPTIONS, stead=(current_python, *STEAD)) as host:
+    install_web_release(root, 0, "one", port, listen=listen, slow=0)
+    with run_supervisor(root, *OPTIONS, stead=(current_python, *STEAD)) as host:
         old_pid = host.load("t/web")["pid"]
-        with clients(port) as responses:
+        with generate_load(port) as responses:
             unblock_file = start_blocked_update(host, port, listen)
             refused = switch_to(old_python, root)
             assert refused.returncode != 0
             assert "stead svc status web" in refused.stderr
-            assert host.row("web")["pid"] == old_pid
+            assert host.service_status("web")["pid"] == old_pid
             unblock_file.touch()
             host.until(
                 "the new instance serves",
-                lambda: responses["two"] and host.row("web")["pid"] != old_pid,
+                lambda: responses["two"] and host.service_status("web")["pid"] != old_pid,
             )
-            new_pid = host.row("web")["pid"]
+            new_pid = host.service_status("web")["pid"]
             assert switch_to(old_python, root).returncode == 0
             host.until(
                 "one instance is left",
-                lambda: not procfs.is_alive(old_pid) and listeners(port) == 1,
+                lambda: not procfs.is_alive(old_pid) and count_listeners(port) == 1,
             )
             before = responses["two"]
             host.until(
                 "the new instance has served more requests", lambda: responses["two"] > before + 20
             )
         assert set(responses) <= {"one", "two"}, responses
-        assert host.row("web")["pid"] == new_pid
-        host.ask("stop", name="web", wait_s=60)
-        host.until("the port is released", lambda: is_free(port))
+        assert host.service_status("web")["pid"] == new_pid
+        host.send_command("stop", name="web", wait_s=60)
+        host.until("the port is released", lambda: is_port_free(port))
 
 
 def test_older_version_adopts_the_serving_instance_after_a_crash(
@@ -106,13 +116,13 @@ def test_older_version_adopts_the_serving_instance_after_a_crash(
 ) -> None:
     """The older version completes the update by stopping that instance and starting a new one."""
     root, port = Root(tmp_path / "root"), free_port()
-    release(root, 0, "one", port, listen="", slow=0)
-    with supervised(root, *OPTIONS) as host:
+    install_web_release(root, 0, "one", port, listen="", slow=0)
+    with run_supervisor(root, *OPTIONS) as host:
         old_pid = host.load("t/web")["pid"]
         unblock_file = start_blocked_update(host, port, "")
         host.process.kill()
         host.process.wait()
-        with supervised(root, *OPTIONS, stead=(old_python, *STEAD)) as downgraded_host:
+        with run_supervisor(root, *OPTIONS, stead=(old_python, *STEAD)) as downgraded_host:
             downgraded_host.until(
                 "the old instance has stopped",
                 lambda: "web: stopping" in downgraded_host.log() and not procfs.is_alive(old_pid),
@@ -122,5 +132,7 @@ def test_older_version_adopts_the_serving_instance_after_a_crash(
                 in downgraded_host.log()
             )
             unblock_file.touch()
-            assert downgraded_host.until_again("web", old_pid)["release"].startswith("t/web/1.1/")
-            assert listeners(port) == 1
+            assert downgraded_host.until_restarted("web", old_pid)["release"].startswith(
+                "t/web/1.1/"
+            )
+            assert count_listeners(port) == 1

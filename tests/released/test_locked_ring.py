@@ -13,7 +13,7 @@ import pytest
 from steadlib.errors import DeniedError, FormatError, ServiceError, UnavailableError
 from supervisor.holder.state_format import get_marker_path
 from tests.support.released.locked_hosts import CURRENT, PREVIOUS, Installations, Machine
-from tests.support.ring.operator_keys import People
+from tests.support.ring.operator_keys import OperatorAccounts
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -31,7 +31,7 @@ def pythons(tmp_path_factory):
 
 @pytest.fixture
 def operators(tmp_path, monkeypatch):
-    return People(tmp_path / "people", monkeypatch)
+    return OperatorAccounts(tmp_path / "people", monkeypatch)
 
 
 @pytest.fixture
@@ -72,12 +72,15 @@ def test_older_releases_refuse_a_root_that_the_previous_release_has_locked(launc
     lock_between_changes(machine, operators)
     machine.switch(CURRENT)
     wait_for_format_marker(machine)
-    pids = machine.host.ask("sup status")["pid"], machine.host.row("web")["pid"]
+    pids = machine.host.send_command("sup status")["pid"], machine.host.service_status("web")["pid"]
     for release in RELEASES_WITHOUT_LOCKING:
         machine.switch(release, client=CURRENT, code=REFUSED)
     # A released client has only one exit code for all refusals of the holder.
     machine.switch(OLDER, code=ServiceError.exit_code)
-    assert (machine.host.ask("sup status")["pid"], machine.host.row("web")["pid"]) == pids
+    assert (
+        machine.host.send_command("sup status")["pid"],
+        machine.host.service_status("web")["pid"],
+    ) == pids
 
     machine.host.stop()
     state = read_state(machine)
@@ -106,7 +109,7 @@ def test_older_release_refuses_state_and_snapshots_of_a_formerly_locked_ring(
 
     older = launch("c", OLDER, peer=machine)
     older.run("ring", "snapshot", "restore", tmp_path / "proven", code=REFUSED)
-    assert older.host.ask("ring records", prefix="group/")["rows"] == []
+    assert older.host.send_command("ring records", prefix="group/")["rows"] == []
     older.run("ring", "snapshot", "restore", tmp_path / "plain")
 
 
@@ -125,25 +128,25 @@ def test_host_with_pinned_operators_cannot_downgrade_to_a_release_without_lockin
 def test_locked_host_can_downgrade_to_the_previous_release(launch, operators):
     machine = launch("a", PREVIOUS)
     lock_between_changes(machine, operators)
-    pid = machine.host.row("web")["pid"]
+    pid = machine.host.service_status("web")["pid"]
     machine.switch(CURRENT)
     wait_for_format_marker(machine)
     machine.run("ring", "lock", operators.write_file("ann", "bob"))
     permits = list_permit_tables(machine)
     machine.switch(PREVIOUS)
     machine.run("ring", "lock", operators.write_file("ann"))
-    assert machine.host.row("web")["pid"] == pid
+    assert machine.host.service_status("web")["pid"] == pid
     machine.host.stop()
 
     machine.fail_to_boot(CURRENT)
     machine.boot(PREVIOUS)
     machine.until_serving("web", "current")
     assert list_permit_tables(machine) == permits != []
-    assert machine.host.ask("ring operators")["unpermitted"] == []
+    assert machine.host.send_command("ring operators")["unpermitted"] == []
 
 
 def list_permit_tables(machine):
-    rows = machine.host.ask("ring records", prefix=f"group/{GROUP}/permits")["rows"]
+    rows = machine.host.send_command("ring records", prefix=f"group/{GROUP}/permits")["rows"]
     return [row["key"] for row in rows]
 
 
@@ -151,7 +154,10 @@ def wait_for_members(machines, **counts):
     """Wait until all hosts agree on the operators and see the given number of members per group."""
 
     def has_members(host):
-        lock, groups = host.ask("ring operators"), host.ask("deploy status")["groups"]
+        lock, groups = (
+            host.send_command("ring operators"),
+            host.send_command("deploy status")["groups"],
+        )
         members = {row["group"].removesuffix(".default"): row["members"] for row in groups}
         return counts.items() <= members.items() and not lock["unpermitted"] + lock["unconfirmed"]
 
@@ -163,7 +169,8 @@ def wait_for_members(machines, **counts):
 
 def list_pids(machines):
     return [
-        {row["service"]: row["pid"] for row in machine.host.ask("status")} for machine in machines
+        {row["service"]: row["pid"] for row in machine.host.send_command("status")}
+        for machine in machines
     ]
 
 
@@ -173,7 +180,7 @@ def test_a_locked_ring_is_upgraded_host_by_host_and_keeps_its_permits(launch, op
     for machine in machines:
         machine.host.load("t/web", **ROLLING)
     c.host.load("t/idle", **ROLLING)
-    c.host.ask("stop", name="idle")
+    c.host.send_command("stop", name="idle")
     wait_for_members(machines, web=3)
     a.run("ring", "lock", operators.write_file("ann", "bob", extra="any-host open.default"))
     tokens = {}  # That release stores no issuer, so only its name ties a token to an operator.

@@ -22,9 +22,9 @@ from hart.keys.cache import KeyCache
 from hart.root import Root
 from hart.target import host_target
 from tests.support.ports import free_port
-from tests.support.released.releases import STEAD, first_release, python_for  # noqa: F401  the fixture
+from tests.support.released.releases import STEAD, first_release, write_python_wrapper  # noqa: F401  the fixture
 from tests.support.supervisor.real_depot import KEY, depot
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -64,14 +64,14 @@ def test_a_group_of_old_and_new_hosts_completes_a_rollout(
     tmp_path: Path,
 ) -> None:
     """Each host installs the format that it supports, regardless of which host polls the depot."""
-    old_stead = (python_for(first_release, tmp_path / "python"), *STEAD)
+    old_stead = (write_python_wrapper(first_release, tmp_path / "python"), *STEAD)
     with depot(tmp_path / "depot") as depot_server, ExitStack() as stack:
         depot_server.publish(FIRST, both=True)
         port = free_port()
-        hosts: dict[str, Supervised] = {}
+        hosts: dict[str, RealSupervisor] = {}
         for name, stead in (("old", old_stead), ("new", ())):
             root = Root(tmp_path / name)
-            depot_server.trusted_by(root)
+            depot_server.install_key_in(root)
             ring_options = [
                 f"--listen-gossip=127.0.0.1:{free_port() if hosts else port}",
                 *([f"--peer=127.0.0.1:{port}"] if hosts else []),
@@ -84,11 +84,11 @@ def test_a_group_of_old_and_new_hosts_completes_a_rollout(
                 f"--url={depot_server.url}",
             ]
             hosts[name] = host = stack.enter_context(
-                supervised(root, *ring_options, *options, stead=stead)
+                run_supervisor(root, *ring_options, *options, stead=stead)
             )
             host.until(
                 "the host has joined the ring",
-                lambda host=host: host.ask("ring status")["counts"]["alive"] == len(hosts),
+                lambda host=host: host.send_command("ring status")["counts"]["alive"] == len(hosts),
             )
             host.load("t/web", wait_s=0, url=depot_server.url, **OPTIONS)
         for release in (FIRST, SECOND):
@@ -99,7 +99,8 @@ def test_a_group_of_old_and_new_hosts_completes_a_rollout(
                 host.until(
                     f"the host runs {release}",
                     lambda host=host, ready=ready: (
-                        (host.row("web")["state"], host.row("web")["release"]) == ready
+                        (host.service_status("web")["state"], host.service_status("web")["release"])
+                        == ready
                     ),
                 )
             artifact = Ident.parse(release).archive_name(str(host_target()))
@@ -110,7 +111,9 @@ def test_a_group_of_old_and_new_hosts_completes_a_rollout(
             assert magic_bytes == {"old": b"HART-1", "new": b"HART-2"}
         hosts["new"].until(
             "the rollout is done",
-            lambda: hosts["new"].ask("deploy status", group="web.default")["result"] == "done",
+            lambda: (
+                hosts["new"].send_command("deploy status", group="web.default")["result"] == "done"
+            ),
         )
 
 
@@ -120,14 +123,14 @@ def test_older_client_shows_how_to_convert_an_unsupported_package(
 ) -> None:
     """The advice comes from the depot, and following it makes the installation succeed."""
     with depot(tmp_path / "depot") as depot_server:
-        ident = lay_package(depot_server.bench, FIRST, metafiles={"RELOCATABLE": "yes\n"})
+        ident = install_package(depot_server.build_root, FIRST, metafiles={"RELOCATABLE": "yes\n"})
         depot_server.stead(
-            "pkg", "upload", str(depot_server.pack_in_stead(ident)), "--channel", "stable"
+            "pkg", "upload", str(depot_server.pack_stead_format(ident)), "--channel", "stable"
         )
         root = Root(tmp_path / "host")
-        depot_server.trusted_by(root)
+        depot_server.install_key_in(root)
         run_old = make_runner(
-            python_for(first_release, tmp_path / "python"),
+            write_python_wrapper(first_release, tmp_path / "python"),
             {**depot_server.env, "STEAD_ROOT": str(root.path)},
         )
         for requested in ("t/web", FIRST):
@@ -144,7 +147,7 @@ def test_older_client_shows_how_to_convert_an_unsupported_package(
         depot_server.stead(
             "pkg",
             "convert",
-            str(depot_server.pack_in_stead(ident)),
+            str(depot_server.pack_stead_format(ident)),
             str(root.path),
             "--format",
             "habitat",
@@ -182,7 +185,7 @@ def test_upload_to_an_older_depot_uses_the_habitat_format(
 ) -> None:
     """If only Stead's format is available, the error suggests the conversion command."""
     program, env = (
-        python_for(first_release, tmp_path / "python"),
+        write_python_wrapper(first_release, tmp_path / "python"),
         {"STEAD_ROOT": str(tmp_path / "root")},
     )
     run_old = make_runner(program, env)
@@ -201,14 +204,18 @@ def test_upload_to_an_older_depot_uses_the_habitat_format(
         depot_server.publish(FIRST, both=True)
         name = Ident.parse(FIRST).archive_name(str(host_target()))
         for _ in range(2):
-            refused = run_new("pkg", "upload", str(depot_server.bench.path / "stead" / name))
+            refused = run_new("pkg", "upload", str(depot_server.build_root.path / "stead" / name))
             assert refused.returncode == 3
             assert (
-                f"stead pkg convert {depot_server.bench.path / 'stead' / name} DIR --format habitat"
+                f"stead pkg convert {depot_server.build_root.path / 'stead' / name} DIR --format habitat"
                 in refused.stderr
             )
             result = run_new(
-                "pkg", "upload", str(depot_server.bench.path / name), "--channel=stable", "--json"
+                "pkg",
+                "upload",
+                str(depot_server.build_root.path / name),
+                "--channel=stable",
+                "--json",
             )
             assert result.returncode == 0, result.stderr
             assert json.loads(result.stdout)[0]["formats"] == ["habitat"]
@@ -223,7 +230,7 @@ def test_depot_downgrade_and_upgrade_keeps_both_formats(
     with depot(tmp_path / "depot") as depot_server:
         depot_server.publish(FIRST, both=True)
     program, data = (
-        python_for(first_release, tmp_path / "python"),
+        write_python_wrapper(first_release, tmp_path / "python"),
         f"--data={tmp_path / 'depot' / 'data'}",
     )
     run_old, run_new = make_runner(program, {}), make_runner(sys.executable, {})

@@ -28,7 +28,7 @@ from supervisor.monitoring.metrics.core.series import METRICS
 from supervisor.monitoring.metrics.core.spans import HOUR
 from supervisor.monitoring.metrics.store import read_cells
 from tests.support.released.recordings import RECORDINGS
-from tests.support.released.releases import HERE
+from tests.support.released.releases import RECORDINGS_DIR
 from tests.support.released.stored import extract, matches
 
 
@@ -40,7 +40,7 @@ def release(request: pytest.FixtureRequest) -> str:
 @pytest.fixture(scope="module")
 def data_dir(release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("stored")
-    extract(HERE / f"stored-{release}.tar.xz", directory)
+    extract(RECORDINGS_DIR / f"stored-{release}.tar.xz", directory)
     return directory
 
 

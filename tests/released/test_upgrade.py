@@ -16,8 +16,8 @@ import pytest
 from hart.root import Root
 from tests.support.paths import PROJECT
 from tests.support.ports import free_port
-from tests.support.released.releases import RELEASES, STEAD, code_of, python_for
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.released.releases import RELEASES, STEAD, extract_release, write_python_wrapper
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -85,10 +85,12 @@ def pythons(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     """Map each release, and the current version, to its Python interpreter."""
     directory = tmp_path_factory.mktemp("code")
     released = {
-        release: python_for(code_of(release, directory), directory / f"python-{release}")
+        release: write_python_wrapper(
+            extract_release(release, directory), directory / f"python-{release}"
+        )
         for release in RELEASES
     }
-    return released | {CURRENT: python_for(PROJECT, directory / "python")}
+    return released | {CURRENT: write_python_wrapper(PROJECT, directory / "python")}
 
 
 @pytest.fixture(scope="module")
@@ -153,17 +155,17 @@ def test_upgrade_and_downgrade_restart_no_service(
 
         The restart of a reconfigured canary service shows that it has reached this point.
         """
-        before = host.row("canary")["pid"]
+        before = host.service_status("canary")["pid"]
         host.apply("canary.default", next(config_versions), f'word = "{before}"\n')
-        host.until_again("canary", before)
+        host.until_restarted("canary", before)
         return {
             name: host.until_state(name, "running" if name.startswith("job") else "ready")["pid"]
             for name in pids
         }
 
     config_versions = itertools.count(1)
-    lay_package(root, "t/canary/1.0/20260101000000")
-    lay_package(root, "t/source/1.0/20260101000000", metafiles={"EXPORTS": "word=word\n"})
+    install_package(root, "t/canary/1.0/20260101000000")
+    install_package(root, "t/source/1.0/20260101000000", metafiles={"EXPORTS": "word=word\n"})
     options = (
         "--own-user",
         "--no-mdns",
@@ -171,10 +173,10 @@ def test_upgrade_and_downgrade_restart_no_service(
         f"--listen-gossip=127.0.0.1:{free_port()}",
     )
     with (
-        supervised(root, *options, stead=(pythons[release], *STEAD)) as host,
+        run_supervisor(root, *options, stead=(pythons[release], *STEAD)) as host,
         ExitStack() as stack,
     ):
-        holder_pid = host.ask("sup status")["holder_pid"]
+        holder_pid = host.send_command("sup status")["holder_pid"]
         host.load("t/canary")
         host.load("t/source")
         pids = {}
@@ -199,8 +201,8 @@ def test_upgrade_and_downgrade_restart_no_service(
         switch_to(CURRENT)
         assert collect_pids() == pids
         for name in names[::3]:
-            host.ask("restart", name=name)
-            pids[name] = host.until_again(name, pids[name])["pid"]
+            host.send_command("restart", name=name)
+            pids[name] = host.until_restarted(name, pids[name])["pid"]
         for version in (release, CURRENT):
             switch_to(version)
             assert collect_pids() == pids
@@ -214,8 +216,8 @@ def test_the_service_commands_work_with_a_supervisor_of_another_version(
     client: str, server: str, pythons: Mapping[str, str], tmp_path: Path
 ) -> None:
     root = Root(tmp_path / "root")
-    lay_package(root, "t/web/1.0/20260101000000")
-    lay_package(root, "t/job/1.0/20260101000000", files={"hooks/run": "#!/bin/sh\necho done\n"})
+    install_package(root, "t/web/1.0/20260101000000")
+    install_package(root, "t/job/1.0/20260101000000", files={"hooks/run": "#!/bin/sh\necho done\n"})
 
     def run(line: str) -> str:
         return stead(pythons[client], *line.split(), cwd=tmp_path, STEAD_ROOT=str(root.path))
@@ -226,7 +228,7 @@ def test_the_service_commands_work_with_a_supervisor_of_another_version(
         "--http-disable",
         f"--listen-gossip=127.0.0.1:{free_port()}",
     )
-    with supervised(root, *options, stead=(pythons[server], *STEAD)):
+    with run_supervisor(root, *options, stead=(pythons[server], *STEAD)):
         assert json.loads(run("svc load t/web --shutdown-timeout 2 --canary 1 --wait 60 --json"))[
             "ready"
         ]

@@ -121,8 +121,8 @@ def test_concurrent_uploads_conflict_only_if_their_contents_differ(fleet):
     a, b = start_web(fleet)
     fleet.partition([a], [b])
     for host in (a, b):
-        host.ask("file upload", group=GROUP, name="same", data=b"same", wait_s=0)
-        host.ask("file upload", group=GROUP, name="own", data=host.name.encode(), wait_s=0)
+        host.send_command("file upload", group=GROUP, name="same", data=b"same", wait_s=0)
+        host.send_command("file upload", group=GROUP, name="own", data=host.name.encode(), wait_s=0)
     fleet.heal()
     fleet.wait(90)
     (row,) = list_conflicts(a)
@@ -138,20 +138,22 @@ def test_token_revocation_is_permanent_and_reports_unconfirmed_hosts(fleet):
     a, b, c = fleet.add_hosts(3)
     fleet.wait(10)
     started_at = fleet.now
-    first, second = (a.ask("sup token create", name=name)["token"] for name in ("one", "two"))
+    first, second = (
+        a.send_command("sup token create", name=name)["token"] for name in ("one", "two")
+    )
     assert fleet.now - started_at < 0.1
-    assert a.ask("sup token revoke", id=first)["unconfirmed"] == []
+    assert a.send_command("sup token revoke", id=first)["unconfirmed"] == []
     assert fleet.now - started_at < 2
-    assert not any(host.inside.remote.is_operator(first) for host in (b, c))
+    assert not any(host.internals.remote.is_operator(first) for host in (b, c))
 
     fleet.isolate(c)
-    (unconfirmed,) = a.ask("sup token revoke", id=second)["unconfirmed"]
+    (unconfirmed,) = a.send_command("sup token revoke", id=second)["unconfirmed"]
     assert unconfirmed.startswith("h3")
-    late = [c.ask("sup token create", name="late")["token"] for _ in range(3)]
+    late = [c.send_command("sup token create", name="late")["token"] for _ in range(3)]
     fleet.heal()
     fleet.wait(90)
     for host in fleet.hosts:
-        assert [row["name"] for row in host.ask("sup token list")] == ["late"] * len(late)
+        assert [row["name"] for row in host.send_command("sup token list")] == ["late"] * len(late)
 
 
 def test_concurrent_secret_update_does_not_restore_a_removed_reader(fleet):
@@ -160,7 +162,7 @@ def test_concurrent_secret_update_does_not_restore_a_removed_reader(fleet):
     set_password(a, "old", "--for", "h1,h2,h3")
     fleet.wait(5)
     fleet.partition([a], [b, c])
-    a.ask("config secret-readers", group=GROUP, remove=["h3"])
+    a.send_command("config secret-readers", group=GROUP, remove=["h3"])
     set_password(b, "new")
     fleet.heal()
     fleet.wait(90)
@@ -169,7 +171,7 @@ def test_concurrent_secret_update_does_not_restore_a_removed_reader(fleet):
     with pytest.raises(DeniedError):
         read_password(c)
 
-    a.ask("config secret-readers", group=GROUP, add=["h3"])
+    a.send_command("config secret-readers", group=GROUP, add=["h3"])
     fleet.wait(60)
     assert read_password(c) == "new"
 
@@ -180,12 +182,14 @@ def test_readers_that_are_added_concurrently_are_all_kept(fleet):
     set_password(a, "old", "--for", "h1,h2")
     fleet.wait(5)
     fleet.isolate(a)
-    a.ask("config secret-readers", group=GROUP, add=["h3"])
-    b.ask("config secret-readers", group=GROUP, add=["h4"])
+    a.send_command("config secret-readers", group=GROUP, add=["h3"])
+    b.send_command("config secret-readers", group=GROUP, add=["h4"])
     fleet.heal()
     fleet.wait(90)
     assert (list_readers(b), list_conflicts(b)) == (["h1", "h2", "h3", "h4"], [])
 
 
 def read_password(host):
-    return sealed.read(host.inside.records, host.inside.ring.identity.key, f"{GROUP}/password")
+    return sealed.read(
+        host.internals.records, host.internals.ring.identity.key, f"{GROUP}/password"
+    )

@@ -28,7 +28,7 @@ def start_hosts(fleet: Fleet, count: int) -> list[FleetHost]:
 
 
 def get_result(host: FleetHost) -> str:
-    return str(host.ask("deploy status", group=GROUP)["result"])
+    return str(host.send_command("deploy status", group=GROUP)["result"])
 
 
 def test_changes_during_an_instance_refresh_reach_the_new_hosts(tmp_path: Path) -> None:
@@ -37,7 +37,7 @@ def test_changes_during_an_instance_refresh_reach_the_new_hosts(tmp_path: Path) 
         fleet.aws.is_refreshing = True
         release = fleet.publish("t/web/2")
         fleet.wait(20)
-        old_hosts[0].ask("config apply", group=GROUP, body=b'word = "second"', wait_s=0)
+        old_hosts[0].send_command("config apply", group=GROUP, body=b'word = "second"', wait_s=0)
         for host in old_hosts:
             fleet.add_host()
             fleet.until_serving(word="first")
@@ -51,16 +51,16 @@ def test_changes_during_an_instance_refresh_reach_the_new_hosts(tmp_path: Path) 
 def test_a_paused_change_survives_scaling_to_zero(tmp_path: Path) -> None:
     with simulated_fleet(tmp_path, snapshot=True) as fleet:
         (old,) = start_hosts(fleet, 1)
-        old.ask("deploy hold", group=GROUP)
-        old.ask("config apply", group=GROUP, body=b'word = "second"', wait_s=0)
-        old.ask("deploy pause", group=GROUP)
-        old.ask("deploy lift", group=GROUP)
+        old.send_command("deploy hold", group=GROUP)
+        old.send_command("config apply", group=GROUP, body=b'word = "second"', wait_s=0)
+        old.send_command("deploy pause", group=GROUP)
+        old.send_command("deploy lift", group=GROUP)
         fleet.remove_host(old)
         new, _ = fleet.add_hosts(2)
         fleet.until_serving(word="first")
         fleet.wait(15)
         assert get_result(new) == "paused"
-        new.ask("deploy resume", group=GROUP)
+        new.send_command("deploy resume", group=GROUP)
         fleet.until_serving(word="second")
 
 
@@ -68,7 +68,7 @@ def test_new_host_rolls_back_an_inherited_bad_rollout(tmp_path: Path) -> None:
     """The previous release is a valid rollback target, although this host has never run it."""
     with simulated_fleet(tmp_path, snapshot=True) as fleet:
         (old,) = start_hosts(fleet, 1)
-        good_release = old.row("web")["release"]
+        good_release = old.service_status("web")["release"]
         fleet.aws.is_refreshing = True
         fleet.publish("t/web/2", CRASHES)
         fleet.wait(20)
@@ -78,7 +78,8 @@ def test_new_host_rolls_back_an_inherited_bad_rollout(tmp_path: Path) -> None:
         fleet.wait(240)  # The freeze of the instance refresh expires.
         new.load("t/web", strategy="rolling", wait_s=0)
         fleet.until(
-            "the rollout has ended", lambda: not new.ask("deploy status", group=GROUP)["open"]
+            "the rollout has ended",
+            lambda: not new.send_command("deploy status", group=GROUP)["open"],
         )
         assert get_result(new) == "rolled back"
         fleet.until_serving(release=good_release)
@@ -88,7 +89,7 @@ def test_new_host_rolls_back_an_inherited_bad_rollout(tmp_path: Path) -> None:
 def test_restored_fleet_can_update_from_a_deleted_release(tmp_path: Path, source: str) -> None:
     with simulated_fleet(tmp_path, snapshot=True) as fleet:
         (old,) = start_hosts(fleet, 1)
-        deleted = old.row("web")["release"]
+        deleted = old.service_status("web")["release"]
         fleet.remove_host(old)
         fleet.depot.demote(deleted)
         del fleet.depot.files[deleted]
@@ -98,7 +99,7 @@ def test_restored_fleet_can_update_from_a_deleted_release(tmp_path: Path, source
         if source == "operator":
             bastion = fleet.add_host(load=False)
             fleet.wait(10)
-            bastion.ask("deploy start", group=GROUP, release=release, wait_s=120)
+            bastion.send_command("deploy start", group=GROUP, release=release, wait_s=120)
             fleet.remove_host(bastion)
         fleet.until_serving(release=release)
 
@@ -110,7 +111,7 @@ def test_broken_new_host_does_not_affect_the_rollout_result(
     with simulated_fleet(tmp_path) as fleet:
         (healthy,) = start_hosts(fleet, 1)
         broken = fleet.add_host(load=False)
-        broken.holder.tell("web", "run", Program(code=1))
+        broken.holder.override_hook("web", "run", Program(code=1))
         broken.load("t/web", strategy="rolling", wait_s=0)
         fleet.wait(10)
         fleet.publish("t/web/2", files)

@@ -24,20 +24,22 @@ def fleet(tmp_path):
 
 
 def get_keys(host):
-    return set(host.inside.ring.keyring.keys)
+    return set(host.internals.ring.keyring.keys)
 
 
 def assert_locked_out(fleet, expelled, remaining):
     """Assert that the remaining hosts share one ring key, which no expelled host has."""
     fleet.until(
         "the remaining hosts see each other",
-        lambda: all(len(host.inside.ring.list_peers()) == len(remaining) - 1 for host in remaining),
+        lambda: all(
+            len(host.internals.ring.list_peers()) == len(remaining) - 1 for host in remaining
+        ),
         within_s=120,
     )
     assert len(set().union(*map(get_keys, remaining))) == 1
     for host in expelled:
         assert get_keys(host).isdisjoint(get_keys(remaining[0]))
-        stored = b"".join(record.body or b"" for record in host.inside.records.iter_all())
+        stored = b"".join(record.body or b"" for record in host.internals.records.iter_all())
         assert not any(key in stored for key in get_keys(remaining[0]))
 
 
@@ -48,8 +50,8 @@ def test_expelled_host_loses_access_without_restarting_other_services(fleet):
     fleet.until_serving()
     set_password(a, "old", "--for", "h1,h2,h3,h4")
     fleet.until_serving(password="old")
-    stolen.ask("sup token create", name="back-door", role="administer")
-    stolen.ask("ring token create")
+    stolen.send_command("sup token create", name="back-door", role="administer")
+    stolen.send_command("ring token create")
     fleet.wait(30)
     process_count = len(fleet.processes)
 
@@ -65,7 +67,7 @@ def test_expelled_host_loses_access_without_restarting_other_services(fleet):
     assert [
         process.host for process in fleet.processes[process_count:] if process.host != "h4"
     ] == []
-    assert b.ask("sup token list") == b.ask("ring token list")["rows"] == []
+    assert b.send_command("sup token list") == b.send_command("ring token list")["rows"] == []
     assert list_readers(c) == ["h1", "h2", "h3"]
     assert not any(host.serves(word="evil") for host in (a, b, c))
 
@@ -83,8 +85,8 @@ def test_a_host_that_missed_two_expulsions_catches_up(fleet, absence):
     fleet.wait(3900 if absence == "shutdown" else 60)  # A stopped member is forgotten in an hour.
     a.restart()
     fleet.wait(30)
-    assert a.ask("ring expel", member="h4")["absent"] == ["h3"]
-    b.ask("ring expel", member="h5")
+    assert a.send_command("ring expel", member="h4")["absent"] == ["h3"]
+    b.send_command("ring expel", member="h5")
     if absence == "partition":
         fleet.heal()
     else:
@@ -100,7 +102,7 @@ def test_returning_host_gets_the_new_key_while_the_expelled_host_is_reachable(fl
     fleet.wait(30)
     absent.shut_down()
     fleet.wait(10)
-    a.ask("ring expel", member="h4")
+    a.send_command("ring expel", member="h4")
     fleet.wait(10)
     absent.power_on()
     fleet.wait(5)
@@ -112,8 +114,8 @@ def test_concurrent_expulsions_lock_out_both_hosts(fleet, partition_s):
     a, x, b, y = fleet.add_hosts(4)
     fleet.wait(30)
     fleet.partition([a, x], [b, y])
-    a.ask("ring expel", member="h4", wait_s=0)
-    b.ask("ring expel", member="h2", wait_s=0)
+    a.send_command("ring expel", member="h4", wait_s=0)
+    b.send_command("ring expel", member="h2", wait_s=0)
     fleet.wait(partition_s)
     fleet.heal()
     fleet.wait(180)
@@ -123,9 +125,9 @@ def test_concurrent_expulsions_lock_out_both_hosts(fleet, partition_s):
 def test_an_expelled_host_cannot_make_the_others_adopt_its_own_key(fleet):
     a, b, stolen = fleet.add_hosts(3)
     fleet.wait(30)
-    a.ask("ring expel", member="h3")
+    a.send_command("ring expel", member="h3")
     keys = get_keys(a)
-    stolen.ask("ring expel", member="h1", wait_s=0)
+    stolen.send_command("ring expel", member="h1", wait_s=0)
     fleet.wait(180)
     assert get_keys(a) == get_keys(b) == keys
     assert_locked_out(fleet, [stolen], [a, b])
@@ -138,7 +140,7 @@ def test_a_host_that_stopped_before_the_expelling_host_joined_catches_up(fleet):
     fleet.wait(3900)
     new = fleet.add_host()
     fleet.wait(30)
-    new.ask("ring expel", member="h3")
+    new.send_command("ring expel", member="h3")
     absent.power_on()
     fleet.wait(5)
     assert_locked_out(fleet, [stolen], [a, new, absent])
@@ -151,12 +153,12 @@ def test_manually_excluded_host_cannot_fetch_the_new_key(fleet, is_excluded_firs
     excluded.power_off()
     fleet.wait(60)
     if not is_excluded_first:
-        a.ask("ring expel", member="h4")
-    old = a.inside.ring.keyring.primary_id.hex()
-    a.ask("ring key use", key=a.ask("ring key add")["key"])
-    a.ask("ring key remove", key=old, exclude=True)
+        a.send_command("ring expel", member="h4")
+    old = a.internals.ring.keyring.primary_id.hex()
+    a.send_command("ring key use", key=a.send_command("ring key add")["key"])
+    a.send_command("ring key remove", key=old, exclude=True)
     if is_excluded_first:
-        a.ask("ring expel", member="h4")
+        a.send_command("ring expel", member="h4")
     excluded.power_on()
     fleet.wait(120)
     assert_locked_out(fleet, [excluded, stolen], [a, b])
@@ -166,24 +168,24 @@ def test_tokens_sent_by_an_expelled_host_to_a_partitioned_member_are_revoked(fle
     a, cut_off, stolen = fleet.add_hosts(3)
     fleet.wait(30)
     fleet.isolate(a)
-    a.ask("ring expel", member="h3", wait_s=0)
-    token = stolen.ask("sup token create", name="back-door", role="administer")["token"]
-    stolen.ask("ring token create")
-    fleet.until("the token arrives", lambda: cut_off.inside.remote.is_operator(token))
-    own_token = a.ask("sup token create", name="ann")["token"]
+    a.send_command("ring expel", member="h3", wait_s=0)
+    token = stolen.send_command("sup token create", name="back-door", role="administer")["token"]
+    stolen.send_command("ring token create")
+    fleet.until("the token arrives", lambda: cut_off.internals.remote.is_operator(token))
+    own_token = a.send_command("sup token create", name="ann")["token"]
     fleet.heal()
     fleet.step_until("the key arrives", lambda: get_keys(cut_off) == get_keys(a))
     for _ in range(2):
         for host in (a, cut_off):
-            assert not host.inside.remote.is_operator(token)
-            assert host.ask("ring token list")["rows"] == []
+            assert not host.internals.remote.is_operator(token)
+            assert host.send_command("ring token list")["rows"] == []
         fleet.wait(60)
-    assert cut_off.inside.remote.is_operator(own_token)
+    assert cut_off.internals.remote.is_operator(own_token)
 
 
 def test_a_host_cannot_expel_itself(fleet):
     with pytest.raises(ConflictError):
-        fleet.add_host().ask("ring expel", member="h1")
+        fleet.add_host().send_command("ring expel", member="h1")
 
 
 def test_both_copies_of_a_generated_password_are_rotated(fleet):
@@ -197,10 +199,10 @@ def test_both_copies_of_a_generated_password_are_rotated(fleet):
     run(a, "ring", "expel", "h2", "--rotate")
 
     def read(group, key):
-        return sealed.read(a.inside.records, a.inside.ring.identity.key, f"{group}/{key}")
+        return sealed.read(a.internals.records, a.internals.ring.identity.key, f"{group}/{key}")
 
     assert read(*copies[0]) == read(*copies[1]) != read("shop.default", "api_key") == "old"
-    assert len(sealed.get_stored_secret(a.inside.records, *copies[0]).readers) == 1
+    assert len(sealed.get_stored_secret(a.internals.records, *copies[0]).readers) == 1
 
 
 def test_the_snapshot_is_saved_again_with_the_new_key(tmp_path):
@@ -210,31 +212,31 @@ def test_the_snapshot_is_saved_again_with_the_new_key(tmp_path):
         configure(a, 'word = "kept"')
         fleet.wait(30)
         fleet.lose_host(stolen)
-        a.ask("ring expel", member="h3", wait_s=0)
+        a.send_command("ring expel", member="h3", wait_s=0)
         for host in fleet.hosts:
             host.kill_supervisor()
         fleet.wait(120)
-        assert GROUP in decrypt(fleet.aws.snapshot, a.inside.ring.keyring, thing="").groups
+        assert GROUP in decrypt(fleet.aws.snapshot, a.internals.ring.keyring, thing="").groups
 
 
 @pytest.mark.timeout(900)
 def test_one_of_300_hosts_is_expelled_within_ten_seconds(fleet, monkeypatch):
     hosts = fleet.launch_hosts(300)
     fleet.until(
-        "the ring has formed", lambda: all(len(h.inside.ring.list_peers()) == 299 for h in hosts)
+        "the ring has formed", lambda: all(len(h.internals.ring.list_peers()) == 299 for h in hosts)
     )
     fleet.wait(10)
     started_at = fleet.now
     switched_at = []
     for host in hosts[:-1]:
-        keychain = host.inside.ring.keychain
+        keychain = host.internals.ring.keychain
 
         def apply_document(*arguments, apply=keychain.apply_document):
             switched_at.append(fleet.now - started_at)
             apply(*arguments)
 
         monkeypatch.setattr(keychain, "apply_document", apply_document)
-    reply = hosts[0].ask("ring expel", member="h300")
+    reply = hosts[0].send_command("ring expel", member="h300")
     print(
         f"locked out after {max(switched_at):.1f} s, confirmed after {fleet.now - started_at:.1f} s"
     )

@@ -50,7 +50,7 @@ def test_new_hosts_restore_the_release_and_the_secret_from_the_snapshot(tmp_path
         fleet.wait(15)
         result = old.stead("config", "apply", "--secret", "web.default", "password", stdin="new")
         assert result.returncode == 0, result.stderr
-        old.ask("config secret-readers", group="web.default", rules=SECRET_RULES)
+        old.send_command("config secret-readers", group="web.default", rules=SECRET_RULES)
         fleet.until_serving(password="new")
 
         fleet.remove_host(old)

@@ -74,11 +74,11 @@ def test_a_change_must_take_effect_or_be_reported_as_failed(tmp_path: Path) -> N
     with simulated_fleet(tmp_path) as fleet:
         operator = launch(fleet, 1)
         assert not find_obstacle(fleet, operator.latest)
-        fleet.depot.answers = False
+        fleet.depot.is_reachable = False
         operator.publish_release(is_bad=True)
         fleet.wait(10)
         assert find_obstacle(fleet, operator.latest)
 
-        fleet.depot.answers = True
+        fleet.depot.is_reachable = True
         await_convergence(fleet, operator.latest)
         assert any(process.config["crash"] for process in fleet.processes)

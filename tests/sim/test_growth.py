@@ -33,7 +33,7 @@ from supervisor.ring import absent_members, member
 from supervisor.ring.admission import secret_permits
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 from supervisor.ring.lock.sessions import Challenges, acting_as
-from tests.support.ring.operator_keys import People
+from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.commands import GROUP, set_password, start_web
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.locked_ring import allow_new_hosts, lock
@@ -198,7 +198,7 @@ async def replace_hosts(settings, keyring, signer, scratch):
 
 @pytest.mark.parametrize("mode", ["unlocked", "locked"])
 def test_ring_state_stays_bounded_while_hosts_are_replaced(tmp_path, monkeypatch, mode):
-    people = People(tmp_path / "people", monkeypatch)
+    people = OperatorAccounts(tmp_path / "people", monkeypatch)
     signers, redeem = [None], Challenges.redeem
 
     def keep_signer(*arguments):
@@ -218,7 +218,7 @@ def test_ring_state_stays_bounded_while_hosts_are_replaced(tmp_path, monkeypatch
             lock(admin, people)
             allow_new_hosts(admin, tmp_path)
             set_password(admin, "signed")  # Its grant covers the secret and the configuration.
-        keyring = admin.inside.ring.keyring
+        keyring = admin.internals.ring.keyring
         admin.power_off()
 
         async def supervise(settings):

@@ -36,7 +36,7 @@ def start_group(fleet, **options):
 
 
 def count_runs(fleet):
-    return Counter({host.name: len(host.started("web.digest")) for host in fleet.hosts})
+    return Counter({host.name: len(host.start_times("web.digest")) for host in fleet.hosts})
 
 
 def collect_job_runs(fleet, periods):
@@ -78,11 +78,13 @@ def test_job_with_run_on_runs_only_on_that_host(fleet, name):
 def test_a_failure_is_resolved_once_another_host_has_run_the_job(fleet):
     hosts = start_group(fleet, jobs="once")
     other, runner = sorted(hosts, key=lambda host: count_runs(fleet)[host.name])
-    other.does("web.digest", "run", fails(1))
+    other.stub_hook("web.digest", "run", fails(1))
     runner.power_off()
     collect_job_runs(fleet, 1)
     runner.power_on()
     fleet.wait(20)
-    assert [row["event"] for row in other.ask("incident list")["incidents"]] == ["job failed"]
+    assert [row["event"] for row in other.send_command("incident list")["incidents"]] == [
+        "job failed"
+    ]
     collect_job_runs(fleet, 1)
-    assert other.ask("incident list")["incidents"] == []
+    assert other.send_command("incident list")["incidents"] == []

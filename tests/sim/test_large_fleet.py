@@ -15,7 +15,7 @@ pytestmark = pytest.mark.simulation
 
 def test_260_members_are_updated_in_batches() -> None:
     run = roll_out("good", 260, 50)
-    assert (run.result, run.steps, run.most_away) == ("done", {"done": 260}, 130)
+    assert (run.result, run.steps, run.peak_unavailable) == ("done", {"done": 260}, 130)
 
 
 def test_checkers_detect_members_that_update_out_of_turn(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.simulation]
 
 
 def list_incident_kinds(host):
-    return [row["event"] for row in host.ask("incident list")["incidents"]]
+    return [row["event"] for row in host.send_command("incident list")["incidents"]]
 
 
 @pytest.mark.parametrize("strategy", ["rolling", "none"])
@@ -63,5 +63,5 @@ def test_service_moved_to_another_group_forgets_its_old_config_version(tmp_path)
         fleet.until_serving()
         host.apply("web.default", 2, 'word = "old"', wait_s=60)
         host.apply("web.other", 1, 'word = "new"', wait_s=0)
-        host.ask("load", ident="t/web", options={"group": "other"}, force=True)
+        host.send_command("load", ident="t/web", options={"group": "other"}, force=True)
         fleet.until("the new group's configuration serves", lambda: host.serves(word="new"))

@@ -31,7 +31,9 @@ def fleet(tmp_path):
 def finish_rollout(fleet, **config):
     fleet.until_serving(**config)
     host = fleet.hosts[0]
-    fleet.until("the rollout ends", lambda: not host.ask("deploy status", group=GROUP)["open"])
+    fleet.until(
+        "the rollout ends", lambda: not host.send_command("deploy status", group=GROUP)["open"]
+    )
 
 
 def join_with_outdated_disk(fleet, monkeypatch, words=("one", "two")):
@@ -84,7 +86,7 @@ def run(host, *words, stdin="", code=0):
 
 
 def has_history_incident(host):
-    incidents = host.ask("incident list")["incidents"]
+    incidents = host.send_command("incident list")["incidents"]
     return any("stored rollout" in row.get("topics", row.get("topic", "")) for row in incidents)
 
 
@@ -109,7 +111,7 @@ def test_the_host_keeps_its_state_until_its_disk_is_repaired(fleet, monkeypatch,
     else:
         fleet.aws.outages.clear()
     fleet.until("the incident is resolved", lambda: not has_history_incident(new))
-    assert new.ask("deploy status", group=GROUP)["desired_release"] == state["release"]
+    assert new.send_command("deploy status", group=GROUP)["desired_release"] == state["release"]
     assert list_started_states(fleet, new) == {tuple(state.values())}
 
 
@@ -121,7 +123,7 @@ def test_new_rollout_replaces_a_permanently_lost_history(fleet, monkeypatch, wor
     assert list_started_states(fleet, new) == {tuple(state.values())}
 
     if len(words) == 2:
-        new.ask("deploy start", group=GROUP, release=state["release"], wait_s=0)
+        new.send_command("deploy start", group=GROUP, release=state["release"], wait_s=0)
     else:
         state["word"] = "four"
         assert "complete configuration" in run(new, "config", "apply", GROUP, "extra=1", code=5)
@@ -147,7 +149,7 @@ def test_commands_use_the_retained_configuration_or_report_the_outdated_history(
 @pytest.mark.long
 def test_host_can_start_a_rollout_that_does_not_include_it(fleet, monkeypatch):
     new, _ = boot_last_host(fleet, monkeypatch)
-    proposer = new.inside.proposer
+    proposer = new.internals.proposer
     build = proposer.build_proposal
     monkeypatch.setattr(
         proposer,
@@ -156,8 +158,8 @@ def test_host_can_start_a_rollout_that_does_not_include_it(fleet, monkeypatch):
             build(*args, **options), roster=(), base=replace(args[1], config=1)
         ),
     )
-    new.ask("deploy start", group=GROUP, release=fleet.publish("t/web/3"), wait_s=0)
-    assert new.inside.rollouts.get_rollout(ServiceGroup.parse(GROUP)) is not None
+    new.send_command("deploy start", group=GROUP, release=fleet.publish("t/web/3"), wait_s=0)
+    assert new.internals.rollouts.get_rollout(ServiceGroup.parse(GROUP)) is not None
 
 
 @pytest.mark.long
@@ -167,7 +169,7 @@ def test_the_channel_starts_no_rollout_while_the_quarantine_is_unknown(fleet, mo
     fleet.publish("t/web/3")
     fleet.wait(150)
     assert list_started_states(fleet, new) == {tuple(state.values())}
-    assert "stored rollout" in new.row("web")["held_back"]
+    assert "stored rollout" in new.service_status("web")["held_back"]
 
 
 @pytest.mark.long
@@ -182,7 +184,7 @@ def test_incident_is_open_only_while_the_service_follows_rollouts(fleet, monkeyp
         run(new, "svc", *disable_command)
         fleet.until(f"{disable_command} ends the incident", lambda: not has_history_incident(new))
         if disable_command[0] != "stop":
-            assert new.inside.rollouts.get_rollout(ServiceGroup.parse(GROUP)) is not None
+            assert new.internals.rollouts.get_rollout(ServiceGroup.parse(GROUP)) is not None
             enable_command += ("--strategy", "rolling", "--group", "default")
         run(new, "svc", *enable_command)
         fleet.wait(60)
@@ -193,15 +195,15 @@ def test_incident_is_open_only_while_the_service_follows_rollouts(fleet, monkeyp
     run(new, "svc", "load", "t/web", "--strategy", "rolling")
     fleet.until("the incident is resolved", lambda: not has_history_incident(new))
     finish_rollout(fleet, release=state["release"])  # The channel is followed again.
-    assert new.ask("deploy status", group=GROUP)["desired_release"] == state["release"]
+    assert new.send_command("deploy status", group=GROUP)["desired_release"] == state["release"]
 
 
 @pytest.mark.long
 def test_history_is_trusted_again_if_a_late_revision_contains_the_running_state(fleet, monkeypatch):
     new, _ = boot_last_host(fleet, monkeypatch)
-    records, group = new.inside.records, ServiceGroup.parse(GROUP)
-    [newest, oldest] = new.inside.rollouts.revisions(group)
-    choice = new.inside.services["web"].records.current
+    records, group = new.internals.records, ServiceGroup.parse(GROUP)
+    [newest, oldest] = new.internals.rollouts.revisions(group)
+    choice = new.internals.services["web"].records.current
     kept = replace(
         newest.desired,
         release=choice.choice.release,
@@ -217,7 +219,7 @@ def test_history_is_trusted_again_if_a_late_revision_contains_the_running_state(
         "history",
         lambda self, key: [*history, late] if key == late.key else read_history(self, key),
     )
-    assert new.inside.rollouts.get_rollout(group) == newest
+    assert new.internals.rollouts.get_rollout(group) == newest
 
 
 @pytest.mark.long
@@ -231,7 +233,7 @@ def roll_out_and_unload(fleet):
     finish_rollout(fleet, word="rotated")
     [spec_file] = host.root.path.rglob("specs/web.spec")
     spec_text = spec_file.read_text()
-    host.ask("unload", name="web")
+    host.send_command("unload", name="web")
     return host, spec_file, spec_text
 
 

@@ -30,15 +30,15 @@ def hosts(tmp_path: Path) -> Iterator[list[FleetHost]]:
 
 def test_the_turn_is_held_until_the_host_has_recovered(hosts: list[FleetHost]) -> None:
     a, b, _ = hosts
-    a.ask("reserve turns", wait_s=30)
+    a.send_command("reserve turns", wait_s=30)
     with pytest.raises(ConflictError):
-        b.ask("reserve turns", wait_s=30)
+        b.send_command("reserve turns", wait_s=30)
     a.shut_down()
     a.until("the host is off", lambda: not a.is_powered)
     with pytest.raises(ConflictError):
-        b.ask("reserve turns", wait_s=60)
+        b.send_command("reserve turns", wait_s=60)
     a.power_on()
-    b.ask("reserve turns", wait_s=60)
+    b.send_command("reserve turns", wait_s=60)
     assert a.serves()
 
 
@@ -46,7 +46,7 @@ def test_rollout_waits_until_an_unused_reservation_expires(
     hosts: list[FleetHost],
 ) -> None:
     a, b, c = hosts
-    a.ask("reserve turns", wait_s=30)
+    a.send_command("reserve turns", wait_s=30)
     b.apply("web.default", 1, 'word = "second"', wait_s=0)
     a.wait(RESERVATION_S / 2)
     assert b.serves(word="first")

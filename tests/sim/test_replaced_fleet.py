@@ -16,7 +16,9 @@ def finish_rollout(fleet: Fleet, **config: str) -> None:
     fleet.until_serving(**config)
     fleet.until(
         "the rollout has ended",
-        lambda: not any(host.ask("deploy status", group=GROUP)["open"] for host in fleet.hosts),
+        lambda: (
+            not any(host.send_command("deploy status", group=GROUP)["open"] for host in fleet.hosts)
+        ),
     )
 
 
@@ -39,7 +41,7 @@ def test_replacement_host_boots_in_isolation_with_the_latest_state(tmp_path: Pat
             fleet.until_serving(release=release, word=word)
             fleet.remove_host(host)
 
-        fleet.depot.answers = False
+        fleet.depot.is_reachable = False
         fleet.aws.outages.add("s3")
         for host in fleet.hosts:
             host.power_off()

@@ -33,11 +33,11 @@ OPEN, CLOSED = f"any-host {GROUP}", f"permitted-hosts {GROUP}"
 
 def get_authority(host):
     """Return what the operators have granted for the group, such as its permitted hosts."""
-    return read_authority(host.inside.ring.lock.trust, host.inside.records, GROUP)
+    return read_authority(host.internals.ring.lock.trust, host.internals.records, GROUP)
 
 
 def get_key(host):
-    return host.inside.ring.identity.key.public_key
+    return host.internals.ring.identity.key.public_key
 
 
 def launch(fleet, people):
@@ -69,7 +69,7 @@ def test_hosts_that_the_ring_has_forgotten_keep_their_permits(fleet, people):
     for host in (early, late):
         host.shut_down()
     fleet.wait(3700)
-    assert len(list(a.inside.ring.members)) == 1
+    assert len(list(a.internals.ring.members)) == 1
     people.log_in("ann")
     lock(a, people, "ann")
     lock(a, people, "ann", "cy")
@@ -94,8 +94,8 @@ def test_concurrent_permits_are_all_stored_and_a_departure_withdraws_one(fleet, 
     fleet.wait(60)
     b.restart()
     assert get_authority(b).hosts == {get_key(a), get_key(b)}
-    assert not b.inside.ring.lock.trust.permits(GROUP, get_key(c))
-    assert len(b.inside.records.document_keys(f"group/{GROUP}/permits")) == 1
+    assert not b.internals.ring.lock.trust.permits(GROUP, get_key(c))
+    assert len(b.internals.records.document_keys(f"group/{GROUP}/permits")) == 1
 
 
 def test_an_expelled_host_is_not_proposed_for_a_permit(fleet, people):
@@ -103,7 +103,7 @@ def test_an_expelled_host_is_not_proposed_for_a_permit(fleet, people):
     lock(a, people)
     run(a, "ring", "expel", "h2", "--no-rotate")
     lock(a, people, "ann", "bob")
-    assert a.ask("ring operators")["unpermitted"] == []
+    assert a.send_command("ring operators")["unpermitted"] == []
 
 
 def test_a_host_that_has_rejoined_keeps_its_permit_when_an_operator_is_added(fleet, people):
@@ -111,7 +111,7 @@ def test_a_host_that_has_rejoined_keeps_its_permit_when_an_operator_is_added(fle
     lock(a, people)
     run(b, "ring", "depart")
     fleet.wait(30)
-    run(b, "ring", "join", a.inside.sys.ip)
+    run(b, "ring", "join", a.internals.sys.ip)
     fleet.wait(30)
     lock(a, people, "ann", "bob")
     fleet.wait(90)
@@ -122,7 +122,7 @@ def test_operator_change_interrupted_by_a_full_disk_can_be_retried(fleet, people
     a, b = start_web(fleet)
     lock(a, people, "ann", "bob")
     token = json.loads(run(a, "sup", "token", "create", "--name", "bob", "--json"))
-    write = a.inside.ring.store.write
+    write = a.internals.ring.store.write
 
     def fail_for_revocations(record):
         if record.key.startswith("ring/revoked"):
@@ -130,14 +130,14 @@ def test_operator_change_interrupted_by_a_full_disk_can_be_retried(fleet, people
         write(record)
 
     with monkeypatch.context() as patch:
-        patch.setattr(a.inside.ring.store, "write", fail_for_revocations)
+        patch.setattr(a.internals.ring.store, "write", fail_for_revocations)
         result = a.stead("ring", "lock", people.write_file("ann"))
     assert result.returncode == StorageError.exit_code
     assert "has been published" in result.stderr
     run(a, "config", "apply", GROUP, "word=meanwhile")
     lock(a, people)
     fleet.wait(90)
-    assert not b.inside.remote.is_operator(token["token"])
+    assert not b.internals.remote.is_operator(token["token"])
     assert b.serves(word="meanwhile")
 
 
@@ -155,7 +155,7 @@ def test_failed_service_load_grants_no_permit(fleet, people):
     (a,) = fleet.add_hosts(1)
     lock(a, people)
     assert a.stead("svc", "load", "t/web").returncode != 0
-    assert a.inside.ring.prover.find_permit(GROUP) is None
+    assert a.internals.ring.prover.find_permit(GROUP) is None
     assert not get_authority(a).rows
 
 
@@ -168,7 +168,7 @@ def test_open_group_can_be_closed_only_once_it_has_admission_rules(fleet, people
     lock(a, people)
     run(a, "ring", "unlock")
     lock(a, people, extra="")
-    assert a.ask("ring operators")["open_groups"] == [GROUP]
+    assert a.send_command("ring operators")["open_groups"] == [GROUP]
     assert_refused(a, "ring", "lock", people.write_file("ann", extra=CLOSED))
 
     allow_new_hosts(a, tmp_path)
@@ -176,7 +176,7 @@ def test_open_group_can_be_closed_only_once_it_has_admission_rules(fleet, people
     fleet.until_serving()
     fleet.remove_host(a)  # It was the only reader of the permit secret.
     lock(b, people, extra=CLOSED)
-    assert b.ask("ring operators")["open_groups"] == []
+    assert b.send_command("ring operators")["open_groups"] == []
     launch(fleet, people)
     fleet.until("both are members", lambda: list_members(b) == ["h2", "h3"])
     (tmp_path / "empty").touch()
@@ -208,7 +208,7 @@ def test_host_launched_with_operators_cannot_unlock_the_ring(fleet, people, tmp_
     lock(a, people)
     assert_refused(a, "ring", "unlock")
     fleet.wait(30)
-    assert b.ask("ring operators")["locked"]
+    assert b.send_command("ring operators")["locked"]
 
 
 def test_a_group_that_is_stopped_during_the_lock_still_follows_its_channel(fleet, people):
@@ -245,12 +245,12 @@ def test_release_blocked_by_the_lock_opens_an_incident_with_a_working_fix(fleet,
     release = fleet.publish("t/web/3")
     fleet.until("an incident is opened", lambda: "degraded" in list_incidents(a))
     people.log_in("ann")
-    (incident,) = a.ask("incident list")["incidents"]
+    (incident,) = a.send_command("incident list")["incidents"]
     for command in incident["next"].split(", then "):
         run(a, *command.split()[1:])
     fleet.until_serving(release=release)
     fleet.until_serving(release=fleet.publish("t/web/4"))
-    assert "lock" not in a.row("web")
+    assert "lock" not in a.service_status("web")
 
 
 @pytest.mark.parametrize("has_lost_keys", [False, True])
@@ -274,6 +274,6 @@ def test_tokens_of_a_removed_operator_are_revoked(fleet, people, has_lost_keys):
     assert all(token["id"] in result.stderr for token in revoked)
     fleet.wait(120)
     assert [
-        token for token in kept + revoked if b.inside.remote.is_operator(token["token"])
+        token for token in kept + revoked if b.internals.remote.is_operator(token["token"])
     ] == kept
-    assert b.ask("ring token list")["rows"] == []
+    assert b.send_command("ring token list")["rows"] == []

@@ -43,7 +43,7 @@ from tests.support.sim.fleet.locked_ring import (
     people,
 )
 from tests.support.sim.fleet.service import CRASHES, PACKAGE
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 __all__ = ["fleet", "people"]  # Fixtures.
 
@@ -111,10 +111,10 @@ def test_no_forgery_of_a_stolen_host_is_accepted(fleet, people, tmp_path, change
 
     thief = StolenHost(stolen.settings, RING)
     people.log_in("thief")
-    forgeries = thief.forge_documents(GROUP, a.inside.ring.identity.key.id, old_records)
+    forgeries = thief.forge_documents(GROUP, a.internals.ring.identity.key.id, old_records)
     forgeries += [thief.forge_list(people.get_line("thief")), *old_records]
     assert len(forgeries) > 1000
-    accepted = [record for record in forgeries if b.inside.records.merge(record)]
+    accepted = [record for record in forgeries if b.internals.records.merge(record)]
     # Any member may record the use of a join token, which includes repeating the same document.
     current_tokens = progress.list_claims(thief.records.get("ring/join"))
     assert {record.key for record in accepted} <= {"ring/join"}
@@ -134,14 +134,14 @@ def test_host_cannot_join_a_group_or_claim_a_domain_without_permission(fleet, pe
     fleet.wait(10)
 
     def list_domains():
-        (member,) = b.inside.census.members("blog.default")
+        (member,) = b.internals.census.members("blog.default")
         return member.web and member.web.domains
 
     assert list_domains() == ("blog.example.org",)
     people.log_in("thief")
     run(stolen, "svc", "load", "t/web")
     StolenHost(stolen.settings, RING).disable_lock()
-    assert stolen.row("web")["lock"]
+    assert stolen.service_status("web")["lock"]
     stolen.kill_supervisor()
     fleet.wait(5)
     text = 'web.domains = ["blog.example.org", "shop.example.org"]'
@@ -150,7 +150,7 @@ def test_host_cannot_join_a_group_or_claim_a_domain_without_permission(fleet, pe
     assert stolen.member("blog").web.domains == ("blog.example.org", "shop.example.org")
     assert list_domains() in (None, ("blog.example.org",))
     assert list_members(a) == ["h1", "h2"]
-    (ignored,) = a.ask("ring operators")["unpermitted"]
+    (ignored,) = a.send_command("ring operators")["unpermitted"]
     assert ignored.startswith(f"{GROUP} on h3")
 
 
@@ -168,7 +168,7 @@ def test_an_operator_permits_a_host_that_has_loaded_a_service_itself(fleet, peop
     late.restart()
     fleet.wait(30)
     assert list_members(a) == ["h1", "h2", "h3"]
-    assert "lock" not in late.row("web")
+    assert "lock" not in late.service_status("web")
 
 
 @pytest.mark.parametrize("has_approved_rollout", [False, True])
@@ -191,7 +191,7 @@ def test_channel_releases_roll_out_and_roll_back_without_an_operator(
     )
     fleet.until(
         "the rollback finishes",
-        lambda: a.ask("deploy status", group=GROUP)["result"] == "rolled back",
+        lambda: a.send_command("deploy status", group=GROUP)["result"] == "rolled back",
     )
     fleet.until_serving(release=good)
     fleet.until_serving(release=fleet.publish("t/web/4"))
@@ -203,15 +203,15 @@ def test_a_member_cannot_make_the_others_install_a_release_outside_their_channel
     lock(a, people)
     untested = fleet.publish("t/web/2", channel="unstable")
     people.log_in("thief")
-    lay_package(stolen.root, untested, files=PACKAGE)
+    install_package(stolen.root, untested, files=PACKAGE)
     run(stolen, "rollout", "start", GROUP, "--release", untested, "--wait", "0")
     fleet.wait(120)
-    assert untested in progress.list_releases(a.inside.records.get(f"group/{GROUP}/change"))
+    assert untested in progress.list_releases(a.internals.records.get(f"group/{GROUP}/change"))
     people.log_in("ann")
     run(a, "rollout", "pause", GROUP)  # This must not approve the release.
     run(a, "rollout", "resume", GROUP)
     fleet.wait(600)
-    assert not any(host.inside.root.package(Ident.parse(untested)).exists() for host in (a, b))
+    assert not any(host.internals.root.package(Ident.parse(untested)).exists() for host in (a, b))
     assert all(host.serves() for host in (a, b))
     a.stead("rollout", "abort", GROUP)
     run(a, "rollout", "start", GROUP, "--release", untested, "--despite-quarantine")
@@ -262,7 +262,7 @@ def test_auto_scaling_replaces_every_host_without_an_operator(tmp_path, people, 
         fourth = launch()
         fleet.until_serving(password="hunter2")
         fleet.until("both are members", lambda: list_members(third) == ["h3", "h4"])
-        fleet.until("h2 is removed", lambda: not third.inside.ring.members.dead)
+        fleet.until("h2 is removed", lambda: not third.internals.ring.members.dead)
         release = fleet.publish("t/web/2")
         fleet.until_serving(release=release)
         fleet.wait(120)
@@ -332,7 +332,7 @@ def test_removed_operators_changes_persist_but_their_key_is_rejected(fleet, peop
     fleet.wait(240)
     assert list_documents(a) == list_documents(absent) == list_documents(late)
     absent.restart()
-    assert absent.inside.group_configs.current(GROUP).text == 'word = "by bob"'
+    assert absent.internals.group_configs.current(GROUP).text == 'word = "by bob"'
     assert a.serves(word="by bob")
     assert "sneaked in" not in [
         process.config["word"] for process in fleet.processes if process.host != "h3"
@@ -368,7 +368,7 @@ def test_root_recovers_from_lost_keys_and_an_administrator_can_unlock(fleet, peo
     lock(a, people, "bob")
     late = fleet.add_host(load=False)
     fleet.wait(120)
-    assert late.inside.group_configs.current(GROUP).text == 'word = "by ann"'
+    assert late.internals.group_configs.current(GROUP).text == 'word = "by ann"'
     assert a.serves(word="by ann")
     assert list_members(late) == ["h1", "h2"]
     run(b, "ring", "unlock")
@@ -377,7 +377,7 @@ def test_root_recovers_from_lost_keys_and_an_administrator_can_unlock(fleet, peo
     fleet.until("the change takes effect", lambda: b.serves(word="by anyone"))
     people.log_in("ann")
     lock(a, people)
-    assert late.ask("ring operators")["locked"]
+    assert late.send_command("ring operators")["locked"]
 
 
 def test_concurrent_changes_conflict_and_revocations_persist(fleet, people):
@@ -394,7 +394,7 @@ def test_concurrent_changes_conflict_and_revocations_persist(fleet, people):
     fleet.wait(60)
     fleet.heal()
     fleet.wait(120)
-    assert not any(host.inside.remote.is_operator(token["token"]) for host in (a, b))
+    assert not any(host.internals.remote.is_operator(token["token"]) for host in (a, b))
     (conflict,) = (row for row in list_conflicts(a) if row["document"].endswith("config"))
     assert list_conflicts(a) == list_conflicts(b)
     displaced = "from b" if a.serves(word="from a") else "from a"
@@ -420,8 +420,11 @@ def test_an_expulsion_and_a_restore_work_in_a_locked_ring(fleet, people):
     run(a, "ring", "expel", "h3", "--no-rotate")
     fleet.wait(30)
     assert list_readers(b) == ["h1", "h2"]
-    assert sealed.read(b.inside.records, b.inside.ring.identity.key, f"{GROUP}/password") == "old"
-    assert stolen.inside.ring.keyring.primary != b.inside.ring.keyring.primary
+    assert (
+        sealed.read(b.internals.records, b.internals.ring.identity.key, f"{GROUP}/password")
+        == "old"
+    )
+    assert stolen.internals.ring.keyring.primary != b.internals.ring.keyring.primary
 
 
 def test_a_reader_cannot_change_a_secrets_value(fleet, people):
@@ -433,10 +436,10 @@ def test_a_reader_cannot_change_a_secrets_value(fleet, people):
     result = stolen.stead("config", "apply", "--secret", GROUP, "password", stdin="wrong")
     assert result.returncode == DENIED
     thief = StolenHost(stolen.settings, RING)
-    forgeries = thief.forge_documents(GROUP, a.inside.ring.identity.key.id)
+    forgeries = thief.forge_documents(GROUP, a.internals.ring.identity.key.id)
     secrets = [record for record in forgeries if record.key.endswith("/password")]
     assert any(decode_fields(record.body) for record in secrets)
-    assert not any(map(a.inside.records.merge, secrets))
+    assert not any(map(a.internals.records.merge, secrets))
 
 
 def test_stopped_service_keeps_its_permit_across_operator_changes(fleet, people):
@@ -459,15 +462,15 @@ def test_unlocking_accepts_no_earlier_forgery_and_leaves_pinned_hosts_locked(fle
         thief.sign(f"group/{GROUP}/config", 9, encode({"text": 'word = "evil"'})),
         thief.sign(f"group/{GROUP}/file/deep", 1, encode(nested)),
     ]
-    assert not any(map(a.inside.records.merge, forgeries))
+    assert not any(map(a.internals.records.merge, forgeries))
     assert progress.list_claims(forgeries[1]) == [progress.NEVER_ALLOWED]
     run(a, "ring", "unlock")
     pin = parse_operators(people.get_line("ann"), "operators")
     files.apply_launch_setting(a.root.path.parent / "h3/sup/default/ring", pin)
     late = fleet.add_host(load=False)
     fleet.wait(120)
-    assert a.inside.group_configs.current(GROUP) is None
-    assert late.ask("ring operators")["locked"]
+    assert a.internals.group_configs.current(GROUP) is None
+    assert late.send_command("ring operators")["locked"]
 
 
 def test_forged_rollback_variants_do_not_evict_configuration_history(fleet, people):
@@ -476,16 +479,16 @@ def test_forged_rollback_variants_do_not_evict_configuration_history(fleet, peop
     key = f"group/{GROUP}/config"
     for word in ("one", "two", "three"):
         run(a, "config", "apply", GROUP, f"word={word}")
-    history = a.inside.records.history(key)
+    history = a.internals.records.history(key)
     thief = StolenHost(stolen.settings, RING)
     _, second, first = history
     proof = Proof(parse_canonical(second.proof, Proof).approval)
     for number in range(50):
         record = thief.sign(key, 3, encode({**decode_fields(first.body), "why": str(number)}))
         record = record.with_proof(proof.sealed(get_subject(record), thief.key))
-        assert a.inside.ring.lock.accepts(record)
-        a.inside.records.merge(record)
-    assert a.inside.records.history(key) == history
+        assert a.internals.ring.lock.accepts(record)
+        a.internals.records.merge(record)
+    assert a.internals.records.history(key) == history
 
 
 def test_a_snapshot_restores_a_group_without_rollouts_and_with_certificates(tmp_path, people):
@@ -506,5 +509,5 @@ def test_a_snapshot_restores_a_group_without_rollouts_and_with_certificates(tmp_
         new = fleet.add_host(load=False)
         run(new, "svc", "load", "t/web", "--strategy", "rolling", "--no-wait")
         fleet.until_serving(password="hunter2")
-        own_key = new.inside.ring.identity.key
-        assert sealed.read(new.inside.records, own_key, f"{GROUP}/certificate-account")
+        own_key = new.internals.ring.identity.key
+        assert sealed.read(new.internals.records, own_key, f"{GROUP}/certificate-account")

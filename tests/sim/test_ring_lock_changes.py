@@ -42,21 +42,21 @@ def test_pinned_host_that_ignored_an_unlock_cannot_relock_the_ring(fleet, people
     lock(a, people)
     fleet.wait(120)
     assert a.serves(word="open", password="secret")
-    assert admin.inside.ring.lock.operators == a.inside.ring.lock.operators
+    assert admin.internals.ring.lock.operators == a.internals.ring.lock.operators
 
 
 def test_a_member_cannot_block_a_recovery_by_claiming_an_old_unlock(fleet, people, monkeypatch):
     a, b = fleet.add_hosts(2)
     lock(a, people)
     run(a, "ring", "unlock")
-    facts = {lock_notices.FACT: a.inside.ring.lock.operators.id}
+    facts = {lock_notices.FACT: a.internals.ring.lock.operators.id}
     lock(a, people)
-    monkeypatch.setattr(b.inside.parts[LockKeeper], "_get_lock_facts", lambda: facts)
+    monkeypatch.setattr(b.internals.parts[LockKeeper], "_get_lock_facts", lambda: facts)
     for host in (a, b):
         run(host, "ring", "lock", "--pin", people.write_file("ann", "bob"))
     fleet.wait(30)
     a.stead("ring", "lock", people.write_file("ann", "bob"))
-    assert not any(host.inside.ring.lock.operators.is_pin for host in (a, b))
+    assert not any(host.internals.ring.lock.operators.is_pin for host in (a, b))
 
 
 def test_one_lock_command_reconciles_diverged_operator_lists(fleet, people):
@@ -70,7 +70,7 @@ def test_one_lock_command_reconciles_diverged_operator_lists(fleet, people):
     fleet.heal()
     fleet.wait(60)
     lock(a, people)
-    assert a.inside.ring.lock.operators == b.inside.ring.lock.operators
+    assert a.internals.ring.lock.operators == b.internals.ring.lock.operators
 
 
 @pytest.mark.parametrize(
@@ -105,7 +105,7 @@ def test_change_concurrent_with_its_authors_removal_opens_an_incident(
     fleet.heal()
     fleet.wait(300)
     assert ("degraded" in list_incidents(a)) == is_concurrent
-    assert bool(b.inside.ring.lock.dropped_at) == is_concurrent
+    assert bool(b.internals.ring.lock.dropped_at) == is_concurrent
 
 
 def test_a_host_that_is_restored_from_an_image_does_not_undo_its_revocation(fleet, people):
@@ -125,4 +125,4 @@ def test_a_host_that_is_restored_from_an_image_does_not_undo_its_revocation(flee
         run(a, "sup", "token", "revoke", token["id"])
     fleet.heal()
     fleet.wait(90)
-    assert not b.inside.remote.is_operator(first["token"])
+    assert not b.internals.remote.is_operator(first["token"])

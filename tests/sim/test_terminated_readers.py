@@ -10,7 +10,7 @@ import pytest
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.secrets import sealed
 from supervisor.ring.lock.core.authority import read_authority
-from tests.support.ring.operator_keys import People
+from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.commands import GROUP, list_conflicts, run, set_password, start_web
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.locked_ring import allow_new_hosts, lock
@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.simulation, pytest.mark.long]
 @pytest.fixture(params=["unlocked", "locked"])
 def fleet(request, tmp_path, monkeypatch):
     """Return three hosts that read a password. The first one has set the reader rules."""
-    people = People(tmp_path / "people", monkeypatch)
+    people = OperatorAccounts(tmp_path / "people", monkeypatch)
     with simulated_fleet(tmp_path) as fleet:
         first, *_ = start_web(fleet, count=3)
         set_password(first, "old", "--for", "h1,h2,h3")
@@ -36,16 +36,16 @@ def fleet(request, tmp_path, monkeypatch):
 
 
 def get_keys(*hosts):
-    return {host.inside.ring.identity.key.public_key for host in hosts}
+    return {host.internals.ring.identity.key.public_key for host in hosts}
 
 
 def get_password(host):
-    return sealed.get_stored_secret(host.inside.records, GROUP, "password")
+    return sealed.get_stored_secret(host.internals.records, GROUP, "password")
 
 
 def test_new_hosts_take_the_place_of_terminated_readers_without_a_restart(fleet):
     a, b, c = fleet.hosts
-    author = set() if a.inside.records.is_locked else get_keys(a)
+    author = set() if a.internals.records.is_locked else get_keys(a)
     process = c.process()
     fleet.remove_host(a)
     fleet.lose_host(b)
@@ -54,7 +54,7 @@ def test_new_hosts_take_the_place_of_terminated_readers_without_a_restart(fleet)
         fleet.add_host()
         fleet.until_serving(password="old")
     fleet.wait(10)
-    for *_, secret in sealed.iter_secrets(c.inside.records):
+    for *_, secret in sealed.iter_secrets(c.internals.records):
         assert secret.readers.keys() == get_keys(*fleet.hosts) | author
     assert c.process() is process
     assert list_conflicts(c) == []
@@ -92,23 +92,23 @@ def test_hosts_that_may_return_remain_readers(fleet):
     instance.target_state = instance.lifecycle_state = "Warmed:Running"
     run(departed, "ring", "depart")
     fleet.wait(200)
-    assert not a.inside.ring.list_peers()
+    assert not a.internals.ring.list_peers()
     new = fleet.add_host()
     fleet.until("the new host serves", lambda: new.serves(password="old"))
     set_password(a, "new")
     assert get_password(a).readers.keys() == keys | get_keys(new)
-    if a.inside.records.is_locked:
+    if a.internals.records.is_locked:
         run(a, "svc", "load", "t/db")
-        authority = read_authority(a.inside.ring.lock.trust, a.inside.records, "db.default")
+        authority = read_authority(a.internals.ring.lock.trust, a.internals.records, "db.default")
         assert authority.hosts == get_keys(a, pooled)
 
 
 @pytest.mark.parametrize("fleet", ["locked"], indirect=True)
 def test_forged_termination_report_does_not_remove_a_reader(fleet):
     a, b, c = fleet.hosts
-    keys, member = get_keys(a, b, c), b.inside.ring.identity.key.id
+    keys, member = get_keys(a, b, c), b.internals.ring.identity.key.id
     b.power_off()
-    c._run(c.inside.ring.remove_terminated(member, "forged"))
+    c._run(c.internals.ring.remove_terminated(member, "forged"))
     fleet.wait(90)
     set_password(a, "new")
     assert get_password(a).readers.keys() == keys
@@ -125,7 +125,7 @@ def test_permit_is_revoked_even_after_the_ring_forgets_the_termination(fleet):
     fleet.wait(40)
     a.restart()
     run(a, "svc", "load", "t/db")
-    authority = read_authority(a.inside.ring.lock.trust, a.inside.records, "db.default")
+    authority = read_authority(a.internals.ring.lock.trust, a.internals.records, "db.default")
     assert authority.hosts == get_keys(a)
 
 
@@ -134,7 +134,7 @@ def test_a_reader_counts_as_admitted_by_rules_until_an_operator_names_it(fleet):
     fleet.until_serving(password="old")
     fleet.wait(5)
     run(a, "config", "apply", "--secret", GROUP, "word", "--no-wait", stdin="another secret")
-    word = sealed.get_stored_secret(a.inside.records, GROUP, "word")
+    word = sealed.get_stored_secret(a.internals.records, GROUP, "word")
     assert set(word.list_admitted()) == get_keys(new)
     run(a, "config", "secret-readers", GROUP, "--add", new.name)
     assert get_password(a).list_admitted() == []
@@ -142,7 +142,7 @@ def test_a_reader_counts_as_admitted_by_rules_until_an_operator_names_it(fleet):
 
 def test_secret_filled_with_stale_readers_by_an_older_version_admits_new_hosts(fleet):
     a, *_ = fleet.hosts
-    ring = a.inside.ring
+    ring = a.internals.ring
     former = [MemberKey(number.to_bytes(32)).public_key for number in range(1140)]
     full = sealed.change_readers(
         get_password(a), GROUP, "password", ring.identity.key, add=former, keeps_data_key=True
@@ -156,7 +156,7 @@ def test_secret_filled_with_stale_readers_by_an_older_version_admits_new_hosts(f
 
 @pytest.mark.parametrize("mode", ["unlocked", "locked"])
 def test_readers_do_not_accumulate_when_all_hosts_are_lost(tmp_path, monkeypatch, mode):
-    people = People(tmp_path / "people", monkeypatch)
+    people = OperatorAccounts(tmp_path / "people", monkeypatch)
     with simulated_fleet(tmp_path, snapshot=True) as fleet:
         first, _ = start_web(fleet)
         author = get_keys(first)
@@ -171,5 +171,5 @@ def test_readers_do_not_accumulate_when_all_hosts_are_lost(tmp_path, monkeypatch
             fleet.add_hosts(2)
             fleet.until_serving(password="old")
         fleet.wait(15)
-        for *_, secret in sealed.iter_secrets(fleet.hosts[0].inside.records):
+        for *_, secret in sealed.iter_secrets(fleet.hosts[0].internals.records):
             assert secret.readers.keys() - author == get_keys(*fleet.hosts)

@@ -26,7 +26,7 @@ from supervisor.model.messages.host_file import GetGroupVersions
 from supervisor.model.projects.record import Member, Record
 from supervisor.monitoring.incidents.finding_watch import check_certificates
 from tests.support.certificates.self_signed import certificate_for
-from tests.support.ring.operator_keys import People
+from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.aws import SECRET_RULES
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -44,7 +44,7 @@ class ProjectHost(Host):
 
     def __init__(self, host):
         self.host, self.label, self.services = host, host.name, {}
-        self.member_id = host.inside.sys.member_id
+        self.member_id = host.internals.sys.member_id
         self.id, self.supports_isolation = host.name, True
 
     def call(self, operation, **_):
@@ -54,7 +54,7 @@ class ProjectHost(Host):
         if isinstance(operation, ReadConfig):
             return tomllib.loads(self.host.stead("config", "show", operation.group).stdout)
         assert isinstance(operation, Forward)
-        return self.host.ask(operation.command, **operation.fields)
+        return self.host.send_command(operation.command, **operation.fields)
 
 
 def connect(name, configured, *, leaving=(), yes=True, **options):
@@ -72,9 +72,9 @@ def deploy(name, configured, **options):
     authority.share_certificates(hosts)
     tls_keys.apply_restrictions(hosts)
     body = f"[web]\ndomains = {json.dumps(hosts.project.domains)}".encode()
-    configured[0].ask("config apply", group=hosts.project.group, body=body, wait_s=0)
+    configured[0].send_command("config apply", group=hosts.project.group, body=body, wait_s=0)
     for host in configured:
-        if name not in host.inside.services:
+        if name not in host.internals.services:
             host.load("t/web", name=name, wait_s=0)
     return hosts
 
@@ -145,14 +145,14 @@ def test_a_key_follows_the_projects_hosts_without_a_new_order(ring):
 
     hosts = deploy("shop", [a, d], leaving=[b])
     ring.assert_key_holders(SHOP, a, b, d)
-    removal.revoke_secret_access(hosts, b.inside.sys.member_id, [])
+    removal.revoke_secret_access(hosts, b.internals.sys.member_id, [])
     ring.assert_key_holders(SHOP, a, d)
     ring.assert_key_holders(BLOG, a, b, c, d)
-    assert not any(reference.name.endswith(SHOP) for reference in b.inside.secrets.values.values)
+    assert not any(reference.name.endswith(SHOP) for reference in b.internals.secrets.values.values)
 
     # The other project gives up a host that has nothing else on it.
-    c.ask("unload", name="web-server")
-    removal.revoke_secret_access(connect("blog", [b]), c.inside.sys.member_id, [PROXY_GROUP])
+    c.send_command("unload", name="web-server")
+    removal.revoke_secret_access(connect("blog", [b]), c.internals.sys.member_id, [PROXY_GROUP])
     ring.fleet.remove_host(c)
     deploy("shop", [a, d], isolate=False)
     ring.assert_key_holders(SHOP, a, b, d)
@@ -188,7 +188,7 @@ def test_keys_stay_restricted_when_another_project_changes_the_ca(ring):
         renewals = (f"--renew={SHOP}", f"--renew={BLOG}")
         run(host, "certificate", "authority", PROXY_GROUP, new_ca, "--agree-tos", *renewals)
         ring.assert_key_holders(SHOP, a, b)
-        assert {row["issuer"] for row in c.ask("certificate list")["rows"]} == {new_ca}
+        assert {row["issuer"] for row in c.send_command("certificate list")["rows"]} == {new_ca}
         assert len(ring.list_orders(SHOP)) == count
     assert "h3" not in ring.list_orders(SHOP)
 
@@ -252,7 +252,7 @@ def test_keys_stay_shared_while_a_proxy_runs_on_an_older_host(ring, monkeypatch)
 def test_a_locked_ring_requires_an_operator_for_a_restriction(ring, tmp_path, monkeypatch):
     a, b, c = ring.fleet.hosts
     deploy("shop", [a, b], isolate=False)
-    people = People(tmp_path / "people", monkeypatch)
+    people = OperatorAccounts(tmp_path / "people", monkeypatch)
     ring.assert_key_holders(SHOP, a, b, c)
     run(a, "ring", "lock", people.write_file("ann", extra="permitted-hosts *"))
     ring.fleet.wait(10)
@@ -265,7 +265,7 @@ def test_a_locked_ring_requires_an_operator_for_a_restriction(ring, tmp_path, mo
     result = a.stead("certificate", "hosts", PROXY_GROUP, SHOP, "--all")
     assert result.returncode == DeniedError.exit_code
     listing = json.loads(run(c, "certificate", "hosts", PROXY_GROUP, SHOP, "--json"))
-    assert listing["rows"][0]["members"] == sorted(host.inside.sys.member_id for host in (a, b))
+    assert listing["rows"][0]["members"] == sorted(host.internals.sys.member_id for host in (a, b))
     people.log_in("ann")
     run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--all")
     ring.assert_key_holders(SHOP, a, b, c)
@@ -280,14 +280,16 @@ def test_the_applications_secrets_reach_only_the_projects_hosts(ring):
     def list_readers():
         ring.fleet.wait(5)
         secret = ProjectHost(c).list_secrets(group)["password"]
-        return [host for host in (a, b, c) if secret.is_readable_by(host.inside.sys.member_id)]
+        return [host for host in (a, b, c) if secret.is_readable_by(host.internals.sys.member_id)]
 
     settings.store_secret(hosts, hosts.configured[0], group, "password", "secret")
     assert list_readers() == [a]
     hosts = connect("shop", [a, b])
     settings.share_secrets(hosts, group)
     assert list_readers() == [a, b]
-    removal.revoke_secret_access(connect("shop", [b], leaving=[a]), a.inside.sys.member_id, [group])
+    removal.revoke_secret_access(
+        connect("shop", [b], leaving=[a]), a.internals.sys.member_id, [group]
+    )
     assert list_readers() == [b]
 
 
@@ -297,12 +299,13 @@ def test_changing_hosts_or_domains_requires_operator_rights_for_the_proxy(
     a, b, c = ring.fleet.hosts
     deploy("shop", [a, b])
     ring.assert_key_holders(SHOP, a, b)
-    people = People(tmp_path / "people", monkeypatch)
+    people = OperatorAccounts(tmp_path / "people", monkeypatch)
     groups = "groups=shop.*"
     run(a, "ring", "lock", people.write_file("ann", "ci", ci=groups, extra="permitted-hosts *"))
     ring.fleet.wait(10)
     members = {
-        host.name: Member(login=host.name, member_id=host.inside.sys.member_id) for host in (a, b)
+        host.name: Member(login=host.name, member_id=host.internals.sys.member_id)
+        for host in (a, b)
     }
 
     def is_denied(configured, **options):
@@ -326,7 +329,7 @@ def test_changing_hosts_or_domains_requires_operator_rights_for_the_proxy(
 def test_application_secrets_are_revoked_even_if_the_tls_key_change_is_denied(ring, monkeypatch):
     a, b, _ = ring.fleet.hosts
     hosts = deploy("shop", [a, b])
-    group, member_id = hosts.project.group, b.inside.sys.member_id
+    group, member_id = hosts.project.group, b.internals.sys.member_id
     settings.store_secret(hosts, hosts.configured[0], group, "password", "secret")
     ring.assert_key_holders(SHOP, a, b)
 
@@ -344,9 +347,9 @@ def test_an_older_client_sees_no_restricted_secret(ring):
     deploy("shop", [a])
     deploy("blog", [b, c])
     ring.assert_key_holders(SHOP, a)
-    rows = b.ask("config secret-readers", group=PROXY_GROUP)["rows"]
+    rows = b.send_command("config secret-readers", group=PROXY_GROUP)["rows"]
     assert f"certificate.{BLOG}" in [row["key"] for row in rows]
-    assert all(b.inside.sys.member_id in row["members"] for row in rows)
+    assert all(b.internals.sys.member_id in row["members"] for row in rows)
     rows = json.loads(run(b, "config", "secret-readers", PROXY_GROUP, "--json"))["rows"]
     assert {f"certificate.{SHOP}", f"tls-hosts.{SHOP}"} <= {row["key"] for row in rows}
 
@@ -360,7 +363,7 @@ def test_an_uploaded_certificate_is_kept_until_its_readers_depart(ring, tmp_path
     else:
         run(a, "certificate", "hosts", PROXY_GROUP, "*.shop.test", "--for=h1")
     ring.assert_key_holders("*.shop.test", a)
-    member_id = a.inside.sys.member_id
+    member_id = a.internals.sys.member_id
     a.power_off()
     ring.fleet.wait(60)
     options = {"domains": ("blog.shop.test",), "isolate": True}
@@ -379,10 +382,10 @@ def test_other_hosts_report_a_certificate_that_no_allowed_host_renews(ring):
     run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1")
     run(a, "certificate", "add", PROXY_GROUP, SHOP)
     ring.assert_key_holders(SHOP, a)
-    a.ask("unload", name="web-server")
+    a.send_command("unload", name="web-server")
     ring.fleet.wait(340)
-    assert b.ask("certificate list")["rows"][0]["warning"]
-    assert [symptom.topic for symptom in check_certificates(b.inside)] == [SHOP]
+    assert b.send_command("certificate list")["rows"][0]["warning"]
+    assert [symptom.topic for symptom in check_certificates(b.internals)] == [SHOP]
 
 
 def test_removing_a_certificate_removes_its_restriction(ring, tmp_path, monkeypatch):
@@ -394,7 +397,9 @@ def test_removing_a_certificate_removes_its_restriction(ring, tmp_path, monkeypa
         a,
         "ring",
         "lock",
-        People(tmp_path / "people", monkeypatch).write_file("ann", extra="permitted-hosts *"),
+        OperatorAccounts(tmp_path / "people", monkeypatch).write_file(
+            "ann", extra="permitted-hosts *"
+        ),
     )
     ring.fleet.wait(10)
     run(b, "certificate", "remove", PROXY_GROUP, SHOP)
@@ -431,4 +436,4 @@ def test_suggested_command_to_share_a_key_includes_its_current_host(ring):
     ring.assert_key_holders(SHOP, a)
     with pytest.raises(ConflictError) as refusal:
         tls_keys.apply_restrictions(connect("shop", [b]))
-    assert all(host.inside.sys.member_id in refusal.value.next for host in (a, b))
+    assert all(host.internals.sys.member_id in refusal.value.next for host in (a, b))

@@ -31,5 +31,5 @@ def test_only_hosts_that_have_not_been_updated_are_the_control(tmp_path, monkeyp
         fleet.until_serving()
         for word in ("second", "third"):
             body = f'word = "{word}"\nweb.domains = "shop.test"'.encode()
-            hosts[0].ask("config apply", group="web.default", body=body, wait_s=300)
+            hosts[0].send_command("config apply", group="web.default", body=body, wait_s=300)
     assert control_sizes[-3:] == [2, 1, 0]

@@ -54,7 +54,7 @@ def set_password(host, value, *options):
 
 def list_incident_kinds(host):
     host.wait(5)
-    return [row["event"] for row in host.ask("incident list")["incidents"]]
+    return [row["event"] for row in host.send_command("incident list")["incidents"]]
 
 
 def use_secret(fleet, host, healthy_counts):
@@ -76,7 +76,7 @@ def test_hosts_with_stale_load_balancer_health_still_take_turns(fleet):
     hosts, healthy_counts = start_group(fleet)
     fleet.balancer.warm_up_s = 45  # By then, the hosts poll only every ten seconds.
     for host in hosts:
-        host.ask("restart", name="web", wait_s=0)
+        host.send_command("restart", name="web", wait_s=0)
     fleet.until("all targets are initial", lambda: not fleet.balancer.healthy)
     fleet.until("all targets are healthy", lambda: len(fleet.balancer.healthy) == 3)
     fleet.balancer.warm_up_s = 5

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import DEFAULT, lay_package
+from tests.support.supervisor.real_supervisor import DEFAULT_TOML, install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB, WEB_2, OTHER = (
@@ -45,10 +45,12 @@ password = "hunter2"
 @pytest.fixture
 def root(tmp_path: Path) -> Root:
     root = Root(tmp_path / "root")
-    lay_package(
-        root, WEB, files={"config.schema.json": SCHEMA, "default.toml": DEFAULT + 'password = ""\n'}
+    install_package(
+        root,
+        WEB,
+        files={"config.schema.json": SCHEMA, "default.toml": DEFAULT_TOML + 'password = ""\n'},
     )
-    lay_package(root, OTHER)
+    install_package(root, OTHER)
     return root
 
 
@@ -68,20 +70,20 @@ def test_apply_converges_host_and_is_idempotent(root: Root, tmp_path: Path) -> N
             "+ load web-b: is not loaded",
         ]
         assert "other is not in the file: unchanged" in dry_run.stderr
-        assert [row["service"] for row in host.ask("status")] == ["other"], (
+        assert [row["service"] for row in host.send_command("status")] == ["other"], (
             "a dry run must not load"
         )
         result = host.stead("apply", str(file), "--wait", "30")
         assert result.returncode == 0, result.stderr
         assert "hunter2" not in result.stdout + result.stderr + dry_run.stdout
-        assert {row["service"]: row["state"] for row in host.ask("status")} == {
+        assert {row["service"]: row["state"] for row in host.send_command("status")} == {
             "other": "ready",
             "web": "ready",
             "web-b": "ready",
         }
-        assert host.notes("web") == ["start filed"], "the first start must be configured"
-        pid = host.row("web")["pid"]
-        lay_package(root, WEB_2)
+        assert host.recorded_events("web") == ["start filed"], "the first start must be configured"
+        pid = host.service_status("web")["pid"]
+        install_package(root, WEB_2)
         second_apply = host.stead("apply", str(file), "--wait", "30", "--json")
         assert (second_apply.returncode, json.loads(second_apply.stdout)["steps"]) == (0, [])
         exported = host.stead("export")
@@ -96,7 +98,11 @@ def test_apply_converges_host_and_is_idempotent(root: Root, tmp_path: Path) -> N
         )
         changed = host.stead("apply", str(file))
         assert "channel differs; no restart is needed" in changed.stdout
-        assert (host.row("web")["pid"], host.row("web")["release"], host.row("web")["channel"]) == (
+        assert (
+            host.service_status("web")["pid"],
+            host.service_status("web")["release"],
+            host.service_status("web")["channel"],
+        ) == (
             pid,
             WEB,
             "dev",
@@ -110,7 +116,7 @@ def test_apply_converges_host_and_is_idempotent(root: Root, tmp_path: Path) -> N
         assert pruned.returncode == 0, pruned.stderr
         host.until(
             "the other services are unloaded",
-            lambda: [row["service"] for row in host.ask("status")] == ["web"],
+            lambda: [row["service"] for row in host.send_command("status")] == ["web"],
         )
         host.until_state("web", "down")
 
@@ -135,8 +141,8 @@ def test_file_is_validated_before_anything_is_changed(root: Root, tmp_path: Path
             file.write_text(f'[service.web]\nident = "t/web"\n{invalid_section}')
             result = host.stead("apply", str(file))
             assert (result.returncode, message in result.stderr) == (code, True), result.stderr
-            assert host.ask("status") == []
-            assert host.ask("present")["config"] == {}
+            assert host.send_command("status") == []
+            assert host.send_command("present")["config"] == {}
         missing = host.stead("apply", str(file), "--dry-run")
         assert (missing.returncode, "would be installed" in missing.stderr) == (12, True), (
             missing.stderr
@@ -165,4 +171,4 @@ def test_apply_fails_if_service_does_not_become_ready(root: Root) -> None:
         assert host.stead("apply", "-", "--wait", "30", stdin=text).returncode == 11
         result = host.stead("apply", "-", "--wait", "30", stdin=text.replace("true", "false"))
         assert result.returncode == 0, result.stderr
-        assert host.row("web")["state"] == "ready"
+        assert host.service_status("web")["state"] == "ready"

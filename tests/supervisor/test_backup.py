@@ -12,7 +12,12 @@ import pytest
 
 from hart.root import Root
 from tests.support.supervisor.real_command import stead
-from tests.support.supervisor.real_supervisor import DEFAULT, config, lay_package, supervised
+from tests.support.supervisor.real_supervisor import (
+    DEFAULT_TOML,
+    config_template,
+    install_package,
+    run_supervisor,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -27,11 +32,11 @@ BINARY = bytes(range(256))
 def install_releases(root: Root, *idents: str) -> None:
     """Install the given releases of the sample service, with a `password` setting."""
     files = {
-        "default.toml": DEFAULT + 'password = ""\n',
-        "config/service.json": config(', "password": {{toJson cfg.password}}'),
+        "default.toml": DEFAULT_TOML + 'password = ""\n',
+        "config/service.json": config_template(', "password": {{toJson cfg.password}}'),
     }
     for ident in idents:
-        lay_package(root, ident, files=files)
+        install_package(root, ident, files=files)
 
 
 def run(root: Root, *arguments: str, stdin: str = "", code: int = 0) -> str:
@@ -64,7 +69,7 @@ def test_export_restores_lost_host_on_empty_root(tmp_path: Path) -> None:
         "--sys-ip-address=127.0.0.1",
         "--no-mdns",
     )
-    with supervised(old_root, *ring_options) as host:
+    with run_supervisor(old_root, *ring_options) as host:
         run(
             old_root,
             "config",
@@ -109,17 +114,17 @@ def test_export_restores_lost_host_on_empty_root(tmp_path: Path) -> None:
             assert omitted in redacted_export, redacted_export
         run(old_root, "export", "--output", str(file))
         assert file.stat().st_mode & 0o777 == 0o600
-        tokens = host.ask("sup token list")
+        tokens = host.send_command("sup token list")
         dry_run = run(old_root, "apply", str(file), "--dry-run")
         assert "nothing to do" in dry_run, dry_run
     install_releases(new_root, OLD, NEW, JOB)
     without_supervisor = run(new_root, "apply", str(file), "--yes", code=7)
     assert "+ restore key fleet-" in without_supervisor
     assert "stead sup run --ring fleet" in without_supervisor
-    with supervised(new_root, *ring_options) as host:
+    with run_supervisor(new_root, *ring_options) as host:
         output = run(new_root, "apply", str(file), "--yes", "--wait", "60")
         assert "hunter2" not in output
-        rows = {row["service"]: row for row in host.ask("status")}
+        rows = {row["service"]: row for row in host.send_command("status")}
         assert {name: (row["state"], row["release"]) for name, row in rows.items()} == {
             "web": ("ready", OLD),
             "web-b": ("ready", NEW),
@@ -130,9 +135,11 @@ def test_export_restores_lost_host_on_empty_root(tmp_path: Path) -> None:
             == "hunter2"
         )
         assert (new_root.service("web") / "files/photo.png").read_bytes() == BINARY
-        assert host.notes("web-b") == ["start mine"]
+        assert host.recorded_events("web-b") == ["start mine"]
         assert new_root.user_config("web-b").read_text() == user_config.read_text()
-        assert host.ask("sup token list") == tokens
-        assert "audit" in json.dumps(host.ask("deploy status"))
-        assert "before its service" in host.ask("present")["config"]["later.default"]["text"]
+        assert host.send_command("sup token list") == tokens
+        assert "audit" in json.dumps(host.send_command("deploy status"))
+        assert (
+            "before its service" in host.send_command("present")["config"]["later.default"]["text"]
+        )
         assert "nothing to do" in run(new_root, "apply", str(file), "--dry-run")

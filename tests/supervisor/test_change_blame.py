@@ -19,10 +19,10 @@ from supervisor.cli.backup import transfer
 from supervisor.cli.backup.entries import EntryId, EntryKind
 from supervisor.model.secrets import sealed
 from supervisor.service.quarantine import list_quarantines
-from tests.support.ring.operator_keys import People
+from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.change_outcomes import (
     GROUP,
-    PICKY,
+    VALIDATING_HOOKS,
     get_error_code,
     read_secret,
     set_secret,
@@ -49,25 +49,25 @@ def send_later(host, delay_s, command, **fields):
 
     async def send():
         await asyncio.sleep(delay_s)
-        await table.dispatch_request(host.inside, {"command": command, **fields}, lambda _: None)
+        await table.dispatch_request(host.internals, {"command": command, **fields}, lambda _: None)
 
     return host.loops[-1].create_task(send())
 
 
 def get_fallback(host):
-    return sealed.get_stored_secret(host.inside.records, GROUP, "password").fallback
+    return sealed.get_stored_secret(host.internals.records, GROUP, "password").fallback
 
 
 def list_files(host):
-    return [row["name"] for row in host.ask("file list", group=GROUP)["rows"]]
+    return [row["name"] for row in host.send_command("file list", group=GROUP)["rows"]]
 
 
 def test_failure_of_previously_stopped_member_does_not_undo_secret_rotation(fleet):
     a, b, _ = start_group(fleet, 3)
-    b.ask("stop", name="web")
+    b.send_command("stop", name="web")
     assert set_secret(a, "second").returncode == 0
-    b.does("web", "run", fails(1))
-    b.ask("start", name="web", wait_s=0)
+    b.stub_hook("web", "run", fails(1))
+    b.send_command("start", name="web", wait_s=0)
     fleet.wait(15)
     assert read_secret(a) == "second"
 
@@ -79,7 +79,9 @@ def test_invalid_secret_fails_and_valid_replacement_waits_for_recovery(fleet):
         "additionalProperties": True,
         "properties": {"password": {"type": "string", "minLength": 5}},
     }
-    release = fleet.publish("t/web/2", PICKY | {"config.schema.json": json.dumps(schema)})
+    release = fleet.publish(
+        "t/web/2", VALIDATING_HOOKS | {"config.schema.json": json.dumps(schema)}
+    )
     fleet.until_serving(release=release)
     fleet.wait(20)
     assert set_secret(host, "wrong", "--revoke-old").returncode == 11
@@ -93,11 +95,11 @@ def test_a_member_that_waits_for_a_bind_receives_a_secret_later(fleet):
     host.load(fleet.publish("t/db/1"))
     host.load("t/web", force=True, binds=["db:db.default"])
     fleet.wait(20)
-    host.ask("stop", name="db")
-    host.ask("stop", name="web")
-    host.ask("start", name="web", wait_s=0)
+    host.send_command("stop", name="db")
+    host.send_command("stop", name="web")
+    host.send_command("start", name="web", wait_s=0)
     fleet.wait(5)
-    assert host.row("web")["state"] == "waiting"
+    assert host.service_status("web")["state"] == "waiting"
     assert set_secret(host, "second", "--wait", "5").returncode == 0
 
 
@@ -105,14 +107,14 @@ def test_a_member_that_waits_for_a_bind_receives_a_secret_later(fleet):
 def test_secret_rollback_never_revokes_access_of_new_reader(fleet, grant_method):
     (a,) = start_group(fleet, 1, "none")
     if grant_method == "rule":
-        a.ask("config secret-readers", group=GROUP, rules=SECRET_RULES)
+        a.send_command("config secret-readers", group=GROUP, rules=SECRET_RULES)
     b = fleet.add_host(load=False)
     fleet.wait(5)
-    a.does("web", "init", Program(code=1, after_s=25), Program())
+    a.stub_hook("web", "init", Program(code=1, after_s=25), Program())
     set_secret(a, "second", "--no-wait", "--for", "h1,h2" if grant_method == "for" else "h1")
     if grant_method == "add":
-        a.ask("config secret-readers", group=GROUP, add=["h2"])
-    b.does("web", "run", fails(1))
+        a.send_command("config secret-readers", group=GROUP, add=["h2"])
+    b.stub_hook("web", "run", fails(1))
     b.load("t/web", wait_s=0)
     fleet.wait(20)
     assert read_secret(b) == "second"
@@ -129,8 +131,8 @@ def test_failed_secret_is_not_kept_as_fallback(fleet):
 
 def test_secret_known_to_removed_reader_is_not_kept_as_fallback(fleet):
     a, b = start_group(fleet)
-    b.ask("unload", name="web")
-    a.ask("config secret-readers", group=GROUP, remove=["h2"])
+    b.send_command("unload", name="web")
+    a.send_command("config secret-readers", group=GROUP, remove=["h2"])
     assert set_secret(a, "second").returncode == 0
     assert get_fallback(a) is None
     assert set_secret(a, "third").returncode == 0
@@ -143,7 +145,7 @@ def test_revocation_wins_over_concurrent_rollback(fleet, tmp_path, monkeypatch, 
     operator = fleet.add_host(load=False)
     fleet.wait(5)
     if is_locked:
-        people = People(tmp_path / "people", monkeypatch)
+        people = OperatorAccounts(tmp_path / "people", monkeypatch)
         assert (
             member.stead(
                 "ring", "lock", people.write_file("ann", extra="permitted-hosts *")
@@ -164,22 +166,22 @@ def test_revocation_wins_over_concurrent_rollback(fleet, tmp_path, monkeypatch, 
 
 def test_a_file_is_not_blamed_for_a_start_that_was_hanging(fleet):
     (host,) = start_group(fleet, 1, "none")
-    host.does("web", "probe", fails(1))
-    host.ask("restart", name="web", wait_s=0)
+    host.stub_hook("web", "probe", fails(1))
+    host.send_command("restart", name="web", wait_s=0)
     fleet.wait(10)
     upload(host, "right", "--no-wait")
     fleet.wait(70)
-    assert host.row("web")["failures"]
+    assert host.service_status("web")["failures"]
     assert list_files(host) == ["x"]
 
 
 def test_a_file_is_not_blamed_for_a_worker_that_was_crashing(fleet):
-    files = PICKY | {
+    files = VALIDATING_HOOKS | {
         "service.toml": PACKAGE["service.toml"] + "[process.worker]\n",
         "hooks/process-worker": "#!/bin/sh\nsleep 100000\n",
     }
     (host,) = start_group(fleet, 1, "none", files)
-    (worker,) = host.inside.services["web"].processes.values()
+    (worker,) = host.internals.services["web"].processes.values()
     host.exit(worker.name, code=1)
     fleet.wait(3)
     upload(host, "right", "--no-wait")
@@ -231,7 +233,7 @@ def test_a_restore_continues_only_if_the_file_was_stored(monkeypatch):
 def test_a_deliberate_rollback_passes_the_status_check(fleet, command):
     (host,) = start_group(fleet, 1)
     fleet.wait(120)
-    release = fleet.publish("t/web/2", PICKY, channel="unstable")
+    release = fleet.publish("t/web/2", VALIDATING_HOOKS, channel="unstable")
     host.stead("rollout", "start", GROUP, "--release", release)
     fleet.until_serving(release=release)
     fleet.wait(0 if command == "abort" else 20)
@@ -239,7 +241,7 @@ def test_a_deliberate_rollback_passes_the_status_check(fleet, command):
     result = host.stead("rollout", command, GROUP, *options, "--wait", "120")
     assert result.returncode == 0, result.stderr
     fleet.wait(70)
-    service = host.inside.services["web"]
+    service = host.internals.services["web"]
     assert [str(entry.release) for entry in list_quarantines(service)] == [release]
     assert host.stead("svc", "status", "--check").returncode == 0
 
@@ -249,21 +251,21 @@ def test_a_quarantine_does_not_hide_the_latest_update_message(fleet):
     release = fleet.publish("t/web/2", CRASHES, channel="unstable")
     host.stead("rollout", "start", GROUP, "--release", release, "--wait", "120")
     fleet.wait(70)
-    row = host.row("web")
-    assert row["update"] == host.inside.services["web"].records.update_message
+    row = host.service_status("web")
+    assert row["update"] == host.internals.services["web"].records.update_message
     assert release in row["quarantine_reason"]
 
 
 def test_a_restart_is_validated_again_when_its_turn_begins(fleet):
     a, b = start_group(fleet)
-    b.ask("reserve turns", wait_s=30)
+    b.send_command("reserve turns", wait_s=30)
     send_later(a, 5, "stop", name="web", wait_s=0)
     assert a.stead("svc", "restart", "web", "--in-turn").returncode == 6
 
 
 def test_restart_does_not_release_turn_reserved_for_reboot(fleet):
     a, b = start_group(fleet)
-    a.ask("reserve turns", wait_s=30)
+    a.send_command("reserve turns", wait_s=30)
     assert a.stead("svc", "restart", "web", "--in-turn").returncode == 0
     process = b.process()
     assert b.stead("svc", "restart", "web", "--in-turn", "--wait", "20").returncode == 7

@@ -14,10 +14,10 @@ from supervisor.api.gateway.metrics import collect_services
 from supervisor.cli.fleet import all_hosts
 from supervisor.model.groups import secret_reports
 from supervisor.model.secrets import sealed
-from tests.support.ring.operator_keys import People
+from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.change_outcomes import (
     GROUP,
-    PICKY,
+    VALIDATING_HOOKS,
     get_error_code,
     read_secret,
     set_secret,
@@ -57,7 +57,7 @@ def make_change(kind, value, member, operator):
     wait = ("--wait", "10" if value == "slow" else "120")
     match kind:
         case "release":
-            release = member.fleet.publish(f"t/web/{value}", PICKY, channel="unstable")
+            release = member.fleet.publish(f"t/web/{value}", VALIDATING_HOOKS, channel="unstable")
             return operator.stead("rollout", "start", GROUP, "--release", release, *wait).returncode
         case "configuration":
             return operator.stead("config", "apply", GROUP, f"word={value}", *wait).returncode
@@ -105,7 +105,7 @@ def test_a_wrong_secret_reaches_one_member_and_is_rolled_back(
 ):
     hosts = start_group(fleet, 3, strategy)
     if is_locked:
-        people = People(tmp_path / "people", monkeypatch)
+        people = OperatorAccounts(tmp_path / "people", monkeypatch)
         assert (
             hosts[0]
             .stead("ring", "lock", people.write_file("ann", extra="permitted-hosts *"))
@@ -147,7 +147,7 @@ def test_a_crash_after_readiness_rolls_back_even_under_a_new_supervisor(fleet):
     fleet.until_serving(password="second")
     host.kill_supervisor()
     fleet.wait(3)
-    host.does("web", "run", fails(1))
+    host.stub_hook("web", "run", fails(1))
     host.exit("web", code=1)
     fleet.until("the secret is rolled back", lambda: read_secret(host) == "initial", within_s=60)
 
@@ -162,7 +162,7 @@ def test_crash_after_health_check_period_keeps_new_secret(fleet):
 
 def test_a_service_that_was_already_failing_keeps_the_new_secret(fleet):
     (host,) = start_group(fleet, 1)
-    host.does("web", "run", fails(1))
+    host.stub_hook("web", "run", fails(1))
     host.exit("web", code=1)
     fleet.wait(20)
     assert get_error_code(set_secret(host, "second")) == "change_failed"
@@ -184,7 +184,7 @@ def test_a_host_that_returns_late_does_not_undo_a_rotation(fleet):
     fleet.wait(60)
     set_secret(a, "second", "--no-wait")
     fleet.wait(620)
-    b.does("web", "run", fails(1))
+    b.stub_hook("web", "run", fails(1))
     b.power_on()
     fleet.wait(30)
     assert read_secret(a) == read_secret(b) == "second"
@@ -216,7 +216,9 @@ def test_rejected_secret_is_rolled_back_without_leaking(fleet, files):
     a, b = start_group(fleet, files=files)
     result = set_secret(a, "swordfish")
     assert get_error_code(result) == "change_rolled_back"
-    assert not any(b"swordfish" in (record.body or b"") for record in a.inside.records.iter_all())
+    assert not any(
+        b"swordfish" in (record.body or b"") for record in a.internals.records.iter_all()
+    )
     assert "swordfish" not in result.stderr + a.log() + b.log()
     assert read_secret(a) == "initial"
 
@@ -233,9 +235,9 @@ def test_new_secret_can_grant_access_to_waiting_host(fleet):
 def test_removing_a_reader_drops_the_fallback_that_it_can_read(fleet):
     a, _ = start_group(fleet)
     set_secret(a, "second")
-    assert sealed.get_stored_secret(a.inside.records, GROUP, "password").fallback
-    a.ask("config secret-readers", group=GROUP, remove=["h2"])
-    assert not sealed.get_stored_secret(a.inside.records, GROUP, "password").fallback
+    assert sealed.get_stored_secret(a.internals.records, GROUP, "password").fallback
+    a.send_command("config secret-readers", group=GROUP, remove=["h2"])
+    assert not sealed.get_stored_secret(a.internals.records, GROUP, "password").fallback
 
 
 def test_a_member_that_cannot_report_is_neither_awaited_nor_counted(fleet, monkeypatch):
@@ -250,7 +252,7 @@ def test_a_wrong_file_reaches_one_member_of_a_rolling_group(fleet):
     assert upload(hosts[0], "right").returncode == 0
     assert get_error_code(upload(hosts[0], "wrong")) == "change_rolled_back"
     fleet.wait(30)
-    assert sorted(len(host.started("web", "file-updated")) for host in hosts) == [1, 1, 3]
+    assert sorted(len(host.start_times("web", "file-updated")) for host in hosts) == [1, 1, 3]
 
 
 def test_a_file_that_crashes_the_service_is_rolled_back(fleet):
@@ -272,7 +274,7 @@ def test_a_restart_of_all_hosts_stops_at_the_first_failure(fleet):
     hosts = start_group(fleet, 3)
     assert restart_all(hosts) == 0
     processes = [host.process() for host in hosts]
-    hosts[0].does("web", "run", Program(code=1, after_s=5))
+    hosts[0].stub_hook("web", "run", Program(code=1, after_s=5))
     assert restart_all(hosts) == 11
     # The failed member counts against the limit of unavailable hosts, so the others must wait.
     assert restart_all(hosts[1:], "--wait", "20") == 7
@@ -294,7 +296,7 @@ def test_a_quarantine_is_reported_until_a_newer_release_succeeds(fleet, strategy
         code = host.stead(*command, release, "--wait", "120").returncode
         fleet.wait(15)
         metrics = {
-            metric.name: metric for metric in collect_services([host.inside.services["web"]])
+            metric.name: metric for metric in collect_services([host.internals.services["web"]])
         }
         gauge = metrics["stead_service_quarantined"].samples[0].value
         assert (code, host.stead("svc", "status", "--check").returncode, gauge) == expected

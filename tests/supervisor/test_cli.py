@@ -18,22 +18,22 @@ import pytest
 from hart.root import Root
 from steadlib.linux.account import can_switch_user, find_missing_account_error
 from tests.support.supervisor.real_command import STEAD, stead
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
 WEB = "t/web/1.0/20260101000000"
 
 
 @pytest.fixture(scope="module")
-def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
+def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealSupervisor]:
     root = Root(tmp_path_factory.mktemp("cli") / "root")
-    lay_package(root, WEB, files={"hooks/init": "#!/bin/sh\necho initialised\n"})
-    with supervised(root, WEB) as supervisor:
+    install_package(root, WEB, files={"hooks/init": "#!/bin/sh\necho initialised\n"})
+    with run_supervisor(root, WEB) as supervisor:
         supervisor.until_listed("web", "ready")
         yield supervisor
 
 
 @pytest.mark.slow
-def test_sup_run_loads_package_given_as_argument(host: Supervised) -> None:
+def test_sup_run_loads_package_given_as_argument(host: RealSupervisor) -> None:
     result = stead(host.root, "svc", "status", "--json")
     (row,) = json.loads(result.stdout)
     assert (row["service"], row["release"], row["state"], row["ready"]) == (
@@ -46,13 +46,13 @@ def test_sup_run_loads_package_given_as_argument(host: Supervised) -> None:
 
 
 @pytest.mark.slow
-def test_second_supervisor_for_same_root_is_refused(host: Supervised) -> None:
+def test_second_supervisor_for_same_root_is_refused(host: RealSupervisor) -> None:
     result = stead(host.root, "sup", "run")
     assert (result.returncode, "is already running" in result.stderr) == (6, True)
 
 
 @pytest.mark.slow
-def test_status_shows_reason_for_state(host: Supervised) -> None:
+def test_status_shows_reason_for_state(host: RealSupervisor) -> None:
     result = stead(host.root, "svc", "status", "web")
     assert result.returncode == 0
     assert "ready: readiness probe passed" in result.stdout
@@ -62,7 +62,7 @@ def test_status_shows_reason_for_state(host: Supervised) -> None:
 
 
 @pytest.mark.slow
-def test_logs_shows_service_and_hook_output(host: Supervised) -> None:
+def test_logs_shows_service_and_hook_output(host: RealSupervisor) -> None:
     assert "hello from" in stead(host.root, "svc", "logs", "web").stdout
     assert "initialised" in stead(host.root, "svc", "logs", "web", "--hook", "init").stdout
     assert stead(host.root, "svc", "logs", "web", "--hook", "post-stop").returncode == 5
@@ -70,7 +70,7 @@ def test_logs_shows_service_and_hook_output(host: Supervised) -> None:
 
 
 @pytest.mark.slow
-def test_config_is_applied_from_standard_input_and_shown(host: Supervised) -> None:
+def test_config_is_applied_from_standard_input_and_shown(host: RealSupervisor) -> None:
     dry_run = stead(
         host.root, "config", "apply", "web.default", "1", "--dry-run", stdin='word = "dry"\n'
     )
@@ -93,7 +93,9 @@ def test_config_is_applied_from_standard_input_and_shown(host: Supervised) -> No
 
 
 @pytest.mark.slow
-def test_config_is_merged_explained_compared_and_reverted(host: Supervised, tmp_path: Path) -> None:
+def test_config_is_merged_explained_compared_and_reverted(
+    host: RealSupervisor, tmp_path: Path
+) -> None:
     file = tmp_path / "change.toml"
     file.write_text('stubborn = true\npassword = "hunter2"\n')
     for text in ('word = "one"\n', 'word = "two"\n'):
@@ -144,7 +146,7 @@ def test_config_is_merged_explained_compared_and_reverted(host: Supervised, tmp_
 
 
 @pytest.mark.slow
-def test_files_are_uploaded_listed_and_removed(host: Supervised, tmp_path: Path) -> None:
+def test_files_are_uploaded_listed_and_removed(host: RealSupervisor, tmp_path: Path) -> None:
     file = tmp_path / "list.txt"
     file.write_text("a\n")
     delivered_file = host.root.service("web") / "files" / "list.txt"
@@ -202,16 +204,16 @@ def test_file_name_is_validated_before_contacting_supervisor(
 
 
 @pytest.mark.slow
-def test_stop_and_start_wait_for_the_result(host: Supervised) -> None:
+def test_stop_and_start_wait_for_the_result(host: RealSupervisor) -> None:
     assert json.loads(stead(host.root, "svc", "stop", "t/web", "--json").stdout)["state"] == "down"
-    assert host.row("web")["state"] == "down"
+    assert host.service_status("web")["state"] == "down"
     started = stead(host.root, "svc", "start", "web")
     assert (started.returncode, started.stdout, started.stderr) == (
         0,
         "",
         "web: ready: readiness probe passed: the probe command exited with code 0\n",
     )
-    assert host.row("web")["state"] == "ready"
+    assert host.service_status("web")["state"] == "ready"
     repeated = stead(host.root, "svc", "load", "t/web")
     assert (repeated.returncode, "--force" in repeated.stderr) == (6, True)
 
@@ -246,7 +248,7 @@ def test_values_out_of_range_are_usage_errors(tmp_path: Path, command: str) -> N
 @pytest.mark.skipif(not can_switch_user(), reason="requires permission to switch users")
 def test_missing_service_user_error_suggests_applicable_commands(tmp_path: Path) -> None:
     """`sup run IDENT` accepts --own-user, but `svc load` does not."""
-    lay_package(Root(tmp_path), WEB, metafiles={"SVC_USER": "no-such-user"})
+    install_package(Root(tmp_path), WEB, metafiles={"SVC_USER": "no-such-user"})
     result = stead(Root(tmp_path), "sup", "run", "t/web")
     assert (
         result.returncode,

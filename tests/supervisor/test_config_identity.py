@@ -84,11 +84,11 @@ def reboot_alone(fleet, host):
 
 
 def put_record(host, key, body):
-    host._run(host.inside.ring.put(key, body, expect=None))
+    host._run(host.internals.ring.put(key, body, expect=None))
 
 
 def list_versions(host):
-    return [row["version"] for row in host.ask("config history", group=GROUP)["rows"]]
+    return [row["version"] for row in host.send_command("config history", group=GROUP)["rows"]]
 
 
 @pytest.mark.parametrize("strategy", ["rolling", "none"])
@@ -198,12 +198,12 @@ def test_a_version_that_bypassed_the_rollouts_is_rolled_back_too(fleet):
 def test_config_hashes_survive_rewrite_by_older_stead_version(fleet):
     a, _, admin = start_partitioned(fleet, "rolling")
     apply_conflicting_versions(fleet, a, admin)
-    rollout = a.inside.rollouts.get_rollout(WEB)
+    rollout = a.internals.rollouts.get_rollout(WEB)
     target, base = (
         dataclasses.replace(state, config_hash="") for state in (rollout.target, rollout.base)
     )
     put_record(a, key_of(WEB), dataclasses.replace(rollout, target=target, base=base).body())
-    rewritten = a.inside.rollouts.get_rollout(WEB)
+    rewritten = a.internals.rollouts.get_rollout(WEB)
     assert rewritten.revision_id > rollout.revision_id
     assert rewritten.body() == rollout.body()
 

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import Supervised, lay_package
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package
 from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
@@ -84,7 +84,7 @@ def read_state(pid: int) -> str:
         return ""
 
 
-class Container(Supervised):
+class Container(RealSupervisor):
     """A supervisor in a PID namespace.
 
     `process` is `unshare`, and `init` is the host PID of PID 1.
@@ -143,7 +143,7 @@ def wait_for_exit(pids: list[int]) -> None:
 @pytest.fixture
 def root(tmp_path: Path) -> Root:
     root = Root(tmp_path / "root")
-    lay_package(root, WEB, files={"hooks/run": RUN, "orphans.py": ORPHANS})
+    install_package(root, WEB, files={"hooks/run": RUN, "orphans.py": ORPHANS})
     return root
 
 
@@ -151,7 +151,7 @@ def root(tmp_path: Path) -> Root:
 def test_pid_1_reaps_orphans_and_shuts_down_cleanly_on_sigterm(root: Root) -> None:
     with run_container(root) as host:
         init = host.init
-        assert host.ask("sup status")["holder_pid"] == 1
+        assert host.send_command("sup status")["holder_pid"] == 1
         data = root.service("web") / "data"
         all_pids = list_descendants(init)
         assert len(all_pids) >= 4, "expected the supervisor, the service and two orphans"
@@ -169,7 +169,7 @@ def test_pid_1_reaps_orphans_and_shuts_down_cleanly_on_sigterm(root: Root) -> No
         assert [pid for pid in list_descendants(init) if read_state(pid) == "Z"] == []
         os.kill(init, signal.SIGTERM)
         assert host.process.wait(timeout=60) == 0
-        assert host.notes("web") == ["start first", "term"]
+        assert host.recorded_events("web") == ["start first", "term"]
         wait_for_exit(all_pids)
 
 
@@ -190,6 +190,6 @@ def test_killed_container_restarts_on_same_volume(root: Root) -> None:
             Path(f"/proc/{pid}/cmdline").read_bytes() for pid in list_descendants(host.init)
         ]
         assert sum(b"service.py" in program for program in programs) == 1
-        assert host.notes("web") == ["start first", "start first"]
+        assert host.recorded_events("web") == ["start first", "start first"]
         os.kill(host.init, signal.SIGTERM)
         assert host.process.wait(timeout=60) == 0

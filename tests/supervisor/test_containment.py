@@ -14,7 +14,7 @@ from hart.root import Root
 from steadlib.errors import FormatError
 from steadlib.limits import MIB
 from supervisor.model.spec.spec import ServiceSpec
-from tests.support.supervisor.real_supervisor import SERVICE_TOML, lay_package, supervised
+from tests.support.supervisor.real_supervisor import SERVICE_TOML, install_package, run_supervisor
 
 pytestmark = pytest.mark.slow
 
@@ -32,13 +32,13 @@ def test_package_and_operator_limits_are_merged_and_reported(root: Root) -> None
     """Changing a limit restarts the service, whereas an invalid limit is rejected without
     effect.
     """
-    lay_package(root, WEB, files={"service.toml": LIMITS + SERVICE_TOML})
-    with supervised(root) as host:
+    install_package(root, WEB, files={"service.toml": LIMITS + SERVICE_TOML})
+    with run_supervisor(root) as host:
         row = host.load("t/web", limits=["pids=100"])
         assert "memory 256 MiB" in row["containment"]
         assert "nofile 300" in row["containment"]
         assert "pids 100" in row["containment"]
-        assert row["containment"].startswith(host.ask("sup status")["containment"])
+        assert row["containment"].startswith(host.send_command("sup status")["containment"])
         assert (
             "Max open files            300                  300"
             in Path(f"/proc/{row['pid']}/limits").read_text()
@@ -55,7 +55,7 @@ def test_package_and_operator_limits_are_merged_and_reported(root: Root) -> None
             host.load("t/web", force=True, limits=["memory=5"])
         with pytest.raises(FormatError, match="'disk' is not a known limit"):
             host.load("t/web", force=True, limits=["disk=5"])
-        assert host.row("web")["pid"] == row["pid"]
+        assert host.service_status("web")["pid"] == row["pid"]
         restarted = host.load("t/web", force=True, limits=["pids=", "nofile=200"])
         assert restarted["pid"] != row["pid"]
         assert "nofile 200, pids 8192" in restarted["containment"]
@@ -63,31 +63,32 @@ def test_package_and_operator_limits_are_merged_and_reported(root: Root) -> None
         assert spec.limits == {"nofile": 200}
         host.kill_supervisor()
         host.until_state("web", "ready")
-        assert host.row("web")["containment"] == restarted["containment"]
+        assert host.service_status("web")["containment"] == restarted["containment"]
 
 
 def test_oom_kill_is_reported(root: Root) -> None:
-    lay_package(
+    install_package(
         root,
         WEB,
         files={"service.toml": "", "hooks/run": ALLOCATES_300_MIB, "config/service.json": ""},
     )
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         host.load("t/web", wait_s=0, limits=["memory=64MiB"])
-        host.until("the service has failed", lambda: host.row("web")["failures"] > 0)
-        if any("memory" in line for line in host.row("web")["less"]):
-            pytest.skip("; ".join(host.row("web")["less"]))
+        host.until("the service has failed", lambda: host.service_status("web")["failures"] > 0)
+        if any("memory" in line for line in host.service_status("web")["less"]):
+            pytest.skip("; ".join(host.service_status("web")["less"]))
         host.until(
             "the status shows the OOM kill",
             lambda: (
-                "was killed by SIGKILL: out of memory (limit 64 MiB)" in str(host.row("web")["why"])
+                "was killed by SIGKILL: out of memory (limit 64 MiB)"
+                in str(host.service_status("web")["why"])
             ),
         )
 
 
 def test_no_new_privs_is_set_unless_operator_opts_out(root: Root) -> None:
-    lay_package(root, WEB)
-    with supervised(root) as host:
+    install_package(root, WEB)
+    with run_supervisor(root) as host:
         for is_allowed in (False, True):
             row = host.load("t/web", force=True, new_privileges=is_allowed)
             assert (

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.support.ring.real_ring import APP, rack, until_together
+from tests.support.ring.real_ring import APP, local_ring, wait_for_ring
 from tests.support.supervisor.operator import Operator
-from tests.support.supervisor.real_supervisor import SERVICE_TOML, lay_package
+from tests.support.supervisor.real_supervisor import SERVICE_TOML, install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
@@ -40,25 +40,28 @@ def let_hook_succeed(host: Operator, name: str = "web") -> None:
 
 
 def wait_until_draining(host: Operator, name: str = "web") -> None:
-    host.until("the drained hook has run", lambda: "2 are connected" in host.row(name)["because"])
-    assert host.row(name)["state"] == "draining"
+    host.until(
+        "the drained hook has run",
+        lambda: "2 are connected" in host.service_status(name)["because"],
+    )
+    assert host.service_status(name)["state"] == "draining"
 
 
 def test_stop_waits_for_hooks_and_open_connections(root: Root) -> None:
     """While the service drains, its status shows the output of the `drained` hook."""
-    lay_package(root, WEB, files=HOOKS)
+    install_package(root, WEB, files=HOOKS)
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
-        host.until("the service is registered", lambda: "lb-in" in host.notes("web"))
-        host.ask("stop", name="web", wait_s=0)
+        host.until("the service is registered", lambda: "lb-in" in host.recorded_events("web"))
+        host.send_command("stop", name="web", wait_s=0)
         wait_until_draining(host)
-        assert host.notes("web") == ["start first", "lb-in", "lb-out", "pre-stop"]
-        assert host.row("web")["pid"] == pid
-        host.ask("stop", name="web", wait_s=0)
-        assert host.row("web")["state"] == "draining", "a second stop changes nothing"
+        assert host.recorded_events("web") == ["start first", "lb-in", "lb-out", "pre-stop"]
+        assert host.service_status("web")["pid"] == pid
+        host.send_command("stop", name="web", wait_s=0)
+        assert host.service_status("web")["state"] == "draining", "a second stop changes nothing"
         let_hook_succeed(host)
         host.until_state("web", "down")
-        assert host.notes("web") == [
+        assert host.recorded_events("web") == [
             "start first",
             "lb-in",
             "lb-out",
@@ -66,7 +69,7 @@ def test_stop_waits_for_hooks_and_open_connections(root: Root) -> None:
             "term",
             "post-stop",
         ]
-        reasons = [line["because"] for line in host.row("web")["why"]]
+        reasons = [line["because"] for line in host.service_status("web")["why"]]
         assert (
             "stopped by stead svc stop; waiting before the stop signal: "
             "load balancer, pre-stop hook, drained hook" in reasons
@@ -74,7 +77,7 @@ def test_stop_waits_for_hooks_and_open_connections(root: Root) -> None:
 
 
 def test_drain_times_out(root: Root) -> None:
-    lay_package(
+    install_package(
         root,
         WEB,
         files={
@@ -84,42 +87,44 @@ def test_drain_times_out(root: Root) -> None:
     )
     with simulated(root) as host:
         host.load("t/web")
-        assert host.ask("stop", name="web")["state"] == "down"
-        assert host.notes("web") == ["start first", "term"]
+        assert host.send_command("stop", name="web")["state"] == "down"
+        assert host.recorded_events("web") == ["start first", "term"]
         assert any(
             "drain timed out after 0.2 s, sending the stop signal; unfinished steps: drained hook"
             in line["because"]
-            for line in host.row("web")["why"]
+            for line in host.service_status("web")["why"]
         )
 
 
 def test_process_killed_while_draining_is_down_without_failure(root: Root) -> None:
-    lay_package(root, WEB, files=HOOKS)
+    install_package(root, WEB, files=HOOKS)
     with simulated(root) as host:
         host.load("t/web")
-        host.ask("stop", name="web", wait_s=0)
+        host.send_command("stop", name="web", wait_s=0)
         wait_until_draining(host)
         host.exit("web", signal=9)
         row = host.until_state("web", "down")
         assert "was killed by SIGKILL" in row["because"]
-        assert (row["failures"], "term" in host.notes("web")) == (0, False)
+        assert (row["failures"], "term" in host.recorded_events("web")) == (0, False)
 
 
 def test_new_supervisor_resumes_drain(
     root: Root,
 ) -> None:
     """The drain starts over with the same process, which receives only one SIGTERM."""
-    lay_package(root, WEB, files=HOOKS)
+    install_package(root, WEB, files=HOOKS)
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
-        host.ask("stop", name="web", wait_s=0)
+        host.send_command("stop", name="web", wait_s=0)
         wait_until_draining(host)
         host.kill_supervisor()
         wait_until_draining(host)
-        assert host.row("web")["pid"] == pid
+        assert host.service_status("web")["pid"] == pid
         let_hook_succeed(host)
         host.until_state("web", "down")
-        assert [note for note in host.notes("web") if note in ("start first", "term")] == [
+        assert [
+            note for note in host.recorded_events("web") if note in ("start first", "term")
+        ] == [
             "start first",
             "term",
         ]
@@ -129,12 +134,12 @@ def test_new_supervisor_abandons_drain_if_service_was_started_again(
     root: Root,
 ) -> None:
     """The service should be up and still runs, so it receives traffic again."""
-    lay_package(root, WEB, files=HOOKS)
+    install_package(root, WEB, files=HOOKS)
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
-        host.ask("stop", name="web", wait_s=0)
+        host.send_command("stop", name="web", wait_s=0)
         wait_until_draining(host)
-        host.ask("start", name="web", wait_s=0)
+        host.send_command("start", name="web", wait_s=0)
         record = host.settings.records_dir / "web.toml"
         assert "\nserving = false" in f"\n{record.read_text()}"
         host.kill_supervisor()
@@ -142,7 +147,7 @@ def test_new_supervisor_abandons_drain_if_service_was_started_again(
         host.until(
             "the service serves again", lambda: "\nserving = true" in f"\n{record.read_text()}"
         )
-        assert host.row("web")["pid"] == pid
+        assert host.service_status("web")["pid"] == pid
         let_hook_succeed(host)  # Allow the service to stop during teardown.
 
 
@@ -150,20 +155,24 @@ def test_failed_load_balancer_registration_is_reported_and_retried(root: Root) -
     failing_hook = (
         "#!/bin/sh\ntest -e {{sh pkg.svc_data_path}}/empty && exit 0\necho no such target\nexit 1\n"
     )
-    lay_package(root, WEB, files={"hooks/lb-in": failing_hook})
+    install_package(root, WEB, files={"hooks/lb-in": failing_hook})
     with simulated(root) as host:
         host.load("t/web")
         problem = "the lb-in hook exited with code 1: no such target"
-        host.until("the failure is reported", lambda: host.row("web")["degraded"] == problem)
-        assert host.row("web")["state"] == "ready", "direct clients must still be served"
+        host.until(
+            "the failure is reported", lambda: host.service_status("web")["degraded"] == problem
+        )
+        assert host.service_status("web")["state"] == "ready", "direct clients must still be served"
         let_hook_succeed(host)
-        host.until("the registration succeeds", lambda: host.row("web")["degraded"] is None)
+        host.until(
+            "the registration succeeds", lambda: host.service_status("web")["degraded"] is None
+        )
 
 
 @pytest.mark.slow
 def test_clients_drop_service_before_it_is_signalled(tmp_path: Path) -> None:
     """A client on another host removes the service from its configuration while it still runs."""
-    with rack(tmp_path) as hosts:
+    with local_ring(tmp_path) as hosts:
         a, b = hosts.start("a"), hosts.start("b")
         exports = {
             "EXPORTS": "port=port\n",
@@ -175,16 +184,16 @@ def test_clients_drop_service_before_it_is_signalled(tmp_path: Path) -> None:
             "config/service.json": "",
             "service.toml": "",
         }
-        lay_package(hosts.root("a"), "t/db/1/20260101000000", files={**exports, **run_files})
-        lay_package(hosts.root("b"), "t/app/1/20260101000000", files=APP)
-        until_together(a, b)
+        install_package(hosts.root("a"), "t/db/1/20260101000000", files={**exports, **run_files})
+        install_package(hosts.root("b"), "t/app/1/20260101000000", files=APP)
+        wait_for_ring(a, b)
         pid = a.load("t/db")["pid"]
         b.load("t/app", binds=["db:db.default"])
         rendered = hosts.root("b").service("app") / "config" / "app.conf"
         assert rendered.read_text().count("db=") == 1
-        a.ask("stop", name="db", wait_s=0)
+        a.send_command("stop", name="db", wait_s=0)
         b.until("the client has dropped db", lambda: rendered.read_text().count("db=") == 0)
-        row = a.row("db")
+        row = a.service_status("db")
         assert (row["state"], row["pid"]) == ("draining", pid)
         assert "0.5 s for other hosts to be notified" in str(row["why"])
         let_hook_succeed(a, "db")

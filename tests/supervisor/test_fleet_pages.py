@@ -14,9 +14,9 @@ import pytest
 from playwright.async_api import Page, expect
 
 from tests.support.browser import browser_page, needs_chromium
-from tests.support.gateway.buttons import press
+from tests.support.gateway.buttons import click_and_confirm
 from tests.support.gateway.remote_control import Fleet, fleet
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 __all__ = ["fleet"]  # a fixture
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio, needs_chromium]
@@ -29,7 +29,7 @@ async def signed_in(
     fleet: Fleet, role: str = "operate", *, width: int = 1200, scripts: bool = True
 ) -> AsyncIterator[Page]:
     """Yield the home page, signed in with a token for `role`."""
-    async with browser_page(fleet.url(fleet.here), width=width, scripts=scripts) as page:
+    async with browser_page(fleet.url(fleet.local), width=width, scripts=scripts) as page:
         await page.goto("/")
         await page.get_by_label("Token").fill(fleet.tokens[role])
         await page.get_by_role("button", name="Sign in").click()
@@ -51,60 +51,60 @@ async def test_hosts_and_services_are_reachable_from_home_page(fleet: Fleet) -> 
 async def test_restart_button_acts_on_remote_host_and_shows_result(
     fleet: Fleet,
 ) -> None:
-    old_pid = fleet.there.row("web")["pid"]
+    old_pid = fleet.remote.service_status("web")["pid"]
     async with signed_in(fleet) as page:
-        await page.goto(f"/hosts/{fleet.far}/services/web")
-        await press(page, "Restart", "Restart web on h2?")
+        await page.goto(f"/hosts/{fleet.remote_id}/services/web")
+        await click_and_confirm(page, "Restart", "Restart web on h2?")
         await expect(page.get_by_role("status")).to_contain_text("web is restarting")
-        fleet.there.until_again("web", old_pid)
-        new_pid = fleet.there.row("web")["pid"]
+        fleet.remote.until_restarted("web", old_pid)
+        new_pid = fleet.remote.service_status("web")["pid"]
         await page.reload()  # Reloading must not resubmit the form.
-        assert fleet.there.row("web")["pid"] == new_pid
+        assert fleet.remote.service_status("web")["pid"] == new_pid
 
 
 async def test_run_now_button_starts_job_without_waiting_for_it(
     fleet: Fleet,
 ) -> None:
-    data_dir = fleet.there.root.service("slow") / "data"
-    lay_package(
-        fleet.there.root,
+    data_dir = fleet.remote.root.service("slow") / "data"
+    install_package(
+        fleet.remote.root,
         "t/slow/1.0/20260101000000",
         files={"hooks/run": BLOCKING_JOB, "service.toml": ""},
     )
-    fleet.there.ask("load", ident="t/slow", options={"every": "7d"}, wait_s=0)
+    fleet.remote.send_command("load", ident="t/slow", options={"every": "7d"}, wait_s=0)
     try:
         async with signed_in(fleet) as page:
-            await page.goto(f"/hosts/{fleet.far}/services/slow")
-            await press(page, "Run now", "Run slow on h2 now?")
+            await page.goto(f"/hosts/{fleet.remote_id}/services/slow")
+            await click_and_confirm(page, "Run now", "Run slow on h2 now?")
             await expect(page.get_by_role("status")).to_contain_text(
                 "a run of slow was started. The command is in progress.", timeout=30_000
             )
             (data_dir / "go").touch()
             await expect(page.get_by_text("exited with code 0").first).to_be_visible()
     finally:
-        fleet.there.ask("unload", name="slow")
+        fleet.remote.send_command("unload", name="slow")
 
 
 async def test_page_updates_live(fleet: Fleet) -> None:
     async with signed_in(fleet) as page:
-        fleet.there.ask("stop", name="web", wait_s=60)
+        fleet.remote.send_command("stop", name="web", wait_s=60)
         await expect(page.locator("#hosts a.tag", has_text="web")).to_have_count(0)
-        fleet.there.ask("start", name="web", wait_s=60)
+        fleet.remote.send_command("start", name="web", wait_s=60)
         await expect(page.locator("#hosts a.tag", has_text="web")).to_have_class(re.compile("good"))
 
 
 async def test_pages_and_buttons_work_without_javascript(fleet: Fleet) -> None:
     async with signed_in(fleet, scripts=False, width=390) as page:
         await page.goto("/groups/web.default")
-        await press(page, "Freeze", "Block further updates on")
+        await click_and_confirm(page, "Freeze", "Block further updates on")
         await expect(page.get_by_text("web.default is frozen by ann-operate")).to_be_visible()
-        await press(page, "Unfreeze", "Allow rollouts on")
+        await click_and_confirm(page, "Unfreeze", "Allow rollouts on")
         await expect(page.locator("summary", has_text="Freeze")).to_be_visible()
 
 
 async def test_a_viewer_has_no_buttons(fleet: Fleet) -> None:
     async with signed_in(fleet, "view") as page:
-        await page.goto(f"/hosts/{fleet.far}/services/web")
+        await page.goto(f"/hosts/{fleet.remote_id}/services/web")
         await expect(page.get_by_role("heading", name="web")).to_be_visible()
         assert await page.locator("summary", has_text="Restart").count() == 0
 
@@ -113,14 +113,16 @@ async def test_session_ends_on_sign_out_or_token_revocation(fleet: Fleet) -> Non
     async with signed_in(fleet, "view") as page:
         await page.get_by_role("button", name="Sign out").click()
         await expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
-    fleet.tokens["leaver"] = fleet.here.ask("sup token create", name="bob", role="view")["token"]
+    fleet.tokens["leaver"] = fleet.local.send_command("sup token create", name="bob", role="view")[
+        "token"
+    ]
     async with signed_in(fleet, "leaver") as page:
         await page.route(
             "**/live",
             lambda route: route.fulfill(content_type="text/event-stream", body="retry: 600000\n\n"),
         )
         await page.reload()
-        fleet.here.ask("sup token revoke", id=fleet.tokens["leaver"])
+        fleet.local.send_command("sup token revoke", id=fleet.tokens["leaver"])
         await page.evaluate("refresh()")  # Simulate a live update.
         # The open page shows the sign-in form instead of going blank.
         await expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
@@ -131,21 +133,21 @@ async def test_session_ends_on_sign_out_or_token_revocation(fleet: Fleet) -> Non
 async def test_cross_site_requests_are_rejected(fleet: Fleet) -> None:
     async with signed_in(fleet) as page:
         cookies = {cookie["name"]: cookie["value"] for cookie in await page.context.cookies()}
-    form = {"action": "stop", "name": "web", "on": fleet.far, "id": "0" * 32}
+    form = {"action": "stop", "name": "web", "on": fleet.remote_id, "id": "0" * 32}
     async with aiohttp.ClientSession(
         cookies=cookies, cookie_jar=aiohttp.CookieJar(unsafe=True)
     ) as session:
         for headers in ({"Sec-Fetch-Site": "cross-site"}, {"Origin": "https://evil.example"}, {}):
             async with session.post(
-                f"{fleet.url(fleet.here)}/actions", data=form, headers=headers
+                f"{fleet.url(fleet.local)}/actions", data=form, headers=headers
             ) as response:
                 assert response.status == 403
-    assert fleet.there.row("web")["desired"] == "up"
+    assert fleet.remote.service_status("web")["desired"] == "up"
 
 
 async def test_release_pipeline_page_works_without_depot(fleet: Fleet) -> None:
     """Without a depot (package server), the page shows a notice and the hosts' data."""
-    fleet.there.ask("start", name="web", wait_s=60)
+    fleet.remote.send_command("start", name="web", wait_s=60)
     async with signed_in(fleet, "view") as page:
         await page.goto("/groups/web.default")
         await page.get_by_role("link", name="Release pipeline for").click()

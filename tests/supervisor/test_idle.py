@@ -42,9 +42,9 @@ from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.service import PACKAGE
 from tests.support.sim.fleet.tls_ring import CA, Ring
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_depot import SimulatedDepot
-from tests.support.supervisor.simulated_supervisor import Parts, Simulated, simulated
+from tests.support.supervisor.simulated_supervisor import Parts, SimulatedSupervisor, simulated
 
 BACKGROUND_PARTS: Parts = (
     CertificateKeeper,
@@ -61,13 +61,13 @@ PERIOD_S = 60
 CALLBACK_RUNNERS = ("Handle._run", "ProcessLoop._run_handle")
 
 
-def load(host: Simulated, name: str) -> None:
-    lay_package(host.root, f"t/{name}/1.0/20260101000000", files={"service.toml": ""})
+def load(host: SimulatedSupervisor, name: str) -> None:
+    install_package(host.root, f"t/{name}/1.0/20260101000000", files={"service.toml": ""})
     host.load(f"t/{name}")
 
 
 @contextmanager
-def idle_host(path: Path, services: int) -> Iterator[Simulated]:
+def idle_host(path: Path, services: int) -> Iterator[SimulatedSupervisor]:
     with simulated(
         Root(path),
         in_ring=True,
@@ -81,7 +81,7 @@ def idle_host(path: Path, services: int) -> Iterator[Simulated]:
         yield host
 
 
-def measure_work(host: Simulated | FleetHost) -> tuple[float, float]:
+def measure_work(host: SimulatedSupervisor | FleetHost) -> tuple[float, float]:
     """Return the number of Python calls and of event loop callbacks per simulated second."""
     calls = callbacks = 0
 
@@ -119,7 +119,8 @@ def test_an_idle_host_notices_a_change_as_soon_as_a_busy_one(tmp_path: Path) -> 
             load(host, name)
             host.wait(2 * HISTORY_POLL_S)
             assert (
-                host.inside.records.get(history.key_of(ServiceGroup(name, "default"))) is not None
+                host.internals.records.get(history.key_of(ServiceGroup(name, "default")))
+                is not None
             )
             host.wait(IDLE_POLL_S / 3)
 
@@ -139,11 +140,11 @@ def test_an_idle_host_notices_files_that_are_written_in_place_or_removed(tmp_pat
         ):
             change()
             host.wait(WATCH_S + 4)  # Include time for the restart.
-            assert len(host.started("s0")) == starts
+            assert len(host.start_times("s0")) == starts
         spec = host.settings.specs_dir / "s0.spec"
         spec.write_text(spec.read_text().replace('"up"', '"down"'))
         host.wait(2 * WATCH_S)
-        assert not host.inside.services["s0"].spec.should_run
+        assert not host.internals.services["s0"].spec.should_run
 
 
 @pytest.mark.slow
@@ -155,7 +156,7 @@ def test_idle_host_notices_replaced_spec_at_next_poll(tmp_path: Path) -> None:
             host.wait(IDLE_POLL_S / 3 // 2 * 2 + iteration // 2 * WATCH_S)
             write_atomic(spec, spec.read_bytes().replace(f'"{old}"'.encode(), f'"{new}"'.encode()))
             host.wait(WATCH_S)
-            assert host.inside.services["s0"].spec.should_run == (new == "up")
+            assert host.internals.services["s0"].spec.should_run == (new == "up")
 
 
 class FakeKernel:
@@ -228,18 +229,18 @@ def project_host(
         host.load("t/web-server")
         host.load("t/web", isolate=True, strategy="rolling")
         write_tunnel_status(host)
-        hosts = {host.inside.sys.member_id: {"address": "10.213.0.1", "public-key": "k"}}
+        hosts = {host.internals.sys.member_id: {"address": "10.213.0.1", "public-key": "k"}}
         for group, table in (
             (NETWORK_GROUP, {"range": "10.213.0.0/20", "hosts": hosts}),
             ("web.default", {"web": {"domains": ["shop.test"]}}),
         ):
-            host.ask("config apply", group=group, body=dumps(table).encode(), wait_s=0)
+            host.send_command("config apply", group=group, body=dumps(table).encode(), wait_s=0)
         run(host, "certificate", "authority", "web-server.default", CA, "--agree-tos")
         host.wait(90)
         assert ring.list_hosts_with("certificates/shop.test/privkey.pem")
-        assert not host.inside.rollouts.get_rollout(ServiceGroup("web", "default")).open
+        assert not host.internals.rollouts.get_rollout(ServiceGroup("web", "default")).open
         assert kernel.ruleset
-        assert host.inside.census.network.range
+        assert host.internals.census.network.range
         yield host
 
 
@@ -255,7 +256,7 @@ def test_idle_project_host_reacts_to_kernel_changes_within_a_second(
     project_host: FleetHost, kernel: FakeKernel
 ) -> None:
     host = project_host
-    port = host.inside.firewall.get_exposure("web").ports[0].number
+    port = host.internals.firewall.get_exposure("web").ports[0].number
     foreign_socket = sock_diag.SocketInfo(
         inode=1, state=0, port=port, receive_queue=0, send_queue=0, uid=54321, address="::"
     )
@@ -271,9 +272,9 @@ def test_idle_project_host_reacts_to_kernel_changes_within_a_second(
         assert kernel.ruleset != ruleset
         write_tunnel_status(host, "broken")
         host.wait(GRACE_S - 2)
-        assert not host.inside.network_problem
+        assert not host.internals.network_problem
         host.wait(3.1)
-        assert host.inside.network_problem == "broken"
+        assert host.internals.network_problem == "broken"
         write_tunnel_status(host)
         host.wait(1.1)
-        assert not host.inside.network_problem
+        assert not host.internals.network_problem

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
@@ -30,7 +30,7 @@ def root(tmp_path: Path) -> Root:
     return Root(tmp_path / "root")
 
 
-def start_migration(host: Supervised, root: Root) -> Path:
+def start_migration(host: RealSupervisor, root: Root) -> Path:
     """Load the service, wait until the migration runs, and return the data directory."""
     data = root.service("web") / "data"
     host.load("t/web", wait_s=0)
@@ -41,8 +41,8 @@ def start_migration(host: Supervised, root: Root) -> Path:
 @pytest.mark.slow
 def test_migration_survives_supervisor_crashes(root: Root) -> None:
     """The hook is neither killed nor started twice, and the new supervisor collects its result."""
-    lay_package(root, WEB, files={"hooks/init": MIGRATION})
-    with supervised(root) as host:
+    install_package(root, WEB, files={"hooks/init": MIGRATION})
+    with run_supervisor(root) as host:
         data = start_migration(host, root)
         host.kill_supervisor()
         row = host.until_listed("web", "initializing")
@@ -56,8 +56,10 @@ def test_migration_survives_supervisor_crashes(root: Root) -> None:
 
 @pytest.mark.slow
 def test_migration_that_finishes_during_supervisor_crash_is_not_repeated(root: Root) -> None:
-    lay_package(root, WEB, files={"hooks/init": MIGRATION.replace("[ -e migrated ] && exit 0", "")})
-    with supervised(root) as host:
+    install_package(
+        root, WEB, files={"hooks/init": MIGRATION.replace("[ -e migrated ] && exit 0", "")}
+    )
+    with run_supervisor(root) as host:
         data = start_migration(host, root)
         (data / "finish").touch()
         host.kill_supervisor()
@@ -70,19 +72,19 @@ def test_migration_that_finishes_during_supervisor_crash_is_not_repeated(root: R
     "kills_supervisor", [False, True], ids=["same supervisor", "new supervisor"]
 )
 def test_stop_lets_migration_clean_up(root: Root, kills_supervisor: bool) -> None:
-    lay_package(root, WEB, files={"hooks/init": MIGRATION})
-    with supervised(root) as host:
+    install_package(root, WEB, files={"hooks/init": MIGRATION})
+    with run_supervisor(root) as host:
         data = start_migration(host, root)
         if kills_supervisor:
             host.kill_supervisor()
             host.until_listed("web", "initializing")
-        assert host.ask("stop", name="web")["state"] == "down"
+        assert host.send_command("stop", name="web")["state"] == "down"
         assert (data / "rows").read_text() == "begin\ncleanup\n"
 
 
 def test_operator_can_override_init_hook_timeout(root: Root) -> None:
     """The hook has no timeout unless the package or the operator sets one."""
-    lay_package(
+    install_package(
         root,
         WEB,
         files={
@@ -92,8 +94,8 @@ def test_operator_can_override_init_hook_timeout(root: Root) -> None:
     )
     with simulated(root) as host:
         host.load("t/web", wait_s=0, hook_timeouts=["init=0.5"])
-        host.until("the hook has failed", lambda: host.row("web")["failures"] > 0)
+        host.until("the hook has failed", lambda: host.service_status("web")["failures"] > 0)
         assert any(
             "the init hook timed out after 0.5 s" in decision["because"]
-            for decision in host.row("web")["why"]
+            for decision in host.service_status("web")["why"]
         )

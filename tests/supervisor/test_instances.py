@@ -11,7 +11,7 @@ from hart.file_list import files_list
 from hart.ident import Ident
 from hart.root import Root
 from steadlib.errors import ConflictError, FormatError, NotFoundError
-from tests.support.supervisor.real_supervisor import SERVICE_TOML, config, lay_package
+from tests.support.supervisor.real_supervisor import SERVICE_TOML, config_template, install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
@@ -30,7 +30,7 @@ def test_instances_have_their_own_directories_configuration_and_group(root: Root
         ', "group": "{{svc.service}}.{{svc.group}}", "data": "{{pkg.svc_data_path}}", "pid": '
         '"{{pkg.svc_pid_file}}"'
     )
-    lay_package(root, WEB, files={"config/service.json": config(extra_fields)})
+    install_package(root, WEB, files={"config/service.json": config_template(extra_fields)})
     for name in ("web-a", "web-b"):
         path = root.user_config(name)
         path.parent.mkdir(parents=True)
@@ -44,7 +44,7 @@ def test_instances_have_their_own_directories_configuration_and_group(root: Root
         rendered = (root.service("web-b") / "config" / "service.json").read_text()
         assert '"web-b.default"' in rendered
         assert f'"{root.service("web-b")}/data"' in rendered
-        assert [host.notes(name) for name in ("web-a", "web-b")] == [
+        assert [host.recorded_events(name) for name in ("web-a", "web-b")] == [
             ["start web-a"],
             ["start web-b"],
         ]
@@ -54,24 +54,26 @@ def test_instances_have_their_own_directories_configuration_and_group(root: Root
         with pytest.raises(FormatError, match="is not a valid name"):
             host.load("t/web", name="../a")
         with pytest.raises(NotFoundError, match="services that run this package: web-a, web-b"):
-            host.ask("stop", name="t/web")
+            host.send_command("stop", name="t/web")
         host.apply("web-a.default", 1, 'word = "third"\n')
-        host.until("web-a has restarted", lambda: host.notes("web-a")[-1] == "start third")
+        host.until(
+            "web-a has restarted", lambda: host.recorded_events("web-a")[-1] == "start third"
+        )
         host.kill_supervisor()
         for row in rows:
             host.until_state(row["service"], "ready")
-        assert host.row("web-b")["pid"] == rows[1]["pid"]
-        host.ask("unload", name="web-a")
+        assert host.service_status("web-b")["pid"] == rows[1]["pid"]
+        host.send_command("unload", name="web-a")
         host.until(
             "only web-b remains",
-            lambda: [row["service"] for row in host.ask("status")] == ["web-b"],
+            lambda: [row["service"] for row in host.send_command("status")] == ["web-b"],
         )
-        assert host.notes("web-b") == ["start web-b"]
+        assert host.recorded_events("web-b") == ["start web-b"]
 
 
 def install_with_data_link(root: Root, ident: str, owner: str, **options: Any) -> None:
     """Install a package that has a symlink into `owner`'s data, as `stead plan init` generates."""
-    link = root.package(lay_package(root, ident, **options)) / "app" / "orders.db"
+    link = root.package(install_package(root, ident, **options)) / "app" / "orders.db"
     link.parent.mkdir()
     link.symlink_to(root.service(owner) / "data" / "orders.db")
 
@@ -79,10 +81,10 @@ def install_with_data_link(root: Root, ident: str, owner: str, **options: Any) -
 def test_a_second_instance_never_writes_into_the_data_of_the_first(root: Root) -> None:
     """The package's symlinks point to one service, so a second one requires `share_data`."""
     install_with_data_link(root, WEB, "web")
-    lay_package(
+    install_package(
         root, "t/tool/1.0/20260101000000", metafiles={"DEPS": f"{WEB}\n", "TDEPS": f"{WEB}\n"}
     )
-    lay_package(
+    install_package(
         root,
         "t/site/1.0/20260101000000",
         files={"bundle.toml": '[service.one]\nident = "t/web"\n', "hooks/run": ""},
@@ -95,14 +97,14 @@ def test_a_second_instance_never_writes_into_the_data_of_the_first(root: Root) -
                 host.load(ident, name="second")
             assert 'name = "second"' in caught.value.next
         with pytest.raises(ConflictError, match=message):
-            host.ask("run once", ident="t/web", id="a" * 16, options={"name": "second"})
+            host.send_command("run once", ident="t/web", id="a" * 16, options={"name": "second"})
         with pytest.raises(ConflictError, match=message):
-            host.ask("load", ident="t/site")
+            host.send_command("load", ident="t/site")
         spec = 'ident = "t/web"\nname = "second"\n'
         for command in ("load check", "load"):
             with pytest.raises(ConflictError, match=message):
-                host.ask(command, spec=spec)
-        assert [row["service"] for row in host.ask("status")] == ["web"]
+                host.send_command(command, spec=spec)
+        assert [row["service"] for row in host.send_command("status")] == ["web"]
         assert (
             "writes to the data of service web"
             in host.load("t/web", name="second", share_data=True)["data"]
@@ -112,7 +114,7 @@ def test_a_second_instance_never_writes_into_the_data_of_the_first(root: Root) -
 
 def test_service_already_sharing_data_keeps_running_with_warning(root: Root) -> None:
     """Older Stead versions allowed such a load. An update that would start sharing is refused."""
-    lay_package(root, WEB)
+    install_package(root, WEB)
     with simulated(root) as host:
         row = host.load("t/web", name="second")
         assert row["data"] is None
@@ -121,7 +123,8 @@ def test_service_already_sharing_data_keeps_running_with_warning(root: Root) -> 
         host.until(
             "the update is refused",
             lambda: (
-                "would write to the data of service web" in (host.row("second")["update"] or "")
+                "would write to the data of service web"
+                in (host.service_status("second")["update"] or "")
             ),
         )
         assert host.until_state("second", "ready")["release"] == WEB
@@ -130,7 +133,9 @@ def test_service_already_sharing_data_keeps_running_with_warning(root: Root) -> 
         host.kill_supervisor()
         host.until(
             "the status shows the warning",
-            lambda: "writes to the data of service web" in (host.row("second")["data"] or ""),
+            lambda: (
+                "writes to the data of service web" in (host.service_status("second")["data"] or "")
+            ),
         )
         assert host.load("t/web/1.1", name="second", force=True)["ready"], (
             "existing sharing is allowed"
@@ -139,13 +144,13 @@ def test_service_already_sharing_data_keeps_running_with_warning(root: Root) -> 
 
 def test_update_warns_about_files_left_in_old_release(root: Root) -> None:
     """Files that a program wrote next to its code stay there. Deleting them clears the warning."""
-    old = lay_package(root, WEB)
+    old = install_package(root, WEB)
     release = root.package(old)
     (release / "FILES").write_bytes(files_list(release, f"/hab/pkgs/{old}"))
     with simulated(root) as host:
         assert host.load("t/web")["data"] is None
         (release / "orders.db").write_text("orders")
-        lay_package(root, "t/web/1.1/20260101000000")
+        install_package(root, "t/web/1.1/20260101000000")
         row = host.load("t/web", force=True)
         assert (row["release"], row["data"]) == (
             "t/web/1.1/20260101000000",
@@ -153,27 +158,34 @@ def test_update_warns_about_files_left_in_old_release(root: Root) -> None:
         )
         host.kill_supervisor()
         host.until_state("web", "ready")
-        assert host.row("web")["data"]
+        assert host.service_status("web")["data"]
         (release / "orders.db").unlink()
-        assert host.row("web")["data"] is None
+        assert host.service_status("web")["data"] is None
 
 
 def test_service_starts_after_its_dependencies_and_stops_before_them(root: Root) -> None:
     """`after` waits for a dependency to start, and `requires_ready` waits until it is ready."""
-    lay_package(root, WEB)
-    lay_package(root, "t/db/1.0/20260101000000", files={"service.toml": GATED})
+    install_package(root, WEB)
+    install_package(root, "t/db/1.0/20260101000000", files={"service.toml": GATED})
     with simulated(root) as host:
         row = host.load("t/web", wait_s=0, requires_ready=["db"])
         host.until(
             "the status names the dependency",
-            lambda: "is waiting for db, which is not loaded" in host.row("web")["because"],
+            lambda: (
+                "is waiting for db, which is not loaded" in host.service_status("web")["because"]
+            ),
         )
         host.load("t/web", name="later", wait_s=20, after=["db"])
-        assert host.row("later")["ready"], "`after` must ignore services that are not loaded"
+        assert host.service_status("later")["ready"], (
+            "`after` must ignore services that are not loaded"
+        )
         host.load("t/db", wait_s=0)
         host.until(
             "the status names the dependency",
-            lambda: "is waiting for db to be ready: it is starting" in host.row("web")["because"],
+            lambda: (
+                "is waiting for db to be ready: it is starting"
+                in host.service_status("web")["because"]
+            ),
         )
         with pytest.raises(
             ConflictError, match="service db: would wait for itself: db after web after db"

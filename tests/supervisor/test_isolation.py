@@ -22,8 +22,8 @@ from steadlib.linux import procfs
 from steadlib.linux.service_user import derive_user_name, has_service_user
 from supervisor.cli.backup.this_host import build_account_commands, read_users
 from supervisor.service.firewall.table import Table, find_nft
-from tests.support.supervisor.isolation import BANK, BLOG, RUN, get_owner, lay, root
-from tests.support.supervisor.real_supervisor import STEAD, supervised
+from tests.support.supervisor.isolation import BANK, BLOG, RUN, get_owner, install_service, root
+from tests.support.supervisor.real_supervisor import STEAD, run_supervisor
 from tests.support.waiting import until
 
 __all__ = ["root"]  # Fixtures.
@@ -65,8 +65,8 @@ def run_in(root: Root, name: str, script: str) -> subprocess.CompletedProcess[st
 
 def test_service_cannot_see_other_services_or_supervisor_state(root: Root) -> None:
     for name in (BANK, BLOG):
-        lay(root, name)
-    with supervised(root) as host:
+        install_service(root, name)
+    with run_supervisor(root) as host:
         bank, blog = (host.load(f"t/{name}", isolate=True) for name in (BANK, BLOG))
         assert get_owner(Path(f"/proc/{bank['pid']}")) == f"hab-{BANK}"
         assert blog["isolation"] == []
@@ -88,8 +88,8 @@ def test_hooks_and_checks_run_in_service_sandbox(root: Root) -> None:
         "hooks/init": f"#!/bin/sh\n{script} && touch /tmp/init\n",
         "hooks/post-run": f"#!/bin/sh\n{script} && touch /tmp/post-run\n",
     }
-    lay(root, BANK, files=files)
-    with supervised(root) as host:
+    install_service(root, BANK, files=files)
+    with run_supervisor(root) as host:
         host.load(f"t/{BANK}", isolate=True)
         host.until(
             "both hooks ran",
@@ -107,28 +107,29 @@ def test_a_refused_write_is_shown_until_the_plan_allows_it(root: Root, tmp_path:
     (media / "logo").write_text("logo")
     media.chmod(0o777)
     run = RUN.replace("exec sleep", f"touch {media}/new\nexec sleep")
-    lay(root, BANK, f'readable_paths = ["{media}/"]\n', {"hooks/run": run})
-    with supervised(root) as host:
+    install_service(root, BANK, f'readable_paths = ["{media}/"]\n', {"hooks/run": run})
+    with run_supervisor(root) as host:
         host.load(f"t/{BANK}", isolate=True)
         setting = f'writable_paths = ["{media}/"]'
         host.until(
-            "the status suggests the setting", lambda: setting in str(host.row(BANK)["isolation"])
+            "the status suggests the setting",
+            lambda: setting in str(host.service_status(BANK)["isolation"]),
         )
         assert run_in(root, BANK, f"cat {media}/logo").stdout == "logo"
         assert not (media / "new").exists()
         settings = f'writable_paths = ["{media}/", "{spool}/"]\n'
-        lay(root, BANK, settings, {"hooks/run": run}, version=2)
+        install_service(root, BANK, settings, {"hooks/run": run}, version=2)
         host.load(f"t/{BANK}/2", force=True)
         host.until("the write succeeds", (media / "new").exists)
         assert get_owner(spool) == f"hab-{BANK}"
-        assert host.row(BANK)["isolation"] == []
+        assert host.service_status(BANK)["isolation"] == []
 
 
 def test_data_ownership_changes_when_isolation_is_toggled(root: Root) -> None:
     run = RUN.replace("/tmp/", "var/")
-    lay(root, BANK, files={"service.toml": "overlap = true\n", "hooks/run": run})
+    install_service(root, BANK, files={"service.toml": "overlap = true\n", "hooks/run": run})
     note = root.service(BANK) / "data/note"
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         host.load(f"t/{BANK}")
         host.until("the data exists", note.exists)
         note.write_text("kept")
@@ -145,13 +146,15 @@ def test_workers_change_their_user_with_the_service(root: Root) -> None:
         "hooks/run": SLEEP,
         f"hooks/{get_hook_name('worker')}": SLEEP,
     }
-    lay(root, BANK, files=files)
-    with supervised(root) as host:
+    install_service(root, BANK, files=files)
+    with run_supervisor(root) as host:
         host.load(f"t/{BANK}")
-        host.until("the worker runs", lambda: host.row(BANK)["processes"][0]["pid"])
+        host.until("the worker runs", lambda: host.service_status(BANK)["processes"][0]["pid"])
         host.load(f"t/{BANK}", force=True, isolate=True)
-        host.until("the worker runs again", lambda: host.row(BANK)["processes"][0]["pid"])
-        worker_pid = host.row(BANK)["processes"][0]["pid"]
+        host.until(
+            "the worker runs again", lambda: host.service_status(BANK)["processes"][0]["pid"]
+        )
+        worker_pid = host.service_status(BANK)["processes"][0]["pid"]
         host.until(
             "the process is isolated",
             lambda: get_owner(Path(f"/proc/{worker_pid}")) == f"hab-{BANK}",
@@ -159,33 +162,33 @@ def test_workers_change_their_user_with_the_service(root: Root) -> None:
 
 
 def test_a_process_that_predates_its_isolation_is_not_adopted_as_isolated(root: Root) -> None:
-    lay(root, BANK, files={"service.toml": "[limits]\n", "hooks/run": SLEEP})
-    with supervised(root) as host:
+    install_service(root, BANK, files={"service.toml": "[limits]\n", "hooks/run": SLEEP})
+    with run_supervisor(root) as host:
         host.load(f"t/{BANK}")
-        supervisor_pid = host.ask("sup status")["pid"]
+        supervisor_pid = host.send_command("sup status")["pid"]
         os.kill(supervisor_pid, signal.SIGSTOP)
         spec = root.sup / f"specs/{BANK}.spec"
         spec.write_text("isolate = true\n" + spec.read_text())
         host.kill_supervisor(supervisor_pid)
         host.until(
             "the process is isolated",
-            lambda: get_owner(Path(f"/proc/{host.row(BANK)['pid']}")) == f"hab-{BANK}",
+            lambda: get_owner(Path(f"/proc/{host.service_status(BANK)['pid']}")) == f"hab-{BANK}",
         )
         host.until_state(BANK, "ready")
-        pid = host.row(BANK)["pid"]
+        pid = host.service_status(BANK)["pid"]
         host.kill_supervisor()
         host.until_state(BANK, "ready")
-        assert host.row(BANK)["pid"] == pid
+        assert host.service_status(BANK)["pid"] == pid
 
 
 def test_later_releases_and_restored_hosts_keep_the_user(root: Root) -> None:
-    lay(root, BANK)
+    install_service(root, BANK)
     (root.service(BANK) / "data").mkdir(parents=True, mode=0o755)
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         host.load(f"t/{BANK}", isolate=True)
         assert not (root.service(BANK) / "data").stat().st_mode & 0o007
         hook = "#!/bin/sh\ntouch {{sh pkg.svc_var_path}}/installed\n"
-        lay(root, BANK, files={"hooks/install": hook}, version=2)
+        install_service(root, BANK, files={"hooks/install": hook}, version=2)
         host.load(f"t/{BANK}/2", force=True)
         assert get_owner(root.service(BANK) / "var/installed") == f"hab-{BANK}"
     ((entry_id, table),) = read_users([f"hab-{BANK}"])
@@ -205,12 +208,12 @@ def test_uninstall_removes_firewall_table_and_purge_removes_users(
         return re.findall(rf"(?m)^hab-{BANK}:", run("cat", "/etc/passwd", "/etc/group"))
 
     run("nft", "add table inet other")
-    lay(root, BANK)
-    with supervised(root, "--no-mdns", within=private_system) as host:
+    install_service(root, BANK)
+    with run_supervisor(root, "--no-mdns", within=private_system) as host:
         host.load(f"t/{BANK}", isolate=True)
-        host.ask("stop", name=BANK)
+        host.send_command("stop", name=BANK)
         # A supervisor that exits normally deletes its table itself.
-        supervisor_pid = host.ask("sup status")["pid"]
+        supervisor_pid = host.send_command("sup status")["pid"]
         os.kill(supervisor_pid, signal.SIGSTOP)
         host.process.kill()
         host.process.wait()
@@ -229,15 +232,15 @@ def test_uninstall_removes_firewall_table_and_purge_removes_users(
 
 
 def test_a_plan_cannot_ask_for_the_files_of_another_service(root: Root) -> None:
-    lay(root, BLOG, f'readable_paths = ["{root.service(BANK)}/data/uploads/"]\n')
-    with supervised(root) as host, pytest.raises(ConfigError):
+    install_service(root, BLOG, f'readable_paths = ["{root.service(BANK)}/data/uploads/"]\n')
+    with run_supervisor(root) as host, pytest.raises(ConfigError):
         host.load(f"t/{BLOG}", isolate=True)
 
 
 def test_a_second_service_of_a_package_gets_its_own_data(root: Root) -> None:
-    package = root.package(lay(root, BANK, 'data = ["kept/"]\n'))
+    package = root.package(install_service(root, BANK, 'data = ["kept/"]\n'))
     (package / "kept").symlink_to(root.service(BANK) / "data")
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         host.load(f"t/{BANK}", isolate=True)
         host.load(f"t/{BANK}", name=BLOG, isolate=True)
         assert run_in(root, BLOG, f"touch {package}/kept/staged").returncode == 0
@@ -248,18 +251,18 @@ def test_a_second_service_of_a_package_gets_its_own_data(root: Root) -> None:
 
 
 def test_an_unrelated_user_with_the_same_name_is_not_used(root: Root) -> None:
-    lay(root, BANK)
+    install_service(root, BANK)
     subprocess.run(["useradd", "--system", derive_user_name(BANK)], check=True)
     try:
-        with supervised(root) as host, pytest.raises(ServiceError):
+        with run_supervisor(root) as host, pytest.raises(ServiceError):
             host.load(f"t/{BANK}", isolate=True)
     finally:
         subprocess.run(["userdel", derive_user_name(BANK)], check=True)
 
 
 def test_host_without_mount_namespaces_separates_users_and_warns(root: Root) -> None:
-    lay(root, BANK, files={"service.toml": "[limits]\n", "hooks/run": SLEEP})
-    with supervised(root, within=["setpriv", "--bounding-set=-sys_admin"]) as host:
+    install_service(root, BANK, files={"service.toml": "[limits]\n", "hooks/run": SLEEP})
+    with run_supervisor(root, within=["setpriv", "--bounding-set=-sys_admin"]) as host:
         row = host.load(f"t/{BANK}", isolate=True)
         assert get_owner(Path(f"/proc/{row['pid']}")) == f"hab-{BANK}"
         assert row["isolation"]

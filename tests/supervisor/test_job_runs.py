@@ -19,9 +19,9 @@ from hart.root import Root
 from steadlib.errors import FormatError
 from steadlib.linux import procfs
 from supervisor.service.jobs import job
-from tests.support.supervisor.jobs import FILES, JOB, lay
+from tests.support.supervisor.jobs import FILES, JOB, install_job
 from tests.support.supervisor.real_command import STEAD, stead
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
 pytestmark = pytest.mark.slow
 
@@ -32,20 +32,20 @@ def root(tmp_path: Path) -> Root:
 
 
 @pytest.fixture(scope="module")
-def shared_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
+def shared_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealSupervisor]:
     root = Root(tmp_path_factory.mktemp("jobs") / "root")
-    lay(root)
-    lay(root, "t/broken/1.0/20260101000000", init="#!/bin/sh\necho no luck; exit 4\n")
-    lay(
+    install_job(root)
+    install_job(root, "t/broken/1.0/20260101000000", init="#!/bin/sh\necho no luck; exit 4\n")
+    install_job(
         root,
         "t/after/1.0/20260101000000",
         post_stop="#!/bin/sh\necho after >> {{pkg.svc_data_path}}/notes\n",
     )
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         yield host
 
 
-def read_notes(host: Supervised, name: str) -> list[str]:
+def read_notes(host: RealSupervisor, name: str) -> list[str]:
     path = host.root.service(name) / "data" / "notes"
     return path.read_text().splitlines() if path.exists() else []
 
@@ -61,7 +61,7 @@ def start_run_once(root: Root, *arguments: str) -> subprocess.Popen[bytes]:
     )
 
 
-def read_outcomes(host: Supervised, name: str) -> list[str]:
+def read_outcomes(host: RealSupervisor, name: str) -> list[str]:
     return [str(run.outcome) for run in job.read_history(host.settings.jobs_dir, name).runs]
 
 
@@ -93,14 +93,14 @@ def read_outcomes(host: Supervised, name: str) -> list[str]:
     ],
 )
 def test_run_once_exit_code_reflects_job_outcome(
-    shared_host: Supervised, arguments: tuple[str, ...], code: int, message: str
+    shared_host: RealSupervisor, arguments: tuple[str, ...], code: int, message: str
 ) -> None:
     result = stead(shared_host.root, "svc", "run-once", *arguments)
     assert (result.returncode, message in result.stderr) == (code, True), result.stderr
 
 
 def test_one_off_job_is_unloaded_but_log_and_result_are_kept(
-    shared_host: Supervised,
+    shared_host: RealSupervisor,
 ) -> None:
     result = stead(shared_host.root, "svc", "run-once", "t/after", "--json", "--", "7", "two words")
     response = json.loads(result.stdout)
@@ -115,17 +115,17 @@ def test_one_off_job_is_unloaded_but_log_and_result_are_kept(
     )
     shared_host.until(
         "the job is unloaded",
-        lambda: "after" not in {row["service"] for row in shared_host.ask("status")},
+        lambda: "after" not in {row["service"] for row in shared_host.send_command("status")},
     )
     assert not (shared_host.root.sup / "specs" / "after.spec").exists()
     assert "output of 7 two words" in stead(shared_host.root, "svc", "logs", "after").stdout
-    repeated = shared_host.ask("run once", id=response["id"], ident="t/after", args=["7"])
+    repeated = shared_host.send_command("run once", id=response["id"], ident="t/after", args=["7"])
     assert (repeated["exit_code"], len(read_notes(shared_host, "after"))) == (7, 2), (
         "repeating a run ID must not start another run"
     )
 
 
-def test_the_output_of_a_run_is_printed(shared_host: Supervised) -> None:
+def test_the_output_of_a_run_is_printed(shared_host: RealSupervisor) -> None:
     """Only the current run's output is printed, unmodified and on stdout."""
     for word in ("one", "two"):
         result = stead(
@@ -135,9 +135,9 @@ def test_the_output_of_a_run_is_printed(shared_host: Supervised) -> None:
         assert "stead svc logs" not in result.stderr
 
 
-def test_bad_requests_change_nothing(shared_host: Supervised) -> None:
+def test_bad_requests_change_nothing(shared_host: RealSupervisor) -> None:
     with pytest.raises(FormatError, match="id must be"):
-        shared_host.ask("run once", id="../../x", ident="t/job")
+        shared_host.send_command("run once", id="../../x", ident="t/job")
     for options, message in (
         ({"every": "1x"}, "is not a duration"),
         ({"cron": "a b"}, "five fields"),
@@ -155,8 +155,8 @@ def test_run_survives_supervisor_or_holder_crash(root: Root, victim: str) -> Non
     Only the original holder can collect the exit code, so the outcome is unknown after a holder
     crash.
     """
-    lay(root)
-    with supervised(root) as host:
+    install_job(root)
+    with run_supervisor(root) as host:
         command = start_run_once(root, "t/job", "--", "wait", "5")
         host.until("the job runs", lambda: read_notes(host, "job") == ["run wait 5"])
         if victim == "supervisor":
@@ -164,7 +164,7 @@ def test_run_survives_supervisor_or_holder_crash(root: Root, victim: str) -> Non
         else:
             host.process.kill()
             host.process.wait()
-            with supervised(root) as new_host:
+            with run_supervisor(root) as new_host:
                 finish_job(new_host)
                 assert (command.wait(60), read_outcomes(new_host, "job")) == (125, ["unknown"])
             return
@@ -173,7 +173,7 @@ def test_run_survives_supervisor_or_holder_crash(root: Root, victim: str) -> Non
         assert read_outcomes(host, "job") == ["failed"]
 
 
-def finish_job(host: Supervised) -> None:
+def finish_job(host: RealSupervisor) -> None:
     """Let the waiting job exit, and wait until its outcome is recorded."""
     host.until_state("job", "running")
     (host.root.service("job") / "data" / "go").touch()
@@ -182,11 +182,11 @@ def finish_job(host: Supervised) -> None:
 
 
 def test_run_that_exits_while_supervisor_is_down_is_recorded(root: Root) -> None:
-    lay(root)
-    with supervised(root) as host:
+    install_job(root)
+    with run_supervisor(root) as host:
         command = start_run_once(root, "t/job", "--", "wait", "5")
         host.until("the job runs", lambda: read_notes(host, "job") == ["run wait 5"])
-        pid = host.ask("sup status")["pid"]
+        pid = host.send_command("sup status")["pid"]
         os.kill(pid, signal.SIGSTOP)
         (root.service("job") / "data" / "go").touch()
         holder_record = root.sup / "held" / "job.json"
@@ -201,8 +201,8 @@ def test_run_that_exits_while_supervisor_is_down_is_recorded(root: Root) -> None
 @pytest.mark.parametrize("started_count", [1, 4])
 def test_supervisor_crash_neither_duplicates_nor_loses_jobs(root: Root, started_count: int) -> None:
     """The jobs are at different stages during the crash. Each command still gets its exit code."""
-    lay(root)
-    with supervised(root) as host:
+    install_job(root)
+    with run_supervisor(root) as host:
         names = [f"job-{number}" for number in range(8)]
         commands = [
             start_run_once(root, "t/job", "--name", name, "--", str(number + 10))
@@ -221,14 +221,16 @@ def test_supervisor_crash_neither_duplicates_nor_loses_jobs(root: Root, started_
 
 def test_job_name_is_reusable_immediately_after_run(root: Root) -> None:
     """Scripts run jobs back to back, which must not cause warnings about a lost supervisor."""
-    lay(root)
-    with supervised(root) as host:
+    install_job(root)
+    with run_supervisor(root) as host:
         for number in range(3):
             result = stead(root, "svc", "run-once", "t/job", "--", str(number))
             assert result.returncode == number, result.stderr
             assert "gone" not in result.stderr
         exit_codes = [
-            host.ask("run once", id=f"012345678{number}", ident="t/job", args=["4"])["exit_code"]
+            host.send_command("run once", id=f"012345678{number}", ident="t/job", args=["4"])[
+                "exit_code"
+            ]
             for number in range(3)
         ]
         assert exit_codes == [4, 4, 4]
@@ -244,8 +246,8 @@ exit 3
 
 def test_background_child_can_finish_after_run_exits(root: Root) -> None:
     """This also holds for a one-off job and across a supervisor restart."""
-    lay_package(root, JOB, files={**FILES, "hooks/run": SPAWNS_MAILER})
-    with supervised(root) as host:
+    install_package(root, JOB, files={**FILES, "hooks/run": SPAWNS_MAILER})
+    with run_supervisor(root) as host:
         host.load("t/job", name="nightly", every="1h")
         for name in ("nightly", "once"):
             result = stead(
@@ -267,8 +269,8 @@ def test_background_child_can_finish_after_run_exits(root: Root) -> None:
 
 @pytest.mark.parametrize("action", ["stop", "unload", "run"])
 def test_background_child_is_killed_on_stop_unload_or_next_run(root: Root, action: str) -> None:
-    lay_package(root, JOB, files={**FILES, "hooks/run": SPAWNS_MAILER})
-    with supervised(root) as host:
+    install_package(root, JOB, files={**FILES, "hooks/run": SPAWNS_MAILER})
+    with run_supervisor(root) as host:
         host.load("t/job", every="1h")
         mailer = root.service("job") / "data" / "mailer"
         assert stead(root, "svc", "run-once", "job").returncode == 3
@@ -277,5 +279,5 @@ def test_background_child_is_killed_on_stop_unload_or_next_run(root: Root, actio
         if action == "run":
             assert stead(root, "svc", "run-once", "job").returncode == 3
         else:
-            host.ask(action, name="job")
+            host.send_command(action, name="job")
         host.until("the mailer is killed", lambda: not procfs.is_alive(mailer_pid))

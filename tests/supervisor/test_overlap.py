@@ -21,12 +21,12 @@ from supervisor.service.logs.query import LogReader, find_logs
 from tests.support.ports import free_port
 from tests.support.supervisor.overlap_clients import (
     LISTEN,
-    clients,
-    is_free,
-    listeners,
-    release,
+    count_listeners,
+    generate_load,
+    install_web_release,
+    is_port_free,
 )
-from tests.support.supervisor.real_supervisor import supervised
+from tests.support.supervisor.real_supervisor import run_supervisor
 
 pytestmark = pytest.mark.slow
 
@@ -37,41 +37,41 @@ def test_no_request_fails_during_changes(tmp_path: Path, listen: str) -> None:
     root = Root(tmp_path / "root")
     with socket.create_server(("127.0.0.1", 0)) as placeholder:
         port = placeholder.getsockname()[1]
-    release(root, 0, "one", port, listen=listen)
-    with supervised(root) as host:
+    install_web_release(root, 0, "one", port, listen=listen)
+    with run_supervisor(root) as host:
         host.load("t/web")
-        with clients(port) as responses:
+        with generate_load(port) as responses:
             host.until("requests are answered", lambda: responses["one"] > 20)
-            release(root, 1, "two", port, listen=listen)
+            install_web_release(root, 1, "two", port, listen=listen)
             host.load("t/web", force=True)
             host.until("the next release responds", lambda: responses["two"] > 20)
-            release(root, 2, "broken", port, listen=listen)
+            install_web_release(root, 2, "broken", port, listen=listen)
             with pytest.raises(ServiceError, match="no such table"):
                 host.load("t/web", force=True)
-            release(root, 3, "sick", port, listen=listen)
+            install_web_release(root, 3, "sick", port, listen=listen)
             with pytest.raises(ServiceError, match="HTTP 500"):
                 host.load("t/web", force=True)
             previous_count = responses["two"]
             host.until(
                 "the good release still responds", lambda: responses["two"] > previous_count + 20
             )
-            release(root, 4, "five", port, listen=listen)
+            install_web_release(root, 4, "five", port, listen=listen)
             host.load("t/web", force=True, wait_s=0)
             host.kill_supervisor()
             host.until("the last release responds", lambda: responses["five"] > 20)
-            host.ask("restart", name="web", wait_s=60)
-            release(root, 5, "six", port, listen=listen)
+            host.send_command("restart", name="web", wait_s=60)
+            install_web_release(root, 5, "six", port, listen=listen)
             host.load("t/web", force=True)
             host.kill_supervisor()  # The old instance is still on standby.
             host.until("the new release responds", lambda: responses["six"] > 20)
-            release(root, 6, "seven", port, listen=listen)
+            install_web_release(root, 6, "seven", port, listen=listen)
             host.load("t/web", force=True)
             host.load("t/web/1.5", force=True)  # Roll back while the old instance is on standby.
             previous_count = responses["six"]
             host.until(
                 "the former release responds", lambda: responses["six"] > previous_count + 20
             )
-            host.until("only one listener remains", lambda: listeners(port) == 1)
+            host.until("only one listener remains", lambda: count_listeners(port) == 1)
         assert set(responses) <= {"one", "two", "five", "six", "seven"}, responses
         logs, _ = find_logs(root.service("web") / "logs", LogQuery())
         log_text = "".join(
@@ -87,29 +87,29 @@ def test_connections_are_queued_if_old_instance_crashes_before_new_one_starts(
     with socket.create_server(("127.0.0.1", 0)) as placeholder:
         port = placeholder.getsockname()[1]
     root, continue_flag = Root(tmp_path / "root"), tmp_path / "goes-on"
-    release(root, 0, "one", port, slow=0)
-    with supervised(root, "--own-user") as host:
+    install_web_release(root, 0, "one", port, slow=0)
+    with run_supervisor(root, "--own-user") as host:
         old_pid = host.load("t/web")["pid"]
-        package = root.package(Ident.parse(release(root, 1, "two", port, slow=0)))
+        package = root.package(Ident.parse(install_web_release(root, 1, "two", port, slow=0)))
         (package / "hooks" / "init").write_text(
             f"#!/bin/sh\nuntil test -e {continue_flag}; do sleep 0.05; done\n"
         )
         host.load("t/web", force=True, wait_s=0)
         host.until(
             "the init hook runs",
-            lambda: host.row("web").get("next", {}).get("state") == "initializing",
+            lambda: host.service_status("web").get("next", {}).get("state") == "initializing",
         )
         os.kill(old_pid, signal.SIGKILL)
         host.until(
             "the old instance is gone",
             lambda: not (host.settings.holder_socket.parent / "held" / "web.json").exists(),
         )
-        host.row("web")
+        host.service_status("web")
         with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
             connection.sendall(b"GET / HTTP/1.1\r\n\r\n")
             continue_flag.touch()
             assert connection.recv(1000).endswith(b"two")
-        assert listeners(port) == 1
+        assert count_listeners(port) == 1
 
 
 def test_stopped_or_crash_looping_service_releases_its_port(tmp_path: Path) -> None:
@@ -117,27 +117,27 @@ def test_stopped_or_crash_looping_service_releases_its_port(tmp_path: Path) -> N
     with socket.create_server(("127.0.0.1", 0)) as placeholder:
         port = placeholder.getsockname()[1]
     root = Root(tmp_path / "root")
-    release(root, 0, "one", port)
-    with supervised(root) as host:
+    install_web_release(root, 0, "one", port)
+    with run_supervisor(root) as host:
         for command in ("stop", "unload"):
             host.load("t/web", force=True)
-            host.ask(command, name="web", wait_s=60)
-            host.until("the port is free", lambda: is_free(port))
-        release(root, 1, "broken", port)
+            host.send_command(command, name="web", wait_s=60)
+            host.until("the port is free", lambda: is_port_free(port))
+        install_web_release(root, 1, "broken", port)
         host.load("t/web/1.1", force=True, wait_s=0)
         host.until(
             "the service is crash-looping and the port is free",
-            lambda: host.row("web")["state"] == "crash-looping" and is_free(port),
+            lambda: host.service_status("web")["state"] == "crash-looping" and is_port_free(port),
         )
 
 
 def test_port_conflict_in_new_release_leaves_old_instance_running(tmp_path: Path) -> None:
     root, port = Root(tmp_path / "root"), free_port()
-    release(root, 0, "one", port, slow=0)
-    with supervised(root) as host, socket.socket(type=socket.SOCK_DGRAM) as udp_socket:
+    install_web_release(root, 0, "one", port, slow=0)
+    with run_supervisor(root) as host, socket.socket(type=socket.SOCK_DGRAM) as udp_socket:
         udp_socket.bind(("127.0.0.1", port))
         old_pid = host.load("t/web")["pid"]
-        release(
+        install_web_release(
             root,
             1,
             "two",
@@ -147,4 +147,4 @@ def test_port_conflict_in_new_release_leaves_old_instance_running(tmp_path: Path
         )
         with pytest.raises(ServiceError, match=f"UDP port {port} is in use"):
             host.load("t/web", force=True)
-        assert host.row("web")["pid"] == old_pid
+        assert host.service_status("web")["pid"] == old_pid

@@ -14,9 +14,9 @@ import pytest
 
 from hart.root import Root
 from tests.support import forked
-from tests.support.ring.queries import OWN_PORTS, journal
+from tests.support.ring.queries import EPHEMERAL_PORTS, read_journal_entries
 from tests.support.supervisor.real_depot import TestDepot, depot
-from tests.support.supervisor.real_supervisor import supervised
+from tests.support.supervisor.real_supervisor import run_supervisor
 
 pytestmark = pytest.mark.slow
 OLD, NEW = "t/web/1.0.0/20260101000000", "t/web/1.1.0/20260102000000"
@@ -28,7 +28,7 @@ def test_pipeline_combines_depot_channels_with_running_hosts(tmp_path: Path) -> 
     with depot(tmp_path / "depot") as depot_server:
         for release, channel in ((OLD, "stable"), (NEW, "beta")):
             depot_server.publish(release, channel)
-        depot_server.trusted_by(root)
+        depot_server.install_key_in(root)
         env = {**depot_server.env, "STEAD_ROOT": str(root.path)}
 
         def run(*arguments: str, **extra_env: str) -> subprocess.CompletedProcess[str]:
@@ -49,7 +49,7 @@ def test_pipeline_combines_depot_channels_with_running_hosts(tmp_path: Path) -> 
         rows, missing = show_pipeline()
         assert (rows, list(missing)) == (published, ["hosts"])
         depot_env = {name: depot_server.env[name] for name in ("STEAD_DEPOT_URL", "STEAD_TOKEN")}
-        with supervised(root, *OWN_PORTS, "--report-releases", env=depot_env) as host:
+        with run_supervisor(root, *EPHEMERAL_PORTS, "--report-releases", env=depot_env) as host:
             assert run("svc", "load", "t/web", "--wait", "60").returncode == 0
             assert show_pipeline() == ([published[0], (OLD, ["stable"], 1)], {})
             assert "ready since 20" in run("pipeline", "show", "t/web").stdout
@@ -59,7 +59,9 @@ def test_pipeline_combines_depot_channels_with_running_hosts(tmp_path: Path) -> 
             host.until("the host has reported to the depot", lambda: find_hosts(depot_server, OLD))
             check_running_release_is_protected(depot_server, run)
             assert [
-                line["because"] for line in journal(host) if line["subject"] == "running releases"
+                line["because"]
+                for line in read_journal_entries(host)
+                if line["subject"] == "running releases"
             ] == ["reported to the depot"]
 
 

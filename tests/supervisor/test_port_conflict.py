@@ -10,7 +10,7 @@ import pytest
 from hart.root import Root
 from steadlib.errors import ServiceError
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 pytestmark = pytest.mark.slow
 
@@ -56,7 +56,7 @@ def install_server(root: Root, name: str, port: int, mode: str, probe: str) -> N
         "service.toml": toml,
         "default.toml": default,
     }
-    lay_package(root, f"t/{name}/1.0/20260101000000", files=files)
+    install_package(root, f"t/{name}/1.0/20260101000000", files=files)
 
 
 @pytest.mark.parametrize("mode", ["quick", "slow", "stubborn"])
@@ -65,7 +65,7 @@ def test_a_service_whose_port_is_taken_is_not_ready(tmp_path: Path, mode: str) -
     root, port = Root(tmp_path / "root"), free_port()
     install_server(root, "first", port, "quick", f'http = "http://127.0.0.1:{port}/"')
     install_server(root, "second", port, mode, f'tcp = "localhost:{port}"')
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         first = host.load("t/first")
         assert first["because"].startswith("readiness probe passed")
         with pytest.raises(
@@ -80,11 +80,15 @@ def test_a_service_whose_port_is_taken_is_not_ready(tmp_path: Path, mode: str) -
             r"""echo 'port = "\d+"' \| stead config apply second.default""", caught.value.next
         )
         if mode == "stubborn":
-            assert f"port {port} is in use by another process (" in host.row("second")["because"]
-            assert f", pid {first['pid']})" in host.row("second")["because"]
-            host.ask("stop", name="first")
+            assert (
+                f"port {port} is in use by another process ("
+                in host.service_status("second")["because"]
+            )
+            assert f", pid {first['pid']})" in host.service_status("second")["because"]
+            host.send_command("stop", name="first")
             host.until(
-                "the second service has taken over the port", lambda: host.row("second")["ready"]
+                "the second service has taken over the port",
+                lambda: host.service_status("second")["ready"],
             )
 
 
@@ -96,7 +100,7 @@ def test_configuration_with_taken_port_is_rolled_back(
     root, taken_port, own_port = Root(tmp_path / "root"), free_port(), free_port()
     install_server(root, "first", taken_port, "quick", 'tcp = "127.0.0.1:{{cfg.port}}"')
     install_server(root, "second", own_port, mode, 'tcp = "127.0.0.1:{{cfg.port}}"')
-    with supervised(root, "--url=http://127.0.0.1:1") as host:
+    with run_supervisor(root, "--url=http://127.0.0.1:1") as host:
         host.load("t/first")
         host.load("t/second", strategy=strategy)
         with pytest.raises(ServiceError, match="rolled back as version 2") as caught:
@@ -106,5 +110,7 @@ def test_configuration_with_taken_port_is_rolled_back(
         assert re.fullmatch(
             r"""echo 'port = "\d+"' \| stead config apply second\.default""", str(caught.value.next)
         )
-        host.until("the service is ready on its old port", lambda: host.row("second")["ready"])
-        assert host.row("first")["restarts"] == 0
+        host.until(
+            "the service is ready on its old port", lambda: host.service_status("second")["ready"]
+        )
+        assert host.service_status("first")["restarts"] == 0

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
 pytestmark = pytest.mark.slow
 
@@ -58,35 +58,35 @@ def method(request: pytest.FixtureRequest, root: Root, tmp_path: Path) -> str:
     """Install a service that uses each notification method in turn, and return the method."""
     method: str = request.param
     if method == "fd":
-        lay_package(root, WEB, files={"service.toml": FD, "hooks/run": BY_FD})
+        install_package(root, WEB, files={"service.toml": FD, "hooks/run": BY_FD})
         return method
     compiler = shutil.which("cc")
     if compiler is None:
         pytest.skip("no C compiler")
     (tmp_path / "it.c").write_text(BY_NOTIFY_C)
     subprocess.run([compiler, "-o", str(tmp_path / "it"), str(tmp_path / "it.c")], check=True)
-    lay_package(
+    install_package(
         root, WEB, files={"service.toml": NOTIFY, "hooks/run": f"{HEAD}exec {tmp_path / 'it'}\n"}
     )
     return method
 
 
-def start_service(host: Supervised) -> int:
+def start_service(host: RealSupervisor) -> int:
     """Start the service, which is not ready yet, and return its PID."""
     host.load("t/web", wait_s=0)
     host.until_listed("web", "starting")
-    host.until("the service has started", lambda: host.notes("web") == ["start"])
-    pid: int = host.row("web")["pid"]
+    host.until("the service has started", lambda: host.recorded_events("web") == ["start"])
+    pid: int = host.service_status("web")["pid"]
     return pid
 
 
-def get_data_path(host: Supervised, name: str) -> Path:
+def get_data_path(host: RealSupervisor, name: str) -> Path:
     return host.root.service("web") / "data" / name
 
 
 def test_service_is_ready_only_after_notification(root: Root, method: str) -> None:
     """Until then, the status shows the service's progress message."""
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         pid = start_service(host)
         expected = (
             "reading 3 of 9 tables"
@@ -95,7 +95,7 @@ def test_service_is_ready_only_after_notification(root: Root, method: str) -> No
         )
         host.until(
             "the reason is shown",
-            lambda: f"not ready yet: {expected}" in host.row("web")["because"],
+            lambda: f"not ready yet: {expected}" in host.service_status("web")["because"],
         )
         get_data_path(host, "go").touch()
         row = host.until_state("web", "ready")
@@ -106,9 +106,9 @@ def test_service_is_ready_only_after_notification(root: Root, method: str) -> No
         )
         host.kill_supervisor()
         assert host.until_listed("web", "ready")["pid"] == pid
-        assert host.ask("stop", name="web")["state"] == "down"
+        assert host.send_command("stop", name="web")["state"] == "down"
         get_data_path(host, "go").unlink()
-        host.ask("start", name="web", wait_s=0)
+        host.send_command("start", name="web", wait_s=0)
         assert host.until_state("web", "starting")["pid"] != pid, (
             "the old process's notification must not apply to the new one"
         )
@@ -116,38 +116,40 @@ def test_service_is_ready_only_after_notification(root: Root, method: str) -> No
 
 def test_notification_survives_supervisor_crash(root: Root, method: str) -> None:
     """The holder receives the notification and passes it to the new supervisor."""
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         pid = start_service(host)
-        supervisor_pid = host.ask("sup status")["pid"]
+        supervisor_pid = host.send_command("sup status")["pid"]
         subprocess.run(["kill", "-STOP", str(supervisor_pid)], check=True)  # Freeze the supervisor.
         get_data_path(host, "go").touch()
         host.until("the service has sent the notification", get_data_path(host, "notified").exists)
         host.kill_supervisor(supervisor_pid)
         row = host.until_listed("web", "ready")
         assert (row["pid"], row["restarts"]) == (pid, 0)
-        assert host.notes("web") == ["start"]
+        assert host.recorded_events("web") == ["start"]
 
 
 def test_notification_survives_holder_crash(root: Root, method: str) -> None:
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         pid = start_service(host)
         host.process.kill()
         host.process.wait()
         get_data_path(host, "go").touch()
-        with supervised(root) as new_host:
+        with run_supervisor(root) as new_host:
             row = new_host.until_listed("web", "ready")
             assert (row["pid"], row["restarts"]) == (pid, 0)
-            assert new_host.notes("web") == ["start"]
+            assert new_host.recorded_events("web") == ["start"]
 
 
 def test_service_that_never_notifies_is_restarted_at_deadline(root: Root, method: str) -> None:
     """The behaviour is the same as for a readiness probe that never passes."""
     toml = root.pkgs / WEB / "service.toml"
     toml.write_text(toml.read_text().replace("deadline_s = 60", "deadline_s = 0.5"))
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         host.load("t/web", wait_s=0)
-        host.until("the service has restarted", lambda: host.notes("web").count("start") > 1)
-        reasons = [line["because"] for line in host.row("web")["why"]]
+        host.until(
+            "the service has restarted", lambda: host.recorded_events("web").count("start") > 1
+        )
+        reasons = [line["because"] for line in host.service_status("web")["why"]]
         assert any("not ready within 0.5 s" in reason for reason in reasons)
         assert not any("the service reported that it is ready" in reason for reason in reasons)
 
@@ -155,7 +157,7 @@ def test_service_that_never_notifies_is_restarted_at_deadline(root: Root, method
 @pytest.mark.skipif(shutil.which("systemd-notify") is None, reason="no systemd-notify")
 def test_systemd_notify_command_is_supported(root: Root) -> None:
     """Older versions exit immediately, and newer ones wait for an acknowledgement (BARRIER=1)."""
-    lay_package(
+    install_package(
         root,
         WEB,
         files={
@@ -163,5 +165,5 @@ def test_systemd_notify_command_is_supported(root: Root) -> None:
             "hooks/run": f"{HEAD}systemd-notify --ready --status=up\nexec sleep 1000\n",
         },
     )
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         assert host.load("t/web")["state"] == "ready"

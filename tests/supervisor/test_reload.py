@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import RECONFIGURE, RUN, lay_package
+from tests.support.supervisor.real_supervisor import RECONFIGURE, RUN, install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
@@ -29,7 +29,7 @@ def test_reloadable_key_reloads_and_other_key_restarts(
     root: Root,
 ) -> None:
     """This holds even if the run hook uses the reloadable key, and after a supervisor restart."""
-    lay_package(
+    install_package(
         root,
         WEB,
         files={
@@ -47,26 +47,31 @@ def test_reloadable_key_reloads_and_other_key_restarts(
             == "reconfigure"
         )
         host.until(
-            "the service has reloaded", lambda: host.notes("web") == ["start first", "hup second"]
+            "the service has reloaded",
+            lambda: host.recorded_events("web") == ["start first", "hup second"],
         )
         host.kill_supervisor()
         host.until_state("web", "ready")
         effect = host.apply("web.default", 2, 'word = "third"\n')["effects"][0]
-        assert (effect["effect"], host.row("web")["pid"]) == ("reconfigure", pid)
-        host.until("the service has reloaded", lambda: host.notes("web")[-1] == "hup third")
+        assert (effect["effect"], host.service_status("web")["pid"]) == ("reconfigure", pid)
+        host.until(
+            "the service has reloaded", lambda: host.recorded_events("web")[-1] == "hup third"
+        )
         effect = host.apply("web.default", 3, 'word = "third"\nstubborn = true\n')["effects"][0]
         assert effect["effect"] == "restart"
         assert "a change to stubborn requires a restart" in effect["because"]
-        host.until("the service has restarted", lambda: host.notes("web")[-1] == "start third")
-        assert host.row("web")["pid"] != pid
+        host.until(
+            "the service has restarted", lambda: host.recorded_events("web")[-1] == "start third"
+        )
+        assert host.service_status("web")["pid"] != pid
 
 
 def test_reloadable_key_restarts_service_without_reconfigure_hook(root: Root) -> None:
     """SIGHUP kills a program that does not handle it, so the package must opt in with a hook."""
-    lay_package(root, WEB, files={"config.schema.json": SCHEMA})
+    install_package(root, WEB, files={"config.schema.json": SCHEMA})
     with simulated(root) as host:
         host.load("t/web")
         assert (
             host.apply("web.default", 1, 'word = "second"\n')["effects"][0]["effect"] == "restart"
         )
-        assert host.notes("web") == ["start first", "term", "start second"]
+        assert host.recorded_events("web") == ["start first", "term", "start second"]

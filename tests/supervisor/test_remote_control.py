@@ -17,7 +17,7 @@ import pytest
 import stead
 from steadlib.errors import SteadError
 from tests.support.gateway.remote_control import Fleet, fleet, two_hosts
-from tests.support.ring.queries import journal, status
+from tests.support.ring.queries import get_ring_status, read_journal_entries
 
 __all__ = ["fleet"]  # Fixtures.
 
@@ -144,7 +144,7 @@ def test_every_remote_command_requires_its_minimum_role(tmp_path: Path) -> None:
     }
     with two_hosts(tmp_path) as fleet:
         assert [problem for verb in COMMANDS for problem in check_command(fleet, verb)] == []
-        assert fleet.there.process.wait(timeout=60) == 0
+        assert fleet.remote.process.wait(timeout=60) == 0
 
 
 def check_command(fleet: Fleet, verb: str) -> Iterator[str]:
@@ -184,9 +184,11 @@ def test_command_requires_token_and_encrypted_connection(
 
 def test_any_gateway_works_without_local_supervisor(fleet: Fleet) -> None:
     """Chef Habitat's --remote-sup option also selects the target host."""
-    gateway_env = {"STEAD_ROOT": "/nonexistent", "STEAD_SUP_URL": fleet.url(fleet.here)}
-    assert "web" in fleet.run("svc", "status", "--remote-sup", fleet.far, **gateway_env).stdout
-    direct = fleet.run("--on", fleet.url(fleet.there), "svc", "status", STEAD_ROOT="/nonexistent")
+    gateway_env = {"STEAD_ROOT": "/nonexistent", "STEAD_SUP_URL": fleet.url(fleet.local)}
+    assert (
+        "web" in fleet.run("svc", "status", "--remote-sup", fleet.remote_id, **gateway_env).stdout
+    )
+    direct = fleet.run("--on", fleet.url(fleet.remote), "svc", "status", STEAD_ROOT="/nonexistent")
     assert "web" in direct.stdout, direct.stderr
 
 
@@ -204,7 +206,7 @@ def test_on_all_queries_every_host(fleet: Fleet) -> None:
     }
     assert (result.returncode, services_by_member) == (
         0,
-        {fleet.far: ["web"], status(fleet.here)["member"]: []},
+        {fleet.remote_id: ["web"], get_ring_status(fleet.local)["member"]: []},
     )
 
 
@@ -277,6 +279,8 @@ def test_a_token_cannot_make_another_host_a_reader_of_secrets(tmp_path: Path) ->
 
 
 def test_the_journal_names_the_operator(fleet: Fleet) -> None:
-    fleet.run("--on", fleet.far, "svc", "restart", "web", role="operate")
-    reasons = [line["because"] for line in journal(fleet.there) if line["kind"] == "remote"]
+    fleet.run("--on", fleet.remote_id, "svc", "restart", "web", role="operate")
+    reasons = [
+        line["because"] for line in read_journal_entries(fleet.remote) if line["kind"] == "remote"
+    ]
     assert reasons[-2:] == ["restart, by ann-operate", "restart, by ann-operate: done"]

@@ -22,14 +22,14 @@ import pytest
 from hart.root import Root
 from tests.support import forked
 from tests.support.ports import free_port
-from tests.support.ring.queries import OWN_PORTS, WEB, journal, status
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.ring.queries import EPHEMERAL_PORTS, WEB, get_ring_status, read_journal_entries
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
 pytestmark = pytest.mark.slow
 STEAD = str(Path(sys.executable).with_name("stead"))
 
 
-def stead(host: Supervised, *arguments: str) -> subprocess.CompletedProcess[str]:
+def stead(host: RealSupervisor, *arguments: str) -> subprocess.CompletedProcess[str]:
     clean_env = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
@@ -37,11 +37,11 @@ def stead(host: Supervised, *arguments: str) -> subprocess.CompletedProcess[str]
     return forked.stead(*arguments, env=environ, timeout_s=90)
 
 
-def fetch(host: Supervised, path: str, token: str = "") -> tuple[int, str]:
+def fetch(host: RealSupervisor, path: str, token: str = "") -> tuple[int, str]:
     """Send a GET request to the host's gateway, and return the status and body."""
     base_url = [
         line["because"].removeprefix("listening on ")
-        for line in journal(host)
+        for line in read_journal_entries(host)
         if line["because"].startswith("listening on ")
     ][-1]
     request = urllib.request.Request(
@@ -56,35 +56,42 @@ def fetch(host: Supervised, path: str, token: str = "") -> tuple[int, str]:
 
 
 @pytest.fixture(scope="module")
-def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Supervised, Supervised]]:
+def pair(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> Iterator[tuple[RealSupervisor, RealSupervisor]]:
     """Yield two joined supervisors. The first runs a service, and its gateway requires a token."""
     path = tmp_path_factory.mktemp("ring")
-    lay_package(Root(path / "h1"), WEB)
+    install_package(Root(path / "h1"), WEB)
     with ExitStack() as stack:
         first = stack.enter_context(
-            supervised(
-                Root(path / "h1"), *OWN_PORTS, WEB, env={"STEAD_GATEWAY_AUTH_TOKEN": "the-token"}
+            run_supervisor(
+                Root(path / "h1"),
+                *EPHEMERAL_PORTS,
+                WEB,
+                env={"STEAD_GATEWAY_AUTH_TOKEN": "the-token"},
             )
         )
         second = stack.enter_context(
-            supervised(
+            run_supervisor(
                 Root(path / "h2"),
                 f"--listen-gossip=127.0.0.1:{free_port()}",
-                OWN_PORTS[1],
+                EPHEMERAL_PORTS[1],
                 "--json-logs",
             )  # A fixed gossip port lets the first host find this one after a restart.
         )
         first.until_listed("web", "ready")
-        result = stead(second, "ring", "join", status(first)["address"])
+        result = stead(second, "ring", "join", get_ring_status(first)["address"])
         assert (result.returncode, "joined the ring with" in result.stderr) == (0, True), (
             result.stderr
         )
-        first.until("both are alive", lambda: status(first)["counts"]["alive"] == 2)
+        first.until("both are alive", lambda: get_ring_status(first)["counts"]["alive"] == 2)
         yield first, second
 
 
-def test_members_and_records_are_listed_on_both(pair: tuple[Supervised, Supervised]) -> None:
-    ids = {status(host)["member"] for host in pair}
+def test_members_and_records_are_listed_on_both(
+    pair: tuple[RealSupervisor, RealSupervisor],
+) -> None:
+    ids = {get_ring_status(host)["member"] for host in pair}
     for host in pair:
         rows = json.loads(stead(host, "ring", "members", "--json").stdout)
         assert {row["member"] for row in rows} == ids
@@ -101,17 +108,17 @@ def test_members_and_records_are_listed_on_both(pair: tuple[Supervised, Supervis
 
 
 def test_join_times_out_if_no_member_responds(
-    pair: tuple[Supervised, Supervised],
+    pair: tuple[RealSupervisor, RealSupervisor],
 ) -> None:
     result = stead(pair[0], "ring", "join", "127.0.0.1:1", "--wait", "1")
     assert (result.returncode, "no member responded" in result.stderr) == (7, True)
     assert stead(pair[0], "ring", "join", "not an address").returncode == 2
 
 
-def test_depart_rejects_ambiguous_host_name(pair: tuple[Supervised, Supervised]) -> None:
-    result = stead(pair[0], "ring", "depart", status(pair[1])["name"])
+def test_depart_rejects_ambiguous_host_name(pair: tuple[RealSupervisor, RealSupervisor]) -> None:
+    result = stead(pair[0], "ring", "depart", get_ring_status(pair[1])["name"])
     assert result.returncode == 6
-    assert all(status(host)["member"] in result.stderr for host in pair)
+    assert all(get_ring_status(host)["member"] in result.stderr for host in pair)
 
 
 def test_invalid_gateway_options_are_rejected_before_startup(tmp_path: Path) -> None:
@@ -142,7 +149,7 @@ def test_invalid_gateway_options_are_rejected_before_startup(tmp_path: Path) -> 
 
 
 def test_gateway_requires_token_and_serves_ring_census_and_service_data(
-    pair: tuple[Supervised, Supervised],
+    pair: tuple[RealSupervisor, RealSupervisor],
 ) -> None:
     first, second = pair
     assert fetch(first, "/v1/ring")[0] == 401
@@ -164,14 +171,14 @@ def test_gateway_requires_token_and_serves_ring_census_and_service_data(
 
 
 def test_json_logs_contain_one_object_per_line(
-    pair: tuple[Supervised, Supervised],
+    pair: tuple[RealSupervisor, RealSupervisor],
 ) -> None:
     """This includes the warning that the holder, the parent process, logs after a supervisor
     crash.
     """
     second = pair[1]
     second.kill_supervisor()
-    second.until("the host has rejoined", lambda: status(second)["counts"]["alive"] == 2)
+    second.until("the host has rejoined", lambda: get_ring_status(second)["counts"]["alive"] == 2)
     lines = [json.loads(line) for line in second.log().splitlines()]
     assert all({"at", "level", "topic", "because"} <= set(line) for line in lines)
     assert any(line["topic"] == "holder" and line["level"] == "warning" for line in lines)
@@ -179,37 +186,44 @@ def test_json_logs_contain_one_object_per_line(
 
 def test_departure_removal_and_crash_are_shown_with_reasons(tmp_path: Path) -> None:
     with (
-        supervised(Root(tmp_path / "h1"), *OWN_PORTS) as first,
-        supervised(Root(tmp_path / "h2"), *OWN_PORTS) as second,
+        run_supervisor(Root(tmp_path / "h1"), *EPHEMERAL_PORTS) as first,
+        run_supervisor(Root(tmp_path / "h2"), *EPHEMERAL_PORTS) as second,
     ):
-        address, member_id = status(first)["address"], status(second)["member"]
+        address, member_id = get_ring_status(first)["address"], get_ring_status(second)["member"]
         assert stead(second, "ring", "join", address).returncode == 0
 
         departure = stead(second, "ring", "depart", "--why", "new rack")
         assert (departure.returncode, "stead ring join" in departure.stderr) == (0, True)
-        first.until("the second host has left", lambda: status(first)["counts"]["departed"] == 1)
+        first.until(
+            "the second host has left", lambda: get_ring_status(first)["counts"]["departed"] == 1
+        )
         assert "this host has left the ring: new rack" in stead(second, "ring", "status").stdout
         second.kill_supervisor()
-        assert status(second)["departed"] == "new rack"
+        assert get_ring_status(second)["departed"] == "new rack"
         assert stead(second, "ring", "join", address).returncode == 0
         first.until(
             "the second host has rejoined",
-            lambda: status(first)["counts"] == {"alive": 2, "suspect": 0, "dead": 0, "departed": 0},
+            lambda: (
+                get_ring_status(first)["counts"]
+                == {"alive": 2, "suspect": 0, "dead": 0, "departed": 0}
+            ),
         )
 
         removal = stead(first, "ring", "depart", member_id[:8], "--why", "scaled in")
         assert (removal.returncode, "the host is still running" in removal.stderr) == (0, True)
         second.until(
             "the second host learns of its removal",
-            lambda: "scaled in" in (status(second)["departed"] or ""),
+            lambda: "scaled in" in (get_ring_status(second)["departed"] or ""),
         )
         assert stead(second, "ring", "join", address).returncode == 0
 
         # Kill the holder and the supervisor, so that neither can announce a departure.
         os.killpg(second.process.pid, signal.SIGKILL)
         second.process.wait(timeout=20)
-        first.until("the second host is marked dead", lambda: status(first)["counts"]["dead"] == 1)
-        (dead_member,) = status(first)["away"]
+        first.until(
+            "the second host is marked dead", lambda: get_ring_status(first)["counts"]["dead"] == 1
+        )
+        (dead_member,) = get_ring_status(first)["away"]
         assert (dead_member["member"], dead_member["health"]) == (member_id, "dead")
         assert "no packets received for" in dead_member["because"]
         assert f"({member_id[:8]}) dead for" in stead(first, "ring", "status").stdout

@@ -19,10 +19,10 @@ from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import (
     RECONFIGURE,
     SERVICE_TOML,
-    Supervised,
-    config,
-    lay_package,
-    supervised,
+    RealSupervisor,
+    config_template,
+    install_package,
+    run_supervisor,
 )
 
 pytestmark = pytest.mark.slow
@@ -33,7 +33,7 @@ SHORT_WORD_SCHEMA = """{"type": "object", "properties": {"word": {"type": "strin
 
 
 @contextmanager
-def two_hosts(tmp_path: Path, *options: str) -> Iterator[tuple[Supervised, Supervised]]:
+def two_hosts(tmp_path: Path, *options: str) -> Iterator[tuple[RealSupervisor, RealSupervisor]]:
     """Yield two supervisors that have formed a ring without an encryption key."""
     ports = [free_port(), free_port()]
     roots_and_addresses = [
@@ -41,13 +41,13 @@ def two_hosts(tmp_path: Path, *options: str) -> Iterator[tuple[Supervised, Super
         for name, port in zip(("one", "two"), ports, strict=True)
     ]
     with (
-        supervised(
+        run_supervisor(
             roots_and_addresses[0][0],
             f"--listen-gossip={roots_and_addresses[0][1]}",
             "--http-disable",
             *options,
         ) as host_a,
-        supervised(
+        run_supervisor(
             roots_and_addresses[1][0],
             f"--listen-gossip={roots_and_addresses[1][1]}",
             f"--peer={roots_and_addresses[0][1]}",
@@ -58,13 +58,14 @@ def two_hosts(tmp_path: Path, *options: str) -> Iterator[tuple[Supervised, Super
         host_a.until(
             "both hosts are connected",
             lambda: all(
-                host.ask("ring status")["counts"]["alive"] == 2 for host in (host_a, host_b)
+                host.send_command("ring status")["counts"]["alive"] == 2
+                for host in (host_a, host_b)
             ),
         )
         yield host_a, host_b
 
 
-def read_config(host: Supervised, name: str = "web") -> dict[str, object]:
+def read_config(host: RealSupervisor, name: str = "web") -> dict[str, object]:
     content: dict[str, object] = json.loads(
         (host.root.service(name) / "config" / "service.json").read_text()
     )
@@ -74,12 +75,12 @@ def read_config(host: Supervised, name: str = "web") -> dict[str, object]:
 def test_configuration_is_merged_accepted_by_all_and_reverted(tmp_path: Path) -> None:
     """Partial changes from different hosts are merged, and any earlier version can be restored."""
     for name in ("one", "two"):
-        lay_package(Root(tmp_path / name), WEB, files={"hooks/reconfigure": RECONFIGURE})
+        install_package(Root(tmp_path / name), WEB, files={"hooks/reconfigure": RECONFIGURE})
     with two_hosts(tmp_path) as (host_a, host_b):
         for host in (host_a, host_b):
             host.load("t/web")
         host_a.until("both members are published", lambda: len(list_member_records(host_a)) >= 4)
-        result = host_a.ask(
+        result = host_a.send_command(
             "config apply",
             group="web.default",
             body=b'word = "second"\n',
@@ -92,40 +93,44 @@ def test_configuration_is_merged_accepted_by_all_and_reverted(tmp_path: Path) ->
             2,
             [],
         )
-        result = host_b.ask(
+        result = host_b.send_command(
             "config apply", group="web.default", body=b"stubborn = true\n", by="bob"
         )
         assert (result["version"], result["accepted"], result["rendered"]) == (2, 2, 2)
         assert [
             (read_config(host)["word"], read_config(host)["stubborn"]) for host in (host_a, host_b)
         ] == [("second", True)] * 2
-        repeated = host_a.ask("config apply", group="web.default", body=b"stubborn = true\n")
+        repeated = host_a.send_command(
+            "config apply", group="web.default", body=b"stubborn = true\n"
+        )
         assert (repeated["version"], repeated["changed"]) == (2, False)
         with pytest.raises(ConflictError) as caught:
-            host_a.ask("config apply", group="web.default", body=b"stubborn = false\n", expect=1)
+            host_a.send_command(
+                "config apply", group="web.default", body=b"stubborn = false\n", expect=1
+            )
         assert caught.value.data["current"] == 2
-        host_b.ask("config apply", group="web.default", body=b"", unset=["word"])
+        host_b.send_command("config apply", group="web.default", body=b"", unset=["word"])
         assert (read_config(host_a)["word"], read_config(host_a)["stubborn"]) == ("first", True)
-        assert host_a.ask("config revert", group="web.default", version=2)["version"] == 4
+        assert host_a.send_command("config revert", group="web.default", version=2)["version"] == 4
         assert [read_config(host)["word"] for host in (host_a, host_b)] == ["second"] * 2
 
         def list_version_usage() -> list[tuple[int, int]]:
             return [
                 (row["version"], row["members"])
-                for row in host_b.ask("config history", group="web.default")["rows"]
+                for row in host_b.send_command("config history", group="web.default")["rows"]
             ]
 
         host_b.until(
             "both members report version 4",
             lambda: list_version_usage() == [(4, 2), (3, 0), (2, 0), (1, 0)],
         )
-        rows = host_b.ask("config history", group="web.default")["rows"]
+        rows = host_b.send_command("config history", group="web.default")["rows"]
         assert (rows[-1]["why"], rows[-1]["by"].partition("@")[0], rows[0]["changed"]) == (
             "first try",
             "ann",
             ["word"],
         )
-        diff = host_a.ask("config diff", group="web.default", versions=[1])
+        diff = host_a.send_command("config diff", group="web.default", versions=[1])
         assert (diff["from"], diff["to"], diff["rows"]) == (
             1,
             4,
@@ -137,24 +142,26 @@ def test_member_that_rejects_version_keeps_previous_one_across_restarts(
     tmp_path: Path,
 ) -> None:
     """The error names the host and the reason, and the service keeps running on both hosts."""
-    lay_package(Root(tmp_path / "one"), WEB)
-    lay_package(Root(tmp_path / "two"), WEB, files={"config.schema.json": SHORT_WORD_SCHEMA})
+    install_package(Root(tmp_path / "one"), WEB)
+    install_package(Root(tmp_path / "two"), WEB, files={"config.schema.json": SHORT_WORD_SCHEMA})
     with two_hosts(tmp_path) as (host_a, host_b):
         for host in (host_a, host_b):
             host.load("t/web")
         host_a.until("both members are published", lambda: len(list_member_records(host_a)) >= 4)
-        host_a.ask("config apply", group="web.default", body=b'word = "short"\n')
-        pid = host_b.row("web")["pid"]
+        host_a.send_command("config apply", group="web.default", body=b'word = "short"\n')
+        pid = host_b.service_status("web")["pid"]
         expected_error = (
             r"applied on 1 of 2 hosts; failed on .* version 2 .* \(using version 1\): .*word"
         )
         with pytest.raises(ServiceError, match=expected_error) as caught:
-            host_a.ask("config apply", group="web.default", body=b'word = "much too long"\n')
+            host_a.send_command(
+                "config apply", group="web.default", body=b'word = "much too long"\n'
+            )
         assert "config revert web.default 1" in caught.value.next
         assert (
             read_config(host_a)["word"],
             read_config(host_b)["word"],
-            host_b.row("web")["pid"],
+            host_b.service_status("web")["pid"],
         ) == (
             "much too long",
             "short",
@@ -162,32 +169,37 @@ def test_member_that_rejects_version_keeps_previous_one_across_restarts(
         )
         assert (
             "configuration version 2 was not applied (using version 1)"
-            in host_b.row("web")["degraded"]
+            in host_b.service_status("web")["degraded"]
         )
-        host_b.ask("stop", name="web")
-        assert host_b.ask("start", name="web")["state"] == "ready"
+        host_b.send_command("stop", name="web")
+        assert host_b.send_command("start", name="web")["state"] == "ready"
         host_b.kill_supervisor()
         host_b.until_listed("web", "ready")
-        assert (read_config(host_b)["word"], host_b.row("web")["config"]) == ("short", 1)
-        assert "using version 1" in host_b.row("web")["degraded"]
-        response = host_b.ask("config show", target="web")
+        assert (read_config(host_b)["word"], host_b.service_status("web")["config"]) == ("short", 1)
+        assert "using version 1" in host_b.service_status("web")["degraded"]
+        response = host_b.send_command("config show", target="web")
         assert (response["version"], response["newest"], response["config"]["word"]) == (
             1,
             2,
             "short",
         )
-        host_a.ask("config apply", group="web.default", body=b'word = "fits"\n')
-        assert (read_config(host_b)["word"], host_b.row("web")["degraded"]) == ("fits", None)
+        host_a.send_command("config apply", group="web.default", body=b'word = "fits"\n')
+        assert (read_config(host_b)["word"], host_b.service_status("web")["degraded"]) == (
+            "fits",
+            None,
+        )
 
 
 def test_binds_follow_readiness_on_the_other_host(tmp_path: Path) -> None:
     """A stopped member is removed from its client's configuration, and added again on start."""
     all_words = '{{~#each bind.redis.members}}"{{cfg.word}}"{{#unless @last}},{{/unless}}{{~/each}}'
-    template = config(f', "first": "{{{{bind.redis.first.cfg.word}}}}", "all": [{all_words}]')
+    template = config_template(
+        f', "first": "{{{{bind.redis.first.cfg.word}}}}", "all": [{all_words}]'
+    )
     for name in ("one", "two"):
-        lay_package(Root(tmp_path / name), REDIS, metafiles={"EXPORTS": "word=word\n"})
+        install_package(Root(tmp_path / name), REDIS, metafiles={"EXPORTS": "word=word\n"})
     files = {"config/service.json": template, "hooks/reconfigure": RECONFIGURE}
-    lay_package(Root(tmp_path / "two"), WEB, files=files, metafiles={"BINDS": "redis=word\n"})
+    install_package(Root(tmp_path / "two"), WEB, files=files, metafiles={"BINDS": "redis=word\n"})
     with two_hosts(tmp_path) as (host_a, host_b):
         for host, word in ((host_a, "A"), (host_b, "B")):
             user_config = host.root.user_config("redis")
@@ -202,16 +214,16 @@ def test_binds_follow_readiness_on_the_other_host(tmp_path: Path) -> None:
             "both members are listed",
             lambda: read_config(host_b)["all"] in (["A", "B"], ["B", "A"]),
         )
-        pid = host_b.row("web")["pid"]
-        host_b.ask("unload", name="redis")
+        pid = host_b.service_status("web")["pid"]
+        host_b.send_command("unload", name="redis")
         host_b.until("one member is listed", lambda: read_config(host_b)["all"] == ["A"])
-        host_a.ask("stop", name="redis")
+        host_a.send_command("stop", name="redis")
         host_b.until("no member is listed", lambda: read_config(host_b)["all"] == [])
-        assert (read_config(host_b)["first"], host_b.row("web")["pid"]) == ("A", pid)
-        assert "redis.default" in host_b.row("web")["degraded"]
-        host_a.ask("start", name="redis")
+        assert (read_config(host_b)["first"], host_b.service_status("web")["pid"]) == ("A", pid)
+        assert "redis.default" in host_b.service_status("web")["degraded"]
+        host_a.send_command("start", name="redis")
         host_b.until("the member is listed again", lambda: read_config(host_b)["all"] == ["A"])
-        assert host_b.row("web")["degraded"] is None
+        assert host_b.service_status("web")["degraded"] is None
 
 
 def test_supervisor_crash_causes_no_restart_or_reconfiguration(tmp_path: Path) -> None:
@@ -221,14 +233,14 @@ def test_supervisor_crash_causes_no_restart_or_reconfiguration(tmp_path: Path) -
     check = f"{SERVICE_TOML}[health]\nexec = 'sleep 0.5'\ninterval_s = 1\n"
     # Without a reconfigure hook, the two members could keep triggering each other's restarts.
     files = {
-        "config/service.json": config(f', "peers": [{peers}], "feeders": [{bound}]'),
+        "config/service.json": config_template(f', "peers": [{peers}], "feeders": [{bound}]'),
         "hooks/reconfigure": RECONFIGURE,
     }
     for name in ("one", "two"):
-        lay_package(
+        install_package(
             Root(tmp_path / name), WEB, files=files, metafiles={"BINDS_OPTIONAL": "redis=word\n"}
         )
-    lay_package(
+    install_package(
         Root(tmp_path / "one"),
         REDIS,
         metafiles={"EXPORTS": "word=word\n"},
@@ -249,47 +261,52 @@ def test_supervisor_crash_causes_no_restart_or_reconfiguration(tmp_path: Path) -
         )
         host_a.until(
             "both services are ready",
-            lambda: all(host.row("web")["state"] == "ready" for host in both),
+            lambda: all(host.service_status("web")["state"] == "ready" for host in both),
         )
         host_a.until(
             "the peer lists are saved",
             lambda: all((host.root.sup / "ring" / "members").exists() for host in both),
         )
-        first = host_b.ask("config apply", group="web.default", body=b"crash = false\n")
+        first = host_b.send_command("config apply", group="web.default", body=b"crash = false\n")
         assert (first["accepted"], first["rendered"]) == (2, 2), "no hook may be pending"
-        notes = [host.notes("web") for host in both]
+        notes = [host.recorded_events("web") for host in both]
         mtimes = [get_config_mtime(host) for host in both]
         for host in both:
             host.kill_supervisor()
             host_a.until(
                 "both hosts are connected again",
-                lambda: all(peer.ask("ring status")["counts"]["alive"] == 2 for peer in both),
+                lambda: all(
+                    peer.send_command("ring status")["counts"]["alive"] == 2 for peer in both
+                ),
             )
             host_a.until(
                 "all records are republished",
                 lambda: all(len(list_member_records(peer)) == 5 for peer in both),
             )
             host_a.until(
-                "redis is healthy again", lambda: host_a.row("redis")["health"] == "healthy"
+                "redis is healthy again",
+                lambda: host_a.service_status("redis")["health"] == "healthy",
             )
-        repeated = host_b.ask("config apply", group="web.default", body=b"stubborn = false\n")
+        repeated = host_b.send_command(
+            "config apply", group="web.default", body=b"stubborn = false\n"
+        )
         assert (repeated["accepted"], repeated["rendered"]) == (2, 2), (
             "both hosts must render again"
         )
-        assert [host.notes("web") for host in both] == notes
+        assert [host.recorded_events("web") for host in both] == notes
         assert [get_config_mtime(host) for host in both] == mtimes
 
 
-def list_member_records(host: Supervised) -> list[str]:
+def list_member_records(host: RealSupervisor) -> list[str]:
     """Return the keys of the replicated host and service records that this host has received."""
     return [
         row["key"]
-        for row in host.ask("ring records", prefix="member/")["rows"]
+        for row in host.send_command("ring records", prefix="member/")["rows"]
         if row["key"].split("/")[2] in ("host", "service")
     ]
 
 
-def get_config_mtime(host: Supervised) -> int:
+def get_config_mtime(host: RealSupervisor) -> int:
     return (host.root.service("web") / "config" / "service.json").stat().st_mtime_ns
 
 
@@ -299,18 +316,20 @@ def test_uploaded_files_reach_current_and_future_members(tmp_path: Path) -> None
         "echo . >> {{pkg.svc_data_path}}/seen\n"
     )
     for name in ("one", "two"):
-        lay_package(Root(tmp_path / name), WEB, files={"hooks/file-updated": hook})
+        install_package(Root(tmp_path / name), WEB, files={"hooks/file-updated": hook})
     with two_hosts(tmp_path) as (host_a, host_b):
         host_a.load("t/web")
         local_file = host_a.root.service("web") / "files" / "own.txt"
         local_file.write_text("its own\n")
         hook_output = host_a.root.service("web") / "data" / "seen"
-        result = host_b.ask(
+        result = host_b.send_command(
             "file upload", group="web.default", name="list.txt", data=b"a\n", by="ann"
         )
         assert (result["version"], result["changed"]) == (1, True)
         assert (
-            host_b.ask("file upload", group="web.default", name="list.txt", data=b"a\n")["changed"]
+            host_b.send_command("file upload", group="web.default", name="list.txt", data=b"a\n")[
+                "changed"
+            ]
             is False
         )
         delivered_paths = [
@@ -324,18 +343,18 @@ def test_uploaded_files_reach_current_and_future_members(tmp_path: Path) -> None
         host_b.load("t/web")
         assert delivered_paths[1].read_bytes() == b"a\n"
         assert delivered_paths[1].stat().st_mode & 0o007 == 0
-        host_a.ask("file upload", group="web.default", name="list.txt", data=b"b\n")
+        host_a.send_command("file upload", group="web.default", name="list.txt", data=b"b\n")
         host_b.until("the file is updated", lambda: delivered_paths[1].read_bytes() == b"b\n")
-        (row,) = host_b.ask("file list", group="web.default")["rows"]
+        (row,) = host_b.send_command("file list", group="web.default")["rows"]
         assert (row["name"], row["version"], row["size"]) == ("list.txt", 2, 2)
-        host_b.ask("file remove", group="web.default", name="list.txt")
+        host_b.send_command("file remove", group="web.default", name="list.txt")
         host_a.until(
             "the file is removed on both hosts",
             lambda: not any(path.exists() for path in delivered_paths),
         )
         assert local_file.read_text() == "its own\n"
         with pytest.raises(NotFoundError):
-            host_a.ask("file remove", group="web.default", name="list.txt")
+            host_a.send_command("file remove", group="web.default", name="list.txt")
 
 
 def test_rejected_file_is_reverted_on_all_hosts(tmp_path: Path) -> None:
@@ -345,20 +364,22 @@ def test_rejected_file_is_reverted_on_all_hosts(tmp_path: Path) -> None:
         "exit 1; fi\n"
     )
     for name in ("one", "two"):
-        lay_package(Root(tmp_path / name), WEB, files={"hooks/file-updated": rejecting_hook})
+        install_package(Root(tmp_path / name), WEB, files={"hooks/file-updated": rejecting_hook})
     with two_hosts(tmp_path) as (host_a, host_b):
         for host in (host_a, host_b):
             host.load("t/web")
         assert (
-            host_a.ask("file upload", group="web.default", name="site.pem", data=b"good\n")["hosts"]
+            host_a.send_command(
+                "file upload", group="web.default", name="site.pem", data=b"good\n"
+            )["hosts"]
             == 2
         )
 
-        def upload_bad_file(host: Supervised, name: str) -> str:
+        def upload_bad_file(host: RealSupervisor, name: str) -> str:
             with pytest.raises(
                 ServiceError, match=r"exited with code 1.*no key in site\.pem"
             ) as error:
-                host.ask("file upload", group="web.default", name=name, data=b"bad\n")
+                host.send_command("file upload", group="web.default", name=name, data=b"bad\n")
             assert error.value.next == "stead svc logs web --hook file-updated"
             return str(error.value)
 
@@ -376,33 +397,37 @@ def test_rejected_file_is_reverted_on_all_hosts(tmp_path: Path) -> None:
         # other.
         host_b.until(
             "version 3 is replicated",
-            lambda: host_b.ask("file list", group="web.default")["rows"][0]["version"] == 3,
+            lambda: (
+                host_b.send_command("file list", group="web.default")["rows"][0]["version"] == 3
+            ),
         )
         assert (
-            host_b.ask("file upload", group="web.default", name="site.pem", data=b"better\n")[
-                "version"
-            ]
+            host_b.send_command(
+                "file upload", group="web.default", name="site.pem", data=b"better\n"
+            )["version"]
             == 4
         )
 
 
 def test_group_can_be_configured_before_it_has_members(tmp_path: Path) -> None:
     """The configuration comes from a host without the service and survives a full restart."""
-    lay_package(Root(tmp_path / "two"), WEB)
+    install_package(Root(tmp_path / "two"), WEB)
     with two_hosts(tmp_path) as (host_a, host_b):
         assert (
-            host_a.ask("config apply", group="web.default", body=b'word = "seed"\n')["accepted"]
+            host_a.send_command("config apply", group="web.default", body=b'word = "seed"\n')[
+                "accepted"
+            ]
             == 0
         )
         host_b.until(
             "the configuration is replicated",
-            lambda: host_b.ask("ring records", prefix="group/")["rows"],
+            lambda: host_b.send_command("ring records", prefix="group/")["rows"],
         )
-        assert host_a.ask("config show", target="web.default")["schema"] is False
-    with supervised(Root(tmp_path / "two"), "--http-disable") as host_b:
+        assert host_a.send_command("config show", target="web.default")["schema"] is False
+    with run_supervisor(Root(tmp_path / "two"), "--http-disable") as host_b:
         host_b.load("t/web")
-        assert (read_config(host_b)["word"], host_b.row("web")["config"]) == ("seed", 1)
-        origin = host_b.ask("config show", target="web", why="word")["why"]
+        assert (read_config(host_b)["word"], host_b.service_status("web")["config"]) == ("seed", 1)
+        origin = host_b.send_command("config show", target="web", why="word")["why"]
         assert [
             (row["layer"], row["value"], row["wins"]) for row in origin if row["value"] is not None
         ] == [

@@ -21,11 +21,11 @@ from steadlib.errors import ConflictError, NotFoundError
 from steadlib.linux.account import can_switch_user, get_current_account
 from tests.support import forked
 from tests.support.supervisor.real_supervisor import (
-    DEFAULT,
+    DEFAULT_TOML,
     SERVICE_TOML,
     STEAD,
-    lay_package,
-    supervised,
+    install_package,
+    run_supervisor,
 )
 
 pytestmark = pytest.mark.slow
@@ -48,41 +48,44 @@ def is_alive(pid: int) -> bool:
 
 def test_service_lifecycle_from_load_to_unload(root: Root) -> None:
     """Each command returns only after its effect is complete."""
-    lay_package(
+    install_package(
         root,
         WEB,
         files={"service.toml": SERVICE_TOML + "[health]\nexec = 'true'\ninterval_s = 0.2\n"},
     )
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         row = host.load("t/web")
         assert (row["state"], row["ready"], row["release"]) == ("ready", True, WEB)
-        host.until("the service is healthy", lambda: host.row("web")["health"] == "healthy")
+        host.until(
+            "the service is healthy", lambda: host.service_status("web")["health"] == "healthy"
+        )
         with pytest.raises(ConflictError, match="is already loaded"):
             host.load("t/web")
-        assert host.ask("stop", name="web")["state"] == "down"
-        assert host.notes("web") == ["start first", "term"]
-        assert host.ask("start", name="web")["state"] == "ready"
-        host.ask("unload", name="web")
-        host.until("the service is unloaded", lambda: host.ask("status") == [])
+        assert host.send_command("stop", name="web")["state"] == "down"
+        assert host.recorded_events("web") == ["start first", "term"]
+        assert host.send_command("start", name="web")["state"] == "ready"
+        host.send_command("unload", name="web")
+        host.until("the service is unloaded", lambda: host.send_command("status") == [])
         assert not (root.sup / "specs" / "web.spec").exists()
         with pytest.raises(NotFoundError):
-            host.ask("stop", name="web")
+            host.send_command("stop", name="web")
         assert "hello from first" in (root.service("web") / "logs" / "run.log").read_text()
     assert host.process.returncode == 0
 
 
 def test_crash_loop_status_shows_last_output_without_secrets(root: Root) -> None:
     run = "#!/bin/sh\necho token {{cfg.password}}; echo no route to the database >&2; exit 3\n"
-    default = f'{DEFAULT}password = "hunter2-the-secret"\n'
-    lay_package(
+    default = f'{DEFAULT_TOML}password = "hunter2-the-secret"\n'
+    install_package(
         root, WEB, files={"hooks/run": run, "default.toml": default, "config.schema.json": SCHEMA}
     )
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         host.load("t/web", wait_s=0)
         host.until(
-            "the service is crash-looping", lambda: host.row("web")["state"] == "crash-looping"
+            "the service is crash-looping",
+            lambda: host.service_status("web")["state"] == "crash-looping",
         )
-        row = host.row("web")
+        row = host.service_status("web")
         assert "exited with code 3, " in row["because"]
         assert row["last_lines"][-1] == "no route to the database"
         assert "no route to the database" in row["because"]
@@ -101,33 +104,33 @@ def test_crash_loop_status_shows_last_output_without_secrets(root: Root) -> None
 
 
 def test_service_survives_supervisor_crash_and_is_adopted(root: Root) -> None:
-    lay_package(root, WEB)
-    with supervised(root, stead=STEAD) as host:
+    install_package(root, WEB)
+    with run_supervisor(root, stead=STEAD) as host:
         first_pid = host.load("t/web")["pid"]
         os.kill(first_pid, signal.SIGKILL)
-        pid = host.until_again("web", first_pid)["pid"]
+        pid = host.until_restarted("web", first_pid)["pid"]
         for _ in range(2):
             host.kill_supervisor()
             host.until_state("web", "ready")
-            row = host.row("web")
+            row = host.service_status("web")
             assert (row["pid"], row["restarts"]) == (pid, 1)
-        assert "adopted running process" in str(host.row("web")["why"])
-        assert host.notes("web") == ["start first", "start first"]
-        host.ask("stop", name="web")
+        assert "adopted running process" in str(host.service_status("web")["why"])
+        assert host.recorded_events("web") == ["start first", "start first"]
+        host.send_command("stop", name="web")
         assert not is_alive(pid)
 
 
 def test_service_survives_holder_crash_and_is_adopted(root: Root) -> None:
-    lay_package(root, WEB)
-    with supervised(root, stead=STEAD) as host:
+    install_package(root, WEB)
+    with run_supervisor(root, stead=STEAD) as host:
         pid = host.load("t/web")["pid"]
         host.process.kill()
         host.process.wait()
     assert is_alive(pid)
-    with supervised(root, stead=STEAD) as host:
+    with run_supervisor(root, stead=STEAD) as host:
         host.until_listed("web", "ready")
-        assert host.row("web")["pid"] == pid
-        assert host.notes("web") == ["start first"]
+        assert host.service_status("web")["pid"] == pid
+        assert host.recorded_events("web") == ["start first"]
     assert not is_alive(pid)
 
 
@@ -136,14 +139,14 @@ def test_process_ignoring_sigterm_is_killed_before_post_stop_hook(root: Root) ->
         '#!/bin/sh\nkill -0 "$(cat {{pkg.svc_data_path}}/up)" 2>/dev/null && echo alive || echo '
         "gone\n"
     )
-    lay_package(
+    install_package(
         root, WEB, files={"hooks/post-stop": post_stop}, metafiles={"SHUTDOWN_TIMEOUT": "1\n"}
     )
     (root.path / "user/web/config").mkdir(parents=True)
     root.user_config("web").write_text("stubborn = true\n")
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         pid = host.load("t/web")["pid"]
-        row = host.ask("stop", name="web")
+        row = host.send_command("stop", name="web")
         assert row["state"] == "down"
         assert not is_alive(pid)
         assert "SIGKILL" in row["because"]
@@ -158,15 +161,15 @@ def test_process_ignoring_sigterm_is_killed_before_post_stop_hook(root: Root) ->
 def test_hanging_hook_blocks_no_other_service_and_is_killed_on_stop(root: Root) -> None:
     """The stop kills the hook's whole process group."""
     hanging_hook = "#!/bin/sh\nsleep 1000 &\necho $! > {{pkg.svc_data_path}}/sleeper\nwait\n"
-    lay_package(root, WEB, files={"hooks/init": hanging_hook})
-    lay_package(root, "t/api/1.0/20260101000000")
-    with supervised(root) as host:
+    install_package(root, WEB, files={"hooks/init": hanging_hook})
+    install_package(root, "t/api/1.0/20260101000000")
+    with run_supervisor(root) as host:
         assert host.load("t/web", wait_s=0)["state"] in ("waiting", "initializing")
         host.until("the hook runs", (root.service("web") / "data" / "sleeper").exists)
         assert host.load("t/api")["state"] == "ready"
-        assert host.row("web")["state"] == "initializing"
+        assert host.service_status("web")["state"] == "initializing"
         sleeper_pid = int((root.service("web") / "data" / "sleeper").read_text())
-        assert host.ask("stop", name="web")["state"] == "down"
+        assert host.send_command("stop", name="web")["state"] == "down"
         host.until("the hook's child is gone", lambda: not is_alive(sleeper_pid))
 
 
@@ -177,7 +180,7 @@ SCHEMA = """{"type": "object", "properties": {
 
 def test_services_inherit_no_secrets(root: Root) -> None:
     """Neither the process nor its hooks see the supervisor's environment."""
-    lay_package(
+    install_package(
         root,
         WEB,
         files={
@@ -192,7 +195,7 @@ def test_services_inherit_no_secrets(root: Root) -> None:
         "AWS_SECRET_ACCESS_KEY": "canary-3",
         "LC_ALL": "C",
     }
-    with supervised(root, env=secrets) as host:
+    with run_supervisor(root, env=secrets) as host:
         host.load("t/web")
         for name in ("init-env", "run-env"):
             environment = (root.service("web") / "data" / name).read_text()
@@ -201,19 +204,19 @@ def test_services_inherit_no_secrets(root: Root) -> None:
 
 
 def test_shutdown_stops_clients_before_their_dependencies(root: Root) -> None:
-    lay_package(root, WEB, metafiles={"BINDS": "redis=word\n"})
-    lay_package(root, "t/redis/1.0/20260101000000", metafiles={"EXPORTS": "word=word\n"})
-    with supervised(root) as host:
+    install_package(root, WEB, metafiles={"BINDS": "redis=word\n"})
+    install_package(root, "t/redis/1.0/20260101000000", metafiles={"EXPORTS": "word=word\n"})
+    with run_supervisor(root) as host:
         pids = [
             host.load("t/redis")["pid"],
             host.load("t/web", binds=["redis:redis.default"])["pid"],
         ]
-        assert host.ask("term") == {"stopped": ["redis", "web"]}
+        assert host.send_command("term") == {"stopped": ["redis", "web"]}
         assert host.process.wait(timeout=30) == 0
         assert not any(is_alive(pid) for pid in pids)
         log = host.log()
         assert log.index("web: down") < log.index("redis: stopping")
-    with supervised(root) as host:  # A shutdown does not change the desired state.
+    with run_supervisor(root) as host:  # A shutdown does not change the desired state.
         host.until_state("web", "ready")
 
 
@@ -228,21 +231,21 @@ def test_service_runs_as_package_user_if_supervisor_can_switch_users() -> None:
         privileged = can_switch_user()
         user = "nobody" if privileged else "no-such-user"
         init_hook = "#!/bin/sh\nid -un > {{pkg.svc_data_path}}/who\n"
-        default = DEFAULT.replace(
+        default = DEFAULT_TOML.replace(
             sys.executable, shutil.which("python3", path="/usr/bin:/bin") or sys.executable
         )
         files = {"hooks/init": init_hook, "default.toml": default}
-        lay_package(
+        install_package(
             root,
             WEB,
             metafiles={"SVC_USER": user, "SVC_GROUP": "nogroup" if privileged else user},
             files=files,
         )
-        with supervised(root) as host:
+        with run_supervisor(root) as host:
             host.load("t/web")
             expected = "nobody" if privileged else get_current_account().user
             assert (root.service("web") / "data" / "who").read_text().strip() == expected
-            status = Path(f"/proc/{host.row('web')['pid']}/status").read_text()
+            status = Path(f"/proc/{host.service_status('web')['pid']}/status").read_text()
             uid = int(re.search(r"^Uid:\s+(\d+)", status, re.MULTILINE)[1])  # type: ignore[index]
             assert pwd.getpwuid(uid).pw_name == expected
             assert (root.service("web") / "config").stat().st_uid == uid

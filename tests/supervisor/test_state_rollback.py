@@ -17,85 +17,94 @@ from hart.ident import Ident
 from hart.root import Root
 from steadlib.errors import ServiceError
 from tests.support.supervisor.operator import Operator
-from tests.support.supervisor.real_supervisor import RUN, Supervised, lay_package, supervised
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import (
+    RUN,
+    RealSupervisor,
+    install_package,
+    run_supervisor,
+)
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 V1, V2, V3 = (f"t/web/1.{number}/2026010{number + 1}000000" for number in range(3))
 CRASHES = {"hooks/run": "#!/bin/sh\necho 'no module named flask' >&2\nexit 9\n"}
 
 
 @pytest.fixture
-def host(tmp_path: Path) -> Iterator[Simulated]:
+def host(tmp_path: Path) -> Iterator[SimulatedSupervisor]:
     """A supervisor whose service `web` runs the first release."""
     root = Root(tmp_path / "root")
-    lay_package(root, V1)
+    install_package(root, V1)
     with simulated(root, in_ring=True) as supervisor:
         supervisor.load("t/web")
         yield supervisor
 
 
 @pytest.fixture
-def real_host(tmp_path: Path) -> Iterator[Supervised]:
+def real_host(tmp_path: Path) -> Iterator[RealSupervisor]:
     """Yield a real supervisor whose service `web` runs the first release."""
     root = Root(tmp_path / "root")
-    lay_package(root, V1)
-    with supervised(root) as supervisor:
+    install_package(root, V1)
+    with run_supervisor(root) as supervisor:
         supervisor.load("t/web")
         yield supervisor
 
 
 def is_serving_v1(host: Operator) -> bool:
-    row = host.row("web")
+    row = host.service_status("web")
     return (row["release"], row["ready"]) == (V1, True)
 
 
 @pytest.mark.parametrize("strategy", ["none", "at-once"])
 @pytest.mark.parametrize("ident", ["t/web", V2])
 def test_a_loaded_release_that_fails_is_rolled_back(
-    host: Simulated, strategy: str, ident: str
+    host: SimulatedSupervisor, strategy: str, ident: str
 ) -> None:
     """The command reports the rollback and returns once the old release serves again."""
     host.load("t/web", force=True, strategy=strategy)
-    lay_package(host.root, V2, files=CRASHES)
+    install_package(host.root, V2, files=CRASHES)
     with pytest.raises(ServiceError, match="rolled back") as caught:
         host.load(ident, force=True)
     assert V2 in str(caught.value)
     assert "exited with code 9" in str(caught.value)
     assert is_serving_v1(host)
-    assert host.ask("present")["services"]["web"].splitlines()[0] == 'ident = "t/web"'
+    assert host.send_command("present")["services"]["web"].splitlines()[0] == 'ident = "t/web"'
 
 
-def test_a_release_that_fails_later_is_rolled_back_by_the_next_supervisor(host: Simulated) -> None:
+def test_a_release_that_fails_later_is_rolled_back_by_the_next_supervisor(
+    host: SimulatedSupervisor,
+) -> None:
     """The load has already succeeded, but the health-check period continues after a crash."""
-    lay_package(host.root, V2)
+    install_package(host.root, V2)
     assert host.load("t/web", force=True)["release"] == V2
     host.kill_supervisor()
-    lay_package(host.root, V2, files=CRASHES)
+    install_package(host.root, V2, files=CRASHES)
     host.exit("web", code=9)
     host.until("the first release serves again", lambda: is_serving_v1(host))
 
 
-def test_two_bad_releases_in_a_row_roll_back_to_good_one(host: Simulated) -> None:
+def test_two_bad_releases_in_a_row_roll_back_to_good_one(host: SimulatedSupervisor) -> None:
     """V2 serves briefly before V3 replaces it, which does not make V2 a good release."""
     host.until(
         "V1 is recorded as stable",
         lambda: "steady_release" in (host.settings.records_dir / "web.toml").read_text(),
     )
-    lay_package(
+    install_package(
         host.root,
         V2,
         files={"hooks/run": "#!/bin/sh\nsleep 2\nkill -KILL $$\n", "service.toml": ""},
     )
     assert host.load("t/web", force=True)["release"] == V2
-    lay_package(host.root, V3, files=CRASHES)
+    install_package(host.root, V3, files=CRASHES)
     host.load("t/web", force=True, wait_s=0)
     host.until("the first release serves again", lambda: is_serving_v1(host))
-    assert host.notes("web")[-1] == "start first"
+    assert host.recorded_events("web")[-1] == "start first"
 
 
-def test_an_edited_spec_file_that_fails_is_replaced_by_the_last_good_one(host: Simulated) -> None:
+def test_an_edited_spec_file_that_fails_is_replaced_by_the_last_good_one(
+    host: SimulatedSupervisor,
+) -> None:
     """The failed spec is saved as `.spec.failed`, and is not retried if it is written again."""
-    lay_package(host.root, V2, files=CRASHES)
+    install_package(host.root, V2, files=CRASHES)
     spec = host.settings.specs_dir / "web.spec"
     good_spec = spec.read_text()
     bad_spec = good_spec.replace('ident = "t/web"', f'ident = "{V2}"')
@@ -104,19 +113,21 @@ def test_an_edited_spec_file_that_fails_is_replaced_by_the_last_good_one(host: S
         "the spec is restored", lambda: spec.read_text() == good_spec and is_serving_v1(host)
     )
     assert spec.with_suffix(".spec.failed").read_text() == bad_spec
-    starts = host.notes("web").count("start first")
+    starts = host.recorded_events("web").count("start first")
     spec.write_text(bad_spec)
     host.until(
         "the spec is reported as ignored",
-        lambda: "previously failed with these settings" in str(host.row("web")["spec_error"]),
+        lambda: (
+            "previously failed with these settings" in str(host.service_status("web")["spec_error"])
+        ),
     )
-    assert (host.notes("web").count("start first"), is_serving_v1(host)) == (starts, True)
+    assert (host.recorded_events("web").count("start first"), is_serving_v1(host)) == (starts, True)
 
 
 @pytest.mark.slow
-def test_settings_that_break_service_are_rolled_back(real_host: Supervised) -> None:
+def test_settings_that_break_service_are_rolled_back(real_host: RealSupervisor) -> None:
     """The release and settings that do not affect the process, such as the channel, are kept."""
-    lay_package(
+    install_package(
         real_host.root,
         V1,
         files={"hooks/run": RUN.replace("exec ", 'test "$(ulimit -n)" -ge 64 || exit 9\nexec ', 1)},
@@ -124,19 +135,21 @@ def test_settings_that_break_service_are_rolled_back(real_host: Supervised) -> N
     with pytest.raises(ServiceError, match="rolled back"):
         real_host.load("t/web", force=True, limits=["nofile=32"], channel="dev")
     assert is_serving_v1(real_host)
-    text = real_host.ask("present")["services"]["web"]
+    text = real_host.send_command("present")["services"]["web"]
     assert ("nofile" in text, 'channel = "dev"' in text) == (False, True)
 
 
-def test_releases_from_apply_and_from_bundle_are_rolled_back(host: Simulated) -> None:
-    lay_package(host.root, V2, files=CRASHES)
-    document = host.ask("present")["services"]["web"].replace('ident = "t/web"', f'ident = "{V2}"')
+def test_releases_from_apply_and_from_bundle_are_rolled_back(host: SimulatedSupervisor) -> None:
+    install_package(host.root, V2, files=CRASHES)
+    document = host.send_command("present")["services"]["web"].replace(
+        'ident = "t/web"', f'ident = "{V2}"'
+    )
     with pytest.raises(ServiceError, match="rolled back"):
-        host.ask("load", spec=document, wait_s=20)
-    host.ask("unload", name="web")
+        host.send_command("load", spec=document, wait_s=20)
+    host.send_command("unload", name="web")
     for number, release in enumerate((V1, V2)):
         bundle = {"bundle.toml": f'[service.web]\nident = "{release}"\n'}
-        lay_package(
+        install_package(
             host.root,
             f"t/shop/1.0/2026010{number + 1}000000",
             files={"hooks/run": "", "service.toml": ""},
@@ -149,26 +162,28 @@ def test_releases_from_apply_and_from_bundle_are_rolled_back(host: Simulated) ->
     assert is_serving_v1(host)
 
 
-def test_release_from_successful_rollout_becomes_rollback_target(host: Simulated) -> None:
-    lay_package(host.root, V2)
-    host.ask(
+def test_release_from_successful_rollout_becomes_rollback_target(host: SimulatedSupervisor) -> None:
+    install_package(host.root, V2)
+    host.send_command(
         "deploy start",
         group="web.default",
         release=V2,
         policy={"min_healthy_time": "1s"},
         wait_s=30,
     )
-    lay_package(host.root, V3, files=CRASHES)
+    install_package(host.root, V3, files=CRASHES)
     with pytest.raises(ServiceError, match=f"rolled back to {V2}"):
         host.load("t/web", force=True)
 
 
-def test_load_with_rolling_strategy_keeps_release_and_suggests_rollout(host: Simulated) -> None:
+def test_load_with_rolling_strategy_keeps_release_and_suggests_rollout(
+    host: SimulatedSupervisor,
+) -> None:
     """With the rolling strategy, a host never updates independently of its group."""
-    lay_package(host.root, V2)
+    install_package(host.root, V2)
     assert host.load("t/web", force=True, strategy="rolling")["release"] == V1
     assert (
-        host.said[-1]
+        host.progress_messages[-1]
         == f"{V2} is also installed; to start it: stead rollout start web.default --release {V2}"
     )
 
@@ -176,8 +191,8 @@ def test_load_with_rolling_strategy_keeps_release_and_suggests_rollout(host: Sim
 def test_failed_first_load_suggests_older_installed_release(tmp_path: Path) -> None:
     """The suggested command contains the fully qualified package identifier."""
     root = Root(tmp_path / "root")
-    lay_package(root, V1)
-    lay_package(root, V2, files=CRASHES)
+    install_package(root, V1)
+    install_package(root, V2, files=CRASHES)
     with (
         simulated(root, in_ring=True) as host,
         pytest.raises(ServiceError, match="exited with code 9") as caught,
@@ -186,20 +201,25 @@ def test_failed_first_load_suggests_older_installed_release(tmp_path: Path) -> N
     assert f"stead svc load {V1} --force" in (caught.value.next or "")
 
 
-def test_service_keeps_running_until_release_in_edited_spec_is_installed(host: Simulated) -> None:
-    spec, pid = host.settings.specs_dir / "web.spec", host.row("web")["pid"]
+def test_service_keeps_running_until_release_in_edited_spec_is_installed(
+    host: SimulatedSupervisor,
+) -> None:
+    spec, pid = host.settings.specs_dir / "web.spec", host.service_status("web")["pid"]
     spec.write_text(
         f'bldr_url = "http://127.0.0.1:1"\n{spec.read_text()}'.replace('"t/web"', f'"{V2}"')
     )
     host.until(
         "the status explains the wait",
-        lambda: f"until {V2} is installed" in host.row("web")["because"],
+        lambda: f"until {V2} is installed" in host.service_status("web")["because"],
     )
-    assert (host.row("web")["pid"], host.row("web")["ready"]) == (pid, True)
-    lay_package(host.root, V2)
+    assert (host.service_status("web")["pid"], host.service_status("web")["ready"]) == (pid, True)
+    install_package(host.root, V2)
     host.until(
         "the next release serves",
-        lambda: (host.row("web")["release"], host.row("web")["ready"]) == (V2, True),
+        lambda: (
+            (host.service_status("web")["release"], host.service_status("web")["ready"])
+            == (V2, True)
+        ),
     )
 
 
@@ -217,7 +237,7 @@ class UnauthorizedHandler(BaseHTTPRequestHandler):
     ("rejects", "message"), [(False, "no depot is listening"), (True, "requires a token")]
 )
 def test_depot_failure_does_not_roll_back_edited_settings(
-    real_host: Supervised, rejects: bool, message: str
+    real_host: RealSupervisor, rejects: bool, message: str
 ) -> None:
     """The settings are not at fault, so they apply as soon as the missing release is available."""
     spec, package = (
@@ -236,7 +256,7 @@ def test_depot_failure_does_not_roll_back_edited_settings(
         package.rename(package.with_name("away"))
         spec.write_text(edited)
         real_host.until(
-            "the status explains the wait", lambda: message in str(real_host.row("web"))
+            "the status explains the wait", lambda: message in str(real_host.service_status("web"))
         )
         package.with_name("away").rename(package)
         real_host.until("the service is ready again", lambda: is_serving_v1(real_host))

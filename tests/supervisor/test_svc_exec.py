@@ -12,7 +12,7 @@ import pytest
 from hart.root import Root
 from supervisor.cli.services.svc_exec import rewrite_run_hook
 from tests.support import forked
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 OMITTED_FILES = {"config/service.json": "", "service.toml": ""}
 
@@ -40,12 +40,12 @@ def test_command_gets_working_directory_and_environment_of_service(tmp_path) -> 
     hook = (
         "#!/bin/sh\nexec 2>&1\ncd {{pkg.svc_data_path}}\nexport WORD={{cfg.word}}\nexec sleep 600\n"
     )
-    lay_package(
+    install_package(
         root,
         "t/web/1.0/20260101000000",
         files={"hooks/run": hook, "default.toml": 'word = "hello"\n', **OMITTED_FILES},
     )
-    with supervised(root) as host:
+    with run_supervisor(root) as host:
         host.load("t/web")
         svc_exec = [forked.STEAD, "svc", "exec", f"--root={root.path}"]
         command = ["web", "sh", "-c", 'echo "$WORD" "$PWD" "$(cat)"; echo aside >&2; exit 7']

@@ -21,8 +21,8 @@ from steadlib.errors import ServiceError
 from steadlib.version import VERSION
 from supervisor.holder.client.connection import HolderClient
 from tests.support.ports import free_port
-from tests.support.supervisor.other_version import other_version
-from tests.support.supervisor.real_supervisor import STEAD, lay_package, supervised
+from tests.support.supervisor.other_version import install_other_version
+from tests.support.supervisor.real_supervisor import STEAD, install_package, run_supervisor
 
 pytestmark = pytest.mark.slow
 
@@ -99,17 +99,17 @@ def test_upgrade_and_downgrade_lose_no_requests_or_log_lines(root: Root, tmp_pat
         "config/service.json": "",
         "default.toml": f"port = {port}\n",
     }
-    lay_package(root, "t/web/1.0/20260101000000", files=files)
-    lay_package(root, "t/db/1.0/20260101000000")
-    with supervised(root, stead=STEAD) as host:
+    install_package(root, "t/web/1.0/20260101000000", files=files)
+    install_package(root, "t/db/1.0/20260101000000")
+    with run_supervisor(root, stead=STEAD) as host:
         rows = {name: host.load(f"t/{name}") for name in ("web", "db")}
-        status = host.ask("sup status")
+        status = host.send_command("sup status")
         with LoadGenerator(port) as load:
             for version, program in (
-                ("9.1", other_version(tmp_path, "9.1")),
-                (status["version"], other_version(tmp_path, status["version"])),
+                ("9.1", install_other_version(tmp_path, "9.1")),
+                (status["version"], install_other_version(tmp_path, status["version"])),
             ):
-                before = host.ask("sup status")
+                before = host.send_command("sup status")
                 result = upgrade(program, root)
                 assert result.returncode == 0, result.stderr
                 change = json.loads(result.stdout)
@@ -124,7 +124,7 @@ def test_upgrade_and_downgrade_lose_no_requests_or_log_lines(root: Root, tmp_pat
                     2,
                     [],
                 )
-                after = host.ask("sup status")
+                after = host.send_command("sup status")
                 assert (after["version"], after["holder_version"], after["holder_pid"]) == (
                     version,
                     version,
@@ -133,10 +133,13 @@ def test_upgrade_and_downgrade_lose_no_requests_or_log_lines(root: Root, tmp_pat
                 assert after["pid"] != before["pid"]
                 for name, row in rows.items():
                     host.until_state(name, "ready")
-                    assert (host.row(name)["pid"], host.row(name)["restarts"]) == (row["pid"], 0)
+                    assert (
+                        host.service_status(name)["pid"],
+                        host.service_status(name)["restarts"],
+                    ) == (row["pid"], 0)
         assert load.successes > 50
         assert load.failures == []
-        host.ask("stop", name="web")
+        host.send_command("stop", name="web")
         lines = (root.service("web") / "logs" / "run.log").read_text().splitlines()
         numbers = [int(line.rpartition(" ")[2]) for line in lines if " line " in line]
         assert numbers == list(range(1, len(numbers) + 1))
@@ -148,14 +151,14 @@ def test_changed_template_engine_does_not_restart_service(root: Root, tmp_path: 
 
     A later configuration change still restarts the service.
     """
-    lay_package(root, "t/web/1.0/20260101000000")
-    with supervised(root, "--own-user", "--no-mdns", "--http-disable", stead=STEAD) as host:
+    install_package(root, "t/web/1.0/20260101000000")
+    with run_supervisor(root, "--own-user", "--no-mdns", "--http-disable", stead=STEAD) as host:
         pid, run_hook = host.load("t/web")["pid"], root.service("web") / "hooks/run"
         assert f"exec {sys.executable} " in run_hook.read_text()
-        program = other_version(tmp_path, "9.1")
+        program = install_other_version(tmp_path, "9.1")
         helpers = tmp_path / "9.1/hart/template/vocabulary.py"
         helpers.write_text(helpers.read_text().replace("shlex.quote(text)", "f\"'{text}'\""))
-        original_program = other_version(tmp_path, VERSION)
+        original_program = install_other_version(tmp_path, VERSION)
         for next_program, text in (
             (program, f"exec '{sys.executable}' "),
             (original_program, f"exec {sys.executable} "),
@@ -164,18 +167,18 @@ def test_changed_template_engine_does_not_restart_service(root: Root, tmp_path: 
             host.until("the run hook is rewritten", lambda text=text: text in run_hook.read_text())
             assert host.until_state("web", "ready")["pid"] == pid
         host.apply("web.default", 1, 'word = "second"\n')
-        host.until_again("web", pid)
+        host.until_restarted("web", pid)
 
 
 def test_failed_upgrade_is_reported_and_changes_nothing(root: Root, tmp_path: Path) -> None:
     """The upgrade fails if no supervisor is running or if the new holder cannot be imported."""
-    program = other_version(tmp_path, "9.1")
+    program = install_other_version(tmp_path, "9.1")
     result = upgrade(program, root)
     assert result.returncode != 0
     assert "is not responding" in result.stderr
-    lay_package(root, "t/db/1.0/20260101000000")
-    with supervised(root, stead=STEAD) as host:
-        row, status = host.load("t/db"), host.ask("sup status")
+    install_package(root, "t/db/1.0/20260101000000")
+    with run_supervisor(root, stead=STEAD) as host:
+        row, status = host.load("t/db"), host.send_command("sup status")
         supervisor = tmp_path / "9.1" / "supervisor"
         supervisor.unlink()
         (supervisor / "holder").mkdir(parents=True)
@@ -192,8 +195,8 @@ def test_failed_upgrade_is_reported_and_changes_nothing(root: Root, tmp_path: Pa
 
         with pytest.raises(ServiceError, match="No module named 'nothing_like_this'"):
             asyncio.run(upgrade_holder())
-        after = host.ask("sup status")
-        assert (after["pid"], after["holder_pid"], host.row("db")["pid"]) == (
+        after = host.send_command("sup status")
+        assert (after["pid"], after["holder_pid"], host.service_status("db")["pid"]) == (
             status["pid"],
             status["holder_pid"],
             row["pid"],

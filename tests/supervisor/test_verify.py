@@ -20,7 +20,7 @@ from hart.root import Root
 from hart.target import host_target
 from tests.support.supervisor.real_command import stead
 from tests.support.supervisor.real_depot import KEY
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 pytestmark = pytest.mark.slow
 
@@ -31,7 +31,7 @@ WEB = "t/web/1.0/20260101000000"
 def root(tmp_path: Path) -> Root:
     """A host with the test service, installed from a signed artifact that is in its cache."""
     build_root, root = Root(tmp_path / "bench"), Root(tmp_path / "root")
-    ident = lay_package(build_root, WEB, metafiles={"RELOCATABLE": "yes\n"})
+    ident = install_package(build_root, WEB, metafiles={"RELOCATABLE": "yes\n"})
     package = build_root.package(ident)
     (package / "FILES").write_bytes(sign_bytes(files_list(package, str(package)), KEY))
     root.artifacts.mkdir(parents=True)
@@ -67,7 +67,7 @@ def introduce_drift(root: Root) -> dict[str, Path]:
 def test_drift_is_reported_and_repaired_without_restart(root: Root) -> None:
     package = root.pkgs / WEB / "service.py"
     original = package.read_text()
-    with supervised(root, "--verify-period=0") as host:
+    with run_supervisor(root, "--verify-period=0") as host:
         pid = host.load("t/web")["pid"]
         clean_result = stead(root, "verify", "--json")
         assert (clean_result.returncode, json.loads(clean_result.stdout)["findings"]) == (0, []), (
@@ -96,8 +96,12 @@ def test_drift_is_reported_and_repaired_without_restart(root: Root) -> None:
         assert paths["run"].stat().st_mode & 0o777 == 0o700
         assert package.read_text() == original
         assert stead(root, "verify").returncode == 0
-        row = host.row("web")
-        assert (row["pid"], row["restarts"], host.notes("web")) == (pid, 0, ["start first"])
+        row = host.service_status("web")
+        assert (row["pid"], row["restarts"], host.recorded_events("web")) == (
+            pid,
+            0,
+            ["start first"],
+        )
         why_output = stead(root, "why", "web").stdout
         assert "rendered file config/service.json: has different content: restored" in why_output
         assert stead(root, "verify", "nobody").returncode == 5
@@ -107,7 +111,7 @@ def test_drift_is_repaired_periodically(root: Root) -> None:
     """This also works after a new supervisor has adopted the service."""
     package = root.pkgs / WEB / "service.py"
     original = package.read_text()
-    with supervised(root, "--verify-period=1") as host:
+    with run_supervisor(root, "--verify-period=1") as host:
         pid = host.load("t/web")["pid"]
         host.kill_supervisor()
         host.until_state("web", "ready")
@@ -124,12 +128,12 @@ def test_drift_is_repaired_periodically(root: Root) -> None:
             )
 
         host.until("all drift is repaired", is_repaired)
-        assert host.row("web")["pid"] == pid
+        assert host.service_status("web")["pid"] == pid
 
 
 def test_package_that_cannot_be_reinstalled_is_reported(root: Root) -> None:
     """Neither the cache nor the depot has the artifact. The service keeps running."""
-    with supervised(
+    with run_supervisor(
         root, "--verify-period=0", env={"STEAD_DEPOT_URL": "http://127.0.0.1:1"}
     ) as host:
         pid = host.load("t/web")["pid"]
@@ -147,4 +151,4 @@ def test_package_that_cannot_be_reinstalled_is_reported(root: Root) -> None:
             finding["outcome"],
             "cannot verify the package" in finding["because"],
         ) == (0, "noted", True)
-        assert host.row("web")["pid"] == pid
+        assert host.service_status("web")["pid"] == pid

@@ -14,13 +14,13 @@ import pytest
 
 from hart.root import Root
 from tests.support.supervisor.real_supervisor import (
-    DEFAULT,
+    DEFAULT_TOML,
     SERVICE_TOML,
     STEAD,
-    Supervised,
-    config,
-    lay_package,
-    supervised,
+    RealSupervisor,
+    config_template,
+    install_package,
+    run_supervisor,
 )
 
 CHECKS = """
@@ -43,28 +43,28 @@ SCHEMA = json.dumps(
 
 
 @pytest.fixture(scope="module")
-def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Supervised]:
+def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealSupervisor]:
     root = Root(tmp_path_factory.mktemp("checks"))
     files = {
         "checks.toml": CHECKS,
-        "default.toml": f'{DEFAULT}password = "opensesame"\n',
-        "config/service.json": config(),
+        "default.toml": f'{DEFAULT_TOML}password = "opensesame"\n',
+        "config/service.json": config_template(),
     }
     health = (
         f'{SERVICE_TOML}[health]\nexec = "test ! -e data/sick"\ninterval_s = 0.1\nfailures = 1\n'
         "splay_s = 0\n"
     )
     for name, overrides in (("web", {}), ("bare", {"checks.toml": "", "service.toml": health})):
-        lay_package(
+        install_package(
             root,
             f"t/{name}/1.0/20260101000000",
             files={**files, "config.schema.json": SCHEMA, **overrides},
         )
-    with supervised(root, "--verify-period", "0") as supervisor:  # Disable periodic repairs.
+    with run_supervisor(root, "--verify-period", "0") as supervisor:  # Disable periodic repairs.
         yield supervisor
 
 
-def verify(host: Supervised, *arguments: str) -> tuple[int, dict[str, tuple[str, str]], str]:
+def verify(host: RealSupervisor, *arguments: str) -> tuple[int, dict[str, tuple[str, str]], str]:
     """Run `stead verify`, and return the exit code, the result of each check and the output."""
     result = subprocess.run(
         [*STEAD, "verify", "--root", str(host.root.path), "--json", *arguments],
@@ -82,7 +82,9 @@ def verify(host: Supervised, *arguments: str) -> tuple[int, dict[str, tuple[str,
 
 
 @pytest.mark.slow
-def test_the_checks_of_a_package_run_against_its_service(host: Supervised, tmp_path: Path) -> None:
+def test_the_checks_of_a_package_run_against_its_service(
+    host: RealSupervisor, tmp_path: Path
+) -> None:
     host.load("t/web")
     rendered = host.root.service("web") / "config" / "service.json"
     rendered.write_text(rendered.read_text() + " ")
@@ -110,17 +112,19 @@ def test_the_checks_of_a_package_run_against_its_service(host: Supervised, tmp_p
     assert code == 3
     assert "2 problems" in text
 
-    host.ask("stop", name="web")
+    host.send_command("stop", name="web")
     code, results, _ = verify(host, "web", "--checks")
     assert code == 0
     assert {outcome for outcome, _ in results.values()} == {"skipped"}
 
 
 @pytest.mark.slow
-def test_package_without_checks_gets_only_readiness_check(host: Supervised) -> None:
+def test_package_without_checks_gets_only_readiness_check(host: RealSupervisor) -> None:
     host.load("t/bare")
     assert verify(host, "bare", "--checks")[:2] == (0, {"service ready": ("passed", "")})
     (host.root.service("bare") / "data" / "sick").touch()
-    host.until("the service is unhealthy", lambda: host.row("bare")["health"] == "unhealthy")
+    host.until(
+        "the service is unhealthy", lambda: host.service_status("bare")["health"] == "unhealthy"
+    )
     code, results, _ = verify(host, "bare", "--checks")
     assert (code, results["service ready"][0]) == (12, "failed")

@@ -36,14 +36,14 @@ from supervisor.api.gateway.paths import ROUTES
 from supervisor.base.control import client
 from supervisor.base.control.messages import OperatorRole
 from supervisor.model.messages.logs import LogQuery
-from tests.support.ring.queries import OWN_PORTS, journal, status
+from tests.support.ring.queries import EPHEMERAL_PORTS, get_ring_status, read_journal_entries
 from tests.support.supervisor.real_supervisor import (
-    DEFAULT,
+    DEFAULT_TOML,
     RUN,
     SERVICE_TOML,
-    Supervised,
-    lay_package,
-    supervised,
+    RealSupervisor,
+    install_package,
+    run_supervisor,
 )
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -97,10 +97,10 @@ def install_service(root: Root, name: str, **overrides: str) -> None:
     package_files = {
         "hooks/run": RUN.replace("exec", f"{PRINT_VALUES}exec", 1),
         "config/path": QUOTING_TEMPLATE,
-        "default.toml": f'{DEFAULT}library = ""\n',
+        "default.toml": f'{DEFAULT_TOML}library = ""\n',
         **overrides,
     }
-    lay_package(
+    install_package(
         root, f"t/{name}/1.0/20260101000000", files=package_files, metafiles={"EXPORTS": EXPORTS}
     )
 
@@ -108,17 +108,17 @@ def install_service(root: Root, name: str, **overrides: str) -> None:
 class Ring:
     """A cluster in which `h1` runs the services and `h2` does not have their packages."""
 
-    def __init__(self, h1: Supervised, h2: Supervised, notifications: Path) -> None:
+    def __init__(self, h1: RealSupervisor, h2: RealSupervisor, notifications: Path) -> None:
         self.hosts, self.notifications = {"h1": h1, "h2": h2}, notifications
         self.tokens = {
-            role: h1.ask("sup token create", name=str(role), role=str(role))["token"]
+            role: h1.send_command("sup token create", name=str(role), role=str(role))["token"]
             for role in OperatorRole
         }
 
     def gateway(self, name: str) -> str:
         messages = [
             line["because"]
-            for line in journal(self.hosts[name])
+            for line in read_journal_entries(self.hosts[name])
             if line["because"].startswith("listening on ")
         ]
         return str(messages[-1]).removeprefix("listening on ")
@@ -154,17 +154,17 @@ def ring(tmp_path: Path) -> Iterator[Ring]:
     install_service(
         root, "job", **{"hooks/run": f"#!/bin/sh\n{PRINT_VALUES}exit 3\n", "service.toml": ""}
     )
-    options = (*OWN_PORTS, "--no-mdns", f"--notify=exec:{program}")
+    options = (*EPHEMERAL_PORTS, "--no-mdns", f"--notify=exec:{program}")
     with ExitStack() as stack:
-        h1 = stack.enter_context(supervised(root, *options, "--hostname=h1"))
+        h1 = stack.enter_context(run_supervisor(root, *options, "--hostname=h1"))
         h2 = stack.enter_context(
-            supervised(Root(tmp_path / "h2"), *options, "--hostname=h2", "--json-logs")
+            run_supervisor(Root(tmp_path / "h2"), *options, "--hostname=h2", "--json-logs")
         )
-        h2.ask("ring join", addresses=[status(h1)["address"]])
-        h1.until("both are alive", lambda: status(h1)["counts"]["alive"] == 2)
+        h2.send_command("ring join", addresses=[get_ring_status(h1)["address"]])
+        h1.until("both are alive", lambda: get_ring_status(h1)["counts"]["alive"] == 2)
         cluster = Ring(h1, h2, notifications)
         for name in SERVICES:
-            h1.ask(
+            h1.send_command(
                 "config apply",
                 group=f"{name}.default",
                 body=to_toml(VALUES | {"port": 8080}),
@@ -173,22 +173,24 @@ def ring(tmp_path: Path) -> Iterator[Ring]:
             h1.load(f"t/{name}", wait_s=0, **OPTIONS.get(name, {}))
         h1.until_listed("marked", "ready")
         h1.until_listed("plain", "ready")
-        h1.until("sick is unhealthy", lambda: h1.row("sick")["health"] == "unhealthy")
-        h1.until("broken keeps failing", lambda: h1.row("broken")["failures"] > 3)
+        h1.until("sick is unhealthy", lambda: h1.service_status("sick")["health"] == "unhealthy")
+        h1.until("broken keeps failing", lambda: h1.service_status("broken")["failures"] > 3)
         refused: dict[str, dict[str, Any]] = {
             "marked": {"env": {"PORT": "planted!"}},
             "sick": {"library": "planted/library"},
         }
         for name, values in refused.items():
-            h2.ask("config apply", group=f"{name}.default", body=to_toml(values), wait_s=0)
+            h2.send_command("config apply", group=f"{name}.default", body=to_toml(values), wait_s=0)
             h1.until(
                 "the configuration is rejected",
                 lambda name=name: (
-                    "was not applied" in str(h1.ask("config show", target=name)["refused"])
+                    "was not applied" in str(h1.send_command("config show", target=name)["refused"])
                 ),
             )
         with suppress(SteadError):
-            h1.ask("deploy start", group="plain.default", body=to_toml({"crash": True}), wait_s=60)
+            h1.send_command(
+                "deploy start", group="plain.default", body=to_toml({"crash": True}), wait_s=60
+            )
         h1.until(
             "h1 has sent the notifications",
             lambda: (
@@ -198,7 +200,8 @@ def ring(tmp_path: Path) -> Iterator[Ring]:
             ),
         )
         h2.until(
-            "all tokens are replicated", lambda: len(h2.ask("sup token list")) == len(OperatorRole)
+            "all tokens are replicated",
+            lambda: len(h2.send_command("sup token list")) == len(OperatorRole),
         )
         yield cluster
 

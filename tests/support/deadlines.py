@@ -16,7 +16,7 @@ import pytest
 HOUR_S = 3600.0
 
 
-def pass_when(monkeypatch: pytest.MonkeyPatch, condition: Callable[[], bool]) -> None:
+def expire_timeouts_when(monkeypatch: pytest.MonkeyPatch, condition: Callable[[], bool]) -> None:
     """Advance the monotonic clock by an hour on every read once the condition is true."""
     real_monotonic, offset_s = time.monotonic, 0.0
 
@@ -29,6 +29,6 @@ def pass_when(monkeypatch: pytest.MonkeyPatch, condition: Callable[[], bool]) ->
     monkeypatch.setattr(subprocess, "_time", now)
 
 
-def written(path: Path) -> Callable[[], bool]:
+def has_complete_line(path: Path) -> Callable[[], bool]:
     """Return a condition that is true once the file ends with a complete line."""
     return lambda: path.exists() and path.read_text().endswith("\n")

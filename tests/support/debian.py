@@ -34,7 +34,7 @@ def apt(directory: Path, *arguments: str) -> str:
     return run("apt-get", "-qq", *options, *arguments, cwd=directory)
 
 
-def unpacked(directory: Path, name: str) -> Path:
+def extract_package(directory: Path, name: str) -> Path:
     """Download and extract a package, and return the directory that contains its files."""
     apt(directory, "update")
     apt(directory, "download", name)
@@ -53,7 +53,7 @@ def minimal_system(*packages: str) -> Path:
 
 
 def bootstrap(directory: Path, *packages: str) -> None:
-    tool = unpacked(directory, "mmdebstrap") / "usr/bin/mmdebstrap"
+    tool = extract_package(directory, "mmdebstrap") / "usr/bin/mmdebstrap"
     sources = {
         line.rpartition(":")[0]
         for line in apt(
@@ -76,7 +76,7 @@ def bootstrap(directory: Path, *packages: str) -> None:
     run("perl", tool, *options, release, directory / "root", *sorted(sources), cwd=directory)
 
 
-def impossible() -> str:
+def find_bootstrap_obstacle() -> str:
     """Return why Debian cannot be bootstrapped here, or an empty string if it can."""
     if os.geteuid() != 0:
         return "bootstrapping Debian requires root"

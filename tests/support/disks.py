@@ -24,7 +24,7 @@ def small_disk(mount_point: Path, size: str) -> Iterator[Path]:
         subprocess.run(["umount", "--lazy", str(mount_point)], check=True)
 
 
-def fill(path: Path) -> Path:
+def fill_disk(path: Path) -> Path:
     """Append to the file at `path` until its file system is completely full, and return `path`."""
     with path.open("ab", buffering=0) as file:
         for size in (1 << 20, 1 << 12, 1):

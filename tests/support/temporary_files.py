@@ -25,7 +25,7 @@ def is_tmpfs_usable(path: Path = TMPFS) -> bool:
     )
 
 
-def let_others_reach(directory: Path) -> None:
+def make_world_accessible(directory: Path) -> None:
     """Make a temporary directory accessible to other users, which pytest prevents by default."""
     for path in (directory, *directory.parents):
         if "/pytest-of-" in str(path):

@@ -10,15 +10,15 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from tests.support.fleet.demo_stages import running_under
+from tests.support.fleet.demo_stages import find_processes_in
 from tests.support.paths import PROJECT
 
 # This tutorial needs SSH hosts, so tests/e2e/projects/test_release.py runs it.
-WITH_HOSTS = PROJECT / "docs/tutorials/own-hosts.md"
+OWN_HOSTS_TUTORIAL = PROJECT / "docs/tutorials/own-hosts.md"
 BLOCK_END_MARKER = "=== block {} ends ==="
 
 
-def blocks(text: str) -> list[tuple[str, list[str]]]:
+def parse_shell_blocks(text: str) -> list[tuple[str, list[str]]]:
     """Return the commands of each `sh` block with the expected lines from the next `text` block."""
     steps: list[tuple[str, list[str]]] = []
     for kind, body in re.findall(r"^```(sh|text)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL):
@@ -74,20 +74,20 @@ def run_shell_script(
         shell.kill()
         shell.wait()
         # Stop the servers that a failed script has left running.
-        for line in running_under(directory):
+        for line in find_processes_in(directory):
             with suppress(ProcessLookupError):
                 os.kill(int(line.split()[0]), signal.SIGTERM)
     return code, (directory / "shown").read_text()
 
 
-def type_page(
+def run_tutorial(
     page: Path, directory: Path, *, timeout_s: float, before: str = "", **variables: str
 ) -> None:
     """Run all `sh` blocks of a page in one shell.
 
     Assert that every command succeeds, prints the documented output, and leaves no process running.
     """
-    steps = blocks(page.read_text())
+    steps = parse_shell_blocks(page.read_text())
     script = f"set -eu\n{before}\n" + "".join(
         f"{commands}\necho '{BLOCK_END_MARKER.format(number)}'\n"
         for number, (commands, _) in enumerate(steps)
@@ -104,4 +104,4 @@ def type_page(
             f"after\n{commands}\nmissing lines:\n{find_missing_lines(expected, block_output)}\n"
             "output:\n" + "\n".join(block_output)
         )
-    assert not running_under(directory), "processes are still running"
+    assert not find_processes_in(directory), "processes are still running"

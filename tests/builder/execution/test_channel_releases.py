@@ -18,7 +18,13 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from steadlib.errors import NotFoundError
 from tests.support.builder.workshop import Workshop
-from tests.support.depot.simulator import TARGET, Simulator, ident, make_package, trusting
+from tests.support.depot.simulator import (
+    TARGET,
+    Simulator,
+    create_trusted_keys,
+    ident,
+    make_package,
+)
 
 OLD, NEW = ident("acme/lib/1"), ident("acme/lib/2")
 
@@ -28,7 +34,7 @@ class Machine:
 
     def __init__(self, directory: Path, depot: Simulator) -> None:
         self.depot = depot
-        keys = trusting(directory / "trusted", "acme")
+        keys = create_trusted_keys(directory / "trusted", "acme")
         self.options = replace(Workshop(directory).options, keys=keys, depot_url=depot.url)
         self.files = {release: make_package(directory, str(release)) for release in (OLD, NEW)}
         self.notes: list[str] = []

@@ -92,7 +92,7 @@ def test_timeout_kills_a_process_group_that_ignores_sigterm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(process, "STEP_KILL_S", 0.5)
-    deadlines.pass_when(monkeypatch, deadlines.written(tmp_path / "pid"))
+    deadlines.expire_timeouts_when(monkeypatch, deadlines.has_complete_line(tmp_path / "pid"))
     status, _ = run(tmp_path, "trap '' TERM; sleep 300 & echo $! >pid; wait; wait")
     monkeypatch.undo()
     assert status.timed_out

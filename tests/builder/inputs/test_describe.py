@@ -27,7 +27,7 @@ from tests.support.builder.input_keys import (
     write_plan,
 )
 from tests.support.builder.repository import Repository
-from tests.support.builder.workshop import HOST, Workshop
+from tests.support.builder.workshop import HOST_ENV, Workshop
 
 
 @pytest.fixture
@@ -102,10 +102,10 @@ def test_an_ignored_file_is_an_input_if_a_step_can_name_it(
 def test_options_variables_and_the_signing_key_are_inputs(repository: Repository) -> None:
     write_plan(repository, f"{TOML_PLAN}[build]\npass_env = ['STAGE', 'https_proxy']\n")
     keys = [compute_key(repository), compute_key(repository, release="20260101000000")]
-    assert compute_key(repository, environ=HOST | {"https_proxy": "a", "OTHER": "b"}) == keys[0]
+    assert compute_key(repository, environ=HOST_ENV | {"https_proxy": "a", "OTHER": "b"}) == keys[0]
     keys.append(compute_key(repository, sandbox=False))
     for name in ("STAGE", "SOURCE_DATE_EPOCH", "HAB_STUDIO_SECRET_X"):
-        keys += [compute_key(repository, environ=HOST | {name: value}) for value in "12"]
+        keys += [compute_key(repository, environ=HOST_ENV | {name: value}) for value in "12"]
     repository.keys.store_pair(generate_signing_pair("acme", "20260202000000"))
     keys.append(compute_key(repository))
     assert len(set(keys)) == len(keys)
@@ -150,7 +150,7 @@ def test_a_rebuild_names_the_input_but_stores_no_passed_value(repository: Reposi
     app = write_plan(repository, f"{FOLDER_PLAN}[build]\npass_env = ['TOKEN']\n")
     repository.build(app)
     repository.write("app/src/main", "second")
-    built = repository.build(app, if_changed=True, environ=HOST | {"TOKEN": "swordfish"})
+    built = repository.build(app, if_changed=True, environ=HOST_ENV | {"TOKEN": "swordfish"})
     assert "src/main" in built.reason
     assert "TOKEN" in built.reason
     assert "settings" not in built.reason

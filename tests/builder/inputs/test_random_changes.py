@@ -13,7 +13,7 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
 from tests.support.builder.repository import Repository
-from tests.support.builder.workshop import HOST
+from tests.support.builder.workshop import HOST_ENV
 
 PLANS = {
     "app/habitat/plan.toml": """
@@ -121,7 +121,7 @@ class History(Repository):
                 self.keys.store_pair(generate_signing_pair("acme", timestamp, seed=seed))
             case "variable":
                 values = {name: self.random.choice("xyz") for name in ("STAGE", "EXTRA")}
-                options = replace(options, environ=HOST | values)
+                options = replace(options, environ=HOST_ENV | values)
             case "pass":
                 options = replace(options, pass_env=() if options.pass_env else ("EXTRA",))
             case "sandbox":

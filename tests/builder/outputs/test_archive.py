@@ -14,7 +14,7 @@ from hart.keys.cache import KeyCache
 from hart.root import Root
 from steadlib.errors import NotFoundError, TrustError, UsageError
 from tests.support.builder.workshop import Workshop
-from tests.support.packages.building import KEY, OTHER, ident, make_artifact, metadata
+from tests.support.packages.building import EVIL_KEY, KEY, ident, make_artifact, metadata
 
 LINKED = """
 [package]
@@ -91,7 +91,7 @@ def test_conversion_requires_new_format_secret_key_and_existing_directory(tmp_pa
 def keys(tmp_path):
     cache = KeyCache(tmp_path / "keys")
     cache.path.mkdir(mode=0o700)
-    for key in (KEY, OTHER):
+    for key in (KEY, EVIL_KEY):
         cache.store_pair(key)
     return cache
 
@@ -103,7 +103,7 @@ def test_a_package_that_another_origin_signed_is_not_signed_again(tmp_path, keys
         match="is signed with a key of origin evil, which cannot sign packages of origin acme",
     ):
         convert(
-            make_artifact(tmp_path, metadata(ident()), key=OTHER),
+            make_artifact(tmp_path, metadata(ident()), key=EVIL_KEY),
             tmp_path / "x",
             PackageFormat.STEAD,
             keys,

@@ -10,7 +10,7 @@ from hart.ident import Ident
 from hart.template.engine import compile_template
 from supervisor.model.groups.census import build_census
 from supervisor.model.template_rendering.core.context import build_template_context
-from tests.support.ring.census import member, place
+from tests.support.ring.census import make_group_member, make_package_view
 
 PLAN = Plan(
     origin="t",
@@ -40,8 +40,10 @@ def extract_keys(value: Any) -> Any:
 
 def test_example_context_has_the_same_keys_as_a_real_context() -> None:
     """A template that renders with the example must also render on a host."""
-    me, redis = member("h1", "web"), member("h1", "redis", port=6379)
-    real = build_template_context(place(), {}, build_census([me, redis]), me, {"redis": [redis]})
+    me, redis = make_group_member("h1", "web"), make_group_member("h1", "redis", port=6379)
+    real = build_template_context(
+        make_package_view(), {}, build_census([me, redis]), me, {"redis": [redis]}
+    )
     example = build_example_context(PLAN)
     for context in (real, example):
         context["pkg"].pop("deps")

@@ -14,7 +14,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from tests.support.fleet.demo_stages import Done, running_under, stead
+from tests.support.fleet.demo_stages import CommandResult, find_processes_in, stead
 
 pytestmark = pytest.mark.slow
 
@@ -56,11 +56,11 @@ class PlanDirectory:
             path.write_text(text)
             path.chmod(0o755 if path.suffix == ".sh" else 0o644)
 
-    def test(self, plan_name: str, *options: str) -> Done:
+    def test(self, plan_name: str, *options: str) -> CommandResult:
         return stead("plan", "test", plan_name, "--json", *options, env=self.env, cwd=self.home)
 
 
-def get_outcomes(result: Done) -> dict[str, dict[str, str]]:
+def get_outcomes(result: CommandResult) -> dict[str, dict[str, str]]:
     return {
         suite["suite"]: {check["check"]: check["outcome"] for check in suite["checks"]}
         for suite in result.data["suites"]
@@ -72,7 +72,7 @@ def plans(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PlanDirectory]:
     plans = PlanDirectory(tmp_path_factory.mktemp("bench"))
     plans.write("site", plan_toml=WEB.format(name="site"), default_toml="port = 80\n")
     yield plans
-    assert not running_under(plans.home)
+    assert not find_processes_in(plans.home)
 
 
 def test_a_service_with_a_bind_is_built_started_checked_and_stopped(plans: PlanDirectory) -> None:
@@ -115,7 +115,7 @@ site = "../site"
     assert rows["http /nothing"]["found"].startswith("status 404")
     assert rows["program smoke.sh"]["found"].startswith("exit_code 1\ntale/front/1.0/")
     assert ET.parse(plans.home / "report.xml").getroot()[0].get("failures") == "2"
-    assert not running_under(plans.home)
+    assert not find_processes_in(plans.home)
 
 
 def test_startup_failure_fails_only_its_own_suite(plans: PlanDirectory) -> None:

@@ -12,7 +12,7 @@ from builder.source.cache import sha256_of
 from builder.source.deb import extract_package, write_archive, write_pinned_archive
 from builder.source.unpack import unpack
 from steadlib.errors import FormatError
-from tests.support.builder.tar_files import member, tar
+from tests.support.builder.tar_files import member, write_tar
 
 pytestmark = [
     pytest.mark.slow,
@@ -23,8 +23,8 @@ pytestmark = [
 def write_package(path: Path, members: list[tuple[tarfile.TarInfo, bytes]]) -> Path:
     files = {
         "debian-binary": b"2.0\n",
-        "control.tar": tar(path, [], "w").read_bytes(),
-        "data.tar": tar(path, members, "w").read_bytes(),
+        "control.tar": write_tar(path, [], "w").read_bytes(),
+        "data.tar": write_tar(path, members, "w").read_bytes(),
     }
     with path.open("wb") as package:
         package.write(b"!<arch>\n")

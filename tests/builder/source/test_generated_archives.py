@@ -13,7 +13,7 @@ import pytest
 from builder.source.unpack import unpack
 from steadlib.errors import BuildError, FormatError
 from steadlib.files import walk
-from tests.support.builder.tar_files import member, tar
+from tests.support.builder.tar_files import member, write_tar
 
 NAMES = ("a", "b", "canary")
 ZIP_MODES = {tarfile.REGTYPE: 0o100644, tarfile.DIRTYPE: 0o40755, tarfile.SYMTYPE: 0o120777}
@@ -43,7 +43,7 @@ def generate_members(random: Random, outside: Path, *, is_zip: bool) -> list[tar
 
 def write_archive(path: Path, members: list[tarfile.TarInfo], *, is_zip: bool) -> None:
     if not is_zip:
-        tar(path, [(info, b"new" if info.isreg() else b"") for info in members], "w")
+        write_tar(path, [(info, b"new" if info.isreg() else b"") for info in members], "w")
         return
     with zipfile.ZipFile(path, "w") as archive:
         for info in members:

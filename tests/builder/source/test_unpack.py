@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from builder.source.unpack import unpack
 from steadlib.errors import BuildError, FormatError, InputError, LimitError
-from tests.support.builder.tar_files import member, tar
+from tests.support.builder.tar_files import member, write_tar
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ def test_tar_archives_are_unpacked_without_their_top_directory(
     tmp_path: Path, name: str, mode: str
 ) -> None:
     """The executable bit is preserved, while the setuid and setgid bits are dropped."""
-    path = tar(
+    path = write_tar(
         tmp_path / name,
         [
             (member("web-1.0/", kind=tarfile.DIRTYPE), b""),
@@ -58,7 +58,7 @@ def test_zip_archives_are_unpacked(tmp_path: Path) -> None:
 
 def test_strip_drops_leading_components(tmp_path: Path) -> None:
     """Members with too few path components are skipped."""
-    path = tar(
+    path = write_tar(
         tmp_path / "a.tgz",
         [(member("a/b/c.txt"), b"c"), (member("a/d.txt"), b"d"), (member("top.txt"), b"t")],
     )
@@ -69,15 +69,21 @@ def test_strip_drops_leading_components(tmp_path: Path) -> None:
 def test_sources_share_a_directory_but_not_a_file(tmp_path: Path) -> None:
     """Directories are merged, but a duplicate file is an error and is not overwritten."""
     unpack(
-        tar(tmp_path / "a.tgz", [(member("p/a.py"), b"a")]), tmp_path / "lib", name="a.tgz", strip=0
+        write_tar(tmp_path / "a.tgz", [(member("p/a.py"), b"a")]),
+        tmp_path / "lib",
+        name="a.tgz",
+        strip=0,
     )
     unpack(
-        tar(tmp_path / "b.tgz", [(member("p/b.py"), b"b")]), tmp_path / "lib", name="b.tgz", strip=0
+        write_tar(tmp_path / "b.tgz", [(member("p/b.py"), b"b")]),
+        tmp_path / "lib",
+        name="b.tgz",
+        strip=0,
     )
     assert sorted(entry.name for entry in (tmp_path / "lib/p").iterdir()) == ["a.py", "b.py"]
     with pytest.raises(BuildError, match="another source"):
         unpack(
-            tar(tmp_path / "c.tgz", [(member("p/b.py"), b"other")]),
+            write_tar(tmp_path / "c.tgz", [(member("p/b.py"), b"other")]),
             tmp_path / "lib",
             name="c.tgz",
             strip=0,
@@ -124,7 +130,7 @@ def test_malicious_archive_is_rejected_without_leaving_files(tmp_path: Path, att
     """The canary file outside the destination is unchanged, and no temporary directory remains."""
     canary = tmp_path / "canary"
     canary.write_text("alive")
-    path = tar(tmp_path / "a.tgz", HOSTILE[attack])
+    path = write_tar(tmp_path / "a.tgz", HOSTILE[attack])
     with pytest.raises(FormatError):
         unpack(path, tmp_path / "deep" / "src", name="a.tgz")
     assert canary.read_text() == "alive"
@@ -134,7 +140,7 @@ def test_malicious_archive_is_rejected_without_leaving_files(tmp_path: Path, att
 
 def test_nothing_is_written_through_a_link(tmp_path: Path) -> None:
     """An archive is rejected if a member's path passes through an earlier symlink."""
-    path = tar(
+    path = write_tar(
         tmp_path / "a.tgz",
         [
             (member("d", kind=tarfile.SYMTYPE, link="e"), b""),
@@ -152,10 +158,10 @@ def test_size_and_member_limits_are_enforced(
     """The limits apply to the extracted data, not to the sizes that the archive declares."""
     monkeypatch.setattr("builder.source.unpack.UNPACK_MAX", 1_000_000)
     monkeypatch.setattr("builder.source.unpack.UNPACK_MEMBERS_MAX", 20)
-    bomb = tar(tmp_path / "a.tgz", [(member("zeros"), bytes(3_000_000))])
+    bomb = write_tar(tmp_path / "a.tgz", [(member("zeros"), bytes(3_000_000))])
     with pytest.raises(LimitError):
         unpack(bomb, tmp_path / "src", name="a.tgz")
-    many = tar(tmp_path / "b.tgz", [(member(f"f{number}"), b"") for number in range(30)])
+    many = write_tar(tmp_path / "b.tgz", [(member(f"f{number}"), b"") for number in range(30)])
     with pytest.raises(LimitError):
         unpack(many, tmp_path / "src", name="b.tgz")
 
@@ -184,7 +190,7 @@ def test_a_damaged_archive_is_a_format_error(
     tmp_path: Path, corrupt: Callable[[bytes], bytes]
 ) -> None:
     """The file is truncated, partly overwritten, or not an archive at all."""
-    path = tar(tmp_path / "a.tar.xz", [(member("a/x"), os.urandom(5000))], "w:xz")
+    path = write_tar(tmp_path / "a.tar.xz", [(member("a/x"), os.urandom(5000))], "w:xz")
     path.write_bytes(corrupt(path.read_bytes()))
     with pytest.raises(FormatError):
         unpack(path, tmp_path / "src", name="a.tar.xz")
@@ -204,7 +210,7 @@ def test_no_archive_escapes(
 ) -> None:
     """Either the archive is rejected, or every extracted path resolves inside the destination."""
     base = tmp_path_factory.mktemp("unpack")
-    path = tar(
+    path = write_tar(
         base / "a.tar",
         [
             (member(name, kind=kinds[index], link=links[index]), b"")
@@ -235,7 +241,7 @@ def test_modification_times_are_preserved(tmp_path: Path) -> None:
         info = member(name)
         info.mtime = mtime
         members.append((info, b"x"))
-    unpack(tar(tmp_path / "a.tar", members, "w"), tmp_path / "src", name="a.tar")
+    unpack(write_tar(tmp_path / "a.tar", members, "w"), tmp_path / "src", name="a.tar")
     assert {path.name: path.stat().st_mtime for path in (tmp_path / "src").iterdir()} == {
         "configure.ac": 1_000, "configure": 2_000, "old": 0, "far": 0,
     }  # fmt: skip
@@ -291,7 +297,7 @@ def test_a_link_is_not_created_through_another_link(tmp_path: Path) -> None:
         (member(name, kind=tarfile.SYMTYPE, link=target), b"") for name, target in links.items()
     ]
     with pytest.raises(FormatError, match="a/b/c"):
-        unpack(tar(tmp_path / "a.tgz", members), tmp_path / "src", name="a.tgz")
+        unpack(write_tar(tmp_path / "a.tgz", members), tmp_path / "src", name="a.tgz")
     assert canary.read_text() == "alive"
 
 
@@ -299,7 +305,7 @@ def test_a_link_is_not_created_through_another_link(tmp_path: Path) -> None:
 def test_an_absolute_link_is_skipped_with_a_warning(tmp_path: Path, is_zip: bool) -> None:
     """automake leaves such links in release archives."""
     link = member("top/INSTALL", kind=tarfile.SYMTYPE, link=str(tmp_path / "INSTALL"))
-    path = tar(tmp_path / "archive", [(link, b""), (member("top/a"), b"")])
+    path = write_tar(tmp_path / "archive", [(link, b""), (member("top/a"), b"")])
     if is_zip:
         with zipfile.ZipFile(path, "w") as archive:
             info = zipfile.ZipInfo(link.name)
@@ -313,7 +319,7 @@ def test_an_absolute_link_is_skipped_with_a_warning(tmp_path: Path, is_zip: bool
 
 
 def test_a_damaged_header_does_not_end_the_archive_silently(tmp_path: Path) -> None:
-    path = tar(tmp_path / "a.tar", [(member("first"), b""), (member("second"), b"")], "w")
+    path = write_tar(tmp_path / "a.tar", [(member("first"), b""), (member("second"), b"")], "w")
     path.write_bytes(path.read_bytes().replace(b"second", b"broken"))
     with pytest.raises(FormatError):
         unpack(path, tmp_path / "src", name="a.tar")
@@ -322,5 +328,7 @@ def test_a_damaged_header_does_not_end_the_archive_silently(tmp_path: Path) -> N
 @pytest.mark.parametrize("strip", [None, 1])
 def test_a_link_may_point_to_a_neighboring_source(tmp_path: Path, strip: int | None) -> None:
     link = member("top/LICENSE", kind=tarfile.SYMTYPE, link="../LICENSE")
-    unpack(tar(tmp_path / "a.tgz", [(link, b"")]), tmp_path / "src", "lib", name="a", strip=strip)
+    unpack(
+        write_tar(tmp_path / "a.tgz", [(link, b"")]), tmp_path / "src", "lib", name="a", strip=strip
+    )
     assert (tmp_path / "src/lib/LICENSE").resolve() == tmp_path / "src/LICENSE"

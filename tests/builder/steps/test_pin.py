@@ -13,7 +13,7 @@ import pytest
 from builder.steps.pin import pin
 from steadlib.errors import NotFoundError, PlanError
 from tests.support.builder.conda_mirror import Mirror
-from tests.support.builder.python_project import pip, wheel
+from tests.support.builder.python_project import add_wheel, make_pip_environ
 from tests.support.builder.workshop import Workshop
 
 PLAN = """
@@ -33,23 +33,23 @@ PLAN = """
 def test_missing_checksums_are_reported_at_once_and_written_into_the_plan(tmp_path: Path) -> None:
     workshop, index = Workshop(tmp_path), tmp_path / "index"
     hashes = {
-        f"pypi {name}==1.0": wheel(index, name).rpartition(":")[2] for name in ("alpha", "beta")
+        f"pypi {name}==1.0": add_wheel(index, name).rpartition(":")[2] for name in ("alpha", "beta")
     }
     plan_dir = workshop.plan(PLAN)
     with pytest.raises(PlanError, match="2 sources: have no sha256") as caught:
-        workshop.build(plan_dir, environ=pip(index))
+        workshop.build(plan_dir, environ=make_pip_environ(index))
     assert caught.value.data["sources"] == hashes
     assert caught.value.next.endswith(f"stead plan pin {plan_dir}")
     pinned = pin(
         plan_dir,
         cache=workshop.root.sources,
-        environ=pip(index),
+        environ=make_pip_environ(index),
         allow_private=False,
         say=[].append,
     )
     assert pinned.hashes == hashes
     assert '"beta==1.0"   # the second\nsha256 = "' in (plan_dir / "plan.toml").read_text()
-    installed = workshop.install(workshop.build(plan_dir, environ=pip(index))).path
+    installed = workshop.install(workshop.build(plan_dir, environ=make_pip_environ(index))).path
     assert (installed / "alpha.py").is_file()
 
 

@@ -15,8 +15,8 @@ import pytest
 from builder.plan.folder import locate
 from builder.steps.plan_sh_steps import evaluate
 from steadlib.errors import BuildError, NotFoundError, PlanError, SteadError
-from tests.support.builder.sample_projects import c_project
-from tests.support.builder.workshop import HOST, RELEASE, Workshop
+from tests.support.builder.sample_projects import write_c_project
+from tests.support.builder.workshop import HOST_ENV, RELEASE, Workshop
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -49,7 +49,7 @@ def cache_c_source(workshop: Workshop) -> str:
     """Put a C project into the source cache, and return its SHA-256."""
 
     base = workshop.base / "tarball"
-    archive, sha256 = c_project(base)
+    archive, sha256 = write_c_project(base)
     configure = base / "hello-1.0"
     configure.mkdir()
     subprocess.run(["tar", "-xzf", archive, "-C", base], check=True)
@@ -111,7 +111,7 @@ def test_callbacks_run_in_habitats_order_in_one_process(workshop: Workshop) -> N
     plan_dir = write_plan_sh(
         workshop, "pkg_name=small\npkg_origin=acme\npkg_version=1.0\ntrace=()\n" + text + last
     )
-    built = workshop.build(plan_dir, environ=HOST | {"DO_CHECK": "1"})
+    built = workshop.build(plan_dir, environ=HOST_ENV | {"DO_CHECK": "1"})
     package = workshop.install(built)
     assert (package.path / "trace").read_text().split() == list(CALLBACKS)
     assert built.logs is not None
@@ -124,7 +124,7 @@ def test_do_check_runs_only_if_enabled_in_the_environment(workshop: Workshop) ->
     plan_dir = write_plan_sh(workshop, SMALL + "    do_check() { return 1; }\n")
     workshop.build(plan_dir)
     with pytest.raises(BuildError, match="do_check"):
-        workshop.build(plan_dir, environ=HOST | {"DO_CHECK": "1"}, release="20260102030406")
+        workshop.build(plan_dir, environ=HOST_ENV | {"DO_CHECK": "1"}, release="20260102030406")
 
 
 def test_service_variables_and_files_are_packaged(workshop: Workshop) -> None:
@@ -440,7 +440,7 @@ def test_an_interrupted_build_cleans_up_and_leaves_no_prefix(
         str(workshop.keys.path),
     ]
     child = subprocess.Popen(
-        command, cwd=tmp_path, env=dict(os.environ) | HOST, stderr=subprocess.PIPE
+        command, cwd=tmp_path, env=dict(os.environ) | HOST_ENV, stderr=subprocess.PIPE
     )
     try:
         until(
@@ -490,7 +490,7 @@ def test_a_plan_that_cannot_be_sourced_is_a_plan_error(
             release=RELEASE,
             target="x86_64-linux",
             root=workshop.root,
-            environ=HOST,
+            environ=HOST_ENV,
         )
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from steadlib.errors import BuildError, FormatError
-from tests.support.builder.tar_files import member, tar
+from tests.support.builder.tar_files import member, write_tar
 from tests.support.builder.workshop import Workshop
 
 pytestmark = pytest.mark.slow
@@ -19,9 +19,9 @@ def write_plan(workshop: Workshop, text: str, file: str = "plan.toml") -> Path:
     links = {"vendor": "real", "alias": "real/x"}
     members = [(member(name, kind=tarfile.SYMTYPE, link=to), b"") for name, to in links.items()]
     files = [(member("real/x"), b"old"), (member("guess", mode=0o755), b"old")]
-    tar(plan / "links.tgz", [*files, *members])
-    tar(plan / "alias.tgz", [(member("alias"), b"new")])
-    tar(plan / "vendor.tgz", [(member("vendor/x"), b"new")])
+    write_tar(plan / "links.tgz", [*files, *members])
+    write_tar(plan / "alias.tgz", [(member("alias"), b"new")])
+    write_tar(plan / "vendor.tgz", [(member("vendor/x"), b"new")])
     return plan
 
 

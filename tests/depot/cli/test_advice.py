@@ -32,7 +32,7 @@ async def run_failing(url: str, token: str, command: str, *args: str) -> SteadEr
 async def test_channel_release_and_member_errors_suggest_a_command(tmp_path: Path) -> None:
     """The cases are an unknown channel, deleting a promoted release, and inviting a member."""
     async with running_depot(tmp_path) as depot:
-        alice = await depot.acme()
+        alice = await depot.create_acme_origin()
         await depot.token("ci")
         package = artifact(tmp_path / "w", ident(version="1.0"))
         release = str(package.ident)

@@ -15,8 +15,8 @@ import pytest
 from depot import routes
 from steadlib.errors import ConflictError
 from tests.support.depot.artifacts import KEY, RELEASE, artifact, ident
-from tests.support.depot.channel_commands import facts, run
-from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.channel_commands import run, run_json
+from tests.support.depot.running_depot import RunningDepot, ident_params, running_depot
 
 pytestmark = pytest.mark.asyncio
 NEW_RELEASE = f"acme/web/2.0/{RELEASE}"
@@ -31,7 +31,7 @@ async def protected_depot(
     2.0 requires two approvals.
     """
     async with running_depot(folder / "depot") as depot:
-        ann = await depot.acme("ann")
+        ann = await depot.create_acme_origin("ann")
         ben = await depot.member(ann, "ben", "maintainer")
         for version in ("1.0", "2.0"):
             assert (await depot.upload(artifact(folder, ident(version=version)), ann)).status == 201
@@ -39,7 +39,7 @@ async def protected_depot(
             await depot.promote(artifact(folder, ident(version="1.0")), "stable", ann)
         ).status == 200
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.CHANNEL_RULES_CHANGE, token=ann, json=rules or {"approvals": 2}, **STABLE
             )
         ).status == 200
@@ -48,7 +48,7 @@ async def protected_depot(
 
 async def fetch_stable_version(depot: RunningDepot) -> str:
     return str(
-        (await depot.ask(routes.CHANNEL_LATEST, name="web", **STABLE)).json["ident"]["version"]
+        (await depot.request(routes.CHANNEL_LATEST, name="web", **STABLE)).json["ident"]["version"]
     )
 
 
@@ -65,7 +65,7 @@ async def test_release_is_promoted_after_two_different_accounts_approve(tmp_path
             caught.value.next
             == f"ask another account to run: stead pkg promote {NEW_RELEASE} stable"
         )
-        result = await facts(depot.url, ben, "pkg promote", NEW_RELEASE, "stable")
+        result = await run_json(depot.url, ben, "pkg promote", NEW_RELEASE, "stable")
         assert (result["in_channel"], result["promoted"], await fetch_stable_version(depot)) == (
             True,
             True,
@@ -77,7 +77,7 @@ async def test_json_output_shows_that_a_pending_release_is_not_in_the_channel(
     tmp_path: Path,
 ) -> None:
     async with protected_depot(tmp_path) as (depot, ann, _):
-        result = await facts(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
+        result = await run_json(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
         assert result == {
             "package": NEW_RELEASE,
             "target": "x86_64-linux",
@@ -104,7 +104,7 @@ async def test_pending_promotion_is_listed_and_can_be_rejected_by_demoting(tmp_p
             depot.url, ben, "channel approvals", "acme"
         )
         await run(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
-        (row,) = await facts(depot.url, ben, "channel approvals", "acme")
+        (row,) = await run_json(depot.url, ben, "channel approvals", "acme")
         assert (row["package"], row["channel"], row["approved_by"], row["approvals"]) == (
             NEW_RELEASE,
             "stable",
@@ -118,7 +118,7 @@ async def test_pending_promotion_is_listed_and_can_be_rejected_by_demoting(tmp_p
             depot.url, ben, "channel approvals", "acme", "beta"
         )
         await run(depot.url, ben, "pkg demote", NEW_RELEASE, "stable")
-        assert await facts(depot.url, ben, "channel approvals", "acme") == []
+        assert await run_json(depot.url, ben, "channel approvals", "acme") == []
         assert "approval recorded (1 of 2)" in await run(
             depot.url, ben, "pkg promote", NEW_RELEASE, "stable"
         )
@@ -145,9 +145,9 @@ async def test_upload_succeeds_while_its_promotion_awaits_approval(
 async def test_bulk_promotion_is_approved_as_a_whole(tmp_path: Path) -> None:
     async with protected_depot(tmp_path) as (depot, ann, ben):
         arguments = ("channel promote", "acme", "unstable", "stable")
-        assert (await facts(depot.url, ann, *arguments))["in_channel"] is False
+        assert (await run_json(depot.url, ann, *arguments))["in_channel"] is False
         assert (
-            (await facts(depot.url, ben, *arguments))["in_channel"],
+            (await run_json(depot.url, ben, *arguments))["in_channel"],
             await fetch_stable_version(depot),
         ) == (
             True,
@@ -179,12 +179,12 @@ async def test_restoring_a_demoted_or_yanked_release_requires_approvals(
             depot.url, ben, "channel approvals", "acme"
         )
         assert await fetch_stable_version(depot) == "1.0"
-        assert await facts(depot.url, ann, "pkg yank", NEW_RELEASE, "--undo") == {
+        assert await run_json(depot.url, ann, "pkg yank", NEW_RELEASE, "--undo") == {
             "package": NEW_RELEASE,
             "yanked": False,
         }
         assert await fetch_stable_version(depot) == "2.0"
-        assert await facts(depot.url, ben, "channel approvals", "acme") == []
+        assert await run_json(depot.url, ben, "channel approvals", "acme") == []
 
 
 async def test_one_account_can_revert_a_promotion(tmp_path: Path) -> None:
@@ -192,11 +192,13 @@ async def test_one_account_can_revert_a_promotion(tmp_path: Path) -> None:
     async with protected_depot(tmp_path) as (depot, ann, ben):
         for token in (ann, ben):
             await run(depot.url, token, "pkg promote", NEW_RELEASE, "stable")
-        assert (await facts(depot.url, ben, "channel revert", "acme", "stable"))["removed"] == [
+        assert (await run_json(depot.url, ben, "channel revert", "acme", "stable"))["removed"] == [
             NEW_RELEASE
         ]
         assert await fetch_stable_version(depot) == "1.0"
-        assert (await depot.ask(routes.PACKAGE, **parts(ident(version="2.0")))).status == 200
+        assert (
+            await depot.request(routes.PACKAGE, **ident_params(ident(version="2.0")))
+        ).status == 200
 
 
 @pytest.mark.parametrize("how", ["alone", "with all of another channel"])
@@ -207,10 +209,12 @@ async def test_new_base_channel_inherits_the_rules_of_stable(tmp_path: Path, how
     """
     base = {"origin": "acme", "channel": "base", "name": "web"}
     async with protected_depot(tmp_path) as (depot, ann, ben):
-        assert (await depot.ask(routes.CHANNEL_LATEST, **base)).json["ident"]["version"] == "1.0"
+        assert (await depot.request(routes.CHANNEL_LATEST, **base)).json["ident"][
+            "version"
+        ] == "1.0"
         if how == "alone":
             assert (
-                await depot.ask(routes.CHANNEL_CREATE, token=ben, origin="acme", channel="base")
+                await depot.request(routes.CHANNEL_CREATE, token=ben, origin="acme", channel="base")
             ).status == 201
             assert "approval recorded (1 of 2)" in await run(
                 depot.url, ben, "pkg promote", NEW_RELEASE, "base"
@@ -219,6 +223,8 @@ async def test_new_base_channel_inherits_the_rules_of_stable(tmp_path: Path, how
             assert "approval recorded (1 of 2)" in await run(
                 depot.url, ben, "channel promote", "acme", "unstable", "base"
             )
-        assert (await depot.ask(routes.CHANNEL_LATEST, **base)).status == 404
+        assert (await depot.request(routes.CHANNEL_LATEST, **base)).status == 404
         await run(depot.url, ann, "pkg promote", NEW_RELEASE, "base")
-        assert (await depot.ask(routes.CHANNEL_LATEST, **base)).json["ident"]["version"] == "2.0"
+        assert (await depot.request(routes.CHANNEL_LATEST, **base)).json["ident"][
+            "version"
+        ] == "2.0"

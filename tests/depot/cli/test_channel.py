@@ -19,7 +19,7 @@ async def test_deleting_a_channel_unlists_it_but_keeps_its_releases(
     tmp_path: Path,
 ) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         package = artifact(tmp_path / "w")
         assert (await depot.upload(package, token)).status == 201
         await run(depot.url, token, "channel promote", "acme", "unstable", "rc")
@@ -41,7 +41,7 @@ async def test_deleting_a_channel_unlists_it_but_keeps_its_releases(
 
 async def test_errors_suggest_the_next_command(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         with pytest.raises(NotFoundError) as unknown_channel:
             await run(depot.url, token, "channel delete", "acme", "nosuch")
         assert unknown_channel.value.next == "stead channel list acme"

@@ -23,8 +23,8 @@ from depot.cli import copy
 from depot.client.transfer_file import Transfer
 from hart.keys.cache import KeyCache
 from steadlib.errors import DeniedError, TrustError
-from tests.support.depot.artifacts import KEY, STRANGER, Artifact, artifact, ident
-from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import KEY, SECOND_KEY, Artifact, artifact, ident
+from tests.support.depot.running_depot import RunningDepot, ident_params, running_depot
 from tests.support.depot.trust import Computer
 
 pytestmark = pytest.mark.slow
@@ -118,8 +118,8 @@ class DepotPair:
     async def yank(self, package: Artifact) -> None:
         notice = {"reason": "loses data"}
         assert (
-            await self.source.ask(
-                routes.RELEASE_NOTICE, token=self.token, json=notice, **parts(package.ident)
+            await self.source.request(
+                routes.RELEASE_NOTICE, token=self.token, json=notice, **ident_params(package.ident)
             )
         ).status == 204
 
@@ -127,7 +127,7 @@ class DepotPair:
         self, channel: str = "stable", *, token: str | None = None, name: str = "web"
     ) -> str | None:
         """Return the latest version in a channel of the destination, or None."""
-        response = await self.destination.ask(
+        response = await self.destination.request(
             routes.CHANNEL_LATEST,
             token=token,
             query=TARGET,
@@ -148,7 +148,7 @@ async def run_depot_pair(folder: Path, *, by_file: bool = False) -> AsyncIterato
             folder,
             source,
             destination,
-            (await source.acme(), await destination.token("bob")),
+            (await source.create_acme_origin(), await destination.token("bob")),
             by_file=by_file,
         )
 
@@ -181,7 +181,7 @@ async def test_yanks_and_deprecations_are_copied(tmp_path: Path, *, by_file: boo
         await depots.yank(lib)
         notice = {"reason": "renamed", "successor": "acme/site"}
         assert (
-            await depots.source.ask(
+            await depots.source.request(
                 routes.PACKAGE_NOTICE, token=depots.token, json=notice, origin="acme", name="web"
             )
         ).status == 204
@@ -189,7 +189,9 @@ async def test_yanks_and_deprecations_are_copied(tmp_path: Path, *, by_file: boo
         assert await depots.fetch_copied_version() == "1.0"
         assert await depots.fetch_copied_version("unstable", name="lib") is None
         record = (
-            await depots.destination.ask(routes.PACKAGE, query=TARGET, **parts(bad.ident))
+            await depots.destination.request(
+                routes.PACKAGE, query=TARGET, **ident_params(bad.ident)
+            )
         ).json
         assert (record["yanked"], record["deprecated"]["successor"]) == ("loses data", "acme/site")
         assert json.loads((await depots.copy("acme/web")).stdout)["notices"] == 0
@@ -203,8 +205,11 @@ async def test_private_package_stays_private_unless_the_destination_overrides_it
     async with run_depot_pair(tmp_path, by_file=by_file) as depots:
         package = await depots.publish("1.0")
         assert (
-            await depots.source.ask(
-                routes.VISIBILITY, token=depots.token, visibility="private", **parts(package.ident)
+            await depots.source.request(
+                routes.VISIBILITY,
+                token=depots.token,
+                visibility="private",
+                **ident_params(package.ident),
             )
         ).status == 200
         await depots.copy("acme")
@@ -214,7 +219,7 @@ async def test_private_package_stays_private_unless_the_destination_overrides_it
         ) == (None, "1.0")
         public = {"visibility": "public"}
         assert (
-            await depots.destination.ask(
+            await depots.destination.request(
                 routes.SETTINGS_UPDATE,
                 token=depots.destination_token,
                 json=public,
@@ -224,8 +229,11 @@ async def test_private_package_stays_private_unless_the_destination_overrides_it
         ).status == 200
         package = await depots.publish("2.0")
         assert (
-            await depots.source.ask(
-                routes.VISIBILITY, token=depots.token, visibility="private", **parts(package.ident)
+            await depots.source.request(
+                routes.VISIBILITY,
+                token=depots.token,
+                visibility="private",
+                **ident_params(package.ident),
             )
         ).status == 200
         await depots.copy("acme")
@@ -245,7 +253,7 @@ async def test_renewed_state_is_copied_even_without_new_packages(
             await depots.copy("acme")
             channel_params = {"origin": "acme", "channel": "stable"}
             states = [
-                (await depot.ask(routes.CHANNEL_STATE, **channel_params)).data
+                (await depot.request(routes.CHANNEL_STATE, **channel_params)).data
                 for depot in (depots.source, depots.destination)
             ]
             assert states[0] == states[1], version
@@ -268,7 +276,7 @@ async def test_copied_state_does_not_bypass_approvals_at_the_destination(
         await depots.copy("acme")
         eve = await depots.destination.member(depots.destination_token, "eve", "maintainer")
         assert (
-            await depots.destination.ask(
+            await depots.destination.request(
                 routes.CHANNEL_RULES_CHANGE,
                 token=depots.destination_token,
                 json={"approvals": 2},
@@ -294,14 +302,14 @@ async def test_copied_state_does_not_bypass_approvals_at_the_destination(
 async def test_package_signed_with_a_revoked_key_is_not_copied(tmp_path: Path) -> None:
     """The command copies the other packages before it fails."""
     async with run_depot_pair(tmp_path) as depots:
-        text, revision = STRANGER.public.text(), STRANGER.key.revision
-        uploaded = await depots.source.ask(
+        text, revision = SECOND_KEY.public.text(), SECOND_KEY.key.revision
+        uploaded = await depots.source.request(
             routes.KEY_UPLOAD, token=depots.token, data=text, origin="acme", revision=revision
         )
         assert uploaded.status == 201
-        KeyCache(tmp_path / "root/cache/keys").store_pair(STRANGER)
+        KeyCache(tmp_path / "root/cache/keys").store_pair(SECOND_KEY)
         await depots.publish("1.0")
-        await depots.publish("1.0", name="db", key=STRANGER)
+        await depots.publish("1.0", name="db", key=SECOND_KEY)
         await depots.run("origin sign", "acme", "stable", url=depots.source.url)
         await depots.run("origin key revoke", KEY.key, url=depots.source.url)
         with pytest.raises(
@@ -321,8 +329,12 @@ async def test_release_demoted_at_the_source_is_reported_but_not_demoted(tmp_pat
         await depots.publish("1.0")
         newest = await depots.publish("2.0")
         assert "stead pkg demote" not in (await depots.copy("acme")).stderr
-        response = await depots.source.ask(
-            routes.DEMOTE, token=depots.token, query=TARGET, channel="stable", **parts(newest.ident)
+        response = await depots.source.request(
+            routes.DEMOTE,
+            token=depots.token,
+            query=TARGET,
+            channel="stable",
+            **ident_params(newest.ident),
         )
         assert response.status == 200
         stderr = (await depots.copy("acme")).stderr
@@ -344,7 +356,7 @@ async def test_token_without_yank_permission_copies_packages_and_then_fails(tmp_
             await depots.copy("acme")
         assert await depots.fetch_copied_version() == "1.0"
         assert (
-            await depots.destination.ask(
-                routes.PACKAGE, query=TARGET, **parts(ident(version="0.9"))
+            await depots.destination.request(
+                routes.PACKAGE, query=TARGET, **ident_params(ident(version="0.9"))
             )
         ).status == 200

@@ -4,7 +4,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.depot.simulator import ident, make_package, trusting
+from tests.support.depot.simulator import create_trusted_keys, ident, make_package
 
 PRINT_MODULES_SCRIPT = """
 import sys, stead
@@ -16,7 +16,7 @@ finally:
 
 
 def test_installing_a_file_does_not_load_the_depot_client(tmp_path: Path) -> None:
-    trusting(tmp_path / "root/cache/keys", "acme")
+    create_trusted_keys(tmp_path / "root/cache/keys", "acme")
     package = make_package(tmp_path / "made", "acme/app")
     modules = subprocess.check_output(
         [

@@ -27,7 +27,7 @@ async def run(url: str, token: str, *args: str) -> str:
 
 async def test_membership_lifecycle_from_invitation_to_origin_deletion(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        alice, bob = await depot.acme(), await depot.token("bob")
+        alice, bob = await depot.create_acme_origin(), await depot.token("bob")
         await depot.token("ci")
 
         async def fetch_roles() -> dict[str, tuple[str, str]]:
@@ -62,7 +62,7 @@ async def test_membership_lifecycle_from_invitation_to_origin_deletion(tmp_path:
 async def test_an_invitation_can_be_declined_and_withdrawn(tmp_path: Path) -> None:
     """An account that has declined can be invited again."""
     async with running_depot(tmp_path) as depot:
-        alice, bob = await depot.acme(), await depot.token("bob")
+        alice, bob = await depot.create_acme_origin(), await depot.token("bob")
         await run(depot.url, alice, "invite", "acme", "bob")
         with pytest.raises(ConflictError, match="already invited"):
             await run(depot.url, alice, "invite", "acme", "bob")
@@ -79,7 +79,7 @@ async def test_an_invitation_can_be_declined_and_withdrawn(tmp_path: Path) -> No
 async def test_nonmember_is_told_how_to_get_access(tmp_path: Path) -> None:
     """The depot's operator belongs to no origin, but can create a token for the owner."""
     async with running_depot(tmp_path) as depot:
-        await depot.acme()
+        await depot.create_acme_origin()
         with pytest.raises(DeniedError, match="which belongs to alice") as caught:
             await run(depot.url, await depot.token("ops"), "members", "acme")
         assert "stead origin invite acme ops --role readonly_member --join" in caught.value.next
@@ -93,7 +93,11 @@ async def test_an_invited_account_is_told_to_accept(tmp_path: Path) -> None:
     role.
     """
     async with running_depot(tmp_path) as depot:
-        alice, bob, carol = await depot.acme(), await depot.token("bob"), await depot.token("carol")
+        alice, bob, carol = (
+            await depot.create_acme_origin(),
+            await depot.token("bob"),
+            await depot.token("carol"),
+        )
         await run(depot.url, alice, "invite", "acme", "bob", "--role", "administrator")
         await run(depot.url, alice, "invite", "acme", "carol", "--role", "readonly_member")
         with pytest.raises(

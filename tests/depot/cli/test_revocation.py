@@ -25,8 +25,14 @@ from hart.keys.cache import KeyName, generate_signing_pair
 from hart.target import host_target
 from steadlib.errors import NotFoundError, TrustError
 from tests.support.depot.artifacts import RELEASE
-from tests.support.depot.revocation import FRESH_KEY, GOOD, PLANTED_RELEASE, TRUST, fetch_state
-from tests.support.depot.trust import NEW, OLD, Company, Computer, company
+from tests.support.depot.revocation import (
+    FRESH_KEY,
+    GOOD_RELEASE,
+    PLANTED_RELEASE,
+    TRUST,
+    fetch_state,
+)
+from tests.support.depot.trust import NEW_KEY, OLD_KEY, AcmeOrigin, Computer, run_acme_origin
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 CHANNELS = ("next", "stable")
@@ -37,40 +43,44 @@ class KilledError(Exception):
 
 
 @asynccontextmanager
-async def signed_with_old_key(tmp_path: Path) -> AsyncIterator[Company]:
+async def signed_with_old_key(tmp_path: Path) -> AsyncIterator[AcmeOrigin]:
     """Yield an origin whose channels are signed with the old key."""
-    async with company(tmp_path) as acme:
-        (acme.laptop.keys.path / f"{NEW.key}.sig.key").unlink()
+    async with run_acme_origin(tmp_path) as acme:
+        (acme.laptop.keys.path / f"{NEW_KEY.key}.sig.key").unlink()
         await acme.publish("1.0")
         await acme.laptop.run("channel promote", "acme", "stable", "next")
         for channel in CHANNELS:
             await acme.laptop.run("origin sign", "acme", channel)
-        acme.laptop.keys.store(NEW)
+        acme.laptop.keys.store(NEW_KEY)
         yield acme
 
 
-async def plant_state(acme: Company, state: ChannelState) -> None:
+async def plant_state(acme: AcmeOrigin, state: ChannelState) -> None:
     """Sign a state with the old key and write it directly to the depot's catalog.
 
     The state keeps its ID, because a signer can choose any ID.
     """
-    data = channel_state.sign(state, OLD)
+    data = channel_state.sign(state, OLD_KEY)
     if state.id:
         unsealed = unseal(data, channel_state.PAYLOAD_TYPE, "acme", TRUST, thing="state")
         assert unsealed is not None
         payload = json.loads(unsealed[1]) | {"id": state.id}
-        data = seal(channel_state.PAYLOAD_TYPE, compact(payload), OLD)
+        data = seal(channel_state.PAYLOAD_TYPE, compact(payload), OLD_KEY)
     await acme.depot.store.write(lambda writer: store_state(writer, state, data), by="")
 
 
-async def assert_revoked(acme: Company) -> None:
+async def assert_revoked(acme: AcmeOrigin) -> None:
     for channel in CHANNELS:
         state = await fetch_state(acme, channel)
-        assert (state.key, state.revoked, state.idents) == (NEW.key, {OLD.key}, {GOOD})
+        assert (state.key, state.revoked, state.idents) == (
+            NEW_KEY.key,
+            {OLD_KEY.key},
+            {GOOD_RELEASE},
+        )
         host = acme.computer(f"host-{channel}")
         with pytest.raises(TrustError):
-            await host.newest(channel)
-        assert host.keys.revoked("acme") == {OLD.key}
+            await host.install_latest(channel)
+        assert host.keys.revoked("acme") == {OLD_KEY.key}
         await acme.laptop.run("origin sign", "acme", channel, "--renew")
 
 
@@ -97,9 +107,9 @@ async def test_interrupted_revocation_completes_when_run_again(tmp_path: Path) -
             try:
                 with pytest.MonkeyPatch.context() as patch:
                     patch.setattr(Depot, "ask", ask_until_killed)
-                    await acme.laptop.run("origin key revoke", OLD.key)
+                    await acme.laptop.run("origin key revoke", OLD_KEY.key)
             except KilledError:
-                await acme.laptop.run("origin key revoke", OLD.key)
+                await acme.laptop.run("origin key revoke", OLD_KEY.key)
             await assert_revoked(acme)
         if steps_left > 0:
             break
@@ -112,10 +122,10 @@ async def test_key_revoked_only_locally_does_not_block_signing_or_revoking(
     tmp_path: Path, option: str | None
 ) -> None:
     async with signed_with_old_key(tmp_path) as acme:
-        acme.laptop.keys.revoke(OLD.key)
+        acme.laptop.keys.revoke(OLD_KEY.key)
         if option:
             await acme.laptop.run("origin sign", "acme", "stable", option)
-        await acme.laptop.run("origin key revoke", OLD.key)
+        await acme.laptop.run("origin key revoke", OLD_KEY.key)
         await assert_revoked(acme)
 
 
@@ -129,13 +139,13 @@ async def test_forged_state_is_not_signed_with_the_new_key(tmp_path: Path, copie
         forged = await fetch_state(acme, "next")
         for _ in range(2):
             with pytest.raises(TrustError):
-                await acme.laptop.run("origin key revoke", OLD.key)
+                await acme.laptop.run("origin key revoke", OLD_KEY.key)
         with pytest.raises(TrustError):
             await acme.laptop.run("origin sign", "acme", "next", "--renew")
         assert await fetch_state(acme, "next") == forged
-        assert (await fetch_state(acme)).revoked == {OLD.key}
+        assert (await fetch_state(acme)).revoked == {OLD_KEY.key}
 
-        await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+        await acme.laptop.run("origin key revoke", OLD_KEY.key, "--discard-unknown")
         await assert_revoked(acme)
         for seen_by_host in (known, forged):
             channel_state.check(await fetch_state(acme, "next"), seen_by_host, wall_us(), "")
@@ -146,20 +156,20 @@ async def test_a_new_machine_signs_only_the_states_that_were_reviewed(tmp_path: 
     async with signed_with_old_key(tmp_path) as acme:
         acme.laptop = acme.computer("replacement")
         acme.laptop.env["STEAD_TOKEN"] = acme.token
-        acme.laptop.keys.store_pair(NEW)
+        acme.laptop.keys.store_pair(NEW_KEY)
         options = ["--accept", "0" * 32]
         for _ in CHANNELS:
             with pytest.raises(TrustError) as caught:
-                await acme.laptop.run("origin key revoke", OLD.key, *options)
+                await acme.laptop.run("origin key revoke", OLD_KEY.key, *options)
             options = ["--accept", str(caught.value.data["digest"])]
-        await acme.laptop.run("origin key revoke", OLD.key, *options)
+        await acme.laptop.run("origin key revoke", OLD_KEY.key, *options)
         await assert_revoked(acme)
 
 
 async def test_a_renewal_by_another_machine_needs_no_review(tmp_path: Path) -> None:
     async with signed_with_old_key(tmp_path) as acme:
         await plant_state(acme, (await fetch_state(acme)).following(wall_us()))
-        await acme.laptop.run("origin key revoke", OLD.key)
+        await acme.laptop.run("origin key revoke", OLD_KEY.key)
         await assert_revoked(acme)
 
 
@@ -169,7 +179,7 @@ async def test_a_mistyped_key_or_an_unpublished_successor_changes_nothing(tmp_pa
             await acme.laptop.run("origin key revoke", "acme-19990101000000")
         acme.laptop.keys.store_pair(generate_signing_pair("acme", "20990101000000"))
         with pytest.raises(TrustError):
-            await acme.laptop.run("origin key revoke", OLD.key)
+            await acme.laptop.run("origin key revoke", OLD_KEY.key)
         assert not acme.laptop.keys.revoked("acme")
 
 
@@ -178,36 +188,36 @@ async def test_an_origin_cannot_revoke_the_key_of_another(tmp_path: Path) -> Non
         foreign = frozenset({KeyName.parse(f"corp-{RELEASE}")})
         await plant_state(acme, (await fetch_state(acme)).following(wall_us(), revoked=foreign))
         host = acme.computer("host")
-        await host.newest()
+        await host.install_latest()
         assert not host.keys.revoked("corp")
         await acme.laptop.run("origin sign", "acme", "stable")
 
 
-def copy_old_key(acme: Company) -> Computer:
+def copy_old_key(acme: AcmeOrigin) -> Computer:
     """Return another machine that has the old key and the owner's token."""
     computer = acme.computer("thief")
     computer.env["STEAD_TOKEN"] = acme.token
-    computer.keys.store_pair(OLD)
+    computer.keys.store_pair(OLD_KEY)
     return computer
 
 
 @pytest.mark.slow
 async def test_the_owner_recovers_after_a_thief_has_revoked_all_other_keys(tmp_path: Path) -> None:
     async with signed_with_old_key(tmp_path) as acme:
-        await copy_old_key(acme).run("origin key revoke", NEW.key)
+        await copy_old_key(acme).run("origin key revoke", NEW_KEY.key)
         host = acme.computer("host")
-        assert await host.newest() == "1.0"
+        assert await host.install_latest() == "1.0"
         with pytest.raises(TrustError) as caught:
-            await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+            await acme.laptop.run("origin key revoke", OLD_KEY.key, "--discard-unknown")
         assert "stead origin key generate acme" in caught.value.next
 
         acme.laptop.keys.store_pair(FRESH_KEY)
         await acme.laptop.run("origin key upload", "acme")
-        await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+        await acme.laptop.run("origin key revoke", OLD_KEY.key, "--discard-unknown")
         await acme.publish("2.0", key=FRESH_KEY)
         for computer in (host, acme.computer("new-host")):
-            assert await computer.newest() == "2.0"
-            assert computer.keys.revoked("acme") == {OLD.key, NEW.key}
+            assert await computer.install_latest() == "2.0"
+            assert computer.keys.revoked("acme") == {OLD_KEY.key, NEW_KEY.key}
 
 
 @pytest.mark.slow
@@ -219,41 +229,41 @@ async def test_the_owner_is_told_to_revoke_a_key_that_the_thief_added(tmp_path: 
         await acme.publish("6.6", channel=None, key=FRESH_KEY)
         await thief.run("pkg promote", PLANTED_RELEASE, "stable")
         with pytest.raises(NotFoundError) as caught:
-            await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+            await acme.laptop.run("origin key revoke", OLD_KEY.key, "--discard-unknown")
         assert f"stead origin key revoke {FRESH_KEY.key}" in caught.value.next
 
         await acme.laptop.run("origin key revoke", FRESH_KEY.key, "--discard-unknown")
         for channel in CHANNELS:
             state = await fetch_state(acme, channel)
-            assert (state.revoked, state.idents) == ({OLD.key, FRESH_KEY.key}, {GOOD})
+            assert (state.revoked, state.idents) == ({OLD_KEY.key, FRESH_KEY.key}, {GOOD_RELEASE})
 
 
 @pytest.mark.slow
 async def test_a_release_that_a_thief_demoted_needs_its_approvals_again(tmp_path: Path) -> None:
     async with signed_with_old_key(tmp_path) as acme:
         await acme.laptop.run("channel protect", "acme", "stable")
-        await copy_old_key(acme).run("pkg demote", GOOD, "stable")
+        await copy_old_key(acme).run("pkg demote", GOOD_RELEASE, "stable")
         with pytest.raises(TrustError) as caught:
-            await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+            await acme.laptop.run("origin key revoke", OLD_KEY.key, "--discard-unknown")
         assert "stead channel history acme stable" in caught.value.next
 
         bob = acme.computer("bob")
         bob.env["STEAD_TOKEN"] = await acme.depot.token("bob")
         await acme.laptop.run("origin invite", "acme", "bob", "--role", "maintainer", "--join")
         for computer in (acme.laptop, bob):
-            await computer.run("pkg promote", GOOD, "stable")
-        await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+            await computer.run("pkg promote", GOOD_RELEASE, "stable")
+        await acme.laptop.run("origin key revoke", OLD_KEY.key, "--discard-unknown")
         await assert_revoked(acme)
 
 
 async def test_a_state_cannot_use_up_the_version_numbers(tmp_path: Path) -> None:
     async with signed_with_old_key(tmp_path) as acme:
         last = (await fetch_state(acme)).following(wall_us(), version=2**63 - 1)
-        data = channel_state.sign(last, OLD)
-        response = await acme.depot.ask(
+        data = channel_state.sign(last, OLD_KEY)
+        response = await acme.depot.request(
             routes.CHANNEL_SIGN, token=acme.token, data=data, origin="acme", channel="stable"
         )
-        await acme.laptop.run("origin key revoke", OLD.key)
+        await acme.laptop.run("origin key revoke", OLD_KEY.key)
         await assert_revoked(acme)
         assert response.status == 422
 
@@ -264,12 +274,12 @@ async def test_a_state_cannot_be_filled_with_revocations_of_invented_keys(tmp_pa
         for channel, first_year in zip(CHANNELS, (3000, 4000), strict=True):
             invented = {KeyName("acme", f"{first_year + n}0101000000") for n in range(100)}
             state = (await fetch_state(acme, channel)).following(wall_us(), revoked=invented)
-            data = channel_state.sign(state, OLD)
-            response = await acme.depot.ask(
+            data = channel_state.sign(state, OLD_KEY)
+            response = await acme.depot.request(
                 routes.CHANNEL_SIGN, token=acme.token, data=data, origin="acme", channel=channel
             )
             statuses.append(response.status)
         assert statuses == [201, 422]
-        await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+        await acme.laptop.run("origin key revoke", OLD_KEY.key, "--discard-unknown")
         for channel in CHANNELS:
-            assert OLD.key in (await fetch_state(acme, channel)).revoked
+            assert OLD_KEY.key in (await fetch_state(acme, channel)).revoked

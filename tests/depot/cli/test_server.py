@@ -35,7 +35,7 @@ from steadlib.errors import (
     UsageError,
 )
 from tests.support.depot.artifacts import artifact, ident
-from tests.support.depot.running_depot import parts, running_depot
+from tests.support.depot.running_depot import ident_params, running_depot
 from tests.support.depot.server_commands import run
 
 
@@ -184,10 +184,10 @@ async def test_tokens_are_managed_through_the_admin_socket_of_a_running_server(
     async with running_depot(tmp_path / "depot") as depot, serve_admin_socket(depot.store):
         request = CreateToken("bob", ["read"], 60)
         created = await asyncio.to_thread(run_admin_request, tmp_path / "depot", request)
-        profile = await depot.ask(routes.PROFILE, token=created.token)
+        profile = await depot.request(routes.PROFILE, token=created.token)
         assert profile.json["name"] == "bob"
         await asyncio.to_thread(run_admin_request, tmp_path / "depot", RevokeToken(created.id))
-        assert (await depot.ask(routes.PROFILE, token=created.token)).status == 401
+        assert (await depot.request(routes.PROFILE, token=created.token)).status == 401
         with pytest.raises(NotFoundError):
             await asyncio.to_thread(run_admin_request, tmp_path / "depot", RevokeToken("nobody"))
 
@@ -276,11 +276,13 @@ def test_data_directory_cannot_be_opened_twice(tmp_path: Path) -> None:
 async def populate_depot(directory: Path, workspace: Path) -> list[str]:
     """Create a depot with two packages and return their checksums."""
     async with running_depot(directory) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         packages = [artifact(workspace, ident(name)) for name in ("web", "db")]
         for package in packages:
             assert (await depot.upload(package, token)).status == 201
-        assert (await depot.ask(routes.PACKAGE, **parts(packages[0].ident))).status == 200
+        assert (
+            await depot.request(routes.PACKAGE, **ident_params(packages[0].ident))
+        ).status == 200
     return [package.checksum for package in packages]
 
 
@@ -346,7 +348,7 @@ def test_verify_detects_a_wrong_checksum_and_an_unknown_key_in_the_catalog(
 @pytest.mark.asyncio
 async def test_a_running_depot_can_be_verified(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         assert (await depot.upload(artifact(tmp_path / "w"), token)).status == 201
         report = await asyncio.to_thread(run, verify, "--data", str(tmp_path / "depot"))
         assert (report["packages"], report["problems"]) == (1, [])

@@ -84,15 +84,15 @@ def test_backup_inside_the_data_directory_is_rejected(tmp_path: Path) -> None:
 async def populate_depot(data: Path, workspace: Path) -> str:
     """Create a depot with a package and a secret key, and return the owner's token."""
     async with running_depot(data) as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         assert (await depot.upload(artifact(workspace), owner)).status == 201
-        assert (await depot.ask(routes.KEY_GENERATE, token=owner, origin="acme")).status == 201
+        assert (await depot.request(routes.KEY_GENERATE, token=owner, origin="acme")).status == 201
     return owner
 
 
 async def request_secret_key(data: Path, token: str) -> int:
     async with running_depot(data) as depot:
-        return (await depot.ask(routes.SECRET_KEY_LATEST, token=token, origin="acme")).status
+        return (await depot.request(routes.SECRET_KEY_LATEST, token=token, origin="acme")).status
 
 
 @pytest.mark.slow

@@ -16,30 +16,34 @@ from depot import routes
 from depot.server.request import RequestContext
 from hart.target import Target, host_target
 from tests.support.depot.artifacts import artifact, ident
-from tests.support.depot.mirrors import newest
+from tests.support.depot.mirrors import get_latest_version
 from tests.support.depot.revocation import fetch_state
-from tests.support.depot.running_depot import parts
-from tests.support.depot.trust import Company, company
-from tests.support.depot.web_forms import send
+from tests.support.depot.running_depot import ident_params
+from tests.support.depot.trust import AcmeOrigin, run_acme_origin
+from tests.support.depot.web_forms import submit_form
 
 pytestmark = pytest.mark.asyncio
 WEB, NATIVE, FOREIGN = ident(), host_target(), Target.AARCH64_WINDOWS
 
 
 @asynccontextmanager
-async def two_targets(tmp_path: Path) -> AsyncIterator[Company]:
-    async with company(tmp_path) as acme:
+async def two_targets(tmp_path: Path) -> AsyncIterator[AcmeOrigin]:
+    async with run_acme_origin(tmp_path) as acme:
         for target in (NATIVE, FOREIGN):
             package = artifact(tmp_path / "w", WEB, target=target)
             assert (await acme.depot.upload(package, acme.token)).status == 201
         yield acme
 
 
-async def find_stable_targets(acme: Company) -> set[str]:
-    return {target for target in (NATIVE, FOREIGN) if await newest(acme.depot, target=str(target))}
+async def find_stable_targets(acme: AcmeOrigin) -> set[str]:
+    return {
+        target
+        for target in (NATIVE, FOREIGN)
+        if await get_latest_version(acme.depot, target=str(target))
+    }
 
 
-async def find_signed_targets(acme: Company) -> set[str]:
+async def find_signed_targets(acme: AcmeOrigin) -> set[str]:
     return {target for target, idents in (await fetch_state(acme)).releases.items() if idents}
 
 
@@ -117,21 +121,21 @@ async def test_web_ui_changes_all_targets_and_habitat_api_changes_one(tmp_path: 
             ("promote", routes.PROMOTE, {NATIVE}, {NATIVE, FOREIGN}),
             ("demote", routes.DEMOTE, {FOREIGN}, set()),
         ):
-            await acme.depot.ask(
+            await acme.depot.request(
                 route,
                 token=acme.token,
                 query={"target": str(NATIVE)},
                 channel="stable",
-                **parts(WEB),
+                **ident_params(WEB),
             )
             assert await find_stable_targets(acme) == after_route
-            await send(acme.depot, acme.token, f"/pkgs/{WEB}/{action}", channel="stable")
+            await submit_form(acme.depot, acme.token, f"/pkgs/{WEB}/{action}", channel="stable")
             assert await find_stable_targets(acme) == after_button
 
 
 async def test_promotion_warns_if_another_release_still_sorts_as_newest(tmp_path: Path) -> None:
     """Suffixes are compared as text, so rc.9 sorts after rc.10."""
-    async with company(tmp_path) as acme:
+    async with run_acme_origin(tmp_path) as acme:
         head = (await acme.publish("2.0.0-rc.9")).ident
         later = artifact(tmp_path / "w", ident(version="2.0.0-rc.10"), target=NATIVE)
         file = tmp_path / "later.hart"

@@ -18,8 +18,8 @@ from hart.keys.cache import generate_signing_pair
 from hart.target import host_target
 from steadlib.errors import NotFoundError, SteadError, TrustError
 from tests.support.depot.artifacts import RELEASE, artifact, ident
-from tests.support.depot.running_depot import parts
-from tests.support.depot.trust import NEW, OLD, Computer, company
+from tests.support.depot.running_depot import ident_params
+from tests.support.depot.trust import NEW_KEY, OLD_KEY, Computer, run_acme_origin
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 
@@ -42,12 +42,12 @@ PACKAGE_ARGUMENTS = {
 async def test_new_host_rejects_packages_signed_with_a_revoked_key(
     tmp_path: Path, command: str, arguments: list[str]
 ) -> None:
-    async with company(tmp_path) as acme:
+    async with run_acme_origin(tmp_path) as acme:
         web = (await acme.publish("1.0")).ident
-        await acme.publish("1.0", name="app", key=NEW, deps=(web,), tdeps=(web,))
+        await acme.publish("1.0", name="app", key=NEW_KEY, deps=(web,), tdeps=(web,))
         corp, laptop = generate_signing_pair("corp", RELEASE), acme.laptop
         await laptop.run("origin create", "corp")
-        await acme.depot.ask(
+        await acme.depot.request(
             routes.KEY_UPLOAD,
             token=acme.token,
             data=corp.public.text(),
@@ -67,7 +67,7 @@ async def test_new_host_rejects_packages_signed_with_a_revoked_key(
         assert (await acme.depot.upload(package, acme.token)).status == 201
         await laptop.run("pkg promote", shop, "stable")
         await laptop.run("origin sign", "acme", "stable")
-        await laptop.run("origin key revoke", OLD.key)
+        await laptop.run("origin key revoke", OLD_KEY.key)
 
         host, download_dir = acme.computer("host"), tmp_path / "air"
         options = (
@@ -75,7 +75,7 @@ async def test_new_host_rejects_packages_signed_with_a_revoked_key(
             if command == "pkg download"
             else ["--fetch-keys"]
         )
-        with pytest.raises(TrustError, match=f"key {OLD.key}: was revoked by acme"):
+        with pytest.raises(TrustError, match=f"key {OLD_KEY.key}: was revoked by acme"):
             await host.run(command, *arguments, *options)
         assert (
             find_files(tmp_path, "*/artifacts/acme-web-*")
@@ -88,23 +88,23 @@ async def test_offline_host_learns_of_a_revocation_from_the_download_directory(
     tmp_path: Path,
 ) -> None:
     """The old package is still in the directory, but it can no longer be installed."""
-    async with company(tmp_path) as acme:
+    async with run_acme_origin(tmp_path) as acme:
         old, download_dir = await acme.publish("1.0"), tmp_path / "air"
         await acme.laptop.run("origin sign", "acme", "stable")
         online, offline = acme.computer("online"), acme.computer("offline")
         output = await online.run("pkg download", "acme/web", "--download-directory", download_dir)
         assert (
-            f"saved {OLD.key}.pub from the depot in {download_dir / 'keys'}: "
+            f"saved {OLD_KEY.key}.pub from the depot in {download_dir / 'keys'}: "
             "before you import it on a host" in output
         )
         assert "now trusted" not in output
-        await offline.run("origin key import", stdin=OLD.public.text())
+        await offline.run("origin key import", stdin=OLD_KEY.public.text())
 
-        await acme.laptop.run("origin key revoke", OLD.key)
-        await acme.publish("2.0", key=NEW)
+        await acme.laptop.run("origin key revoke", OLD_KEY.key)
+        await acme.publish("2.0", key=NEW_KEY)
         await online.run("pkg download", "acme/web", "--download-directory", download_dir)
         await offline.run(
-            "origin key import", stdin=(download_dir / f"keys/{NEW.key}.pub").read_text()
+            "origin key import", stdin=(download_dir / f"keys/{NEW_KEY.key}.pub").read_text()
         )
         first, second = find_files(download_dir, "artifacts/*.hart")
         with pytest.raises(TrustError, match="was revoked by acme"):
@@ -115,13 +115,13 @@ async def test_offline_host_learns_of_a_revocation_from_the_download_directory(
         with pytest.raises(TrustError, match="was revoked by acme"):
             await offline.run("pkg install", "--offline", tmp_path / "copied.hart")
         with pytest.raises(TrustError, match="was revoked by acme"):
-            await offline.run("origin key import", stdin=OLD.public.text())
+            await offline.run("origin key import", stdin=OLD_KEY.public.text())
 
 
 async def test_offline_install_ignores_a_cached_release_that_was_demoted(
     tmp_path: Path,
 ) -> None:
-    async with company(tmp_path) as acme:
+    async with run_acme_origin(tmp_path) as acme:
         host = acme.computer("host")
         await acme.publish("1.0")
         await acme.publish("2.0")
@@ -133,33 +133,33 @@ async def test_offline_install_ignores_a_cached_release_that_was_demoted(
 
 
 async def test_yank_and_undo_update_the_signed_state(tmp_path: Path) -> None:
-    async with company(tmp_path) as acme:
+    async with run_acme_origin(tmp_path) as acme:
         await acme.publish("1.0")
         newest = await acme.publish("2.0")
         await acme.laptop.run("origin sign", "acme", "stable")
         await acme.laptop.run("pkg yank", newest.ident)
-        assert await acme.computer("first").newest() == "1.0"
+        assert await acme.computer("first").install_latest() == "1.0"
         assert "signed channel stable of acme with 1 release" in await acme.laptop.run(
             "origin sign", "acme", "stable"
         )
         await acme.laptop.run("pkg yank", newest.ident, "--undo")
-        assert await acme.computer("second").newest() == "2.0"
+        assert await acme.computer("second").install_latest() == "2.0"
 
 
 async def test_deleted_release_is_removed_from_the_signed_state(tmp_path: Path) -> None:
     """Otherwise hosts would try to download a release that no longer exists."""
-    async with company(tmp_path) as acme:
+    async with run_acme_origin(tmp_path) as acme:
         await acme.laptop.run("channel promote", "acme", "stable", "next")
         await acme.publish("1.0", channel="next")
         newest = await acme.publish("2.0", channel="next")
         await acme.laptop.run("origin sign", "acme", "next")
         await acme.laptop.run("pkg delete", newest.ident)
-        assert await acme.computer("host").newest("next") == "1.0"
+        assert await acme.computer("host").install_latest("next") == "1.0"
 
 
 async def test_signed_state_lists_private_releases_only_for_members(tmp_path: Path) -> None:
     """Hosts without a token install the newest public release."""
-    async with company(tmp_path) as acme:
+    async with run_acme_origin(tmp_path) as acme:
         await acme.publish("1.0")
         channel_params = {"origin": "acme", "channel": "stable"}
         for private_package in (
@@ -171,22 +171,22 @@ async def test_signed_state_lists_private_releases_only_for_members(tmp_path: Pa
         await acme.publish("3.0")
         await acme.laptop.run("pkg visibility", ident(version="3.0"), "private")
         for token, count in ((None, 1), (acme.token, 4)):
-            response = await acme.depot.ask(routes.CHANNEL_STATE, token=token, **channel_params)
+            response = await acme.depot.request(routes.CHANNEL_STATE, token=token, **channel_params)
             assert (
                 len(
                     read(
                         response.data,
                         "acme",
                         "stable",
-                        {OLD.key: OLD.public, NEW.key: NEW.public}.__getitem__,
+                        {OLD_KEY.key: OLD_KEY.public, NEW_KEY.key: NEW_KEY.public}.__getitem__,
                     ).idents
                 )
                 == count
             )
         host = acme.computer("host")
-        assert await host.newest() == "1.0"
+        assert await host.install_latest() == "1.0"
         host.env["STEAD_TOKEN"] = acme.token
-        assert await host.newest() == "3.0"
+        assert await host.install_latest() == "3.0"
 
 
 async def test_rolled_back_state_is_signed_only_with_after_restore(tmp_path: Path) -> None:
@@ -194,16 +194,18 @@ async def test_rolled_back_state_is_signed_only_with_after_restore(tmp_path: Pat
 
     Once the owner confirms that the depot was restored from a backup, hosts accept the new state.
     """
-    async with company(tmp_path) as acme:
+    async with run_acme_origin(tmp_path) as acme:
         host, laptop, depot = acme.computer("host"), acme.laptop, acme.depot
         await acme.publish("1.0")
         await acme.publish("2.0")
         await laptop.run("origin sign", "acme", "stable")
         old_state = (
-            await depot.ask(routes.CHANNEL_STATE, token=acme.token, origin="acme", channel="stable")
+            await depot.request(
+                routes.CHANNEL_STATE, token=acme.token, origin="acme", channel="stable"
+            )
         ).data.decode()
         await laptop.run("pkg demote", ident(version="2.0"), "stable")
-        assert await host.newest() == "1.0"
+        assert await host.install_latest() == "1.0"
 
         def restore_old_state(writer: object) -> None:
             writer.execute("UPDATE channel_states SET body = ?, version = 1", old_state)  # type: ignore[attr-defined]
@@ -217,14 +219,14 @@ async def test_rolled_back_state_is_signed_only_with_after_restore(tmp_path: Pat
             await laptop.run("origin sign", "acme", "stable")
         assert "stead origin sign acme stable --after-restore" in caught.value.next
         await laptop.run("origin sign", "acme", "stable", "--after-restore")
-        assert await acme.computer("another").newest() == "1.0"
+        assert await acme.computer("another").install_latest() == "1.0"
         await acme.publish("3.0")
-        assert await host.newest() == "3.0"
+        assert await host.install_latest() == "3.0"
 
 
 async def test_renew_does_not_add_releases_to_the_state(tmp_path: Path) -> None:
     """Renewals run unattended, so they must not sign whatever the depot lists."""
-    async with company(tmp_path) as acme:
+    async with run_acme_origin(tmp_path) as acme:
         with pytest.raises(NotFoundError, match="has never been signed"):
             await acme.laptop.run("origin sign", "acme", "stable", "--renew")
         await acme.publish("1.0")
@@ -232,23 +234,25 @@ async def test_renew_does_not_add_releases_to_the_state(tmp_path: Path) -> None:
         package = await acme.publish("2.0", channel=None)
         assert (await acme.depot.promote(package, "stable", acme.token)).status == 200
         assert "with 1 release" in await acme.laptop.run("origin sign", "acme", "stable", "--renew")
-        assert await acme.computer("host").newest() == "1.0"
+        assert await acme.computer("host").install_latest() == "1.0"
         assert "with 2 releases" in await acme.laptop.run("origin sign", "acme", "stable")
 
 
 async def test_revoked_key_cannot_sign_and_its_packages_are_flagged(tmp_path: Path) -> None:
     """A thief must not be able to undo the revocation with the stolen key."""
-    async with company(tmp_path) as acme:
+    async with run_acme_origin(tmp_path) as acme:
         await acme.publish("1.0")
         await acme.laptop.run("origin sign", "acme", "stable")
-        await acme.laptop.run("origin key revoke", OLD.key)
+        await acme.laptop.run("origin key revoke", OLD_KEY.key)
         thief = Computer(tmp_path / "thief", acme.depot.url, acme.token)
-        thief.keys.store_pair(OLD)
-        thief.keys.store(NEW.public)
+        thief.keys.store_pair(OLD_KEY)
+        thief.keys.store(NEW_KEY.public)
         with pytest.raises(SteadError, match="was revoked"):
             await thief.run("origin sign", "acme", "stable")
-        record = await acme.depot.ask(
-            routes.PACKAGE, query={"target": str(host_target())}, **parts(ident(version="1.0"))
+        record = await acme.depot.request(
+            routes.PACKAGE,
+            query={"target": str(host_target())},
+            **ident_params(ident(version="1.0")),
         )
         assert record.json["revoked_in"] == "stable"
         async with acme.depot.session.get(f"{acme.depot.url}/pkgs/acme/web/1.0/{RELEASE}") as page:
@@ -260,7 +264,7 @@ async def test_depot_rejects_a_state_that_adds_a_release_to_a_protected_channel(
     tmp_path: Path, channels: set[str]
 ) -> None:
     """Otherwise one account with the signing key could bypass the approvals."""
-    async with company(tmp_path) as acme:
+    async with run_acme_origin(tmp_path) as acme:
         channel_params = {"origin": "acme", "channel": "stable"}
         await acme.publish("1.0")
         await acme.laptop.run("origin sign", "acme", "stable")
@@ -268,28 +272,28 @@ async def test_depot_rejects_a_state_that_adds_a_release_to_a_protected_channel(
         if channels:
             await acme.laptop.run("pkg yank", new.ident)
         assert (
-            await acme.depot.ask(
+            await acme.depot.request(
                 routes.CHANNEL_RULES_CHANGE,
                 token=acme.token,
                 json={"approvals": 2},
                 **channel_params,
             )
         ).status == 200
-        state_response = await acme.depot.ask(
+        state_response = await acme.depot.request(
             routes.CHANNEL_STATE, token=acme.token, **channel_params
         )
         old_state = read(
             state_response.data,
             "acme",
             "stable",
-            {OLD.key: OLD.public, NEW.key: NEW.public}.__getitem__,
+            {OLD_KEY.key: OLD_KEY.public, NEW_KEY.key: NEW_KEY.public}.__getitem__,
         )
         for state, status in (
             (old_state.with_release(new.ident, str(new.target), wall_us()), 409),
             (old_state.following(wall_us()), 201),
         ):
-            response = await acme.depot.ask(
-                routes.CHANNEL_SIGN, token=acme.token, data=sign(state, NEW), **channel_params
+            response = await acme.depot.request(
+                routes.CHANNEL_SIGN, token=acme.token, data=sign(state, NEW_KEY), **channel_params
             )
             assert response.status == status, response
-        assert await acme.computer("host").newest() == "1.0"
+        assert await acme.computer("host").install_latest() == "1.0"

@@ -14,7 +14,7 @@ from hart.installed.tree import InstalledTree
 from hart.root import Root
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError
 from tests.support.packages.building import ident, make_artifact, metadata, trust
-from tests.support.temporary_files import let_others_reach
+from tests.support.temporary_files import make_world_accessible
 
 OLD_WEB, WEB, LIB = ident("web", "1.0"), ident("web", "2.0"), ident("lib")
 
@@ -178,7 +178,7 @@ def test_hook_with_a_missing_interpreter_or_invalid_template_keeps_the_package(r
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may switch users")
 def test_hook_runs_as_the_service_user_by_default(root: Path) -> None:
-    let_others_reach(root.parent)
+    make_world_accessible(root.parent)
     tree = InstalledTree(Root(root))
     text = b"#!/bin/sh\nid -un\nexit 3\n"
     tree.install(

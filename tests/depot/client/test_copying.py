@@ -14,8 +14,8 @@ from depot.client.transfer_file import Transfer
 from hart.ident import Ident
 from hart.keys.cache import KeyCache
 from steadlib.errors import FormatError, NotFoundError, TrustError
-from tests.support.depot.artifacts import KEY, RELEASE, STRANGER, artifact
-from tests.support.depot.running_depot import parts, running_depot
+from tests.support.depot.artifacts import KEY, RELEASE, SECOND_KEY, artifact
+from tests.support.depot.running_depot import ident_params, running_depot
 
 TARGET = "x86_64-linux"
 WEB, LIB = (Ident("acme", name, "1.0", RELEASE) for name in ("web", "lib"))
@@ -33,7 +33,7 @@ async def test_an_origin_is_copied_with_dependencies_in_both_formats_and_only_on
         running_depot(tmp_path / "first") as first,
         running_depot(tmp_path / "second") as second,
     ):
-        token, target_token = await first.acme(), await second.token("bob")
+        token, target_token = await first.create_acme_origin(), await second.token("bob")
         lib = artifact(tmp_path / "w", LIB)
         web_formats = [
             artifact(tmp_path / "w", WEB, deps=(LIB,), tdeps=(LIB,), blocks=blocks)
@@ -61,9 +61,9 @@ async def test_an_origin_is_copied_with_dependencies_in_both_formats_and_only_on
                 await copying.select_releases(source, ["acme/web"], "nightly", TARGET)
         for query, expected in (({}, web_formats[0]), (routes.READS_STEAD, web_formats[1])):
             assert (
-                await second.ask(routes.DOWNLOAD, query=dict(query), **parts(WEB))
+                await second.request(routes.DOWNLOAD, query=dict(query), **ident_params(WEB))
             ).data == expected.data
-        assert (await second.ask(routes.DOWNLOAD, **parts(LIB))).data == lib.data
+        assert (await second.request(routes.DOWNLOAD, **ident_params(LIB))).data == lib.data
 
 
 def populate_directory(folder: Path) -> Path:
@@ -138,7 +138,7 @@ def test_transfer_file_from_an_unknown_signer_is_rejected(tmp_path: Path) -> Non
         populate_directory(tmp_path / "folder"),
         Transfer(releases=[WEB], channel="stable", target=TARGET),
         out,
-        STRANGER,
+        SECOND_KEY,
     )
     with pytest.raises(NotFoundError, match="is not here"):
         transfer_file.read(

@@ -17,7 +17,7 @@ from steadlib.errors import ConfigError, InputError, ServiceError, StorageError
 from steadlib.linux import procfs
 from tests.support import deadlines
 from tests.support.depot.simulator import ident, key_of, make_package
-from tests.support.temporary_files import let_others_reach
+from tests.support.temporary_files import make_world_accessible
 from tests.support.waiting import until
 
 APP = ident("acme/app")
@@ -129,7 +129,9 @@ def test_a_hook_that_hangs_is_killed_with_its_children(
     package = host.install(
         f"#!/bin/sh\nsleep 1000 & echo $! > {host.directory}/child\nsleep 1000\n"
     )
-    deadlines.pass_when(monkeypatch, deadlines.written(host.directory / "child"))
+    deadlines.expire_timeouts_when(
+        monkeypatch, deadlines.has_complete_line(host.directory / "child")
+    )
     with pytest.raises(ServiceError, match=r"timed out after .* and was killed"):
         run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV, timeout_s=50)
     monkeypatch.undo()
@@ -257,7 +259,7 @@ def test_a_hook_that_cannot_be_rendered_does_not_run(host: Host) -> None:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may switch users")
 def test_hook_runs_as_the_service_user_and_can_write_its_data_directory(host: Host) -> None:
-    let_others_reach(host.directory)
+    make_world_accessible(host.directory)
     package = host.install(
         "#!/bin/sh\nid -un\ntouch {{pkg.svc_data_path}}/mine\n",
         svc_user="nobody",

@@ -236,7 +236,7 @@ async def test_size_limit_error_from_the_depot_keeps_its_message(tmp_path: Path)
     file.write_bytes(package.data)
     async with (
         running_depot(tmp_path / "depot", max_upload=100) as depot,
-        ClientFactory().client(depot.url, token=await depot.acme()) as client,
+        ClientFactory().client(depot.url, token=await depot.create_acme_origin()) as client,
     ):
         with pytest.raises(LimitError, match="is larger than 100 bytes"):
             await client.upload(file)
@@ -256,7 +256,7 @@ async def test_denied_upload_reports_the_cause_and_suggests_a_fix(tmp_path: Path
                     await client.upload(file, channel="stable")
             return caught.value
 
-        await depot.acme("alice")
+        await depot.create_acme_origin("alice")
         nonmember_error = await upload_denied(await depot.token("ci", "publish:acme"))
         assert (
             "account ci is not a member of origin acme, which belongs to alice"

@@ -18,7 +18,7 @@ from depot.server.request import check_transfer_rate
 from steadlib import limits
 from steadlib.errors import UnavailableError
 from tests.support.depot.artifacts import artifact, ident
-from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import RunningDepot, ident_params, running_depot
 
 pytestmark = pytest.mark.asyncio
 
@@ -61,17 +61,17 @@ async def test_an_unknown_path_is_404_and_a_wrong_method_405(tmp_path: Path) -> 
             ("GET", "/depot/origins", 405, "/v1/depot/origins: does not support GET, only POST"),
             ("PROPFIND", "/status", 405, "/v1/status: does not support PROPFIND, only GET, HEAD"),
         ):
-            response = await depot.ask(path, method=method)
+            response = await depot.request(path, method=method)
             assert (response.status, response.data.decode()) == (status, text), (method, path)
-        assert (await depot.ask(routes.STATUS, method="DELETE")).headers["Allow"] == "GET, HEAD"
+        assert (await depot.request(routes.STATUS, method="DELETE")).headers["Allow"] == "GET, HEAD"
         assert await depot.get("/v2/status") == 404
 
 
 async def test_head_is_supported_for_status_and_downloads(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        assert (await depot.ask(routes.STATUS, method="HEAD")).status == 200
+        assert (await depot.request(routes.STATUS, method="HEAD")).status == 200
         assert routes.DOWNLOAD in HEAD_ROUTES
-        assert (await depot.ask("/depot/origins/acme", method="HEAD")).status == 405
+        assert (await depot.request("/depot/origins/acme", method="HEAD")).status == 405
 
 
 async def test_invalid_token_returns_401_even_on_public_routes(tmp_path: Path) -> None:
@@ -90,30 +90,32 @@ async def test_invalid_token_returns_401_even_on_public_routes(tmp_path: Path) -
             f"Bearer {revoked}",
             f"Bearer {good} {good}",
         ):
-            response = await depot.ask(routes.STATUS, headers={"Authorization": header})
+            response = await depot.request(routes.STATUS, headers={"Authorization": header})
             assert (response.status, response.headers["WWW-Authenticate"]) == (401, "Bearer"), (
                 header
             )
             assert response.data.startswith(
                 b"access denied: the token is unknown, expired or revoked"
             ), header
-        assert (await depot.ask(routes.STATUS, token=good)).status == 200
+        assert (await depot.request(routes.STATUS, token=good)).status == 200
 
 
 async def test_authentication_is_checked_before_routing(tmp_path: Path) -> None:
     """This matches Habitat Builder."""
     async with running_depot(tmp_path) as depot:
-        assert (await depot.ask("/nowhere", token="stead_wrong")).status == 401
-        assert (await depot.ask(routes.STATUS, method="PATCH", token="stead_wrong")).status == 401
-        assert (await depot.ask("/nowhere", token=await depot.token())).status == 404
+        assert (await depot.request("/nowhere", token="stead_wrong")).status == 401
+        assert (
+            await depot.request(routes.STATUS, method="PATCH", token="stead_wrong")
+        ).status == 401
+        assert (await depot.request("/nowhere", token=await depot.token())).status == 404
 
 
 async def test_a_revoked_token_stops_working_at_once(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.token()
-        assert (await depot.ask(routes.PROFILE, token=token)).status == 200
+        assert (await depot.request(routes.PROFILE, token=token)).status == 200
         await tokens.revoke(depot.store, token)
-        assert (await depot.ask(routes.PROFILE, token=token)).status == 401
+        assert (await depot.request(routes.PROFILE, token=token)).status == 401
 
 
 async def test_a_token_in_the_url_is_ignored_and_no_token_is_logged(
@@ -121,12 +123,12 @@ async def test_a_token_in_the_url_is_ignored_and_no_token_is_logged(
 ) -> None:
     """URLs end up in logs, so tokens are accepted only in headers."""
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         assert (
-            await depot.ask(routes.PROFILE, query={"token": token, "access_token": token})
+            await depot.request(routes.PROFILE, query={"token": token, "access_token": token})
         ).status == 401
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.ORIGIN_CREATE, token=token, query={"token": token}, json={"name": "x"}
             )
         ).status == 201
@@ -140,7 +142,7 @@ async def test_last_use_of_a_token_is_recorded(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.token()
         for _ in range(3):
-            assert (await depot.ask(routes.STATUS, token=token)).status == 200
+            assert (await depot.request(routes.STATUS, token=token)).status == 200
         (row,) = (await admin.execute_request(depot.store, ListTokens())).tokens
         assert row.last_used_at is not None
 
@@ -148,9 +150,9 @@ async def test_last_use_of_a_token_is_recorded(tmp_path: Path) -> None:
 async def test_error_is_plain_text_or_problem_json_depending_on_accept(tmp_path: Path) -> None:
     """Habitat's client prints the plain text, while Stead's client requests JSON."""
     async with running_depot(tmp_path) as depot:
-        plain = await depot.ask(routes.ORIGIN_SHOW, origin="nobody")
+        plain = await depot.request(routes.ORIGIN_SHOW, origin="nobody")
         assert (plain.status, plain.data) == (404, b"origin nobody: does not exist")
-        response = await depot.ask(
+        response = await depot.request(
             routes.ORIGIN_SHOW,
             origin="nobody",
             headers={"Accept": f"application/json, {routes.PROBLEM_JSON}"},
@@ -163,7 +165,7 @@ async def test_error_is_plain_text_or_problem_json_depending_on_accept(tmp_path:
 async def test_the_prefix_is_configurable(tmp_path: Path) -> None:
     """Some depots run behind a proxy under /bldr."""
     async with running_depot(tmp_path, prefix="/bldr/v1") as depot:
-        assert (await depot.ask(routes.STATUS)).status == 200
+        assert (await depot.request(routes.STATUS)).status == 200
         assert await depot.get("/v1/status") == 404
 
 
@@ -179,7 +181,7 @@ async def test_oversized_compressed_or_malformed_body_is_rejected(tmp_path: Path
             (b"[]", {}, 400),
             (b'{"name": 1}', {}, 400),
         ):
-            response = await depot.ask(
+            response = await depot.request(
                 routes.ORIGIN_CREATE, token=token, data=body, headers=headers
             )
             assert response.status == status, body[:20]
@@ -187,22 +189,22 @@ async def test_oversized_compressed_or_malformed_body_is_rejected(tmp_path: Path
 
 async def test_expect_100_continue_is_rejected_before_the_body_is_sent(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        path = depot.prefix + routes.UPLOAD.path(**parts(ident()))
+        path = depot.prefix + routes.UPLOAD.path(**ident_params(ident()))
         head = (
             f"POST {path}?checksum={'0' * 64} HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n"
             "Expect: 100-continue\r\n"
         )
         response = await send_raw(depot, f"{head}Connection: close\r\n\r\n".encode())
         assert response.startswith(b"HTTP/1.1 401 ")
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         response = await send_raw(depot, f"{head}Authorization: Bearer {token}\r\n\r\n".encode())
         assert response.startswith(b"HTTP/1.1 100 ")
 
 
 async def test_truncated_upload_stores_nothing(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w")
-        path = depot.prefix + routes.UPLOAD.path(**parts(package.ident))
+        token, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
+        path = depot.prefix + routes.UPLOAD.path(**ident_params(package.ident))
         head = (
             f"POST {path}?checksum={package.checksum}&target={package.target} HTTP/1.1\r\n"
             "Host: x\r\n"
@@ -219,7 +221,7 @@ async def test_truncated_upload_stores_nothing(tmp_path: Path) -> None:
                 depot, f"{head}{framing}\r\n\r\n".encode() + body, then_close=True
             )
             assert b" 201 " not in response
-            await depot.idle()
+            await depot.wait_for_uploads()
             assert depot.blobs() == []
         assert (await depot.upload(package, token)).status == 201
 
@@ -240,8 +242,8 @@ async def test_trickling_body_times_out_with_408(
 ) -> None:
     monkeypatch.setattr(limits, "UPLOAD_GRACE_S", 0.2)
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
-        path = depot.prefix + route.path(**parts(ident())) + f"?checksum={'0' * 64}"
+        token = await depot.create_acme_origin()
+        path = depot.prefix + route.path(**ident_params(ident())) + f"?checksum={'0' * 64}"
         reader, writer = await asyncio.open_connection("127.0.0.1", depot.port)
         writer.write(
             (
@@ -258,7 +260,7 @@ async def test_trickling_body_times_out_with_408(
         writer.close()
         with suppress(ConnectionError):
             await writer.wait_closed()
-        await depot.idle()
+        await depot.wait_for_uploads()
 
 
 async def test_a_connection_that_never_sends_a_request_is_closed(
@@ -279,7 +281,7 @@ async def test_a_connection_that_never_sends_a_request_is_closed(
 
 async def test_concurrent_uploads_of_different_packages_all_succeed(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         packages = [
             artifact(tmp_path / "w", ident(f"app{number}"), content=bytes([number]) * 5000)
             for number in range(20)

@@ -14,7 +14,12 @@ import pytest
 
 from depot import routes
 from tests.support.depot.artifacts import Artifact, artifact, ident
-from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import (
+    DepotResponse,
+    RunningDepot,
+    ident_params,
+    running_depot,
+)
 from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.asyncio
@@ -29,12 +34,12 @@ async def start_poll(
     channel: str = "stable",
     name: str = "web",
     wait_s: float = LONG_S,
-) -> asyncio.Future[Answer]:
+) -> asyncio.Future[DepotResponse]:
     """Start a long poll, and return its future once it is blocked in the depot."""
     query = {"wait": str(wait_s), "known": str(known)}
     before = len(depot.store.channel_watch)
     poll = asyncio.ensure_future(
-        depot.ask(routes.CHANNEL_LATEST, query=query, origin="acme", channel=channel, name=name)
+        depot.request(routes.CHANNEL_LATEST, query=query, origin="acme", channel=channel, name=name)
     )
     await until_async("the request is waiting", lambda: len(depot.store.channel_watch) > before)
     return poll
@@ -51,52 +56,60 @@ async def publish_versions(
 
 async def test_every_change_of_the_latest_release_wakes_a_long_poll(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         (package,) = await publish_versions(depot, tmp_path, token, "1.0")
         assert (
-            await depot.ask(routes.CHANNEL_CREATE, token=token, origin="acme", channel="rc")
+            await depot.request(routes.CHANNEL_CREATE, token=token, origin="acme", channel="rc")
         ).status == 201
         package_params = {
             "query": {"target": str(package.target)},
             "channel": "rc",
-            **parts(package.ident),
+            **ident_params(package.ident),
         }
         bulk_params = {"query": {"channel": "rc"}, "origin": "acme", "channel": "stable"}
-        changes: list[tuple[Callable[[], Awaitable[Answer]], bool]] = [
+        changes: list[tuple[Callable[[], Awaitable[DepotResponse]], bool]] = [
             (lambda: depot.promote(package, "rc", token), True),
-            (lambda: depot.ask(routes.DEMOTE, token=token, **package_params), False),
-            (lambda: depot.ask(routes.PROMOTE_ALL, token=token, **bulk_params), True),
-            (lambda: depot.ask(routes.DEMOTE_ALL, token=token, **bulk_params), False),
+            (lambda: depot.request(routes.DEMOTE, token=token, **package_params), False),
+            (lambda: depot.request(routes.PROMOTE_ALL, token=token, **bulk_params), True),
+            (lambda: depot.request(routes.DEMOTE_ALL, token=token, **bulk_params), False),
             (lambda: depot.promote(package, "rc", token), True),
             (
-                lambda: depot.ask(
-                    routes.VISIBILITY, token=token, visibility="private", **parts(package.ident)
+                lambda: depot.request(
+                    routes.VISIBILITY,
+                    token=token,
+                    visibility="private",
+                    **ident_params(package.ident),
                 ),
                 False,
             ),
             (
-                lambda: depot.ask(
-                    routes.VISIBILITY, token=token, visibility="public", **parts(package.ident)
+                lambda: depot.request(
+                    routes.VISIBILITY,
+                    token=token,
+                    visibility="public",
+                    **ident_params(package.ident),
                 ),
                 True,
             ),
             (
-                lambda: depot.ask(
+                lambda: depot.request(
                     routes.RELEASE_NOTICE,
                     token=token,
                     json={"reason": "broken"},
-                    **parts(package.ident),
+                    **ident_params(package.ident),
                 ),
                 False,
             ),
             (
-                lambda: depot.ask(
-                    routes.RELEASE_NOTICE_REMOVE, token=token, **parts(package.ident)
+                lambda: depot.request(
+                    routes.RELEASE_NOTICE_REMOVE, token=token, **ident_params(package.ident)
                 ),
                 True,
             ),
             (
-                lambda: depot.ask(routes.CHANNEL_DELETE, token=token, origin="acme", channel="rc"),
+                lambda: depot.request(
+                    routes.CHANNEL_DELETE, token=token, origin="acme", channel="rc"
+                ),
                 False,
             ),
         ]
@@ -114,7 +127,7 @@ async def test_every_change_of_the_latest_release_wakes_a_long_poll(tmp_path: Pa
 async def test_upload_wakes_a_long_poll_on_unstable(tmp_path: Path) -> None:
     """Every upload is added to `unstable` automatically."""
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         poll = await start_poll(depot, "", channel="unstable")
         await publish_versions(depot, tmp_path, token, "1.0")
         assert (await poll).status == 200
@@ -123,13 +136,13 @@ async def test_upload_wakes_a_long_poll_on_unstable(tmp_path: Path) -> None:
 async def test_poll_returns_immediately_if_the_client_is_out_of_date(tmp_path: Path) -> None:
     """The change may have come between two requests."""
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         old, new = await publish_versions(depot, tmp_path, token, "1.0", "2.0")
         await depot.promote(new, "stable", token)
         for known in ("", str(old.ident)):
             query = {"wait": str(LONG_S), "known": known}
             async with asyncio.timeout(60):
-                response = await depot.ask(
+                response = await depot.request(
                     routes.CHANNEL_LATEST, query=query, origin="acme", channel="stable", name="web"
                 )
             assert response.json["ident"]["version"] == "2.0"
@@ -141,7 +154,7 @@ async def test_poll_ignores_unrelated_changes_and_returns_the_current_state_on_t
     tmp_path: Path,
 ) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         old, new = await publish_versions(depot, tmp_path, token, "1.0", "2.0")
         (other,) = await publish_versions(depot, tmp_path, token, "1.0", name="db")
         await depot.promote(new, "stable", token)
@@ -157,7 +170,7 @@ async def test_poll_ignores_unrelated_changes_and_returns_the_current_state_on_t
 async def test_invalid_wait_parameter_is_rejected(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         for invalid in ("soon", "-1", "1e9", "nan", "9" * 40):
-            response = await depot.ask(
+            response = await depot.request(
                 routes.CHANNEL_LATEST,
                 query={"wait": invalid},
                 origin="acme",
@@ -170,12 +183,12 @@ async def test_invalid_wait_parameter_is_rejected(tmp_path: Path) -> None:
 async def test_poll_returns_immediately_when_too_many_are_waiting(tmp_path: Path) -> None:
     """A client that disconnects frees its slot."""
     async with running_depot(tmp_path) as depot:
-        await depot.acme()
+        await depot.create_acme_origin()
         depot.store.channel_watch.max_waiting = 2
         first, second = await start_poll(depot, ""), await start_poll(depot, "")
         query = {"wait": str(LONG_S), "known": ""}
         async with asyncio.timeout(60):
-            response = await depot.ask(
+            response = await depot.request(
                 routes.CHANNEL_LATEST, query=query, origin="acme", channel="stable", name="web"
             )
         assert response.status == 404
@@ -196,7 +209,7 @@ async def test_shutdown_completes_all_pending_polls(tmp_path: Path) -> None:
     """The server responds with the current state instead of waiting for the polls to time out."""
     async with asyncio.timeout(20), aiohttp.ClientSession() as session:
         async with running_depot(tmp_path) as depot:
-            await depot.acme()
+            await depot.create_acme_origin()
             path = routes.CHANNEL_LATEST.path(origin="acme", channel="stable", name="web")
             url = f"{depot.url}{depot.prefix}{path}?wait={LONG_S}"
             polls = [asyncio.ensure_future(session.get(url)) for _ in range(20)]

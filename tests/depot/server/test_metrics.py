@@ -19,9 +19,9 @@ pytestmark = pytest.mark.asyncio
 
 async def test_metrics_count_requests_and_packages(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         assert (await depot.upload(artifact(tmp_path / "w"), token)).status == 201
-        await depot.ask("/depot/origins/none", method="PROPFIND")
+        await depot.request("/depot/origins/none", method="PROPFIND")
         async with depot.session.get(depot.url + "/metrics") as response:
             samples = {
                 (sample.name, *sample.labels.values()): sample.value
@@ -83,9 +83,9 @@ async def test_probes_report_object_store_failures_using_cached_checks(
 
         healthy = {"reads": True, "writes": True}, 1, 1
         assert await probe() == healthy
-        objects.asked.clear()
+        objects.request_counts.clear()
         assert [await probe() for _ in range(5)] == [healthy] * 5
-        assert objects.asked.total() == 0
+        assert objects.request_counts.total() == 0
         clock[0] += 10
         objects.refusal = "away"
         unreachable = (
@@ -94,7 +94,7 @@ async def test_probes_report_object_store_failures_using_cached_checks(
             0,
         )
         assert [await probe() for _ in range(5)] == [unreachable] * 5
-        assert objects.asked.total() == 2  # one check and one retry
+        assert objects.request_counts.total() == 2  # one check and one retry
         clock[0] += 10
         objects.refusal = ""
         assert await probe() == healthy
@@ -117,7 +117,7 @@ async def test_metrics_are_served_while_the_database_is_down(
 ) -> None:
     with in_postgres(postgres, monkeypatch):
         async with running_depot(tmp_path) as depot:
-            with postgres.away():
+            with postgres.outage():
                 async with depot.session.get(depot.url + "/ready") as response:
                     assert (response.status, await response.json()) == (
                         503,

@@ -19,7 +19,7 @@ from tests.support.depot.private_packages import (
     dump_response,
     iter_endpoints,
 )
-from tests.support.depot.running_depot import parts, running_depot
+from tests.support.depot.running_depot import ident_params, running_depot
 
 pytestmark = pytest.mark.asyncio
 
@@ -33,7 +33,7 @@ async def test_no_route_leaks_a_private_package_name(tmp_path: Path) -> None:
         invited = await depot.token("ivan")
         for origin, owner in (("acme", alice), ("corp", carl)):
             assert (
-                await depot.ask(routes.INVITE, token=owner, origin=origin, user="ivan")
+                await depot.request(routes.INVITE, token=owner, origin=origin, user="ivan")
             ).status == 201
         all_secrets = ("billing", PRIVATE_VERSION, "payroll")
         secrets_by_token = {
@@ -65,18 +65,18 @@ async def test_write_errors_do_not_leak_private_dependents(tmp_path: Path) -> No
     async with running_depot(tmp_path / "depot") as depot:
         origins = PrivateOrigins(depot, tmp_path / "w")
         alice, _ = await origins.create()
-        await depot.ask(
+        await depot.request(
             routes.DEMOTE,
             token=alice,
             query={"target": "x86_64-linux"},
             channel="stable",
-            **parts(ident("lib")),
+            **ident_params(ident("lib")),
         )
-        refused = await depot.ask(
+        refused = await depot.request(
             routes.PACKAGE_DELETE,
             token=alice,
             query={"target": "x86_64-linux"},
-            **parts(ident("lib")),
+            **ident_params(ident("lib")),
         )
         assert (
             refused.status,
@@ -98,8 +98,8 @@ async def test_private_package_is_indistinguishable_from_a_missing_one(tmp_path:
         arm = artifact(tmp_path / "w", ident("budget"), target=Target.AARCH64_LINUX)
         assert (await depot.upload(arm, alice)).status == 201
         assert (
-            await depot.ask(
-                routes.VISIBILITY, token=alice, visibility="private", **parts(arm.ident)
+            await depot.request(
+                routes.VISIBILITY, token=alice, visibility="private", **ident_params(arm.ident)
             )
         ).status == 200
         query_without_target = {name: text for name, text in QUERY.items() if name != "target"}

@@ -41,7 +41,14 @@ from steadlib.errors import (
     TrustError,
     UnavailableError,
 )
-from tests.support.depot.artifacts import KEY, OTHER, STRANGER, Artifact, artifact, ident
+from tests.support.depot.artifacts import (
+    KEY,
+    OTHER_ORIGIN_KEY,
+    SECOND_KEY,
+    Artifact,
+    artifact,
+    ident,
+)
 from tests.support.depot.counter import open_uploader
 
 pytestmark = pytest.mark.usefixtures("storage")
@@ -140,7 +147,7 @@ async def test_publish_refuses_a_wrong_checksum(
 @pytest.mark.asyncio
 async def test_publish_refuses_a_key_that_was_not_uploaded_for_the_origin(tmp_path: Path) -> None:
     async with open_uploader(tmp_path) as uploader:
-        error = await uploader.expect_rejection(artifact(tmp_path, key=STRANGER))
+        error = await uploader.expect_rejection(artifact(tmp_path, key=SECOND_KEY))
         assert isinstance(error, TrustError)
         assert "is not uploaded" in error.cause
 
@@ -153,11 +160,13 @@ async def test_publish_refuses_a_key_of_another_origin(tmp_path: Path) -> None:
             lambda writer: writer.add_origin("evil", uploader.token.account_id), by="alice"
         )
         await uploader.store.write(
-            lambda writer: writer.add_key("evil", OTHER.key.revision, OTHER.public.text()),
+            lambda writer: writer.add_key(
+                "evil", OTHER_ORIGIN_KEY.key.revision, OTHER_ORIGIN_KEY.public.text()
+            ),
             by="alice",
         )
         assert isinstance(
-            await uploader.expect_rejection(artifact(tmp_path, key=OTHER)), TrustError
+            await uploader.expect_rejection(artifact(tmp_path, key=OTHER_ORIGIN_KEY)), TrustError
         )
 
 

@@ -13,7 +13,7 @@ import pytest
 from depot import routes
 from hart.artifact import BLOCK_FORMAT
 from tests.support.depot.artifacts import Artifact, artifact
-from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import RunningDepot, ident_params, running_depot
 
 LINUX = {"target": "x86_64-linux"}
 READS_STEAD = LINUX | routes.READS_STEAD
@@ -30,14 +30,16 @@ async def download(depot: RunningDepot, package: Artifact, query: Mapping[str, s
     """Download a package with `query`, asserting that all metadata routes describe that file."""
     checksums = set()
     for route in METADATA_ROUTES:
-        record = await depot.ask(
-            route, query=dict(query), channel="unstable", **parts(package.ident)
+        record = await depot.request(
+            route, query=dict(query), channel="unstable", **ident_params(package.ident)
         )
         assert record.status == 200
         checksums.add((record.json["checksum"], record.json["size"]))
     ((checksum, size),) = checksums
     for download_query in (dict(query), LINUX | {"checksum": checksum}):
-        file = await depot.ask(routes.DOWNLOAD, query=download_query, **parts(package.ident))
+        file = await depot.request(
+            routes.DOWNLOAD, query=download_query, **ident_params(package.ident)
+        )
         assert (file.status, file.headers[routes.X_CHECKSUM], file.headers["ETag"]) == (
             200,
             checksum,
@@ -56,23 +58,28 @@ async def test_each_client_gets_the_format_that_it_supports(tmp_path: Path) -> N
     """The format is part of the URL, so HTTP caches cannot confuse the two files."""
     tar, blocks = artifact(tmp_path), artifact(tmp_path, blocks=True)
     async with running_depot(tmp_path / "data") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         assert (await depot.upload(tar, token)).status == 201
         for _ in range(2):
             assert await download(depot, tar, LINUX) == tar.data
-        fallback = await depot.ask(routes.DOWNLOAD, query=READS_STEAD, **parts(tar.ident))
+        fallback = await depot.request(
+            routes.DOWNLOAD, query=READS_STEAD, **ident_params(tar.ident)
+        )
         # The fallback is not cacheable, because Stead's format may be uploaded later.
         assert (fallback.data, fallback.headers["Cache-Control"]) == (tar.data, routes.NO_CACHE)
         assert (await depot.upload(blocks, token)).status == 201
         for _ in range(2):
             assert await download(depot, tar, LINUX) == tar.data
             assert await download(depot, tar, READS_STEAD) == blocks.data
-        part = await depot.ask(
-            routes.DOWNLOAD, query=READS_STEAD, headers={"Range": "bytes=5-9"}, **parts(tar.ident)
+        part = await depot.request(
+            routes.DOWNLOAD,
+            query=READS_STEAD,
+            headers={"Range": "bytes=5-9"},
+            **ident_params(tar.ident),
         )
         assert (part.status, part.data) == (206, blocks.data[5:10])
-        missing = await depot.ask(
-            routes.DOWNLOAD, query=READS_STEAD | {"checksum": "0" * 64}, **parts(tar.ident)
+        missing = await depot.request(
+            routes.DOWNLOAD, query=READS_STEAD | {"checksum": "0" * 64}, **ident_params(tar.ident)
         )
         assert missing.status == 404
 
@@ -82,17 +89,17 @@ async def test_unsupported_format_returns_406_with_a_conversion_hint(tmp_path: P
     """The error is not cacheable, because the other format may be uploaded later."""
     tar, blocks = artifact(tmp_path), artifact(tmp_path, blocks=True)
     async with running_depot(tmp_path / "data") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         assert (await depot.upload(blocks, token)).status == 201
         assert await download(depot, blocks, READS_STEAD) == blocks.data
         for route in (*METADATA_ROUTES, routes.DOWNLOAD):
             for accept in ("*/*", routes.PROBLEM_JSON):
-                refused = await depot.ask(
+                refused = await depot.request(
                     route,
                     query=LINUX,
                     headers={"Accept": accept},
                     channel="unstable",
-                    **parts(tar.ident),
+                    **ident_params(tar.ident),
                 )
                 assert (refused.status, refused.headers["Cache-Control"]) == (406, routes.NO_CACHE)
                 text = (

@@ -18,7 +18,12 @@ from depot.server.response_cache import ENTRY_OVERHEAD_BYTES, ResponseCache
 from hart.ident import Ident
 from steadlib import limits
 from tests.support.depot.artifacts import Artifact, artifact
-from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import (
+    DepotResponse,
+    RunningDepot,
+    ident_params,
+    running_depot,
+)
 
 RESPONSE = b"HTTP/1.1 200 OK\r\nDate: Sun, 20 Dec 2026 12:00:00 GMT\r\nServer: stead\r\n\r\nbody"
 
@@ -122,7 +127,7 @@ async def depot_with_client(
 ) -> AsyncIterator[tuple[RunningDepot, Client, Artifact, str]]:
     """Yield a running depot, a client, a published package and the owner's token."""
     async with running_depot(directory / "data") as depot:
-        token, package = await depot.acme(), artifact(directory)
+        token, package = await depot.create_acme_origin(), artifact(directory)
         assert (await depot.upload(package, token)).status == 201
         reader, writer = await asyncio.open_connection("127.0.0.1", depot.port)
         try:
@@ -147,7 +152,7 @@ async def test_repeated_request_is_served_without_the_catalog(
 ) -> None:
     """Only byte-identical requests hit the cache."""
     async with depot_with_client(tmp_path) as (depot, client, package, token):
-        params = {**parts(package.ident), "channel": "unstable"}
+        params = {**ident_params(package.ident), "channel": "unstable"}
         request = client.build_request(route, params)
         first = await client.send(request)
         others = [
@@ -167,7 +172,7 @@ async def test_repeated_request_is_served_without_the_catalog(
 async def test_fast_path_response_matches_the_aiohttp_response(tmp_path: Path) -> None:
     """An unusual header forces a request through aiohttp."""
     async with depot_with_client(tmp_path) as (_depot, client, package, _token):
-        params = {**parts(package.ident), "channel": "unstable"}
+        params = {**ident_params(package.ident), "channel": "unstable"}
         for route in (*CACHED_ROUTES, routes.LATEST_OF_VERSION, routes.CHANNEL_LATEST_OF_VERSION):
             for query in (
                 "",
@@ -190,7 +195,7 @@ async def test_every_committed_change_invalidates_the_cache(tmp_path: Path) -> N
         latest = client.build_request(
             routes.CHANNEL_LATEST, {"origin": "acme", "name": "web", "channel": "test"}
         )
-        package = client.build_request(routes.PACKAGE, parts(archive.ident))
+        package = client.build_request(routes.PACKAGE, ident_params(archive.ident))
         bulk_params = {"origin": "acme", "channel": "unstable"}
 
         async def get_state() -> tuple[str, str]:
@@ -204,24 +209,26 @@ async def test_every_committed_change_invalidates_the_cache(tmp_path: Path) -> N
 
         assert await get_state() == ("", "unstable")
         assert (
-            await depot.ask(routes.CHANNEL_CREATE, token=token, origin="acme", channel="test")
+            await depot.request(routes.CHANNEL_CREATE, token=token, origin="acme", channel="test")
         ).status == 201
-        steps: list[tuple[Callable[[], Awaitable[Answer]], tuple[str, str]]] = [
+        steps: list[tuple[Callable[[], Awaitable[DepotResponse]], tuple[str, str]]] = [
             (lambda: depot.promote(archive, "test", token), ("1.0", "test,unstable")),
             (lambda: depot.upload(newer, token), ("1.0", "test,unstable")),
             (lambda: depot.promote(newer, "test", token), ("1.1", "test,unstable")),
             (
-                lambda: depot.ask(routes.DEMOTE, token=token, channel="test", **parts(newer.ident)),
+                lambda: depot.request(
+                    routes.DEMOTE, token=token, channel="test", **ident_params(newer.ident)
+                ),
                 ("1.0", "test,unstable"),
             ),
             (
-                lambda: depot.ask(
+                lambda: depot.request(
                     routes.PROMOTE_ALL, token=token, query={"channel": "test"}, **bulk_params
                 ),
                 ("1.1", "test,unstable"),
             ),
             (
-                lambda: depot.ask(
+                lambda: depot.request(
                     routes.CHANNEL_DELETE, token=token, origin="acme", channel="test"
                 ),
                 ("", "unstable"),
@@ -246,7 +253,7 @@ async def test_cached_responses_preserve_request_order(tmp_path: Path) -> None:
     """Requests may be pipelined, fragmented, have a body, or queue behind a long poll."""
     async with depot_with_client(tmp_path) as (_depot, client, package, _token):
         request, status = (
-            client.build_request(routes.PACKAGE, parts(package.ident)),
+            client.build_request(routes.PACKAGE, ident_params(package.ident)),
             client.build_request(routes.STATUS, {}),
         )
         first = await client.send(request)
@@ -259,7 +266,7 @@ async def test_cached_responses_preserve_request_order(tmp_path: Path) -> None:
         assert [await client.read() for _ in range(2)] == [first, first]
         waiting = client.build_request(
             routes.CHANNEL_LATEST,
-            {**parts(package.ident), "channel": "unstable"},
+            {**ident_params(package.ident), "channel": "unstable"},
             query=f"?wait=0.3&known={package.ident}",
         )
         client.writer.write(waiting)
@@ -268,7 +275,7 @@ async def test_cached_responses_preserve_request_order(tmp_path: Path) -> None:
         assert b'"manifest":"#' in await client.read()
         assert await client.read() == first
         with_body = client.build_request(
-            routes.PACKAGE, parts(package.ident), extra_headers="Content-Length: 5\r\n"
+            routes.PACKAGE, ident_params(package.ident), extra_headers="Content-Length: 5\r\n"
         )
         for _ in range(2):  # the second one must not take the body for a request
             assert await client.send(with_body + b"GET /") == first
@@ -284,7 +291,7 @@ async def test_long_poll_is_never_cached(tmp_path: Path) -> None:
     """A cached response would make the client poll in a tight loop."""
     async with depot_with_client(tmp_path) as (_depot, client, package, _token):
         params, clock = (
-            {**parts(package.ident), "channel": "unstable"},
+            {**ident_params(package.ident), "channel": "unstable"},
             asyncio.get_running_loop().time,
         )
         for _ in range(3):
@@ -301,7 +308,7 @@ async def test_long_poll_is_never_cached(tmp_path: Path) -> None:
 async def test_change_to_a_cached_file_on_disk_is_detected(tmp_path: Path) -> None:
     """A corrupt file is never sent completely, and a missing file returns an error."""
     async with depot_with_client(tmp_path) as (depot, client, package, _token):
-        download = client.build_request(routes.DOWNLOAD, parts(package.ident))
+        download = client.build_request(routes.DOWNLOAD, ident_params(package.ident))
         path = depot.store.directory / "blobs" / package.checksum[:2] / package.checksum
         for _ in range(2):
             assert (await client.send(download)).endswith(b"\r\n\r\n" + package.data)
@@ -326,8 +333,8 @@ async def test_large_file_is_sent_completely_to_a_slow_client(tmp_path: Path) ->
         )
         assert (await depot.upload(large, token)).status == 201
         download, package = (
-            client.build_request(routes.DOWNLOAD, parts(large.ident)),
-            client.build_request(routes.PACKAGE, parts(archive.ident)),
+            client.build_request(routes.DOWNLOAD, ident_params(large.ident)),
+            client.build_request(routes.PACKAGE, ident_params(archive.ident)),
         )
         for _ in range(2):  # the second time from the stored response
             assert (await client.send(download)).endswith(b"\r\n\r\n" + large.data)

@@ -22,7 +22,7 @@ from tests.support.depot.private_packages import (
     dump_response,
     iter_endpoints,
 )
-from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import RunningDepot, ident_params, running_depot
 from tests.support.paths import PROJECT
 
 pytestmark = pytest.mark.asyncio
@@ -44,8 +44,8 @@ async def test_token_reads_only_what_its_scopes_allow(tmp_path: Path) -> None:
         origins = PrivateOrigins(depot, tmp_path / "w")
         alice, _ = await origins.create()
         await depot.member(alice, "maxine", "maintainer")
-        await depot.ask(routes.INVITE, token=alice, origin="acme", user="carl")
-        other_token_id = (await depot.ask(routes.TOKEN_DETAILS, token=alice)).json["tokens"][0][
+        await depot.request(routes.INVITE, token=alice, origin="acme", user="carl")
+        other_token_id = (await depot.request(routes.TOKEN_DETAILS, token=alice)).json["tokens"][0][
             "id"
         ]
         secrets_by_scope = {
@@ -130,12 +130,12 @@ async def test_publish_token_can_download_private_packages_of_its_origin(tmp_pat
         ):
             ci = await depot.token("alice", scope)
             assert (
-                await depot.ask(routes.DOWNLOAD, token=ci, **parts(ident("billing")))
+                await depot.request(routes.DOWNLOAD, token=ci, **ident_params(ident("billing")))
             ).status == status, scope
             assert (
-                await depot.ask(
+                await depot.request(
                     routes.DOWNLOAD,
                     token=ci,
-                    **parts(Ident("corp", "payroll", "1.0", "20260102030405")),
+                    **ident_params(Ident("corp", "payroll", "1.0", "20260102030405")),
                 )
             ).status == 404

@@ -30,12 +30,12 @@ async def test_packages_are_served_over_tls(tmp_path: Path) -> None:
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context)) as session:
             over_tls = RunningDepot(depot.store, depot.url, depot.prefix, session)
             assert depot.url.startswith("https://")
-            token = await over_tls.acme()
+            token = await over_tls.create_acme_origin()
             for size in (100, 3_000_000):
                 package = artifact(tmp_path / "w", ident(f"p{size}"), content=os.urandom(size))
                 assert (await over_tls.upload(package, token)).status == 201
                 for _ in range(3):
-                    response = await over_tls.ask(f"/depot/pkgs/{package.ident}/download")
+                    response = await over_tls.request(f"/depot/pkgs/{package.ident}/download")
                     assert (response.status, response.data == package.data) == (200, True)
 
 

@@ -9,8 +9,7 @@ import pytest
 
 from tests.support import debian, release_builds
 from tests.support.certificates import pebble
-from tests.support.lab.lab import PACKAGES, Lab, find_skip_reason
-from tests.support.lab.lab import lab as create_lab
+from tests.support.lab.lab import PACKAGES, Lab, create_lab, find_skip_reason
 from tests.support.lab.laptop import Laptop
 
 

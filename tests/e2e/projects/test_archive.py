@@ -11,7 +11,7 @@ import re
 
 import pytest
 
-from tests.support.lab.laptop import Exit, naming
+from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.old_release import OldLaptop, run_sql
 from tests.support.release_builds import build_released
 from tests.support.waiting import until
@@ -66,7 +66,7 @@ def list_archivers(ann):
 def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
     data_host, copy_host = lab.boot(2)
     create_with_default_schedule(ann)
-    ann.stead("up", *naming([data_host, copy_host]), "--database=postgresql")
+    ann.stead("up", *format_host_options([data_host, copy_host]), "--database=postgresql")
     run_sql(ann, data_host, "CREATE TABLE orders AS SELECT 'tea' AS item")
     await_protection(ann, lab, data_host, copy_host)
     assert re.fullmatch(r"\d+ \* \* \* \*", read_state(lab, data_host, "record")["backup_at"])
@@ -76,7 +76,7 @@ def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
 
     # The receiver dies, and fails at each restart.
     program = lab.run(copy_host, f"readlink /proc/$({FIND_RECEIVER})/exe").stdout.strip()
-    lab.feed(copy_host, f"chmod -x {program} && kill -9 $({FIND_RECEIVER})")
+    lab.run_checked(copy_host, f"chmod -x {program} && kill -9 $({FIND_RECEIVER})")
     until("an alert is sent", lambda: messages, within_s=300)
     run_sql(ann, data_host, "INSERT INTO orders VALUES ('milk')")
     status = ann.json("status", code=Exit.PROBLEM_FOUND)
@@ -85,7 +85,7 @@ def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
     assert [message["data"]["command"] for message in messages] == [cause["command"]]
     assert status["data_at_risk"][0]["loss_s"] > 60
     ann.stead(*cause["command"].split()[1:])
-    lab.feed(copy_host, f"chmod +x {program}")
+    lab.run_checked(copy_host, f"chmod +x {program}")
     await_protection(ann, lab, data_host, copy_host)
 
     # Backups are still copied while the project is down.
@@ -117,7 +117,7 @@ def test_upgrade_adds_copy_host_without_restarting_database(ann, lab):
     first, second = lab.boot(2)
     old = OldLaptop(lab, build_released("89ebd8b4"), ann.home)
     create_with_default_schedule(old)
-    old.stead("up", *naming([first, second]), "--database=postgresql")
+    old.stead("up", *format_host_options([first, second]), "--database=postgresql")
     old.commit()
     old.stead("backup")
     started_at = run_sql(old, first, "SELECT pg_postmaster_start_time()")

@@ -14,7 +14,7 @@ import pytest
 from supervisor.monitoring.incidents.core.verdict import CAUSE_WAIT_S
 from tests.support.lab.deployments import deploy_greeter
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
@@ -26,9 +26,9 @@ def test_django_project_with_postgresql_is_restored_from_local_copy(
     ann: Laptop, lab: Lab, tmp_path: Path
 ) -> None:
     old_hosts = lab.boot(2)
-    lab.point("shop.test", *old_hosts)
+    lab.point_dns("shop.test", *old_hosts)
     error_output = ann.create("shop", QUICK).stead(
-        "up", *naming(old_hosts), "--domain=shop.test", code=Exit.CONFLICT
+        "up", *format_host_options(old_hosts), "--domain=shop.test", code=Exit.CONFLICT
     )
     assert "stores data in db.sqlite3" in error_output
     assert "stead up --database postgresql" in error_output
@@ -55,8 +55,8 @@ def test_django_project_with_postgresql_is_restored_from_local_copy(
     # After the loss of all hosts, the local copy restores the data and the secrets.
     lab.power_off()
     new_hosts = lab.boot(1)
-    lab.point("shop.test", *new_hosts)
-    ann.stead("restore", *naming(new_hosts), f"--from={tmp_path / 'copy'}")
+    lab.point_dns("shop.test", *new_hosts)
+    ann.stead("restore", *format_host_options(new_hosts), f"--from={tmp_path / 'copy'}")
     assert lab.get(new_hosts[0], "shop.test") == "shop 1 shop@example.org users=1"
     assert ann.run("run", "printenv", "SECRET_KEY").stdout == key
     assert ann.run("run", "printenv", "PGSSLMODE").stdout == "disable\n", (
@@ -76,7 +76,7 @@ def test_files_and_sqlite_are_restored_from_remote_storage(
     old_host, new_host = lab.boot(2)
     if storage_kind == "host":
         (store,) = lab.boot(1)
-        lab.feed(
+        lab.run_checked(
             store,
             "cat >/etc/issue.net; echo Banner /etc/issue.net >>/etc/ssh/sshd_config; "
             "systemctl restart ssh",
@@ -187,12 +187,14 @@ def test_backups_survive_damaged_upload_wrong_clock_and_full_disk(
     uploads = "/hab/svc/greeter/data/uploads"
     with closing(sqlite3.connect(tmp_path / "whole.db")) as database:
         database.executescript("CREATE TABLE t AS SELECT zeroblob(100000)")
-    lab.feed(
+    lab.run_checked(
         host,
         f"cd {uploads}; cat > attachment.bin; echo first > note; chown hab-greeter: *",
         (tmp_path / "whole.db").read_bytes()[:8192],
     )
-    lab.feed(host, "cat > /tmp/motd; stead file upload greeter.default /tmp/motd", b"welcome")
+    lab.run_checked(
+        host, "cat > /tmp/motd; stead file upload greeter.default /tmp/motd", b"welcome"
+    )
     assert "'uploads/attachment.bin' could not be copied as a SQLite database" in ann.stead(
         "backup"
     )
@@ -203,16 +205,18 @@ def test_backups_survive_damaged_upload_wrong_clock_and_full_disk(
         "RESTIC_PASSWORD_FILE=/hab/projects/greeter/backup.key stead pkg exec stead/backup restic "
         "-r /var/backups/stead/greeter"
     )
-    lab.feed(host, f"{restic} backup --tag sequence=2 --time '2090-01-01 00:00:00' {uploads}")
-    lab.feed(
+    lab.run_checked(
+        host, f"{restic} backup --tag sequence=2 --time '2090-01-01 00:00:00' {uploads}"
+    )
+    lab.run_checked(
         host,
         """sed -i -E 's/"(saved|tested)": [0-9.]*/"\\1": 3786912000/g' """
         """/hab/projects/greeter/backup.json""",
     )
     assert "the last backup is dated in the future" in ann.stead("status", code=Exit.PROBLEM_FOUND)
-    lab.feed(host, f"echo second > {uploads}/note")
+    lab.run_checked(host, f"echo second > {uploads}/note")
     assert "restore test passed" in ann.stead("backup")
-    lab.feed(host, f"rm {uploads}/*; stead file remove greeter.default motd")
+    lab.run_checked(host, f"rm {uploads}/*; stead file remove greeter.default motd")
     assert "has a timestamp in the future" in ann.stead("restore", "--yes")
     restored = lab.run(
         host,
@@ -220,7 +224,7 @@ def test_backups_survive_damaged_upload_wrong_clock_and_full_disk(
     ).stdout
     assert restored.split() == ["second", "welcome", "8192"]
 
-    lab.feed(host, "cd /hab/svc/greeter; mv data /srv/old; ln -s /srv/old data")
+    lab.run_checked(host, "cd /hab/svc/greeter; mv data /srv/old; ln -s /srv/old data")
     assert "mount --bind /srv/old" in ann.stead("restore", "--yes", code=Exit.CONFLICT), (
         "the application could not restart with a symlinked data directory"
     )
@@ -230,14 +234,14 @@ def test_backups_survive_damaged_upload_wrong_clock_and_full_disk(
         "cd /hab/svc/greeter; rm data; mkdir data; mount -t tmpfs -o size=40m,mode=755 tmpfs data; "
         "cp -a /srv/old/. data"
     )
-    lab.feed(host, f"{mount_small_disk}; head -c 25M /dev/urandom > {uploads}/large")
+    lab.run_checked(host, f"{mount_small_disk}; head -c 25M /dev/urandom > {uploads}/large")
     assert "the backup was saved, but its restore test failed" in ann.stead(
         "backup", "--test", code=Exit.SERVICE_FAILED
     )
     assert lab.run(host, "du -sm /hab/svc/greeter/data").stdout.split()[0] == "26", (
         "the restore test must delete its temporary files"
     )
-    lab.feed(host, f"truncate -s 1M {uploads}/large")
+    lab.run_checked(host, f"truncate -s 1M {uploads}/large")
     ann.stead("backup", "--test")
     assert "/hab/svc/greeter/data/.stead/before-restore-" in ann.stead("restore", "--yes")
 
@@ -251,25 +255,25 @@ def test_restoring_incomplete_backup_requires_partial_option(
     data = "/hab/svc/greeter/data"
     with closing(sqlite3.connect(tmp_path / "app.db")) as database:
         database.executescript("CREATE TABLE t AS SELECT 1")
-    lab.feed(
+    lab.run_checked(
         host,
         f"cd {data}; cat > app.db; chown hab-greeter: app.db",
         (tmp_path / "app.db").read_bytes(),
     )
     ann.stead("backup")
-    lab.feed(host, f"echo destroyed > {data}/app.db")
+    lab.run_checked(host, f"echo destroyed > {data}/app.db")
     assert "'app.db' could not be copied" in ann.stead("backup", code=Exit.SERVICE_FAILED)
     assert "when this backup was made: 'app.db'" in ann.stead(
         "restore", "--yes", code=Exit.SERVICE_FAILED
     )
 
     # Even root cannot read this file of the kernel.
-    lab.feed(
+    lab.run_checked(
         host,
         f"cd {data}; rm app.db; echo kept > note; touch bad; mount --bind /proc/1/clear_refs bad",
     )
     assert "bad' cannot be read" in ann.stead("backup", code=Exit.SERVICE_FAILED)
-    lab.feed(host, f"cd {data}; umount bad; rm note")
+    lab.run_checked(host, f"cd {data}; umount bad; rm note")
     assert [row["complete"] for row in ann.json("backup", "--list")] == [True, False, False]
     assert "some files could not be read" in ann.stead("restore", "--yes", code=Exit.SERVICE_FAILED)
     ann.stead("restore", "--yes", "--partial")

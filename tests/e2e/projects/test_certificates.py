@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, fetch_pages
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.network_isolation import entered
 from tests.support.waiting import until
 
@@ -23,7 +23,7 @@ PRINT_CERTIFICATES = (
 def test_ca_is_switched_only_after_new_ca_has_issued_certificates(ann: Laptop, lab: Lab) -> None:
     hosts, acme = lab.boot(2), lab.authority.directory
     ann.create("greeter", FAST_ROLLOUT).commit("stead.toml", acme, "internal")
-    ann.stead("up", *naming(hosts), f"--domain={DOMAIN}")
+    ann.stead("up", *format_host_options(hosts), f"--domain={DOMAIN}")
     before = lab.run(hosts[0], PRINT_CERTIFICATES).stdout
     ann.commit("stead.toml", '"internal"', f'"{acme}"')
     assert "the previous CA and its certificates remain in use" in ann.stead(
@@ -31,8 +31,8 @@ def test_ca_is_switched_only_after_new_ca_has_issued_certificates(ann: Laptop, l
     ), "DNS does not point to the hosts"
     assert lab.run(hosts[0], PRINT_CERTIFICATES).stdout == before
 
-    lab.point(DOMAIN, *hosts)
-    lab.point("staging.test", hosts[0])
+    lab.point_dns(DOMAIN, *hosts)
+    lab.point_dns("staging.test", hosts[0])
     ann.stead("up")
     assert fetch_pages(lab, hosts) == {"one fine"}
 
@@ -53,7 +53,7 @@ def test_ca_is_switched_only_after_new_ca_has_issued_certificates(ann: Laptop, l
     assert "reported here" in messages[0]["content"]
     ann.stead("notify", stdin=address)
     with entered(lab.network):
-        lab.authority.forget(DOMAIN)
+        lab.authority.fail_lookups(DOMAIN)
     assert (
         lab.run(hosts[0], f"stead certificate renew web-server {DOMAIN}").returncode
         == Exit.UNAVAILABLE
@@ -73,7 +73,7 @@ def test_certificates_are_reissued_when_no_remaining_host_can_read_them(
     ann: Laptop, lab: Lab
 ) -> None:
     first, second, third = lab.boot(3)
-    lab.point(DOMAIN, first)
+    lab.point_dns(DOMAIN, first)
     ann.create("greeter", FAST_ROLLOUT).stead("up", f"--host={first}", f"--domain={DOMAIN}")
     ann.commit("stead.toml", f'domains = ["{DOMAIN}"]', "")
     ann.stead("up", f"--host={second}", "--yes")
@@ -84,23 +84,29 @@ def test_certificates_are_reissued_when_no_remaining_host_can_read_them(
         "the host is marked as dead", lambda: "dead" in lab.run(third, "stead ring members").stdout
     )
     ann.stead("host", "remove", second, "--yes", "--forget")
-    lab.point(DOMAIN, third)
+    lab.point_dns(DOMAIN, third)
     assert "new certificates will be issued" in ann.stead("up", f"--domain={DOMAIN}")
     assert lab.get(third, DOMAIN) == "one fine"
 
 
 def test_private_key_of_isolated_project_is_stored_only_on_its_hosts(ann: Laptop, lab: Lab) -> None:
     first, second, third = all_hosts = lab.boot(3)
-    lab.point(DOMAIN, first, second)
-    lab.point("staging.test", second, third)
+    lab.point_dns(DOMAIN, first, second)
+    lab.point_dns("staging.test", second, third)
 
     def list_hosts_with_key(domain: str) -> list[str]:
         path = f"/hab/svc/web-server/data/certificates/{domain}/privkey.pem"
         return [host for host in all_hosts if not lab.run(host, f"test -f {path}").returncode]
 
     ann.create("greeter", f"isolate = true\n{FAST_ROLLOUT}")
-    ann.stead("up", *naming([first, second]), f"--domain={DOMAIN}")
-    ann.stead("up", "--env=staging", *naming([second, third]), "--domain=staging.test", "--yes")
+    ann.stead("up", *format_host_options([first, second]), f"--domain={DOMAIN}")
+    ann.stead(
+        "up",
+        "--env=staging",
+        *format_host_options([second, third]),
+        "--domain=staging.test",
+        "--yes",
+    )
     assert list_hosts_with_key(DOMAIN) == [first, second]
     assert list_hosts_with_key("staging.test") == [second, third]
 

@@ -19,7 +19,7 @@ import pytest
 from tests.support.lab.backup_damage import CORRUPT_PACK, LARGEST_PACK
 from tests.support.lab.databases import UPLOADS_DIR, create_stateful_project, query
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.lab.notes import read_note, write_note
 from tests.support.paths import PROJECT
 
@@ -47,23 +47,23 @@ def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intac
     ann.stead("up", f"--host={old_host}")
     copy = tmp_path / "copy"
     write_note(lab, old_host, "saved")
-    lab.feed(old_host, f"head -c 2000000 /dev/urandom > {UPLOADS_DIR}/photo")
+    lab.run_checked(old_host, f"head -c 2000000 /dev/urandom > {UPLOADS_DIR}/photo")
     ann.stead("backup", f"--copy-to={copy}")
 
     # A corrupt pack makes every backup fail until the pack is repaired.
-    lab.feed(old_host, f"cp {LARGEST_PACK} /root/pack; {CORRUPT_PACK}")
+    lab.run_checked(old_host, f"cp {LARGEST_PACK} /root/pack; {CORRUPT_PACK}")
     ann.stead("backup", "--test", code=Exit.SERVICE_FAILED)
     ann.stead("backup", code=Exit.SERVICE_FAILED)
     ann.stead("status", code=Exit.PROBLEM_FOUND)
-    lab.feed(old_host, f"cp /root/pack {LARGEST_PACK}")
+    lab.run_checked(old_host, f"cp /root/pack {LARGEST_PACK}")
     upload = f"cat > {UPLOADS_DIR}/contacts.db; chown hab-greeter: {UPLOADS_DIR}/contacts.db"
-    lab.feed(old_host, upload, b"SQLite format 3\0".ljust(4096, b"x"))
+    lab.run_checked(old_host, upload, b"SQLite format 3\0".ljust(4096, b"x"))
     ann.stead("backup")
     results = [row["test_passed"] for row in ann.json("backup", "--list")]
     assert results == [True, False, False, True]
 
     # A pack that is deleted on the host must remain in the local copy.
-    lab.feed(old_host, f"rm {LARGEST_PACK}")
+    lab.run_checked(old_host, f"rm {LARGEST_PACK}")
     ann.stead("backup", f"--copy-to={copy}", code=Exit.SERVICE_FAILED)
     ann.stead("status", code=Exit.PROBLEM_FOUND)
     lab.power_off(old_host)
@@ -78,8 +78,8 @@ def test_postgresql_restore_keeps_tls_and_partial_restore_skips_broken_parts(
 ) -> None:
     first, second = lab.boot(2)
     create_stateful_project(ann, "postgresql", has_files=False)
-    ann.stead("up", *naming([first, second]))
-    lab.feed(second, "touch /hab/svc/greeter/data/jobs.sqlite3")
+    ann.stead("up", *format_host_options([first, second]))
+    lab.run_checked(second, "touch /hab/svc/greeter/data/jobs.sqlite3")
     ann.stead("host", "remove", second, "--purge", "--yes", code=Exit.CONFLICT)
 
     request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout key -out crt"
@@ -87,7 +87,7 @@ def test_postgresql_restore_keeps_tls_and_partial_restore_skips_broken_parts(
     for name in ("key", "crt"):
         path = f"{PGDATA}/server.{name}"
         script = f"umask 077; cat > {path}; chown --reference={PGDATA} {path}"
-        lab.feed(first, script, (ann.home / name).read_bytes())
+        lab.run_checked(first, script, (ann.home / name).read_bytes())
     schema = """CREATE TABLE events (id int); CREATE TABLE logins (name text) INHERITS (events);
         INSERT INTO logins VALUES (1, 'a'); ALTER TABLE events ADD COLUMN tenant int DEFAULT 7;
         ALTER SYSTEM SET ssl = on;"""
@@ -101,12 +101,12 @@ def test_postgresql_restore_keeps_tls_and_partial_restore_skips_broken_parts(
 
     # A missing locale and a missing certificate allow only a partial restore.
     locale = "/usr/lib/locale/xx_XX.utf8"
-    lab.feed(first, f"cp -r /usr/lib/locale/C.utf8 {locale}")
+    lab.run_checked(first, f"cp -r /usr/lib/locale/C.utf8 {locale}")
     statements = """CREATE DATABASE other LOCALE 'xx_XX.utf8' TEMPLATE template0;
         ALTER SYSTEM SET ssl_cert_file = '/missing.crt';"""
     assert query(lab, first, statements) == ""
     ann.stead("backup", "--test", code=Exit.SERVICE_FAILED)
-    lab.feed(first, f"rm -r {locale}")
+    lab.run_checked(first, f"rm -r {locale}")
     assert "xx_XX.utf8" in ann.stead("restore", "--yes", code=Exit.SERVICE_FAILED)
     ann.stead("restore", "--yes", "--partial")
     assert query(lab, first, "SELECT name FROM logins; SHOW ssl").split() == ["a", "off"]

@@ -20,7 +20,7 @@ import pytest
 
 from steadlib.errors import ConflictError, FormatError, NotFoundError, ServiceError, UsageError
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Laptop, format_host_options
 from tests.support.scramble import unscramble
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
@@ -60,7 +60,7 @@ def open_tunnel(ann: Laptop) -> Iterator[str]:
 
 def deploy(ann: Laptop, host: str) -> None:
     ann.create("greeter", 'healthy-for = "1s"\ndatabase = "postgresql"\npostgresql-version = 17\n')
-    ann.stead("up", *naming([host]))
+    ann.stead("up", *format_host_options([host]))
     assert query(ann, VERSION) == ["17"]
 
 
@@ -165,7 +165,7 @@ def add_staging_with_postgis(ann: Laptop, host: str) -> None:
     ann.commit(
         "habitat/default.toml", new='[postgresql]\npassword = ""\nserver_extensions = ["postgis"]\n'
     )
-    ann.stead("up", staging, *naming([host]))
+    ann.stead("up", staging, *format_host_options([host]))
     table = "CREATE TABLE places AS SELECT ST_Transform(ST_Point(1, 0, 4326), 3857) AS point"
     query(ann, f"CREATE EXTENSION IF NOT EXISTS postgis; {table}", staging)
     ann.stead("backup", "--test", staging)
@@ -196,7 +196,7 @@ def use_mariadb_and_redis(ann: Laptop, host: str) -> None:
     ann.commit("stead.toml", '"greeter"', '"other"')
     ann.commit("habitat/plan.toml", new='[binds_optional]\nmariadb = ["port"]\nredis = ["port"]\n')
     ann.commit("habitat/default.toml", new='[mariadb]\npassword = ""\n[redis]\npassword = ""\n')
-    ann.stead("up", "--yes", *naming([host]))
+    ann.stead("up", "--yes", *format_host_options([host]))
     for kind, script in (("mariadb", "CREATE TABLE t SELECT 'marker'"), ("redis", "SET a marker")):
         ann.stead("database", "shell", f"--server={kind}", stdin=script)
         ann.stead("database", "dump", f"--server={kind}", str(ann.home / kind))

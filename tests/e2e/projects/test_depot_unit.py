@@ -50,7 +50,7 @@ def run(lab: Lab, host: str, script: str) -> str:
 def prepare_host(lab: Lab, release: Path, tmp_path: Path) -> str:
     """Boot a host with Stead, a TLS certificate, and a package to upload."""
     (host,) = lab.boot(1)
-    lab.feed(
+    lab.run_checked(
         host,
         "tar -xzf - -C /; useradd --system --user-group stead-depot",
         next(release.glob("*.tar.gz")).read_bytes(),
@@ -61,7 +61,9 @@ def prepare_host(lab: Lab, release: Path, tmp_path: Path) -> str:
     )
     subprocess.run(["openssl", *request.split()], cwd=tmp_path, check=True, capture_output=True)
     for name in ("depot.crt", "depot.key"):
-        lab.feed(host, f"mkdir -p /etc/ssl; cat >/etc/ssl/{name}", (tmp_path / name).read_bytes())
+        lab.run_checked(
+            host, f"mkdir -p /etc/ssl; cat >/etc/ssl/{name}", (tmp_path / name).read_bytes()
+        )
     run(
         lab,
         host,
@@ -76,7 +78,7 @@ def start_depot(lab: Lab, host: str, options: str, *settings: str) -> None:
     unit = render_unit(depot=True, program="/hab/bin/stead", root="/hab", url="")
     tls = "0.0.0.0:9636 --tls-cert /etc/ssl/depot.crt --tls-key /etc/ssl/depot.key"
     unit = unit.replace("127.0.0.1:9636", "\n".join([f"{tls} {options}", *settings]))
-    lab.feed(host, "cat >/etc/systemd/system/stead-depot.service", unit.encode())
+    lab.run_checked(host, "cat >/etc/systemd/system/stead-depot.service", unit.encode())
     run(
         lab,
         host,

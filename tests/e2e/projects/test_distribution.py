@@ -50,20 +50,20 @@ def read_invocations(lab: Lab, host: str, *units: str) -> list[str]:
 
 def test_needrestart_does_not_restart_services_after_libc_upgrade(ann: Laptop, lab: Lab) -> None:
     (host,) = deploy_greeter(ann, 1)
-    lab.feed(host, f"rm {NEEDRESTART_PATH}")  # An earlier release did not write the file.
+    lab.run_checked(host, f"rm {NEEDRESTART_PATH}")  # An earlier release did not write the file.
     ann.stead("up")
-    lab.feed(host, "systemd-run --unit=stead-services-test sleep infinity")
+    lab.run_checked(host, "systemd-run --unit=stead-services-test sleep infinity")
     units = ("stead", "stead-services-test")
     before = read_invocations(lab, host, *units)
     pids = {name: row["pid"] for name, row in read_services(lab, host).items()}
 
-    lab.feed(host, UPGRADE_C_LIBRARY)
+    lab.run_checked(host, UPGRADE_C_LIBRARY)
     assert read_invocations(lab, host, *units) == before
     assert {name: row["pid"] for name, row in read_services(lab, host).items()} == pids
     assert "NEEDRESTART-SVC: stead.service" in lab.run(host, "needrestart -b -l").stdout
 
     # As a control, needrestart does restart the units without Stead's configuration file.
-    lab.feed(host, f"rm {NEEDRESTART_PATH}; needrestart -r a -l")
+    lab.run_checked(host, f"rm {NEEDRESTART_PATH}; needrestart -r a -l")
     after = read_invocations(lab, host, *units)
     assert len(after) == 2
     assert set(after).isdisjoint(before)
@@ -131,7 +131,7 @@ def test_three_hosts_reboot_without_a_failed_request(ann: Laptop, lab: Lab) -> N
 def test_an_uninstall_keeps_the_data_and_a_purge_deletes_it(ann: Laptop, lab: Lab) -> None:
     (host,) = deploy_greeter(ann, 1)
     ann.stead("set", "MOOD", stdin=SECRET)
-    lab.feed(host, "cat > /hab/svc/greeter/data/guests", b"ann")
+    lab.run_checked(host, "cat > /hab/svc/greeter/data/guests", b"ann")
     ann.stead("backup")
 
     result = lab.run(host, "stead sup uninstall --yes --json")
@@ -145,7 +145,7 @@ def test_an_uninstall_keeps_the_data_and_a_purge_deletes_it(ann: Laptop, lab: La
 
     assert lab.run(host, "stead sup uninstall --purge").returncode == Exit.CONFLICT
     assert lab.get(host, DOMAIN) == f"one {SECRET}"
-    lab.feed(host, "stead sup uninstall --purge --yes")
+    lab.run_checked(host, "stead sup uninstall --purge --yes")
     assert lab.run(host, f"{LIST_LEFTOVERS}; ls -d /hab /var/backups/stead; id hab").stdout == ""
 
 
@@ -154,17 +154,17 @@ def test_sup_install_sets_up_host_and_selinux_variant_of_unit_starts(
 ) -> None:
     (host,) = lab.boot(1)
     archive = next(release.glob("*.tar.gz")).read_bytes()
-    lab.feed(host, f"tar -xzf - -C / && {PROGRAM} sup install -- --no-mdns", archive)
-    lab.feed(host, f"id hab; test -f {NEEDRESTART_PATH}; systemctl is-enabled stead")
+    lab.run_checked(host, f"tar -xzf - -C / && {PROGRAM} sup install -- --no-mdns", archive)
+    lab.run_checked(host, f"id hab; test -f {NEEDRESTART_PATH}; systemctl is-enabled stead")
     unit = lab.run(host, f"cat {UNIT}").stdout
     assert (
         lab.run(host, f"{PROGRAM} sup install --url http://depot.test").returncode == Exit.CONFLICT
     )
-    lab.feed(host, f"{PROGRAM} pkg binlink stead/stead; stead sup install")
+    lab.run_checked(host, f"{PROGRAM} pkg binlink stead/stead; stead sup install")
     assert lab.run(host, f"cat {UNIT}").stdout == unit
 
     restart = f"cat > {UNIT}; systemctl daemon-reload; systemctl restart stead"
-    lab.feed(host, restart, adapt_to_selinux(unit).encode())
+    lab.run_checked(host, restart, adapt_to_selinux(unit).encode())
     status = lab.run(host, "stead sup status --wait 60 --json").stdout
     main_pid = lab.run(host, "systemctl show --value -p MainPID stead").stdout
     assert "/usr/bin/env" in lab.run(host, "systemctl show -p ExecStart stead").stdout

@@ -19,9 +19,9 @@ from hart.root import Root
 from tests.support import forked, release_builds
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, deploy_greeter, fetch_pages
 from tests.support.lab.lab import ROUTER, Lab
-from tests.support.lab.laptop import Exit, Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.lab.status import read_services
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 MANUAL_INSTALL_SCRIPT = """
@@ -67,20 +67,24 @@ def test_manually_installed_supervisor_keeps_its_service(
     ann: Laptop, lab: Lab, release: Path, tmp_path: Path
 ) -> None:
     hosts, root, tar_buffer = lab.boot(2), Root(tmp_path / "hab"), io.BytesIO()
-    lab.point(DOMAIN, *hosts)
+    lab.point_dns(DOMAIN, *hosts)
     files = {
         "hooks/run": "#!/bin/sh\nexec sleep infinity\n",
         "service.toml": "",
         "config/service.json": "",
         "default.toml": "",
     }
-    lay_package(root, "t/other/1/20260101000000", files=files, metafiles={"BUILD_ROOT": "/hab\n"})
+    install_package(
+        root, "t/other/1/20260101000000", files=files, metafiles={"BUILD_ROOT": "/hab\n"}
+    )
     with tarfile.open(fileobj=tar_buffer, mode="w") as archive:
         archive.add(root.pkgs / "t", "hab/pkgs/t")
-    lab.feed(hosts[1], MANUAL_INSTALL_SCRIPT, next(release.glob("*.tar.gz")).read_bytes())
-    lab.feed(hosts[1], "tar -xf - -C /; stead svc load t/other --wait 60", tar_buffer.getvalue())
+    lab.run_checked(hosts[1], MANUAL_INSTALL_SCRIPT, next(release.glob("*.tar.gz")).read_bytes())
+    lab.run_checked(
+        hosts[1], "tar -xf - -C /; stead svc load t/other --wait 60", tar_buffer.getvalue()
+    )
 
-    args = ("up", *naming(hosts), f"--domain={DOMAIN}")
+    args = ("up", *format_host_options(hosts), f"--domain={DOMAIN}")
     assert "plan:" in ann.create("greeter", FAST_ROLLOUT).stead(*args, code=Exit.CONFLICT)
     assert "restart other to join the ring" in ann.stead(*args, "--yes")
     assert fetch_pages(lab, hosts) == {"one fine"}
@@ -101,7 +105,7 @@ def test_hosts_install_packages_from_configured_depot(
     ann.create("greeter", f'{FAST_ROLLOUT}depot = "{url}"\n').enter_lab_network()
     ann.stead("origin", "create", "greeter", f"--url={url}")
     first, second = lab.boot(2)
-    lab.point(DOMAIN, first)
+    lab.point_dns(DOMAIN, first)
     assert "from the depot" in ann.stead("up", f"--host={first}", f"--domain={DOMAIN}")
     ann.commit("server.pl", '"one"', '"two"')
     ann.stead("up")
@@ -120,7 +124,7 @@ def test_hosts_install_packages_from_configured_depot(
 
 def test_sudo_password_is_prompted_for_and_not_echoed(ann: Laptop, lab: Lab) -> None:
     (host,), password = lab.boot(1), "open sesame"
-    lab.point(DOMAIN, host)
+    lab.point_dns(DOMAIN, host)
     lab.run(
         host,
         f"echo 'deploy:{password}' | chpasswd; echo 'deploy ALL=(ALL) ALL' > /etc/sudoers.d/deploy",

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.lab.deployments import DOMAIN, read_until
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
@@ -41,10 +41,10 @@ def test_failed_first_deployment_is_repairable_and_rollout_continues_after_ctrl_
     Setting the first one must not be rolled back, although the application still fails.
     """
     (host,) = lab.boot(1)
-    lab.point(DOMAIN, host)
+    lab.point_dns(DOMAIN, host)
     ann.create("greeter").commit("server.pl", "my $stop", STARTUP_CHECKS + "my $stop")
     assert "TLS is not enabled" in ann.stead(
-        "up", *naming([host]), f"--domain={DOMAIN}", code=Exit.SERVICE_FAILED
+        "up", *format_host_options([host]), f"--domain={DOMAIN}", code=Exit.SERVICE_FAILED
     )
     failure = ann.stead("set", "TLS=on", code=Exit.SERVICE_FAILED)
     assert "the schema is missing" in failure

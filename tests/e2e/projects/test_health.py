@@ -15,7 +15,7 @@ import pytest
 
 from tests.support.lab.databases import create_stateful_project
 from tests.support.lab.deployments import DOMAIN, fetch_pages
-from tests.support.lab.laptop import Exit, naming
+from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.status import break_server, generate_load, read_status
 from tests.support.waiting import until
 
@@ -26,9 +26,9 @@ DEFAULT_SETTINGS = 'healthy-for = "3s"\nbackup-at = "never"\n'
 def deploy(ann, count, settings=DEFAULT_SETTINGS):
     """Deploy the greeter with a health check that does not use the home page."""
     hosts = ann.lab.boot(count)
-    ann.lab.point(DOMAIN, *hosts)
+    ann.lab.point_dns(DOMAIN, *hosts)
     ann.create("greeter", settings).commit("habitat/plan.toml", '}}/"', '}}/healthz"')
-    ann.stead("up", *naming(hosts), f"--domain={DOMAIN}")
+    ann.stead("up", *format_host_options(hosts), f"--domain={DOMAIN}")
     ann.commit()
     return hosts
 
@@ -107,11 +107,11 @@ def test_status_reports_cause_of_outage(ann, lab):
 def test_status_reports_full_disk_and_lost_database_host(ann, lab):
     first, second = lab.boot(2)
     create_stateful_project(ann, "redis", has_files=False)
-    ann.stead("up", *naming([first, second]))
+    ann.stead("up", *format_host_options([first, second]))
     data = "/hab/svc/greeter/data"
     lab.run(second, f"mount -t tmpfs -o size=8m tmpfs {data}; cat /dev/zero > {data}/filler")
     assert "disk full on web2" in await_first_problem(ann)
-    lab.feed(second, f"umount {data}")
+    lab.run_checked(second, f"umount {data}")
     until("the project is healthy", lambda: read_status(ann)[0] == 0, within_s=90)
 
     lab.power_off(first)
@@ -154,7 +154,7 @@ def test_rollback_uses_history_shared_by_two_users(ann, lab):
 def test_staging_domain_conflict_password_protection_and_maintenance_mode(ann, lab):
     (host,) = deploy(ann, 1, 'healthy-for = "1s"\nbackup-at = "never"\n')
     staging = f"staging.{DOMAIN}"
-    lab.point(staging, host)
+    lab.point_dns(staging, host)
     ann.stead("down", "--yes")
     ann.commit("stead.toml", "", f'[environments.staging]\nhosts = ["{host}"]\npassword = true\n')
     assert "belongs to greeter" in ann.stead(

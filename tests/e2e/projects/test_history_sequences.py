@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.lab.databases import create_stateful_project
 from tests.support.lab.deployments import DOMAIN
-from tests.support.lab.laptop import naming
+from tests.support.lab.laptop import format_host_options
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
@@ -121,7 +121,7 @@ def test_the_hosts_always_match_the_model(ann, lab, seed):
     create_stateful_project(ann, "redis", has_files=False)
     ann.commit("server.pl", "@{[ `cat uploads/note 2>/dev/null` ]}", "code-0")
     ann.commit("habitat/default.toml", '"fine"', '"mood-0"')
-    ann.stead("up", *naming(hosts))
+    ann.stead("up", *format_host_options(hosts))
     ann.stead("backup")
     ann.commit()
     model, laptops, rng = Model(), {"ann": ann, "bob": ann.clone("bob")}, Random(seed)

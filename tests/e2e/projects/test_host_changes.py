@@ -25,14 +25,14 @@ def test_undeclared_data_blocks_host_changes_and_removed_hosts_are_cleaned(
     second, third = lab.boot(2)
     ann.stead("set", "API_TOKEN", stdin=SECRET)
     project_file = (ann.folder / "stead.toml").read_text()
-    lab.feed(first, f"cat > {DATA}/guests", b"ann")
+    lab.run_checked(first, f"cat > {DATA}/guests", b"ann")
     assert "stores data in guests" in ann.stead("host", "add", second, code=Exit.CONFLICT)
     assert lab.run(second, "ls -d /hab").stdout == "", "nothing is installed before the refusal"
     assert (ann.folder / "stead.toml").read_text() == project_file
 
-    lab.feed(first, f"rm {DATA}/guests")
+    lab.run_checked(first, f"rm {DATA}/guests")
     ann.stead("host", "add", second, third)
-    lab.feed(second, f"cat > {DATA}/guests", b"bob")
+    lab.run_checked(second, f"cat > {DATA}/guests", b"bob")
     project_file = (ann.folder / "stead.toml").read_text()
     assert "each of the 3 hosts would have different data" in ann.stead("up")
     for options in ([], ["--purge"]):
@@ -80,14 +80,14 @@ def test_second_clone_cannot_drop_data_host_and_purge_reports_leftovers(
     ann.create("greeter", FAST_ROLLOUT)
     ann.stead("up", f"--host={first}")
     ann.commit()
-    lab.feed(first, f"cat > {DATA}/guests", b"ann")
+    lab.run_checked(first, f"cat > {DATA}/guests", b"ann")
     assert "stores data for greeter" in ann.clone("bob").stead(
         "up", f"--host={second}", "--yes", code=Exit.CONFLICT
     )
 
-    lab.feed(first, f"rm {DATA}/guests")
+    lab.run_checked(first, f"rm {DATA}/guests")
     ann.stead("host", "add", second)
-    lab.feed(second, f"mount -t tmpfs tmpfs {DATA}")
+    lab.run_checked(second, f"mount -t tmpfs tmpfs {DATA}")
     output = ann.stead("host", "remove", second, "--yes", "--purge")
     assert "could not delete /hab/svc/greeter" in output
     assert not any(

@@ -19,7 +19,7 @@ from tests.support.lab.isolation import (
     run_as,
 )
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Laptop, format_host_options
 from tests.support.packages.image_application import write_application
 from tests.support.packages.oci_archive import file
 
@@ -34,7 +34,7 @@ def test_undeclared_data_survives_an_update_and_a_restore(ann: Laptop, lab: Lab)
         template = file("app/empty", database.serialize())
     setup = ["SETUP=[ -e /data/orders ] || { cat empty >/data/orders; chown 33:44 /data/orders; }"]
     create_project(ann, "", template, Env=setup)
-    lab.point(DOMAIN, host)
+    lab.point_dns(DOMAIN, host)
     ann.stead("up", "--image=image.tar", f"--host={host}", f"--domain={DOMAIN}")
     assert lab.run(host, "test -s /hab/svc/greeter/data/data/orders").returncode == 0
 
@@ -53,7 +53,7 @@ def test_undeclared_data_survives_an_update_and_a_restore(ann: Laptop, lab: Lab)
     ann.stead("backup", f"--copy-to={ann.home / 'copy'}")
     lab.power_off(host)
     lab.run(new_host, "useradd --system shifts-the-user-ids")
-    lab.point(DOMAIN, new_host)
+    lab.point_dns(DOMAIN, new_host)
     ann.stead("restore", f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes")
     script = "cat uploads/a; stat -c %u:%g uploads/a /data/orders"
     assert ann.run("run", "sh", "-c", script).stdout.split() == ["a", "1000:0", "33:44"]
@@ -67,8 +67,10 @@ def test_container_can_access_only_its_own_database_and_secrets(ann: Laptop, lab
     applications = {"greeter": ("production", hosts), "greeter-staging": ("staging", hosts[:1])}
     ann.stead("plan", "init", "--image=image.tar")
     for name, (environment, own_hosts) in applications.items():
-        lab.point(f"{name}.test", *own_hosts)
-        ann.stead("up", f"--env={environment}", *naming(own_hosts), f"--domain={name}.test")
+        lab.point_dns(f"{name}.test", *own_hosts)
+        ann.stead(
+            "up", f"--env={environment}", *format_host_options(own_hosts), f"--domain={name}.test"
+        )
         ann.stead("set", f"--env={environment}", "API_TOKEN", stdin=f"secret-of-{name}\n")
         ann.commit()
         assert fetch_pages(lab, own_hosts, f"{name}.test") == {"one"}

@@ -21,7 +21,7 @@ from tests.support.lab.isolation import (
     run_as,
 )
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.lab.old_release import read_data
 from tests.support.waiting import until
 
@@ -43,8 +43,10 @@ def test_only_declared_connections_succeed(ann: Laptop, lab: Lab, release: Path)
         "other-staging": (bob, "staging", hosts[:2]),
     }
     for name, (laptop, environment, own_hosts) in applications.items():
-        lab.point(f"{name}.test", *own_hosts)
-        laptop.stead("up", f"--env={environment}", *naming(own_hosts), f"--domain={name}.test")
+        lab.point_dns(f"{name}.test", *own_hosts)
+        laptop.stead(
+            "up", f"--env={environment}", *format_host_options(own_hosts), f"--domain={name}.test"
+        )
         laptop.stead("set", f"--env={environment}", "API_TOKEN", stdin=f"secret-of-{name}\n")
         laptop.commit()
     for name, (laptop, environment, own_hosts) in applications.items():
@@ -81,7 +83,7 @@ def test_only_declared_connections_succeed(ann: Laptop, lab: Lab, release: Path)
         return {int(target.partition(":")[2]) for target in reached}
 
     assert scan() == {22, 80, 443, 9638}
-    lab.feed(first, "systemctl restart nftables")  # This flushes the whole ruleset.
+    lab.run_checked(first, "systemctl restart nftables")  # This flushes the whole ruleset.
     until("the ports are closed again", lambda: scan() == {22, 80, 443, 9638})
     lab.power_off(first)
     lab.power_on(first)
@@ -113,7 +115,7 @@ def test_project_from_old_release_can_be_isolated_and_moved_to_new_host(
     ann.stead("run", "sh", "-c", "echo later > uploads/a.png")
     ann.stead("backup")
     lab.run(new_host, "useradd --system shifts-the-user-ids")
-    lab.point(DOMAIN, new_host)
+    lab.point_dns(DOMAIN, new_host)
     ann.stead("restore", f"--host={new_host}", "--yes")
     assert read_data(ann, new_host) == ["hunter2", "later", "tea"]
     ann.stead("run", "touch", "uploads/a.png")
@@ -124,7 +126,7 @@ def test_project_from_old_release_can_be_isolated_and_moved_to_new_host(
     ann.stead("backup", f"--copy-to={ann.home / 'copy'}")
     lab.power_off(host, new_host)
     (new_host,) = lab.boot(1)
-    lab.point(DOMAIN, new_host)
+    lab.point_dns(DOMAIN, new_host)
     ann.stead("restore", f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes")
     assert ann.run("run", "id", "-un").stdout == "hab-greeter\n"
     ann.commit("stead.toml", "healthy-for", "isolate = false\nhealthy-for")

@@ -26,7 +26,7 @@ from tests.support.lab.isolation import (
     run_as,
 )
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.lab.old_release import read_data, read_processes
 from tests.support.lab.tunnels import list_database_clients, list_tunnel_addresses, run_ip
 from tests.support.machines.guest import DEADLINE_S, LAB_TAP, Guest, find_obstacle
@@ -65,9 +65,9 @@ def test_guest_isolates_services_and_uses_kernel_wireguard(
     second = guest.join(lab)
     with entered(lab.network):
         guest.boot()
-    lab.point(DOMAIN, first, second)
+    lab.point_dns(DOMAIN, first, second)
     ann.create("greeter", FAST_ROLLOUT + DATABASE_SETTING)
-    ann.stead("up", *naming([first, second]), f"--domain={DOMAIN}")
+    ann.stead("up", *format_host_options([first, second]), f"--domain={DOMAIN}")
     ann.stead("set", "API_TOKEN", stdin="secret-of-greeter\n")
     ann.commit("stead.toml", "", f'[environments.staging]\nhosts = ["{second}"]\ndatabase = ""\n')
     ann.commit("stead.toml", "", 'publish = ["198.51.100.1"]\n')
@@ -167,7 +167,7 @@ def test_an_image_runs_in_a_guest_that_denies_unprivileged_user_namespaces(
     script = "mkdir -p /etc/sysctl.d; tee /etc/sysctl.d/userns.conf | sysctl -p-"
     assert lab.run(host, script, setting).returncode == 0
     assert lab.run(host, "setpriv --reuid=1 unshare --user true").returncode != 0
-    lab.point(DOMAIN, host)
+    lab.point_dns(DOMAIN, host)
     create_project(ann, 'memory = "200MiB"\n', Volumes={"/data": {}})
     ann.stead("up", "--image=image.tar", f"--host={host}", f"--domain={DOMAIN}")
     assert fetch_pages(lab, [host]) == {"one"}

@@ -40,7 +40,7 @@ def test_locked_project_can_be_managed_only_with_operator_key(ann, lab, tmp_path
 
     # The ring stays locked through host changes and a restore.
     (third,) = lab.boot(1)
-    lab.point(DOMAIN, first, second, third)
+    lab.point_dns(DOMAIN, first, second, third)
     ann.stead("host", "add", third)
     assert fetch_pages(lab, [first, second, third]) == {"one fine"}
     ann.stead("backup")
@@ -55,7 +55,7 @@ def test_locked_project_can_be_managed_only_with_operator_key(ann, lab, tmp_path
     new_public_key = write_key(tmp_path / "keys", "new")
     ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/new")
     for host in (first, third):
-        lab.feed(host, "tee /tmp/operators", new_public_key.encode())
+        lab.run_checked(host, "tee /tmp/operators", new_public_key.encode())
         assert lab.run(host, "stead ring lock --pin /tmp/operators").returncode == 0
     ann.commit("stead.toml", public_key, new_public_key)
     ann.stead("up", "--yes")
@@ -82,7 +82,7 @@ def test_a_project_stays_locked_when_its_hosts_are_lost(ann, lab, tmp_path):
     # The first restore forms a new ring, and the second adds a host to it.
     for lost, remaining in ((first, [second, third]), (second, [third, fourth])):
         lab.power_off(lost)
-        lab.point(DOMAIN, *remaining)
+        lab.point_dns(DOMAIN, *remaining)
         options = [f"--host={host}" for host in remaining]
         ann.stead("restore", *options, f"--from={tmp_path / 'copy'}", "--yes")
         assert fetch_pages(lab, remaining) == {"one fine"}

@@ -14,9 +14,8 @@ import pytest
 
 from tests.support import debian
 from tests.support.lab.deployments import DOMAIN
-from tests.support.lab.lab import PACKAGES
-from tests.support.lab.lab import lab as create_lab
-from tests.support.lab.laptop import Exit, naming
+from tests.support.lab.lab import PACKAGES, create_lab
+from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.status import break_server, generate_load
 from tests.support.waiting import until
 
@@ -44,7 +43,7 @@ class MonitoredProject:
     def __init__(self, ann, settings):
         self.ann, self.lab = ann, ann.lab
         self.hosts = self.lab.boot(2)
-        self.lab.point(DOMAIN, *self.hosts)
+        self.lab.point_dns(DOMAIN, *self.hosts)
         ann.create("greeter", f'healthy-for = "3s"\n{settings}')
         ann.commit("habitat/default.toml", "[env]", '[redis]\npassword = ""\n[env]')
         ann.commit("habitat/config.schema.json", '"host":', '"redis": {"type": "object"}, "host":')
@@ -57,7 +56,7 @@ class MonitoredProject:
         ann.commit("habitat/plan.toml", "exec perl", f"{variables}\nexec perl")
         faults = f'$word eq "bad" || {REDIS_IS_DOWN} || $ENV{{MOOD}} eq "busy" && {DISK_IS_FULL}'
         break_server(ann, f"$request =~ /cart/ && ({faults})")
-        ann.stead("up", *naming(self.hosts), f"--domain={DOMAIN}")
+        ann.stead("up", *format_host_options(self.hosts), f"--domain={DOMAIN}")
         ann.commit()
         webhook, self.messages = self.lab.start_webhook()
         ann.stead("notify", stdin=webhook)
@@ -141,15 +140,15 @@ def test_alerts_for_closed_port_and_broken_tunnel(ann, lab):
     _, second = project.hosts
 
     rules = ("22/tcp", "80/tcp", "9638", "9639/udp", "in on stead0")
-    lab.feed(second, "".join(f"ufw allow {rule}; " for rule in rules) + "ufw --force enable")
+    lab.run_checked(second, "".join(f"ufw allow {rule}; " for rule in rules) + "ufw --force enable")
     project.run_remedy(project.await_alert("port")["command"])
     project.await_recovery(project.hosts)
 
     with generate_load(lab, [second], 1):
         block = "iptables -I INPUT -p udp --dport 9639 -j DROP"
-        lab.feed(second, block)
+        lab.run_checked(second, block)
         port = re.search(r"UDP port (\d+)", project.await_alert("tunnel")["next"])[1]
-        lab.feed(second, f"iptables -I INPUT -p udp --dport {port} -j ACCEPT")
+        lab.run_checked(second, f"iptables -I INPUT -p udp --dport {port} -j ACCEPT")
         project.await_recovery(project.hosts)
 
 
@@ -157,12 +156,12 @@ def test_alert_for_full_disk(ann, lab):
     project = MonitoredProject(ann, 'backup-at = "never"\n')
     _, second = project.hosts
     mount = f"mount -t tmpfs -o size=128m,$(stat -c uid=%u,gid=%g {DATA}) tmpfs {DATA}"
-    lab.feed(second, mount)
+    lab.run_checked(second, mount)
     ann.stead("set", "MOOD=busy")
     project.await_recovery(project.hosts)
     lab.run(second, f"cat /dev/zero > {DATA}/filler")
     with generate_load(lab, [second], 1):
         paths = project.run_remedy(project.await_alert("disk")["command"]).split()
         (filler,) = (path for path in paths if path.startswith(f"{DATA}/"))
-        lab.feed(second, f"rm {filler}")
+        lab.run_checked(second, f"rm {filler}")
         project.await_recovery(project.hosts)

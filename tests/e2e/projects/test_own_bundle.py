@@ -13,9 +13,9 @@ from stead.bundle.release_number import find_own_release
 from tests.support import release_builds
 from tests.support.lab.build_host import seed_build_cache
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.paths import PROJECT
-from tests.support.released.releases import STEAD, code_of, python_for
+from tests.support.released.releases import STEAD, extract_release, write_python_wrapper
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
 
@@ -39,7 +39,7 @@ def list_built_parts(laptop: Laptop) -> set[str]:
 def test_bundle_parts_are_built_on_demand_from_macos_and_linux(lab: Lab, tmp_path: Path) -> None:
     first, second = lab.boot(2, with_disk=True)
     seed_build_cache(lab, first)
-    lab.point("greeter.test", first)
+    lab.point_dns("greeter.test", first)
     ann = remove_prebuilt_release(Laptop(lab, tmp_path, tmp_path / "ann").create("greeter"))
     ann.stead("up", f"--host={first}", program=STEAD_ON_MACOS)
     assert list_built_parts(ann) == {"base"}
@@ -50,7 +50,10 @@ def test_bundle_parts_are_built_on_demand_from_macos_and_linux(lab: Lab, tmp_pat
 
     # Adding a domain requires the reverse proxy, which an older Stead cannot build.
     bob = remove_prebuilt_release(ann.clone("bob"))
-    older_stead = (python_for(code_of("89ebd8b4", tmp_path), tmp_path / "python"), *STEAD)
+    older_stead = (
+        write_python_wrapper(extract_release("89ebd8b4", tmp_path), tmp_path / "python"),
+        *STEAD,
+    )
     refusal = bob.stead(
         "up", "--domain=greeter.test", "--yes", program=older_stead, code=Exit.SERVICE_FAILED
     )
@@ -74,8 +77,8 @@ def test_an_upgrade_replaces_the_programs_that_the_hosts_run(lab: Lab, tmp_path:
     release = release_builds.build_released("89ebd8b4")
     ann = Laptop(lab, release, tmp_path / "ann").create("greeter")
     logins = lab.boot(2)
-    lab.point("greeter.test", *logins)
-    ann.stead("up", *naming(logins), "--domain=greeter.test")
+    lab.point_dns("greeter.test", *logins)
+    ann.stead("up", *format_host_options(logins), "--domain=greeter.test")
     remove_prebuilt_release(ann).stead("up", "--yes")
     for host in logins:
         running = lab.run(host, "readlink /proc/[0-9]*/exe").stdout

@@ -38,7 +38,7 @@ def test_down_waits_for_running_job_or_reports_its_interruption(ann: Laptop, lab
         return [(run["outcome"], run["interrupted"]) for run in job["runs"]]
 
     def start_job() -> None:
-        lab.feed(host, "systemd-run stead svc run-once greeter --process invoices")
+        lab.run_checked(host, "systemd-run stead svc run-once greeter --process invoices")
         until("the job runs", lambda: ("begun", False) in list_runs())
 
     start_job()
@@ -46,7 +46,7 @@ def test_down_waits_for_running_job_or_reports_its_interruption(ann: Laptop, lab
         mentions = (line for line in command.stdout if "invoices" in line)
         # The job appears in the list of planned changes and in the waiting message.
         print(next(mentions), next(mentions))
-        lab.feed(host, "touch /hab/svc/greeter/var/done")
+        lab.run_checked(host, "touch /hab/svc/greeter/var/done")
         command.communicate()
     assert command.returncode == 0
     ann.stead("up")
@@ -61,7 +61,7 @@ def test_down_waits_for_running_job_or_reports_its_interruption(ann: Laptop, lab
         for item in ann.json("status", code=Exit.PROBLEM_FOUND)["checks"]
         if item["result"] == "failed"
     )
-    lab.feed(host, "touch /hab/svc/greeter/var/done")
+    lab.run_checked(host, "touch /hab/svc/greeter/var/done")
     ann.stead(*check["command"].split()[1:])
     ann.stead("status")
 

@@ -31,7 +31,7 @@ from tests.support.lab.databases import (
 )
 from tests.support.lab.deployments import DOMAIN
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.scramble import unscramble
 from tests.support.waiting import until
 
@@ -53,7 +53,7 @@ def deploy(ann: Laptop, lab: Lab, hosts: list[str], settings: str = "") -> None:
     (ann.folder / "habitat/hooks").mkdir()
     (ann.folder / "habitat/hooks/release").write_text(COUNT_MIGRATIONS)
     ann.commit("stead.toml", schedule, f"hosts = {json.dumps(hosts)}\n{settings}")
-    lab.point(DOMAIN, *hosts)
+    lab.point_dns(DOMAIN, *hosts)
     ann.stead("up")
     assert query(lab, hosts[0], CREATE_TABLE) == ""
 
@@ -121,7 +121,7 @@ def test_the_command_in_the_alert_recovers_the_last_writes(ann: Laptop, lab: Lab
     )
     with write_continuously(ann, first) as acknowledged:
         lab.power_off(first)
-    lab.point(DOMAIN, second)
+    lab.point_dns(DOMAIN, second)
     command = until(
         "an alert names the command",
         lambda: re.search(
@@ -170,7 +170,7 @@ def test_host_reverted_to_disk_snapshot_is_recovered_from_second_host(
 
     # A deleted repository is also recovered from the other host, and backups then resume.
     ann.stead("backup")
-    lab.feed(second, "rm -r /var/backups/stead")
+    lab.run_checked(second, "rm -r /var/backups/stead")
     ann.stead("restore", "--at=latest", "--yes")
     assert read_rows(lab, second) == rows
     ann.stead("backup")
@@ -184,9 +184,9 @@ def test_restore_from_bucket_loses_at_most_one_minute(ann: Laptop, lab: Lab) -> 
     with write_continuously(ann, old_host) as acknowledged:
         time.sleep(75)  # Without the log, more than the allowed minute would be lost.
         lab.power_off(old_host)
-    lab.point(DOMAIN, new_host)
+    lab.point_dns(DOMAIN, new_host)
     key = ann.home / "data/stead/backup-keys/greeter"
-    recover_without_cache(ann, "restore", *naming([new_host]), f"--key={key}")
+    recover_without_cache(ann, "restore", *format_host_options([new_host]), f"--key={key}")
     assert lab.get(new_host, DOMAIN, secure=False) == "fine"
     assert measure_loss(lab, new_host, acknowledged) <= 60
 
@@ -217,7 +217,7 @@ def test_migration_can_be_tested_on_staging_and_undone_in_production(ann: Laptop
     ann.stead("up", "--env=staging", f"--host={staging}", "--domain=staging.test")
     ann.commit()
     ann.stead("set", "--env=staging", "MOOD=rehearsing")
-    lab.feed(production, f"echo real > {UPLOADS_DIR}/note")
+    lab.run_checked(production, f"echo real > {UPLOADS_DIR}/note")
     ann.stead("backup")
     await_archive(lab, production)
 

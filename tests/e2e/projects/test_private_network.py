@@ -83,7 +83,7 @@ def test_private_network_is_enabled_survives_host_changes_and_is_disabled(
         )
 
         (third,) = lab.boot(1)
-        lab.point(DOMAIN, first, second, third)
+        lab.point_dns(DOMAIN, first, second, third)
         ann.stead("host", "add", third)
     assert set(responses) == fetch_pages(lab, [first, second, third]) == HEALTHY_PAGES
     assert ann.json("status")["problems"] == []

@@ -22,7 +22,7 @@ def test_password_protection_requires_firewall_and_reports_open_port(ann: Laptop
     disappear later.
     """
     (host,) = lab.boot(1)
-    lab.point(DOMAIN, host)
+    lab.point_dns(DOMAIN, host)
     lab.run_nft(host, "add table inet foreign")
     ann.create("greeter", f"{FAST_ROLLOUT}password = true\n")
     ann.commit("server.pl", "LocalAddr => $ARGV[0], ", "")  # Many applications ignore the address.
@@ -31,18 +31,18 @@ def test_password_protection_requires_firewall_and_reports_open_port(ann: Laptop
         request = ["curl", "-sm3", "--noproxy", "*", f"http://{lab.address(host)}:8000/"]
         return subprocess.run([*lab.nsenter, *request], check=False).returncode == 0
 
-    lab.feed(host, "mv /srv/mirror/nftables.deb /srv")
+    lab.run_checked(host, "mv /srv/mirror/nftables.deb /srv")
     ann.stead("up", f"--host={host}", f"--domain={DOMAIN}", code=Exit.CONFLICT)
     assert not is_port_open()
 
-    lab.feed(host, "mv /srv/nftables.deb /srv/mirror")
+    lab.run_checked(host, "mv /srv/nftables.deb /srv/mirror")
     assert "nftables" in ann.stead("up", f"--host={host}", f"--domain={DOMAIN}")
     assert not is_port_open()
     unit = lab.run(host, "systemctl is-enabled nftables; systemctl is-active nftables")
     assert unit.stdout.split() == ["disabled", "inactive"]
     assert "foreign" in lab.run_nft(host, "list tables")
 
-    lab.feed(host, "dpkg --purge nftables")
+    lab.run_checked(host, "dpkg --purge nftables")
     lab.run_nft(host, "flush ruleset")
     assert is_port_open()
     assert "8000" in ann.stead("status", code=Exit.PROBLEM_FOUND)

@@ -23,7 +23,7 @@ from tests.support.lab.databases import (
 )
 from tests.support.lab.deployments import DOMAIN, kill_command, read_until
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.lab.notes import read_note, write_note
 from tests.support.waiting import until
 
@@ -172,7 +172,7 @@ def test_a_rolled_back_restore_leaves_the_surviving_host_serving(
 ) -> None:
     first, second = lab.boot(2)
     create_stateful_project(ann, "redis", has_files=False)
-    ann.stead("up", *naming([first, second]))
+    ann.stead("up", *format_host_options([first, second]))
     ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
     deployed = ann.json("status")["deployed"].partition(",")[0]
     lab.power_off(first)

@@ -78,7 +78,7 @@ class Replay:
                 self.lab.run(self.logins[step.host], "stead sup status --wait 90")
             case "corrupt" | "delete_pack" if listed.is_on and self.has_intact_backups():
                 script = CORRUPT_PACK if step.action == "corrupt" else f"rm {LARGEST_PACK}"
-                self.lab.feed(login, script)
+                self.lab.run_checked(login, script)
             case "new_laptop":
                 shutil.rmtree(Path(self.ann.env["XDG_STATE_HOME"], "stead/hosts"), True)
         return True
@@ -104,7 +104,7 @@ def test_real_hosts_agree_with_the_model(ann: Laptop, lab: Lab, seed: int) -> No
     replay = Replay(ann, lab, RecoveryModel())
     create_stateful_project(ann)
     ann.stead("up", f"--host={replay.logins['a']}")
-    lab.feed(replay.logins["a"], f"head -c 2000000 /dev/urandom > {UPLOADS_DIR}/photo")
+    lab.run_checked(replay.logins["a"], f"head -c 2000000 /dev/urandom > {UPLOADS_DIR}/photo")
     for step in generate_steps(seed, 10):
         assert replay.apply(step) == replay.model.apply(step), step
         until(f"the hosts serve the model's data after {step}", replay.matches_model)

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Laptop, format_host_options
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 # Runs `stead` as if the packages and the last check were more than a day old.
@@ -33,7 +33,7 @@ def test_only_outdated_runtimes_and_databases_are_rebuilt(ann: Laptop, lab: Lab)
     (host,) = lab.boot(1)
     ann.create("greeter", 'healthy-for = "1s"\ndatabase = "postgresql"\nbackup-at = "never"\n')
     ann.commit("habitat/plan.toml", "[[source]]", 'deps = ["conda:python/3.12.3"]\n\n[[source]]')
-    ann.stead("up", *naming([host]))
+    ann.stead("up", *format_host_options([host]))
     initial = list_releases(ann)
     assert list_outdated(ann) == []
     ann.commit()
@@ -50,7 +50,7 @@ def test_only_outdated_runtimes_and_databases_are_rebuilt(ann: Laptop, lab: Lab)
 
     # Pretend that the database was built with an older OpenSSL.
     contents = "/hab/pkgs/greeter/conda-postgresql/*/*/CONDA_PACKAGES"
-    lab.feed(host, f"sed -i 's,/openssl-,&0.,' {contents}")
+    lab.run_checked(host, f"sed -i 's,/openssl-,&0.,' {contents}")
     data_id = "stat -c %i.%W /hab/svc/greeter-postgresql/data/pgdata/PG_VERSION"
     data_before = lab.run(host, data_id).stdout
     assert list_outdated(ann) == ["postgresql"]
@@ -63,5 +63,5 @@ def test_only_outdated_runtimes_and_databases_are_rebuilt(ann: Laptop, lab: Lab)
     } == {"greeter-postgresql"}
     assert lab.run(host, data_id).stdout == data_before != ""
     # The new release shares the dependency that was edited above.
-    lab.feed(host, f"sed -i 's,/openssl-0[.],/openssl-,' {contents}")
+    lab.run_checked(host, f"sed -i 's,/openssl-0[.],/openssl-,' {contents}")
     assert list_outdated(ann) == []

@@ -18,7 +18,7 @@ from tests.support.lab.installer import install
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import APPLICATIONS
 from tests.support.paths import PROJECT
-from tests.support.tutorials import WITH_HOSTS, blocks, type_page
+from tests.support.tutorials import OWN_HOSTS_TUTORIAL, parse_shell_blocks, run_tutorial
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
@@ -97,7 +97,7 @@ def test_tutorial_works_on_debian_with_system_python(
     tmp_path = lab.folder.parent
     first, second = lab.boot(2)
     text = (
-        WITH_HOSTS.read_text()
+        OWN_HOSTS_TUTORIAL.read_text()
         .replace("web1.example.org", "web1.test")
         .replace("web2.example.org", "web2.test")
     )
@@ -134,7 +134,7 @@ def test_tutorial_works_on_debian_with_system_python(
         "unset XDG_DATA_HOME XDG_STATE_HOME; git config --global user.name Ann; "
         "git config --global user.email ann@example.org"
     )
-    type_page(page, home, timeout_s=1200, before=f"{stead}\n{curl}\n{identity}", PATH=path)
+    run_tutorial(page, home, timeout_s=1200, before=f"{stead}\n{curl}\n{identity}", PATH=path)
     warnings = [line for line in (home / "shown").read_text().splitlines() if "warning" in line]
     # The laptop has no sandbox, and the hosts have no cgroup controllers on some kernels.
     expected = ("install bubblewrap", "no cgroup controller is delegated to Stead")
@@ -206,7 +206,7 @@ def test_stead_from_a_git_url_builds_its_own_bundle_and_serves_https(
         return result.stdout
 
     run("pipx", "install", f"git+file://localhost{repository}", cwd=home)
-    create_application, _ = blocks(WITH_HOSTS.read_text())[0]
+    create_application, _ = parse_shell_blocks(OWN_HOSTS_TUTORIAL.read_text())[0]
     run("sh", "-ec", create_application, cwd=home)
     up = ("stead", "up", f"--host={host}", "--domain=hello.test", "--certificates=internal")
     run(*up, cwd=home / "hello")

@@ -31,7 +31,7 @@ from tests.support.lab.databases import (
 )
 from tests.support.lab.deployments import DOMAIN, kill_command
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
@@ -44,20 +44,22 @@ def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
     old_host, new_host = lab.boot(2)
     create_stateful_project(ann, "postgresql", "mariadb", "redis")
     ann.stead("up", f"--host={old_host}")
-    lab.feed(old_host, "stead svc exec --plain greeter-postgresql mkdir var/slow")
-    lab.feed(
+    lab.run_checked(old_host, "stead svc exec --plain greeter-postgresql mkdir var/slow")
+    lab.run_checked(
         old_host,
         f"{POSTGRESQL} psql -X -v ON_ERROR_STOP=1 app",
         (SERVER_CONTENTS / "postgresql.sql").read_bytes(),
     )
-    lab.feed(old_host, MARIADB.format("mariadb"), (SERVER_CONTENTS / "mariadb.sql").read_bytes())
-    lab.feed(
+    lab.run_checked(
+        old_host, MARIADB.format("mariadb"), (SERVER_CONTENTS / "mariadb.sql").read_bytes()
+    )
+    lab.run_checked(
         old_host,
         REDIS,
         b"CONFIG SET save ''\nSET note cached\nSELECT 3\nRPUSH queue a b c\nHSET user name ann\n",
     )
-    lab.feed(old_host, "stead config apply greeter-postgresql.default settings.work_mem=9MB")
-    lab.feed(
+    lab.run_checked(old_host, "stead config apply greeter-postgresql.default settings.work_mem=9MB")
+    lab.run_checked(
         old_host,
         "stead config apply --secret greeter-postgresql.default accounts.audit.password",
         b"of-the-auditor",
@@ -68,7 +70,7 @@ def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
     )
     # The script exits without a checkpoint, so its last changes stay in SQLite's WAL.
     fill = sqlite.format("c.executescript(sys.stdin.read())")
-    lab.feed(
+    lab.run_checked(
         old_host,
         f"{fill} {UPLOADS_DIR}/a.db; chown hab-greeter: {UPLOADS_DIR}/*",
         (SERVER_CONTENTS / "sqlite.sql").read_bytes(),
@@ -158,9 +160,9 @@ def test_failed_restore_leaves_hosts_and_project_file_unchanged(
     create_stateful_project(ann, "postgresql")
     ann.stead("up", f"--host={old_host}")
     write_test_data(lab, old_host, "poisoned")
-    lab.feed(old_host, f"touch {UPLOADS_DIR}/poison")
+    lab.run_checked(old_host, f"touch {UPLOADS_DIR}/poison")
     ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
-    lab.feed(old_host, f"rm {UPLOADS_DIR}/poison")
+    lab.run_checked(old_host, f"rm {UPLOADS_DIR}/poison")
     write_test_data(lab, old_host, "current")
     ann.stead("set", "MOOD", stdin="glad")
     project_file, print_pid = (
@@ -236,8 +238,8 @@ def test_the_application_moves_with_its_database_to_its_second_host(
     first, second = lab.boot(2)
     create_stateful_project(ann, "postgresql", has_files=False)
     ann.commit("stead.toml", "domains =", "separate-data = true\ndomains =")
-    ann.stead("up", *naming([first, second]))
-    lab.feed(second, "touch /hab/svc/greeter/data/thumbnail")
+    ann.stead("up", *format_host_options([first, second]))
+    lab.run_checked(second, "touch /hab/svc/greeter/data/thumbnail")
     query(lab, first, "SET ROLE app; CREATE TABLE notes AS SELECT 'saved' AS text")
     ann.stead("set", "STRIPE_KEY", stdin="sk-known")
     assert "only the files on web1.test" in ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
@@ -278,7 +280,9 @@ def test_the_site_survives_an_interruption_after_each_step(
     create_stateful_project(ann, "postgresql")
     if old_host_state == "lost":  # The new host is in the ring of the old one.
         ann.commit("stead.toml", "domains =", "separate-data = true\ndomains =")
-    ann.stead("up", *naming([old_host, new_host] if old_host_state == "lost" else [old_host]))
+    ann.stead(
+        "up", *format_host_options([old_host, new_host] if old_host_state == "lost" else [old_host])
+    )
     write_test_data(lab, old_host, "saved")
     ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
     write_test_data(lab, old_host, "current")
@@ -394,7 +398,7 @@ def test_unfinished_restore_is_not_resumed_for_different_backup_copy(
     create_stateful_project(ann)
     ann.stead("up", f"--host={host}")
     for name in ("outdated", "right"):
-        lab.feed(host, f"cat > {UPLOADS_DIR}/note", name.encode())
+        lab.run_checked(host, f"cat > {UPLOADS_DIR}/note", name.encode())
         ann.stead("backup", f"--copy-to={tmp_path / name}")
     # The unwritable backup location makes each restore fail after it has committed.
     ann.commit("stead.toml", "domains =", 'backup-to = "/proc/backups"\ndomains =')

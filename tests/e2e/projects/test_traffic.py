@@ -8,7 +8,7 @@ With `overlap`, the old and the new instance run side by side during an update.
 import pytest
 
 from tests.support.lab.deployments import DOMAIN
-from tests.support.lab.laptop import Exit, naming
+from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.status import break_server, generate_load, read_status
 from tests.support.waiting import until
 
@@ -19,11 +19,11 @@ EVERY_FIFTH = "$request =~ /cart/ && ++$::count % 5 == 0"
 def deploy(ann, count, *, overlap):
     """Deploy a working release, and then commit a change that fails every fifth request."""
     hosts = ann.lab.boot(count)
-    ann.lab.point(DOMAIN, *hosts)
+    ann.lab.point_dns(DOMAIN, *hosts)
     ann.create("greeter", 'backup-at = "never"\n')
     if not overlap:
         ann.commit("habitat/plan.toml", "overlap = true", "overlap = false")
-    ann.stead("up", *naming(hosts), f"--domain={DOMAIN}")
+    ann.stead("up", *format_host_options(hosts), f"--domain={DOMAIN}")
     ann.commit()
     break_server(ann, EVERY_FIFTH)
     return hosts

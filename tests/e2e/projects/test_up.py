@@ -23,7 +23,7 @@ from tests.support.lab.deployments import (
     read_until,
 )
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, naming
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
@@ -32,10 +32,10 @@ pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 def test_up_resumes_after_being_killed_at_any_step(ann: Laptop, lab: Lab) -> None:
     """Each run is killed shortly after it prints a progress message that no earlier run printed."""
     hosts, seen = lab.boot(2), set[str]()
-    lab.point(DOMAIN, *hosts)
+    lab.point_dns(DOMAIN, *hosts)
     ann.create("greeter", FAST_ROLLOUT)
     while True:
-        process, lines = ann.start("up", *naming(hosts), f"--domain={DOMAIN}"), []
+        process, lines = ann.start("up", *format_host_options(hosts), f"--domain={DOMAIN}"), []
         assert process.stdout is not None
         for line in process.stdout:
             lines.append(line)

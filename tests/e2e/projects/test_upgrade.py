@@ -24,7 +24,7 @@ from tests.support.lab.laptop import Laptop
 from tests.support.lab.old_release import OldLaptop, read_data, read_processes, run_sql
 from tests.support.release_builds import build_released
 from tests.support.released.recordings import RECORDINGS
-from tests.support.released.releases import HERE
+from tests.support.released.releases import RECORDINGS_DIR
 from tests.support.released.stored import extract
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
@@ -60,7 +60,7 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     ann: Laptop, lab: Lab, old_release: Path, release: Path
 ) -> None:
     host, new_host = lab.boot(2)
-    lab.point(DOMAIN, host)
+    lab.point_dns(DOMAIN, host)
     old_laptop = OldLaptop(lab, old_release, ann.home).create("greeter", 'healthy-for = "1s"\n')
     old_laptop.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
     old_laptop.stead("up", f"--host={host}", f"--domain={DOMAIN}", "--database=postgresql")
@@ -116,7 +116,7 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     assert lab.get(host, DOMAIN) == "one fine"
 
     lab.power_off(host)
-    lab.point(DOMAIN, new_host)
+    lab.point_dns(DOMAIN, new_host)
     ann.stead(
         "restore", old_backup["id"], f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes"
     )
@@ -130,8 +130,8 @@ def test_recorded_backup_of_old_release_restores_on_new_host(
 ) -> None:
     """The project, its key and its backups come from a recording. Only the CA is replaced."""
     (host,) = lab.boot(1)
-    lab.point(DOMAIN, host)
-    extract(HERE / f"stored-{commit}.tar.xz", ann.home)
+    lab.point_dns(DOMAIN, host)
+    extract(RECORDINGS_DIR / f"stored-{commit}.tar.xz", ann.home)
     ann.folder, ann.env["XDG_STATE_HOME"] = ann.home / "project", str(ann.home / "laptop")
     if (operator_key := ann.home / "operators/ann").exists():
         ann.env["STEAD_OPERATOR_KEY"] = str(operator_key)
@@ -162,8 +162,8 @@ def test_old_backups_of_mariadb_and_redis_restore_on_a_new_host(
     )
     create_stateful_project(old_laptop, "mariadb", "redis")
     old_laptop.stead("up", f"--host={host}")
-    lab.feed(host, mariadb, b"CREATE TABLE notes AS SELECT 'saved' AS note")
-    lab.feed(host, REDIS, b"SET note cached\n")
+    lab.run_checked(host, mariadb, b"CREATE TABLE notes AS SELECT 'saved' AS note")
+    lab.run_checked(host, REDIS, b"SET note cached\n")
     old_laptop.stead("backup", f"--copy-to={ann.home / 'copy'}")
     lab.power_off(host)
 

@@ -146,12 +146,12 @@ def test_logins_with_tcsh_and_restricted_sudo(ann: Laptop, lab: Lab) -> None:
     (host,), password = lab.boot(1), "open sesame"
     script = f"""cat >/usr/bin/tcsh; chmod 755 /usr/bin/tcsh; useradd -m -s /usr/bin/tcsh ops; echo 'ops:{password}' | chpasswd
 cp -r /home/deploy/.ssh /home/ops/; chown -R ops: /home/ops"""  # noqa: E501
-    lab.feed(host, script, Path(tcsh).read_bytes())
+    lab.run_checked(host, script, Path(tcsh).read_bytes())
     with (lab.folder / "ssh_config").open("a") as config:
         config.write("Match user ops\n  RemoteCommand tmux attach\n  RequestTTY yes\n")
 
     def write_sudoers(rules: str) -> None:
-        lab.feed(host, "cat >/etc/sudoers.d/ops", rules.encode())
+        lab.run_checked(host, "cat >/etc/sudoers.d/ops", rules.encode())
 
     up = ("up", f"--host={host.replace('deploy@', 'ops@')}")
     assert "is not allowed to use sudo" in ann.create("greeter", 'healthy-for = "1s"\n').stead(

@@ -25,8 +25,8 @@ from hart.root import Root
 from steadlib.errors import FormatError, LimitError, SteadError, TrustError
 from steadlib.limits import GIB, MIB
 from tests.support.packages.building import (
+    EVIL_KEY,
     KEY,
-    OTHER,
     ident,
     make_artifact,
     metadata,
@@ -131,7 +131,7 @@ def test_corrupted_or_truncated_artifact_is_rejected(tmp_path, check):
 def test_key_of_another_origin_is_rejected(tmp_path):
     with pytest.raises(TrustError, match="is signed with a key of origin evil"):
         InstalledTree(Root(tmp_path / "root")).install(
-            make_block_artifact(tmp_path, key=OTHER), trust
+            make_block_artifact(tmp_path, key=EVIL_KEY), trust
         )
 
 

@@ -29,7 +29,7 @@ from steadlib.errors import (
     TrustError,
     UsageError,
 )
-from tests.support.packages.building import KEY, OTHER, ident, make_artifact, metadata
+from tests.support.packages.building import EVIL_KEY, KEY, ident, make_artifact, metadata
 from tests.support.paths import VECTORS
 
 HABITAT_ARTIFACT = VECTORS / "hart" / "happyhumans-possums-8.1.4-20160427165340-x86_64-linux.hart"
@@ -42,7 +42,7 @@ def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> KeyCache:
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("STEAD_ROOT", str(tmp_path / "root"))
     cache = KeyCache(tmp_path / "root" / "cache" / "keys")
-    for key in (KEY, OTHER):
+    for key in (KEY, EVIL_KEY):
         cache.store_pair(key)
     return cache
 
@@ -145,7 +145,7 @@ def test_sign_takes_the_origin_from_the_environment(
     assert "--origin" in caught.value.next
     monkeypatch.setenv("HAB_ORIGIN", "evil")
     run("sign", tmp_path / "list", tmp_path / "out")
-    assert str(OTHER.key).encode() in (tmp_path / "out").read_bytes()
+    assert str(EVIL_KEY.key).encode() in (tmp_path / "out").read_bytes()
 
 
 def test_failed_sign_creates_no_output_file(tmp_path: Path) -> None:
@@ -184,7 +184,7 @@ def test_verify_refuses_a_package_that_another_origin_signed(tmp_path: Path) -> 
     for name in ("", "innocent.txt"):
         directory = tmp_path / f"d{name}"
         directory.mkdir()
-        path = make_artifact(directory, metadata(ident()), key=OTHER, name=name)
+        path = make_artifact(directory, metadata(ident()), key=EVIL_KEY, name=name)
         with pytest.raises(TrustError, match="cannot sign packages of origin acme"):
             run("verify", path)
 

@@ -41,8 +41,8 @@ from steadlib.errors import (
 )
 from tests.support.packages import hostile_archives
 from tests.support.packages.building import (
+    EVIL_KEY,
     KEY,
-    OTHER,
     ident,
     list_entry_names,
     make_artifact,
@@ -157,7 +157,7 @@ def test_a_payload_is_not_decompressed_before_it_is_verified(
 
 def test_a_key_of_another_origin_is_refused(tree: InstalledTree, tmp_path: Path) -> None:
     """The signature is valid and the key is known, but it belongs to another publisher."""
-    artifact = make_artifact(tmp_path, metadata(WEB), key=OTHER)
+    artifact = make_artifact(tmp_path, metadata(WEB), key=EVIL_KEY)
     with pytest.raises(TrustError, match="cannot sign packages of origin acme"):
         tree.install(artifact, trust)
     assert is_empty(tree)
@@ -642,7 +642,7 @@ def test_verify_reports_a_missing_or_tampered_checksum_list(
     for changed in (
         good + b"0" * 64 + b"  /hab/pkgs/x\n",
         good.replace(b"HART-1", b"HART-2"),
-        sign_bytes(body, OTHER),
+        sign_bytes(body, EVIL_KEY),
         sign_bytes(b"x", KEY),
     ):
         files.write_bytes(changed)

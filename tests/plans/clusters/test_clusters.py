@@ -8,14 +8,14 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
-from tests.support.fleet.namespaces import possible
+from tests.support.fleet.namespaces import find_namespace_obstacle
 from tests.support.plans.cluster import start_cluster
 from tests.support.plans.cluster_clients import Etcd, PostgreSQL, RabbitMQ
 
 pytestmark = [
     pytest.mark.network,
     pytest.mark.timeout(1800),
-    pytest.mark.skipif(bool(skip_reason := possible()), reason=skip_reason),
+    pytest.mark.skipif(bool(skip_reason := find_namespace_obstacle()), reason=skip_reason),
 ]
 
 
@@ -23,7 +23,7 @@ def roll_out(lab, release, code=0):
     lab.run("rollout", "start", lab.group, f"--release={release}", "--wait=280", code=code)
     lab.until(
         "the rollout is over",
-        lambda: not lab.hosts[0].ask("deploy status", group=lab.group)["open"],
+        lambda: not lab.hosts[0].send_command("deploy status", group=lab.group)["open"],
     )
 
 
@@ -32,16 +32,20 @@ def update(lab):
     with ThreadPoolExecutor() as pool:
         rollout = pool.submit(roll_out, lab, release)
         while wait([rollout], timeout=0.3).not_done:
-            assert sum(lab.row(number)["state"] != "ready" for number in lab.hosts) <= 1
+            assert sum(lab.service_status(number)["state"] != "ready" for number in lab.hosts) <= 1
         rollout.result()
-    assert {lab.row(number)["release"] for number in lab.hosts} == {release}
+    assert {lab.service_status(number)["release"] for number in lab.hosts} == {release}
 
 
 def roll_out_crashing_release(lab):
-    before = {number: lab.row(number) for number in lab.hosts}
+    before = {number: lab.service_status(number) for number in lab.hosts}
     roll_out(lab, lab.install_release(2031, "#!/bin/sh\nexit 1\n"), code=11)
-    assert all(lab.row(number)["release"] == row["release"] for number, row in before.items())
-    assert sum(lab.row(number)["pid"] != row["pid"] for number, row in before.items()) == 1
+    assert all(
+        lab.service_status(number)["release"] == row["release"] for number, row in before.items()
+    )
+    assert (
+        sum(lab.service_status(number)["pid"] != row["pid"] for number, row in before.items()) == 1
+    )
 
 
 def change_secrets(lab):

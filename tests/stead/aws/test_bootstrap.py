@@ -25,7 +25,7 @@ from tests.support import forked
 from tests.support.aws.fake_aws import json_error, query_error
 from tests.support.aws.fake_programs import SYSTEMCTL
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 pytestmark = pytest.mark.slow
 WEB, DB = "t/web/1.0/20260101000000", "t/db/1.0/20260101000000"
@@ -34,7 +34,7 @@ WEB, DB = "t/web/1.0/20260101000000", "t/db/1.0/20260101000000"
 @pytest.fixture
 def host(tmp_path, monkeypatch, aws, imds):
     """Prepare a fake instance and yield its Stead root directory."""
-    imds.be("i-1", region="eu-west-1")
+    imds.set_instance("i-1", region="eu-west-1")
     imds.values["meta-data/tags/instance/aws:autoscaling:groupName"] = "fleet-HostScaling-1"
     (tmp_path / "bin").mkdir()
     for name, text in (
@@ -98,7 +98,7 @@ def bootstrap(*extra_options):
 
 def test_bootstrap_is_idempotent(host, tmp_path, aws):
     """The second run does not restart the service."""
-    lay_package(host, WEB)
+    install_package(host, WEB)
     put_key(generate_ring_key("prod", "20260101000000").text())
     aws.complete_lifecycle_actions()
     result = bootstrap("--role-for-root", "--json")
@@ -136,8 +136,8 @@ def test_the_supervisor_knows_all_services_before_the_first_is_loaded(host, tmp_
         f'[service.web]\nident = "t/web"\ngroup = "blue"\n[service.db]\nident = "{DB}"\n'
     )
     put_key(generate_ring_key("prod", "20260101000000").text())
-    lay_package(host, WEB)
-    lay_package(host, DB)
+    install_package(host, WEB)
+    install_package(host, DB)
     result = bootstrap("--file", str(file))
     assert result.returncode == 0, result.stderr
     assert (tmp_path / "announced").read_text() == "db\nweb\n"
@@ -148,7 +148,7 @@ def test_the_supervisor_knows_all_services_before_the_first_is_loaded(host, tmp_
 def test_host_file_does_not_overwrite_a_later_configuration(host, tmp_path):
     file = tmp_path / "host.toml"
     file.write_text('[config."web.default"]\nword = "initial"\n')
-    lay_package(host, WEB)
+    install_package(host, WEB)
     assert bootstrap("--create-ring-key", "--file", str(file)).returncode == 0
     assert forked.stead("config", "apply", "web.default", "word=later").returncode == 0
     assert "keeps its configuration" in bootstrap("--file", str(file)).stderr
@@ -161,7 +161,7 @@ def test_a_package_that_appears_later_is_loaded(host, monkeypatch):
         time=time.time,  # noqa: TID251  for the name of the ring key
         monotonic=time.monotonic,
         sleep=lambda pause_s: (
-            lay_package(host, WEB) if pause_s == RETRY_DELAY_S else time.sleep(pause_s)
+            install_package(host, WEB) if pause_s == RETRY_DELAY_S else time.sleep(pause_s)
         ),
     )
     monkeypatch.setattr("stead.aws.cli.bootstrap.time", fake_time)
@@ -177,7 +177,7 @@ def test_invalid_host_file_is_rejected_before_any_change(host, tmp_path):
 
 
 def test_failure_reports_the_failed_step_and_the_remaining_steps(host, aws):
-    aws.refuse("GetParameter", json_error("AccessDeniedException"))
+    aws.stub_response("GetParameter", json_error("AccessDeniedException"))
     result = bootstrap()
     assert result.returncode == 8
     assert "failed: ring key; remaining steps: unit, supervisor, services" in result.stderr
@@ -213,8 +213,8 @@ def test_the_first_host_of_a_ring_creates_its_key(host, tmp_path):
 
 def test_first_host_of_a_ring_does_not_wait_for_peers(host, tmp_path, aws):
     """In a new ring, no peer can have a deployed state to share, whatever `--join` finds."""
-    aws.refuse("DescribeInstances", query_error("UnauthorizedOperation", status=403))
-    lay_package(host, WEB)
+    aws.stub_response("DescribeInstances", query_error("UnauthorizedOperation", status=403))
+    install_package(host, WEB)
     file = tmp_path / "host.toml"
     file.write_text('[service.web]\nident = "t/web"\nupdate_strategy = "rolling"\n')
     result = bootstrap("--create-ring-key", "--file", str(file))

@@ -18,7 +18,7 @@ from stead.aws.cli import bootstrap
 from stead.aws.role_access import build_nft_commands, render_metadata_unit
 from steadlib.errors import ServiceError
 from supervisor.cli.systemd.host_setup import SystemPaths
-from tests.support.fleet.namespaces import possible
+from tests.support.fleet.namespaces import find_namespace_obstacle
 
 ADDRESS = "192.0.2.254"  # This replaces the metadata address inside a private network namespace.
 PROBE_SCRIPT = """
@@ -69,7 +69,8 @@ def test_failed_unit_restart_is_retried_on_the_next_run(
 
 @pytest.mark.slow
 @pytest.mark.skipif(
-    bool(possible()) or shutil.which("nft") is None, reason="needs network namespaces and nft"
+    bool(find_namespace_obstacle()) or shutil.which("nft") is None,
+    reason="needs network namespaces and nft",
 )
 def test_only_root_and_named_users_reach_the_address(tmp_path: Path) -> None:
     """The rules are applied twice, as they are when the unit restarts."""

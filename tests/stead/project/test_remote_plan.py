@@ -7,13 +7,13 @@ import pytest
 
 from stead.project.steps.build import stream_archive, update_plan_files
 from steadlib.errors import FormatError
-from tests.support.builder.tar_files import member, tar
+from tests.support.builder.tar_files import member, write_tar
 from tests.support.packages.extraction import extract
 
 
 def receive(project: Path, files: dict[str, bytes]) -> None:
     """Apply `files` to the project as if the build host had sent them back."""
-    path = tar(project.parent / "a.tar", [(member(name), files[name]) for name in files], "w")
+    path = write_tar(project.parent / "a.tar", [(member(name), files[name]) for name in files], "w")
     with path.open("rb") as archive:
         update_plan_files(archive, project, {"pylock.toml": b"original"}, sender="builder")
 

@@ -34,7 +34,7 @@ def test_timeout_returns_the_partial_output(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A background process that holds the output pipe open is not waited for."""
-    deadlines.pass_when(monkeypatch, deadlines.written(tmp_path / "there"))
+    deadlines.expire_timeouts_when(monkeypatch, deadlines.has_complete_line(tmp_path / "there"))
     script = "echo begun; echo >there; sleep 1000 & while sleep 0.02; do echo; done"
     result = run_program(["sh", "-c", script], cwd=tmp_path, timeout_s=50)
     assert (result.code, result.text.split(), result.reason) == (

@@ -13,7 +13,7 @@ from tests.support.sim.fleet.checkers import PackageChecker
 from tests.support.sim.fleet.fleet import TIMESTAMP, Fleet, simulated_fleet
 from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.service import LIBRARY, PACKAGE
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 pytestmark = pytest.mark.simulation
 
@@ -74,7 +74,7 @@ def test_100_rollouts_use_bounded_space_and_roll_back_without_the_depot(fleet: F
     assert count_files() == count
     assert list_versions(host) == list_versions(host, "lib") == list(range(92, 102))
 
-    fleet.depot.answers = False
+    fleet.depot.is_reachable = False
     host.restart()
     fleet.until_serving()
     fleet.wait(120)
@@ -97,7 +97,7 @@ def test_only_keep_latest_packages_removes_manually_installed_releases(
     fleet: Fleet, settings: dict[str, Any], versions: list[int]
 ) -> None:
     host = launch(fleet, **settings)
-    manual_release = lay_package(host.root, f"t/web/0/{TIMESTAMP}", files=PACKAGE)
+    manual_release = install_package(host.root, f"t/web/0/{TIMESTAMP}", files=PACKAGE)
     (host.root.package(manual_release) / "IDENT").touch()
     update(fleet, 2, 5)
     assert list_versions(host) == versions
@@ -116,7 +116,7 @@ def test_an_unloaded_service_loads_again_without_the_depot(fleet: Fleet) -> None
     update(fleet, 2, 2)
     assert host.stead("svc", "unload", "t/web").returncode == 0
     fleet.wait(120)
-    fleet.depot.answers = False
+    fleet.depot.is_reachable = False
     host.load("t/web")
     fleet.until_serving(release=f"t/web/2/{TIMESTAMP}")
 
@@ -142,11 +142,11 @@ def test_a_release_that_becomes_needed_during_a_cleanup_stays(
         disk_state, plan = make_plan(cleaner, demand)
         if FIRST in plan.remove:
             if event == "rollout":
-                host.inside.services["web"].records.save(coming=FIRST)
+                host.internals.services["web"].records.save(coming=FIRST)
             elif event == "dependent":
-                lay_package(host.root, f"t/tool/1/{TIMESTAMP}", files={"TDEPS": str(FIRST)})
+                install_package(host.root, f"t/tool/1/{TIMESTAMP}", files={"TDEPS": str(FIRST)})
             else:
-                host.inside.depots.downloads.disown(FIRST)
+                host.internals.depots.downloads.disown(FIRST)
         return disk_state, plan
 
     monkeypatch.setattr(PackageCleaner, "_plan", interfere)

@@ -46,7 +46,7 @@ def test_components_see_the_state_changes_of_their_host(tmp_path: Path) -> None:
     with simulated(Root(tmp_path)) as supervisor:
         supervisor.stop_all()
         assert (
-            supervisor.inside.rollout_driver.host.shutdown_reason
-            == supervisor.inside.shutdown_reason
+            supervisor.internals.rollout_driver.host.shutdown_reason
+            == supervisor.internals.shutdown_reason
             != ""
         )

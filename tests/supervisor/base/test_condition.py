@@ -16,7 +16,7 @@ from supervisor.base.condition import (
     wait_for_event,
 )
 from tests.support.sim import virtual_loop
-from tests.support.supervisor.manual_clock import Clockwork, loop
+from tests.support.supervisor.manual_clock import ManualLoop, loop
 from tests.support.waiting import DEADLINE_S
 
 __all__ = ["loop"]  # Fixtures.
@@ -76,7 +76,7 @@ async def test_cancellation_concurrent_with_the_event_is_not_lost() -> None:
     assert (task.done() and task.cancelled(), rounds) == (True, 1)
 
 
-def test_debouncer_coalesces_simultaneous_requests(loop: Clockwork) -> None:
+def test_debouncer_coalesces_simultaneous_requests(loop: ManualLoop) -> None:
     state, seen = 0, list[int]()
     debouncer = Debouncer(lambda: seen.append(state), min_delay_s=0.1, max_pause_s=2, share=0.2)
     for state in range(1, 6):  # noqa: B007  the closure reads it
@@ -86,7 +86,7 @@ def test_debouncer_coalesces_simultaneous_requests(loop: Clockwork) -> None:
     assert (seen, debouncer.is_pending) == ([5], False)
 
 
-def test_request_during_a_run_schedules_another_run(loop: Clockwork) -> None:
+def test_request_during_a_run_schedules_another_run(loop: ManualLoop) -> None:
     """The current run may have read stale state."""
     runs = list[float]()
 
@@ -104,7 +104,7 @@ def test_request_during_a_run_schedules_another_run(loop: Clockwork) -> None:
     )
 
 
-def test_slow_run_delays_only_the_next_run_up_to_the_maximum_pause(loop: Clockwork) -> None:
+def test_slow_run_delays_only_the_next_run_up_to_the_maximum_pause(loop: ManualLoop) -> None:
     runs, duration_s = list[float](), 60.0
 
     def callback() -> None:
@@ -122,7 +122,7 @@ def test_slow_run_delays_only_the_next_run_up_to_the_maximum_pause(loop: Clockwo
     assert runs == pytest.approx([0.025, 62.025, 100.025])
 
 
-def test_debouncer_still_works_after_a_callback_error(loop: Clockwork) -> None:
+def test_debouncer_still_works_after_a_callback_error(loop: ManualLoop) -> None:
     runs = list[float]()
 
     def callback() -> None:

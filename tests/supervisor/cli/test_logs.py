@@ -150,13 +150,15 @@ def test_missing_log_suggests_a_command_for_an_existing_one(tmp_path: Path) -> N
 @pytest.mark.slow
 def test_without_a_log_the_reason_of_the_failed_start_is_shown(tmp_path: Path) -> None:
     """The run hook has an interpreter that does not exist, so there is no output."""
-    from tests.support.supervisor.real_supervisor import lay_package, supervised
+    from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
     root = Root(tmp_path / "root")
-    lay_package(root, "t/web/1.0/20260101000000", files={"hooks/run": "#!/opt/nothing/bin/sh\n"})
-    with supervised(root) as host:
+    install_package(
+        root, "t/web/1.0/20260101000000", files={"hooks/run": "#!/opt/nothing/bin/sh\n"}
+    )
+    with run_supervisor(root) as host:
         host.load("t/web", wait_s=0)
-        host.until("the service has failed", lambda: host.row("web")["failures"] > 0)
+        host.until("the service has failed", lambda: host.service_status("web")["failures"] > 0)
         result = stead(root, "svc", "logs", "web")
         assert (result.returncode, "could not be started" in result.stderr) == (5, True), (
             result.stderr

@@ -21,8 +21,14 @@ from supervisor.model.cloud import Clouds
 from supervisor.model.secrets.sources import Sources
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.core.stale_targets import HostTargets
-from tests.support.ring.joining import LOCAL, journal, member, port_of, stead
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.ring.joining import (
+    LOCAL,
+    get_gossip_address,
+    read_journal_text,
+    running_member,
+    stead,
+)
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 ME, DEAD = bytes([1]) * 16, bytes([2]) * 16
 
@@ -76,15 +82,17 @@ def test_targets_are_removed_only_after_their_instance_is_terminated(shelf):
 @pytest.mark.slow
 def test_a_service_is_registered_when_it_is_ready_and_drained_before_it_stops(tmp_path, shelf):
     root, target = Root(tmp_path / "root"), shelf / "balancers" / "web" / "one:80"
-    lay_package(root, "t/web/1/20260101000000")
-    with supervised(root) as host:
+    install_package(root, "t/web/1/20260101000000")
+    with run_supervisor(root) as host:
         host.load("t/web", load_balancers=["shelf-balancer:web,port=80"])
         host.until(
             "the service is registered",
-            lambda: [row.get("ok") for row in host.row("web")["load_balancers"]] == [True],
+            lambda: (
+                [row.get("ok") for row in host.service_status("web")["load_balancers"]] == [True]
+            ),
         )
         assert target.exists()
-        assert host.ask("stop", name="web")["state"] == "down"
+        assert host.send_command("stop", name="web")["state"] == "down"
         assert not target.exists()
 
 
@@ -92,17 +100,17 @@ def test_a_service_is_registered_when_it_is_ready_and_drained_before_it_stops(tm
 def test_a_new_host_finds_a_member_and_gets_the_key_by_its_identity(tmp_path, shelf):
     rules = tmp_path / "rules.toml"
     rules.write_text('[[host]]\naccount = "123456789012"\nrole = "any"\n')
-    with member(tmp_path / "first") as first:
+    with running_member(tmp_path / "first") as first:
         applied = stead(first, "ring", "join-rules", "apply", str(rules), "--json")
         fingerprint = json.loads(applied.stdout)["fingerprint"]
-        (shelf / "members").write_text(port_of(first))
+        (shelf / "members").write_text(get_gossip_address(first))
         options = (
             "--ring=prod",
             f"--ring-fingerprint={fingerprint}",
             "--join-with=shelf-id",
             "--join=shelf:members",
         )
-        with supervised(
+        with run_supervisor(
             Root(tmp_path / "second"),
             "--listen-gossip=127.0.0.1:0",
             *LOCAL[1:],
@@ -111,9 +119,11 @@ def test_a_new_host_finds_a_member_and_gets_the_key_by_its_identity(tmp_path, sh
         ) as second:
             second.until(
                 "the new host has joined the ring",
-                lambda: second.ask("ring status")["counts"]["alive"] == 2,
+                lambda: second.send_command("ring status")["counts"]["alive"] == 2,
             )
-        assert re.search(r"sent the ring key to \S+: host two of the shelf", journal(first))
+        assert re.search(
+            r"sent the ring key to \S+: host two of the shelf", read_journal_text(first)
+        )
 
 
 def test_a_secret_is_read(shelf):
@@ -138,8 +148,8 @@ def test_rollout_alarms_are_read_from_the_provider(shelf):
 @pytest.mark.slow
 def test_termination_notice_stops_all_services_and_logs_are_forwarded(tmp_path, shelf):
     root = Root(tmp_path / "root")
-    lay_package(root, "t/web/1/20260101000000")
-    with supervised(root, "--auto-scaling", "--cloudwatch=logs") as host:
+    install_package(root, "t/web/1/20260101000000")
+    with run_supervisor(root, "--auto-scaling", "--cloudwatch=logs") as host:
         host.load("t/web")
         (shelf / "ends").mkdir()
         (shelf / "ends" / "one").write_text("the shelf is full")

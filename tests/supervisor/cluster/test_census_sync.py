@@ -16,7 +16,7 @@ import pytest
 from supervisor.base.condition import ChangeCondition
 from supervisor.cluster.census_sync import CensusSync
 from supervisor.model.groups.census import Census
-from tests.support.supervisor.manual_clock import Clockwork, loop
+from tests.support.supervisor.manual_clock import ManualLoop, loop
 
 __all__ = ["loop"]
 
@@ -62,7 +62,7 @@ class SyncHarness:
 
 
 def test_simultaneous_changes_are_published_and_notified_once(
-    loop: Clockwork,
+    loop: ManualLoop,
 ) -> None:
     """Without batching, starting 200 services would cause 40,000 notifications."""
     harness = SyncHarness(services=200)
@@ -72,7 +72,7 @@ def test_simultaneous_changes_are_published_and_notified_once(
     assert (harness.published, harness.notifications) == ([200], [200] * 200)
 
 
-def test_a_service_that_no_longer_serves_is_published_at_once(loop: Clockwork) -> None:
+def test_a_service_that_no_longer_serves_is_published_at_once(loop: ManualLoop) -> None:
     harness = SyncHarness(services=1)
     harness.sync.service_changed(immediately=True)
     harness.sync.service_changed(immediately=True)
@@ -82,7 +82,7 @@ def test_a_service_that_no_longer_serves_is_published_at_once(loop: Clockwork) -
     assert (harness.published, harness.notifications) == ([0], [0])
 
 
-def test_failed_publication_is_retried_with_the_next_change(loop: Clockwork) -> None:
+def test_failed_publication_is_retried_with_the_next_change(loop: ManualLoop) -> None:
     """Local services are notified despite the failure."""
     harness = SyncHarness(services=1)
     harness.should_fail = True
@@ -96,7 +96,7 @@ def test_failed_publication_is_retried_with_the_next_change(loop: Clockwork) -> 
     assert (harness.published, harness.notifications) == ([0], [0, 0])
 
 
-def test_files_are_never_rendered_from_an_older_census_than_before(loop: Clockwork) -> None:
+def test_files_are_never_rendered_from_an_older_census_than_before(loop: ManualLoop) -> None:
     """Otherwise a service would restart twice: once without a new peer and once with it."""
     harness = SyncHarness(services=0)
     harness.set_census(lambda: Census({str(harness.state): ()}))
@@ -114,7 +114,7 @@ def test_files_are_never_rendered_from_an_older_census_than_before(loop: Clockwo
     assert [*harness.sync.render_census.groups] == ["6"]
 
 
-def test_flush_publishes_pending_changes_once(loop: Clockwork) -> None:
+def test_flush_publishes_pending_changes_once(loop: ManualLoop) -> None:
     harness = SyncHarness(services=1)
     harness.sync.service_changed(immediately=False)
     harness.sync.flush()

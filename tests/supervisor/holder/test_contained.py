@@ -23,7 +23,7 @@ from supervisor.holder import cgroup
 from supervisor.holder.client.connection import Exited, HolderClient
 from supervisor.holder.main import DESCRIPTORS_NEEDED
 from supervisor.holder.protocol import HeldProcess, StartRequest
-from tests.support.supervisor.cgroups import needs_groups
+from tests.support.supervisor.cgroups import needs_cgroups
 from tests.support.supervisor.real_holder import HolderHarness, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
@@ -56,7 +56,7 @@ async def wait_for_exit(client: HolderClient) -> Exited:
     raise AssertionError("no process exited")
 
 
-@needs_groups
+@needs_cgroups
 async def test_double_forked_process_cannot_escape_its_cgroup(harness: HolderHarness) -> None:
     """A daemon with a new session, parent and environment is killed, but unrelated processes are
     not.
@@ -79,7 +79,7 @@ async def test_double_forked_process_cannot_escape_its_cgroup(harness: HolderHar
         unrelated.wait()
 
 
-@needs_groups
+@needs_cgroups
 async def test_restarted_holder_cleans_up_the_previous_cgroup(harness: HolderHarness) -> None:
     harness.launch()
     client = await harness.client()
@@ -95,7 +95,7 @@ async def test_restarted_holder_cleans_up_the_previous_cgroup(harness: HolderHar
     assert (await client.list()) == []
 
 
-@needs_groups
+@needs_cgroups
 async def test_exceeding_the_memory_limit_is_reported_as_oom(harness: HolderHarness) -> None:
     harness.launch()
     client = await harness.client()
@@ -109,7 +109,7 @@ async def test_exceeding_the_memory_limit_is_reported_as_oom(harness: HolderHarn
     assert ended.cause == event.cause
 
 
-@needs_groups
+@needs_cgroups
 async def test_applications_share_a_memory_limit_that_spares_the_reverse_proxy(
     harness: HolderHarness,
 ) -> None:
@@ -141,7 +141,7 @@ async def test_applications_share_a_memory_limit_that_spares_the_reverse_proxy(
     }
 
 
-@needs_groups
+@needs_cgroups
 async def test_fork_bomb_is_capped_by_the_pids_limit(harness: HolderHarness) -> None:
     harness.launch()
     client = await harness.client()
@@ -169,7 +169,7 @@ async def test_fork_bomb_is_capped_by_the_pids_limit(harness: HolderHarness) -> 
     assert count() == 0
 
 
-@needs_groups
+@needs_cgroups
 async def test_rlimits_are_applied(harness: HolderHarness) -> None:
     harness.launch()
     client = await harness.client()
@@ -245,7 +245,7 @@ def size_of_pipe(path: Path) -> int:
         return fcntl.fcntl(pipe, fcntl.F_GETPIPE_SZ)
 
 
-@needs_groups
+@needs_cgroups
 async def test_cgroup_directories_are_removed_after_exit(harness: HolderHarness) -> None:
     harness.launch()
     client = await harness.client()

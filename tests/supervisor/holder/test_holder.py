@@ -32,7 +32,7 @@ from supervisor.holder.client.connection import (
 )
 from supervisor.holder.protocol import HeldProcess, to_dict
 from tests.support.supervisor.real_holder import HolderHarness, eventually
-from tests.support.temporary_files import let_others_reach
+from tests.support.temporary_files import make_world_accessible
 from tests.support.waiting import DEADLINE_S, until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
@@ -463,7 +463,7 @@ async def test_service_runs_as_its_user_and_can_reopen_stdout(
     harness: HolderHarness, tmp_path: Path
 ) -> None:
     """Many daemons log to /dev/stdout: the pipe belongs to the service's user."""
-    let_others_reach(tmp_path)
+    make_world_accessible(tmp_path)
     harness.launch()
     client = await harness.client()
     await client.start(

@@ -15,7 +15,7 @@ import pytest
 from steadlib.errors import UsageError
 from supervisor.base.control import client
 from supervisor.holder.main import acquire_lock, parse_arguments
-from tests.support.disks import fill, small_disk
+from tests.support.disks import fill_disk, small_disk
 from tests.support.paths import PROJECT
 
 
@@ -64,7 +64,7 @@ def test_a_holder_starts_on_a_full_disk(tmp_path: Path) -> None:
     """The lock file must reuse the disk block that the previous holder allocated."""
     with small_disk(tmp_path / "disk", "128k") as disk:
         os.close(acquire_lock(str(disk)))
-        fill(disk / "hog")
+        fill_disk(disk / "hog")
         os.close(acquire_lock(str(disk)))
         assert (disk / "LOCK").read_text() == f"{os.getpid()}\n"
 

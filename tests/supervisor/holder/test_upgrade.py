@@ -27,7 +27,7 @@ from supervisor.holder.upgrade import (
     read_handover,
     replace_interpreter,
 )
-from tests.support.supervisor.other_version import other_version
+from tests.support.supervisor.other_version import install_other_version
 from tests.support.supervisor.real_holder import HolderHarness, eventually
 from tests.support.waiting import until_async
 
@@ -126,7 +126,7 @@ async def test_services_and_logs_survive_upgrades_and_downgrades(
         "web", harness.shell_request("i=0; while :; do i=$((i+1)); echo line $i; sleep 0.001; done")
     )
     lock = (harness.state_dir / "LOCK").stat().st_ino
-    programs = [other_version(tmp_path, "9.1"), sys.executable]
+    programs = [install_other_version(tmp_path, "9.1"), sys.executable]
     for number in range(6):
         log = str(harness.log(f"short{number}"))
         script = (
@@ -210,7 +210,7 @@ async def test_downgrade_is_rejected_if_records_have_a_newer_format(
     record = json.loads(path.read_text())
     path.write_text(json.dumps({**record, "format": 2}))
     with pytest.raises(ServiceError, match="has format 2"):
-        await client.upgrade_holder(other_version(tmp_path, "0.1"))
+        await client.upgrade_holder(install_other_version(tmp_path, "0.1"))
     assert (await client.list()) == [process]
 
 
@@ -222,7 +222,7 @@ async def test_sigterm_during_upgrade_shuts_down_cleanly(
     """A signal delivered before Python installs its handlers would kill the holder and orphan
     services.
     """
-    program = other_version(tmp_path, "9.1")
+    program = install_other_version(tmp_path, "9.1")
     for delay in (0.0, 0.01, 0.03, 0.06, 0.1):
         holder = harness.launch()
         client = await harness.client()

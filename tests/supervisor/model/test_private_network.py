@@ -22,7 +22,7 @@ from supervisor.model.private_network import (
     read_private_network,
 )
 from supervisor.service.firewall.core.peers import PeerIndex
-from tests.support.ring.census_cache import Ring, told
+from tests.support.ring.census_cache import CensusHarness, make_service_fact
 from tests.support.ring.records import ME, PEER, THIRD, config, member
 from tests.support.supervisor.start_order import make_dependency_state, make_spec
 
@@ -43,9 +43,9 @@ def build_table(users: list[str], group: str = "web.default") -> dict[str, objec
 
 def list_tunnel_addresses(*versions: dict[str, object]) -> list[str]:
     """Return the tunnel addresses in the census of ME after each version has arrived."""
-    ring, own, networks = Ring(), member(ME), NetworkCache()
+    ring, own, networks = CensusHarness(), member(ME), NetworkCache()
     for key in (PEER, THIRD):
-        ring.records.merge(told(member(key), key))
+        ring.records.merge(make_service_fact(member(key), key))
     census = ring.census(own)
     for table in versions:
         config(ring.records, dumps(table), group=GROUP)

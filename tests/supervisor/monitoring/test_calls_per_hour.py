@@ -21,7 +21,7 @@ from supervisor.model.lifecycle.events import ServiceHealth, ServiceState
 from supervisor.monitoring.cloudwatch import CloudWatch
 from supervisor.monitoring.notifications.core.events import Event
 from supervisor.monitoring.notifications.notifier import Notifier
-from tests.support.rollouts.alarms import Place
+from tests.support.rollouts.alarms import FakeAlarmHost
 
 HOUR_S = 3600.0
 START = 1_800_000_000.0  # seconds since the epoch
@@ -59,7 +59,7 @@ def virtual_clock(monkeypatch: pytest.MonkeyPatch) -> VirtualClock:
 
 
 def test_alarms_are_read_every_30_seconds_by_one_member(virtual_clock: VirtualClock) -> None:
-    alarms = Place()
+    alarms = FakeAlarmHost()
     virtual_clock.run(alarms.reader.run())
     assert 110 <= alarms.calls <= 120
 

@@ -16,7 +16,7 @@ from supervisor.monitoring.incidents.core.incidents import IncidentKind
 from supervisor.monitoring.notifications import notifier
 from tests.support import forked
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -55,11 +55,11 @@ def test_each_incident_is_sent_once_with_its_reason_last_change_and_remedy(
         ]
 
     with ExitStack() as stack:
-        port, hosts = free_port(), list[Supervised]()
+        port, hosts = free_port(), list[RealSupervisor]()
         for number in range(3):
             root = Root(tmp_path / f"h{number}")
-            lay_package(root, OLD, files=HEALTH)
-            lay_package(root, "t/backup/1.0/20260101000000", files=JOB)
+            install_package(root, OLD, files=HEALTH)
+            install_package(root, "t/backup/1.0/20260101000000", files=JOB)
             gossip_options = (
                 (f"--listen-gossip=127.0.0.1:{free_port()}", f"--peer=127.0.0.1:{port}")
                 if hosts
@@ -72,22 +72,24 @@ def test_each_incident_is_sent_once_with_its_reason_last_change_and_remedy(
                 f"--hostname=h{number}",
                 f"--notify=exec:{hook}",
             )
-            hosts.append(stack.enter_context(supervised(root, *gossip_options, *options)))
+            hosts.append(stack.enter_context(run_supervisor(root, *gossip_options, *options)))
         last_host = hosts[-1]
-        hosts[0].ask("incident rules", group_wait_s=0)
+        hosts[0].send_command("incident rules", group_wait_s=0)
         reports = "/notifications/"
         last_host.until(
             "all hosts are monitoring",
             lambda: (
                 sum(
                     reports in row["key"]
-                    for row in last_host.ask("ring records", prefix="member/")["rows"]
+                    for row in last_host.send_command("ring records", prefix="member/")["rows"]
                 )
                 == 3
             ),
         )
 
-        def set_marker(name: str, file: str, *, on: list[Supervised], exists: bool = True) -> None:
+        def set_marker(
+            name: str, file: str, *, on: list[RealSupervisor], exists: bool = True
+        ) -> None:
             """Create or delete the marker file that makes a service fail."""
             for host in on:
                 path = host.root.service(name) / "data" / file
@@ -115,9 +117,11 @@ def test_each_incident_is_sent_once_with_its_reason_last_change_and_remedy(
         policy = {"min_healthy_time": "0.5s"}
         for host in hosts:
             host.load("t/web", strategy="rolling", policy=policy)
-            lay_package(host.root, NEW, files=HEALTH)
-        last_host.ask("deploy start", group="web.default", release=NEW, by="ann", wait_s=60)
-        last_host.ask("restart", name="web")
+            install_package(host.root, NEW, files=HEALTH)
+        last_host.send_command(
+            "deploy start", group="web.default", release=NEW, by="ann", wait_s=60
+        )
+        last_host.send_command("restart", name="web")
         last_host.load("t/backup", every="1h")
         run_backup()
         last_host.until(

@@ -22,16 +22,16 @@ from supervisor.model.groups.config import ConfigDocument
 from supervisor.monitoring.notifications.core import incident_rules
 from supervisor.ring.admission.core import tokens
 from supervisor.ring.remote_commands import operators
-from tests.support.rollouts.restoring_supervisor import scene
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.rollouts.restoring_supervisor import restore_harness
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 SILENCE = {"matchers": ["host=*"], "for_s": 600}
 
 
 @contextmanager
-def displace_next_write(host: Simulated, key: str):
+def displace_next_write(host: SimulatedSupervisor, key: str):
     """Overwrite the next write to `key` with its old content, from another host, after 0.5 s."""
-    ring, put, other = host.inside.ring, host.inside.ring.put, MemberKey(b"o" * 32)
+    ring, put, other = host.internals.ring, host.internals.ring.put, MemberKey(b"o" * 32)
     pending_keys = [key]
 
     async def deliver_remote_write(earlier):
@@ -47,7 +47,7 @@ def displace_next_write(host: Simulated, key: str):
     async def put_and_displace(name, body, **options):
         if name in pending_keys:
             pending_keys.remove(name)
-            host.inside.tasks.create_task(deliver_remote_write(host.inside.records.get(key)))
+            host.internals.tasks.create_task(deliver_remote_write(host.internals.records.get(key)))
         return await put(name, body, **options)
 
     with patch.object(ring, "put", put_and_displace):
@@ -71,7 +71,7 @@ def host(tmp_path: Path):
             {},
             "ring token revoke",
             "id",
-            lambda host: host.ask("ring token list")["rows"],
+            lambda host: host.send_command("ring token list")["rows"],
         ),
         (
             operators.DOCUMENT,
@@ -79,7 +79,7 @@ def host(tmp_path: Path):
             {"name": "ann"},
             "sup token revoke",
             "id",
-            lambda host: host.ask("sup token list"),
+            lambda host: host.send_command("sup token list"),
         ),
         (
             incident_rules.RECORD_KEY,
@@ -87,37 +87,37 @@ def host(tmp_path: Path):
             SILENCE,
             "incident unsilence",
             "silence",
-            lambda host: host.ask("incident list")["silences"],
+            lambda host: host.send_command("incident list")["silences"],
         ),
     ],
 )
 def test_creations_and_revocations_survive_a_concurrent_write(
-    host: Simulated, *, key, create, fields, revoke, field, list_rows
+    host: SimulatedSupervisor, *, key, create, fields, revoke, field, list_rows
 ) -> None:
-    first = host.ask(create, **fields)["id"]
+    first = host.send_command(create, **fields)["id"]
     with displace_next_write(host, key):
-        second = host.ask(create, **fields)["id"]
+        second = host.send_command(create, **fields)["id"]
     assert {row["id"] for row in list_rows(host)} == {first, second}
     with displace_next_write(host, key):
-        host.ask(revoke, **{field: first})
+        host.send_command(revoke, **{field: first})
     assert [row["id"] for row in list_rows(host)] == [second]
 
 
 def test_fingerprint_from_revoke_all_survives_a_concurrent_write(
-    host: Simulated,
+    host: SimulatedSupervisor,
 ) -> None:
-    host.ask("ring token revoke", id=host.ask("ring token create")["id"])
+    host.send_command("ring token revoke", id=host.send_command("ring token create")["id"])
     with displace_next_write(host, tokens.DOCUMENT):
-        fingerprint = host.ask("ring token revoke", all=True)["fingerprint"]
-    assert host.ask("ring token list")["fingerprint"] == fingerprint
+        fingerprint = host.send_command("ring token revoke", all=True)["fingerprint"]
+    assert host.send_command("ring token list")["fingerprint"] == fingerprint
 
 
 def test_undo_of_a_restore_survives_a_concurrent_write(
     tmp_path: Path,
 ) -> None:
-    with scene(tmp_path, min_healthy_time="3s") as harness:
+    with restore_harness(tmp_path, min_healthy_time="3s") as harness:
         harness.load("api")
-        timestamp = harness.moment()
+        timestamp = harness.mark_restore_point()
         harness.deploy("api", 2)
         harness.restore(timestamp)
         harness.host.wait(3)
@@ -143,19 +143,19 @@ def make_apply_request(*lines: str, **fields):
 def test_concurrent_configuration_with_the_same_version_is_a_conflict(
     tmp_path: Path,
 ) -> None:
-    with scene(tmp_path, min_healthy_time="3s") as harness:
+    with restore_harness(tmp_path, min_healthy_time="3s") as harness:
         harness.load("api")
         theirs = ConfigDocument(
             1, 'word = "theirs"\n', author="bob@b", applied_at=1.0, reason="", uses_rollout=True
         )
         groups, documents = (
-            harness.host.inside.group_configs,
-            harness.host.inside.group_configs.documents,
+            harness.host.internals.group_configs,
+            harness.host.internals.group_configs.documents,
         )
         with (
             patch.object(groups, "documents", lambda group: [theirs] if documents(group) else []),
             patch.object(
-                harness.host.inside.proposer,
+                harness.host.internals.proposer,
                 "latest_config",
                 lambda group: theirs if documents(group) else None,
             ),
@@ -171,10 +171,10 @@ def test_concurrent_configuration_with_the_same_version_is_a_conflict(
 
 
 def test_command_waits_for_the_later_rollout_that_includes_its_change(tmp_path: Path) -> None:
-    with scene(tmp_path, min_healthy_time="3s") as harness:
+    with restore_harness(tmp_path, min_healthy_time="3s") as harness:
         harness.load("api")
         harness.configure("api", "gone = 1\n")
-        responses = harness.host.ask_together(
+        responses = harness.host.send_concurrently(
             make_apply_request('word = "new"', unset=["gone"]), make_apply_request("other = 1")
         )
         assert [response["change"]["result"] for response in responses] == ["done", "done"]
@@ -189,11 +189,11 @@ def test_command_waits_for_the_later_rollout_that_includes_its_change(tmp_path: 
     ],
 )
 def test_change_overridden_by_a_later_change_is_reported(tmp_path: Path, first, second) -> None:
-    with scene(tmp_path, min_healthy_time="3s") as harness:
+    with restore_harness(tmp_path, min_healthy_time="3s") as harness:
         harness.load("api")
         harness.configure("api", "gone = 1\n")
         with pytest.raises(
             ConflictError,
             match=r"was superseded by .*; the new rollout does not include your change",
         ):
-            harness.host.ask_together(first, second | {"wait_s": 0})
+            harness.host.send_concurrently(first, second | {"wait_s": 0})

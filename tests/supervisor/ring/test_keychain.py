@@ -18,7 +18,7 @@ from supervisor.gossip.messages import Record
 from supervisor.gossip.wire.codec import Codec
 from supervisor.ring.keychain import Keychain
 from supervisor.ring.keyfiles import load_cached_keys
-from tests.support.ring.records import put, records_with
+from tests.support.ring.records import make_record_store, put
 
 OLD, NEW = IssuedKey("20260101000000", b"o" * 32), IssuedKey("20260201000000", b"n" * 32)
 BOTH = RingKeys(OLD.id, (NEW, OLD))
@@ -29,7 +29,7 @@ class KeychainHarness:
 
     def __init__(self, cache: Path, keyring: Keyring | None = None) -> None:
         self.messages: list[str] = []
-        self.records = records_with()
+        self.records = make_record_store()
         self.codec = Codec(Keyring("prod", OLD.raw) if keyring is None else keyring, bytes)
         self.keychain = Keychain(
             self.codec, KeyCache(cache), lambda _, message: self.messages.append(message)

@@ -16,7 +16,7 @@ from supervisor.ring.keyfiles import (
     load_initial_keyring,
     update_key_cache,
 )
-from tests.support.ring.records import put, records_with
+from tests.support.ring.records import make_record_store, put
 
 OLD, NEW = IssuedKey("20260101000000", b"o" * 32), IssuedKey("20260201000000", b"n" * 32)
 BOTH, ROTATED = RingKeys(OLD.id, (NEW, OLD)), RingKeys(NEW.id, (NEW,), (OLD.id,))
@@ -68,7 +68,7 @@ def test_initial_keyring_follows_the_stored_document(cache: KeyCache) -> None:
     """This holds even if the cache is outdated: a removed key is ignored although its file
     exists.
     """
-    records = records_with()
+    records = make_record_store()
     assert load_initial_keyring(cache, "prod", records)[0].keys == (OLD.raw,)
     put(records, DOCUMENT_KEY, encode_document(ROTATED))
     assert get_key_document(records) == ROTATED
@@ -78,7 +78,7 @@ def test_initial_keyring_follows_the_stored_document(cache: KeyCache) -> None:
 
 
 def test_unreadable_document_is_reported_and_cached_keys_are_used(cache: KeyCache) -> None:
-    records = records_with()
+    records = make_record_store()
     put(records, DOCUMENT_KEY, encode(["nonsense"]))
     keyring, warning = load_initial_keyring(cache, "prod", records)
     assert keyring.keys == (OLD.raw,)
@@ -86,6 +86,6 @@ def test_unreadable_document_is_reported_and_cached_keys_are_used(cache: KeyCach
 
 
 def test_unnamed_ring_ignores_stored_keys(cache: KeyCache) -> None:
-    records = records_with()
+    records = make_record_store()
     put(records, DOCUMENT_KEY, encode_document(BOTH))
     assert load_initial_keyring(cache, "", records)[0].primary is None

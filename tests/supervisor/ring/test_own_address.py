@@ -12,14 +12,14 @@ import pytest
 
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
-from tests.support.fleet.namespaces import possible
+from tests.support.fleet.namespaces import find_namespace_obstacle
 from tests.support.ring.cable import VethPair, veth_pair
-from tests.support.ring.real_ring import APP, DB, healths
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.ring.real_ring import APP, DB, get_member_health
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.skipif(bool(possible()), reason="needs network namespaces"),
+    pytest.mark.skipif(bool(find_namespace_obstacle()), reason="needs network namespaces"),
 ]
 
 KEY = generate_ring_key("prod", "20260101000000")
@@ -39,13 +39,13 @@ def make_root(path: Path, number: int) -> Root:
     return root
 
 
-def get_advertised_address(host: Supervised) -> str:
-    address: str = host.ask("ring status")["advertised"]
+def get_advertised_address(host: RealSupervisor) -> str:
+    address: str = host.send_command("ring status")["advertised"]
     return address
 
 
-def count_alive(host: Supervised) -> int:
-    return list(healths(host).values()).count("alive")
+def count_alive(host: RealSupervisor) -> int:
+    return list(get_member_health(host).values()).count("alive")
 
 
 def test_ipv6_only_hosts_form_a_ring_and_resolve_binds(tmp_path: Path, link: VethPair) -> None:
@@ -53,11 +53,11 @@ def test_ipv6_only_hosts_form_a_ring_and_resolve_binds(tmp_path: Path, link: Vet
     link.add_address(0, "fd00:7::1/64")
     link.add_address(1, "fd00:7::2/64")
     a, b = make_root(tmp_path, 0), make_root(tmp_path, 1)
-    lay_package(a, "t/db/1/20260101000000", files=DB)
-    lay_package(b, "t/app/1/20260101000000", files=APP)
+    install_package(a, "t/db/1/20260101000000", files=DB)
+    install_package(b, "t/app/1/20260101000000", files=APP)
     with (
-        supervised(a, "--no-mdns", within=link.within(0)) as first,
-        supervised(b, "--no-mdns", "--peer=fd00:7::1", within=link.within(1)) as second,
+        run_supervisor(a, "--no-mdns", within=link.within(0)) as first,
+        run_supervisor(b, "--no-mdns", "--peer=fd00:7::1", within=link.within(1)) as second,
     ):
         assert (get_advertised_address(first), get_advertised_address(second)) == (
             "[fd00:7::1]:9638",
@@ -75,17 +75,17 @@ def test_late_and_changed_addresses_are_advertised_and_rendered(
     """Peers never see a loopback address, and the service is reconfigured without a restart."""
     link.add_address(1, "10.7.0.2/24")
     a, b = make_root(tmp_path, 0), make_root(tmp_path, 1)
-    lay_package(a, "t/db/1/20260101000000", files=DB_WITH_OWN_IP)
+    install_package(a, "t/db/1/20260101000000", files=DB_WITH_OWN_IP)
     rendered = a.service("db") / "config" / "db.conf"
     with (
-        supervised(b, "--no-mdns", within=link.within(1)) as second,
-        supervised(a, "--no-mdns", "--peer=10.7.0.2", within=link.within(0)) as first,
+        run_supervisor(b, "--no-mdns", within=link.within(1)) as second,
+        run_supervisor(a, "--no-mdns", "--peer=10.7.0.2", within=link.within(0)) as first,
     ):
 
         def list_addresses() -> set[str]:
-            return {row["address"] for row in second.ask("ring members")["rows"]}
+            return {row["address"] for row in second.send_command("ring members")["rows"]}
 
-        assert "has no address" in first.ask("ring status")["alone"]
+        assert "has no address" in first.send_command("ring status")["alone"]
         pid = first.load("t/db")["pid"]
         assert rendered.read_text() == "127.0.0.1\n"
         link.add_address(0, "10.7.0.1/24")
@@ -101,4 +101,4 @@ def test_late_and_changed_addresses_are_advertised_and_rendered(
             ),
         )
         first.until("the new address is rendered", lambda: rendered.read_text() == "10.7.0.9\n")
-        assert first.row("db")["pid"] == pid
+        assert first.service_status("db")["pid"] == pid

@@ -29,30 +29,34 @@ from supervisor.model.groups import config
 from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.write_retry import RING_WRITE_TRIES, retry_on_stale_write
-from tests.support.rollouts.restoring_supervisor import ident, lay, scene
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.rollouts.restoring_supervisor import (
+    install_numbered_release,
+    make_release_ident,
+    restore_harness,
+)
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 GROUP = "api.default"
 ROLLOUT_KEY = key_of(ServiceGroup.parse(GROUP))
 
 
-def competing_write(host: Simulated, key: str, change=lambda body: body):
+def competing_write(host: SimulatedSupervisor, key: str, change=lambda body: body):
     """Insert a competing write just before the next write to `key`."""
-    ring, put, pending_keys = host.inside.ring, host.inside.ring.put, [key]
+    ring, put, pending_keys = host.internals.ring, host.internals.ring.put, [key]
 
     async def racing_put(name, body, **options):
         if name in pending_keys:
             pending_keys.remove(name)
-            await put(name, change(host.inside.records.get(name).body), expect=None)
+            await put(name, change(host.internals.records.get(name).body), expect=None)
         return await put(name, body, **options)
 
     return patch.object(ring, "put", racing_put)
 
 
 def test_undo_of_a_restore_is_retried_after_a_competing_write(tmp_path: Path) -> None:
-    with scene(tmp_path) as harness:
+    with restore_harness(tmp_path) as harness:
         harness.load("api")
-        timestamp = harness.moment()
+        timestamp = harness.mark_restore_point()
         harness.deploy("api", 2)
         harness.restore(timestamp)
         with (
@@ -60,7 +64,7 @@ def test_undo_of_a_restore_is_retried_after_a_competing_write(tmp_path: Path) ->
             competing_write(harness.host, "ring/restore"),
         ):
             harness.restore(undo=True, wait_s=0)
-        assert harness.host.ask("deploy restore status", wait_s=60)["undo"]
+        assert harness.host.send_command("deploy restore status", wait_s=60)["undo"]
         assert harness.running("api").release == 2
 
 
@@ -73,45 +77,51 @@ def host(tmp_path: Path):
 @pytest.mark.parametrize(
     ("command", "fields", "count"),
     [
-        ("ring token create", {}, lambda host: len(host.ask("ring token list")["rows"])),
-        ("sup token create", {"name": "ann"}, lambda host: len(host.ask("sup token list"))),
+        ("ring token create", {}, lambda host: len(host.send_command("ring token list")["rows"])),
+        (
+            "sup token create",
+            {"name": "ann"},
+            lambda host: len(host.send_command("sup token list")),
+        ),
         (
             "incident silence",
             {"matchers": ["host=*"], "for_s": 60},
-            lambda host: len(host.ask("incident list")["silences"]),
+            lambda host: len(host.send_command("incident list")["silences"]),
         ),
     ],
 )
-def test_concurrent_commands_all_take_effect(host: Simulated, command, fields, count) -> None:
-    host.ask_together(*[{"command": command, **fields}] * 10)
+def test_concurrent_commands_all_take_effect(
+    host: SimulatedSupervisor, command, fields, count
+) -> None:
+    host.send_concurrently(*[{"command": command, **fields}] * 10)
     assert count(host) == 10
 
 
-def test_a_token_is_revoked_while_a_host_joins_with_it(host: Simulated) -> None:
-    token = host.ask("ring token create", uses=5)
+def test_a_token_is_revoked_while_a_host_joins_with_it(host: SimulatedSupervisor) -> None:
+    token = host.send_command("ring token create", uses=5)
     with competing_write(host, "ring/join"):
-        host.ask("ring token revoke", id=token["id"])
-    assert not host.ask("ring token list")["rows"]
+        host.send_command("ring token revoke", id=token["id"])
+    assert not host.send_command("ring token list")["rows"]
 
 
-def test_keys_that_are_added_at_the_same_time_are_both_kept(host: Simulated) -> None:
-    host.ask_together(*[{"command": "ring key add", "wait_s": 0}] * 2)
-    assert len(host.inside.ring.keyring.key_ids) == 3
+def test_keys_that_are_added_at_the_same_time_are_both_kept(host: SimulatedSupervisor) -> None:
+    host.send_concurrently(*[{"command": "ring key add", "wait_s": 0}] * 2)
+    assert len(host.internals.ring.keyring.key_ids) == 3
 
 
 @pytest.mark.parametrize(("verb", "key_count"), [("add", 3), ("use", 2), ("remove", 1)])
 def test_key_exclusion_preserves_a_concurrent_key_change(
-    host: Simulated, verb: str, key_count: int
+    host: SimulatedSupervisor, verb: str, key_count: int
 ) -> None:
-    host.ask("ring token create")
-    first, second = (host.ask("ring key add", wait_s=0)["key"] for _ in range(2))
+    host.send_command("ring token create")
+    first, second = (host.send_command("ring key add", wait_s=0)["key"] for _ in range(2))
     other = {"command": f"ring key {verb}", "wait_s": 0} | (
         {"key": second} if verb != "add" else {}
     )
-    host.ask_together(
+    host.send_concurrently(
         other, {"command": "ring key remove", "key": first, "exclude": True, "wait_s": 0}
     )
-    in_use = {key["id"]: key["in_use"] for key in host.ask("ring key list")["keys"]}
+    in_use = {key["id"]: key["in_use"] for key in host.send_command("ring key list")["keys"]}
     assert (len(in_use), first in in_use, in_use.get(second, False)) == (
         key_count,
         False,
@@ -121,7 +131,7 @@ def test_key_exclusion_preserves_a_concurrent_key_change(
 
 @pytest.fixture
 def harness(tmp_path: Path):
-    with scene(tmp_path, min_healthy_time="3s") as instance:
+    with restore_harness(tmp_path, min_healthy_time="3s") as instance:
         instance.load("api")
         yield instance
 
@@ -132,8 +142,8 @@ def harness(tmp_path: Path):
 def test_rollout_command_is_retried_after_a_competing_write(harness, verb: str, mode: str) -> None:
     harness.deploy("api", 2, wait_s=0)
     with competing_write(harness.host, ROLLOUT_KEY):
-        harness.host.ask(f"deploy {verb}", group="api", wait_s=0)
-    assert harness.host.inside.rollouts.get_rollout(ServiceGroup.parse(GROUP)).mode == mode
+        harness.host.send_command(f"deploy {verb}", group="api", wait_s=0)
+    assert harness.host.internals.rollouts.get_rollout(ServiceGroup.parse(GROUP)).mode == mode
 
 
 def test_rollout_start_is_retried_but_does_not_replace_an_unseen_rollout(
@@ -143,7 +153,8 @@ def test_rollout_start_is_retried_but_does_not_replace_an_unseen_rollout(
     with competing_write(harness.host, ROLLOUT_KEY):
         harness.deploy("api", 3)
     other = dataclasses.replace(
-        harness.host.inside.rollouts.get_rollout(ServiceGroup.parse(GROUP)), id="0123456789abcdef"
+        harness.host.internals.rollouts.get_rollout(ServiceGroup.parse(GROUP)),
+        id="0123456789abcdef",
     )
     with (
         competing_write(harness.host, ROLLOUT_KEY, lambda _: other.body()),
@@ -154,17 +165,17 @@ def test_rollout_start_is_retried_but_does_not_replace_an_unseen_rollout(
 
 
 def test_restore_resumes_a_paused_rollout_despite_a_competing_write(harness) -> None:
-    timestamp = harness.moment()
+    timestamp = harness.mark_restore_point()
     harness.deploy("api", 2)
     harness.deploy("api", 1, wait_s=0)
-    harness.host.ask("deploy pause", group="api")
+    harness.host.send_command("deploy pause", group="api")
     with competing_write(harness.host, ROLLOUT_KEY):
         assert harness.restore(timestamp)["result"] == "done"
 
 
 def test_concurrent_configurations_are_merged(harness) -> None:
     keys = [f"key{number}" for number in range(4)]
-    harness.host.ask_together(
+    harness.host.send_concurrently(
         *(
             {"command": "config apply", "group": GROUP, "body": f"{key} = 1".encode(), "wait_s": 0}
             for key in keys
@@ -174,7 +185,7 @@ def test_concurrent_configurations_are_merged(harness) -> None:
     assert [
         key
         for key in keys
-        if key in harness.host.inside.proposer.latest_config(ServiceGroup.parse(GROUP)).text
+        if key in harness.host.internals.proposer.latest_config(ServiceGroup.parse(GROUP)).text
     ] == keys
 
 
@@ -182,15 +193,15 @@ def test_a_configuration_that_comes_with_a_release_is_merged_too(harness) -> Non
     with_release = {
         "command": "deploy start",
         "group": GROUP,
-        "release": lay(harness.host.root, "api", 2),
+        "release": install_numbered_release(harness.host.root, "api", 2),
         "body": b'word = "new"',
     }
-    harness.host.ask_together(
+    harness.host.send_concurrently(
         with_release, {"command": "config apply", "group": GROUP, "body": b"other = 1", "wait_s": 0}
     )
     harness.host.wait(30)
     assert harness.running("api")[:2] == (2, "new")
-    assert "other" in harness.host.inside.proposer.latest_config(ServiceGroup.parse(GROUP)).text
+    assert "other" in harness.host.internals.proposer.latest_config(ServiceGroup.parse(GROUP)).text
 
 
 def test_concurrent_uploads_get_distinct_versions(harness) -> None:
@@ -198,11 +209,13 @@ def test_concurrent_uploads_get_distinct_versions(harness) -> None:
         {"command": "file upload", "group": GROUP, "name": "f", "data": data, "wait_s": 0}
         for data in (b"a", b"b")
     )
-    assert [response["version"] for response in harness.host.ask_together(*uploads)] == [1, 2]
+    assert [response["version"] for response in harness.host.send_concurrently(*uploads)] == [1, 2]
 
 
-def store(host: Simulated, key: str, body: bytes) -> None:
-    host.soon(lambda: host.inside.tasks.create_task(host.inside.ring.put(key, body, expect=None)))
+def store(host: SimulatedSupervisor, key: str, body: bytes) -> None:
+    host.soon(
+        lambda: host.internals.tasks.create_task(host.internals.ring.put(key, body, expect=None))
+    )
     host.wait(0.1)
 
 
@@ -211,11 +224,11 @@ def test_secret_is_deleted_despite_a_competing_write(harness) -> None:
     store(
         host,
         key,
-        sealed.seal(GROUP, "pin", "1", [host.inside.ring.identity.key.public_key]).encode_body(),
+        sealed.seal(GROUP, "pin", "1", [host.internals.ring.identity.key.public_key]).encode_body(),
     )
     with competing_write(host, key):
-        host.ask("config secret-readers", group=GROUP, forget=["pin"])
-    assert host.inside.records.get(key).body is None
+        host.send_command("config secret-readers", group=GROUP, forget=["pin"])
+    assert host.internals.records.get(key).body is None
 
 
 @pytest.mark.parametrize("is_uploaded", [True, False])
@@ -237,8 +250,8 @@ def test_concurrently_uploaded_or_removed_certificate_is_not_renewed(
         competing_write(host, key, lambda _: body),
         pytest.raises(ConflictError if is_uploaded else NotFoundError),
     ):
-        host.ask("certificate renew", group=GROUP, names=["a.example.com"], wait_s=0)
-    assert parse_version(host.inside.records.get(key)).fields == decode_fields(body)
+        host.send_command("certificate renew", group=GROUP, names=["a.example.com"], wait_s=0)
+    assert parse_version(host.internals.records.get(key)).fields == decode_fields(body)
 
 
 @pytest.mark.asyncio
@@ -259,7 +272,7 @@ async def test_only_stale_writes_are_retried_and_retries_are_limited(data, tries
 
 def test_urgent_request_starts_a_new_rollout_after_a_concurrent_abort(harness) -> None:
     harness.deploy("api", 2, wait_s=0)
-    group, inside = ServiceGroup.parse(GROUP), harness.host.inside
+    group, inside = ServiceGroup.parse(GROUP), harness.host.internals
     aborted = inside.rollouts.get_rollout(group).with_command("aborted by bob", mode=Mode.BACK)
     with competing_write(harness.host, ROLLOUT_KEY, lambda _: aborted.body()):
         harness.deploy("api", 2, now=True, despite=True, wait_s=0)
@@ -269,14 +282,14 @@ def test_urgent_request_starts_a_new_rollout_after_a_concurrent_abort(harness) -
 
 def test_rollback_undoes_a_rollout_that_finishes_concurrently(harness) -> None:
     harness.deploy("api", 2)
-    finished = harness.host.inside.rollouts.get_rollout(ServiceGroup.parse(GROUP))
+    finished = harness.host.internals.rollouts.get_rollout(ServiceGroup.parse(GROUP))
     harness.deploy("api", 3, wait_s=0)
     ended = dataclasses.replace(
-        harness.host.inside.rollouts.get_rollout(finished.group), result=finished.result
+        harness.host.internals.rollouts.get_rollout(finished.group), result=finished.result
     )
     with competing_write(harness.host, ROLLOUT_KEY, lambda _: ended.body()):
-        harness.host.ask("deploy rollback", group="api", wait_s=0)
-    assert harness.host.inside.rollouts.get_rollout(finished.group).mode is Mode.UNDO
+        harness.host.send_command("deploy rollback", group="api", wait_s=0)
+    assert harness.host.internals.rollouts.get_rollout(finished.group).mode is Mode.UNDO
 
 
 def test_release_configuration_is_stored_despite_a_competing_write(harness) -> None:
@@ -292,30 +305,30 @@ def time_revert_during(harness, **slow_request) -> float:
     for word in ("good", "bad"):
         harness.configure("api", f'word = "{word}"', wait_s=60)
     host.soon(
-        lambda: host.inside.tasks.create_task(
+        lambda: host.internals.tasks.create_task(
             dispatch_ignoring_errors(host, {"group": GROUP, "wait_s": 0, **slow_request})
         )
     )
     host.wait(1)
     began = clock.now()
-    host.ask("config revert", group=GROUP, version=1, wait_s=0)
+    host.send_command("config revert", group=GROUP, version=1, wait_s=0)
     elapsed_s = clock.now() - began
     host.wait(200)
     return elapsed_s
 
 
-async def dispatch_ignoring_errors(host: Simulated, request) -> None:
+async def dispatch_ignoring_errors(host: SimulatedSupervisor, request) -> None:
     with suppress(SteadError):
-        await table.dispatch_request(host.inside, request, host.said.append)
+        await table.dispatch_request(host.internals, request, host.progress_messages.append)
 
 
 def test_revert_is_not_blocked_by_a_download(harness) -> None:
-    depots, release = harness.host.inside.depots, ident("api", 2)
+    depots, release = harness.host.internals.depots, make_release_ident("api", 2)
 
     async def install(*_, **__):
         await asyncio.sleep(100)
-        return harness.host.inside.installed_packages.get(
-            Ident.parse(lay(harness.host.root, "api", 2))
+        return harness.host.internals.installed_packages.get(
+            Ident.parse(install_numbered_release(harness.host.root, "api", 2))
         )
 
     with (
@@ -335,7 +348,7 @@ def test_revert_is_not_blocked_by_another_commands_secret_lookup(harness) -> Non
         raise UnavailableError("secret", "no answer")
 
     with patch.object(
-        type(harness.host.inside.secrets._sources), "read", side_effect=read
+        type(harness.host.internals.secrets._sources), "read", side_effect=read
     ) as read_mock:
         assert (
             time_revert_during(

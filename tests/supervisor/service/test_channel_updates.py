@@ -16,7 +16,7 @@ from hart.root import Root
 from steadlib.errors import NotFoundError, TrustError
 from supervisor.model.storage.record import read_record
 from tests.support.supervisor.real_depot import depot
-from tests.support.supervisor.real_supervisor import RUN, SERVICE_TOML, supervised
+from tests.support.supervisor.real_supervisor import RUN, SERVICE_TOML, run_supervisor
 from tests.support.supervisor.simulated_depot import SimulatedDepot
 from tests.support.supervisor.simulated_supervisor import simulated
 
@@ -41,23 +41,28 @@ def root(tmp_path: Path) -> Root:
 def test_latest_release_is_installed_once_its_key_is_trusted(tmp_path: Path) -> None:
     with (
         depot(tmp_path / "depot") as store,
-        supervised(Root(tmp_path / "root"), "--update-period=1", f"--url={store.url}") as host,
+        run_supervisor(Root(tmp_path / "root"), "--update-period=1", f"--url={store.url}") as host,
     ):
         store.publish(V1)
         with pytest.raises(TrustError, match="is not in") as caught:
             host.load("t/web")
         assert "stead origin key download t" in caught.value.next
-        store.trusted_by(host.root)
+        store.install_key_in(host.root)
         assert host.load("t/web", **FOLLOW_STABLE)["release"] == V1
         store.publish(V2)
         host.until(
             "the service is updated",
-            lambda: (host.row("web")["release"], host.row("web")["state"]) == (V2, "ready"),
+            lambda: (
+                (host.service_status("web")["release"], host.service_status("web")["state"])
+                == (V2, "ready")
+            ),
         )
-        host.until("the health-check period ends", lambda: host.row("web")["on_trial"] is None)
+        host.until(
+            "the health-check period ends", lambda: host.service_status("web")["on_trial"] is None
+        )
         assert "updated from" in str(
-            host.row("web")["update"]
-        ) or "already running the latest release" in str(host.row("web")["update"])
+            host.service_status("web")["update"]
+        ) or "already running the latest release" in str(host.service_status("web")["update"])
         host.kill_supervisor()
         assert host.until_listed("web", "ready")["release"] == V2
 
@@ -81,7 +86,9 @@ def test_broken_release_is_rolled_back_and_quarantined(
     with simulated(root, depot=store, update_period_s=1) as host:
         host.load("t/web", **FOLLOW_STABLE)
         store.publish(V2, files=broken_files)
-        host.until("the release is quarantined", lambda: host.row("web")["quarantined"] == V2)
+        host.until(
+            "the release is quarantined", lambda: host.service_status("web")["quarantined"] == V2
+        )
         row = host.until_state("web", "ready")
         assert row["release"] == V1
         journal = (root.sup / "journal.jsonl").read_text()
@@ -89,22 +96,25 @@ def test_broken_release_is_rolled_back_and_quarantined(
         assert f"back to {V1}" in journal or f"rejected {V2}" in journal
         host.until(
             "the next poll skips the release",
-            lambda: "quarantined until" in (host.row("web")["update"] or ""),
+            lambda: "quarantined until" in (host.service_status("web")["update"] or ""),
         )
-        assert host.row("web")["pid"] == row["pid"]
-        status = host.ask("deploy status", group="web.default")
+        assert host.service_status("web")["pid"] == row["pid"]
+        status = host.send_command("deploy status", group="web.default")
         assert (status["result"], status["to"], status["quarantine"][0]["release"]) == (
             "rolled back",
             V2,
             V2,
         )
         with pytest.raises(NotFoundError, match="no rollout has been started") as caught:
-            host.ask("deploy history", group="web.default")
+            host.send_command("deploy history", group="web.default")
         assert "stead why web" in (caught.value.next or ""), "a single-host update is not a rollout"
         store.publish(V3)
         host.until(
             "the next release is running",
-            lambda: (host.row("web")["release"], host.row("web")["state"]) == (V3, "ready"),
+            lambda: (
+                (host.service_status("web")["release"], host.service_status("web")["state"])
+                == (V3, "ready")
+            ),
         )
 
 
@@ -114,7 +124,7 @@ def test_status_shows_available_release_without_automatic_updates(
     store.publish(V1)
     with simulated(root, depot=store, update_period_s=1) as host:
         assert host.load("t/web", channel="stable")["release"] == V1
-        [row] = host.ask("deploy status")["groups"]
+        [row] = host.send_command("deploy status")["groups"]
         assert (row["group"], row["result"], row["available"]) == (
             "web.default",
             "never changed",
@@ -124,9 +134,9 @@ def test_status_shows_available_release_without_automatic_updates(
         host.kill_supervisor()  # A new supervisor polls the depot right away, and then hourly.
         host.until(
             "the new release is listed",
-            lambda: host.ask("deploy status")["groups"][0]["available"] == V2,
+            lambda: host.send_command("deploy status")["groups"][0]["available"] == V2,
         )
-        status = host.ask("deploy status", group="web.default")
+        status = host.send_command("deploy status", group="web.default")
         assert f"stead svc load {V2} --force" in status["because"]
         assert [(member["has"], member["serves"]) for member in status["rows"]] == [
             (V1.removeprefix("t/web/"), True)
@@ -141,9 +151,14 @@ def test_release_with_template_error_never_stops_old_release(
     with simulated(root, depot=store, update_period_s=1) as host:
         pid = host.load("t/web", **FOLLOW_STABLE)["pid"]
         store.publish(V2, files={"config/service.json": "{{cfg.nobody_sets_this}}"})
-        host.until("the release is quarantined", lambda: host.row("web")["quarantined"] == V2)
+        host.until(
+            "the release is quarantined", lambda: host.service_status("web")["quarantined"] == V2
+        )
         assert "nobody_sets_this" in host.log()
-        assert (host.row("web")["pid"], host.row("web")["restarts"]) == (pid, 0)
+        assert (host.service_status("web")["pid"], host.service_status("web")["restarts"]) == (
+            pid,
+            0,
+        )
 
 
 def test_track_channel_downgrades_when_release_is_demoted(
@@ -156,7 +171,10 @@ def test_track_channel_downgrades_when_release_is_demoted(
         store.demote(V2)
         host.until(
             "the service is downgraded",
-            lambda: (host.row("web")["release"], host.row("web")["state"]) == (V1, "ready"),
+            lambda: (
+                (host.service_status("web")["release"], host.service_status("web")["state"])
+                == (V1, "ready")
+            ),
         )
 
 
@@ -164,12 +182,12 @@ def test_unreachable_depot_leaves_service_running(store: SimulatedDepot, root: R
     store.publish(V1)
     with simulated(root, depot=store, update_period_s=1) as host:
         pid = host.load("t/web", **FOLLOW_STABLE)["pid"]
-        store.answers = False
+        store.is_reachable = False
         host.until(
             "the status shows the error",
-            lambda: "cannot update" in (host.row("web")["update"] or ""),
+            lambda: "cannot update" in (host.service_status("web")["update"] or ""),
         )
-        assert host.row("web")["pid"] == pid
+        assert host.service_status("web")["pid"] == pid
 
 
 def test_write_error_postpones_update_and_leaves_service_running(
@@ -184,14 +202,17 @@ def test_write_error_postpones_update_and_leaves_service_running(
         store.publish(V2, files={"hooks/install": "#!/bin/sh\ntrue\n"})
         host.until(
             "the status shows the error",
-            lambda: str(hook_path) in (host.row("web")["update"] or ""),
+            lambda: str(hook_path) in (host.service_status("web")["update"] or ""),
         )
-        assert host.row("web")["pid"] == pid
-        assert host.row("web")["quarantined"] is None
+        assert host.service_status("web")["pid"] == pid
+        assert host.service_status("web")["quarantined"] is None
         hook_path.rmdir()
         host.until(
             "the service is updated",
-            lambda: (host.row("web")["release"], host.row("web")["state"]) == (V2, "ready"),
+            lambda: (
+                (host.service_status("web")["release"], host.service_status("web")["state"])
+                == (V2, "ready")
+            ),
         )
 
 
@@ -213,7 +234,10 @@ def test_quarantine_is_lifted_by_explicit_load_or_new_promotion(
         )
         host.until(
             "the release is quarantined",
-            lambda: host.row("web")["quarantined"] == V2 and host.row("web")["state"] == "ready",
+            lambda: (
+                host.service_status("web")["quarantined"] == V2
+                and host.service_status("web")["state"] == "ready"
+            ),
         )
         (root.path / "mended").touch()
         assert host.load("t/web/1.1", force=True)["quarantined"] is None
@@ -222,15 +246,21 @@ def test_quarantine_is_lifted_by_explicit_load_or_new_promotion(
         host.load("t/web", force=True, wait_s=0, **FOLLOW_STABLE)
         host.until(
             "the release is quarantined",
-            lambda: host.row("web")["quarantined"] == V2 and host.row("web")["state"] == "ready",
+            lambda: (
+                host.service_status("web")["quarantined"] == V2
+                and host.service_status("web")["state"] == "ready"
+            ),
         )
         (root.path / "mended").touch()
         store.demote(V2)
-        host.until("the quarantine ends", lambda: host.row("web")["quarantined"] is None)
+        host.until("the quarantine ends", lambda: host.service_status("web")["quarantined"] is None)
         store.promote(V2)
         host.until(
             "the service is updated",
-            lambda: (host.row("web")["release"], host.row("web")["state"]) == (V2, "ready"),
+            lambda: (
+                (host.service_status("web")["release"], host.service_status("web")["state"])
+                == (V2, "ready")
+            ),
         )
 
 
@@ -250,5 +280,5 @@ def test_newer_release_is_recorded_but_not_installed_for_pinned_service(
             )
 
         host.until("the newer release is recorded", is_recorded)
-        assert host.row("web")["release"] == V1
+        assert host.service_status("web")["release"] == V1
         assert not root.package(Ident.parse_full(V2)).exists(), "V2 must not be installed"

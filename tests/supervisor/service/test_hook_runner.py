@@ -73,9 +73,9 @@ async def test_process_group_is_killed_at_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hook = asyncio.ensure_future(run("sleep 1000 & echo $! > child; wait", tmp_path, timeout_s=50))
-    await until_async("the child has started", deadlines.written(tmp_path / "child"))
+    await until_async("the child has started", deadlines.has_complete_line(tmp_path / "child"))
     with monkeypatch.context() as patch:
-        deadlines.pass_when(patch, lambda: True)
+        deadlines.expire_timeouts_when(patch, lambda: True)
         outcome = await hook
     assert (outcome.code, outcome.reason) == (None, "timed out after 50 s and was killed")
     child = int((tmp_path / "child").read_text())

@@ -58,9 +58,9 @@ def test_only_a_host_that_has_left_the_ring_is_removed(fleet, stop):
 
 
 def stop_and_start(host):
-    host.ask("stop", name="web")
+    host.send_command("stop", name="web")
     host.wait(20)
-    host.ask("start", name="web")
+    host.send_command("start", name="web")
 
 
 @pytest.mark.parametrize("extra_files", [{}, HABITAT])
@@ -83,7 +83,7 @@ def test_waiting_members_see_each_other_and_their_exports_at_their_first_start(
 @pytest.mark.parametrize(
     "restart",
     [
-        pytest.param(lambda host: host.ask("restart", name="web"), id="restart"),
+        pytest.param(lambda host: host.send_command("restart", name="web"), id="restart"),
         pytest.param(lambda host: host.exit("web", code=1), id="crash"),
         pytest.param(lambda host: host.restart(), id="reboot"),
         stop_and_start,
@@ -99,7 +99,7 @@ def test_restart_does_not_restart_peers(fleet, restart):
 @pytest.mark.parametrize(
     ("remove", "within_s"),
     [
-        pytest.param(lambda host: host.ask("unload", name="web"), 15, id="unloaded"),
+        pytest.param(lambda host: host.send_command("unload", name="web"), 15, id="unloaded"),
         pytest.param(lambda host: host.power_off(), 60, id="lost"),
         pytest.param(lambda host: host.shut_down(), 330, id="shut down"),
     ],
@@ -113,7 +113,7 @@ def test_lost_or_unloaded_member_is_removed_from_peer_lists(fleet, remove, withi
 @pytest.mark.parametrize(("extra_files", "count"), [({}, "1"), (HABITAT, "2")])
 def test_reloaded_files_omit_stopped_member_except_in_habitat_packages(fleet, extra_files, count):
     first, second = start_group(fleet, RELOADS | extra_files, size=2)
-    first.ask("stop", name="web")
+    first.send_command("stop", name="web")
     fleet.wait(10)
     assert (second.root.service("web") / "config/count").read_text() == count
 
@@ -131,8 +131,8 @@ def test_a_rollout_restarts_none_of_its_clients(fleet, size, mode):
 def test_member_that_stays_down_is_removed_from_client_config(fleet):
     fleet.load("t/db")
     first, second = start_group(fleet, size=2, **BIND)
-    first.does("db", "run", fails(1))
-    first.ask("restart", name="db", wait_s=0)
+    first.stub_hook("db", "run", fails(1))
+    first.send_command("restart", name="db", wait_s=0)
     assert fleet.wait_for(lambda: second.serves(db="10.0.0.2 "), 30)
 
 
@@ -147,23 +147,25 @@ def test_the_survivor_of_two_hosts_drops_the_dead_address(fleet, lost):
 def test_repeated_restarts_are_throttled_and_reported_as_incident(fleet):
     first, second = start_group(fleet, LISTS_PEERS, size=2)
     for _ in range(25):
-        first.ask("unload", name="web")
+        first.send_command("unload", name="web")
         fleet.wait(5)
         first.load("t/web")
         fleet.wait(5)
     starts = [process.started_at for process in fleet.processes if process.host == "h2"]
     assert max(later - earlier for earlier, later in pairwise(starts)) >= 60
-    assert [row["event"] for row in first.ask("incident list")["incidents"]] == ["degraded"]
-    fleet.until("the incident ends", lambda: not first.ask("incident list")["incidents"])
+    assert [row["event"] for row in first.send_command("incident list")["incidents"]] == [
+        "degraded"
+    ]
+    fleet.until("the incident ends", lambda: not first.send_command("incident list")["incidents"])
     assert len(second.process().config["peers"].split()) == 2
 
 
 def elect(hosts, group):
     """Make `hosts` the voters in the group's leader election, and return the elected host."""
     hosts[0].stead("lease", "electorate", group, *(host.name for host in hosts))
-    hosts[0].until("there is a leader", lambda: hosts[0].inside.census.leader(group))
+    hosts[0].until("there is a leader", lambda: hosts[0].internals.census.leader(group))
     hosts[0].wait(30)
-    name = hosts[0].inside.census.leader(group).sys.hostname
+    name = hosts[0].internals.census.leader(group).sys.hostname
     return next(host for host in hosts if host.name == name)
 
 
@@ -179,7 +181,7 @@ def test_leader_change_unused_by_templates_does_not_drop_rebooting_peer(fleet):
     fleet.wait(20)
     leader.stead("lease", "step-down", "web.default")
     fleet.wait(30)
-    assert leader.inside.census.leader("web.default").sys.hostname == other.name
+    assert leader.internals.census.leader("web.default").sys.hostname == other.name
     assert not count_starts(fleet)
 
 
@@ -206,7 +208,7 @@ def test_a_waiting_member_without_an_export_does_not_keep_its_peers_from_startin
     configured.root.user_config("web").parent.mkdir(parents=True)
     configured.root.user_config("web").write_text("id = 7")
     other.load("t/web", wait_s=0, **BIND)
-    fleet.until("the waiting member is published", lambda: configured.inside.census.inactive)
+    fleet.until("the waiting member is published", lambda: configured.internals.census.inactive)
     configured.load("t/web")
     assert configured.serves(ids="7")
 
@@ -228,7 +230,7 @@ def test_rolling_restart_is_refused_if_it_would_break_majority(fleet, is_lost):
     if is_lost:
         third.power_off()
     else:
-        third.ask("stop", name="web")
+        third.send_command("stop", name="web")
     fleet.wait(20)
     restart = ("svc", "restart", "web", "--in-turn", "--wait", "30")
     assert first.stead(*restart).returncode == 7
@@ -236,5 +238,5 @@ def test_rolling_restart_is_refused_if_it_would_break_majority(fleet, is_lost):
     if is_lost:
         third.power_on()
     else:
-        third.ask("start", name="web")
+        third.send_command("start", name="web")
     assert first.stead(*restart).returncode == 0

@@ -18,10 +18,10 @@ from supervisor.base import clock
 from supervisor.model.lifecycle.events import MIN_UPTIME_S
 from supervisor.service.run import sockets
 from tests.support.sim.virtual_loop import VirtualLoop
-from tests.support.supervisor.real_supervisor import SERVICE_TOML, lay_package
+from tests.support.supervisor.real_supervisor import SERVICE_TOML, install_package
 from tests.support.supervisor.simulated_holder import SimulatedHolder
 from tests.support.supervisor.simulated_programs import fails
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 pytestmark = pytest.mark.slow
 STEPS = 12
@@ -72,7 +72,7 @@ class RoutingChecker:
                 self.violations.add("an instance receives requests before it is ready")
 
 
-def trigger_random_event(host: Simulated, rng: Random, number: int) -> str:
+def trigger_random_event(host: SimulatedSupervisor, rng: Random, number: int) -> str:
     """Trigger one random event and return its name."""
     event = rng.choice(
         [
@@ -89,19 +89,19 @@ def trigger_random_event(host: Simulated, rng: Random, number: int) -> str:
     running = [*host.holder.running()]
     match event:
         case "load" | "load a broken one":
-            lay_package(
+            install_package(
                 host.root,
                 f"t/web/1.{number}/20260101{number:06}",
                 metafiles={"service.toml": f"overlap = true\n{SERVICE_TOML}"},
             )
             if event != "load":
-                host.does("web", "run", fails(3))
+                host.stub_hook("web", "run", fails(3))
             host.load("t/web", force=True, wait_s=0)
             if event != "load":
                 host.wait(rng.choice([0.0, 0.1, 1.0]))
-                host.holder.forget_told("web", "run")
+                host.holder.clear_override("web", "run")
         case "restart":
-            host.ask("restart", name="web", wait_s=0)
+            host.send_command("restart", name="web", wait_s=0)
         case "crash" if running:
             host.exit(rng.choice(running), code=1)
         case "kill the supervisor":
@@ -116,7 +116,7 @@ def test_one_instance_remains_and_serves_after_random_events(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     root, rng, events = Root(tmp_path / "root"), Random(seed), list[str]()
-    lay_package(
+    install_package(
         root,
         "t/web/1.0/20260101000000",
         metafiles={"service.toml": f"overlap = true\n{SERVICE_TOML}"},
@@ -124,7 +124,7 @@ def test_one_instance_remains_and_serves_after_random_events(
     with simulated(root, in_ring=True) as host, monkeypatch.context() as patch:
         host.load("t/web", warm_up_s=2.0 * (seed % 2))
         checker = RoutingChecker(host.holder, patch)
-        host.ask("restart", name="web", wait_s=60)
+        host.send_command("restart", name="web", wait_s=60)
         for number in range(1, STEPS):
             with suppress(SteadError):
                 events.append(trigger_random_event(host, rng, number))
@@ -138,5 +138,5 @@ def test_one_instance_remains_and_serves_after_random_events(
         assert member is not None, events
         assert member.serving, events
         assert [*host.holder.running()] == ["web"], events
-        assert "next" not in host.row("web"), events
+        assert "next" not in host.service_status("web"), events
         assert (checker.violations, checker.has_switched) == (set(), True), events

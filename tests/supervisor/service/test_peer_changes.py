@@ -16,35 +16,37 @@ from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.groups import facts
 from supervisor.model.groups.census import UpdateOutcome
 from supervisor.monitoring.doctor.package_checks import build_check_context
-from tests.support.ring.large_ring import many_members
-from tests.support.rollouts.large_group import key_of, tell, without_gossip
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.ring.large_ring import add_fake_members
+from tests.support.rollouts.large_group import key_of, publish_peer_facts, without_gossip
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import Program
-from tests.support.supervisor.simulated_supervisor import Simulated
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor
 
 NAME, FACT = "app-0", f"{facts.SERVICE_FACT_PREFIX}app-0.default"
 COUNTS_PEERS = {"config/peers": "{{len svc.members}}", "hooks/reconfigure": "#!/bin/sh\n"}
 
 
 @pytest.fixture
-def host(tmp_path: Path) -> Iterator[Simulated]:
+def host(tmp_path: Path) -> Iterator[SimulatedSupervisor]:
     with without_gossip(Root(tmp_path)) as simulated_host:
-        many_members(simulated_host.inside, 2, 1)
+        add_fake_members(simulated_host.internals, 2, 1)
         yield simulated_host
 
 
-def load(host: Simulated, files: dict[str, str]) -> None:
-    lay_package(host.root, f"t/{NAME}/1.0/20260101000000", files=files)
+def load(host: SimulatedSupervisor, files: dict[str, str]) -> None:
+    install_package(host.root, f"t/{NAME}/1.0/20260101000000", files=files)
     host.load(f"t/{NAME}")
-    tell(host, "", [])
+    publish_peer_facts(host, "", [])
 
 
-def set_peers_serving(host: Simulated, *serving: bool) -> None:
+def set_peers_serving(host: SimulatedSupervisor, *serving: bool) -> None:
     peers = [
-        facts.parse_service_fact(host.inside.records.get(f"{fact_prefix(key_of(number).id)}{FACT}"))
+        facts.parse_service_fact(
+            host.internals.records.get(f"{fact_prefix(key_of(number).id)}{FACT}")
+        )
         for number in range(len(serving))
     ]
-    tell(
+    publish_peer_facts(
         host,
         FACT,
         [
@@ -55,10 +57,10 @@ def set_peers_serving(host: Simulated, *serving: bool) -> None:
 
 
 def test_peer_change_skips_unaffected_templates_but_is_visible_to_health_checks(
-    host: Simulated,
+    host: SimulatedSupervisor,
 ) -> None:
     load(host, {})
-    service = host.inside.services[NAME]
+    service = host.internals.services[NAME]
     before = service.run.rendering
     assert len(build_check_context(service)["svc"]["members"]) == 3
     set_peers_serving(host, False)
@@ -66,31 +68,35 @@ def test_peer_change_skips_unaffected_templates_but_is_visible_to_health_checks(
     assert len(build_check_context(service)["svc"]["members"]) == 2
 
 
-def test_reconfigure_caused_by_peer_publishes_nothing(host: Simulated) -> None:
+def test_reconfigure_caused_by_peer_publishes_nothing(host: SimulatedSupervisor) -> None:
     """Otherwise one change in a group of 1,000 would cause 2,000 more for every host to read."""
     load(host, COUNTS_PEERS)
-    host.does(NAME, "reconfigure", Program(after_s=5))
+    host.stub_hook(NAME, "reconfigure", Program(after_s=5))
     before = host.member(NAME)
     set_peers_serving(host, False)
-    assert host.inside.services[NAME].reconfiguration.is_hook_running
+    assert host.internals.services[NAME].reconfiguration.is_hook_running
     host.wait(10)
     assert host.member(NAME) is before
 
 
-def test_reconfigure_caused_by_new_settings_is_published_as_pending(host: Simulated) -> None:
+def test_reconfigure_caused_by_new_settings_is_published_as_pending(
+    host: SimulatedSupervisor,
+) -> None:
     load(host, COUNTS_PEERS)
-    host.does(NAME, "reconfigure", Program(after_s=5))
+    host.stub_hook(NAME, "reconfigure", Program(after_s=5))
     host.root.user_config(NAME).parent.mkdir(parents=True)
     host.root.user_config(NAME).write_text('word = "second"')
-    host.until("the hook runs", lambda: host.started(NAME, "reconfigure"))
+    host.until("the hook runs", lambda: host.start_times(NAME, "reconfigure"))
     assert host.member(NAME).config_report.outcome is UpdateOutcome.PENDING
 
 
-def test_a_change_during_the_reconfigure_hook_is_rendered_after_it(host: Simulated) -> None:
+def test_a_change_during_the_reconfigure_hook_is_rendered_after_it(
+    host: SimulatedSupervisor,
+) -> None:
     load(host, COUNTS_PEERS)
-    host.does(NAME, "reconfigure", Program(after_s=5))
+    host.stub_hook(NAME, "reconfigure", Program(after_s=5))
     set_peers_serving(host, False)
     set_peers_serving(host, False, False)
     host.wait(20)
     assert (host.root.service(NAME) / "config" / "peers").read_text() == "1"
-    assert len(host.started(NAME, "reconfigure")) == 2
+    assert len(host.start_times(NAME, "reconfigure")) == 2

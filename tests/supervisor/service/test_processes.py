@@ -16,9 +16,14 @@ from steadlib.errors import ConfigError, ServiceError
 from supervisor.model.storage.record import read_record, write_record
 from supervisor.service.jobs import job
 from supervisor.service.workers.process import RECORDS_DIR
-from tests.support.supervisor.real_supervisor import DEFAULT, RECONFIGURE, SERVICE_TOML, lay_package
-from tests.support.supervisor.simulated_programs import HANGS, RUNS, Program, fails
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import (
+    DEFAULT_TOML,
+    RECONFIGURE,
+    SERVICE_TOML,
+    install_package,
+)
+from tests.support.supervisor.simulated_programs import HANGS, RUNS_FOREVER, Program, fails
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 V1, V2 = "t/app/1.0/20260101000000", "t/app/2.0/20260102000000"
 V3 = "t/app/3.0/20260103000000"
@@ -37,9 +42,9 @@ def install_app(
         "service.toml": SERVICE_TOML + process_settings,
         "hooks/process-worker": HOOK,
         "hooks/process-nightly": HOOK,
-        "default.toml": DEFAULT,
+        "default.toml": DEFAULT_TOML,
     }
-    lay_package(root, ident, files={**files, **extra_files})
+    install_package(root, ident, files={**files, **extra_files})
 
 
 @pytest.fixture
@@ -49,16 +54,16 @@ def root(tmp_path: Path) -> Root:
     return app_root
 
 
-def get_processes(host: Simulated) -> dict[str, Any]:
-    return {status["process"]: status for status in host.row("app").get("processes", [])}
+def get_processes(host: SimulatedSupervisor) -> dict[str, Any]:
+    return {status["process"]: status for status in host.service_status("app").get("processes", [])}
 
 
-def get_states(host: Simulated) -> dict[str, str]:
+def get_states(host: SimulatedSupervisor) -> dict[str, str]:
     return {name: status["state"] for name, status in get_processes(host).items()}
 
 
-def load(host: Simulated, **options: Any) -> dict[str, Any]:
-    host.does("app.worker", "run", RUNS)
+def load(host: SimulatedSupervisor, **options: Any) -> dict[str, Any]:
+    host.stub_hook("app.worker", "run", RUNS_FOREVER)
     return host.load("t/app", **options)
 
 
@@ -70,16 +75,16 @@ def test_lifecycle_commands_apply_to_all_processes(root: Root) -> None:
     with simulated(root) as host:
         assert load(host)["state"] == "ready"
         assert get_states(host) == ALL_UP
-        host.until("the job has run", lambda: host.started("app.nightly"))
-        assert host.ask("stop", name="app")["state"] == "down"
+        host.until("the job has run", lambda: host.start_times("app.nightly"))
+        assert host.send_command("stop", name="app")["state"] == "down"
         assert set(get_states(host).values()) == {"down"}
         host.wait(7200)
-        assert len(host.started("app.nightly")) == 1
-        host.ask("start", name="app")
+        assert len(host.start_times("app.nightly")) == 1
+        host.send_command("start", name="app")
         assert get_states(host) == ALL_UP
-        host.ask("restart", name="app")
-        assert (len(host.started("app")), len(host.started("app.worker"))) == (3, 3)
-        host.ask("unload", name="app")
+        host.send_command("restart", name="app")
+        assert (len(host.start_times("app")), len(host.start_times("app.worker"))) == (3, 3)
+        host.send_command("unload", name="app")
         assert host.holder._held == {}
         assert list((host.settings.records_dir / "processes").glob("*.toml")) == []
 
@@ -89,23 +94,27 @@ def test_crashed_worker_is_restarted_alone(root: Root) -> None:
     with simulated(root) as host:
         load(host)
         host.wait(60)
-        host.does("app.worker", "run", fails(3), fails(3), RUNS)
+        host.stub_hook("app.worker", "run", fails(3), fails(3), RUNS_FOREVER)
         host.exit("app.worker", code=1)
-        host.until("the service is unhealthy", lambda: host.row("app")["health"] == "unhealthy")
-        assert "process worker is" in host.row("app")["because"]
-        assert host.row("app")["state"] == "ready"
+        host.until(
+            "the service is unhealthy", lambda: host.service_status("app")["health"] == "unhealthy"
+        )
+        assert "process worker is" in host.service_status("app")["because"]
+        assert host.service_status("app")["state"] == "ready"
         host.until("the process has restarted", lambda: get_states(host) == ALL_UP)
-        host.until("the service is healthy", lambda: host.row("app")["health"] == "healthy")
-        assert (len(host.started("app")), len(host.started("app.worker"))) == (1, 4)
+        host.until(
+            "the service is healthy", lambda: host.service_status("app")["health"] == "healthy"
+        )
+        assert (len(host.start_times("app")), len(host.start_times("app.worker"))) == (1, 4)
 
 
 def test_main_process_crash_does_not_restart_worker(root: Root) -> None:
     with simulated(root) as host:
         load(host)
         host.exit("app", code=1)
-        host.until("the process has restarted", lambda: len(host.started("app")) == 2)
+        host.until("the process has restarted", lambda: len(host.start_times("app")) == 2)
         host.until_state("app", "ready")
-        assert len(host.started("app.worker")) == 1
+        assert len(host.start_times("app.worker")) == 1
 
 
 def test_a_release_whose_worker_crashes_is_rolled_back(root: Root) -> None:
@@ -113,14 +122,14 @@ def test_a_release_whose_worker_crashes_is_rolled_back(root: Root) -> None:
         load(host)
         host.wait(60)
         install_app(root, V2)
-        host.does("app.worker", "run", fails(7, "no such queue"), RUNS)
+        host.stub_hook("app.worker", "run", fails(7, "no such queue"), RUNS_FOREVER)
         with pytest.raises(
             ServiceError,
             match=r"rolled back to t/app/1\.0/.*process worker: .*code 7: no such queue",
         ):
             host.load("t/app", force=True)
         host.until("all processes are up", lambda: get_states(host) == ALL_UP)
-        assert host.row("app")["release"] == V1
+        assert host.service_status("app")["release"] == V1
 
 
 def test_output_of_worker_that_crashes_after_readiness_is_saved_on_rollback(
@@ -135,16 +144,18 @@ def test_output_of_worker_that_crashes_after_readiness_is_saved_on_rollback(
         failed_log = root.service("app") / "logs/failed.log"
         failed_log.write_text("an earlier failure\n")
         install_app(root, V2)
-        host.does("app.worker", "run", Program(code=7, output="no such queue", after_s=3), RUNS)
+        host.stub_hook(
+            "app.worker", "run", Program(code=7, output="no such queue", after_s=3), RUNS_FOREVER
+        )
         host.load("t/app", force=True)
-        host.until("the change is rolled back", lambda: host.row("app")["release"] == V1)
+        host.until("the change is rolled back", lambda: host.service_status("app")["release"] == V1)
         assert "no such queue" in failed_log.read_text()
         assert "an earlier failure" not in failed_log.read_text()
 
 
 def test_load_fails_if_worker_cannot_start(root: Root) -> None:
     with simulated(root) as host:
-        host.does("app.worker", "run", fails(7))
+        host.stub_hook("app.worker", "run", fails(7))
         with pytest.raises(ServiceError, match="process worker of service app") as caught:
             host.load("t/app")
         assert caught.value.next == "stead svc logs app --process worker"
@@ -158,18 +169,21 @@ def test_configuration_change_restarts_all_processes(root: Root) -> None:
         host.apply("app.default", 1, 'word = "second"')
         host.until(
             "both processes have restarted",
-            lambda: (len(host.started("app")), len(host.started("app.worker"))) == (2, 2),
+            lambda: (len(host.start_times("app")), len(host.start_times("app.worker"))) == (2, 2),
         )
         host.until("all processes are up", lambda: get_states(host) == ALL_UP)
         host.wait(60)
-        host.does("app.worker", "run", fails(7), RUNS)
+        host.stub_hook("app.worker", "run", fails(7), RUNS_FOREVER)
         with pytest.raises(
             ServiceError, match=r"process worker: .*code 7; rolled back as version 3"
         ):
             host.apply("app.default", 2, 'word = "third"')
         host.until(
             "the change is rolled back",
-            lambda: "second" in host.notes("app")[-1] and host.row("app")["config"] == 3,
+            lambda: (
+                "second" in host.recorded_events("app")[-1]
+                and host.service_status("app")["config"] == 3
+            ),
         )
         host.until("all processes are up", lambda: get_states(host) == ALL_UP)
 
@@ -177,7 +191,7 @@ def test_configuration_change_restarts_all_processes(root: Root) -> None:
 @pytest.mark.slow
 def test_running_job_finishes_on_old_release_and_is_not_rerun(root: Root) -> None:
     with simulated(root) as host:
-        host.does("app.nightly", "run", Program(after_s=120))
+        host.stub_hook("app.nightly", "run", Program(after_s=120))
         load(host)
         host.until("the job runs", lambda: get_states(host)["nightly"] == "running")
         install_app(root, V2)
@@ -188,7 +202,7 @@ def test_running_job_finishes_on_old_release_and_is_not_rerun(root: Root) -> Non
         assert [
             str(run.outcome) for run in job.read_history(host.settings.jobs_dir, "app.nightly").runs
         ] == ["ok"]
-        assert (len(host.started("app.nightly")), len(host.started("app.worker"))) == (1, 2)
+        assert (len(host.start_times("app.nightly")), len(host.start_times("app.worker"))) == (1, 2)
 
 
 def test_new_supervisor_adopts_all_processes(root: Root) -> None:
@@ -203,7 +217,7 @@ def test_new_supervisor_adopts_all_processes(root: Root) -> None:
             host.holder._held.pop("app")
         host.until(
             "all processes are up",
-            lambda: host.row("app")["state"] == "ready" and get_states(host) == ALL_UP,
+            lambda: host.service_status("app")["state"] == "ready" and get_states(host) == ALL_UP,
         )
         assert get_processes(host)["worker"]["pid"] == pid
         with host.without_supervisor():
@@ -241,8 +255,11 @@ def test_supervisor_upgrade_restarts_worker_only_if_template_inputs_changed(
                 )
         host.wait(60)
         assert get_states(host) == ALL_UP
-        assert (len(host.started("app")), len(host.started("app.worker"))) == (1, 1 + restarts)
-        assert len(host.started("app", "reconfigure")) == restarts
+        assert (len(host.start_times("app")), len(host.start_times("app.worker"))) == (
+            1,
+            1 + restarts,
+        )
+        assert len(host.start_times("app", "reconfigure")) == restarts
 
 
 def test_only_process_using_leader_term_waits_for_new_election(root: Root) -> None:
@@ -251,12 +268,12 @@ def test_only_process_using_leader_term_waits_for_new_election(root: Root) -> No
     """
     install_app(root, V1, **{"hooks/process-worker": "#!/bin/sh\nexec work --term $LEADER_TERM\n"})
     with simulated(root, in_ring=True) as host:
-        host.does("app.worker", "run", RUNS)
+        host.stub_hook("app.worker", "run", RUNS_FOREVER)
         host.load("t/app", topology="leader", wait_s=0)
-        host.ask(
+        host.send_command(
             "lease electorate",
             group="app.default",
-            hosts=[host.ask("sup status")["member_id"]],
+            hosts=[host.send_command("sup status")["member_id"]],
             by="me",
         )
         host.until("all processes are up", lambda: get_states(host) == ALL_UP)
@@ -268,33 +285,33 @@ def test_only_process_using_leader_term_waits_for_new_election(root: Root) -> No
             start.env["LEADER_TERM"] for start in host.holder.starts["app.worker", "run"]
         )
         assert int(first) < int(second)
-        assert len(host.started("app")) == 1
+        assert len(host.start_times("app")) == 1
 
 
 def test_worker_instance_count_can_be_set_per_host(root: Root) -> None:
     with simulated(root) as host:
         load(host)
-        host.does("app.worker.2", "run", RUNS)
+        host.stub_hook("app.worker.2", "run", RUNS_FOREVER)
         host.load("t/app", force=True, instances=["worker=2"])
         host.until(
             "two workers are ready", lambda: get_states(host) == {**ALL_UP, "worker.2": "ready"}
         )
         host.load("t/app", force=True, instances=["worker=0"])
         host.until("no worker is left", lambda: get_states(host) == {"nightly": "scheduled"})
-        assert len(host.started("app")) == 1
+        assert len(host.start_times("app")) == 1
 
 
 @pytest.mark.slow
 def test_process_removed_in_new_release_is_stopped(root: Root) -> None:
     """A running job is allowed to finish."""
     with simulated(root) as host:
-        host.does("app.nightly", "run", Program(after_s=120))
+        host.stub_hook("app.nightly", "run", Program(after_s=120))
         load(host)
         host.until("the job runs", lambda: get_states(host)["nightly"] == "running")
         install_app(root, V2, "")
         host.load("t/app", force=True)
         assert get_states(host) == {"nightly": "running"}
-        host.until("the job is removed", lambda: "processes" not in host.row("app"))
+        host.until("the job is removed", lambda: "processes" not in host.service_status("app"))
         assert [
             str(run.outcome) for run in job.read_history(host.settings.jobs_dir, "app.nightly").runs
         ] == ["ok"]
@@ -307,24 +324,24 @@ def test_process_can_switch_between_job_and_worker_across_releases(root: Root) -
     """
     with simulated(root) as host:
         load(host)
-        host.does("app.nightly", "run", RUNS)
+        host.stub_hook("app.nightly", "run", RUNS_FOREVER)
         install_app(root, V2, "[process.worker]\n[process.nightly]\n")
         assert host.load("t/app", force=True)["release"] == V2
         assert get_states(host) == {"worker": "ready", "nightly": "ready"}
-        host.does("app", "run", fails(3))
+        host.stub_hook("app", "run", fails(3))
         host.exit("app", code=1)
         host.until_state("app", "crash-looping")
         install_app(root, V3)
-        host.does("app.nightly", "run", Program())
+        host.stub_hook("app.nightly", "run", Program())
         host.holder._overrides.pop(("app", "run"))
         assert host.load("t/app", force=True)["release"] == V3
-        host.until("nightly runs as a job", lambda: len(host.started("app.nightly")) == 2)
+        host.until("nightly runs as a job", lambda: len(host.start_times("app.nightly")) == 2)
 
 
 @pytest.mark.slow
 def test_running_job_becomes_worker_after_it_finishes(root: Root) -> None:
     with simulated(root) as host:
-        host.does("app.nightly", "run", Program(after_s=120), RUNS)
+        host.stub_hook("app.nightly", "run", Program(after_s=120), RUNS_FOREVER)
         load(host)
         host.until("the job runs", lambda: get_states(host)["nightly"] == "running")
         install_app(root, V2, "[process.worker]\n[process.nightly]\n")
@@ -346,10 +363,11 @@ def test_a_stop_reaches_a_worker_whose_main_process_cannot_start(root: Root) -> 
             host.holder._held.pop("app")
             (root.package(Ident.parse(V1)) / "default.toml").write_text("damaged = [")
         host.until(
-            "the status shows the error", lambda: "default.toml" in host.row("app")["because"]
+            "the status shows the error",
+            lambda: "default.toml" in host.service_status("app")["because"],
         )
         assert get_states(host) == {"worker": "ready"}
-        assert host.ask("stop", name="app")["state"] == "down"
+        assert host.send_command("stop", name="app")["state"] == "down"
         assert host.holder._held == {}
 
 
@@ -357,15 +375,15 @@ def test_stopping_worker_keeps_grace_period_across_supervisor_restart(
     root: Root,
 ) -> None:
     with simulated(root) as host:
-        host.does("app.worker", "run", HANGS)
+        host.stub_hook("app.worker", "run", HANGS)
         host.load("t/app", shutdown_timeout_s=100)
-        host.ask("stop", name="app", wait_s=0)
+        host.send_command("stop", name="app", wait_s=0)
         host.until("only the worker is left", lambda: [*host.holder._held] == ["app.worker"])
         host.kill_supervisor()
         host.wait(50)
         assert host.holder._held["app.worker"].running
         host.until("the worker has exited", lambda: host.holder._held == {})
-        assert host.row("app")["state"] == "down"
+        assert host.service_status("app")["state"] == "down"
 
 
 def test_instance_count_for_unknown_process_is_rejected(root: Root) -> None:

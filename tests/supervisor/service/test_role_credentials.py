@@ -19,9 +19,9 @@ from supervisor.clouds.aws.cloud import AwsCloud
 from supervisor.model.aws_role import SESSION_S, RoleSession, build_session_name
 from supervisor.model.spec.format import read_spec, unreadable_reason
 from supervisor.model.spec.spec import ServiceSpec
-from tests.support.supervisor.real_supervisor import SERVICE_TOML, lay_package
-from tests.support.supervisor.simulated_programs import RUNS
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import SERVICE_TOML, install_package
+from tests.support.supervisor.simulated_programs import RUNS_FOREVER
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 ROLE = "arn:aws:iam::123456789012:role/web"
 OTHER_ROLE = "arn:aws:iam::123456789012:role/other"
@@ -56,26 +56,26 @@ def sts(monkeypatch: pytest.MonkeyPatch) -> SimulatedSts:
 
 
 @pytest.fixture
-def host(tmp_path: Path, sts: SimulatedSts) -> Iterator[Simulated]:
+def host(tmp_path: Path, sts: SimulatedSts) -> Iterator[SimulatedSupervisor]:
     root = Root(tmp_path / "root")
-    lay_package(root, "t/web/1.0/20260101000000")
+    install_package(root, "t/web/1.0/20260101000000")
     with simulated(root, own_user=True) as simulation:
         yield simulation
 
 
-def get_directory(host: Simulated) -> Path:
+def get_directory(host: SimulatedSupervisor) -> Path:
     return host.root.service("web") / "aws-role"
 
 
-def read_credentials(host: Simulated) -> dict[str, str]:
+def read_credentials(host: SimulatedSupervisor) -> dict[str, str]:
     return json.loads((get_directory(host) / "credentials.json").read_text())
 
 
-def get_remaining_s(host: Simulated) -> float:
+def get_remaining_s(host: SimulatedSupervisor) -> float:
     return datetime.fromisoformat(read_credentials(host)["Expiration"]).timestamp() - clock.wall()
 
 
-def test_a_role_requires_isolation_and_an_arn(host: Simulated) -> None:
+def test_a_role_requires_isolation_and_an_arn(host: SimulatedSupervisor) -> None:
     with pytest.raises(FormatError):
         host.load("t/web", aws_role=ROLE)
     with pytest.raises(FormatError):
@@ -93,27 +93,29 @@ def test_unknown_spec_value_from_newer_version_does_not_affect_role() -> None:
     assert (spec.aws_role, unreadable_reason(spec)) == (ROLE, "")
 
 
-def test_a_service_without_a_role_is_unchanged(host: Simulated, sts: SimulatedSts) -> None:
+def test_a_service_without_a_role_is_unchanged(
+    host: SimulatedSupervisor, sts: SimulatedSts
+) -> None:
     assert "aws_role" not in host.load("t/web")
-    assert not any("AWS" in name for name in host.inside.services["web"].hooks.environment())
+    assert not any("AWS" in name for name in host.internals.services["web"].hooks.environment())
     assert (sts.call_count, get_directory(host).exists()) == (0, False)
 
 
-def test_the_first_start_waits_for_the_role(host: Simulated, sts: SimulatedSts) -> None:
+def test_the_first_start_waits_for_the_role(host: SimulatedSupervisor, sts: SimulatedSts) -> None:
     sts.error = DeniedError("role", "is denied")
     host.load("t/web", wait_s=0, isolate=True, aws_role=ROLE)
     host.wait(10)
-    assert host.started("web") == []
+    assert host.start_times("web") == []
     sts.error = None
     host.until_state("web", "ready")
 
 
 def test_credentials_stay_fresh_for_a_stopped_service_and_a_new_supervisor(
-    host: Simulated, sts: SimulatedSts
+    host: SimulatedSupervisor, sts: SimulatedSts
 ) -> None:
     """`svc exec` and jobs need the credentials while no process is running."""
     host.load("t/web", isolate=True, aws_role=ROLE)
-    host.ask("stop", name="web")
+    host.send_command("stop", name="web")
     host.until_state("web", "down")
     host.kill_supervisor()
     assert sts.call_count == 1
@@ -124,7 +126,7 @@ def test_credentials_stay_fresh_for_a_stopped_service_and_a_new_supervisor(
 
 
 def test_an_outage_is_reported_and_does_not_prevent_a_start(
-    host: Simulated, sts: SimulatedSts
+    host: SimulatedSupervisor, sts: SimulatedSts
 ) -> None:
     host.load("t/web", isolate=True, aws_role=ROLE)
     sts.error = UnavailableError("STS", "is down")
@@ -135,20 +137,22 @@ def test_an_outage_is_reported_and_does_not_prevent_a_start(
     assert sts.call_count < 16
     sts.error = None
     host.wait(MINUTE_S)
-    assert not host.row("web")["degraded"]
+    assert not host.service_status("web")["degraded"]
     assert get_remaining_s(host) > 43 * MINUTE_S
 
 
-def test_a_denied_new_role_leaves_the_service_running(host: Simulated, sts: SimulatedSts) -> None:
+def test_a_denied_new_role_leaves_the_service_running(
+    host: SimulatedSupervisor, sts: SimulatedSts
+) -> None:
     pid = host.load("t/web", isolate=True, aws_role=ROLE)["pid"]
     sts.error = DeniedError("role", "is denied")
     with pytest.raises(DeniedError):
         host.load("t/web", force=True, aws_role=OTHER_ROLE)
-    assert (host.row("web")["pid"], read_credentials(host)["AccessKeyId"]) == (pid, ROLE)
+    assert (host.service_status("web")["pid"], read_credentials(host)["AccessKeyId"]) == (pid, ROLE)
 
 
 def test_credentials_are_replaced_and_removed_with_the_role(
-    host: Simulated, sts: SimulatedSts
+    host: SimulatedSupervisor, sts: SimulatedSts
 ) -> None:
     pid = host.load("t/web", isolate=True, aws_role=ROLE)["pid"]
     assert host.load("t/web", force=True, aws_role=OTHER_ROLE)["pid"] != pid
@@ -156,67 +160,69 @@ def test_credentials_are_replaced_and_removed_with_the_role(
     host.load("t/web", force=True, aws_role="")
     assert not get_directory(host).exists()
     host.load("t/web", force=True, aws_role=ROLE)
-    host.ask("unload", name="web")
-    host.until("web is unloaded", lambda: not host.ask("status"))
+    host.send_command("unload", name="web")
+    host.until("web is unloaded", lambda: not host.send_command("status"))
     call_count = sts.call_count
     host.wait(20 * MINUTE_S)
     assert (get_directory(host).exists(), sts.call_count) == (False, call_count)
 
 
-def test_role_changed_while_supervisor_is_down_restarts_service(host: Simulated) -> None:
+def test_role_changed_while_supervisor_is_down_restarts_service(host: SimulatedSupervisor) -> None:
     host.load("t/web", isolate=True, aws_role=ROLE)
     spec = host.root.sup / "specs/web.spec"
     spec.write_text(spec.read_text().replace(ROLE, OTHER_ROLE))
     host.kill_supervisor()
-    host.until("web has restarted", lambda: len(host.started("web")) == 2)
+    host.until("web has restarted", lambda: len(host.start_times("web")) == 2)
     assert read_credentials(host)["AccessKeyId"] == OTHER_ROLE
 
 
-def test_damaged_credentials_are_reported(host: Simulated) -> None:
+def test_damaged_credentials_are_reported(host: SimulatedSupervisor) -> None:
     host.load("t/web", isolate=True, aws_role=ROLE)
     (get_directory(host) / "state.json").write_text("{")
     host.kill_supervisor()
     assert host.until_state("web", "ready")["degraded"]
 
 
-def test_a_running_job_keeps_its_role_until_the_next_run(host: Simulated) -> None:
+def test_a_running_job_keeps_its_role_until_the_next_run(host: SimulatedSupervisor) -> None:
     host.load("t/web", wait_s=0, isolate=True, aws_role=ROLE, every="1m")
-    host.until("the job runs", lambda: host.started("web"))
+    host.until("the job runs", lambda: host.start_times("web"))
     host.load("t/web", wait_s=0, force=True, aws_role="")
     host.wait(20 * MINUTE_S)
     assert read_credentials(host)["AccessKeyId"] == ROLE
     assert get_remaining_s(host) > 43 * MINUTE_S
-    host.ask("stop", name="web")
+    host.send_command("stop", name="web")
     host.wait(2 * MINUTE_S)
     assert not get_directory(host).exists()
 
 
-def test_a_worker_is_replaced_when_a_zero_downtime_update_adds_a_role(host: Simulated) -> None:
+def test_a_worker_is_replaced_when_a_zero_downtime_update_adds_a_role(
+    host: SimulatedSupervisor,
+) -> None:
     settings = f'overlap = true\nlisten = ["127.0.0.1:8080"]\n{SERVICE_TOML}[process.worker]\n'
     files = {"service.toml": settings, "hooks/process-worker": "#!/bin/sh\n"}
-    lay_package(host.root, "t/app/1.0/20260101000000", files=files)
-    host.does("app.worker", "run", RUNS)
+    install_package(host.root, "t/app/1.0/20260101000000", files=files)
+    host.stub_hook("app.worker", "run", RUNS_FOREVER)
     host.load("t/app", isolate=True)
     host.load("t/app", force=True, aws_role=ROLE)
-    host.until("the worker has restarted", lambda: len(host.started("app.worker")) == 2)
-    worker = host.inside.services["app"].processes["worker"]
+    host.until("the worker has restarted", lambda: len(host.start_times("app.worker")) == 2)
+    worker = host.internals.services["app"].processes["worker"]
     assert worker.hooks.environment()["STEAD_AWS_ROLE"] == ROLE
 
 
-def test_a_new_supervisor_redacts_all_valid_credentials(host: Simulated) -> None:
+def test_a_new_supervisor_redacts_all_valid_credentials(host: SimulatedSupervisor) -> None:
     host.load("t/web", isolate=True, aws_role=ROLE)
     first = read_credentials(host)
     host.stall(20 * MINUTE_S)
     host.until("the credentials are renewed", lambda: read_credentials(host) != first)
     host.kill_supervisor()
     for credentials in (first, read_credentials(host)):
-        text = host.inside.services["web"].secrets.redact(json.dumps(credentials))
+        text = host.internals.services["web"].secrets.redact(json.dumps(credentials))
         assert credentials["Expiration"] in text
         assert credentials["SecretAccessKey"] not in text
         assert credentials["SessionToken"] not in text
 
 
-def test_a_symlink_is_not_followed(host: Simulated, tmp_path: Path) -> None:
+def test_a_symlink_is_not_followed(host: SimulatedSupervisor, tmp_path: Path) -> None:
     target = tmp_path / "target"
     target.mkdir()
     (target / "config").write_text("kept")
@@ -224,8 +230,8 @@ def test_a_symlink_is_not_followed(host: Simulated, tmp_path: Path) -> None:
     get_directory(host).symlink_to(target)
     host.load("t/web", wait_s=0, isolate=True, aws_role=ROLE)
     host.wait(10)
-    assert host.started("web") == []
-    host.ask("unload", name="web")
+    assert host.start_times("web") == []
+    host.send_command("unload", name="web")
     host.wait(10)
     assert {path.name: path.read_text() for path in target.iterdir()} == {"config": "kept"}
 

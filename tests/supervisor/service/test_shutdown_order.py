@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, lay_package
+from tests.support.supervisor.real_supervisor import DEFAULT_TOML, SERVICE_TOML, install_package
 from tests.support.supervisor.simulated_programs import HANGS
 from tests.support.supervisor.simulated_supervisor import simulated
 
@@ -13,24 +13,26 @@ from tests.support.supervisor.simulated_supervisor import simulated
 def test_backend_is_signalled_only_after_proxy_has_stopped(tmp_path: Path) -> None:
     """A service without domains is not behind the proxy, so it stops immediately."""
     root = Root(tmp_path)
-    lay_package(
+    install_package(
         root,
         "t/app/1.0/20260101000000",
-        metafiles={"default.toml": f"port = 80\n{DEFAULT}", "EXPORTS": "port=port\n"},
+        metafiles={"default.toml": f"port = 80\n{DEFAULT_TOML}", "EXPORTS": "port=port\n"},
     )
-    lay_package(root, "t/proxy/1.0/20260101000000", metafiles={"service.toml": "routes = true\n"})
-    lay_package(root, "t/other/1.0/20260101000000", metafiles={"service.toml": SERVICE_TOML})
+    install_package(
+        root, "t/proxy/1.0/20260101000000", metafiles={"service.toml": "routes = true\n"}
+    )
+    install_package(root, "t/other/1.0/20260101000000", metafiles={"service.toml": SERVICE_TOML})
     with simulated(root) as host:
-        host.does("proxy", "run", HANGS)
+        host.stub_hook("proxy", "run", HANGS)
         for name in ("app", "proxy", "other"):
             host.load(f"t/{name}")
         host.apply("app.default", 1, 'web.domains = "shop.example.org"\n')
         host.stop_all()
-        proxy_down_at = host.inside.services["proxy"].machine.state_since
+        proxy_down_at = host.internals.services["proxy"].machine.state_since
         signalled_at = {
             name: next(
                 step.at
-                for step in reversed(host.inside.services[name].machine.decisions)
+                for step in reversed(host.internals.services[name].machine.decisions)
                 if step.state == "stopping"
             )
             for name in ("app", "other")

@@ -12,7 +12,7 @@ import pytest
 
 from hart.ident import Ident
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import RECONFIGURE, lay_package
+from tests.support.supervisor.real_supervisor import RECONFIGURE, install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB, WEB_2 = "t/web/1.0/20260101000000", "t/web/1.1/20260102000000"
@@ -24,12 +24,12 @@ def root(tmp_path: Path) -> Root:
 
 
 def test_new_supervisor_adopts_running_service_and_restarts_exited_one(root: Root) -> None:
-    lay_package(root, WEB)
-    lay_package(root, "t/db/1.0/20260101000000")
+    install_package(root, WEB)
+    install_package(root, "t/db/1.0/20260101000000")
     with simulated(root) as host:
         host.load("t/web")
         host.load("t/db")
-        before, db_pid = host.row("web"), host.row("db")["pid"]
+        before, db_pid = host.service_status("web"), host.service_status("db")["pid"]
         host.wait(60)
         with host.without_supervisor():
             host.exit("db", code=1)
@@ -37,13 +37,13 @@ def test_new_supervisor_adopts_running_service_and_restarts_exited_one(root: Roo
         assert (after["pid"], after["since"]) == (before["pid"], before["since"]), (
             "the PID and the ready time must be preserved"
         )
-        host.until_again("db", db_pid)
-        assert (len(host.started("web")), len(host.started("db"))) == (1, 2)
+        host.until_restarted("db", db_pid)
+        assert (len(host.start_times("web")), len(host.start_times("db"))) == (1, 2)
 
 
 def test_process_with_unreadable_package_is_left_running(root: Root) -> None:
     """The process is adopted once the package is readable again."""
-    lay_package(root, WEB)
+    install_package(root, WEB)
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
         package = root.package(Ident.parse(WEB))
@@ -51,7 +51,7 @@ def test_process_with_unreadable_package_is_left_running(root: Root) -> None:
         host.kill_supervisor()
         host.until(
             "the status reports the problem",
-            lambda: "is left running unsupervised" in host.row("web")["because"],
+            lambda: "is left running unsupervised" in host.service_status("web")["because"],
         )
         assert host.holder.is_alive(pid)
         package.with_name("hidden").rename(package)
@@ -59,8 +59,8 @@ def test_process_with_unreadable_package_is_left_running(root: Root) -> None:
 
 
 def test_crash_and_config_change_during_supervisor_downtime_are_handled(root: Root) -> None:
-    lay_package(root, WEB, files={"hooks/reconfigure": RECONFIGURE})
-    lay_package(root, "t/api/1.0/20260101000000")
+    install_package(root, WEB, files={"hooks/reconfigure": RECONFIGURE})
+    install_package(root, "t/api/1.0/20260101000000")
     with simulated(root) as host:
         web_pid, api_pid = host.load("t/web")["pid"], host.load("t/api")["pid"]
         with host.without_supervisor():
@@ -68,48 +68,50 @@ def test_crash_and_config_change_during_supervisor_downtime_are_handled(root: Ro
             user_config = root.user_config("web")
             user_config.parent.mkdir(parents=True)
             user_config.write_text('word = "meanwhile"\n')
-        host.until_again("api", api_pid)
+        host.until_restarted("api", api_pid)
         host.until(
             "web has the configuration",
-            lambda: host.notes("web") == ["start first", "hup meanwhile"],
+            lambda: host.recorded_events("web") == ["start first", "hup meanwhile"],
         )
-        assert host.row("web")["pid"] == web_pid
+        assert host.service_status("web")["pid"] == web_pid
 
 
 def test_spec_corrupted_during_supervisor_downtime_is_ignored(root: Root) -> None:
     """The last valid spec still applies to a running, a crashed and a stopped service."""
     for name in ("web", "api", "db"):
-        lay_package(root, f"t/{name}/1.0/20260101000000")
+        install_package(root, f"t/{name}/1.0/20260101000000")
     with simulated(root) as host:
         web_pid, api_pid = host.load("t/web", group="blue")["pid"], host.load("t/api")["pid"]
         host.load("t/db")
-        host.ask("stop", name="db")
+        host.send_command("stop", name="db")
         with host.without_supervisor():
             for name in ("web", "api", "db"):
                 (root.sup / "specs" / f"{name}.spec").write_text('ident = "t/')
             host.exit("api", signal=9)
-        host.until_again("api", api_pid)
-        assert (host.until_state("web", "ready")["pid"], host.row("web")["group"]) == (
+        host.until_restarted("api", api_pid)
+        assert (host.until_state("web", "ready")["pid"], host.service_status("web")["group"]) == (
             web_pid,
             "web.blue",
         )
-        assert "its spec file is ignored" in host.row("web")["because"]
-        assert host.row("db")["state"] == "down"
+        assert "its spec file is ignored" in host.service_status("web")["because"]
+        assert host.service_status("db")["state"] == "down"
         (root.sup / "specs" / "web.spec").write_text(
             'ident = "t/web"\ngroup = "blue"\nchannel = "dev"\n'
         )
-        host.until("the repaired spec is applied", lambda: host.row("web")["channel"] == "dev")
-        assert host.row("web")["pid"] == web_pid
+        host.until(
+            "the repaired spec is applied", lambda: host.service_status("web")["channel"] == "dev"
+        )
+        assert host.service_status("web")["pid"] == web_pid
 
 
 @pytest.mark.parametrize("command", ["stop", "unload"])
 def test_process_that_cannot_be_adopted_can_still_be_stopped(root: Root, command: str) -> None:
     """The state `down` is reported only after the process has exited."""
-    lay_package(root, WEB)
+    install_package(root, WEB)
     with simulated(root) as host:
         pid = host.load("t/web")["pid"]
         # With only one release installed, the supervisor could infer which one is running.
-        lay_package(root, WEB_2)
+        install_package(root, WEB_2)
         for path in (
             root.sup / "running" / "web.toml",
             root.sup / "running" / "web.previous",
@@ -119,14 +121,14 @@ def test_process_that_cannot_be_adopted_can_still_be_stopped(root: Root, command
         host.kill_supervisor()
         host.until(
             "the status reports the problem",
-            lambda: "is left running unsupervised" in host.row("web")["because"],
+            lambda: "is left running unsupervised" in host.service_status("web")["because"],
         )
-        assert (host.row("web")["pid"], host.holder.is_alive(pid)) == (pid, True)
+        assert (host.service_status("web")["pid"], host.holder.is_alive(pid)) == (pid, True)
         assert (
             f"stead svc load {WEB.rpartition('/1.0')[0]}/VERSION --force"
-            in host.row("web")["because"]
+            in host.service_status("web")["because"]
         )
-        assert host.ask(command, name="web")["state"] == "down"
+        assert host.send_command(command, name="web")["state"] == "down"
         assert not host.holder.is_alive(pid)
-        assert host.notes("web") == ["start first", "term"]
+        assert host.recorded_events("web") == ["start first", "term"]
         assert host.load(WEB, force=True)["state"] == "ready"

@@ -16,9 +16,14 @@ from hart.root import Root
 from steadlib.errors import UnavailableError
 from supervisor.base import clock
 from supervisor.service.run import connections
-from tests.support.supervisor.overlap_service import WEB, WEB_2, serving
-from tests.support.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, config, lay_package
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.overlap_service import WEB, WEB_2, get_serving_release
+from tests.support.supervisor.real_supervisor import (
+    DEFAULT_TOML,
+    SERVICE_TOML,
+    config_template,
+    install_package,
+)
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 PROBE_COMMAND = "exec = 'test -e {{pkg.svc_data_path}}/healthy'\n"
 PROBES = {
@@ -32,16 +37,16 @@ PROBES = {
 @contextmanager
 def update_in_progress(
     tmp_path: Path, probes: str = "none", *, domains: bool = True, **options: float
-) -> Iterator[Simulated]:
+) -> Iterator[SimulatedSupervisor]:
     """Yield a host that serves WEB and has just started an instance of WEB_2."""
     root = Root(tmp_path)
     metafiles = {
         "service.toml": f"overlap = true\n{PROBES[probes]}",
-        "default.toml": f"port = 80\n{DEFAULT}",
+        "default.toml": f"port = 80\n{DEFAULT_TOML}",
         "EXPORTS": "port=port\n",
     }
-    files = {"config/port": "{{cfg.port}}", "config/service.json": config()}
-    lay_package(root, WEB, metafiles=metafiles, files=files)
+    files = {"config/port": "{{cfg.port}}", "config/service.json": config_template()}
+    install_package(root, WEB, metafiles=metafiles, files=files)
     (root.service("web") / "data").mkdir(parents=True)
     (root.service("web") / "data" / "healthy").touch()
     with simulated(root) as host:
@@ -49,17 +54,17 @@ def update_in_progress(
         if domains:
             host.apply("web.default", 1, 'web.domains = "shop.example.org"\n')
         host.wait(30)
-        lay_package(root, WEB_2, metafiles=metafiles, files=files)
+        install_package(root, WEB_2, metafiles=metafiles, files=files)
         host.load("t/web", force=True, wait_s=0)
         host.until("two instances run", lambda: len(host.holder.running()) == 2)
         yield host
 
 
-def measure_switchover(host: Simulated, release: str) -> float:
+def measure_switchover(host: SimulatedSupervisor, release: str) -> float:
     """Wait until `release` serves, check that there is no downtime, and return the elapsed time."""
     seconds = 0.0
-    while serving(host) != release:
-        assert serving(host)
+    while get_serving_release(host) != release:
+        assert get_serving_release(host)
         host.wait(0.5)
         seconds += 0.5
     return seconds
@@ -99,9 +104,9 @@ def test_a_release_that_fails_after_five_seconds_gets_no_request(
         else:
             (tmp_path / "svc/web/data/healthy").unlink()
         while len(host.holder.running()) == 2:
-            assert serving(host) == WEB
+            assert get_serving_release(host) == WEB
             host.wait(0.5)
-        assert host.row("web")["release"] == WEB
+        assert host.service_status("web")["release"] == WEB
 
 
 def test_warm_up_ends_early_if_old_instance_exits(tmp_path: Path) -> None:
@@ -109,7 +114,7 @@ def test_warm_up_ends_early_if_old_instance_exits(tmp_path: Path) -> None:
         host.wait(3)
         host.exit("web", code=1)
         host.wait(0.5)
-        assert serving(host) == WEB_2
+        assert get_serving_release(host) == WEB_2
 
 
 def test_rolled_back_instance_finishes_its_requests(
@@ -117,7 +122,7 @@ def test_rolled_back_instance_finishes_its_requests(
 ) -> None:
     with update_in_progress(tmp_path) as host:
         measure_switchover(host, WEB_2)
-        new_pid, check_times = host.row("web")["pid"], list[float]()
+        new_pid, check_times = host.service_status("web")["pid"], list[float]()
 
         def has_active_requests(pid: int, _: str, behind_web_server: bool) -> bool:
             assert (pid, behind_web_server) == (new_pid, True)
@@ -128,25 +133,25 @@ def test_rolled_back_instance_finishes_its_requests(
         host.load(WEB, force=True, wait_s=0)
         host.wait(20)
         assert len(host.holder.running()) == 2
-        assert serving(host) == WEB
+        assert get_serving_release(host) == WEB
         host.wait(10)
-        assert (len(host.holder.running()), serving(host)) == (1, WEB)
+        assert (len(host.holder.running()), get_serving_release(host)) == (1, WEB)
 
 
 def test_rollback_reuses_old_instance_that_is_still_draining(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with update_in_progress(tmp_path) as host:
-        old_pid = host.row("web")["pid"]
+        old_pid = host.service_status("web")["pid"]
         monkeypatch.setattr(connections, "has_active_requests", lambda pid, *_: pid == old_pid)
         host.until(
             "the old instance is draining",
-            lambda: host.row("web").get("earlier", {}).get("state") == "finishing",
+            lambda: host.service_status("web").get("earlier", {}).get("state") == "finishing",
         )
         host.load(WEB, force=True, wait_s=0)
         assert measure_switchover(host, WEB) <= 1
         host.wait(100)
-        assert (host.row("web")["pid"], len(host.holder.running())) == (old_pid, 1)
+        assert (host.service_status("web")["pid"], len(host.holder.running())) == (old_pid, 1)
 
 
 def test_downgrade_skips_warm_up(tmp_path: Path) -> None:
@@ -166,15 +171,15 @@ def test_restart_reports_that_it_is_waiting_for_old_instance(
             UnavailableError,
             match=r"has not been updated yet.*waiting for the old instance to finish its requests",
         ):
-            host.ask("restart", name="web", wait_s=20)
-        host.until("the service has restarted", lambda: len(host.started("web")) == 3)
+            host.send_command("restart", name="web", wait_s=20)
+        host.until("the service has restarted", lambda: len(host.start_times("web")) == 3)
 
 
 def test_a_command_waits_for_a_long_warm_up(tmp_path: Path) -> None:
     with update_in_progress(tmp_path, warm_up_s=180) as host:
         host.wait(300)
-        old_pid = host.row("web")["pid"]
-        assert host.ask("restart", name="web", wait_s=120)["pid"] != old_pid
+        old_pid = host.service_status("web")["pid"]
+        assert host.send_command("restart", name="web", wait_s=120)["pid"] != old_pid
 
 
 def test_new_port_is_published_only_when_new_instance_takes_over(tmp_path: Path) -> None:
@@ -192,9 +197,9 @@ def test_rollback_supersedes_pending_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with update_in_progress(tmp_path) as host:
-        old_pid = host.row("web")["pid"]
+        old_pid = host.service_status("web")["pid"]
         monkeypatch.setattr(connections, "has_active_requests", lambda pid, *_: pid == old_pid)
         measure_switchover(host, WEB_2)
-        host.ask("restart", name="web", wait_s=0)
+        host.send_command("restart", name="web", wait_s=0)
         host.wait(5)
         assert host.load(WEB, force=True)["pid"] == old_pid

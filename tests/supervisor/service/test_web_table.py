@@ -13,19 +13,19 @@ import pytest
 from hart.root import Root
 from supervisor.model.groups.web_table import WebTable
 from tests.support.supervisor.real_supervisor import (
-    DEFAULT,
+    DEFAULT_TOML,
     RECONFIGURE,
     SERVICE_TOML,
-    config,
-    lay_package,
+    config_template,
+    install_package,
 )
 from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
 CLOSED_SCHEMA = """{"type": "object", "properties": {"port": {"type": "integer"}, "word": {"type": "string"},
   "crash": {}, "stubborn": {}, "python": {}}, "additionalProperties": false}"""  # noqa: E501
-METAFILES = {"default.toml": f"port = 8080\n{DEFAULT}", "EXPORTS": "port=port\n"}
-CONFIG_DUMP_FILES = {"config/service.json": config(), "config/all.json": "{{toJson cfg}}"}
+METAFILES = {"default.toml": f"port = 8080\n{DEFAULT_TOML}", "EXPORTS": "port=port\n"}
+CONFIG_DUMP_FILES = {"config/service.json": config_template(), "config/all.json": "{{toJson cfg}}"}
 
 
 @pytest.mark.parametrize("schema", [CLOSED_SCHEMA, ""])
@@ -33,7 +33,7 @@ def test_domains_are_hidden_from_package_and_cause_no_restart(tmp_path: Path, sc
     """This holds even if the schema forbids extra keys or a template dumps the whole
     configuration.
     """
-    lay_package(
+    install_package(
         Root(tmp_path),
         WEB,
         files=CONFIG_DUMP_FILES,
@@ -49,11 +49,11 @@ def test_domains_are_hidden_from_package_and_cause_no_restart(tmp_path: Path, sc
         member = host.member("web")
         assert member is not None
         assert member.web == WebTable(("shop.example.org",), ("/api",), 8080)
-        assert len(host.started("web")) == 1
+        assert len(host.start_times("web")) == 1
         assert "domains" not in (tmp_path / "svc/web/config/all.json").read_text()
         assert "shop.example.org" in host.stead("config", "show", "web").stdout
         assert host.stead("config", "apply", "web", stdin="web.domains = []").returncode == 0
-        assert (host.member("web").web, len(host.started("web"))) == (None, 1)
+        assert (host.member("web").web, len(host.start_times("web"))) == (None, 1)
         host.stead("config", "apply", "web", "--unset", "web")
         assert (member := host.member("web")) is not None
         assert member.web is None
@@ -61,7 +61,7 @@ def test_domains_are_hidden_from_package_and_cause_no_restart(tmp_path: Path, sc
 
 def test_domain_conflict_is_reported(tmp_path: Path) -> None:
     for name in ("web", "blog"):
-        lay_package(Root(tmp_path), f"t/{name}/1.0/20260101000000", metafiles=METAFILES)
+        install_package(Root(tmp_path), f"t/{name}/1.0/20260101000000", metafiles=METAFILES)
     with simulated(Root(tmp_path)) as host:
         for name in ("web", "blog"):
             host.load(f"t/{name}")
@@ -75,9 +75,9 @@ def test_domain_conflict_is_reported(tmp_path: Path) -> None:
 
 def test_package_that_defines_its_own_web_key_keeps_it(tmp_path: Path) -> None:
     metafiles = METAFILES | {
-        "default.toml": f'port = 8080\n{DEFAULT}[web]\ndomains = "all of them"\n'
+        "default.toml": f'port = 8080\n{DEFAULT_TOML}[web]\ndomains = "all of them"\n'
     }
-    lay_package(Root(tmp_path), WEB, files=CONFIG_DUMP_FILES, metafiles=metafiles)
+    install_package(Root(tmp_path), WEB, files=CONFIG_DUMP_FILES, metafiles=metafiles)
     with simulated(Root(tmp_path)) as host:
         host.load("t/web")
         host.until_state("web", "ready")
@@ -100,7 +100,7 @@ def test_package_that_defines_its_own_web_key_keeps_it(tmp_path: Path) -> None:
 def test_invalid_domain_or_missing_port_is_rejected(
     tmp_path: Path, assignment: str, exports: str, message: str
 ) -> None:
-    lay_package(Root(tmp_path), WEB, metafiles=METAFILES | {"EXPORTS": exports})
+    install_package(Root(tmp_path), WEB, metafiles=METAFILES | {"EXPORTS": exports})
     with simulated(Root(tmp_path)) as host:
         host.load("t/web")
         host.until_state("web", "ready")
@@ -110,17 +110,17 @@ def test_invalid_domain_or_missing_port_is_rejected(
 
 def test_reverse_proxy_receives_route_changes_without_restart(tmp_path: Path) -> None:
     proxy_files = {
-        "config/service.json": config(),
+        "config/service.json": config_template(),
         "config/routes.json": "{{toJson routes}}",
         "hooks/reconfigure": RECONFIGURE,
     }
-    lay_package(
+    install_package(
         Root(tmp_path),
         "t/front/1.0/20260101000000",
         files=proxy_files,
         metafiles={"service.toml": f"routes = true\n{SERVICE_TOML}"},
     )
-    lay_package(
+    install_package(
         Root(tmp_path),
         WEB,
         metafiles=METAFILES | {"service.toml": f'{SERVICE_TOML}[assets]\n"/js/" = "app/js"\n'},
@@ -132,7 +132,7 @@ def test_reverse_proxy_receives_route_changes_without_restart(tmp_path: Path) ->
             host.until_state(name, "ready")
         assert json.loads(rendered.read_text()) == []
         host.stead("config", "apply", "web", "web.domains=shop.example.org")
-        host.until("the proxy is reconfigured", lambda: host.started("front", "reconfigure"))
+        host.until("the proxy is reconfigured", lambda: host.start_times("front", "reconfigure"))
         route = {
             "group": "web.default",
             "domains": ["shop.example.org"],
@@ -147,7 +147,10 @@ def test_reverse_proxy_receives_route_changes_without_restart(tmp_path: Path) ->
         host.until_state("web", "ready")
         host.wait(30)
         # The member leaves the route while it stops, so that requests wait for it.
-        assert (len(host.started("front")), len(host.started("front", "reconfigure"))) == (1, 3)
+        assert (len(host.start_times("front")), len(host.start_times("front", "reconfigure"))) == (
+            1,
+            3,
+        )
         host.stead("svc", "stop", "web")
         stopped = route | {"addresses": [], "local": False, "assets": []}
         host.until(

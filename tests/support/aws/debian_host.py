@@ -13,7 +13,7 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from tests.support.lab.lab import BOOT, control_groups
+from tests.support.lab.lab import BOOT, find_cgroup_mount
 from tests.support.waiting import until
 
 PACKAGES = ("systemd", "cloud-init", "curl", "nftables", "passwd")
@@ -58,7 +58,7 @@ class DebianHost:
 
     def __init__(self, directory: Path, system: Path) -> None:
         self.directory, self.system, self.disk = directory, system, directory / "changes"
-        self._cgroup = Path(f"{control_groups()}/stead-ec2-{os.getpid()}")
+        self._cgroup = Path(f"{find_cgroup_mount()}/stead-ec2-{os.getpid()}")
         self._process: subprocess.Popen[bytes] | None = None
 
     def launch(self, user_data: str, environment: Mapping[str, str], image: str) -> None:

@@ -78,7 +78,7 @@ def json_error(code: str, message: str = "as the test wants", status: int = 400)
     return json_response({"__type": code, "message": message}, status)
 
 
-class Front:
+class AwsProxy:
     """A proxy in front of moto whose `url` clients use as their AWS endpoint.
 
     Each function in `rules` receives a call and returns a response, or None to pass it on. Calls
@@ -123,7 +123,7 @@ class Front:
         self.server.daemon_threads = True
         self.url = f"http://127.0.0.1:{self.server.server_port}"
 
-    def refuse(self, action: str, response: HttpResponse) -> None:
+    def stub_response(self, action: str, response: HttpResponse) -> None:
         """Return a fixed response to every call of `action`."""
         self.rules.append(lambda call: response if call.action == action else None)
 
@@ -328,7 +328,7 @@ class MetadataService:
         self.token_s, self.wait_s = 21_600.0, 0.0
         self.v1_only = self.off = False
         self.tokens: dict[str, float] = {}
-        self.asked: Counter[str] = Counter()
+        self.request_counts: Counter[str] = Counter()
         service = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -356,7 +356,7 @@ class MetadataService:
             def do_GET(self) -> None:
                 time.sleep(service.wait_s)
                 path = self.path.removeprefix("/latest/")
-                service.asked[path] += 1
+                service.request_counts[path] += 1
                 if service.off:
                     return self.answer(403)
                 if (
@@ -375,7 +375,9 @@ class MetadataService:
         self.server.daemon_threads = True
         self.url = f"http://127.0.0.1:{self.server.server_port}"
 
-    def be(self, instance: str, *, region: str = "eu-west-1", address: str = "10.0.0.1") -> None:
+    def set_instance(
+        self, instance: str, *, region: str = "eu-west-1", address: str = "10.0.0.1"
+    ) -> None:
         """Serve the ID and identity document of `instance`."""
         document = {
             "instanceId": instance,

@@ -7,25 +7,25 @@ from collections.abc import Iterator
 import pytest
 
 from steadlib.clouds.aws import caller_identity, client
-from tests.support.aws.fake_aws import Front, MetadataService, moto, serving
+from tests.support.aws.fake_aws import AwsProxy, MetadataService, moto, serving
 
 
 @pytest.fixture(scope="session")
-def front() -> Iterator[Front]:
+def aws_proxy() -> Iterator[AwsProxy]:
     """Start one moto process for each worker. Mark the tests that use it as `slow`."""
     with moto() as port:
-        proxy = Front(port)
+        proxy = AwsProxy(port)
         with serving(proxy.server):
             yield proxy
 
 
 @pytest.fixture
-def aws(front: Front, monkeypatch: pytest.MonkeyPatch) -> Front:
+def aws(aws_proxy: AwsProxy, monkeypatch: pytest.MonkeyPatch) -> AwsProxy:
     """Reset moto and point the AWS clients of this process and its children at it."""
-    front.reset()
+    aws_proxy.reset()
     for name in ("AWS_PROFILE", "AWS_SESSION_TOKEN", "AWS_DEFAULT_REGION", "AWS_ROLE_ARN"):
         monkeypatch.delenv(name, raising=False)
-    monkeypatch.setenv("AWS_ENDPOINT_URL", front.url)
+    monkeypatch.setenv("AWS_ENDPOINT_URL", aws_proxy.url)
     monkeypatch.setenv("AWS_REGION", "eu-west-1")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "test")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test")
@@ -36,7 +36,7 @@ def aws(front: Front, monkeypatch: pytest.MonkeyPatch) -> Front:
     # because the stack exists. STS calls can be slow too.
     monkeypatch.setattr(client, "AWS_READ_TIMEOUT_S", 100.0)
     monkeypatch.setattr(caller_identity, "STS_TIMEOUT_S", 100.0)
-    return front
+    return aws_proxy
 
 
 @pytest.fixture

@@ -14,9 +14,9 @@ from urllib.parse import urlencode
 
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
-from tests.support.aws.fake_aws import Front, MetadataService, forward, serving
+from tests.support.aws.fake_aws import AwsProxy, MetadataService, forward, serving
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import STEAD, Supervised, supervised
+from tests.support.supervisor.real_supervisor import STEAD, RealSupervisor, run_supervisor
 
 KEY = generate_ring_key("prod", "20260101000000")
 
@@ -29,7 +29,7 @@ class Instances:
     """
 
     def __init__(
-        self, aws: Front, path: Path, stack: ExitStack, *, stead: Sequence[str] = STEAD
+        self, aws: AwsProxy, path: Path, stack: ExitStack, *, stead: Sequence[str] = STEAD
     ) -> None:
         self.aws, self.path, self.stack, self.stead = aws, path, stack, stead
         self.port, self.count = free_port(), 0
@@ -77,10 +77,10 @@ class Instances:
     @contextmanager
     def host(
         self, instance: str, address: str, *extra_options: str, ring: str = "prod"
-    ) -> Iterator[Supervised]:
+    ) -> Iterator[RealSupervisor]:
         """Run a supervisor on the instance."""
         metadata, root = self.metadata[instance], Root(self.path / instance)
-        metadata.be(instance, address=address)
+        metadata.set_instance(instance, address=address)
         KeyCache(root.keys).store(KEY)
         source = f"--join=ec2:tag:ring={ring},port={self.port}"
         options = (
@@ -97,21 +97,21 @@ class Instances:
         }
         with (
             serving(metadata.server),
-            supervised(root, *options, env=env, stead=self.stead) as host,
+            run_supervisor(root, *options, env=env, stead=self.stead) as host,
         ):
             yield host
 
     def start(
         self, instance: str, address: str, *extra_options: str, ring: str = "prod"
-    ) -> Supervised:
+    ) -> RealSupervisor:
         return self.stack.enter_context(self.host(instance, address, *extra_options, ring=ring))
 
 
-def crash(host: Supervised) -> None:
+def crash(host: RealSupervisor) -> None:
     """Kill the supervisor and its services, as if the instance were terminated without notice."""
     pids = [
-        host.ask("sup status")["pid"],
-        *(row["pid"] for row in host.ask("status") if row["pid"]),
+        host.send_command("sup status")["pid"],
+        *(row["pid"] for row in host.send_command("status") if row["pid"]),
     ]
     host.process.kill()  # Kill the parent process first, or it would restart the supervisor.
     for pid in pids:

@@ -9,14 +9,14 @@ import pytest
 
 from hart.root import Root
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import supervised
+from tests.support.supervisor.real_supervisor import run_supervisor
 
 
 @pytest.fixture
 def neighbour(tmp_path):
     """Yield a second supervisor that keeps running, and the options for joining its ring."""
     port = free_port()
-    with supervised(
+    with run_supervisor(
         Root(tmp_path / "neighbour"),
         f"--listen-gossip=127.0.0.1:{port}",
         "--http-disable",
@@ -35,7 +35,7 @@ def neighbour(tmp_path):
 
 def list_departure_reasons(host):
     """Return the reasons that `host` reports for absent ring members."""
-    return [row["because"] for row in host.ask("ring status")["away"]]
+    return [row["because"] for row in host.send_command("ring status")["away"]]
 
 
 def make_spot_notice():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.aws.fake_aws import Call, Front, HttpResponse, MetadataService, query_error
+from tests.support.aws.fake_aws import AwsProxy, Call, HttpResponse, MetadataService, query_error
 
 ACTIONS = {
     "CompleteLifecycleAction",
@@ -37,7 +37,7 @@ TRANSITIONS = {
 class FakeScalingGroup:
     """An Auto Scaling group that records instance states, completed actions and heartbeats."""
 
-    def __init__(self, aws: Front, *, heartbeat_s: int = 30) -> None:
+    def __init__(self, aws: AwsProxy, *, heartbeat_s: int = 30) -> None:
         self.states: dict[str, str] = {}
         self.completed_actions: list[tuple[str, str, str]] = []
         self.heartbeats: list[str] = []
@@ -48,7 +48,7 @@ class FakeScalingGroup:
 
     def launch(self, instance: str, imds: MetadataService, **location: str) -> None:
         self.states[instance] = "Pending:Wait"
-        imds.be(instance, **location)
+        imds.set_instance(instance, **location)
         imds.values["meta-data/autoscaling/target-lifecycle-state"] = "InService"
 
     def warm(self, instance: str, imds: MetadataService, *, back: bool = False) -> None:

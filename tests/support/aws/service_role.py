@@ -12,7 +12,7 @@ from typing import Any
 import boto3
 import pytest
 
-from tests.support.aws.fake_aws import ACCOUNT, Front, forward
+from tests.support.aws.fake_aws import ACCOUNT, AwsProxy, forward
 
 # This prints the outcome of each attempt, or the class of its error.
 APPLICATION = """
@@ -57,7 +57,7 @@ def build_policy(**statement: Any) -> str:
 
 
 @pytest.fixture
-def host_env(aws: Front) -> Iterator[dict[str, str]]:
+def host_env(aws: AwsProxy) -> Iterator[dict[str, str]]:
     """Create a role and a bucket for each service, and return the credentials of the host."""
     session = boto3.Session(region_name="us-east-1")
     iam, s3 = session.client("iam"), session.client("s3")

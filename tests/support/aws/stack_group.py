@@ -11,7 +11,7 @@ import json
 import re
 from typing import Any
 
-from tests.support.aws.fake_aws import Call, Front, HttpResponse, MetadataService, json_response
+from tests.support.aws.fake_aws import AwsProxy, Call, HttpResponse, MetadataService, json_response
 from tests.support.aws.scaling_group import FakeScalingGroup
 
 CREDENTIALS = {"AccessKeyId": "ASIATEST", "SecretAccessKey": "a/secret+", "Token": "a/token=="}
@@ -43,7 +43,7 @@ def render_user_data(template: dict[str, Any], **overrides: object) -> str:
 class StackGroup(FakeScalingGroup):
     """A group with the healthy host `i-old`, which also records what new hosts report."""
 
-    def __init__(self, aws: Front, template: dict[str, Any]) -> None:
+    def __init__(self, aws: AwsProxy, template: dict[str, Any]) -> None:
         super().__init__(aws)
         self.template = template
         self.settings = template["Resources"]["HostScaling"]["Properties"]

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from xml.sax.saxutils import escape
 
-from tests.support.aws.fake_aws import Call, Front, HttpResponse, query_error
+from tests.support.aws.fake_aws import AwsProxy, Call, HttpResponse, query_error
 
 Endpoint = tuple[str, int]
 NOT_FOUND = query_error("TargetGroupNotFound", "One or more target groups not found")
@@ -48,7 +48,7 @@ class TargetGroups:
 
     def __init__(
         self,
-        front: Front,
+        front: AwsProxy,
         *,
         healthy: Callable[[Endpoint], bool] = lambda _: True,
         initial_s: float = 0.0,
@@ -148,7 +148,7 @@ class TargetGroups:
         return f"<member>{target}{health}</member>"
 
 
-def create_group(front: Front, name: str = "web", kind: str = "instance", port: int = 80) -> str:
+def create_group(front: AwsProxy, name: str = "web", kind: str = "instance", port: int = 80) -> str:
     """Create a target group in moto and return its ARN."""
     import boto3
 

@@ -11,13 +11,13 @@ import pytest
 
 from hart.root import Root
 from supervisor.clouds.aws.scaling.core.notices import SPOT_ACTION_PATH
-from tests.support.aws.fake_aws import Call, Front
+from tests.support.aws.fake_aws import AwsProxy, Call
 from tests.support.aws.instances import Instances, crash
 from tests.support.aws.scaling_group import FakeScalingGroup
 from tests.support.aws.target_groups import TargetGroups, create_group, passes_health_check
-from tests.support.fleet.web_service import give_port, lay_web
+from tests.support.fleet.web_service import assign_port, install_web_release
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import Supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor
 
 NOTICE_S = 120  # The Spot interruption notice period, also used as the lifecycle hook timeout.
 WAIT_S = 120.0
@@ -40,7 +40,7 @@ class WebGroup:
     Each host's root directory is named after its instance ID.
     """
 
-    def __init__(self, aws: Front, path: Path, stack: ExitStack) -> None:
+    def __init__(self, aws: AwsProxy, path: Path, stack: ExitStack) -> None:
         self.calls: list[Call] = []
         aws.rules.append(self.calls.append)
         create_group(aws)
@@ -49,14 +49,14 @@ class WebGroup:
         self.balancer = TargetGroups(aws, healthy=passes_health_check, drain_s=1.0, slow=True)
         self.lock = path / "lock"
 
-    def launch(self, *releases: int) -> Supervised:
+    def launch(self, *releases: int) -> RealSupervisor:
         """Launch an instance with the given releases preinstalled."""
         instance, address = self.instances.launch()
         self.scaling.launch(instance, self.instances.metadata[instance], address=address)
         root = Root(self.instances.path / instance)
         for number in releases:
-            lay_web(root, number, lock=str(self.lock) if number == 2 else "")
-        give_port(root, free_port())
+            install_web_release(root, number, lock=str(self.lock) if number == 2 else "")
+        assign_port(root, free_port())
         host = self.instances.start(instance, address, "--auto-scaling")
         policy = {"min_healthy_time": "1s", "deadline": "2m"}
         host.load(
@@ -68,10 +68,10 @@ class WebGroup:
         )
         return host
 
-    def in_service(self, *hosts: Supervised) -> bool:
+    def in_service(self, *hosts: RealSupervisor) -> bool:
         return all(self.scaling.states[host.root.path.name] == "InService" for host in hosts)
 
-    def events(self, *hosts: Supervised) -> list[tuple[float, str, str]]:
+    def events(self, *hosts: RealSupervisor) -> list[tuple[float, str, str]]:
         """Return the load balancer's events for these hosts as (time, event, instance ID)."""
         names = {host.root.path.name for host in hosts}
         return [
@@ -80,16 +80,16 @@ class WebGroup:
             if endpoint[0] in names
         ]
 
-    def interrupt_spot(self, host: Supervised) -> None:
+    def interrupt_spot(self, host: RealSupervisor) -> None:
         """Send the host a Spot interruption notice."""
         end = datetime.now(UTC) + timedelta(seconds=NOTICE_S)  # noqa: TID251  AWS's clock
         notice = {"action": "terminate", "time": end.strftime("%Y-%m-%dT%H:%M:%SZ")}
         self.instances.metadata[host.root.path.name].values[SPOT_ACTION_PATH] = json.dumps(notice)
 
-    def scale_in(self, host: Supervised) -> None:
+    def scale_in(self, host: RealSupervisor) -> None:
         self.scaling.terminate(host.root.path.name, self.instances.metadata[host.root.path.name])
 
-    def terminate_abruptly(self, host: Supervised) -> None:
+    def terminate_abruptly(self, host: RealSupervisor) -> None:
         """Terminate the host's instance without notice."""
         crash(host)
         self.instances.terminate(host.root.path.name)

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from builder.conda.core.environment import SUBDIRS
 from hart.target import host_target
-from tests.support.builder.workshop import HOST, Workshop
+from tests.support.builder.workshop import HOST_ENV, Workshop
 from tests.support.depot.simulator import key_of
 
 # A file that contains this path is relocated, as a binary if it also contains a NUL.
@@ -93,7 +93,7 @@ class Mirror:
 
     def create_workshop(self, base):
         workshop = Workshop(base)
-        workshop.options = replace(workshop.options, environ=HOST | self.environ, release=None)
+        workshop.options = replace(workshop.options, environ=HOST_ENV | self.environ, release=None)
         workshop.keys.store_pair(key_of("acme", "20260102000000"))  # The simulated depot knows it.
         return workshop
 

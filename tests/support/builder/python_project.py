@@ -6,7 +6,7 @@ import hashlib
 import zipfile
 from pathlib import Path
 
-from tests.support.builder.workshop import HOST
+from tests.support.builder.workshop import HOST_ENV
 
 PLAN = """
     [package]
@@ -18,7 +18,7 @@ PLAN = """
     [steps]
     install = 'cp -R lib "$out/"'
     """
-STEP = """
+PIP_STEP_PLAN = """
     [package]
     name = "shop"
     version = "1"
@@ -32,7 +32,7 @@ STEP = """
     """
 
 
-def wheel(
+def add_wheel(
     index: Path, name: str, version: str = "1.0", code: str = "", *, script: bool = False
 ) -> str:
     """Add a pure-Python wheel to the index and return its requirement line, with the hash."""
@@ -54,6 +54,6 @@ def wheel(
     return f"{name}=={version} --hash=sha256:{hashlib.sha256(file.read_bytes()).hexdigest()}"
 
 
-def pip(index: Path) -> dict[str, str]:
+def make_pip_environ(index: Path) -> dict[str, str]:
     """Return an environment in which pip uses only the given index directory."""
-    return HOST | {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(index)}
+    return HOST_ENV | {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(index)}

@@ -45,7 +45,7 @@ HTTPServer(("127.0.0.1", number("SHOP_PORT")), Page).serve_forever()
 """
 
 
-def c_project(base: Path) -> tuple[Path, str]:
+def write_c_project(base: Path) -> tuple[Path, str]:
     """Write the source archive of a C program and return its path and SHA-256 hash."""
     tree = base / "hello-1.0"
     tree.mkdir(parents=True)

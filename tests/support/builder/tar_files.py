@@ -20,7 +20,7 @@ def member(
     return info
 
 
-def tar(path: Path, members: list[tuple[tarfile.TarInfo, bytes]], mode: str = "w:gz") -> Path:
+def write_tar(path: Path, members: list[tuple[tarfile.TarInfo, bytes]], mode: str = "w:gz") -> Path:
     """Write an archive from (header, content) pairs and return its path."""
     with tarfile.open(path, mode) as archive:  # type: ignore[call-overload]
         for info, data in members:

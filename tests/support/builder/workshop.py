@@ -16,7 +16,7 @@ from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
 
 RELEASE = "20260102030405"
-HOST = {"PATH": "/usr/local/bin:/usr/bin:/bin"}
+HOST_ENV = {"PATH": "/usr/local/bin:/usr/bin:/bin"}
 
 
 class Workshop:
@@ -32,7 +32,7 @@ class Workshop:
             root=self.root,
             keys=self.keys,
             results=base / "results",
-            environ=HOST,
+            environ=HOST_ENV,
             now_s=1_800_000_000.0,
             jobs=1,
             channel="stable",

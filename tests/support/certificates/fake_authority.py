@@ -11,13 +11,13 @@ from hart.root import Root
 from steadlib.messages import from_plain, to_plain
 from supervisor.base import clock
 from supervisor.cluster.certificates.core.order_messages import OrderEvent, OrderRequest
-from tests.support.supervisor.simulated_supervisor import Simulated
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor
 
 NAME, TOKEN = "www.example.com", "abcdefghijklmnopqrstuvwxyz"
 DAY = 86_400.0
 
 
-class Authority:
+class FakeAuthority:
     """A CA that records orders and issues placeholder certificates.
 
     Each order takes its outcome from `errors`, and succeeds if that list is empty. `hangs` and
@@ -35,7 +35,9 @@ class Authority:
         self.renew_at = 0.0
 
     @asynccontextmanager
-    async def begin(self, request: OrderRequest, _: Mapping[str, str]) -> AsyncIterator[Authority]:
+    async def begin(
+        self, request: OrderRequest, _: Mapping[str, str]
+    ) -> AsyncIterator[FakeAuthority]:
         self._events_sent, order = 0, to_plain(request)
         if request.renewal_of:
             self.polls.append(order["renewal_of"])
@@ -75,11 +77,11 @@ class Authority:
         self.served_challenge = (self.data / "challenges" / TOKEN).read_text()
 
 
-def typed(host: Simulated, *args: str, code: int = 0) -> str:
+def run_certificate_cli(host: SimulatedSupervisor, *args: str, code: int = 0) -> str:
     """Run `stead certificate`, check its exit code, and return its output."""
     result = host.stead("certificate", *args)
     assert result.returncode == code, result.stdout + result.stderr
     return result.stdout + result.stderr
 
 
-WRONG = {"type": "dns", "detail": "NXDOMAIN", "step": "check", "retry_after": "", "date": ""}
+DNS_ERROR = {"type": "dns", "detail": "NXDOMAIN", "step": "check", "retry_after": "", "date": ""}

@@ -65,7 +65,7 @@ class Pebble:
         self._configure_dns("clear-a", {"host": name})
         self._configure_dns("add-a", {"host": name, "addresses": list(addresses)})
 
-    def forget(self, name: str) -> None:
+    def fail_lookups(self, name: str) -> None:
         """Make DNS lookups of `name` fail with SERVFAIL."""
         self._configure_dns("set-servfail", {"host": name})
 

@@ -20,8 +20,8 @@ from tests.support.packages.uncompressed import pack_stored
 RELEASE = "20260102030405"
 KEY = generate_signing_pair("acme", RELEASE, seed=bytes(32))
 # A second key of the origin acme, which the depot does not have unless a test uploads it.
-STRANGER = generate_signing_pair("acme", "20260102030406", seed=bytes([2]) * 32)
-OTHER = generate_signing_pair("evil", RELEASE, seed=bytes([1]) * 32)
+SECOND_KEY = generate_signing_pair("acme", "20260102030406", seed=bytes([2]) * 32)
+OTHER_ORIGIN_KEY = generate_signing_pair("evil", RELEASE, seed=bytes([1]) * 32)
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,6 +25,6 @@ async def run(url: str, token: str, command: str, *args: str) -> str:
     return (await invoke(url, token, command, *args)).output
 
 
-async def facts(url: str, token: str, command: str, *args: str) -> Any:
+async def run_json(url: str, token: str, command: str, *args: str) -> Any:
     """Run `stead COMMAND --json` and parse stdout, ignoring the depot's log on stderr."""
     return json.loads((await invoke(url, token, command, *args, "--json")).stdout)

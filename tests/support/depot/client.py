@@ -10,7 +10,7 @@ from depot import routes
 from hart.ident import Ident
 from steadlib.limits import MIB
 from tests.support.depot.artifacts import KEY, Artifact
-from tests.support.depot.running_depot import parts
+from tests.support.depot.running_depot import ident_params
 
 
 class Client:
@@ -36,7 +36,7 @@ class Client:
             assert response.status != 503 or "Retry-After" in response.headers
             return response.status
 
-    async def acme(self) -> None:
+    async def create_acme_origin(self) -> None:
         """Create the origin `acme` and upload its public key."""
         async with self._session.post(
             f"{self._url}/v1/depot/origins", json={"name": "acme"}
@@ -53,16 +53,18 @@ class Client:
     async def upload(self, package: Artifact, *, data: object = None) -> int:
         query = {"checksum": package.checksum, "target": str(package.target)}
         body = package.data if data is None else data
-        return await self.status(routes.UPLOAD, query=query, data=body, **parts(package.ident))
+        return await self.status(
+            routes.UPLOAD, query=query, data=body, **ident_params(package.ident)
+        )
 
     async def promote(self, package: Artifact) -> int:
-        return await self.status(routes.PROMOTE, channel="stable", **parts(package.ident))
+        return await self.status(routes.PROMOTE, channel="stable", **ident_params(package.ident))
 
     async def download(self, ident: Ident) -> tuple[int, str, int]:
         """Stream a package and return the status code, checksum and size."""
         digest, size = hashlib.blake2b(digest_size=32), 0
         async with self._session.get(
-            f"{self._url}/v1{routes.DOWNLOAD.path(**parts(ident))}"
+            f"{self._url}/v1{routes.DOWNLOAD.path(**ident_params(ident))}"
         ) as response:
             async for block in response.content.iter_chunked(MIB):
                 digest.update(block)

@@ -24,7 +24,7 @@ from depot.server.store import now_us
 from hart.ident import Ident
 from hart.keys.cache import SecretSigningKey, generate_signing_pair
 from tests.support.depot.artifacts import KEY, RELEASE, artifact
-from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import RunningDepot, ident_params, running_depot
 
 PASSWORD: Final = "only for looking"
 HOUR_US: Final = 3_600_000_000
@@ -87,7 +87,7 @@ class Publisher:
 
 async def populate_depot(depot: RunningDepot, folder: Path, *, releases: int = 60) -> Example:
     """Populate a depot with the example accounts, origins and packages."""
-    tokens = {"ada": await depot.acme("ada")}
+    tokens = {"ada": await depot.create_acme_origin("ada")}
     for account, role in ROLES.items():
         tokens[account] = await depot.token(account)
         params = {
@@ -96,8 +96,8 @@ async def populate_depot(depot: RunningDepot, folder: Path, *, releases: int = 6
             "user": account,
             "query": {"role": role},
         }
-        invited = await depot.ask(routes.INVITE, **params)
-        accepted = await depot.ask(
+        invited = await depot.request(routes.INVITE, **params)
+        accepted = await depot.request(
             routes.INVITATION_ACCEPT,
             token=tokens[account],
             origin="acme",
@@ -105,7 +105,7 @@ async def populate_depot(depot: RunningDepot, folder: Path, *, releases: int = 6
         )
         assert accepted.status == 204
     tokens["mallory"] = await depot.token("mallory")
-    invitation = await depot.ask(
+    invitation = await depot.request(
         routes.INVITE, token=tokens["ada"], origin="acme", user="mallory", query={"role": "member"}
     )
     assert invitation.status == 201
@@ -138,7 +138,7 @@ async def _populate_acme(
     }
     text = f"The shop's web application 🚀 {MARKUP}"
     assert (
-        await depot.ask(routes.CHANNEL_CREATE, token=token, origin="acme", channel="acceptance")
+        await depot.request(routes.CHANNEL_CREATE, token=token, origin="acme", channel="acceptance")
     ).status == 201
     web = []
     for number in range(releases):
@@ -172,29 +172,33 @@ async def _populate_acme(
     secret = await acme.publish("billing", "0.9", "Invoices, for members only")
     old = await acme.publish("old-web", "0.1", "The shop's first web application", "stable")
     assert (
-        await depot.ask(routes.VISIBILITY, token=token, visibility="private", **parts(secret))
+        await depot.request(
+            routes.VISIBILITY, token=token, visibility="private", **ident_params(secret)
+        )
     ).status == 200
     notice = {"reason": "It loses data when the disk is full.", "successor": None}
     yanked = Ident("acme", "cache", "6.2.2", "20260102030406")
     assert (
-        await depot.ask(routes.RELEASE_NOTICE, token=token, json=notice, **parts(yanked))
+        await depot.request(routes.RELEASE_NOTICE, token=token, json=notice, **ident_params(yanked))
     ).status == 204
     notice = {"reason": "It has a successor.", "successor": "acme/web"}
     assert (
-        await depot.ask(
+        await depot.request(
             routes.PACKAGE_NOTICE,
             token=token,
             json=notice,
-            **parts(replace(old, version=None, release=None)),
+            **ident_params(replace(old, version=None, release=None)),
         )
     ).status == 204
     assert (
-        await depot.ask(routes.CHANNEL_RULES_CHANGE, token=token, json={"approvals": 2}, **STABLE)
+        await depot.request(
+            routes.CHANNEL_RULES_CHANGE, token=token, json={"approvals": 2}, **STABLE
+        )
     ).status == 200
     target = {"target": "x86_64-linux"}
     assert (
-        await depot.ask(
-            routes.PROMOTE, token=token, query=target, channel="stable", **parts(web[-2])
+        await depot.request(
+            routes.PROMOTE, token=token, query=target, channel="stable", **ident_params(web[-2])
         )
     ).status == 409, "the promotion should need a second approval"
     return web
@@ -206,11 +210,11 @@ async def _create_other_origins(depot: RunningDepot, folder: Path, tokens: dict[
         key = generate_signing_pair(origin, RELEASE, seed=origin.encode().ljust(32))
         token = tokens[account]
         assert (
-            await depot.ask(routes.ORIGIN_CREATE, token=token, json={"name": origin})
+            await depot.request(routes.ORIGIN_CREATE, token=token, json={"name": origin})
         ).status == 201
         params = {"origin": origin, "revision": key.key.revision}
         assert (
-            await depot.ask(routes.KEY_UPLOAD, token=token, data=key.public.text(), **params)
+            await depot.request(routes.KEY_UPLOAD, token=token, data=key.public.text(), **params)
         ).status == 201
         if origin == "empty":
             continue
@@ -233,7 +237,7 @@ async def _create_other_origins(depot: RunningDepot, folder: Path, tokens: dict[
             state = ChannelState(
                 origin=origin, channel="stable", version=1, releases=releases, **expiry
             )
-            signed = await depot.ask(
+            signed = await depot.request(
                 "/depot/channels/harbor/stable/state",
                 method="PUT",
                 token=token,

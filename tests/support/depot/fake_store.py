@@ -38,13 +38,13 @@ class FakeStore:
 
     def __init__(self) -> None:
         self.objects = dict[str, bytes]()
-        self.asked = Counter[str]()
+        self.request_counts = Counter[str]()
         self.refusal = ""
         self.writes = False
         self.url = ""
 
     async def handle(self, request: web.Request) -> web.Response:
-        self.asked[request.method] += 1
+        self.request_counts[request.method] += 1
         name, body = request.path, await request.read()
         if self.refusal and (request.method in ("PUT", "POST") or not self.writes):
             status, code, message = REFUSALS[self.refusal]

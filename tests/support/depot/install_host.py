@@ -18,9 +18,9 @@ from hart.root import Root
 from tests.support.depot.simulator import (
     TARGET,
     Simulator,
+    create_trusted_keys,
     ident,
     make_package,
-    trusting,
 )
 
 APP, LIB, BASE = ident("acme/app"), ident("acme/lib"), ident("base/libc")
@@ -41,7 +41,7 @@ class Host:
     def __init__(self, directory: Path, simulator: Simulator, *trusted: str) -> None:
         self.build_dir = directory / "made"
         self.tree = InstalledTree(Root(directory / "root"))
-        self.keys = trusting(directory / "root/cache/keys", *trusted)
+        self.keys = create_trusted_keys(directory / "root/cache/keys", *trusted)
         self.simulator = simulator
         self.events: list[Event] = []
 

@@ -19,7 +19,7 @@ from depot.server.store import Store
 from hart.ident import Ident
 from tests.support.depot.artifacts import Artifact, artifact, ident
 from tests.support.depot.client import Client
-from tests.support.depot.running_depot import parts
+from tests.support.depot.running_depot import ident_params
 from tests.support.waiting import until_async
 
 
@@ -109,7 +109,7 @@ class Ledger:
         if route is routes.UPLOAD:
             return await client.upload(package)
         channel_param = {} if route is routes.PACKAGE_DELETE else {"channel": channels.STABLE}
-        return await client.status(route, **parts(package.ident), **channel_param)
+        return await client.status(route, **ident_params(package.ident), **channel_param)
 
     async def find_mismatches(self, store: Store) -> list[str]:
         """Describe each release whose catalog state differs from the acknowledged state."""

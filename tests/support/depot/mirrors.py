@@ -17,7 +17,7 @@ async def upstream_and_mirror(
 ) -> AsyncIterator[tuple[RunningDepot, str, RunningDepot]]:
     """Start two depots, and yield the upstream, its owner's token and the mirror."""
     async with running_depot(tmp_path / "first") as upstream:
-        token = await upstream.acme()
+        token = await upstream.create_acme_origin()
         async with running_depot(tmp_path / "second", upstream=upstream.url) as mirror:
             yield upstream, token, mirror
 
@@ -31,9 +31,11 @@ async def publish(
     return package
 
 
-async def newest(depot: RunningDepot, channel: str = "stable", **query: str) -> str | None:
+async def get_latest_version(
+    depot: RunningDepot, channel: str = "stable", **query: str
+) -> str | None:
     """Return the latest version of acme/web in a channel, or None."""
-    response = await depot.ask(
+    response = await depot.request(
         routes.CHANNEL_LATEST, origin="acme", channel=channel, name="web", query=query
     )
     return response.json["ident"]["version"] if response.status == 200 else None

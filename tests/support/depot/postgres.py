@@ -31,7 +31,7 @@ class Database:
     def __init__(self, url: str, server: PostgresServer | None = None) -> None:
         self.url, self._server = url, server
 
-    def place(self, name: str) -> str:
+    def create_schema(self, name: str) -> str:
         """Create a schema and return a connection URL that uses it."""
         self.execute(f'CREATE SCHEMA "{name}"')
         return f"{self.url}&options=-csearch_path%3D{name}"
@@ -49,7 +49,7 @@ class Database:
             return cursor.fetchall() if cursor.description else []
 
     @contextmanager
-    def away(self) -> Iterator[None]:
+    def outage(self) -> Iterator[None]:
         """Crash the server and restart it when the block exits."""
         if self._server is None:
             pytest.skip("the server in STEAD_TEST_POSTGRES is not stopped")

@@ -13,7 +13,7 @@ from depot.server.web import account, actions, members, pages
 from hart.ident import Ident
 from hart.keys.cache import generate_signing_pair
 from tests.support.depot.artifacts import RELEASE, Artifact, artifact, ident
-from tests.support.depot.running_depot import Answer, RunningDepot, parts
+from tests.support.depot.running_depot import DepotResponse, RunningDepot, ident_params
 
 CORP: Final = generate_signing_pair("corp", RELEASE, seed=bytes([3]) * 32)
 HTML: Final = {"Accept": "text/html"}
@@ -86,13 +86,17 @@ class PrivateOrigins:
 
     async def create(self) -> tuple[str, str]:
         """Create both origins and their packages, and return the tokens of alice and carl."""
-        depot, alice, carl = self.depot, await self.depot.acme(), await self.depot.token("carl")
-        await depot.ask(
+        depot, alice, carl = (
+            self.depot,
+            await self.depot.create_acme_origin(),
+            await self.depot.token("carl"),
+        )
+        await depot.request(
             routes.ORIGIN_CREATE,
             token=carl,
             json={"name": "corp", "default_package_visibility": "private"},
         )
-        await depot.ask(
+        await depot.request(
             routes.KEY_UPLOAD, token=carl, data=CORP.public.text(), origin="corp", revision=RELEASE
         )
         lib = await self.publish(ident("lib"), alice)
@@ -100,8 +104,11 @@ class PrivateOrigins:
         for of in (ident("web", PRIVATE_VERSION), ident("billing")):
             created = await self.publish(of, alice, deps=(lib.ident,), tdeps=(lib.ident,))
             assert (
-                await depot.ask(
-                    routes.VISIBILITY, token=alice, visibility="private", **parts(created.ident)
+                await depot.request(
+                    routes.VISIBILITY,
+                    token=alice,
+                    visibility="private",
+                    **ident_params(created.ident),
                 )
             ).status == 200
         secret = await self.publish(
@@ -113,7 +120,7 @@ class PrivateOrigins:
         )
         for of, token in ((lib.ident, alice), (secret.ident, carl)):
             notice = {"reason": "old", "successor": "acme/billing" if token == alice else None}
-            put = await depot.ask(
+            put = await depot.request(
                 routes.PACKAGE_NOTICE, token=token, json=notice, origin=of.origin, name=of.name
             )
             assert put.status == 204
@@ -122,25 +129,25 @@ class PrivateOrigins:
     async def add_former_member(self, alice: str) -> str:
         """Return the token of a former member who once promoted a private package."""
         depot, mia = self.depot, await self.depot.token("mia")
-        created = await depot.ask(
+        created = await depot.request(
             routes.INVITE, token=alice, origin="acme", user="mia", query={"role": "maintainer"}
         )
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.INVITATION_ACCEPT, token=mia, origin="acme", invitation=created.json["id"]
             )
         ).status == 204
         for route in (routes.DEMOTE, routes.PROMOTE):
-            moved = await depot.ask(
+            moved = await depot.request(
                 route,
                 token=mia,
                 query={"target": "x86_64-linux"},
                 channel="stable",
-                **parts(ident("billing")),
+                **ident_params(ident("billing")),
             )
             assert moved.status == 200
         assert (
-            await depot.ask(routes.USER_REMOVE, token=alice, origin="acme", user="mia")
+            await depot.request(routes.USER_REMOVE, token=alice, origin="acme", user="mia")
         ).status == 204
         return mia
 
@@ -152,7 +159,7 @@ class PrivateOrigins:
         token: str | None,
         base_query: dict[str, str] = QUERY,
         **more: str,
-    ) -> Answer:
+    ) -> DepotResponse:
         """Send a request, filling the path template with example values."""
         auth_headers = {"Authorization": f"Bearer {token}"} if token else {}
         values = PATH_PARAMS | more
@@ -167,10 +174,10 @@ class PrivateOrigins:
             json=body,
             allow_redirects=False,
         ) as response:
-            return Answer(response.status, response.headers, await response.read())
+            return DepotResponse(response.status, response.headers, await response.read())
 
 
-def dump_response(answer: Answer) -> str:
+def dump_response(answer: DepotResponse) -> str:
     """Return the headers (except Date) and body of a response as one searchable string."""
     headers = {name: text for name, text in answer.headers.items() if name != "Date"}
     return json.dumps(headers) + answer.data.decode(errors="replace")

@@ -28,7 +28,7 @@ from tests.support.waiting import until_async
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class DepotResponse:
     """An HTTP response whose body has been read."""
 
     status: int
@@ -55,7 +55,7 @@ class RunningDepot:
     def port(self) -> int:
         return int(self.url.rsplit(":", 1)[1])
 
-    async def ask(
+    async def request(
         self,
         route: Route | str,
         *,
@@ -66,7 +66,7 @@ class RunningDepot:
         method: str | None = None,
         query: dict[str, str] | None = None,
         **path_params: str,
-    ) -> Answer:
+    ) -> DepotResponse:
         """Send a request to a route, or to a path relative to the API prefix."""
         path = route if isinstance(route, str) else route.path(**path_params)
         http_method = method or (route.method if isinstance(route, Route) else "GET")
@@ -79,7 +79,7 @@ class RunningDepot:
             params=query,
             headers=auth_headers | (headers or {}),
         ) as response:
-            return Answer(response.status, response.headers, await response.read())
+            return DepotResponse(response.status, response.headers, await response.read())
 
     async def get(self, path: str) -> int:
         """Request a path without adding the API prefix and return the status code."""
@@ -91,14 +91,14 @@ class RunningDepot:
         created = await tokens.create(self.store, account, list(scopes), 3600)
         return created.token
 
-    async def acme(self, account: str = "alice") -> str:
+    async def create_acme_origin(self, account: str = "alice") -> str:
         """Create the origin `acme`, upload its public key and return the owner's token."""
         token = await self.token(account)
         assert (
-            await self.ask(routes.ORIGIN_CREATE, token=token, json={"name": "acme"})
+            await self.request(routes.ORIGIN_CREATE, token=token, json={"name": "acme"})
         ).status == 201
         text = KEY.public.text()
-        response = await self.ask(
+        response = await self.request(
             routes.KEY_UPLOAD, token=token, data=text, origin="acme", revision=KEY.key.revision
         )
         assert response.status == 201
@@ -107,11 +107,11 @@ class RunningDepot:
     async def member(self, owner: str, account: str, role: str = "readonly_member") -> str:
         """Add an account to `acme`, using the token `owner`, and return the new member's token."""
         token = await self.token(account)
-        invitation = await self.ask(
+        invitation = await self.request(
             routes.INVITE, token=owner, origin="acme", user=account, query={"role": role}
         )
         assert invitation.status == 201, invitation
-        response = await self.ask(
+        response = await self.request(
             routes.INVITATION_ACCEPT, token=token, origin="acme", invitation=invitation.json["id"]
         )
         assert response.status == 204, response
@@ -125,7 +125,7 @@ class RunningDepot:
         at: Ident | None = None,
         data: Any = None,
         **query: str,
-    ) -> Answer:
+    ) -> DepotResponse:
         """Upload an artifact.
 
         `at` overrides the ident in the URL, and `query` overrides query parameters. An empty value
@@ -134,21 +134,21 @@ class RunningDepot:
         params = {"checksum": package.checksum, "target": str(package.target), **query}
         nonempty_params = {name: value for name, value in params.items() if value}
         body = io.BytesIO(package.data) if data is None else data
-        return await self.ask(
+        return await self.request(
             routes.UPLOAD,
             token=token,
             data=body,
             query=nonempty_params,
-            **parts(at or package.ident),
+            **ident_params(at or package.ident),
         )
 
-    async def promote(self, package: Artifact, channel: str, token: str) -> Answer:
+    async def promote(self, package: Artifact, channel: str, token: str) -> DepotResponse:
         query = {"target": str(package.target)}
-        return await self.ask(
-            routes.PROMOTE, token=token, query=query, channel=channel, **parts(package.ident)
+        return await self.request(
+            routes.PROMOTE, token=token, query=query, channel=channel, **ident_params(package.ident)
         )
 
-    async def idle(self) -> None:
+    async def wait_for_uploads(self) -> None:
         """Wait until no upload is in progress.
 
         An upload briefly outlives a client that has disconnected.
@@ -164,7 +164,7 @@ class RunningDepot:
         return sorted(path.name for path in (self.store.directory / "blobs").glob("*/*"))
 
 
-def parts(ident: Ident) -> dict[str, str]:
+def ident_params(ident: Ident) -> dict[str, str]:
     """Return the route parameters for the components that an ident has."""
     components = {
         "origin": ident.origin,

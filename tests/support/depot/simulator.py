@@ -540,7 +540,7 @@ HANDLERS: tuple[tuple[routes.Route, Handler], ...] = (
 )
 
 
-def trusting(directory: Path, *origins: str) -> KeyCache:
+def create_trusted_keys(directory: Path, *origins: str) -> KeyCache:
     """Create a key cache that trusts the public keys of these origins."""
     cache = KeyCache(directory)
     for origin in origins:

@@ -20,9 +20,9 @@ from tests.support.depot.running_depot import RunningDepot, running_depot
 async def populated_depot(tmp_path: Path) -> AsyncIterator[tuple[RunningDepot, str]]:
     """Yield a running depot with one package and a secret key, and the owner's token."""
     async with running_depot(tmp_path / "data") as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         assert (await depot.upload(artifact(tmp_path / "w"), owner)).status == 201
-        assert (await depot.ask(routes.KEY_GENERATE, token=owner, origin="acme")).status == 201
+        assert (await depot.request(routes.KEY_GENERATE, token=owner, origin="acme")).status == 201
         yield depot, owner
 
 

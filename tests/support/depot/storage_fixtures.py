@@ -51,7 +51,7 @@ def in_postgres(
     def load_locations(directory: Path) -> StorageLocations:
         if directory not in schemas:
             name = f"depot_{os.getpid()}_{next(_numbers)}"
-            schemas[directory] = name, server.place(name)
+            schemas[directory] = name, server.create_schema(name)
         return StorageLocations(
             schemas[directory][1], blobs.replace("?", f"/{schemas[directory][0]}?")
         )

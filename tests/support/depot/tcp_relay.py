@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 
-class Line:
+class TcpRelay:
     """A relay from a free loopback port to the port `target`."""
 
     def __init__(self, target: int) -> None:
@@ -31,7 +31,7 @@ class Line:
             writer.transport.abort()
 
     @asynccontextmanager
-    async def silent(self) -> AsyncIterator[None]:
+    async def stalled(self) -> AsyncIterator[None]:
         """Accept connections but forward no data until the block exits."""
         self._forwarding.clear()
         try:

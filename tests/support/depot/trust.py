@@ -13,10 +13,10 @@ import stead
 from depot import routes
 from hart.keys.cache import KeyCache
 from hart.target import host_target
-from tests.support.depot.artifacts import KEY, STRANGER, Artifact, artifact, ident
+from tests.support.depot.artifacts import KEY, SECOND_KEY, Artifact, artifact, ident
 from tests.support.depot.running_depot import RunningDepot, running_depot
 
-OLD, NEW = KEY, STRANGER  # Two signing keys of acme; the second has the later revision.
+OLD_KEY, NEW_KEY = KEY, SECOND_KEY  # Two signing keys of acme; the second has the later revision.
 
 
 class Computer:
@@ -41,7 +41,7 @@ class Computer:
         assert result.exit_code == 0, result.output
         return result.output
 
-    async def newest(self, channel: str = "stable") -> str:
+    async def install_latest(self, channel: str = "stable") -> str:
         """Install acme/web from a channel and return the highest installed version."""
         await self.run(
             "pkg install",
@@ -55,13 +55,13 @@ class Computer:
         return max(path.name for path in (self.root / "pkgs/acme/web").iterdir())
 
 
-class Company:
+class AcmeOrigin:
     """The origin `acme` in a running depot. `laptop` has its secret keys and the owner's token."""
 
     def __init__(self, folder: Path, depot: RunningDepot, token: str) -> None:
         self.folder, self.depot, self.token = folder, depot, token
         self.laptop = self.computer("laptop")
-        for key in (OLD, NEW):
+        for key in (OLD_KEY, NEW_KEY):
             self.laptop.keys.store_pair(key)
 
     def computer(self, name: str) -> Computer:
@@ -84,14 +84,14 @@ class Company:
 
 
 @asynccontextmanager
-async def company(tmp_path: Path) -> AsyncIterator[Company]:
+async def run_acme_origin(tmp_path: Path) -> AsyncIterator[AcmeOrigin]:
     """Run a depot that has the origin `acme` and both of its public keys."""
     async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
-        text, revision = NEW.public.text(), NEW.key.revision
+        token = await depot.create_acme_origin()
+        text, revision = NEW_KEY.public.text(), NEW_KEY.key.revision
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.KEY_UPLOAD, token=token, data=text, origin="acme", revision=revision
             )
         ).status == 201
-        yield Company(tmp_path, depot, token)
+        yield AcmeOrigin(tmp_path, depot, token)

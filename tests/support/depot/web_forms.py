@@ -7,7 +7,7 @@ from tests.support.depot.running_depot import RunningDepot
 FORM_HEADERS = {"Sec-Fetch-Site": "same-origin", "Accept": "text/html"}
 
 
-async def send(depot: RunningDepot, token: str, path: str, **fields: str) -> tuple[int, str]:
+async def submit_form(depot: RunningDepot, token: str, path: str, **fields: str) -> tuple[int, str]:
     """Submit a form, and return the status with the redirect location or the response text."""
     headers = FORM_HEADERS | {"Cookie": f"stead_session={token}"}
     async with depot.session.post(

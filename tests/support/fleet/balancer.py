@@ -31,14 +31,14 @@ class Report:
     number. `unavailable_samples` records periodically how many members were out of rotation.
     """
 
-    answered: int = 0
+    succeeded: int = 0
     failed: list[str] = field(default_factory=list)
     lost: dict[int, int] = field(default_factory=dict)
     releases: dict[int, int] = field(default_factory=dict)
     unavailable_samples: list[int] = field(default_factory=list)
 
     @property
-    def most_away(self) -> int:
+    def max_unavailable(self) -> int:
         return max(self.unavailable_samples, default=0)
 
 
@@ -175,5 +175,5 @@ class Traffic:
         except (OSError, ValueError) as error:
             self.report.failed.append(f"{time.monotonic():.2f} {type(error).__name__} {error}")
         else:
-            self.report.answered += 1
+            self.report.succeeded += 1
             self.report.releases[number] = self.report.releases.get(number, 0) + 1

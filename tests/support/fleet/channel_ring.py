@@ -12,7 +12,7 @@ from typing import Any
 from hart.root import Root
 from tests.support.ports import free_port
 from tests.support.supervisor.real_depot import TestDepot
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 
 GROUP = "web.default"
 FIRST, SECOND, THIRD = (f"t/web/1.0/2026010100000{number}" for number in (1, 2, 3))
@@ -29,28 +29,28 @@ class Ring:
     def __init__(self, tmp_path: Path, stack: ExitStack, depot: TestDepot) -> None:
         self.tmp_path, self.stack, self.depot = tmp_path, stack, depot
         self.ports: list[int] = []
-        self.hosts: list[Supervised] = []
+        self.hosts: list[RealSupervisor] = []
         self.update_period_s = 1
 
-    def add_loaded(self) -> Supervised:
+    def add_loaded(self) -> RealSupervisor:
         """Start a host that loads the service from its command line, as autoscaled hosts do."""
         return self.start("t/web", "--strategy=rolling", "--min-healthy-time=6s", "--deadline=40s")
 
-    def add(self, **options: Any) -> Supervised:
+    def add(self, **options: Any) -> RealSupervisor:
         """Start a host, wait until it has joined the ring, and load the service."""
         host = self.start()
         host.until(
             "the host has joined the ring",
-            lambda: host.ask("ring status")["counts"]["alive"] == len(self.hosts),
+            lambda: host.send_command("ring status")["counts"]["alive"] == len(self.hosts),
         )
         host.load("t/web", wait_s=0, **{**OPTIONS, "url": self.depot.url, **options})
         return host
 
-    def start(self, *extra_arguments: str) -> Supervised:
+    def start(self, *extra_arguments: str) -> RealSupervisor:
         """Start a supervisor that joins the ring through the first host."""
         root = Root(self.tmp_path / f"h{len(self.hosts)}")
         root.path.mkdir()
-        self.depot.trusted_by(root)
+        self.depot.install_key_in(root)
         self.ports.append(free_port())
         peers = [f"--peer=127.0.0.1:{self.ports[0]}"] if self.hosts else []
         arguments = [
@@ -61,23 +61,23 @@ class Ring:
             f"--url={self.depot.url}",
             *extra_arguments,
         ]
-        host = self.stack.enter_context(supervised(root, *arguments))
+        host = self.stack.enter_context(run_supervisor(root, *arguments))
         self.hosts.append(host)
         return host
 
     def status(self) -> dict[str, Any]:
         """Return the group's rollout status as the first host sees it."""
-        status: dict[str, Any] = self.hosts[0].ask("deploy status", group=GROUP)
+        status: dict[str, Any] = self.hosts[0].send_command("deploy status", group=GROUP)
         return status
 
     def until_all_run(self, ident: str) -> None:
         """Wait until every host runs the release `ident` and no rollout is in progress."""
 
         def all_run() -> bool:
-            rows = [host.row("web") for host in self.hosts]
+            rows = [host.service_status("web") for host in self.hosts]
             are_ready = all((row["state"], row["release"]) == ("ready", ident) for row in rows)
             return are_ready and not any(
-                host.ask("deploy status", group=GROUP)["open"] for host in self.hosts
+                host.send_command("deploy status", group=GROUP)["open"] for host in self.hosts
             )
 
         self.hosts[0].until(f"all hosts run {ident}: {self.status().get('because')}", all_run)

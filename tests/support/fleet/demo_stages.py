@@ -27,7 +27,7 @@ STEAD = str(Path(sys.executable).with_name("stead"))
 
 
 @dataclass
-class Done:
+class CommandResult:
     """The exit code and output of a command."""
 
     code: int
@@ -41,7 +41,7 @@ class Done:
 
 def stead(
     *args: str, env: dict[str, str], stdin: str = "", cwd: Path | None = None, timeout: float = 300
-) -> Done:
+) -> CommandResult:
     """Run the installed `stead` program without the caller's STEAD_* and HAB_* variables."""
     inherited = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
@@ -56,7 +56,7 @@ def stead(
         check=False,
         timeout=timeout,
     )
-    return Done(result.returncode, result.stdout, result.stderr)
+    return CommandResult(result.returncode, result.stdout, result.stderr)
 
 
 def fetch_json(url: str, form: dict[str, str] | None = None, *, token: str = "") -> dict[str, Any]:
@@ -70,7 +70,7 @@ def fetch_json(url: str, form: dict[str, str] | None = None, *, token: str = "")
         return page
 
 
-def running_under(*directories: Path) -> list[str]:
+def find_processes_in(*directories: Path) -> list[str]:
     """List the processes whose command line or working directory is in one of the directories."""
     processes = []
     for process in Path("/proc").glob("[0-9]*"):
@@ -113,7 +113,7 @@ class DemoScenario:
     def host_env(self) -> dict[str, str]:
         return {"STEAD_ROOT": str(self.home / "host")}
 
-    def ok(self, *args: str, env: dict[str, str], stdin: str = "") -> Done:
+    def ok(self, *args: str, env: dict[str, str], stdin: str = "") -> CommandResult:
         """Run a `stead` command and assert that it succeeds."""
         result = stead(*args, env=env, stdin=stdin, cwd=self.home)
         assert result.code == 0, (

@@ -14,9 +14,9 @@ from typing import Any
 
 from hart.root import Root
 from steadlib.errors import SteadError
-from tests.support.fleet.web_service import give_port, lay_web
+from tests.support.fleet.web_service import assign_port, install_web_release
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 from tests.support.waiting import DEADLINE_S, until
 
 GROUP = "web.default"
@@ -30,29 +30,32 @@ class Fleet:
     """
 
     def __init__(
-        self, hosts: list[Supervised], gateways: list[int], start: Callable[[int], Supervised]
+        self,
+        hosts: list[RealSupervisor],
+        gateways: list[int],
+        start: Callable[[int], RealSupervisor],
     ) -> None:
         self.members, self.watcher = hosts[:-1], hosts[-1]
         self.gateways, self._start = gateways, start
 
-    def boot(self, host: Supervised) -> Supervised:
+    def boot(self, host: RealSupervisor) -> RealSupervisor:
         """Restart a stopped member."""
         number = self.members.index(host)
         self.members[number] = self._start(number)
         return self.members[number]
 
-    def lay(self, number: int, **behaviour: Any) -> str:
+    def install_release(self, number: int, **behaviour: Any) -> str:
         """Install release `number` on every member, and return its ident."""
-        return {lay_web(host.root, number, **behaviour) for host in self.members}.pop()
+        return {install_web_release(host.root, number, **behaviour) for host in self.members}.pop()
 
-    def status(self, host: Supervised | None = None) -> dict[str, Any]:
+    def status(self, host: RealSupervisor | None = None) -> dict[str, Any]:
         """Return the rollout status as `host` sees it. The default is the watcher."""
-        status: dict[str, Any] = (host or self.watcher).ask("deploy status", group=GROUP)
+        status: dict[str, Any] = (host or self.watcher).send_command("deploy status", group=GROUP)
         return status
 
     def deploy(self, ident: str, **fields: Any) -> dict[str, Any]:
         """Start a rollout of a release from the watcher."""
-        status: dict[str, Any] = self.watcher.ask(
+        status: dict[str, Any] = self.watcher.send_command(
             "deploy start", group=GROUP, release=ident, by="ann", **fields
         )
         return status
@@ -60,10 +63,12 @@ class Fleet:
     def until(
         self, what: str, condition: Callable[[], object], *, within_s: float = DEADLINE_S
     ) -> None:
-        until(what, condition, within_s=within_s, retry_on=(SteadError,), details=self.told)
+        until(
+            what, condition, within_s=within_s, retry_on=(SteadError,), details=self.format_status
+        )
 
-    def until_over(
-        self, host: Supervised | None = None, *, within_s: float = DEADLINE_S
+    def wait_for_rollout(
+        self, host: RealSupervisor | None = None, *, within_s: float = DEADLINE_S
     ) -> dict[str, Any]:
         """Wait until the rollout has finished, and return its status.
 
@@ -74,7 +79,7 @@ class Fleet:
         )
         return self.status(host)
 
-    def told(self) -> str:
+    def format_status(self) -> str:
         """Format the rollout status for a failure message."""
         try:
             status = self.status()
@@ -87,34 +92,34 @@ class Fleet:
 
     def releases(self) -> list[str]:
         """Return the last four digits of the release that each member runs."""
-        return [str(host.row("web")["release"])[-4:] for host in self.members]
+        return [str(host.service_status("web")["release"])[-4:] for host in self.members]
 
     def all_serve(self, ident: str) -> bool:
         return all(
             row["state"] == "ready" and row["release"] == ident
-            for row in (host.row("web") for host in self.members)
+            for row in (host.service_status("web") for host in self.members)
         )
 
-    def named(self, name: str) -> Supervised:
+    def find_member(self, name: str) -> RealSupervisor:
         """Return the member for a host name in the rollout status.
 
         All members have the same hostname, so the status adds a prefix of the member ID.
         """
         for host in self.members:
-            if host.ask("sup status")["member_id"][:8] in name:
+            if host.send_command("sup status")["member_id"][:8] in name:
                 return host
         raise LookupError(name)
 
-    def switching(self) -> str:
+    def get_updating_host(self) -> str:
         """Return the name of the host that is being updated, or an empty string."""
         return next(
             (row["host"] for row in self.status()["rows"] if row["step"] == "switching"), ""
         )
 
 
-def kill_supervisor(host: Supervised) -> None:
+def kill_supervisor(host: RealSupervisor) -> None:
     """Kill only the supervisor process. Its parent, the holder, then restarts it."""
-    os.kill(host.ask("sup status")["pid"], signal.SIGKILL)
+    os.kill(host.send_command("sup status")["pid"], signal.SIGKILL)
 
 
 @contextmanager
@@ -139,7 +144,7 @@ def fleet(
     gateways = [free_port() for _ in names]
     with ExitStack() as stack:
 
-        def start(number: int) -> Supervised:
+        def start(number: int) -> RealSupervisor:
             peers = [f"--peer=127.0.0.1:{ports[0 if number else 1]}"]
             arguments = [
                 f"--listen-gossip=127.0.0.1:{ports[number]}",
@@ -150,7 +155,7 @@ def fleet(
             if hostnames:
                 arguments.append(f"--hostname={hostnames[number]}")
             return stack.enter_context(
-                supervised(
+                run_supervisor(
                     Root(tmp_path / names[number]),
                     *arguments,
                     "--update-period=2",
@@ -159,8 +164,8 @@ def fleet(
             )
 
         for name in names[:-1]:
-            lay_web(Root(tmp_path / name), 1)
-            give_port(Root(tmp_path / name), free_port())
+            install_web_release(Root(tmp_path / name), 1)
+            assign_port(Root(tmp_path / name), free_port())
         cluster = Fleet([start(number) for number in range(len(names))], gateways, start)
         hosts = [*cluster.members, cluster.watcher]
         for host in cluster.members:
@@ -173,14 +178,14 @@ def fleet(
             )
         cluster.until(
             "all members are ready",
-            lambda: all(host.row("web")["state"] == "ready" for host in cluster.members),
+            lambda: all(host.service_status("web")["state"] == "ready" for host in cluster.members),
         )
         cluster.until(
             "every host knows all members",
             lambda: all(
                 sum(
                     row["key"].endswith("/service/web.default")
-                    for row in host.ask("ring records", prefix="member/")["rows"]
+                    for row in host.send_command("ring records", prefix="member/")["rows"]
                 )
                 == count
                 for host in hosts

@@ -86,7 +86,7 @@ class Network:
                 ip("link", "del", f"{self.mark}b{side}")
 
 
-def possible() -> str:
+def find_namespace_obstacle() -> str:
     """Return why network namespaces are unavailable, or an empty string if they work."""
     if os.geteuid() != 0:
         return "network namespaces require root"

@@ -14,10 +14,10 @@ from pathlib import Path
 from hart.ident import Ident
 from hart.root import Root
 from supervisor.base import clock
-from tests.support.fleet.web_service import give_port, lay_web
+from tests.support.fleet.web_service import assign_port, install_web_release
 from tests.support.ports import free_port
 from tests.support.supervisor.real_depot import TestDepot, depot
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 
 GROUP = "web.default"
 # The policy for the rollouts that create the history.
@@ -32,12 +32,12 @@ class ChangedFleet:
     with `word = "now"`. `watcher` runs no service.
     """
 
-    members: list[Supervised]
-    watcher: Supervised
+    members: list[RealSupervisor]
+    watcher: RealSupervisor
     ports: list[int]
     moment: str
 
-    def answers(self) -> list[tuple[int, str]]:
+    def fetch_responses(self) -> list[tuple[int, str]]:
         """Return the release number and the `word` that each member serves over HTTP."""
         responses = []
         for port in self.ports:
@@ -51,8 +51,8 @@ class ChangedFleet:
 
 def publish(depot_server: TestDepot, number: int) -> str:
     """Upload a release that uses the default drain settings, and return its ident."""
-    release = lay_web(depot_server.bench, number)
-    package = depot_server.bench.package(Ident.parse(release))
+    release = install_web_release(depot_server.build_root, number)
+    package = depot_server.build_root.package(Ident.parse(release))
     settings = package / "service.toml"
     settings.write_text(settings.read_text().replace("[drain]\nwait_s = 2\n", ""))
     (package / "RELOCATABLE").write_text("yes\n")
@@ -66,14 +66,14 @@ def changed_fleet(path: Path, count: int, *, min_healthy_time: str) -> Iterator[
     gossip_ports, ports, hosts = (
         [free_port() for _ in range(count + 1)],
         [free_port() for _ in range(count)],
-        list[Supervised](),
+        list[RealSupervisor](),
     )
     with ExitStack() as stack:
         with depot(path / "depot") as depot_server:
             depot_server.stead("pkg", "promote", publish(depot_server, 1), "stable")
             for number, port in enumerate(gossip_ports):
                 root = Root(path / f"h{number}")
-                depot_server.trusted_by(root)
+                depot_server.install_key_in(root)
                 ring_options = [
                     f"--listen-gossip=127.0.0.1:{port}",
                     f"--peer=127.0.0.1:{gossip_ports[0 if number else 1]}",
@@ -81,7 +81,7 @@ def changed_fleet(path: Path, count: int, *, min_healthy_time: str) -> Iterator[
                 ]
                 hosts.append(
                     stack.enter_context(
-                        supervised(
+                        run_supervisor(
                             root,
                             *ring_options,
                             "--http-disable",
@@ -91,10 +91,12 @@ def changed_fleet(path: Path, count: int, *, min_healthy_time: str) -> Iterator[
                     )
                 )
             for host, port in zip(hosts, ports, strict=False):
-                give_port(host.root, port)
+                assign_port(host.root, port)
                 host.until(
                     "the ring is complete",
-                    lambda host=host: host.ask("ring status")["counts"]["alive"] == len(hosts),
+                    lambda host=host: (
+                        host.send_command("ring status")["counts"]["alive"] == len(hosts)
+                    ),
                 )
                 host.load(
                     "t/web",
@@ -105,9 +107,9 @@ def changed_fleet(path: Path, count: int, *, min_healthy_time: str) -> Iterator[
             first = hosts[0]
             first.until(
                 "all members are serving",
-                lambda: first.ask("deploy status")["groups"][0]["serving"] == count,
+                lambda: first.send_command("deploy status")["groups"][0]["serving"] == count,
             )
-            first.ask(
+            first.send_command(
                 "config apply",
                 group=GROUP,
                 body=b'word = "then"\nweb.domains = ["then.example.org"]\n',
@@ -115,7 +117,7 @@ def changed_fleet(path: Path, count: int, *, min_healthy_time: str) -> Iterator[
             )
             moment = math.ceil(clock.wall())
             time.sleep(moment - clock.wall())
-            first.ask(
+            first.send_command(
                 "deploy start",
                 group=GROUP,
                 release=publish(depot_server, 2),
@@ -123,7 +125,7 @@ def changed_fleet(path: Path, count: int, *, min_healthy_time: str) -> Iterator[
                 wait_s=120,
             )
             body = b'word = "now"\nweb.domains = ["now.example.org"]\n'
-            first.ask(
+            first.send_command(
                 "deploy start",
                 group=GROUP,
                 release=(last := publish(depot_server, 3)),
@@ -134,6 +136,6 @@ def changed_fleet(path: Path, count: int, *, min_healthy_time: str) -> Iterator[
             depot_server.stead("pkg", "promote", last, "stable")
         hosts[-1].until(
             "the watcher sees that the rollout is done",
-            lambda: hosts[-1].ask("deploy status", group=GROUP)["result"] == "done",
+            lambda: hosts[-1].send_command("deploy status", group=GROUP)["result"] == "done",
         )
         yield ChangedFleet(hosts[:-1], hosts[-1], ports, clock.format_timestamp(moment))

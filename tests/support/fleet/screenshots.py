@@ -15,7 +15,7 @@ from tests.support.fleet.dashboard import empty_depot
 from tests.support.fleet.fleet import GROUP, fleet
 from tests.support.fleet.sign_in import sign_in
 from tests.support.paths import PROJECT
-from tests.support.ring.large_ring import busy_figures
+from tests.support.ring.large_ring import write_sample_metrics
 
 IMAGES = PROJECT / "docs/images"
 
@@ -45,15 +45,19 @@ def capture_fleet(directory: Path) -> None:
             hostnames=names,
         ) as hosts:
             for host in (*hosts.members, hosts.watcher):
-                busy_figures(host.settings.metrics_path, [GROUP])
-            hosts.members[0].ask("deploy start", group=GROUP, release=hosts.lay(2), by="ann")
-            hosts.until_over(hosts.members[0])
-            token = hosts.watcher.ask("sup token create", name="ann", role="operate")["token"]
+                write_sample_metrics(host.settings.metrics_path, [GROUP])
+            hosts.members[0].send_command(
+                "deploy start", group=GROUP, release=hosts.install_release(2), by="ann"
+            )
+            hosts.wait_for_rollout(hosts.members[0])
+            token = hosts.watcher.send_command("sup token create", name="ann", role="operate")[
+                "token"
+            ]
             hosts.until(
                 "every host has the token",
-                lambda: all(host.ask("sup token list") for host in hosts.members),
+                lambda: all(host.send_command("sup token list") for host in hosts.members),
             )
-            member = hosts.members[0].ask("sup status")["member_id"]
+            member = hosts.members[0].send_command("sup status")["member_id"]
             paths = {"fleet": "/", "service": f"/hosts/{member}/services/web"}
             asyncio.run(capture(f"http://127.0.0.1:{hosts.gateways[-1]}", paths, token))
 
@@ -61,7 +65,7 @@ def capture_fleet(directory: Path) -> None:
 async def capture_depot(directory: Path) -> None:
     """Show a package with several releases."""
     async with running_depot(directory / "depot") as depot:
-        token = await depot.acme("ada")
+        token = await depot.create_acme_origin("ada")
         manifest = "# acme / shop\nThe online shop\n\n* __License__: MIT\n"
         for number in range(4):
             ident = Ident("acme", "shop", f"1.{number}.0", f"2026010{number + 1}120000")

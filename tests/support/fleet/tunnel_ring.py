@@ -25,10 +25,10 @@ from tests.support.network_isolation import capture, entered, loopback_only
 from tests.support.release_builds import build_included
 from tests.support.supervisor.real_supervisor import (
     STEAD,
-    Supervised,
-    config,
-    lay_package,
-    supervised,
+    RealSupervisor,
+    config_template,
+    install_package,
+    run_supervisor,
 )
 
 RING_KEY = generate_ring_key("prod", "20260101000000")
@@ -43,11 +43,11 @@ class Ring:
 
     def __init__(self, net: Network, directory: Path, stack: ExitStack) -> None:
         self.net, self._directory, self._stack = net, directory, stack
-        self.hosts: list[Supervised] = []
+        self.hosts: list[RealSupervisor] = []
 
-    def start(self, number: int) -> Supervised:
+    def start(self, number: int) -> RealSupervisor:
         return self._stack.enter_context(
-            supervised(
+            run_supervisor(
                 Root(self._directory / f"h{number}"),
                 f"--listen-gossip={self.net.address(number)}:9638",
                 f"--peer={self.net.address(0 if number else 1)}:9638",
@@ -65,7 +65,7 @@ class Ring:
         return json.loads(path.read_text())
 
     def get_id(self, number: int) -> str:
-        return self.hosts[number].ask("sup status")["member_id"]
+        return self.hosts[number].send_command("sup status")["member_id"]
 
     def configure(self, *, is_used: bool) -> None:
         """Configure the tunnel. `is_used` selects whether traffic to `shop` goes through it."""
@@ -76,7 +76,9 @@ class Ring:
         }
         shop = {"peers": ids, "users": ids if is_used else [], "groups": ["shop.default"]}
         table = {"range": "10.213.0.0/20", "hosts": hosts, "networks": {"shop": shop}}
-        self.hosts[FRONT].ask("config apply", group=NETWORK_GROUP, body=dumps(table).encode())
+        self.hosts[FRONT].send_command(
+            "config apply", group=NETWORK_GROUP, body=dumps(table).encode()
+        )
 
     def list_link_states(self) -> list[str]:
         return [link["state"] for link in self.read_status(FRONT)["links"].values()]
@@ -162,11 +164,13 @@ def running_ring(tmp_path: Path, application: str) -> Iterator[Ring]:
                 "service.toml": "[ready]\ntcp = '127.0.0.1:8000'\n",
                 "config/service.json": "",
             }
-            lay_package(
+            install_package(
                 root, "t/shop/1/20260101000000", files=shop, metafiles={"EXPORTS": "port=port\n"}
             )
-            client = {"config/service.json": config(', "shop": "{{bind.shop.first.sys.ip}}"')}
-            lay_package(
+            client = {
+                "config/service.json": config_template(', "shop": "{{bind.shop.first.sys.ip}}"')
+            }
+            install_package(
                 root, "t/client/1/20260101000000", files=client, metafiles={"BINDS": "shop=port\n"}
             )
             # Leaked packets would take this route.

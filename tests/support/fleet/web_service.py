@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 SERVER = r"""
 import fcntl, json, os, select, signal, socket, sys, time
@@ -113,7 +113,7 @@ def build_schema(*extra_keys: str) -> str:
     return json.dumps({"type": "object", "additionalProperties": False, "properties": properties})
 
 
-def lay_web(
+def install_web_release(
     root: Root,
     number: int,
     *,
@@ -154,18 +154,18 @@ def lay_web(
         "service.toml": SERVICE_TOML,
         **({"hooks/init": "#!/bin/sh\nexec sleep 300\n"} if fails == "hangs" else {}),
     }
-    lay_package(root, ident, files=files, metafiles={"EXPORTS": "port=port\n"})
+    install_package(root, ident, files=files, metafiles={"EXPORTS": "port=port\n"})
     return ident
 
 
-def give_port(root: Root, port: int) -> None:
+def assign_port(root: Root, port: int) -> None:
     """Set the service's port on one host through its user.toml."""
     file = Path(root.user_config("web"))
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_text(f"port = {port}\n")
 
 
-def logged(root: Root) -> str:
+def read_service_log(root: Root) -> str:
     """Return the output of all instances of the service."""
     return "".join(
         path.read_text()
@@ -174,6 +174,6 @@ def logged(root: Root) -> str:
     )
 
 
-def stops(root: Root) -> list[float]:
+def read_stop_times(root: Root) -> list[float]:
     """Return the monotonic times at which instances of the service received SIGTERM."""
-    return sorted(float(at) for at in re.findall(r"stopped at ([\d.]+)", logged(root)))
+    return sorted(float(at) for at in re.findall(r"stopped at ([\d.]+)", read_service_log(root)))

@@ -21,7 +21,7 @@ from steadlib.limits import MIB
 from steadlib.linux import procfs
 from supervisor.base.control import client
 from tests.support import forked
-from tests.support.supervisor.real_supervisor import Supervised, lay_package
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package
 
 HEALTHY_IDENT = "t/calm/1.0/20260101000000"
 GROWTH_MAX = 20 * MIB  # The allowed increase in a process's peak memory.
@@ -44,17 +44,17 @@ READY = "[ready]\nexec = 'test -e {{pkg.svc_data_path}}/port'\ninterval_s = 0.05
 
 
 def install_healthy_service(root: Root) -> None:
-    lay_package(root, HEALTHY_IDENT, files={"service.py": SERVER, "service.toml": READY})
+    install_package(root, HEALTHY_IDENT, files={"service.py": SERVER, "service.toml": READY})
 
 
 class HealthMonitor:
     """A monitor that polls the healthy service and the supervisor in a background thread."""
 
-    def __init__(self, host: Supervised) -> None:
+    def __init__(self, host: RealSupervisor) -> None:
         self.host = host
-        status = host.ask("sup status")
+        status = host.send_command("sup status")
         self.supervisor_pid, self.holder_pid = int(status["pid"]), int(status["holder_pid"])
-        self.service_pid = int(host.row("calm")["pid"])
+        self.service_pid = int(host.service_status("calm")["pid"])
         self.port = int((host.root.service("calm") / "data" / "port").read_text())
         self.poll_count = 0
         self.slowest_s = 0.0
@@ -68,7 +68,7 @@ class HealthMonitor:
             try:
                 if (pid := request_pid(self.port)) != str(self.service_pid):
                     self.failed.append(f"process {pid} responded instead of {self.service_pid}")
-                self.host.ask("status", name="calm")
+                self.host.send_command("status", name="calm")
             except (OSError, client.UnavailableError) as error:
                 self.failed.append(str(error))
             self.poll_count += 1
@@ -94,11 +94,11 @@ class HealthMonitor:
             f"supervisor +{growth[self.supervisor_pid] / MIB:.1f} MiB"
         )
         assert self.failed == [], self.host.log()[-4000:]
-        status = self.host.ask("sup status")
+        status = self.host.send_command("sup status")
         assert (status["pid"], status["holder_pid"]) == (self.supervisor_pid, self.holder_pid), (
             self.host.log()[-4000:]
         )
-        assert self.host.row("calm")["pid"] == self.service_pid
+        assert self.host.service_status("calm")["pid"] == self.service_pid
         assert growth[self.supervisor_pid] <= GROWTH_MAX
         assert growth[self.holder_pid] <= GROWTH_MAX
         (row,) = stead(self.host.root, "svc", "status", "calm", "--json")
@@ -106,7 +106,7 @@ class HealthMonitor:
 
 
 @contextmanager
-def assert_unaffected(host: Supervised) -> Iterator[HealthMonitor]:
+def assert_unaffected(host: RealSupervisor) -> Iterator[HealthMonitor]:
     """Assert that the block does not affect the healthy service, the supervisor or the holder."""
     witness = HealthMonitor(host)
     witness.begin()
@@ -124,11 +124,11 @@ def request_pid(port: int) -> str:
         return connection.recv(100).decode()
 
 
-def is_healthy_service_up(host: Supervised) -> bool:
+def is_healthy_service_up(host: RealSupervisor) -> bool:
     """Return whether the healthy service responds with the PID that the supervisor reports."""
     try:
         return request_pid(int((host.root.service("calm") / "data" / "port").read_text())) == str(
-            host.row("calm")["pid"]
+            host.service_status("calm")["pid"]
         )
     except OSError:
         return False

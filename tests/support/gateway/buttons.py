@@ -5,7 +5,7 @@ from __future__ import annotations
 from playwright.async_api import Page, expect
 
 
-async def press(page: Page, label: str, question: str) -> None:
+async def click_and_confirm(page: Page, label: str, question: str) -> None:
     """Click a button, check its confirmation question and confirm."""
     dialog = page.locator("details.confirm").filter(
         has=page.locator("summary").get_by_text(label, exact=True)

@@ -11,7 +11,7 @@ from supervisor.ring.remote_commands.operators import TOKEN_FORMAT, OperatorToke
 from tests.support.gateway.fake_host import FakeHost
 
 
-def operator(host: FakeHost, role: OperatorRole = OperatorRole.VIEW) -> str:
+def create_operator_token(host: FakeHost, role: OperatorRole = OperatorRole.VIEW) -> str:
     """Register an operator token in the host's ring and return its text."""
     text = TOKEN_FORMAT.mint(secrets.token_bytes(10), secrets.token_bytes(32))
     presented = TOKEN_FORMAT.present(text)

@@ -59,7 +59,7 @@ from supervisor.ring.member import Ring
 from supervisor.ring.remote_commands.control import RemoteControl
 from supervisor.service.firewall.driver import Firewall
 from supervisor.service.instance import Service
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 SCHEMA = """{"type": "object", "additionalProperties": true, "properties": {
   "password": {"type": "string", "secret": true}, "word": {"type": "string"}}}"""
@@ -182,7 +182,7 @@ class FakeHost:
             files["default.toml"] = default
         if health:
             files["service.toml"] = HEALTH
-        lay_package(
+        install_package(
             self.root, ident, files=files, metafiles={"EXPORTS": exports} if exports else None
         )
         spec = ServiceSpec.parse(f'ident = "{ident.rsplit("/", 2)[0]}"\n', thing="spec")
@@ -293,7 +293,7 @@ class FakeRing:
         now = clock.now()
         self.node.adopt(self.node.draft(key, body, expect=None, now=now), now)
 
-    def meet(
+    def add_member(
         self,
         number: int,
         name: str,
@@ -339,7 +339,7 @@ class FakeRing:
         self.calls.append(("join", *addresses))
         for number, name in self.join_responders:
             if all(member.announcement.name != name for member in self.node.members):
-                self.meet(number, name)
+                self.add_member(number, name)
 
     async def rejoin(self) -> None:
         if self.departure_reason:

@@ -21,7 +21,7 @@ SECRET = "hunter2-the-secret"
 
 
 @asynccontextmanager
-async def served(
+async def serve_gateway(
     path: Path, token: str = "", tls: TlsFiles | None = None
 ) -> AsyncIterator[tuple[FakeHost, Gateway]]:
     """Start a gateway on a fake host and yield both."""

@@ -37,4 +37,4 @@ def seed_build_cache(lab: Lab, host: str) -> None:
     owner = lab.run(host, "id -u deploy").stdout.strip()
     destination = disk / "seed" / cache.name
     subprocess.run(["sh", "-ec", COPY_SCRIPT, "sh", cache, destination, owner], check=True)
-    lab.feed(host, CONFIGURE_SCRIPT)
+    lab.run_checked(host, CONFIGURE_SCRIPT)

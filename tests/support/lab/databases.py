@@ -75,7 +75,7 @@ def query(lab: Lab, host: str, sql: str) -> str:
 
 def write_test_data(lab: Lab, host: str, note: str) -> None:
     """Store the same note in a file and in PostgreSQL."""
-    lab.feed(host, f"cat > {UPLOADS_DIR}/note", note.encode())
+    lab.run_checked(host, f"cat > {UPLOADS_DIR}/note", note.encode())
     assert "ERROR" not in query(
         lab,
         host,

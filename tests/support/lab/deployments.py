@@ -12,7 +12,7 @@ import subprocess
 from contextlib import suppress
 
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Laptop, format_host_options
 from tests.support.scramble import unscramble
 
 DOMAIN = "greeter.test"
@@ -24,9 +24,9 @@ SECRET = "hunter2-of-the-project"
 def deploy_greeter(laptop: Laptop, count: int, extra_settings: str = "") -> list[str]:
     """Boot `count` hosts, deploy `greeter` to them, and return their SSH logins."""
     hosts = laptop.lab.boot(count)
-    laptop.lab.point(DOMAIN, *hosts)
+    laptop.lab.point_dns(DOMAIN, *hosts)
     output = laptop.create("greeter", FAST_ROLLOUT + extra_settings).stead(
-        "up", *naming(hosts), f"--domain={DOMAIN}"
+        "up", *format_host_options(hosts), f"--domain={DOMAIN}"
     )
     assert output.splitlines()[-1].startswith(
         f"https://{DOMAIN} serves greeter 1.0.0 on {count} host{'s' * (count > 1)} (commit "

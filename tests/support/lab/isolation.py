@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.laptop import Laptop, format_host_options
 from tests.support.lab.old_release import OldLaptop, run_sql
 
 DATABASE_SETTING = 'database = "postgresql"\n'
@@ -50,13 +50,15 @@ def deploy_with_old_release(laptop: Laptop, old_release: Path, hosts: list[str])
 
     Afterwards, `laptop` uses the same project directory as the returned laptop.
     """
-    laptop.lab.point(DOMAIN, *hosts)
+    laptop.lab.point_dns(DOMAIN, *hosts)
     settings = FAST_ROLLOUT + ("separate-data = true\n" if hosts[1:] else "")
     old_laptop = OldLaptop(laptop.lab, old_release, laptop.home).create("greeter", settings)
     old_laptop.commit(
         "habitat/plan.toml", "overlap = true", 'overlap = true\ndata = ["app/uploads/"]'
     )
-    old_laptop.stead("up", *naming(hosts), f"--domain={DOMAIN}", "--database=postgresql")
+    old_laptop.stead(
+        "up", *format_host_options(hosts), f"--domain={DOMAIN}", "--database=postgresql"
+    )
     old_laptop.commit()
     old_laptop.stead("set", "API_TOKEN", stdin="hunter2\n")
     old_laptop.stead("run", "sh", "-c", "echo picture > uploads/a.png")

@@ -80,10 +80,12 @@ mount --bind /dev/boot_id /proc/sys/kernel/random/boot_id
 
 def find_skip_reason() -> str:
     """Return the reason why this machine cannot run test hosts, or an empty string if it can."""
-    return debian.impossible() or ("" if control_groups() else "needs control groups of version 2")
+    return debian.find_bootstrap_obstacle() or (
+        "" if find_cgroup_mount() else "needs control groups of version 2"
+    )
 
 
-def control_groups() -> Path | None:
+def find_cgroup_mount() -> Path | None:
     """Return the mount point of a writable cgroup v2 hierarchy, if there is one."""
     mounts = (line.split() for line in Path("/proc/mounts").read_text().splitlines())
     return next(
@@ -237,7 +239,7 @@ class Lab:
         )
 
     def _get_cgroup(self, name: str) -> Path:
-        return Path(f"{control_groups()}/stead-lab-{self._id}-{name}")
+        return Path(f"{find_cgroup_mount()}/stead-lab-{self._id}-{name}")
 
     def address(self, host: str) -> str:
         return f"192.0.2.{10 + int(host.partition('web')[2].removesuffix('.test'))}"
@@ -251,7 +253,7 @@ class Lab:
         argv = ["nsenter", f"--net={self.get_namespace(host)}", "nft", "-f", "-"]
         return subprocess.check_output(argv, input=script, text=True)
 
-    def point(self, domain: str, *hosts: str) -> None:
+    def point_dns(self, domain: str, *hosts: str) -> None:
         """Make a domain resolve to the given hosts."""
         with entered(self.network):
             self.authority.point(domain, *map(self.address, hosts))
@@ -298,7 +300,7 @@ class Lab:
         self.servers.enter_context(serving(server))
         return f"http://{ROUTER}:{server.server_port}/hooks/T0K3N", messages
 
-    def feed(self, host: str, script: str, stdin: bytes = b"") -> None:
+    def run_checked(self, host: str, script: str, stdin: bytes = b"") -> None:
         """Run a script as root with the given input, and assert that it succeeds.
 
         If the script calls `nft`, nftables is installed first.
@@ -383,7 +385,7 @@ class Lab:
 
 
 @contextmanager
-def lab(folder: Path, system: Path) -> Iterator[Lab]:
+def create_lab(folder: Path, system: Path) -> Iterator[Lab]:
     """Yield a lab without hosts. `system` is a Debian root directory with PACKAGES installed."""
     programs()
     with ExitStack() as stack:

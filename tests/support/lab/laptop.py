@@ -185,6 +185,6 @@ class Laptop:
         return json.loads(self.run(*args, "--json", **options).stdout)
 
 
-def naming(hosts: list[str]) -> list[str]:
+def format_host_options(hosts: list[str]) -> list[str]:
     """Return a --host option for each host."""
     return [f"--host={host}" for host in hosts]

@@ -11,4 +11,4 @@ def read_note(lab: Lab, host: str) -> str:
 
 
 def write_note(lab: Lab, host: str, note: str) -> None:
-    lab.feed(host, f"cat > {UPLOADS_DIR}/note; chmod 666 {UPLOADS_DIR}/note", note.encode())
+    lab.run_checked(host, f"cat > {UPLOADS_DIR}/note; chmod 666 {UPLOADS_DIR}/note", note.encode())

@@ -48,7 +48,7 @@ def find_obstacle(architecture: str) -> str:
     for program in (f"qemu-system-{architecture}", "qemu-img"):
         if not shutil.which(program):
             return f"needs {program}: apt-get install qemu-system-x86 qemu-system-arm qemu-utils"
-    return debian.impossible()
+    return debian.find_bootstrap_obstacle()
 
 
 def build_base_command(image: Path, architecture: str) -> list[str]:

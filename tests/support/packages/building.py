@@ -21,17 +21,17 @@ from hart.keys.format import KeyName, PublicSigningKey, generate_signing_pair
 from hart.metafiles import Metadata
 from hart.target import host_target
 from steadlib.errors import NotFoundError
-from tests.support.temporary_files import let_others_reach
+from tests.support.temporary_files import make_world_accessible
 
 RELEASE = "20260102030405"
 NOBODY = 65534
 KEY = generate_signing_pair("acme", RELEASE, seed=bytes(32))
-OTHER = generate_signing_pair("evil", RELEASE, seed=bytes([1]) * 32)
+EVIL_KEY = generate_signing_pair("evil", RELEASE, seed=bytes([1]) * 32)
 
 
 def trust(key: KeyName) -> PublicSigningKey:
     """Return the public key of the origin `acme` or `evil`, as a key cache would."""
-    for secret in (KEY, OTHER):
+    for secret in (KEY, EVIL_KEY):
         if secret.key == key:
             return secret.public
     raise NotFoundError(f"key {key}", "is not here")
@@ -102,7 +102,7 @@ def unprivileged(directory: Path) -> Iterator[None]:
     if os.geteuid() != 0:
         yield
         return
-    let_others_reach(directory)
+    make_world_accessible(directory)
     for path in (directory, *directory.rglob("*")):
         os.chown(path, NOBODY, NOBODY, follow_symlinks=False)
     os.setegid(NOBODY)

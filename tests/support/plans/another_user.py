@@ -13,7 +13,7 @@ NOBODY = ("unshare", "--user", "--map-user=65534", "--map-group=65534")
 
 
 @cache
-def another_user() -> tuple[str, ...]:
+def get_unprivileged_prefix() -> tuple[str, ...]:
     """Return a command prefix that maps root to `nobody` and keeps access to root's files.
 
     The prefix is empty if the current user is not root, or if user namespaces are unavailable.

@@ -20,9 +20,9 @@ from tests.support.fleet.demo_stages import stead
 from tests.support.fleet.namespaces import network
 from tests.support.network_isolation import entered, loopback_only
 from tests.support.paths import PROJECT
-from tests.support.plans.another_user import another_user
+from tests.support.plans.another_user import get_unprivileged_prefix
 from tests.support.plans.cluster_clients import CLIENT_ERRORS
-from tests.support.supervisor.real_supervisor import supervised
+from tests.support.supervisor.real_supervisor import run_supervisor
 from tests.support.waiting import NOT_READY, until
 
 RING_KEY = generate_ring_key("prod", "20260101000000")
@@ -78,7 +78,7 @@ class Lab:
         self.until_all("see each other", self.sees_all_hosts)
 
     def sees_all_hosts(self, number):
-        return self.hosts[number].ask("ring status")["counts"]["alive"] == len(self.hosts)
+        return self.hosts[number].send_command("ring status")["counts"]["alive"] == len(self.hosts)
 
     def boot(self, number):
         address = self.network.address
@@ -87,9 +87,9 @@ class Lab:
         options += [f"--sys-ip-address={address(number)}", f"--hostname=h{number}"]
         # These are the defaults, which `supervised` shortens.
         options += ["--service-min-backoff-period=1", "--service-max-backoff-period=60"]
-        within = (*self.network.within(number), *another_user())
+        within = (*self.network.within(number), *get_unprivileged_prefix())
         self.hosts[number] = self.stack.enter_context(
-            supervised(self.root(number), *options, within=within)
+            run_supervisor(self.root(number), *options, within=within)
         )
 
     def crash(self, number):
@@ -133,8 +133,8 @@ class Lab:
                     (path / "hooks/run").write_text(run_hook)
         return ident
 
-    def row(self, number):
-        return self.hosts[number].row(self.name)
+    def service_status(self, number):
+        return self.hosts[number].service_status(self.name)
 
     def read_log(self, number, hook):
         return (self.root(number).service(self.name) / f"logs/{hook}.log").read_text()
@@ -147,7 +147,7 @@ class Lab:
         with entered(Path("/run/netns", self.network.space(number))):
             yield self.program(self.network.address(number), self.password)
 
-    def ask(self, number, method, *arguments):
+    def send_command(self, number, method, *arguments):
         with self.connect(number) as client:
             return getattr(client, method)(*arguments)
 
@@ -173,12 +173,12 @@ class Lab:
         self.until(f"all hosts {what}", lambda: all(map(check, self.hosts)))
 
     def is_healthy(self, number):
-        row = self.row(number)
+        row = self.service_status(number)
         return (row["state"], row["health"]) == ("ready", "healthy")
 
     def find_leader(self):
         def find():
-            (leader,) = (number for number in self.hosts if self.ask(number, "is_leader"))
+            (leader,) = (number for number in self.hosts if self.send_command(number, "is_leader"))
             return [leader]
 
         return self.until("exactly one member leads", find)[0]
@@ -194,8 +194,8 @@ class Lab:
         expected = set(self.acknowledged)
 
         def has_all_writes(number):
-            self.cluster_ids.add(self.ask(number, "identify_cluster"))
-            missing = expected - self.ask(number, "read")
+            self.cluster_ids.add(self.send_command(number, "identify_cluster"))
+            missing = expected - self.send_command(number, "read")
             assert not missing, f"h{number} lacks {sorted(missing)}"
             return True
 
@@ -204,7 +204,7 @@ class Lab:
         addresses = sorted(map(self.network.address, self.hosts))
         self.until(
             "the hosts are the replicas",
-            lambda: sorted(self.ask(self.find_leader(), "list_replicas")) == addresses,
+            lambda: sorted(self.send_command(self.find_leader(), "list_replicas")) == addresses,
         )
 
 
@@ -229,7 +229,7 @@ def start_cluster(program, base):
             lab.until_all("are healthy", lab.is_healthy)
             if program.topology == "leader":
                 lab.run("lease", "pin", lab.group, "--none")
-            lab.until("the client has logged in", lambda: lab.ask(0, "prepare") is None)
+            lab.until("the client has logged in", lambda: lab.send_command(0, "prepare") is None)
             if program.later_settings:
                 lab.run(
                     "config", "apply", lab.group, *program.later_settings, "--min-healthy-time=1s"

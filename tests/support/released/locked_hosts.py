@@ -12,8 +12,8 @@ from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from tests.support.paths import PROJECT
 from tests.support.ports import free_port
-from tests.support.released.releases import STEAD, code_of, python_for
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.released.releases import STEAD, extract_release, write_python_wrapper
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 from tests.support.waiting import until
 
 CURRENT, PREVIOUS = "present", "89ebd8b4"
@@ -26,8 +26,8 @@ class Installations(dict):
         self._directory = directory
 
     def __missing__(self, version):
-        code = PROJECT if version == CURRENT else code_of(version, self._directory)
-        self[version] = python_for(code, self._directory / f"python-{version}")
+        code = PROJECT if version == CURRENT else extract_release(version, self._directory)
+        self[version] = write_python_wrapper(code, self._directory / f"python-{version}")
         return self[version]
 
 
@@ -46,13 +46,13 @@ class Machine:
 
     def install(self, *names):
         for name in names:
-            lay_package(self.root, f"t/{name}/1/20260101000000")
+            install_package(self.root, f"t/{name}/1/20260101000000")
 
     def boot(self, version, *options):
         self.version = version
         options = (*self.options, f"--hostname={self.root.path.name}", *options)
         self.host = self._stack.enter_context(
-            supervised(self.root, *options, stead=(self._pythons[version], *STEAD))
+            run_supervisor(self.root, *options, stead=(self._pythons[version], *STEAD))
         )
 
     def fail_to_boot(self, version):
@@ -96,5 +96,8 @@ class Machine:
         path = self.root.service(name) / "config/service.json"
         self.host.until(
             f"{name} serves {word}",
-            lambda: json.loads(path.read_text())["word"] == word and self.host.row(name)["ready"],
+            lambda: (
+                json.loads(path.read_text())["word"] == word
+                and self.host.service_status(name)["ready"]
+            ),
         )

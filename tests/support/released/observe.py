@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support import forked
-from tests.support.fleet.demo_stages import DemoScenario, Done
+from tests.support.fleet.demo_stages import CommandResult, DemoScenario
 from tests.support.paths import PROJECT
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -109,14 +109,14 @@ def describe_type(value: Any) -> str:
 class ForkedScenario(DemoScenario):
     """A scenario that runs its commands as forks of the test process, for speed."""
 
-    def command(self, *args: str, env: dict[str, str], stdin: str = "") -> Done:
+    def command(self, *args: str, env: dict[str, str], stdin: str = "") -> CommandResult:
         inherited = {
             name: value
             for name, value in os.environ.items()
             if not name.startswith(("STEAD_", "HAB_"))
         }
         result = forked.stead(*args, env=inherited | env, stdin=stdin, cwd=self.home)
-        return Done(result.returncode, result.stdout, result.stderr)
+        return CommandResult(result.returncode, result.stdout, result.stderr)
 
     def spawn(self, *args: str, env: dict[str, str], log: str) -> Any:
         inherited = {
@@ -129,7 +129,7 @@ class ForkedScenario(DemoScenario):
         self.children.append(child)  # type: ignore[arg-type]  # It acts like a Popen.
         return child
 
-    def ok(self, *args: str, env: dict[str, str], stdin: str = "") -> Done:
+    def ok(self, *args: str, env: dict[str, str], stdin: str = "") -> CommandResult:
         result = self.command(*args, env=env, stdin=stdin)
         assert result.code == 0, (
             f"stead {' '.join(args)} exited with {result.code}\n{result.out}\n{result.err}"
@@ -171,7 +171,7 @@ class Observer(ForkedScenario):
 
     def record_failure(
         self, name: str, code: int, *args: str, stdin: str = "", env: dict[str, str] | None = None
-    ) -> Done:
+    ) -> CommandResult:
         """Run a command that must fail, and record its exit code and the shape of its error."""
         result = self.command(*args, env=self.env | (env or {}), stdin=stdin)
         self.shapes["exit"][name] = {"code": result.code}

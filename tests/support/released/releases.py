@@ -15,15 +15,15 @@ import pytest
 
 from tests.support.paths import PROJECT
 
-HERE = PROJECT / "tests/released"
-RELEASES = sorted(path.stem.partition("-")[2] for path in HERE.glob("surface-*.jsonl"))
+RECORDINGS_DIR = PROJECT / "tests/released"
+RELEASES = sorted(path.stem.partition("-")[2] for path in RECORDINGS_DIR.glob("surface-*.jsonl"))
 FIRST = "79fb560"  # This release supports neither Stead's package format nor rollout alarms.
 STEAD = ("-P", "-c", "import stead; stead.main()")  # -P ignores the current directory.
 # Releases up to ef783e63 have `stead.py` instead of the packages `stead` and `steadlib`.
 SOURCE_PATHS = ("stead.py", "stead", "steadlib", "hart", "depot", "builder", "supervisor")
 
 
-def code_of(release: str, directory: Path) -> Path:
+def extract_release(release: str, directory: Path) -> Path:
     """Extract a release's source from git and return its directory.
 
     Skip the test if the git history lacks the commit.
@@ -51,7 +51,7 @@ def code_of(release: str, directory: Path) -> Path:
     return code
 
 
-def python_for(code: Path, program: Path) -> str:
+def write_python_wrapper(code: Path, program: Path) -> str:
     """Write a Python wrapper script that imports Stead from `code`, and return its path."""
     program.write_text(f'#!/bin/sh\nPYTHONPATH="{code}" exec "{sys.executable}" "$@"\n')
     program.chmod(0o755)
@@ -73,7 +73,7 @@ def build_release(release: str, work: Path, destination: Path, env: dict[str, st
         pytest.skip(f"this checkout does not have the history up to {release}")
     program = work / "stead"  # the script expects `python` beside it
     program.write_text(
-        f'#!/bin/sh\nexec {shlex.join([python_for(code, work / "python"), *STEAD])} "$@"\n'
+        f'#!/bin/sh\nexec {shlex.join([write_python_wrapper(code, work / "python"), *STEAD])} "$@"\n'
     )
     program.chmod(0o755)
     command = [code / "plans/stead/release", program, destination]
@@ -93,4 +93,4 @@ def build_release(release: str, work: Path, destination: Path, env: dict[str, st
 @pytest.fixture
 def first_release(tmp_path: Path) -> Path:
     """Return the source directory of the first release."""
-    return code_of(FIRST, tmp_path)
+    return extract_release(FIRST, tmp_path)

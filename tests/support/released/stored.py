@@ -57,7 +57,7 @@ from supervisor.service.firewall.table import find_nft
 from tests.support.network_isolation import loopback_only
 from tests.support.ports import free_port
 from tests.support.released.observe import ForkedScenario
-from tests.support.temporary_files import let_others_reach
+from tests.support.temporary_files import make_world_accessible
 from tests.support.waiting import until
 
 
@@ -134,7 +134,7 @@ def allow_isolation(directory: Path) -> Iterator[None]:
         pytest.skip("isolated services require root and nftables")
     if obstacle := find_view_obstacle():
         pytest.skip(obstacle)
-    let_others_reach(directory)
+    make_world_accessible(directory)
     try:
         with loopback_only():
             yield
@@ -148,26 +148,26 @@ class StoredData:
 
     def __init__(self, checks_file: Path, home: Path) -> None:
         extract(checks_file.with_suffix(".tar.xz"), home)
-        self.home, self.questions = home, tomllib.loads(checks_file.read_text())
-        self.tokens: dict[str, str] = self.questions["tokens"]
-        self.story, self.env = (
+        self.home, self.checks = home, tomllib.loads(checks_file.read_text())
+        self.tokens: dict[str, str] = self.checks["tokens"]
+        self.scenario, self.env = (
             ForkedScenario(home),
             {"STEAD_ROOT": str(home / "root"), "HOME": str(home)},
         )
         self.env |= {
             f"HAB_{name.upper()}": f"port = {free_port()}"
-            for name in self.questions.get("on_free_port", ())
+            for name in self.checks.get("on_free_port", ())
         }
         self.url = self.gateway = ""
-        self.is_isolated: bool = self.questions.get("isolated", False)
+        self.is_isolated: bool = self.checks.get("isolated", False)
 
     def run_all_checks(self) -> None:
         isolation = allow_isolation(self.home) if self.is_isolated else nullcontext()
-        with isolation, set_clock(self.questions["recorded_at"]), closing(self.story):
+        with isolation, set_clock(self.checks["recorded_at"]), closing(self.scenario):
             self.run_section("disk")
             self.check_depot()
             self.check_supervisor("host")
-            if "new_host" in self.questions:
+            if "new_host" in self.checks:
                 new_root = self.home / "new-root"
                 shutil.copytree(self.home / "root/cache/keys", new_root / "cache/keys")
                 self.env["STEAD_ROOT"] = str(new_root)
@@ -177,7 +177,7 @@ class StoredData:
         """Start the depot and run its checks. The depot runs until `scenario` is closed."""
         address = f"127.0.0.1:{free_port()}"
         self.url = f"http://{address}"
-        self.story.spawn("depot", "serve", "--listen", address, env=self.env, log="depot.log")
+        self.scenario.spawn("depot", "serve", "--listen", address, env=self.env, log="depot.log")
         until(
             "the depot serves the stored data",
             lambda: urllib.request.urlopen(f"{self.url}/v1/status", timeout=5).status == 200,
@@ -194,17 +194,17 @@ class StoredData:
             f"--listen-http={address}",
             "--no-mdns",
             *(() if self.is_isolated else ("--own-user",)),
-            *self.questions["sup"],
+            *self.checks["sup"],
         )
-        self.story.spawn("sup", "run", *options, env=self.env, log=f"{section}.log")
-        self.story.ok("sup", "status", "--wait", "30", env=self.env)
+        self.scenario.spawn("sup", "run", *options, env=self.env, log=f"{section}.log")
+        self.scenario.ok("sup", "status", "--wait", "30", env=self.env)
         self.run_section(section)
-        if "ring" in self.questions:
+        if "ring" in self.checks:
             self.run_section("ring")
-        self.story.ok("sup", "term", env=self.env)
+        self.scenario.ok("sup", "term", env=self.env)
 
     def run_section(self, section: str) -> None:
-        for check in self.questions[section]:
+        for check in self.checks[section]:
             # The supervisor may still be starting its services.
             if section in ("host", "new_host") and check.get("code", 0) == 0:
                 until(check["what"], lambda check=check: self.check(check))
@@ -232,7 +232,7 @@ class StoredData:
         if "signed_by" in check:
             env["STEAD_OPERATOR_KEY"] = str(self.home / "operators" / check["signed_by"])
         command = [word.replace("FOLDER", str(self.home)) for word in shlex.split(check["run"])]
-        result = self.story.command(*command, "--json", env=self.env | env)
+        result = self.scenario.command(*command, "--json", env=self.env | env)
         assert result.code == check.get("code", 0), (
             f"{check['what']}: exit code {result.code}\n{result.out}\n{result.err}"
         )

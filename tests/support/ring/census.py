@@ -15,7 +15,7 @@ from supervisor.model.groups.census import (
 from supervisor.model.spec.spec import ServiceGroup
 
 
-def member(
+def make_group_member(
     host: str = "h1", service: str = "redis", *, serving: bool = True, **exports: object
 ) -> GroupMember:
     return GroupMember(
@@ -36,7 +36,7 @@ METADATA = Metadata(
 )
 
 
-def place() -> PackageView:
+def make_package_view() -> PackageView:
     """Return the sample package as templates see it."""
     return PackageView(
         metadata=METADATA,

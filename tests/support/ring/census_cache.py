@@ -8,19 +8,19 @@ from supervisor.gossip.records.records import Records
 from supervisor.model.groups import facts
 from supervisor.model.groups.census import Census, GroupMember
 from supervisor.model.groups.census_cache import CensusCache
-from tests.support.ring.records import ME, PEER, THIRD, fact, records_with
+from tests.support.ring.records import ME, PEER, THIRD, fact, make_record_store
 
 
-def told(member: GroupMember, key: MemberKey, counter: int = 1) -> Record:
+def make_service_fact(member: GroupMember, key: MemberKey, counter: int = 1) -> Record:
     """Return the signed record with which a host publishes one of its services."""
     return fact(key, f"service/{member.group}", facts.encode_service_fact(member), counter)
 
 
-class Ring:
+class CensusHarness:
     """A census cache together with its inputs: the ring's records and each host's health."""
 
     def __init__(self) -> None:
-        self.records: Records = records_with()
+        self.records: Records = make_record_store()
         self.healths: dict[MemberId, MemberHealth | None] = {
             PEER.id: MemberHealth.ALIVE,
             THIRD.id: MemberHealth.ALIVE,

@@ -12,33 +12,33 @@ from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from tests.support import forked
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 
 STEAD = str(Path(sys.executable).with_name("stead"))
 LOCAL = ("--local-gossip-mode", "--no-mdns", "--network=local", "--listen-http=127.0.0.1:0")
 KEY = generate_ring_key("prod", "20260101000000")
 
 
-def port_of(host: Supervised) -> str:
-    address: str = host.ask("ring status")["address"]
+def get_gossip_address(host: RealSupervisor) -> str:
+    address: str = host.send_command("ring status")["address"]
     return address
 
 
-def member(path: Path, *options: str) -> AbstractContextManager[Supervised]:
+def running_member(path: Path, *options: str) -> AbstractContextManager[RealSupervisor]:
     """Return a context manager that runs a supervisor that already has the ring key."""
     root = Root(path)
     KeyCache(root.keys).store(KEY)
     # Use a fixed port, so that the address survives a restart.
-    return supervised(root, f"--listen-gossip=127.0.0.1:{free_port()}", *LOCAL[1:], *options)
+    return run_supervisor(root, f"--listen-gossip=127.0.0.1:{free_port()}", *LOCAL[1:], *options)
 
 
-def stead(host: Supervised, *arguments: str) -> subprocess.CompletedProcess[str]:
+def stead(host: RealSupervisor, *arguments: str) -> subprocess.CompletedProcess[str]:
     return forked.stead(
         *arguments, env={**os.environ, "STEAD_ROOT": str(host.root.path)}, timeout_s=60
     )
 
 
-def said(command: list[str], environ: dict[str, str], expected: str) -> str:
+def read_stderr_until(command: list[str], environ: dict[str, str], expected: str) -> str:
     """Run a command until its stderr contains `expected`, then terminate it and return stderr."""
     text = ""
     with subprocess.Popen(
@@ -55,5 +55,5 @@ def said(command: list[str], environ: dict[str, str], expected: str) -> str:
     return text
 
 
-def journal(host: Supervised) -> str:
+def read_journal_text(host: RealSupervisor) -> str:
     return host.settings.journal.read_text()

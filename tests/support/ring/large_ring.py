@@ -28,7 +28,7 @@ CLOSED_PORT = 1  # Requests from the UI to a fake member go to this closed loopb
 RELEASE = Ident.parse_full("t/web/1.0/20260101000000")
 
 
-def many_members(host: FakeHost, count: int, services: int, group_max: int = 1 << 30) -> None:
+def add_fake_members(host: FakeHost, count: int, services: int, group_max: int = 1 << 30) -> None:
     """Add `count` fake hosts that each run `services` services.
 
     One host in 50 is unreachable, and one in 20 has a failing service. Hosts beyond the first
@@ -93,7 +93,7 @@ def _make_service(sys: Sys, number: int, name: str, *, fails: bool) -> GroupMemb
     )
 
 
-def busy_figures(path: Path, groups: Sequence[str]) -> None:
+def write_sample_metrics(path: Path, groups: Sequence[str]) -> None:
     """Write sample metrics for every step of every time span.
 
     The services leak memory and had an incident ten minutes ago.

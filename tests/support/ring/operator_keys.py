@@ -27,7 +27,7 @@ def write_key(directory, name):
     return line
 
 
-class People:
+class OperatorAccounts:
     """Test users, each with a home directory and an SSH key. `log_in` switches $HOME."""
 
     def __init__(self, directory, monkeypatch):

@@ -8,13 +8,13 @@ from pathlib import Path
 
 from hart.root import Root
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 
 
 @contextmanager
 def two_hosts(
     directory: Path, install_packages: Callable[[Root], object]
-) -> Iterator[tuple[Supervised, Supervised]]:
+) -> Iterator[tuple[RealSupervisor, RealSupervisor]]:
     """Yield two connected supervisors. `install_packages` is first called with each root."""
     first_port, second_port = free_port(), free_port()
     roots = Root(directory / "one"), Root(directory / "two")
@@ -22,8 +22,8 @@ def two_hosts(
         install_packages(root)
     options = ("--http-disable", "--network=local")
     with (
-        supervised(roots[0], f"--listen-gossip=127.0.0.1:{first_port}", *options) as one,
-        supervised(
+        run_supervisor(roots[0], f"--listen-gossip=127.0.0.1:{first_port}", *options) as one,
+        run_supervisor(
             roots[1],
             f"--listen-gossip=127.0.0.1:{second_port}",
             f"--peer=127.0.0.1:{first_port}",
@@ -33,6 +33,6 @@ def two_hosts(
         for host in (one, two):
             host.until(
                 "both hosts are ring members",
-                lambda host=host: len(host.ask("ring members")["rows"]) == 2,
+                lambda host=host: len(host.send_command("ring members")["rows"]) == 2,
             )
         yield one, two

@@ -12,7 +12,7 @@ from pathlib import Path
 from hart.keys.cache import KeyCache, RingKey, generate_ring_key
 from hart.root import Root
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 
 KEY = generate_ring_key("prod", "20260101000000")
 RUN = "#!/bin/sh\nexec sleep 1000\n"
@@ -34,7 +34,7 @@ APP = {
 }
 
 
-class Rack:
+class LocalRing:
     """A set of named supervisors that all use the first supervisor as their peer."""
 
     def __init__(self, path: Path, stack: ExitStack, *, key: RingKey | None = KEY) -> None:
@@ -44,7 +44,7 @@ class Rack:
     def root(self, name: str) -> Root:
         return Root(self.path / name)
 
-    def start(self, name: str, *arguments: str) -> Supervised:
+    def start(self, name: str, *arguments: str) -> RealSupervisor:
         root = self.root(name)
         if self._key is not None:
             KeyCache(root.keys).store(self._key)
@@ -57,24 +57,24 @@ class Rack:
             "--http-disable",
             "--network=local",
         ]
-        return self._stack.enter_context(supervised(root, *options, *arguments))
+        return self._stack.enter_context(run_supervisor(root, *options, *arguments))
 
 
 @contextmanager
-def rack(path: Path, **options: RingKey | None) -> Iterator[Rack]:
+def local_ring(path: Path, **options: RingKey | None) -> Iterator[LocalRing]:
     with ExitStack() as stack:
-        yield Rack(path, stack, **options)
+        yield LocalRing(path, stack, **options)
 
 
-def healths(host: Supervised) -> dict[str, str]:
+def get_member_health(host: RealSupervisor) -> dict[str, str]:
     """Return the health of each member as this host sees it, by member ID."""
-    return {row["member"]: row["health"] for row in host.ask("ring members")["rows"]}
+    return {row["member"]: row["health"] for row in host.send_command("ring members")["rows"]}
 
 
-def until_together(*hosts: Supervised) -> None:
+def wait_for_ring(*hosts: RealSupervisor) -> None:
     """Wait until every host sees at least `len(hosts)` live members."""
     for host in hosts:
         host.until(
             f"{len(hosts)} members are alive",
-            lambda host=host: list(healths(host).values()).count("alive") >= len(hosts),
+            lambda host=host: list(get_member_health(host).values()).count("alive") >= len(hosts),
         )

@@ -22,7 +22,7 @@ ME, PEER, THIRD = (MemberKey(bytes([number]) * 32) for number in (1, 2, 3))
 WEB = ServiceGroup("web", "default")
 
 
-def records_with(records: Iterable[Record] = ()) -> Records:
+def make_record_store(records: Iterable[Record] = ()) -> Records:
     store = Records(RING)
     for record in records:
         assert store.merge(record), record.key
@@ -67,7 +67,7 @@ def fact(key: MemberKey, name: str, body: bytes | None, counter: int = 1) -> Rec
     )
 
 
-def sys_of(key: MemberKey, hostname: str = "h1") -> Sys:
+def make_sys_info(key: MemberKey, hostname: str = "h1") -> Sys:
     return Sys(version="1", member_id=key.id.hex(), ip="10.0.0.1", hostname=hostname)
 
 
@@ -83,7 +83,7 @@ def member(
     return GroupMember(
         group=ServiceGroup(service, "default"),
         pkg=Ident("t", service, "1.0", "20260101000000"),
-        sys=sys_of(key, hostname),
+        sys=make_sys_info(key, hostname),
         serving=serving,
         **fields,
     )

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from tests.support import forked
-from tests.support.supervisor.real_supervisor import Supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor
 
 
-def stead(host: Supervised, *arguments: str, given: str = "", code: int = 0) -> str:
+def stead(host: RealSupervisor, *arguments: str, given: str = "", code: int = 0) -> str:
     """Run `stead` on the host, check its exit code, and return stdout and stderr combined.
 
     `given` is passed to the command's stdin.
@@ -16,5 +16,5 @@ def stead(host: Supervised, *arguments: str, given: str = "", code: int = 0) -> 
     return result.stdout + result.stderr
 
 
-def member(host: Supervised) -> str:
-    return str(host.ask("sup status")["member_id"])
+def get_member_id(host: RealSupervisor) -> str:
+    return str(host.send_command("sup status")["member_id"])

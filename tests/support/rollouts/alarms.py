@@ -17,10 +17,10 @@ from supervisor.cluster.rollout.core.alarms import RolloutAlarmReading
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.model.cloud import Clouds
 from supervisor.model.groups.facts import HostVersion
-from tests.support.rollouts.situations import CHANGE, IDS, NEW
+from tests.support.rollouts.situations import IDS, NEW, ROLLOUT
 
-GROUP = CHANGE.group
-WITH_ALARMS = replace(CHANGE, policy=replace(CHANGE.policy, alarms=("errors", "gone")))
+GROUP = ROLLOUT.group
+WITH_ALARMS = replace(ROLLOUT, policy=replace(ROLLOUT.policy, alarms=("errors", "gone")))
 ALARM_RESPONSE = {
     "MetricAlarms": [
         {
@@ -32,7 +32,7 @@ ALARM_RESPONSE = {
 }
 
 
-class Place:
+class FakeAlarmHost:
     """A host in a two-member group, with a fake CloudWatch API.
 
     `reader` is the ID of the member that should poll, and `me` is this host's ID.

@@ -14,12 +14,14 @@ from supervisor.model.spec.spec import ServiceGroup
 GROUP = ServiceGroup("web", "default")
 
 
-def state(number: int, config: int = 0) -> RolloutTarget:
+def make_target(number: int, config: int = 0) -> RolloutTarget:
     """Return the rollout target for a release number and a configuration version."""
     return RolloutTarget(Ident.parse(f"t/web/1.0/{20260101000000 + number}"), config)
 
 
-def rollout(number: int, result: Result = Result.DONE, config: int = 0) -> list[Rollout]:
+def make_rollout_revisions(
+    number: int, result: Result = Result.DONE, config: int = 0
+) -> list[Rollout]:
     """Return the open and finished revisions of the rollout to release `number`.
 
     The rollout starts at `100 * number` seconds and takes 10 seconds.
@@ -27,8 +29,8 @@ def rollout(number: int, result: Result = Result.DONE, config: int = 0) -> list[
     started = Rollout(
         group=GROUP,
         id=f"r{number}",
-        target=state(number, config),
-        base=state(number - 1),
+        target=make_target(number, config),
+        base=make_target(number - 1),
         roster=(),
         proposed_at=100.0 * number,
     )
@@ -41,5 +43,5 @@ def rollout(number: int, result: Result = Result.DONE, config: int = 0) -> list[
     return [replace(started, revision_id=RevisionId(2 * number - 1, b"")), ended]
 
 
-def record(body: bytes) -> Record:
+def make_history_record(body: bytes) -> Record:
     return Record("ring/history/web.default", RecordVersion(1, 0), b"", b"", body)

@@ -17,11 +17,11 @@ from supervisor.gossip.engine.core.node import Node
 from supervisor.gossip.keys.identity import MemberKey, sign_record
 from supervisor.gossip.messages import Record, RecordVersion
 from supervisor.gossip.record_types import fact_prefix
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 
 @contextmanager
-def without_gossip(root: Root) -> Iterator[Simulated]:
+def without_gossip(root: Root) -> Iterator[SimulatedSupervisor]:
     """Run a simulated supervisor with probing disabled, so that its fake peers stay alive."""
     with (
         patch.multiple(Node, tick=lambda *_: [], deadline=lambda _: math.inf),
@@ -35,9 +35,9 @@ def key_of(number: int) -> MemberKey:
     return MemberKey(number.to_bytes(32, "big"))
 
 
-def signed(host: Simulated, number: int, fact: str, body: bytes | None) -> Record:
+def sign_next_fact(host: SimulatedSupervisor, number: int, fact: str, body: bytes | None) -> Record:
     """Return the next signed version of a fake peer's fact."""
-    records, name = host.inside.records, f"{fact_prefix(key_of(number).id)}{fact}"
+    records, name = host.internals.records, f"{fact_prefix(key_of(number).id)}{fact}"
     version = RecordVersion(
         1, before.version.minor + 1 if (before := records.get(name)) is not None else 1
     )
@@ -46,9 +46,11 @@ def signed(host: Simulated, number: int, fact: str, body: bytes | None) -> Recor
     )
 
 
-def tell(host: Simulated, fact: str, bodies: Iterable[bytes | None]) -> None:
+def publish_peer_facts(
+    host: SimulatedSupervisor, fact: str, bodies: Iterable[bytes | None]
+) -> None:
     """Publish `bodies[n]` as a fact of fake peer n, and let the supervisor process the changes."""
     for number, body in enumerate(bodies):
-        assert host.inside.records.merge(signed(host, number, fact, body))
-    host.soon(host.inside.sync.notify_services_soon)
+        assert host.internals.records.merge(sign_next_fact(host, number, fact, body))
+    host.soon(host.internals.sync.notify_services_soon)
     host.wait(2)

@@ -9,7 +9,7 @@ from supervisor.cluster.rollout.core.document import (
     Rollout,
     RosterEntry,
 )
-from tests.support.rollouts.situations import CHANGE
+from tests.support.rollouts.situations import ROLLOUT
 
 
 def make_large_rollout(count: int) -> Rollout:
@@ -20,6 +20,6 @@ def make_large_rollout(count: int) -> Rollout:
         for _ in range(count)
     )
     return dataclasses.replace(
-        CHANGE,
+        ROLLOUT,
         roster=tuple(RosterEntry(rng.randbytes(16), name, rng.choice([0, 0, 7])) for name in names),
     )

@@ -16,7 +16,7 @@ from typing import Any
 
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.base import clock
-from tests.support.rollouts.restoring_supervisor import Running, Scene, scene
+from tests.support.rollouts.restoring_supervisor import RestoreHarness, Running, restore_harness
 
 ROLLING = {"api": "", "web": "api"}  # Maps each rolling service to the service that it binds to.
 NAMES = (*ROLLING, "cache")
@@ -29,7 +29,7 @@ class History:
     (`differed`), and that were `refused` because a rollout was in progress at the target time.
     """
 
-    def __init__(self, harness: Scene, seed: int) -> None:
+    def __init__(self, harness: RestoreHarness, seed: int) -> None:
         self.harness, self.host, self.rng, self.seed = harness, harness.host, Random(seed), seed
         self.states_by_second: dict[int, dict[str, Running]] = {}
         # Intervals from a command to the end of its rollouts.
@@ -52,10 +52,10 @@ class History:
             self.states_by_second[second] = self.read_states()
 
     def is_changing(self) -> bool:
-        rollouts = self.host.inside.rollouts
+        rollouts = self.host.internals.rollouts
         changes = (
             rollouts.get_rollout(service.spec.service_group)
-            for service in self.host.inside.services.values()
+            for service in self.host.internals.services.values()
         )
         return any(change is not None and change.open for change in changes)
 
@@ -90,13 +90,13 @@ class History:
                 with suppress(ConflictError):  # The rollout has already finished.
                     harness.configure(
                         name, config_text, wait_s=0
-                    ) if kind == "replaced" else self.host.ask("deploy abort", group=name)
+                    ) if kind == "replaced" else self.host.send_command("deploy abort", group=name)
         elif kind == "routes":
             harness.configure(name, f'web.domains = ["d{self.number}.example.org"]\n', wait_s=0)
         elif kind == "undone":
             # the last rollout is not done, or there is none
             with suppress(ConflictError, NotFoundError):
-                self.host.ask("deploy rollback", group=name)
+                self.host.send_command("deploy rollback", group=name)
         elif kind == "kill":
             self.host.kill_supervisor()
         else:
@@ -131,12 +131,12 @@ class History:
         self.counts.update(restored=1, differed=before != self.states_by_second[second])
 
 
-def restore_moments(path: Path, seed: int, *, changes: int, moments: int) -> Counter[str]:
+def run_random_restores(path: Path, seed: int, *, changes: int, moments: int) -> Counter[str]:
     """Make `changes` random changes, then perform `moments` restores mixed with further changes.
 
     Return the counts, or raise AssertionError if a restore is not exact.
     """
-    with scene(path, min_healthy_time="1s") as harness:
+    with restore_harness(path, min_healthy_time="1s") as harness:
         history = History(harness, seed)
         for _ in range(changes):
             history.change()

@@ -19,9 +19,9 @@ from supervisor.api.restore.recorder import HistoryRecorder
 from supervisor.base import clock
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.model.groups.web_routes import web_routes
-from tests.support.supervisor.real_supervisor import DEFAULT, lay_package
+from tests.support.supervisor.real_supervisor import DEFAULT_TOML, install_package
 from tests.support.supervisor.simulated_depot import SimulatedDepot
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 
 class Running(NamedTuple):
@@ -32,11 +32,11 @@ class Running(NamedTuple):
     domains: tuple[str, ...] = ()
 
 
-def ident(name: str, number: int) -> str:
+def make_release_ident(name: str, number: int) -> str:
     return f"t/{name}/1.0/{20260101000000 + number}"
 
 
-def lay(
+def install_numbered_release(
     root: Root, name: str, number: int, *, binds: str = "", schema: dict[str, Any] | None = None
 ) -> str:
     """Install a release whose process logs `RELEASE:WORD` at startup, and return its ident."""
@@ -46,23 +46,23 @@ def lay(
     )
     files = {
         "config/service.json": template,
-        "default.toml": f"{DEFAULT}port = 8000\n",
+        "default.toml": f"{DEFAULT_TOML}port = 8000\n",
         "service.toml": "",
     }
     files |= {"config.schema.json": json.dumps(schema)} if schema else {}
-    lay_package(
+    install_package(
         root,
-        ident(name, number),
+        make_release_ident(name, number),
         files=files,
         metafiles={"EXPORTS": "port=port\n", "BINDS": f"{binds}=port\n" if binds else ""},
     )
-    return ident(name, number)
+    return make_release_ident(name, number)
 
 
-class Scene:
+class RestoreHarness:
     """Shortcuts for loading, deploying, configuring and restoring services on one host."""
 
-    def __init__(self, host: Simulated, min_healthy_time: str) -> None:
+    def __init__(self, host: SimulatedSupervisor, min_healthy_time: str) -> None:
         self.host, self._policy = host, {"min_healthy_time": min_healthy_time, "deadline": "5s"}
 
     def load(
@@ -73,7 +73,7 @@ class Scene:
         binds: str = "",
         schema: dict[str, Any] | None = None,
     ) -> None:
-        lay(self.host.root, name, 1, binds=binds, schema=schema)
+        install_numbered_release(self.host.root, name, 1, binds=binds, schema=schema)
         self.host.load(
             f"t/{name}",
             strategy=strategy,
@@ -84,18 +84,18 @@ class Scene:
     def deploy(
         self, name: str, number: int, *, binds: str = "", wait_s: float = 60, **fields: Any
     ) -> None:
-        self.host.ask(
+        self.host.send_command(
             "deploy start",
             group=name,
-            release=lay(self.host.root, name, number, binds=binds),
+            release=install_numbered_release(self.host.root, name, number, binds=binds),
             wait_s=wait_s,
             **fields,
         )
 
     def configure(self, name: str, text: str, **fields: Any) -> None:
-        self.host.ask("config apply", group=name, body=text.encode(), **fields)
+        self.host.send_command("config apply", group=name, body=text.encode(), **fields)
 
-    def moment(self) -> str:
+    def mark_restore_point(self) -> str:
         """Return a timestamp to restore to, with idle time before and after it."""
         self.host.wait(3)
         timestamp = clock.format_timestamp(math.floor(clock.wall()))
@@ -104,17 +104,17 @@ class Scene:
 
     def difference(self, at: str, **fields: Any) -> dict[str, Any]:
         """Return the changes that a restore to `at` would make, by service name."""
-        response = self.host.ask("deploy restore difference", at=at, **fields)
+        response = self.host.send_command("deploy restore difference", at=at, **fields)
         return {row["group"].partition(".")[0]: row for row in response["groups"]}
 
     def restore(self, at: str = "", *, wait_s: float = 120, **fields: Any) -> Any:
-        return self.host.ask("deploy restore", at=at, wait_s=wait_s, by="ann", **fields)
+        return self.host.send_command("deploy restore", at=at, wait_s=wait_s, by="ann", **fields)
 
     def running(self, name: str) -> Running:
         """Return what the service's latest process was started with."""
         notes = (self.host.root.service(name) / "data" / "notes").read_bytes()[-300:].decode()
         release, word = re.findall(r"start (\d+):(\S+) ", notes)[-1]
-        inside = self.host.inside
+        inside = self.host.internals
         routes = [
             route
             for route in web_routes(inside.census, inside.sys.member_id)
@@ -126,13 +126,13 @@ class Scene:
 
 
 @contextmanager
-def scene(
+def restore_harness(
     path: Path,
     depot: SimulatedDepot | None = None,
     *,
     min_healthy_time: str = "0s",
     **settings: Any,
-) -> Iterator[Scene]:
+) -> Iterator[RestoreHarness]:
     """Start the supervisor, and yield its harness. It only polls channels if `depot` is given."""
     channels = (
         [lambda host: ChannelPoller(host, host.rollouts, host.proposer)]
@@ -146,4 +146,4 @@ def scene(
         parts=[HistoryRecorder, RestoreDriver, *channels],
         **settings,
     ) as host:
-        yield Scene(host, min_healthy_time)
+        yield RestoreHarness(host, min_healthy_time)

@@ -31,7 +31,7 @@ OLD, NEW = (
 OTHER = RolloutTarget(Ident("t", "web", "1.0", "20260101000009"), 0)
 IDS = [bytes([number]) * 16 for number in (1, 2, 3)]
 REVISION_ID = RevisionId(5, b"five")
-CHANGE = Rollout(
+ROLLOUT = Rollout(
     group=ServiceGroup("web", "default"),
     id="x",
     revision_id=REVISION_ID,
@@ -88,7 +88,7 @@ def local_member(
     default.
     """
     own_report = report(step, at=at, failed=failed, revision_id=revision_id)
-    local_state = LocalState(report=own_report, target=NEW, base=OLD, policy=CHANGE.policy)
+    local_state = LocalState(report=own_report, target=NEW, base=OLD, policy=ROLLOUT.policy)
     return MemberInputs(
         id=IDS[number],
         local_state=local_state,
@@ -132,7 +132,7 @@ ALL_PREPARED = view(PREPARED, PREPARED, PREPARED)
 def decide_for(
     member: MemberInputs,
     group_view: View = ALL_PREPARED,
-    rollout: Rollout | None = CHANGE,
+    rollout: Rollout | None = ROLLOUT,
     **overrides: Any,
 ) -> RolloutDecision:
     """Return the member's decision, after applying `overrides` to the rollout's fields."""

@@ -44,7 +44,7 @@ class Elector:
     def __init__(self, ring: ElectorGroup, name: str) -> None:
         self.ring, self.name = ring, name
         self.id = name.encode().ljust(16, b".")
-        rng = ring.world.chance
+        rng = ring.world.rng
         self.clock_rate = 1 + 0.98 * LEASE_DRIFT * rng.choice([-1.0, 1.0, rng.uniform(-1, 1)])
         self.clock_offset = rng.uniform(0, 1e6)
         self.disk = 0  # The highest promised round that is stored on disk.
@@ -73,7 +73,7 @@ class Elector:
                 self.ring.electorate,
                 promised=self.disk,
                 now=self.local_time(),
-                rng=self.ring.world.chance,
+                rng=self.ring.world.rng,
                 fresh=not self.has_voted,
             )
             self.snapshots, self.received_sequences = {}, {}
@@ -165,14 +165,14 @@ class ElectorGroup:
     def _tick(self, elector: Elector) -> None:
         elector.tick()
         self.world.after(
-            self.world.chance.uniform(0.1, 0.4) * (0.2 if self.eager else 1.0), self._tick, elector
+            self.world.rng.uniform(0.1, 0.4) * (0.2 if self.eager else 1.0), self._tick, elector
         )
 
     def _resend_state(self, elector: Elector) -> None:
         """Resend the state periodically, so that lost updates eventually arrive."""
         if elector.up:
             self.publish(elector, is_reliable=True)
-        self.world.after(self.world.chance.uniform(2, 6), self._resend_state, elector)
+        self.world.after(self.world.rng.uniform(2, 6), self._resend_state, elector)
 
     def are_partitioned(self, one: Elector, other: Elector) -> bool:
         return self.sides.get(one.name, 0) != self.sides.get(other.name, 0)
@@ -180,8 +180,8 @@ class ElectorGroup:
     def publish(self, source: Elector, *, is_reliable: bool = False) -> None:
         assert source.lease is not None
         for other in self.electors.values():
-            if other is not source and (is_reliable or self.world.chance.random() >= self.loss):
-                delay_s = self.world.chance.expovariate(1 / self.delay_s)
+            if other is not source and (is_reliable or self.world.rng.random() >= self.loss):
+                delay_s = self.world.rng.expovariate(1 / self.delay_s)
                 self.world.after(
                     delay_s, self._deliver, source, other, source.sequence, source.lease.state
                 )
@@ -234,7 +234,7 @@ class LeaseFaults:
     def inject_random_fault(self) -> None:
         if self.is_finished:
             return
-        ring, rng = self.ring, self.ring.world.chance
+        ring, rng = self.ring, self.ring.world.rng
         kinds: list[Callable[[], None]] = [
             *[self.crash] * 4,
             *[self.pause] * 3,
@@ -254,8 +254,8 @@ class LeaseFaults:
         name = ring.holder()
         return (
             ring.electors[name]
-            if name is not None and ring.world.chance.random() < 0.6
-            else ring.world.chance.choice(list(ring.electors.values()))
+            if name is not None and ring.world.rng.random() < 0.6
+            else ring.world.rng.choice(list(ring.electors.values()))
         )
 
     def note(self, text: str) -> None:
@@ -274,7 +274,7 @@ class LeaseFaults:
         elector = self.choose_elector()
         elector.crash()
         self.note(f"{elector.name} crashes")
-        self.ring.world.after(self.ring.world.chance.choice([0.2, 2, 15, 60]), elector.start)
+        self.ring.world.after(self.ring.world.rng.choice([0.2, 2, 15, 60]), elector.start)
 
     def pause(self) -> None:
         elector = self.choose_elector()
@@ -284,11 +284,11 @@ class LeaseFaults:
         def resume() -> None:
             elector.paused = False
 
-        self.ring.world.after(self.ring.world.chance.uniform(1, 60), resume)
+        self.ring.world.after(self.ring.world.rng.uniform(1, 60), resume)
 
     def partition(self) -> None:
         """Split the electors into halves, or isolate the holder."""
-        rng, holder = self.ring.world.chance, self.ring.holder()
+        rng, holder = self.ring.world.rng, self.ring.holder()
         isolates_holder = holder is not None and rng.random() < 0.5
         self.ring.sides = {
             name: int(name == holder) if isolates_holder else rng.randrange(2)
@@ -301,11 +301,11 @@ class LeaseFaults:
         self.note("all restart")
         for elector in self.ring.electors.values():
             elector.crash()
-            self.ring.world.after(self.ring.world.chance.uniform(0.1, 3), elector.start)
+            self.ring.world.after(self.ring.world.rng.uniform(0.1, 3), elector.start)
 
     def fill_disk(self) -> None:
         elector = self.choose_elector()
-        elector.full_until = self.ring.world.now + self.ring.world.chance.uniform(5, 60)
+        elector.full_until = self.ring.world.now + self.ring.world.rng.uniform(5, 60)
         self.note(f"the disk of {elector.name} is full")
 
     def step_down(self) -> None:
@@ -313,7 +313,7 @@ class LeaseFaults:
         self.note(f"{self.ring.highest_token} is to step down")
 
     def pin(self) -> None:
-        rng = self.ring.world.chance
+        rng = self.ring.world.rng
         pinned = rng.choice(list(self.ring.electors.values()))
         self.ring.orders = LeaseOrders(pinned=pinned.id)
         self.note(f"{pinned.name} is pinned")
@@ -325,7 +325,7 @@ class LeaseFaults:
 
     def change_electorate(self) -> None:
         """Add or remove one elector, after a majority has adopted the previous electorate."""
-        ring, rng = self.ring, self.ring.world.chance
+        ring, rng = self.ring, self.ring.world.rng
         current = ring.pending
         up_to_date = [
             elector
@@ -388,7 +388,7 @@ def run_seed(seed: int, count: int | None = None) -> Run:
     ring = ElectorGroup(seed, count or Random(seed).choice([1, 2, 3, 3, 5, 5, 7]))
     faults = LeaseFaults(ring)
     try:
-        ring.world.after(ring.world.chance.uniform(1, 30), faults.inject_random_fault)
+        ring.world.after(ring.world.rng.uniform(1, 30), faults.inject_random_fault)
         if seed % 3 == 0:
             ring.world.after(0.0, faults.fail_services)
         ring.world.run(FAULT_PHASE_S)

@@ -99,7 +99,7 @@ class Network:
 
     def delay(self) -> float:
         low, high = self.delay_s
-        return low + (high - low) * self.world.chance.random()
+        return low + (high - low) * self.world.rng.random()
 
     def send(self, source: Address, to: Address, data: Any) -> None:
         """Send one datagram."""
@@ -123,7 +123,7 @@ class Network:
         heappush(
             world.heap,
             (
-                world.now + low + (high - low) * world.chance.random(),
+                world.now + low + (high - low) * world.rng.random(),
                 sequence,
                 host.receive,
                 (data, source),
@@ -131,7 +131,7 @@ class Network:
         )
 
     def _send_with_faults(self, host: Host | None, source: Address, to: Address, data: Any) -> None:
-        random = self.world.chance.random
+        random = self.world.rng.random
         if host is None or self.cut(source, to) or (self.loss and random() < self.loss):
             self.lost += 1
             return
@@ -218,7 +218,7 @@ class Network:
         return (
             self.cut(sender, receiver)
             or self.cut(receiver, sender)
-            or (self.loss > 0 and self.world.chance.random() < self.loss)
+            or (self.loss > 0 and self.world.rng.random() < self.loss)
         )
 
     def _deliver_frame(self, end: StreamEnd, data: bytes) -> None:

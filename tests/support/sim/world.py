@@ -25,7 +25,7 @@ class World:
 
     def __init__(self, seed: int) -> None:
         self.now = 0.0
-        self.chance = random.Random(seed)
+        self.rng = random.Random(seed)
         self.heap: list[Event] = []
         self.sequence = 0
 

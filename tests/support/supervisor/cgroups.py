@@ -27,6 +27,6 @@ def explain_missing_cgroups() -> str:
     return description if description.startswith("session only") else ""
 
 
-needs_groups = pytest.mark.skipif(
+needs_cgroups = pytest.mark.skipif(
     bool(skip_reason := explain_missing_cgroups()), reason=skip_reason or "-"
 )

@@ -11,17 +11,17 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, ServiceFailure, Sys, build_census
 from supervisor.model.spec.spec import ServiceGroup
 
-SICK = {
+UNHEALTHY = {
     "state": "ready",
     "health": "unhealthy",
     "failure": ServiceFailure(
         reason="HTTP 500", since=1000, last_change="release 2", changed_at=900
     ),
 }
-WELL = {"state": "ready", "health": "healthy", "serving": True}
-STARTS = {"state": "starting", "health": "unknown"}
-LOST = {**WELL, "host_health": MemberHealth.DEAD}
-DRAINS = {"state": "draining", "health": "healthy"}
+HEALTHY = {"state": "ready", "health": "healthy", "serving": True}
+STARTING = {"state": "starting", "health": "unknown"}
+UNREACHABLE = {**HEALTHY, "host_health": MemberHealth.DEAD}
+DRAINING = {"state": "draining", "health": "healthy"}
 
 
 def census(*members: Mapping[str, Any]) -> Census:

@@ -18,7 +18,7 @@ import pytest
 from hart.root import Root
 from hart.runtime.private_view import find_view_obstacle
 from steadlib.linux.service_user import list_service_users
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 # The users are real, so their names must not collide with those of another test process.
 BANK, BLOG = (f"{name}{os.getpid()}" for name in ("bank", "blog"))
@@ -43,11 +43,13 @@ def root() -> Iterator[Root]:
             subprocess.run(["userdel", user], check=True)
 
 
-def lay(root: Root, name: str, settings: str = "", files=None, version: int = 1, **metafiles):
+def install_service(
+    root: Root, name: str, settings: str = "", files=None, version: int = 1, **metafiles
+):
     """Install the sample service as `t/<name>`, with `settings` added to its service.toml."""
     ready = "[ready]\nexec = 'test -e /tmp/note-{{pkg.name}}'\ninterval_s = 0.05\n"
     content = {"hooks/run": RUN, "service.toml": settings + ready, **(files or {})}
-    return lay_package(
+    return install_package(
         root, f"t/{name}/{version}/20260101000000", files=content, metafiles=metafiles
     )
 

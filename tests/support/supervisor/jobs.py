@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 JOB = "t/job/1.0/20260101000000"
 # The job records each run in `notes`. Its arguments select the behaviour: `wait [CODE]` blocks
@@ -20,9 +20,9 @@ esac
 FILES = {"hooks/run": RUN, "service.toml": "", "config/service.json": ""}
 
 
-def lay(root: Root, ident: str = JOB, **hooks: str) -> None:
+def install_job(root: Root, ident: str = JOB, **hooks: str) -> None:
     """Install the sample job. Each keyword argument adds a hook script with that name."""
-    lay_package(
+    install_package(
         root,
         ident,
         files={

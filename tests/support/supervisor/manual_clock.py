@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 
-class Clockwork:
+class ManualLoop:
     """A replacement for an event loop's timer API whose clock advances only on request."""
 
     def __init__(self) -> None:
@@ -36,7 +36,7 @@ class Clockwork:
 
 
 @pytest.fixture
-def loop(monkeypatch: pytest.MonkeyPatch) -> Clockwork:
-    manual_loop = Clockwork()
+def loop(monkeypatch: pytest.MonkeyPatch) -> ManualLoop:
+    manual_loop = ManualLoop()
     monkeypatch.setattr(asyncio, "get_running_loop", lambda: manual_loop)
     return manual_loop

@@ -17,7 +17,7 @@ class Operator(ABC):
     settings: Settings
 
     @abstractmethod
-    def ask(self, command: str, **fields: Any) -> Any:
+    def send_command(self, command: str, **fields: Any) -> Any:
         """Send a control socket command and return the response."""
 
     @abstractmethod
@@ -27,32 +27,32 @@ class Operator(ABC):
     def load(
         self, ident: str, *, wait_s: float = 60, force: bool = False, **options: Any
     ) -> dict[str, Any]:
-        row: dict[str, Any] = self.ask(
+        row: dict[str, Any] = self.send_command(
             "load", ident=ident, wait_s=wait_s, force=force, options=options
         )
         return row
 
-    def row(self, name: str) -> dict[str, Any]:
+    def service_status(self, name: str) -> dict[str, Any]:
         """Return the status of a service."""
-        row: dict[str, Any] = self.ask("status", name=name)[0]
+        row: dict[str, Any] = self.send_command("status", name=name)[0]
         return row
 
     def apply(self, group: str, version: int, text: str, **fields: Any) -> dict[str, Any]:
-        result: dict[str, Any] = self.ask(
+        result: dict[str, Any] = self.send_command(
             "config apply", group=group, version=version, body=text.encode(), **fields
         )
         return result
 
     def until_state(self, name: str, state: str) -> dict[str, Any]:
-        self.until(f"{name} is {state}", lambda: self.row(name)["state"] == state)
-        return self.row(name)
+        self.until(f"{name} is {state}", lambda: self.service_status(name)["state"] == state)
+        return self.service_status(name)
 
-    def until_again(self, name: str, pid: int) -> dict[str, Any]:
+    def until_restarted(self, name: str, pid: int) -> dict[str, Any]:
         """Wait until the service is ready with a PID other than `pid`, and return its status."""
         latest: list[dict[str, Any]] = []
 
         def has_restarted() -> bool:
-            latest[:] = [self.row(name)]
+            latest[:] = [self.service_status(name)]
             return latest[0]["state"] == "ready" and latest[0]["pid"] not in (None, pid)
 
         self.until(f"{name} has restarted", has_restarted)
@@ -62,11 +62,14 @@ class Operator(ABC):
         """Wait until a service that may not be loaded yet reaches `state`."""
         self.until(
             f"{name} is {state}",
-            lambda: {row["service"]: row["state"] for row in self.ask("status")}.get(name) == state,
+            lambda: (
+                {row["service"]: row["state"] for row in self.send_command("status")}.get(name)
+                == state
+            ),
         )
-        return self.row(name)
+        return self.service_status(name)
 
-    def notes(self, name: str) -> list[str]:
+    def recorded_events(self, name: str) -> list[str]:
         """Return the events that the sample service has recorded, such as starts, without PIDs."""
         path = self.root.service(name) / "data" / "notes"
         return (

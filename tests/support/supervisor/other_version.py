@@ -12,7 +12,7 @@ from tests.support.paths import PROJECT
 ROOT = PROJECT
 
 
-def other_version(directory: Path, version: str) -> str:
+def install_other_version(directory: Path, version: str) -> str:
     """Copy the source tree, set its version, and return the path of a Python wrapper that uses
     it.
     """

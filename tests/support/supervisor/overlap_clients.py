@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 SERVER = """
 import os, signal, socket, sys, time
@@ -47,7 +47,7 @@ READY = "[ready]\nhttp = 'http://127.0.0.1:{{cfg.port}}/'\ninterval_s = 0.1\ndea
 LISTEN = 'listen = ["127.0.0.1:{{cfg.port}}"]\n'
 
 
-def release(
+def install_web_release(
     root: Root, number: int, word: str, port: int, *, listen: str = LISTEN, slow: float = 0.5
 ) -> str:
     """Install a release that responds with `word` and takes `slow` seconds to start."""
@@ -57,7 +57,7 @@ def release(
         "service.toml": f"{listen}overlap = true\n{READY}",
         "default.toml": f'port = {port}\nword = "{word}"\nslow = {slow}\n',
     }
-    lay_package(root, ident, files=files, metafiles=toml)
+    install_package(root, ident, files=files, metafiles=toml)
     return ident
 
 
@@ -80,7 +80,7 @@ class LoadGenerator:
                 self.responses[str(error)] += 1
 
 
-def listeners(port: int) -> int:
+def count_listeners(port: int) -> int:
     """Return the number of sockets that listen on `port`."""
     port_suffix = f":{port:04X}"
     return sum(
@@ -90,7 +90,7 @@ def listeners(port: int) -> int:
 
 
 @contextmanager
-def clients(port: int) -> Iterator[Counter[str]]:
+def generate_load(port: int) -> Iterator[Counter[str]]:
     """Send requests from three threads, and yield a counter of response bodies and errors."""
     generator = LoadGenerator(port)
     threads = [threading.Thread(target=generator.send_requests) for _ in range(3)]
@@ -104,7 +104,7 @@ def clients(port: int) -> Iterator[Counter[str]]:
             thread.join()
 
 
-def is_free(port: int) -> bool:
+def is_port_free(port: int) -> bool:
     try:
         socket.create_server(("127.0.0.1", port)).close()
     except OSError:

@@ -19,7 +19,7 @@ from hart.keys.format import generate_signing_pair
 from hart.root import Root
 from hart.target import host_target
 from tests.support import forked
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.waiting import until
 
 KEY = generate_signing_pair("t", "20260101000000", seed=bytes(32))
@@ -31,7 +31,7 @@ class TestDepot:
 
     __test__ = False
     url: str
-    bench: Root
+    build_root: Root
     env: Mapping[str, str]
     process: forked.Forked
 
@@ -39,7 +39,7 @@ class TestDepot:
         """Restart the depot with the same port and data."""
         self.process.terminate()
         assert self.process.wait(timeout=30) == 0
-        self.process, _ = _serve(self.bench.path.parent, self.url.removeprefix("http://"))
+        self.process, _ = _serve(self.build_root.path.parent, self.url.removeprefix("http://"))
 
     def stead(self, *arguments: str) -> str:
         result = forked.stead(*arguments, env=self.env)
@@ -58,31 +58,35 @@ class TestDepot:
 
         The artifact is in Habitat's format. Optionally, one in Stead's format is uploaded too.
         """
-        parsed = lay_package(self.bench, ident, files=files, metafiles={"RELOCATABLE": "yes\n"})
+        parsed = install_package(
+            self.build_root, ident, files=files, metafiles={"RELOCATABLE": "yes\n"}
+        )
         if both:
-            self.pack_in_stead(parsed)
+            self.pack_stead_format(parsed)
         self.upload(parsed, channel)
 
-    def pack_in_stead(self, parsed: Ident) -> Path:
+    def pack_stead_format(self, parsed: Ident) -> Path:
         """Create the Stead-format artifact where `pkg upload` looks for it, and return its path."""
-        payload = self.bench.path / "payload"
+        payload = self.build_root.path / "payload"
         with payload.open("wb") as out:
-            header, _ = pack_blocks(self.bench.package(parsed), parsed, out, mtime=1_700_000_000)
-        artifact = self.bench.path / "stead" / parsed.archive_name(str(host_target()))
+            header, _ = pack_blocks(
+                self.build_root.package(parsed), parsed, out, mtime=1_700_000_000
+            )
+        artifact = self.build_root.path / "stead" / parsed.archive_name(str(host_target()))
         artifact.parent.mkdir(exist_ok=True)
         sign_blocks(header, payload, artifact, KEY)
         return artifact
 
     def upload(self, parsed: Ident, channel: str) -> None:
         """Pack, sign, upload and promote a package that is installed in the build root."""
-        payload = self.bench.path / "payload"
+        payload = self.build_root.path / "payload"
         with payload.open("wb") as out:
-            extract.pack(self.bench.package(parsed), parsed, out, mtime=1_700_000_000, level=0)
-        artifact = self.bench.path / parsed.archive_name(str(host_target()))
+            extract.pack(self.build_root.package(parsed), parsed, out, mtime=1_700_000_000, level=0)
+        artifact = self.build_root.path / parsed.archive_name(str(host_target()))
         sign_payload(payload, artifact, KEY)
         self.stead("pkg", "upload", str(artifact), "--channel", channel)
 
-    def trusted_by(self, root: Root) -> None:
+    def install_key_in(self, root: Root) -> None:
         """Put the origin's public key into a host's key cache."""
         KeyCache(root.keys).store(KEY.public)
 

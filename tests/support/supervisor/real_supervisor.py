@@ -63,7 +63,7 @@ RUN = (
 )
 
 
-def config(more: str = "") -> str:
+def config_template(more: str = "") -> str:
     """Return the sample service's config template, with `more` appended to the JSON object."""
     return (
         '{"word": {{toJson cfg.word}}, "crash": {{toJson cfg.crash}}, "stubborn": '
@@ -71,7 +71,7 @@ def config(more: str = "") -> str:
     )
 
 
-DEFAULT = (
+DEFAULT_TOML = (
     f'word = "first"\ncrash = false\nstubborn = false\npython = {json.dumps(sys.executable)}\n'
 )
 READY = 'test "$(cat {{pkg.svc_data_path}}/up)" = "$(cat {{pkg.svc_pid_file}})"'
@@ -84,7 +84,7 @@ deadline_s = 60
 RECONFIGURE = '#!/bin/sh\nkill -HUP "$(cat {{sh pkg.svc_pid_file}})"\n'
 
 
-def lay_package(
+def install_package(
     root: Root,
     ident: str,
     *,
@@ -99,9 +99,9 @@ def lay_package(
     content = {
         "service.py": SERVICE,
         "hooks/run": RUN,
-        "config/service.json": config(),
+        "config/service.json": config_template(),
         "service.toml": SERVICE_TOML,
-        "default.toml": DEFAULT,
+        "default.toml": DEFAULT_TOML,
         "IDENT": f"{ident}\n",
         "TARGET": f"{host_target()}\n",
         "BUILD_ROOT": f"{root.path}\n",
@@ -122,14 +122,14 @@ def lay_package(
 STEAD = (str(Path(sys.executable).with_name("stead")),)
 
 
-class Supervised(Operator):
+class RealSupervisor(Operator):
     """A running supervisor and its holder, with their own root directory."""
 
     def __init__(self, root: Root, process: subprocess.Popen[bytes] | forked.Forked) -> None:
         self.root, self.process = root, process
         self.settings = Settings(root=root)
 
-    def ask(self, command: str, **fields: Any) -> Any:
+    def send_command(self, command: str, **fields: Any) -> Any:
         return client.send_raw(
             self.settings.control_socket, {"command": command, **fields}, lambda _: None
         )
@@ -158,9 +158,11 @@ class Supervised(Operator):
 
     def kill_supervisor(self, pid: int | None = None) -> None:
         """Kill the supervisor with SIGKILL and wait for its replacement to respond."""
-        killed = pid or self.ask("sup status")["pid"]
+        killed = pid or self.send_command("sup status")["pid"]
         os.kill(killed, signal.SIGKILL)
-        self.until("a new supervisor responds", lambda: self.ask("sup status")["pid"] != killed)
+        self.until(
+            "a new supervisor responds", lambda: self.send_command("sup status")["pid"] != killed
+        )
 
     def log(self) -> str:
         return (self.root.path / "supervisor.log").read_text()
@@ -172,13 +174,13 @@ class Supervised(Operator):
 
 
 @contextmanager
-def supervised(
+def run_supervisor(
     root: Root,
     *arguments: str,
     env: Mapping[str, str] | None = None,
     within: Sequence[str] = (),
     stead: Sequence[str] = (),
-) -> Iterator[Supervised]:
+) -> Iterator[RealSupervisor]:
     """Run `stead sup run` under `root`, and stop the supervisor and its services on exit.
 
     `within` is a wrapper command that executes the supervisor. `stead` selects the executable, for
@@ -210,9 +212,9 @@ def supervised(
             )
         else:
             process = forked.start(["sup", "run", *settings], environ, log.fileno())
-    host = Supervised(root, process)
+    host = RealSupervisor(root, process)
     try:
-        host.until("the supervisor responds", lambda: host.ask("sup status"))
+        host.until("the supervisor responds", lambda: host.send_command("sup status"))
         yield host
     finally:
         host.stop()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import DEFAULT, config
+from tests.support.supervisor.real_supervisor import DEFAULT_TOML, config_template
 
 WEB = "t/web/1.0/20260101000000"
 SCHEMA = {
@@ -13,14 +13,14 @@ SCHEMA = {
     "additionalProperties": True,
 }
 FILES = {
-    "config/service.json": config(', "password": {{toJson cfg.password}}'),
+    "config/service.json": config_template(', "password": {{toJson cfg.password}}'),
     "config/public.json": '{"word": {{toJson cfg.word}}}',
-    "default.toml": f'password = "none"\n{DEFAULT}',
+    "default.toml": f'password = "none"\n{DEFAULT_TOML}',
     "config.schema.json": json.dumps(SCHEMA),
 }
 
 
-def password(root: Root) -> str:
+def read_rendered_password(root: Root) -> str:
     """Return the password in the service's rendered configuration."""
     value: str = json.loads((root.service("web") / "config/service.json").read_text())["password"]
     return value

@@ -16,14 +16,14 @@ from hart.version import ident_key
 from steadlib.errors import NotFoundError, UnavailableError
 from supervisor.base import clock
 from supervisor.service.depot.depot_access import Depots
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 
 class SimulatedDepot:
     """The releases and channels of a depot, which a test can also make unreachable."""
 
     def __init__(self) -> None:
-        self.answers = True
+        self.is_reachable = True
         self.files: dict[str, Mapping[str, str]] = {}  # Keyed by release.
         self._channels: dict[str, set[str]] = {}
 
@@ -41,7 +41,7 @@ class SimulatedDepot:
 
     def head(self, wanted: Ident, channel: str) -> Ident | None:
         """Return the latest release in `channel` that matches `wanted`."""
-        if not self.answers:
+        if not self.is_reachable:
             raise UnavailableError("depot", "no depot is listening")
         releases = [
             ident
@@ -98,7 +98,7 @@ class SimulatedDepots(Depots):
         progress(Downloading(ident=ident, done=0, total=None))
         root.artifacts.mkdir(parents=True, exist_ok=True)
         (root.artifacts / ident.archive_name(self.tree.target)).touch()
-        lay_package(root, str(ident), files=self._depot.files[str(ident)])
+        install_package(root, str(ident), files=self._depot.files[str(ident)])
         (root.package(ident) / "IDENT").touch()  # Newer files would count as added by the service.
 
 

@@ -166,11 +166,11 @@ class SimulatedHolder:
 
     # --- Controls for tests
 
-    def tell(self, service: str, hook: str, *programs: Program) -> None:
+    def override_hook(self, service: str, hook: str, *programs: Program) -> None:
         """Replace a hook's script with one program per start. The last program repeats."""
         self._overrides[service, hook] = list(programs)
 
-    def forget_told(self, service: str, hook: str) -> None:
+    def clear_override(self, service: str, hook: str) -> None:
         """Make a hook run its own script again."""
         self._overrides.pop((service, hook), None)
 

@@ -27,31 +27,36 @@ class SimulatedHost(Operator):
     """A real supervisor with simulated processes. It keeps the last command's progress messages."""
 
     holder: SimulatedHolder
-    said: list[str]
+    progress_messages: list[str]
 
     @property
     @abstractmethod
-    def inside(self) -> Host:
+    def internals(self) -> Host:
         """The running supervisor's components."""
 
     @abstractmethod
     def _run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the supervisor's event loop, and advance the time until it returns."""
 
-    def ask(self, command: str, **fields: Any) -> Any:
+    def send_command(self, command: str, **fields: Any) -> Any:
         """Run a command and return its response, or the list of its parts if it is a stream."""
-        self.said, parts = [], list[Any]()
+        self.progress_messages, parts = [], list[Any]()
         response = self._run(
-            self._dispatch({"command": command, **fields}, self.said.append, parts.append)
+            self._dispatch(
+                {"command": command, **fields}, self.progress_messages.append, parts.append
+            )
         )
         return parts if response is None else response
 
-    def ask_together(self, *requests: Mapping[str, Any]) -> list[Any]:
+    def send_concurrently(self, *requests: Mapping[str, Any]) -> list[Any]:
         """Run requests that arrive at the same moment."""
 
         async def send_all() -> list[Any]:
             return await asyncio.gather(
-                *(self._dispatch(request, self.said.append, lambda _: None) for request in requests)
+                *(
+                    self._dispatch(request, self.progress_messages.append, lambda _: None)
+                    for request in requests
+                )
             )
 
         return self._run(send_all())
@@ -62,7 +67,7 @@ class SimulatedHost(Operator):
         on_progress: Callable[[str], None],
         on_part: Callable[[Any], None],
     ) -> Any:
-        response = await table.dispatch_request(self.inside, request, on_progress)
+        response = await table.dispatch_request(self.internals, request, on_progress)
         if not isinstance(response, AsyncGenerator):
             return response
         async for item in response:
@@ -80,16 +85,16 @@ class SimulatedHost(Operator):
 
     def member(self, service: str) -> GroupMember | None:
         """Return a service as this host has published it to the other hosts."""
-        return self.inside.services[service].published.last_member
+        return self.internals.services[service].published.last_member
 
-    def does(self, service: str, hook: str, *programs: Program) -> None:
+    def stub_hook(self, service: str, hook: str, *programs: Program) -> None:
         """Replace a hook's script for its next starts. The last program stays in effect.
 
         The hook `run` is the service's process, and `probe` is the command of a probe.
         """
-        self.holder.tell(service, hook, *programs)
+        self.holder.override_hook(service, hook, *programs)
 
-    def started(self, service: str, hook: str = "run") -> list[float]:
+    def start_times(self, service: str, hook: str = "run") -> list[float]:
         """Return the start times of a process or hook, in seconds since the host was created."""
         return [start.at for start in self.holder.starts[service, hook]]
 

@@ -38,7 +38,7 @@ class Program:
     data: Path = Path()
 
 
-RUNS = Program(after_s=None)
+RUNS_FOREVER = Program(after_s=None)
 HANGS = Program(after_s=None, ignores_term=True)
 
 

@@ -79,7 +79,7 @@ def still_replaced() -> list[str]:
     ]
 
 
-class Simulated(SimulatedHost):
+class SimulatedSupervisor(SimulatedHost):
     """The only host in a simulation."""
 
     def __init__(
@@ -98,7 +98,7 @@ class Simulated(SimulatedHost):
             depot,
         )
         self._parts = parts
-        self.said: list[str] = []
+        self.progress_messages: list[str] = []
         self._start()
 
     def _start(self) -> None:
@@ -178,7 +178,7 @@ class Simulated(SimulatedHost):
             self.holder.lose_power()
 
     @property
-    def inside(self) -> Host:
+    def internals(self) -> Host:
         return self._host.result()
 
     def soon(self, callback: Callable[[], object]) -> None:
@@ -223,7 +223,7 @@ def simulated(
     depot: SimulatedDepot | None = None,
     parts: Parts = (),
     **settings: Any,
-) -> Iterator[Simulated]:
+) -> Iterator[SimulatedSupervisor]:
     """Run a simulated host.
 
     `in_ring` starts a single-member ring, which rollouts require and which opens a real socket.
@@ -242,7 +242,7 @@ def simulated(
     with virtual_time() as time:
         holder = SimulatedHolder()
         with without_processes(holder.run_hook):
-            host = Simulated(time, host_settings, holder, depot, parts)
+            host = SimulatedSupervisor(time, host_settings, holder, depot, parts)
             try:
                 yield host
             finally:

@@ -16,7 +16,7 @@ from builder.execution.cross_compilation import host
 from builder.execution.cross_compilation.core.toolchain import ARCHITECTURES
 from steadlib.errors import BuildError, ConflictError, UsageError
 from tests.support.builder.targets import FOREIGN_TARGET, HOST_TARGET
-from tests.support.builder.workshop import HOST, RELEASE, Workshop
+from tests.support.builder.workshop import HOST_ENV, RELEASE, Workshop
 
 PLAN = """
     [package]
@@ -85,7 +85,7 @@ def test_dependency_for_foreign_target_is_rejected(workshop: Workshop) -> None:
 
 
 @pytest.mark.skipif(
-    host.has_compiler(FOREIGN_TARGET, HOST["PATH"]), reason="this host has the compiler"
+    host.has_compiler(FOREIGN_TARGET, HOST_ENV["PATH"]), reason="this host has the compiler"
 )
 def test_missing_cross_compiler_is_reported(workshop: Workshop) -> None:
     plan_dir = workshop.plan(PLAN.replace("'echo", "'$CC --version; echo"))
@@ -108,7 +108,7 @@ def test_cargo_output_is_available_at_the_native_build_path(workshop: Workshop) 
     plan_dir = workshop.plan(
         PLAN.replace("'echo", "'cargo build --release && cat target/release/tool; echo")
     )
-    built = workshop.build(plan_dir, environ={"PATH": f"{bin_dir}:{HOST['PATH']}"})
+    built = workshop.build(plan_dir, environ={"PATH": f"{bin_dir}:{HOST_ENV['PATH']}"})
     assert built.logs is not None
     assert (built.logs / "01-build.log").read_text().startswith("made\n")
 

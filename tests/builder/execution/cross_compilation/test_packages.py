@@ -20,7 +20,7 @@ from hart.artifact import read_header
 from steadlib.errors import ConflictError, NotFoundError
 from tests.support.builder.npm_project import PLAN as NPM_PLAN
 from tests.support.builder.package_managers import needs_npm
-from tests.support.builder.python_project import PLAN, STEP, pip, wheel
+from tests.support.builder.python_project import PIP_STEP_PLAN, PLAN, add_wheel, make_pip_environ
 from tests.support.builder.targets import FOREIGN_TARGET
 from tests.support.builder.workshop import Workshop
 
@@ -34,7 +34,7 @@ def workshop(tmp_path: Path) -> Workshop:
 
 def add_native_wheel(index: Path, machine: str) -> str:
     """Add a wheel for one architecture to the index, and return its hashed requirement."""
-    requirement = wheel(index, "native", code=f"MACHINE = {machine!r}")
+    requirement = add_wheel(index, "native", code=f"MACHINE = {machine!r}")
     (index / "native-1.0-py3-none-any.whl").rename(
         index / f"native-1.0-py3-none-manylinux2014_{machine}.whl"
     )
@@ -55,7 +55,7 @@ def list_packaged_files(built: Built) -> set[str]:
     [
         PLAN,
         pytest.param(
-            STEP.replace('--no-deps "$plan_dir"', '-r "$sources/python.txt"'),
+            PIP_STEP_PLAN.replace('--no-deps "$plan_dir"', '-r "$sources/python.txt"'),
         ),
     ],
 )
@@ -66,7 +66,7 @@ def test_python_wheels_match_the_target(workshop: Workshop, plan: str) -> None:
         for machine in ARCHITECTURES.values()
     ]
     plan_dir = workshop.plan(plan, requirements_dot_txt=f"native==1.0 {' '.join(hashes)}\n")
-    built = workshop.build(plan_dir, environ=pip(index))
+    built = workshop.build(plan_dir, environ=make_pip_environ(index))
     assert "lib/native.py" in list_packaged_files(built)
     fetched = next((workshop.root.sources / "locked").glob("*/native-*"))
     assert fetched.name.endswith(f"_{ARCHITECTURES[FOREIGN_TARGET].python}.whl")
@@ -82,7 +82,7 @@ def test_missing_wheel_for_the_target_is_reported(workshop: Workshop) -> None:
         PLAN, requirements_dot_txt=f"{add_native_wheel(index, host_architecture.python)}\n"
     )
     with pytest.raises(NotFoundError, match=f"native==1.0 has no wheel for {FOREIGN_TARGET}"):
-        workshop.build(plan_dir, environ=pip(index))
+        workshop.build(plan_dir, environ=make_pip_environ(index))
 
 
 def test_packaging_the_host_interpreter_is_rejected(workshop: Workshop) -> None:

@@ -18,7 +18,7 @@ from hart.evidence.bundle import beside
 from hart.ident import Ident
 from steadlib.errors import NotFoundError
 from tests.support.builder.attestations import read_statements
-from tests.support.builder.workshop import HOST, Workshop
+from tests.support.builder.workshop import HOST_ENV, Workshop
 
 pytestmark = pytest.mark.slow
 
@@ -61,7 +61,7 @@ PLAN_TOML = """
 
 @pytest.fixture
 def workshop(tmp_path: Path) -> Workshop:
-    if not all(shutil.which(name, path=HOST["PATH"]) for name in ("gcc", "make")):
+    if not all(shutil.which(name, path=HOST_ENV["PATH"]) for name in ("gcc", "make")):
         pytest.skip("this host has no compiler")
     return Workshop(tmp_path)
 
@@ -132,7 +132,7 @@ def test_packages_of_other_origins_are_not_replaced(workshop: Workshop) -> None:
 
 @pytest.mark.usefixtures("workshop")
 def test_cross_build_uses_host_programs_but_not_host_libraries() -> None:
-    dependencies, path = [Ident.parse("core/make"), Ident.parse("core/glibc")], HOST["PATH"]
+    dependencies, path = [Ident.parse("core/make"), Ident.parse("core/glibc")], HOST_ENV["PATH"]
     assert [*find_host_packages(dependencies, path, os.uname().machine)] == dependencies
     assert [*find_host_packages(dependencies, path, "no-such-machine")] == dependencies[:1]
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from steadlib.errors import BuildError
-from tests.support.builder.workshop import HOST, Workshop
+from tests.support.builder.workshop import HOST_ENV, Workshop
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -56,7 +56,7 @@ class TerminalSession:
                 "--results",
                 str(workshop.options.results),
             ],
-            env=dict(os.environ) | HOST | {"TERM": "dumb"},
+            env=dict(os.environ) | HOST_ENV | {"TERM": "dumb"},
             stdin=child_fd,
             stdout=child_fd,
             stderr=child_fd,

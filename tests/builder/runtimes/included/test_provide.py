@@ -165,7 +165,7 @@ def test_application_directory_named_after_a_runtime_gets_a_name_suffix(tmp_path
 @pytest.fixture(scope="module")
 def minimal_root() -> Path:
     """The root directory of a Debian without interpreters."""
-    if reason := debian.impossible():
+    if reason := debian.find_bootstrap_obstacle():
         pytest.skip(reason)
     return debian.minimal_system("libstdc++6")
 

@@ -14,7 +14,7 @@ import pytest
 from builder.source.lock_files import interpreter
 from builder.source.lock_files.python import removing_build_dirs
 from steadlib.errors import PlanError, SteadError, TrustError, UnavailableError
-from tests.support.builder.python_project import PLAN, STEP, pip, wheel
+from tests.support.builder.python_project import PIP_STEP_PLAN, PLAN, add_wheel, make_pip_environ
 from tests.support.builder.workshop import RELEASE, Workshop
 
 WAITRESS = (
@@ -30,30 +30,34 @@ def test_packages_are_installed_into_the_sources(tmp_path: Path) -> None:
     folder = workshop.plan(PLAN)
     lock, text = (
         folder / "requirements.txt",
-        f"{wheel(index, 'alpha')}\n{wheel(index, 'beta', script=True)}\n",
+        f"{add_wheel(index, 'alpha')}\n{add_wheel(index, 'beta', script=True)}\n",
     )
     # Use a byte order mark and CRLF, as Windows editors do.
     lock.write_bytes(codecs.BOM_UTF8 + text.replace("\n", "\r\n").encode())
-    installed = workshop.install(workshop.build(folder, environ=pip(index))).path / "lib"
+    installed = (
+        workshop.install(workshop.build(folder, environ=make_pip_environ(index))).path / "lib"
+    )
     assert {"alpha.py", "beta.py"} <= {path.name for path in installed.iterdir()}
     (bytecode,) = installed.glob("__pycache__/alpha.*.pyc")
     assert str(tmp_path).encode() not in bytecode.read_bytes()
     assert (installed / "bin/beta").read_text().startswith("#!/usr/bin/env python3\n")
-    workshop.build(folder, environ=pip(tmp_path / "gone"), release=str(int(RELEASE) + 1))
+    workshop.build(
+        folder, environ=make_pip_environ(tmp_path / "gone"), release=str(int(RELEASE) + 1)
+    )
     lock.write_text(f"alpha==1.0 --hash=sha256:{'0' * 64}\n")
     with pytest.raises(
         TrustError, match=r"checksum mismatch for these packages:\n  alpha==1.0: got [0-9a-f]{64}"
     ):
-        workshop.build(folder, environ=pip(index), release=str(int(RELEASE) + 2))
+        workshop.build(folder, environ=make_pip_environ(index), release=str(int(RELEASE) + 2))
 
 
 @pytest.mark.slow
 def test_package_missing_from_the_index_is_reported(tmp_path: Path) -> None:
     workshop, index = Workshop(tmp_path), tmp_path / "index"
-    wheel(index, "alpha")
+    add_wheel(index, "alpha")
     folder = workshop.plan(PLAN, requirements_dot_txt=f"alpha==2.0 --hash=sha256:{'0' * 64}\n")
     with pytest.raises(UnavailableError, match=r"pip cannot find alpha==2.0"):
-        workshop.build(folder, environ=pip(index))
+        workshop.build(folder, environ=make_pip_environ(index))
 
 
 def test_all_missing_hashes_are_reported_at_once(tmp_path: Path) -> None:
@@ -63,7 +67,7 @@ def test_all_missing_hashes_are_reported_at_once(tmp_path: Path) -> None:
     with pytest.raises(
         PlanError, match=r"no hash for 2 of 2 packages:\n  alpha==1.0\n  beta"
     ) as caught:
-        workshop.build(folder, environ=pip(tmp_path))
+        workshop.build(folder, environ=make_pip_environ(tmp_path))
     assert caught.value.next == f"stead plan pin {folder}"
 
 
@@ -134,10 +138,12 @@ def add_sdist(index: Path, name: str) -> str:
 def test_steps_build_the_application_and_packages_without_a_wheel(tmp_path: Path) -> None:
     """The build backend is fetched too, but is not included in the package."""
     workshop, index = Workshop(tmp_path), tmp_path / "index"
-    wheel(index, "backend", code=BACKEND)
-    folder = workshop.plan(STEP, requirements_dot_txt=add_sdist(index, "gamma"), NAME="shop")
+    add_wheel(index, "backend", code=BACKEND)
+    folder = workshop.plan(
+        PIP_STEP_PLAN, requirements_dot_txt=add_sdist(index, "gamma"), NAME="shop"
+    )
     (folder / "pyproject.toml").write_text(BUILD_SYSTEM)
-    installed = workshop.install(workshop.build(folder, environ=pip(index))).path
+    installed = workshop.install(workshop.build(folder, environ=make_pip_environ(index))).path
     assert {path.name for path in (installed / "lib").glob("*.py")} == {"gamma.py", "shop.py"}
 
 

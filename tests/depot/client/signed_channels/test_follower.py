@@ -21,7 +21,7 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from steadlib.errors import NotFoundError, TrustError
-from tests.support.depot.artifacts import KEY, STRANGER, artifact, ident
+from tests.support.depot.artifacts import KEY, SECOND_KEY, artifact, ident
 from tests.support.depot.running_depot import RunningDepot, running_depot
 
 pytestmark = pytest.mark.asyncio
@@ -84,7 +84,7 @@ class Host:
 @asynccontextmanager
 async def create_host(tmp_path: Path) -> AsyncIterator[Host]:
     async with running_depot(tmp_path / "depot") as depot:
-        client = Host(tmp_path, depot, await depot.acme())
+        client = Host(tmp_path, depot, await depot.create_acme_origin())
         async with client.depot:
             yield client
 
@@ -191,12 +191,12 @@ async def test_a_revoked_key_is_not_trusted_any_more(tmp_path: Path) -> None:
             host.keys,
             "acme",
             "stable",
-            lambda state, now_us: state.following(now_us, revoked=frozenset({STRANGER.key})),
+            lambda state, now_us: state.following(now_us, revoked=frozenset({SECOND_KEY.key})),
         )
         assert await host.fetch_latest_version() == "1.0"
-        host.keys.store(STRANGER.public)
+        host.keys.store(SECOND_KEY.public)
         with pytest.raises(TrustError, match="was revoked by acme"):
-            host.keys.public(STRANGER.key)
+            host.keys.public(SECOND_KEY.key)
         assert host.keys.public(KEY.key) == KEY.public
 
 

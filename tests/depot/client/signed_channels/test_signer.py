@@ -17,8 +17,8 @@ from depot.client.signed_channels.signer import ChannelSigner, renew
 from hart.ident import Ident
 from hart.keys.cache import KeyCache
 from steadlib.errors import TrustError
-from tests.support.depot.artifacts import KEY, STRANGER, ident
-from tests.support.disks import fill, small_disk
+from tests.support.depot.artifacts import KEY, SECOND_KEY, ident
+from tests.support.disks import fill_disk, small_disk
 
 pytestmark = pytest.mark.asyncio
 WEB, TARGET = Ident("acme", "web"), "x86_64-linux"
@@ -121,8 +121,8 @@ async def test_two_signers_can_alternate_and_detect_a_forked_history(tmp_path: P
 
 async def test_new_state_includes_locally_revoked_keys(tmp_path: Path) -> None:
     depot, keys = FakeDepot(state()), create_key_cache(tmp_path)
-    keys.revoke(STRANGER.key)
-    assert (await promote(depot, keys, "one")).revoked == {STRANGER.key}
+    keys.revoke(SECOND_KEY.key)
+    assert (await promote(depot, keys, "one")).revoked == {SECOND_KEY.key}
 
 
 async def test_state_versions_are_tracked_per_depot(tmp_path: Path) -> None:
@@ -161,8 +161,8 @@ async def test_expired_state_is_extended_only_by_a_machine_that_has_accepted_it(
 
 async def test_revoked_key_cannot_sign(tmp_path: Path) -> None:
     depot, keys = FakeDepot(state()), create_key_cache(tmp_path)
-    keys.store_pair(STRANGER)
-    keys.revoke(STRANGER.key)
+    keys.store_pair(SECOND_KEY)
+    keys.revoke(SECOND_KEY.key)
     with pytest.raises(TrustError, match="was revoked, so hosts reject everything signed with it"):
         await promote(depot, keys, "one")
 
@@ -170,7 +170,7 @@ async def test_revoked_key_cannot_sign(tmp_path: Path) -> None:
 async def test_signing_works_with_an_unwritable_key_directory(tmp_path: Path) -> None:
     """CI systems mount keys read-only, so each run behaves like a new machine."""
     with small_disk(tmp_path / "mounted", "64k") as disk:
-        depot, keys = FakeDepot(state(revoked=frozenset({STRANGER.key}))), create_key_cache(disk)
-        fill(disk / "hog")
-        assert (await promote(depot, keys, "one")).revoked == {STRANGER.key}
+        depot, keys = FakeDepot(state(revoked=frozenset({SECOND_KEY.key}))), create_key_cache(disk)
+        fill_disk(disk / "hog")
+        assert (await promote(depot, keys, "one")).revoked == {SECOND_KEY.key}
         assert await ChannelSigner(depot, keys, "acme", "stable").fetch_verified_state() is not None  # type: ignore[arg-type]

@@ -63,7 +63,7 @@ async def test_disabling_an_account_blocks_every_sign_in_method(tmp_path: Path) 
         ).status == 200
         assert (await disable(depot))["tokens"] == 2
 
-        assert (await depot.ask(routes.PROFILE, token=token)).status == 401
+        assert (await depot.request(routes.PROFILE, token=token)).status == 401
         assert (
             (await fetch_page(depot, "/account", cookie)).headers["Location"].startswith("/sign-in")
         )
@@ -89,9 +89,9 @@ async def test_disabling_an_account_blocks_every_sign_in_method(tmp_path: Path) 
                 await attempt
 
         await run_admin_command(depot, "enable account", account="carla")
-        assert (await depot.ask(routes.PROFILE, token=token)).status == 401
+        assert (await depot.request(routes.PROFILE, token=token)).status == 401
         assert (await sign_in_with_password(depot, account, PASSWORD)).status == 401
-        assert (await depot.ask(routes.PROFILE, token=await depot.token(account))).status == 200
+        assert (await depot.request(routes.PROFILE, token=await depot.token(account))).status == 200
 
 
 async def test_unrevoked_token_of_a_disabled_account_is_rejected(
@@ -104,14 +104,14 @@ async def test_unrevoked_token_of_a_disabled_account_is_rejected(
         await depot.store.write(
             lambda writer: writer.execute("UPDATE tokens SET revoked_us = NULL"), by="carla"
         )
-        assert (await depot.ask(routes.PROFILE, token=token)).status == 401
+        assert (await depot.request(routes.PROFILE, token=token)).status == 401
 
 
 async def test_disabling_an_account_cancels_its_approvals_and_invitations(tmp_path: Path) -> None:
     """Enabling the account again restores its role, but not its approvals or invitations."""
     async with running_depot(tmp_path) as depot:
         owner, package, stable = (
-            await depot.acme(),
+            await depot.create_acme_origin(),
             artifact(tmp_path),
             {"origin": "acme", "channel": "stable"},
         )
@@ -122,13 +122,13 @@ async def test_disabling_an_account_cancels_its_approvals_and_invitations(tmp_pa
         spare, other = await depot.token("spare"), await depot.token("other")
         assert (await depot.upload(package, owner)).status == 201
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **stable
             )
         ).status == 200
         assert (await depot.promote(package, "stable", carla)).status == 409
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.INVITE,
                 token=carla,
                 origin="acme",
@@ -137,19 +137,21 @@ async def test_disabling_an_account_cancels_its_approvals_and_invitations(tmp_pa
             )
         ).status == 201
         assert (
-            await depot.ask(routes.ORIGIN_CREATE, token=other, json={"name": "tools"})
+            await depot.request(routes.ORIGIN_CREATE, token=other, json={"name": "tools"})
         ).status == 201
         assert (
-            await depot.ask(routes.INVITE, token=other, origin="tools", user="carla")
+            await depot.request(routes.INVITE, token=other, origin="tools", user="carla")
         ).status == 201
         await disable(depot)
         for enabled in (False, True):
             assert (await depot.promote(package, "stable", ben)).status == 409
-            assert (await depot.ask(routes.USER_INVITATIONS, token=spare)).json == []
-            assert (await depot.ask(routes.INVITATIONS, token=other, origin="tools")).json[
+            assert (await depot.request(routes.USER_INVITATIONS, token=spare)).json == []
+            assert (await depot.request(routes.INVITATIONS, token=other, origin="tools")).json[
                 "invitations"
             ] == []
-            members = (await depot.ask(routes.MEMBERS, token=owner, origin="acme")).json["members"]
+            members = (await depot.request(routes.MEMBERS, token=owner, origin="acme")).json[
+                "members"
+            ]
             assert {
                 "account": "carla",
                 "role": "administrator",
@@ -158,7 +160,7 @@ async def test_disabling_an_account_cancels_its_approvals_and_invitations(tmp_pa
             } in members
             if not enabled:
                 assert (
-                    await depot.ask(routes.INVITE, token=other, origin="tools", user="carla")
+                    await depot.request(routes.INVITE, token=other, origin="tools", user="carla")
                 ).status == 403
                 await run_admin_command(depot, "enable account", account="carla")
 
@@ -166,7 +168,7 @@ async def test_disabling_an_account_cancels_its_approvals_and_invitations(tmp_pa
 async def test_disabling_an_owner_reports_or_transfers_its_origins(tmp_path: Path) -> None:
     """The new owner does not have to be a member of the origin."""
     async with running_depot(tmp_path) as depot:
-        await depot.acme("carla")
+        await depot.create_acme_origin("carla")
         ben = await depot.token("ben")
         assert (await disable(depot))["owns"] == ["acme"]
         with pytest.raises(DeniedError, match="carla: is disabled"):
@@ -175,15 +177,17 @@ async def test_disabling_an_owner_reports_or_transfers_its_origins(tmp_path: Pat
             await disable(depot, new_owner="nobody")
         result = await disable(depot, new_owner="ben")
         assert (result["owns"], result["given"]) == ([], ["acme"])
-        assert (await depot.ask(routes.ORIGIN_SHOW, origin="acme")).json["owner_account"] == "ben"
+        assert (await depot.request(routes.ORIGIN_SHOW, origin="acme")).json[
+            "owner_account"
+        ] == "ben"
         assert (
-            await depot.ask(routes.USER_REMOVE, token=ben, origin="acme", user="carla")
+            await depot.request(routes.USER_REMOVE, token=ben, origin="acme", user="carla")
         ).status == 204
 
 
 async def test_account_list_shows_state_tokens_and_sign_in_methods(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        await depot.acme("ada")
+        await depot.create_acme_origin("ada")
         await run_admin_command(depot, "password", account="ben", password=PASSWORD)
         await disable(depot, "ben")
         ada, ben = (await run_admin_command(depot, "list accounts"))["accounts"]
@@ -213,7 +217,7 @@ async def test_operator_can_link_an_openid_identity_to_an_account(tmp_path: Path
         )
 
     async with running_depot(tmp_path) as depot:
-        owner = await depot.acme("ana")
+        owner = await depot.create_acme_origin("ana")
         for account, person in (
             ("ana", "Ana@Example.org"),
             ("eve", "17"),
@@ -226,7 +230,7 @@ async def test_operator_can_link_an_openid_identity_to_an_account(tmp_path: Path
                 "person": person,
             }
         assert (
-            await depot.ask(routes.INVITE, token=owner, origin="acme", user="eve")
+            await depot.request(routes.INVITE, token=owner, origin="acme", user="eve")
         ).status == 201
         assert {
             row["account"]: row["sign_in"]

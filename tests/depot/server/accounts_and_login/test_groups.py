@@ -12,8 +12,8 @@ from depot.server.accounts_and_login import groups, openid_routes
 from depot.server.database.sqlite_writer import SqliteWriter
 from depot.server.openid.provider import OpenIdProvider
 from tests.support.depot.artifacts import artifact
-from tests.support.depot.channel_commands import facts, run
-from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.channel_commands import run, run_json
+from tests.support.depot.running_depot import RunningDepot, ident_params, running_depot
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.usefixtures("storage")]
 PROVIDER = OpenIdProvider(issuer="https://login.example.org", client_id="stead", client_secret="s")
@@ -38,8 +38,8 @@ async def sign_in(depot: RunningDepot, account: str, *group_names: str) -> str:
 
 async def get_role(depot: RunningDepot, token: str) -> str | None:
     """Return the role of the token's account in the origin acme, or None."""
-    account = (await depot.ask(routes.PROFILE, token=token)).json["name"]
-    response = await depot.ask(routes.MEMBERS, token=token, origin="acme")
+    account = (await depot.request(routes.PROFILE, token=token)).json["name"]
+    response = await depot.request(routes.MEMBERS, token=token, origin="acme")
     return (
         {row["account"]: row["role"] for row in response.json["members"]}.get(account)
         if response.status == 200
@@ -65,11 +65,11 @@ async def test_groups_are_extracted_from_each_claim_format(claim: object, names:
 async def test_group_role_follows_the_groups_of_the_latest_sign_in(tmp_path: Path) -> None:
     """The change also applies to existing tokens and to their access to private packages."""
     async with running_depot(tmp_path / "depot", openid=PROVIDER) as depot:
-        owner, package = await depot.acme(), artifact(tmp_path)
+        owner, package = await depot.create_acme_origin(), artifact(tmp_path)
         assert (await depot.upload(package, owner)).status == 201
         assert (
-            await depot.ask(
-                routes.VISIBILITY, token=owner, visibility="private", **parts(package.ident)
+            await depot.request(
+                routes.VISIBILITY, token=owner, visibility="private", **ident_params(package.ident)
             )
         ).status == 200
         token = await sign_in(depot, "ana", "platform", "choir")
@@ -79,9 +79,11 @@ async def test_group_role_follows_the_groups_of_the_latest_sign_in(tmp_path: Pat
         assert await get_role(depot, token) is None
         await sign_in(depot, "ana", "platform")
         assert await get_role(depot, token) == "member"
-        assert (await depot.ask(routes.DOWNLOAD, token=token, **parts(package.ident))).status == 200
+        assert (
+            await depot.request(routes.DOWNLOAD, token=token, **ident_params(package.ident))
+        ).status == 200
         assert [
-            row["name"] for row in (await depot.ask(routes.USER_ORIGINS, token=token)).json
+            row["name"] for row in (await depot.request(routes.USER_ORIGINS, token=token)).json
         ] == ["acme"]
         await run(
             depot.url,
@@ -96,19 +98,21 @@ async def test_group_role_follows_the_groups_of_the_latest_sign_in(tmp_path: Pat
         assert await get_role(depot, token) == "maintainer"
         await sign_in(depot, "ana", "choir")
         assert await get_role(depot, token) is None
-        assert (await depot.ask(routes.DOWNLOAD, token=token, **parts(package.ident))).status == 404
+        assert (
+            await depot.request(routes.DOWNLOAD, token=token, **ident_params(package.ident))
+        ).status == 404
 
 
 async def test_removing_a_group_immediately_revokes_roles_and_approvals(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "depot", openid=PROVIDER) as depot:
         owner, package, stable = (
-            await depot.acme(),
+            await depot.create_acme_origin(),
             artifact(tmp_path),
             {"origin": "acme", "channel": "stable"},
         )
         assert (await depot.upload(package, owner)).status == 201
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **stable
             )
         ).status == 200
@@ -125,24 +129,26 @@ async def test_removing_a_group_immediately_revokes_roles_and_approvals(tmp_path
 async def test_higher_of_direct_role_and_group_role_applies(tmp_path: Path) -> None:
     """The direct role remains when the user leaves the group."""
     async with running_depot(tmp_path, openid=PROVIDER) as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         await run(
             depot.url, owner, "origin invite", "acme", "--group", "ops", "--role", "maintainer"
         )
         ana = await sign_in(depot, "ana", "ops")
         downgrade = {"token": owner, "origin": "acme", "user": "ana", "query": {"role": "member"}}
-        refused = await depot.ask(routes.ROLE_CHANGE, **downgrade)
+        refused = await depot.request(routes.ROLE_CHANGE, **downgrade)
         assert (
             refused.status,
             b"has the role maintainer in origin acme through group ops" in refused.data,
         ) == (409, True)
         assert (
-            await depot.ask(routes.ROLE_CHANGE, **{**downgrade, "query": {"role": "administrator"}})
+            await depot.request(
+                routes.ROLE_CHANGE, **{**downgrade, "query": {"role": "administrator"}}
+            )
         ).status == 204
         assert await get_role(depot, ana) == "administrator"
         await sign_in(depot, "ana")
         assert await get_role(depot, ana) == "administrator"
-        assert (await depot.ask(routes.ROLE_CHANGE, **downgrade)).status == 204
+        assert (await depot.request(routes.ROLE_CHANGE, **downgrade)).status == 204
 
 
 async def test_removed_user_stays_removed_until_invited_or_rejoining_the_group(
@@ -150,7 +156,7 @@ async def test_removed_user_stays_removed_until_invited_or_rejoining_the_group(
 ) -> None:
     """A plain sign-in must not undo the owner's decision."""
     async with running_depot(tmp_path, openid=PROVIDER) as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         await run(depot.url, owner, "origin invite", "acme", "--group", "ops", "--role", "member")
         ana = await sign_in(depot, "ana", "ops")
         await run(depot.url, owner, "origin remove", "acme", "ana")
@@ -169,7 +175,7 @@ async def test_removal_also_covers_a_group_role_that_is_not_yet_synchronized(
 ) -> None:
     """The user was already in the group, but has not signed in since the group got its role."""
     async with running_depot(tmp_path, openid=PROVIDER) as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         ana = await sign_in(depot, "ana", "ops")
         await depot.member(owner, "ana")
         await run(depot.url, owner, "origin invite", "acme", "--group", "ops", "--role", "member")
@@ -184,7 +190,7 @@ async def test_role_cannot_be_lowered_below_the_group_role(
 ) -> None:
     """Otherwise the command would succeed without reducing the user's permissions."""
     async with running_depot(tmp_path, openid=PROVIDER) as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         await run(
             depot.url, owner, "origin invite", "acme", "--group", "ops", "--role", "maintainer"
         )
@@ -197,7 +203,7 @@ async def test_role_cannot_be_lowered_below_the_group_role(
             "query": {"role": "readonly_member"},
         }
         await sign_in(depot, "ana", "ops")
-        refused = await depot.ask(routes.ROLE_CHANGE, **downgrade)
+        refused = await depot.request(routes.ROLE_CHANGE, **downgrade)
         assert (
             refused.status,
             b"has the role maintainer in origin acme through group ops" in refused.data,
@@ -209,13 +215,13 @@ async def test_role_cannot_be_lowered_below_the_group_role(
 async def test_origin_can_be_transferred_to_a_group_member(tmp_path: Path) -> None:
     """The new owner remains the only owner after leaving the group."""
     async with running_depot(tmp_path, openid=PROVIDER) as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         await run(
             depot.url, owner, "origin invite", "acme", "--group", "ops", "--role", "administrator"
         )
         ana = await sign_in(depot, "ana", "ops")
         assert (
-            await depot.ask(routes.ORIGIN_TRANSFER, token=owner, origin="acme", user="ana")
+            await depot.request(routes.ORIGIN_TRANSFER, token=owner, origin="acme", user="ana")
         ).status == 204
         await sign_in(depot, "ana")
         assert (await get_role(depot, ana), await get_role(depot, owner)) == ("owner", "maintainer")
@@ -226,9 +232,9 @@ async def test_granting_a_group_role_requires_an_administrator_and_a_provider(
 ) -> None:
     """A group can never have the owner role."""
     async with running_depot(tmp_path / "a") as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         params = {"origin": "acme", "group": "eng/platform"}
-        refused = await depot.ask(
+        refused = await depot.request(
             routes.GROUP_ROLE, token=owner, query={"role": "member"}, **params
         )
         assert (refused.status, b"has no OpenID provider" in refused.data) == (403, True)
@@ -241,14 +247,15 @@ async def test_granting_a_group_role_requires_an_administrator_and_a_provider(
             (owner, "member", 204),
         ):
             assert (
-                await depot.ask(
+                await depot.request(
                     routes.GROUP_ROLE, token=token, query={"role": requested_role}, **params
                 )
             ).status == status
-        rows = await facts(depot.url, owner, "origin members", "acme")
+        rows = await run_json(depot.url, owner, "origin members", "acme")
         assert [(row["account"], row["role"], row["state"]) for row in rows if row["group"]] == [
             ("group eng/platform", "member", "group")
         ]
         assert [
-            (await depot.ask(routes.GROUP_REMOVE, token=owner, **params)).status for _ in range(2)
+            (await depot.request(routes.GROUP_REMOVE, token=owner, **params)).status
+            for _ in range(2)
         ] == [204, 404]

@@ -17,7 +17,7 @@ from depot.server.admin_messages import SetPassword
 from depot.server.openid.provider import OpenIdProvider, SignInAttempt, create_provider
 from steadlib.errors import DeniedError, UsageError
 from tests.support.depot.openid_provider import SECRET, LoopbackProvider, running_provider
-from tests.support.depot.running_depot import Answer, RunningDepot, running_depot
+from tests.support.depot.running_depot import DepotResponse, RunningDepot, running_depot
 
 # The mock provider's dependencies emit deprecation warnings.
 pytestmark = [pytest.mark.asyncio, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
@@ -30,9 +30,9 @@ def issuer() -> Iterator[str]:
         yield f"http://localhost:{server.server_port}"
 
 
-async def get(browser: aiohttp.ClientSession, url: str) -> Answer:
+async def get(browser: aiohttp.ClientSession, url: str) -> DepotResponse:
     async with browser.get(url, allow_redirects=False) as response:
-        return Answer(response.status, response.headers, await response.read())
+        return DepotResponse(response.status, response.headers, await response.read())
 
 
 async def sign_in_at_provider(
@@ -108,7 +108,7 @@ async def test_groups_are_fetched_only_if_a_group_has_a_role(tmp_path: Path) -> 
             issuer=provider.issuer, client_id="stead", client_secret=SECRET, groups_claim="teams"
         )
         async with running_depot(tmp_path, openid=openid) as depot:
-            owner = await depot.acme()
+            owner = await depot.create_acme_origin()
             for extra_members in ({}, {"ada": "member"}):
                 async with aiohttp.ClientSession(cookie_jar=cookie_jar()) as browser:
                     page = (await get(browser, f"{depot.url}/sign-in/openid")).headers["Location"]
@@ -118,7 +118,7 @@ async def test_groups_are_fetched_only_if_a_group_has_a_role(tmp_path: Path) -> 
                         f"{parse_qs(urlsplit(page).query)['state'][0]}"
                     )
                     assert (await get(browser, callback_url)).status == 303
-                members = (await depot.ask(routes.MEMBERS, token=owner, origin="acme")).json[
+                members = (await depot.request(routes.MEMBERS, token=owner, origin="acme")).json[
                     "members"
                 ]
                 assert {row["account"]: row["role"] for row in members} == {
@@ -126,7 +126,7 @@ async def test_groups_are_fetched_only_if_a_group_has_a_role(tmp_path: Path) -> 
                 } | extra_members
                 assert ("userinfo" in provider.requests) == bool(extra_members)
                 params = {"origin": "acme", "group": "ops", "query": {"role": "member"}}
-                assert (await depot.ask(routes.GROUP_ROLE, token=owner, **params)).status == 204
+                assert (await depot.request(routes.GROUP_ROLE, token=owner, **params)).status == 204
 
 
 async def test_username_is_fetched_only_for_a_new_account(tmp_path: Path) -> None:
@@ -213,7 +213,7 @@ async def test_callback_from_another_browser_session_is_rejected(
 async def test_openid_page_returns_404_without_a_provider(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         assert (await depot.get("/sign-in/openid")) == 404
-        assert (await depot.ask(routes.STATUS)).status == 200
+        assert (await depot.request(routes.STATUS)).status == 200
 
 
 async def test_id_token_and_email_domain_are_validated() -> None:

@@ -27,7 +27,7 @@ from steadlib.clouds.aws import caller_identity
 from steadlib.clouds.aws.client import Aws
 from steadlib.errors import DeniedError, InputError, SteadError, UnavailableError
 from steadlib.messages import to_plain
-from tests.support.aws.fake_aws import ACCOUNT, Front, query_error
+from tests.support.aws.fake_aws import ACCOUNT, AwsProxy, query_error
 from tests.support.depot.artifacts import artifact, ident
 from tests.support.depot.running_depot import RunningDepot, running_depot
 
@@ -57,8 +57,8 @@ async def allow_role(depot: RunningDepot, role: str = ROLE, **changes: Any) -> d
 async def private_depot(directory: Path) -> AsyncIterator[RunningDepot]:
     """Run a depot that has the private package acme/web."""
     async with running_depot(directory) as depot:
-        owner = await depot.acme()
-        created = await depot.ask(
+        owner = await depot.create_acme_origin()
+        created = await depot.request(
             routes.ORIGIN_CHANGE,
             token=owner,
             json={"default_package_visibility": "private"},
@@ -78,7 +78,7 @@ async def can_see_package(depot: RunningDepot, tokens: RoleTokens, url: str = ""
 
 
 @pytest.fixture
-def host(aws: Front, monkeypatch: pytest.MonkeyPatch) -> RoleTokens:
+def host(aws: AwsProxy, monkeypatch: pytest.MonkeyPatch) -> RoleTokens:
     """Provide the token cache of an EC2 instance with the role stead-host."""
     for name, value in aws.role("stead-host", INSTANCE).items():
         monkeypatch.setenv(name, value)
@@ -93,7 +93,7 @@ async def read_audit_log(depot: RunningDepot) -> list[tuple[str, str, Any]]:
 
 
 async def test_a_host_reads_private_packages_until_its_rule_is_removed(
-    aws: Front, host: RoleTokens, tmp_path: Path
+    aws: AwsProxy, host: RoleTokens, tmp_path: Path
 ) -> None:
     async with private_depot(tmp_path) as depot:
         with pytest.raises(DeniedError, match="no AWS role has access to this depot"):
@@ -125,14 +125,14 @@ async def test_role_token_is_read_only(host: RoleTokens, tmp_path: Path) -> None
         assert await can_see_package(depot, host)
         token = next(iter(host._tokens.values())).text
         assert (await depot.upload(artifact(tmp_path / "w", ident("other")), token)).status == 403
-        assert (await depot.ask(routes.TOKEN_CREATE, token=token)).status == 403
+        assert (await depot.request(routes.TOKEN_CREATE, token=token)).status == 403
         assert (
-            await depot.ask(routes.ORIGIN_CREATE, token=token, json={"name": "mine"})
+            await depot.request(routes.ORIGIN_CREATE, token=token, json={"name": "mine"})
         ).status == 403
 
 
 async def test_proof_signed_for_another_depot_is_rejected(
-    aws: Front, host: RoleTokens, tmp_path: Path
+    aws: AwsProxy, host: RoleTokens, tmp_path: Path
 ) -> None:
     """A malicious depot must not be able to replay a proof that it received from a host."""
     async with private_depot(tmp_path) as depot:
@@ -145,7 +145,7 @@ async def test_proof_signed_for_another_depot_is_rejected(
             ),
         ):
             await can_see_package(depot, host, depot.url.replace("127.0.0.1", "localhost"))
-        response = await depot.ask(
+        response = await depot.request(
             routes.ROLE_SIGN_IN, json=await make_proof(depot, "evil.example.org:443")
         )
         assert (response.status, aws.calls["sts:GetCallerIdentity"]) == (403, 1)
@@ -167,14 +167,14 @@ async def make_proof(depot: RunningDepot, signed_for: str) -> dict[str, str]:
 
 
 async def get_denial_reason(depot: RunningDepot, body: Any) -> str:
-    response = await depot.ask(
+    response = await depot.request(
         routes.ROLE_SIGN_IN, json=body, headers={"Accept": routes.PROBLEM_JSON}
     )
     assert response.status == 403, response
     return str(response.json["detail"])
 
 
-async def test_tampered_proof_is_rejected(aws: Front, host: RoleTokens, tmp_path: Path) -> None:
+async def test_tampered_proof_is_rejected(aws: AwsProxy, host: RoleTokens, tmp_path: Path) -> None:
     async with private_depot(tmp_path) as depot:
         await allow_role(depot)
         valid_proof = await make_proof(depot, role_proof.extract_address(depot.url))
@@ -190,11 +190,11 @@ async def test_tampered_proof_is_rejected(aws: Front, host: RoleTokens, tmp_path
         }.items():
             assert message in await get_denial_reason(depot, valid_proof | dict([change]))
         assert aws.calls["sts:GetCallerIdentity"] == calls_before
-        assert (await depot.ask(routes.ROLE_SIGN_IN, json=valid_proof)).status == 200
+        assert (await depot.request(routes.ROLE_SIGN_IN, json=valid_proof)).status == 200
 
 
 async def test_role_without_a_matching_rule_is_denied(
-    aws: Front, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    aws: AwsProxy, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     for name, value in aws.role("web", INSTANCE).items():
         monkeypatch.setenv(name, value)
@@ -216,7 +216,7 @@ def break_import(module: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, load)
 
 
-def remove_aws_library(_aws: Front, monkeypatch: pytest.MonkeyPatch) -> None:
+def remove_aws_library(_aws: AwsProxy, monkeypatch: pytest.MonkeyPatch) -> None:
     real = Aws._get_session
 
     async def load(self: Aws) -> Any:
@@ -229,13 +229,13 @@ def remove_aws_library(_aws: Front, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Aws, "_get_session", load)
 
 
-def corrupt_aws_response(aws: Front, _monkeypatch: pytest.MonkeyPatch) -> None:
+def corrupt_aws_response(aws: AwsProxy, _monkeypatch: pytest.MonkeyPatch) -> None:
     aws.rules.insert(
         0, lambda call: (200, {}, b"<html>") if call.action == "GetCallerIdentity" else None
     )
 
 
-def expire_signature(aws: Front, _monkeypatch: pytest.MonkeyPatch) -> None:
+def expire_signature(aws: AwsProxy, _monkeypatch: pytest.MonkeyPatch) -> None:
     aws.rules.insert(
         0,
         lambda call: (
@@ -259,10 +259,10 @@ def expire_signature(aws: Front, _monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 async def test_verification_failure_in_the_depot_is_reported_to_the_host(
-    inject_fault: Callable[[Front, pytest.MonkeyPatch], None],
+    inject_fault: Callable[[AwsProxy, pytest.MonkeyPatch], None],
     error_type: type[SteadError],
     message: str,
-    aws: Front,
+    aws: AwsProxy,
     host: RoleTokens,
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
@@ -285,7 +285,7 @@ async def test_host_without_the_aws_library_gets_an_installation_hint(
 
 
 async def test_token_is_renewed_before_it_expires(
-    aws: Front, host: RoleTokens, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    aws: AwsProxy, host: RoleTokens, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """A failed renewal does not matter while the old token is valid."""
     now = [1000.0]
@@ -307,7 +307,7 @@ async def test_token_is_renewed_before_it_expires(
 
 
 async def test_invalid_proofs_are_rate_limited_before_reaching_aws(
-    aws: Front, host: RoleTokens, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    aws: AwsProxy, host: RoleTokens, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(sign_in, "INVALID_TOKEN_LIMIT", RateLimit(free=3, period_s=100.0))
     async with private_depot(tmp_path) as depot:
@@ -315,7 +315,9 @@ async def test_invalid_proofs_are_rate_limited_before_reaching_aws(
         invalid = await make_proof(depot, role_proof.extract_address(depot.url)) | {
             "signature": "0" * 64
         }
-        assert [(await depot.ask(routes.ROLE_SIGN_IN, json=invalid)).status for _ in range(5)] == [
+        assert [
+            (await depot.request(routes.ROLE_SIGN_IN, json=invalid)).status for _ in range(5)
+        ] == [
             403,
             403,
             403,

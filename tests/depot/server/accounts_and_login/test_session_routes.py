@@ -41,7 +41,7 @@ async def test_correct_password_returns_a_token(tmp_path: Path) -> None:
         await depot.token("ci")  # an account without a password
         created = await sign_in_with_password(depot, "alice", PASSWORD)
         assert created.status == 200
-        assert (await depot.ask(routes.PROFILE, token=created.json["token"])).json[
+        assert (await depot.request(routes.PROFILE, token=created.json["token"])).json[
             "name"
         ] == "alice"
         refused = [
@@ -103,9 +103,9 @@ async def test_only_invalid_tokens_are_rate_limited(
     async with running_depot(tmp_path) as depot:
         good = await depot.token()
         assert [
-            (await depot.ask(routes.PROFILE, token="stead_wrong")).status for _ in range(3)
+            (await depot.request(routes.PROFILE, token="stead_wrong")).status for _ in range(3)
         ] == [401, 401, 429]
-        assert (await depot.ask(routes.PROFILE, token=good)).status == 200
+        assert (await depot.request(routes.PROFILE, token=good)).status == 200
 
 
 async def test_signing_out_invalidates_the_browser_session(tmp_path: Path) -> None:
@@ -113,7 +113,7 @@ async def test_signing_out_invalidates_the_browser_session(tmp_path: Path) -> No
     async with running_depot(tmp_path) as depot:
         await create_account(depot)
         cookie = await start_web_session(depot)
-        assert (await depot.ask(routes.PROFILE, headers={"Cookie": cookie})).status == 401
+        assert (await depot.request(routes.PROFILE, headers={"Cookie": cookie})).status == 401
         assert (await fetch_page(depot, "/", cookie)).status == 200
         assert (await post_form(depot, "/sign-out", {}, cookie)).status == 303
         assert (await fetch_page(depot, "/", cookie)).status == 200  # anonymous now
@@ -210,7 +210,7 @@ async def test_confirmed_login_code_signs_in_the_command_line(tmp_path: Path) ->
         session = await team.poll_login(client, login)
         assert session is not None
         assert session.account == "alice"
-        assert (await depot.ask(routes.PROFILE, token=session.token)).json["name"] == "alice"
+        assert (await depot.request(routes.PROFILE, token=session.token)).json["name"] == "alice"
         with pytest.raises(NotFoundError):
             await team.poll_login(client, login)
 
@@ -247,16 +247,16 @@ async def test_confirmed_login_is_exchanged_for_a_habitat_builder_session(tmp_pa
     """The exchange works once and requires the secret, which the browser never sees."""
     async with running_depot(tmp_path) as depot:
         await create_account(depot)
-        login = (await depot.ask(routes.LOGIN_START, json={})).json
-        assert (await depot.ask(routes.AUTHENTICATE, code=login["secret"])).status == 401
+        login = (await depot.request(routes.LOGIN_START, json={})).json
+        assert (await depot.request(routes.AUTHENTICATE, code=login["secret"])).status == 401
         assert (
             await post_form(
                 depot, "/sign-in/confirm", {"code": login["code"]}, await start_web_session(depot)
             )
         ).status == 200
-        assert (await depot.ask(routes.AUTHENTICATE, code=login["code"])).status == 401
-        created = await depot.ask(routes.AUTHENTICATE, code=login["secret"])
-        profile = (await depot.ask(routes.PROFILE, token=created.json["token"])).json
+        assert (await depot.request(routes.AUTHENTICATE, code=login["code"])).status == 401
+        created = await depot.request(routes.AUTHENTICATE, code=login["secret"])
+        profile = (await depot.request(routes.PROFILE, token=created.json["token"])).json
         expected = {
             "id": profile["id"],
             "name": "alice",
@@ -266,7 +266,7 @@ async def test_confirmed_login_is_exchanged_for_a_habitat_builder_session(tmp_pa
         }
         assert created.json == expected | {"token": created.json["token"]}
         assert created.headers["Cache-Control"] == "no-store"
-        assert (await depot.ask(routes.AUTHENTICATE, code=login["secret"])).status == 401
+        assert (await depot.request(routes.AUTHENTICATE, code=login["secret"])).status == 401
 
 
 async def test_pending_login_codes_are_limited_per_address(
@@ -275,7 +275,7 @@ async def test_pending_login_codes_are_limited_per_address(
     """Anyone can request a code, so codes must not fill the database."""
     monkeypatch.setattr(limits, "LOGIN_CODES_PER_ADDRESS", 2)
     async with running_depot(tmp_path) as depot:
-        assert [(await depot.ask(routes.LOGIN_START, json={})).status for _ in range(3)] == [
+        assert [(await depot.request(routes.LOGIN_START, json={})).status for _ in range(3)] == [
             200,
             200,
             429,

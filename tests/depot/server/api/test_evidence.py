@@ -21,8 +21,8 @@ from hart.evidence.envelope import Kind, Subject, sign
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, SecretSigningKey
 from hart.root import Root
-from tests.support.depot.artifacts import KEY, OTHER, STRANGER, Artifact, artifact
-from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import KEY, OTHER_ORIGIN_KEY, SECOND_KEY, Artifact, artifact
+from tests.support.depot.running_depot import RunningDepot, ident_params, running_depot
 
 pytestmark = pytest.mark.asyncio
 
@@ -42,18 +42,20 @@ async def upload_attestation(
     depot: RunningDepot, package: Artifact, data: bytes, token: str | None
 ) -> int:
     return (
-        await depot.ask(routes.EVIDENCE_UPLOAD, token=token, data=data, **parts(package.ident))
+        await depot.request(
+            routes.EVIDENCE_UPLOAD, token=token, data=data, **ident_params(package.ident)
+        )
     ).status
 
 
 async def fetch_attestations(depot: RunningDepot, package: Artifact) -> tuple[int, bytes]:
-    response = await depot.ask(routes.EVIDENCE, **parts(package.ident))
+    response = await depot.request(routes.EVIDENCE, **ident_params(package.ident))
     return response.status, response.data
 
 
 async def test_attestations_are_append_only(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "d") as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w")
+        token, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         first, second = make_attestation(package), make_attestation(package, kind=Kind.TESTS)
         assert (
             await upload_attestation(depot, package, first, token) == 404
@@ -75,14 +77,14 @@ async def test_attestations_are_append_only(tmp_path: Path) -> None:
 async def test_invalid_or_unauthorized_attestation_is_rejected(tmp_path: Path) -> None:
     """The cases include foreign and unknown keys, another package, and a tampered document."""
     async with running_depot(tmp_path / "d") as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w")
+        token, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         other = artifact(tmp_path / "w", content=b"another")
         assert (await depot.upload(package, token)).status == 201
         changed = bytearray(make_attestation(package))
         changed[changed.index(b'"payload":"') + 40] ^= 1
         for data in (
-            make_attestation(package, OTHER),
-            make_attestation(package, STRANGER),
+            make_attestation(package, OTHER_ORIGIN_KEY),
+            make_attestation(package, SECOND_KEY),
             make_attestation(other),
             bytes(changed),
             b"",
@@ -101,7 +103,7 @@ async def test_invalid_or_unauthorized_attestation_is_rejected(tmp_path: Path) -
 
 async def test_store_check_reports_a_corrupt_attestation(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "d") as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w")
+        token, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         assert (await depot.upload(package, token)).status == 201
         assert await upload_attestation(depot, package, make_attestation(package), token) == 201
         (file,) = (tmp_path / "d/evidence").glob(f"*/*{SUFFIX}")
@@ -132,7 +134,7 @@ async def test_publisher_uploads_the_attestation_file_next_to_the_package(
     file.write_bytes(package.data)
     beside(file).write_bytes(make_attestation(package))
     async with running_depot(tmp_path / "d") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         assert await publish_file(depot, token, keys, file) == []
         assert await fetch_attestations(depot, package) == (200, make_attestation(package))
         beside(file).write_bytes(
@@ -148,7 +150,7 @@ async def test_publisher_uploads_the_attestation_file_next_to_the_package(
     )
     monkeypatch.setattr(routes, "ROUTES", legacy_routes)
     async with running_depot(tmp_path / "older") as depot:
-        assert await publish_file(depot, await depot.acme(), keys, file) == [
+        assert await publish_file(depot, await depot.create_acme_origin(), keys, file) == [
             EvidenceSkipped(ident=package.ident)
         ]
 
@@ -156,7 +158,7 @@ async def test_publisher_uploads_the_attestation_file_next_to_the_package(
 async def test_data_directory_of_an_older_version_accepts_attestations(tmp_path: Path) -> None:
     """Older versions of Stead neither create nor read the `evidence` directory."""
     async with running_depot(tmp_path / "d") as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w")
+        token, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         assert (await depot.upload(package, token)).status == 201
         assert not (tmp_path / "d/evidence").exists()
     async with running_depot(tmp_path / "d") as depot:
@@ -176,7 +178,7 @@ async def test_attestations_of_an_installed_package_can_be_downloaded(
     keys.store(KEY.public)
     tree = InstalledTree(Root(tmp_path / "root"))
     async with running_depot(tmp_path / "d") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         assert (await depot.upload(archive, token)).status == 201
         async with Depot(depot.url) as client:
             package = (

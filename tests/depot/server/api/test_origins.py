@@ -8,7 +8,7 @@ import pytest
 
 from depot import routes
 from hart.keys.cache import generate_signing_pair
-from tests.support.depot.artifacts import KEY, OTHER, STRANGER
+from tests.support.depot.artifacts import KEY, OTHER_ORIGIN_KEY, SECOND_KEY
 from tests.support.depot.running_depot import running_depot
 
 pytestmark = pytest.mark.asyncio
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.asyncio
 async def test_creator_of_an_origin_becomes_its_owner(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await depot.token()
-        created = await depot.ask(routes.ORIGIN_CREATE, token=token, json={"name": "acme"})
+        created = await depot.request(routes.ORIGIN_CREATE, token=token, json={"name": "acme"})
         assert created.status == 201
         assert set(created.json) == {
             "owner_id",
@@ -26,7 +26,7 @@ async def test_creator_of_an_origin_becomes_its_owner(tmp_path: Path) -> None:
             "updated_at",
             "default_package_visibility",
         }
-        response = await depot.ask(routes.ORIGIN_SHOW, origin="acme")
+        response = await depot.request(routes.ORIGIN_SHOW, origin="acme")
         assert response.json == {
             "owner_id": created.json["owner_id"],
             "name": "acme",
@@ -34,9 +34,9 @@ async def test_creator_of_an_origin_becomes_its_owner(tmp_path: Path) -> None:
             "default_package_visibility": "public",
             "owner_account": "alice",
         }
-        (origin,) = (await depot.ask(routes.USER_ORIGINS, token=token)).json
+        (origin,) = (await depot.request(routes.USER_ORIGINS, token=token)).json
         assert (origin["name"], origin["package_count"]) == ("acme", "0")
-        assert (await depot.ask(routes.USER_ORIGINS, token=await depot.token("bob"))).json == []
+        assert (await depot.request(routes.USER_ORIGINS, token=await depot.token("bob"))).json == []
 
 
 async def test_creating_an_origin_requires_an_admin_token_and_a_valid_name(tmp_path: Path) -> None:
@@ -55,31 +55,31 @@ async def test_creating_an_origin_requires_an_admin_token_and_a_valid_name(tmp_p
             (token, {"name": "acme"}, 409),
         ):
             assert (
-                await depot.ask(routes.ORIGIN_CREATE, token=caller_token, json=body)
+                await depot.request(routes.ORIGIN_CREATE, token=caller_token, json=body)
             ).status == status, body
-        assert (await depot.ask(routes.ORIGIN_SHOW, origin="a")).status == 404
+        assert (await depot.request(routes.ORIGIN_SHOW, origin="a")).status == 404
 
 
 async def test_profile_returns_the_account_of_any_valid_token(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        response = await depot.ask(routes.PROFILE, token=await depot.token("alice", "read"))
+        response = await depot.request(routes.PROFILE, token=await depot.token("alice", "read"))
         assert (response.json["name"], response.json["id"]) == ("alice", "1")
-        assert (await depot.ask(routes.PROFILE)).status == 401
-        assert (await depot.ask(routes.USER_ORIGINS)).status == 401
+        assert (await depot.request(routes.PROFILE)).status == 401
+        assert (await depot.request(routes.USER_ORIGINS)).status == 401
 
 
 async def test_uploaded_key_is_listed_and_downloaded_unchanged(tmp_path: Path) -> None:
     """Keys are listed newest first. X-Filename is the name used in the client's key cache."""
     newer = generate_signing_pair("acme", "20270101000000", seed=bytes([7]) * 32)
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         params = {"origin": "acme", "revision": newer.key.revision}
-        created = await depot.ask(
+        created = await depot.request(
             routes.KEY_UPLOAD, token=token, data=newer.public.text(), **params
         )
         assert (created.status, created.data) == (201, b"/origins/acme/keys/20270101000000")
         assert created.headers["Location"] == "/v1/depot/origins/acme/keys/20270101000000"
-        listed = (await depot.ask(routes.KEY_LIST, origin="acme")).json
+        listed = (await depot.request(routes.KEY_LIST, origin="acme")).json
         assert listed == [
             {
                 "origin": "acme",
@@ -92,15 +92,15 @@ async def test_uploaded_key_is_listed_and_downloaded_unchanged(tmp_path: Path) -
             (routes.KEY_LATEST, {}),
             (routes.KEY_DOWNLOAD, {"revision": newer.key.revision}),
         ):
-            response = await depot.ask(route, origin="acme", **extra)
+            response = await depot.request(route, origin="acme", **extra)
             assert response.data.decode() == newer.public.text()
             assert response.headers[routes.X_FILENAME] == "acme-20270101000000.pub"
             assert response.headers["Cache-Control"] == routes.NO_CACHE
         assert (
-            await depot.ask(routes.KEY_DOWNLOAD, origin="acme", revision="20000101000000")
+            await depot.request(routes.KEY_DOWNLOAD, origin="acme", revision="20000101000000")
         ).status == 404
-        assert (await depot.ask(routes.KEY_LATEST, origin="nobody")).status == 404
-        assert (await depot.ask(routes.KEY_LIST, origin="nobody")).json == []
+        assert (await depot.request(routes.KEY_LATEST, origin="nobody")).status == 404
+        assert (await depot.request(routes.KEY_LIST, origin="nobody")).json == []
 
 
 async def test_publish_token_gets_409_for_a_known_key_and_cannot_add_a_new_one(
@@ -110,18 +110,18 @@ async def test_publish_token_gets_409_for_a_known_key_and_cannot_add_a_new_one(
     keys.
     """
     async with running_depot(tmp_path) as depot:
-        await depot.acme()
+        await depot.create_acme_origin()
         ci_token = await depot.token("alice", "publish:acme")
 
         async def upload(token: str | None, text: str, revision: str) -> int:
             return (
-                await depot.ask(
+                await depot.request(
                     routes.KEY_UPLOAD, token=token, data=text, origin="acme", revision=revision
                 )
             ).status
 
         assert await upload(ci_token, KEY.public.text(), KEY.key.revision) == 409
-        assert await upload(ci_token, STRANGER.public.text(), STRANGER.key.revision) == 403
+        assert await upload(ci_token, SECOND_KEY.public.text(), SECOND_KEY.key.revision) == 403
         assert await upload(None, KEY.public.text(), KEY.key.revision) == 401
         assert (
             await upload(await depot.token("mallory"), KEY.public.text(), KEY.key.revision) == 403
@@ -137,21 +137,21 @@ async def test_publish_token_gets_409_for_a_known_key_and_cannot_add_a_new_one(
 async def test_invalid_or_mismatched_public_key_is_rejected(tmp_path: Path) -> None:
     """The cases include a secret key and keys of another origin or revision."""
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         for text in (
-            STRANGER.text(),
-            OTHER.public.text(),
+            SECOND_KEY.text(),
+            OTHER_ORIGIN_KEY.public.text(),
             KEY.public.text(),
             "junk",
             "",
             "x" * 10_000,
         ):
-            response = await depot.ask(
+            response = await depot.request(
                 routes.KEY_UPLOAD,
                 token=token,
                 data=text,
                 origin="acme",
-                revision=STRANGER.key.revision,
+                revision=SECOND_KEY.key.revision,
             )
             assert response.status in (413, 422), text[:20]
-        assert len((await depot.ask(routes.KEY_LIST, origin="acme")).json) == 1
+        assert len((await depot.request(routes.KEY_LIST, origin="acme")).json) == 1

@@ -16,7 +16,7 @@ from hart.ident import Ident
 from hart.target import Target
 from steadlib import limits
 from tests.support.depot.artifacts import RELEASE, Artifact, artifact, ident
-from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import RunningDepot, ident_params, running_depot
 from tests.support.paths import VECTORS
 
 pytestmark = pytest.mark.asyncio
@@ -38,7 +38,7 @@ async def publish(depot: RunningDepot, token: str, package: Artifact) -> Artifac
 
 async def test_upload_returns_201_with_the_download_location(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w")
+        token, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         response = await depot.upload(package, token)
         assert response.status == 201
         assert response.data == f"/pkgs/{package.ident}/download".encode()
@@ -57,7 +57,10 @@ async def test_an_upload_may_be_chunked(tmp_path: Path) -> None:
             yield data[offset : offset + 700]
 
     async with running_depot(tmp_path) as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w", content=b"x" * 10_000)
+        token, package = (
+            await depot.create_acme_origin(),
+            artifact(tmp_path / "w", content=b"x" * 10_000),
+        )
         assert (await depot.upload(package, token, data=iter_chunks(package.data))).status == 201
 
 
@@ -66,7 +69,7 @@ async def test_overloaded_depot_rejects_uploads_with_retry_after(
 ) -> None:
     """Other errors have no Retry-After header."""
     async with running_depot(tmp_path) as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w")
+        token, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         with monkeypatch.context() as patched:
             patched.setattr(limits, "CONCURRENT_UPLOADS_MAX", 0)
             refused = await depot.upload(package, token)
@@ -76,7 +79,7 @@ async def test_overloaded_depot_rejects_uploads_with_retry_after(
 
 async def test_upload_requires_membership_and_the_publish_scope(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        await depot.acme()
+        await depot.create_acme_origin()
         package = artifact(tmp_path / "w")
         assert (await depot.upload(package, None)).status == 401
         for account, scope in (
@@ -110,7 +113,7 @@ async def test_upload_with_invalid_parameters_is_rejected(
     tmp_path: Path, query: dict[str, str], status: int
 ) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         assert (await depot.upload(artifact(tmp_path / "w"), token, **query)).status == status
         assert depot.blobs() == []
 
@@ -118,16 +121,16 @@ async def test_upload_with_invalid_parameters_is_rejected(
 async def test_upload_errors_use_builders_error_codes(tmp_path: Path) -> None:
     """Habitat's client displays these codes."""
     async with running_depot(tmp_path) as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w")
+        token, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         assert (await depot.upload(package, token, checksum="0" * 64)).data == b"ds:up:3"
         assert (await depot.upload(package, token, at=ident("other"))).data == b"ds:up:6"
-        explained = await depot.ask(
+        explained = await depot.request(
             routes.UPLOAD,
             token=token,
             data=b"junk",
             query={"checksum": package.checksum},
             headers={"Accept": routes.PROBLEM_JSON},
-            **parts(package.ident),
+            **ident_params(package.ident),
         )
         assert explained.status == 422
         assert "has checksum" in routes.problem_text(explained.json)
@@ -135,7 +138,7 @@ async def test_upload_errors_use_builders_error_codes(tmp_path: Path) -> None:
 
 async def test_duplicate_upload_returns_409_with_the_existing_checksum(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         first = await publish(depot, token, artifact(tmp_path / "w"))
         for package in (first, artifact(tmp_path / "w", content=b"other")):
             response = await depot.upload(package, token)
@@ -150,10 +153,13 @@ async def test_oversized_upload_returns_413_and_stores_nothing(tmp_path: Path) -
         yield data
 
     async with running_depot(tmp_path, max_upload=1000) as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w", content=os.urandom(5000))
+        token, package = (
+            await depot.create_acme_origin(),
+            artifact(tmp_path / "w", content=os.urandom(5000)),
+        )
         assert (await depot.upload(package, token)).status == 413
         assert (await depot.upload(package, token, data=iter_chunks(package.data))).status == 413
-        await depot.idle()
+        await depot.wait_for_uploads()
         assert depot.blobs() == []
 
 
@@ -164,7 +170,7 @@ async def test_a_package_has_every_field_that_clients_read(tmp_path: Path) -> No
     """
     dep = Ident("core", "glibc", "2.36", RELEASE)
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         metadata = {
             "deps": (dep,),
             "tdeps": (dep,),
@@ -174,7 +180,7 @@ async def test_a_package_has_every_field_that_clients_read(tmp_path: Path) -> No
             "is_service": True,
         }
         package = await publish(depot, token, artifact(tmp_path / "w", **metadata))
-        response = await depot.ask(routes.PACKAGE, **parts(package.ident))
+        response = await depot.request(routes.PACKAGE, **ident_params(package.ident))
         assert response.status == 200
         body = response.json
         assert FIELDS | {"size", "c_library"} == set(body)
@@ -206,7 +212,9 @@ async def test_a_package_has_every_field_that_clients_read(tmp_path: Path) -> No
         assert (body["manifest"], body["config"]) == ("", "")
         assert len(body["created_at"]) == len("2026-01-01T00:00:00.000000")
         channel_record = (
-            await depot.ask(routes.CHANNEL_PACKAGE, channel="unstable", **parts(package.ident))
+            await depot.request(
+                routes.CHANNEL_PACKAGE, channel="unstable", **ident_params(package.ident)
+            )
         ).json
         assert (channel_record["manifest"], channel_record["config"]) == (
             "# made for a test\n",
@@ -219,33 +227,35 @@ async def test_yanking_a_release_changes_its_etag(
 ) -> None:
     """HTTP caches must revalidate the metadata, but may keep the immutable package file."""
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         package = await publish(depot, token, artifact(tmp_path / "w"))
-        first = await depot.ask(routes.PACKAGE, **parts(package.ident))
+        first = await depot.request(routes.PACKAGE, **ident_params(package.ident))
         assert (first.headers["Cache-Control"], first.headers["Vary"]) == (
             routes.REVALIDATED,
             "User-Agent",
         )
         conditional_headers = {"If-None-Match": first.headers["ETag"]}
-        again = await depot.ask(routes.PACKAGE, headers=conditional_headers, **parts(package.ident))
+        again = await depot.request(
+            routes.PACKAGE, headers=conditional_headers, **ident_params(package.ident)
+        )
         assert (again.status, again.data, again.headers["ETag"]) == (
             304,
             b"",
             first.headers["ETag"],
         )
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.RELEASE_NOTICE,
                 token=token,
                 json={"reason": "loses data"},
-                **parts(package.ident),
+                **ident_params(package.ident),
             )
         ).status == 204
-        changed = await depot.ask(
-            routes.PACKAGE, headers=conditional_headers, **parts(package.ident)
+        changed = await depot.request(
+            routes.PACKAGE, headers=conditional_headers, **ident_params(package.ident)
         )
         assert (changed.status, changed.json["yanked"]) == (200, "loses data")
-        assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).headers[
+        assert (await depot.request(routes.DOWNLOAD, **ident_params(package.ident))).headers[
             "Cache-Control"
         ] == routes.CACHE_YEAR
 
@@ -253,7 +263,7 @@ async def test_yanking_a_release_changes_its_etag(
 async def test_latest_release_is_selected_by_target_version_and_release(tmp_path: Path) -> None:
     """The target comes from the query, then the User-Agent, and defaults to x86_64-linux."""
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         for release_ident, target in (
             (ident(version="1.9"), Target.X86_64_LINUX),
             (ident(version="1.10", release="20260101000000"), Target.X86_64_LINUX),
@@ -267,7 +277,7 @@ async def test_latest_release_is_selected_by_target_version_and_release(tmp_path
             query: dict[str, str] | None = None, headers: dict[str, str] | None = None, **extra: str
         ) -> str:
             route = routes.LATEST_OF_VERSION if extra else routes.LATEST
-            response = await depot.ask(
+            response = await depot.request(
                 route, query=query, headers=headers, origin="acme", name="web", **extra
             )
             assert response.status == 200
@@ -291,7 +301,7 @@ async def test_missing_package_returns_404_and_lists_are_empty(tmp_path: Path) -
             "/depot/pkgs/acme/web/1/x",
             f"/depot/pkgs/acme/web/1/{RELEASE}/download",
         ):
-            response = await depot.ask(path)
+            response = await depot.request(path)
             assert (response.status, bool(response.data)) == (404, True), path
         for path in (
             "/depot/pkgs/acme",
@@ -299,22 +309,22 @@ async def test_missing_package_returns_404_and_lists_are_empty(tmp_path: Path) -
             "/depot/pkgs/acme/web/1",
             "/depot/pkgs/search/x",
         ):
-            response = await depot.ask(path)
+            response = await depot.request(path)
             assert (response.status, response.json) == (
                 200,
                 {"range_start": 0, "range_end": 0, "total_count": 0, "data": []},
             ), path
-        assert (await depot.ask("/depot/pkgs/acme/web/versions")).json == []
-        assert (await depot.ask(f"/depot/pkgs/acme/web/1/{RELEASE}/channels")).json == []
+        assert (await depot.request("/depot/pkgs/acme/web/versions")).json == []
+        assert (await depot.request(f"/depot/pkgs/acme/web/1/{RELEASE}/channels")).json == []
         assert (
-            await depot.ask("/depot/pkgs/acme/web/latest", query={"target": "vax-vms"})
+            await depot.request("/depot/pkgs/acme/web/latest", query={"target": "vax-vms"})
         ).status == 422
 
 
 async def test_package_lookup_filters_by_target_only_when_one_is_given(tmp_path: Path) -> None:
     """Without a target, the depot prefers the client's platform and falls back to any other."""
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         package = await publish(depot, token, artifact(tmp_path / "w", target=Target.AARCH64_LINUX))
         for query, status in (
             ({"target": "aarch64-linux"}, 200),
@@ -322,7 +332,7 @@ async def test_package_lookup_filters_by_target_only_when_one_is_given(tmp_path:
             (None, 200),
         ):
             assert (
-                await depot.ask(routes.PACKAGE, query=query, **parts(package.ident))
+                await depot.request(routes.PACKAGE, query=query, **ident_params(package.ident))
             ).status == status
 
 
@@ -330,13 +340,13 @@ async def test_package_lookup_filters_by_target_only_when_one_is_given(tmp_path:
 async def test_lists_return_pages_of_fifty_with_206_until_the_last(tmp_path: Path) -> None:
     """`range` is an exact offset, and a negative value requests all rows."""
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         packages = [
             artifact(tmp_path / "w", ident(release=f"{20260101000000 + number}"))
             for number in range(52)
         ]
         await asyncio.gather(*(publish(depot, token, package) for package in packages))
-        first = await depot.ask(routes.LIST_NAME, origin="acme", name="web")
+        first = await depot.request(routes.LIST_NAME, origin="acme", name="web")
         assert (
             first.status,
             first.json["range_end"],
@@ -346,22 +356,24 @@ async def test_lists_return_pages_of_fifty_with_206_until_the_last(tmp_path: Pat
         row = first.json["data"][0]
         expected = {"origin": "acme", "name": "web", "version": "1.0", "release": "20260101000051"}
         assert row == {**expected, "channels": ["unstable"], "platforms": ["x86_64-linux"]}
-        rest = await depot.ask(routes.LIST_NAME, query={"range": "50"}, origin="acme", name="web")
+        rest = await depot.request(
+            routes.LIST_NAME, query={"range": "50"}, origin="acme", name="web"
+        )
         assert (
             rest.status,
             rest.json["range_start"],
             rest.json["range_end"],
             len(rest.json["data"]),
         ) == (200, 50, 51, 2)
-        everything = await depot.ask(routes.LIST_ORIGIN, query={"range": "-1"}, origin="acme")
+        everything = await depot.request(routes.LIST_ORIGIN, query={"range": "-1"}, origin="acme")
         assert (everything.status, len(everything.json["data"])) == (200, 52)
-        names = await depot.ask(routes.LIST_ORIGIN, query={"distinct": "true"}, origin="acme")
+        names = await depot.request(routes.LIST_ORIGIN, query={"distinct": "true"}, origin="acme")
         assert [(row["name"], row["version"], row["release"]) for row in names.json["data"]] == [
             ("web", None, None)
         ]
         # Channel lists round the offset down to a page boundary and report the actual start.
         for offset in ("50", "51", "70"):
-            channel = await depot.ask(
+            channel = await depot.request(
                 routes.CHANNEL_PKGS, query={"range": offset}, origin="acme", channel="unstable"
             )
             assert [row["release"] for row in channel.json["data"]] == [
@@ -375,13 +387,13 @@ async def test_lists_return_pages_of_fifty_with_206_until_the_last(tmp_path: Pat
             )
         for invalid in ("abc", "1.5", "9" * 20):
             assert (
-                await depot.ask(routes.LIST_ORIGIN, query={"range": invalid}, origin="acme")
+                await depot.request(routes.LIST_ORIGIN, query={"range": invalid}, origin="acme")
             ).status == 400
 
 
 async def test_search_matches_words_and_prefixes(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         for name in ("web", "web-admin", "db"):
             await publish(depot, token, artifact(tmp_path / "w", ident(name)))
         for text, names in (
@@ -390,7 +402,9 @@ async def test_search_matches_words_and_prefixes(tmp_path: Path) -> None:
             ("WEB", ["web", "web-admin"]),
             ("x'--", []),
         ):
-            response = await depot.ask(routes.SEARCH.path(query=text), query={"distinct": "true"})
+            response = await depot.request(
+                routes.SEARCH.path(query=text), query={"distinct": "true"}
+            )
             assert [row["name"] for row in response.json["data"]] == names, text
         assert await depot.get("/v1/depot/pkgs/search/w%FF") == 422  # invalid UTF-8
 
@@ -399,40 +413,42 @@ async def test_latest_release_of_a_version_skips_yanked_ones_unless_all_are_yank
     tmp_path: Path,
 ) -> None:
     async with running_depot(tmp_path) as depot:
-        token, releases = await depot.acme(), ("20260101000000", "20260102000000")
+        token, releases = await depot.create_acme_origin(), ("20260101000000", "20260102000000")
         packages = [
             await publish(depot, token, artifact(tmp_path / "w", ident(release=release)))
             for release in releases
         ]
         for package, newest in zip(reversed(packages), (releases[0], releases[1]), strict=True):
             assert (
-                await depot.ask(
+                await depot.request(
                     routes.RELEASE_NOTICE,
                     token=token,
                     json={"reason": "broken"},
-                    **parts(package.ident),
+                    **ident_params(package.ident),
                 )
             ).status == 204
             assert [
                 row["latest"]
-                for row in (await depot.ask(routes.VERSIONS, origin="acme", name="web")).json
+                for row in (await depot.request(routes.VERSIONS, origin="acme", name="web")).json
             ] == [newest]
 
 
 async def test_versions_and_channels_of_a_package_are_listed(tmp_path: Path) -> None:
     """Counts are strings, and channels are in descending order."""
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         package = await publish(depot, token, artifact(tmp_path / "w"))
         assert (await depot.promote(package, "stable", token)).status == 200
-        (row,) = (await depot.ask(routes.VERSIONS, origin="acme", name="web")).json
+        (row,) = (await depot.request(routes.VERSIONS, origin="acme", name="web")).json
         assert (row["version"], row["release_count"], row["latest"], row["platforms"]) == (
             "1.0",
             "1",
             RELEASE,
             ["x86_64-linux"],
         )
-        channels = (await depot.ask(routes.PACKAGE_CHANNELS, **parts(package.ident))).json
+        channels = (
+            await depot.request(routes.PACKAGE_CHANNELS, **ident_params(package.ident))
+        ).json
         assert [channel["name"] for channel in channels] == ["unstable", "stable"]
         assert set(channels[0]) == {"name", "created_at", "promoted_at"}
 
@@ -452,16 +468,16 @@ async def test_package_built_by_habitat_is_accepted(tmp_path: Path) -> None:
     assert parse_key(key)
     async with running_depot(tmp_path) as depot:
         token = await depot.token()
-        await depot.ask(routes.ORIGIN_CREATE, token=token, json={"name": "neurosis"})
-        uploaded = await depot.ask(
+        await depot.request(routes.ORIGIN_CREATE, token=token, json={"name": "neurosis"})
+        uploaded = await depot.request(
             routes.KEY_UPLOAD, token=token, data=key, origin="neurosis", revision="20171211220037"
         )
         assert uploaded.status == 201
         response = await depot.upload(package, token)
         assert response.status == 201, response
-        fetched = await depot.ask(
+        fetched = await depot.request(
             routes.CHANNEL_LATEST, channel="unstable", origin="neurosis", name="testapp3"
         )
         assert fetched.json["checksum"] == package.checksum
-        downloaded = await depot.ask(routes.DOWNLOAD, **parts(package.ident))
+        downloaded = await depot.request(routes.DOWNLOAD, **ident_params(package.ident))
         assert downloaded.data == package.data

@@ -13,7 +13,12 @@ from depot import routes
 from depot.server.accounts_and_login import membership
 from depot.server.database.sqlite_writer import SqliteWriter
 from tests.support.depot.artifacts import Artifact, artifact
-from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import (
+    DepotResponse,
+    RunningDepot,
+    ident_params,
+    running_depot,
+)
 from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.usefixtures("storage")]
@@ -31,7 +36,10 @@ async def remove_member(depot: RunningDepot, account: str) -> None:
 async def test_upload_is_rejected_if_the_member_is_removed_during_it(tmp_path: Path) -> None:
     """A large upload can take minutes."""
     async with running_depot(tmp_path / "depot") as depot:
-        bob, package = await depot.member(await depot.acme(), "bob", "member"), artifact(tmp_path)
+        bob, package = (
+            await depot.member(await depot.create_acme_origin(), "bob", "member"),
+            artifact(tmp_path),
+        )
 
         async def body() -> AsyncIterator[bytes]:
             yield package.data[:100]
@@ -42,22 +50,22 @@ async def test_upload_is_rejected_if_the_member_is_removed_during_it(tmp_path: P
             yield package.data[100:]
 
         assert (await depot.upload(package, bob, data=body())).status == 403
-        assert (await depot.ask(routes.PACKAGE, **parts(package.ident))).status == 404
+        assert (await depot.request(routes.PACKAGE, **ident_params(package.ident))).status == 404
 
 
-Change = Callable[[RunningDepot, str, Artifact], Awaitable[Answer]]
+Change = Callable[[RunningDepot, str, Artifact], Awaitable[DepotResponse]]
 CHANGES: dict[str, Change] = {
     "promote": lambda depot, token, package: depot.promote(package, "stable", token),
-    "delete": lambda depot, token, package: depot.ask(
-        routes.PACKAGE_DELETE, token=token, query=LINUX, **parts(package.ident)
+    "delete": lambda depot, token, package: depot.request(
+        routes.PACKAGE_DELETE, token=token, query=LINUX, **ident_params(package.ident)
     ),
-    "yank": lambda depot, token, package: depot.ask(
-        routes.RELEASE_NOTICE, token=token, json={"reason": ""}, **parts(package.ident)
+    "yank": lambda depot, token, package: depot.request(
+        routes.RELEASE_NOTICE, token=token, json={"reason": ""}, **ident_params(package.ident)
     ),
-    "rules": lambda depot, token, package: depot.ask(
+    "rules": lambda depot, token, package: depot.request(
         routes.CHANNEL_RULES_CHANGE, token=token, json={"approvals": 2}, **STABLE
     ),
-    "token": lambda depot, token, package: depot.ask(routes.TOKEN_CREATE, token=token),
+    "token": lambda depot, token, package: depot.request(routes.TOKEN_CREATE, token=token),
 }
 
 
@@ -72,11 +80,15 @@ async def test_change_is_rejected_if_access_is_revoked_just_before_the_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str, revoked: str
 ) -> None:
     async with running_depot(tmp_path / "depot") as depot:
-        owner, package, write = await depot.acme(), artifact(tmp_path), depot.store.write
+        owner, package, write = (
+            await depot.create_acme_origin(),
+            artifact(tmp_path),
+            depot.store.write,
+        )
         assert (await depot.upload(package, owner)).status == 201
         bob = await depot.member(owner, "bob", "administrator")
         # Record the token's last use now, so that the next write is the change under test.
-        assert (await depot.ask(routes.PROFILE, token=bob)).status == 200
+        assert (await depot.request(routes.PROFILE, token=bob)).status == 200
 
         async def revoke_then_write(work: Callable[[SqliteWriter], Any], *, by: str) -> Any:
             monkeypatch.undo()
@@ -96,8 +108,8 @@ async def test_change_is_rejected_if_access_is_revoked_just_before_the_write(
         )
         assert (await CHANGES[change](depot, bob, package)).status in (401, 403)
         monkeypatch.undo()
-        assert (await depot.ask(routes.CHANNEL_RULES, **STABLE)).json["approvals"] == 1
-        response = await depot.ask(routes.PACKAGE, **parts(package.ident))
+        assert (await depot.request(routes.CHANNEL_RULES, **STABLE)).json["approvals"] == 1
+        response = await depot.request(routes.PACKAGE, **ident_params(package.ident))
         assert (response.status, response.json["channels"], "yanked" in response.json) == (
             200,
             ["unstable"],
@@ -109,20 +121,20 @@ async def test_change_is_rejected_if_access_is_revoked_just_before_the_write(
 async def test_approval_is_discarded_when_the_approver_loses_the_role(tmp_path: Path) -> None:
     """Restoring the role does not restore the approval."""
     async with running_depot(tmp_path / "depot") as depot:
-        owner, package = await depot.acme(), artifact(tmp_path)
+        owner, package = await depot.create_acme_origin(), artifact(tmp_path)
         bob, carl = (
             await depot.member(owner, "bob", "maintainer"),
             await depot.member(owner, "carl", "maintainer"),
         )
         assert (await depot.upload(package, owner)).status == 201
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **STABLE
             )
         ).status == 200
 
         async def list_approvers() -> list[str]:
-            (release,) = (await depot.ask(routes.PIPELINE, origin="acme", name="web")).json[
+            (release,) = (await depot.request(routes.PIPELINE, origin="acme", name="web")).json[
                 "releases"
             ]
             return [
@@ -132,10 +144,10 @@ async def test_approval_is_discarded_when_the_approver_loses_the_role(tmp_path: 
         assert (await depot.promote(package, "stable", bob)).status == 409
         assert await list_approvers() == ["bob"]
         downgrade = {"origin": "acme", "user": "bob", "query": {"role": "member"}}
-        assert (await depot.ask(routes.ROLE_CHANGE, token=owner, **downgrade)).status == 204
+        assert (await depot.request(routes.ROLE_CHANGE, token=owner, **downgrade)).status == 204
         assert await list_approvers() == []
         upgrade = {**downgrade, "query": {"role": "maintainer"}}
-        assert (await depot.ask(routes.ROLE_CHANGE, token=owner, **upgrade)).status == 204
+        assert (await depot.request(routes.ROLE_CHANGE, token=owner, **upgrade)).status == 204
         assert (await depot.promote(package, "stable", carl)).status == 409
         assert (await depot.promote(package, "stable", bob)).status == 200
 
@@ -143,10 +155,10 @@ async def test_approval_is_discarded_when_the_approver_loses_the_role(tmp_path: 
 async def test_stale_approval_of_a_removed_member_is_ignored(tmp_path: Path) -> None:
     """Older versions of Stead kept the approvals when they removed a member."""
     async with running_depot(tmp_path / "depot") as depot:
-        owner, package = await depot.acme(), artifact(tmp_path)
+        owner, package = await depot.create_acme_origin(), artifact(tmp_path)
         assert (await depot.upload(package, owner)).status == 201
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **STABLE
             )
         ).status == 200
@@ -170,13 +182,13 @@ async def test_promotion_and_demotion_clear_approvals(
 ) -> None:
     """This also applies while the channel has no rules."""
     async with running_depot(tmp_path / "depot") as depot:
-        owner, package = await depot.acme(), artifact(tmp_path)
+        owner, package = await depot.create_acme_origin(), artifact(tmp_path)
         bob = await depot.member(owner, "bob", "maintainer")
         assert (await depot.upload(package, owner)).status == 201
 
         async def require_approvals(count: int) -> None:
             assert (
-                await depot.ask(
+                await depot.request(
                     routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": count}, **STABLE
                 )
             ).status == 200
@@ -186,8 +198,12 @@ async def test_promotion_and_demotion_clear_approvals(
         await require_approvals(1)
         assert (await depot.promote(package, "stable", owner)).status == 200
         assert (
-            await depot.ask(
-                routes.DEMOTE, token=owner, query=LINUX, channel="stable", **parts(package.ident)
+            await depot.request(
+                routes.DEMOTE,
+                token=owner,
+                query=LINUX,
+                channel="stable",
+                **ident_params(package.ident),
             )
         ).status == 200
         await require_approvals(2)
@@ -198,27 +214,27 @@ async def test_invitation_is_valid_only_while_its_sender_can_grant_the_role(tmp_
     """Otherwise a demoted administrator could return through an invited second account."""
     async with running_depot(tmp_path / "depot") as depot:
         owner, spare, guest = (
-            await depot.acme(),
+            await depot.create_acme_origin(),
             await depot.token("spare"),
             await depot.token("guest"),
         )
         ada = await depot.member(owner, "ada", "administrator")
         for user, role in (("spare", "administrator"), ("guest", "readonly_member")):
             assert (
-                await depot.ask(
+                await depot.request(
                     routes.INVITE, token=ada, origin="acme", user=user, query={"role": role}
                 )
             ).status == 201
         invitations = {
-            user: (await depot.ask(routes.USER_INVITATIONS, token=user)).json[0]["id"]
+            user: (await depot.request(routes.USER_INVITATIONS, token=user)).json[0]["id"]
             for user in (spare, guest)
         }
         downgrade = {"origin": "acme", "user": "ada", "query": {"role": "maintainer"}}
-        assert (await depot.ask(routes.ROLE_CHANGE, token=owner, **downgrade)).status == 204
+        assert (await depot.request(routes.ROLE_CHANGE, token=owner, **downgrade)).status == 204
 
         async def accept(token: str) -> int:
             return (
-                await depot.ask(
+                await depot.request(
                     routes.INVITATION_ACCEPT,
                     token=token,
                     origin="acme",
@@ -226,23 +242,23 @@ async def test_invitation_is_valid_only_while_its_sender_can_grant_the_role(tmp_
                 )
             ).status
 
-        assert (await depot.ask(routes.USER_INVITATIONS, token=spare)).json == []
+        assert (await depot.request(routes.USER_INVITATIONS, token=spare)).json == []
         # maintainers still invite read-only members
         assert [await accept(spare), await accept(guest)] == [404, 204]
         assert (
-            await depot.ask(routes.INVITE, token=owner, origin="acme", user="spare")
+            await depot.request(routes.INVITE, token=owner, origin="acme", user="spare")
         ).status == 201
 
 
 async def test_administrators_cannot_demote_each_other_concurrently(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "depot") as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         ada, bob = (
             await depot.member(owner, "ada", "administrator"),
             await depot.member(owner, "bob", "administrator"),
         )
         requests = [
-            depot.ask(
+            depot.request(
                 routes.ROLE_CHANGE, token=token, origin="acme", user=user, query={"role": "member"}
             )
             for token, user in ((ada, "bob"), (bob, "ada"))
@@ -256,7 +272,7 @@ async def test_administrators_cannot_demote_each_other_concurrently(tmp_path: Pa
 async def test_unknown_origin_returns_404_on_every_route(tmp_path: Path) -> None:
     """Origin names are not secret. A request without a token still gets 401 first."""
     async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         body = {"approvals": 2, "default_package_visibility": "private"}
         for route in (
             *(
@@ -285,7 +301,7 @@ async def test_unknown_origin_returns_404_on_every_route(tmp_path: Path) -> None
                 else None
             )
             for by, status in ((token, 404), (None, 401)):
-                response = await depot.ask(route, token=by, json=body, query=query, **params)
+                response = await depot.request(route, token=by, json=body, query=query, **params)
                 assert (response.status, b"origin acne: does not exist" in response.data) == (
                     status,
                     status == 404,

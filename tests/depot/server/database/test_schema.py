@@ -15,7 +15,7 @@ from depot import routes
 from depot.server.database import schema
 from depot.server.web.account_pages import list_history
 from tests.support.depot.artifacts import artifact, ident
-from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import RunningDepot, ident_params, running_depot
 
 LINUX = {"target": "x86_64-linux"}
 STABLE = {"origin": "acme", "channel": "stable"}
@@ -94,13 +94,15 @@ async def recreate_origin(depot: RunningDepot, owner: str, directory: Path) -> s
     """Delete the origin acme with its package, and let bob create it again."""
     package = artifact(directory)
     assert (
-        await depot.ask(routes.PACKAGE_DELETE, token=owner, query=LINUX, **parts(package.ident))
+        await depot.request(
+            routes.PACKAGE_DELETE, token=owner, query=LINUX, **ident_params(package.ident)
+        )
     ).status == 204
     assert (
-        await depot.ask(routes.SETTINGS_DELETE, token=owner, origin="acme", name="web")
+        await depot.request(routes.SETTINGS_DELETE, token=owner, origin="acme", name="web")
     ).status == 204
-    assert (await depot.ask(routes.ORIGIN_DELETE, token=owner, origin="acme")).status == 204
-    return await depot.acme("bob")
+    assert (await depot.request(routes.ORIGIN_DELETE, token=owner, origin="acme")).status == 204
+    return await depot.create_acme_origin("bob")
 
 
 @pytest.mark.asyncio
@@ -108,31 +110,33 @@ async def recreate_origin(depot: RunningDepot, owner: str, directory: Path) -> s
 async def test_recreated_origin_inherits_nothing(tmp_path: Path) -> None:
     """This covers rules, approvals, channel history, notices and access to old audit entries."""
     async with running_depot(tmp_path / "depot") as depot:
-        alice = await depot.acme("alice")
+        alice = await depot.create_acme_origin("alice")
         assert (await depot.upload(artifact(tmp_path), alice)).status == 201
         assert (await depot.promote(artifact(tmp_path), "stable", alice)).status == 200
         assert (
-            await depot.ask(
-                routes.DEMOTE, token=alice, query=LINUX, channel="stable", **parts(ident())
+            await depot.request(
+                routes.DEMOTE, token=alice, query=LINUX, channel="stable", **ident_params(ident())
             )
         ).status == 200
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.CHANNEL_RULES_CHANGE, token=alice, json={"approvals": 3}, **STABLE
             )
         ).status == 200
         assert (await depot.promote(artifact(tmp_path), "stable", alice)).status == 409
         notice = {"reason": "moved", "successor": "alice/web"}
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.PACKAGE_NOTICE, token=alice, json=notice, origin="acme", name="web"
             )
         ).status == 204
         bob = await recreate_origin(depot, alice, tmp_path)
         assert (await depot.upload(artifact(tmp_path), bob)).status == 201
-        assert (await depot.ask(routes.CHANNEL_HISTORY, **STABLE)).json["data"] == []
+        assert (await depot.request(routes.CHANNEL_HISTORY, **STABLE)).json["data"] == []
         assert (await depot.promote(artifact(tmp_path), "stable", bob)).status == 200
-        assert "deprecated" not in (await depot.ask(routes.PACKAGE, **parts(ident()))).json
+        assert (
+            "deprecated" not in (await depot.request(routes.PACKAGE, **ident_params(ident()))).json
+        )
         accounts = await depot.store.read(
             lambda reader: {entry.account for entry in list_history(reader, "acme", 0)}
         )
@@ -148,7 +152,7 @@ async def test_new_origin_ignores_rows_orphaned_by_an_older_version(tmp_path: Pa
             ),
             by="alice",
         )
-        bob = await depot.acme("bob")
+        bob = await depot.create_acme_origin("bob")
         assert (await depot.upload(artifact(tmp_path), bob)).status == 201
         assert (await depot.promote(artifact(tmp_path), "stable", bob)).status == 200
 
@@ -158,7 +162,7 @@ async def test_deleting_a_channel_or_release_deletes_its_approvals(
     tmp_path: Path,
 ) -> None:
     async with running_depot(tmp_path / "depot") as depot:
-        alice, beta = await depot.acme("alice"), {"origin": "acme", "channel": "beta"}
+        alice, beta = await depot.create_acme_origin("alice"), {"origin": "acme", "channel": "beta"}
 
         async def count_approvals() -> int:
             return len(
@@ -167,11 +171,11 @@ async def test_deleting_a_channel_or_release_deletes_its_approvals(
                 )
             )
 
-        assert (await depot.ask(routes.CHANNEL_CREATE, token=alice, **beta)).status == 201
+        assert (await depot.request(routes.CHANNEL_CREATE, token=alice, **beta)).status == 201
         for channel in ("beta", "stable"):
             rules = {"origin": "acme", "channel": channel}
             assert (
-                await depot.ask(
+                await depot.request(
                     routes.CHANNEL_RULES_CHANGE, token=alice, json={"approvals": 2}, **rules
                 )
             ).status == 200
@@ -179,9 +183,11 @@ async def test_deleting_a_channel_or_release_deletes_its_approvals(
         for channel in ("beta", "stable"):
             assert (await depot.promote(artifact(tmp_path), channel, alice)).status == 409
         assert await count_approvals() == 2
-        assert (await depot.ask(routes.CHANNEL_DELETE, token=alice, **beta)).status == 200
+        assert (await depot.request(routes.CHANNEL_DELETE, token=alice, **beta)).status == 200
         assert await count_approvals() == 1
         assert (
-            await depot.ask(routes.PACKAGE_DELETE, token=alice, query=LINUX, **parts(ident()))
+            await depot.request(
+                routes.PACKAGE_DELETE, token=alice, query=LINUX, **ident_params(ident())
+            )
         ).status == 204
         assert await count_approvals() == 0

@@ -20,7 +20,12 @@ from depot.server.storage.locations import StorageLocations
 from steadlib import limits
 from tests.support.depot.artifacts import Artifact, artifact
 from tests.support.depot.nginx import nginx
-from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import (
+    DepotResponse,
+    RunningDepot,
+    ident_params,
+    running_depot,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 REDIRECT = {"target": "x86_64-linux", **routes.REDIRECT}
@@ -28,7 +33,7 @@ REDIRECT = {"target": "x86_64-linux", **routes.REDIRECT}
 
 async def publish(depot: RunningDepot, directory: Path, size: int) -> Artifact:
     package = artifact(directory, content=os.urandom(size))
-    assert (await depot.upload(package, await depot.acme())).status == 201
+    assert (await depot.upload(package, await depot.create_acme_origin())).status == 201
     return package
 
 
@@ -40,18 +45,21 @@ async def test_download_redirects_to_the_object_store(
         locations, "load_locations", lambda _directory: StorageLocations(blobs=bucket_url)
     )
     async with running_depot(tmp_path / "depot", direct_downloads=True) as depot:
-        token, package = await depot.acme(), artifact(tmp_path, content=os.urandom(3_000_000))
+        token, package = (
+            await depot.create_acme_origin(),
+            artifact(tmp_path, content=os.urandom(3_000_000)),
+        )
         assert (await depot.upload(package, token)).status == 201
 
         async def request_download(
             query: dict[str, str], method: str = "GET", token: str | None = None
-        ) -> Answer:
-            url = f"{depot.url}{depot.prefix}{routes.DOWNLOAD.path(**parts(package.ident))}"
+        ) -> DepotResponse:
+            url = f"{depot.url}{depot.prefix}{routes.DOWNLOAD.path(**ident_params(package.ident))}"
             headers = {"Authorization": f"Bearer {token}"} if token else {}
             async with depot.session.request(
                 method, url, params=query, headers=headers, allow_redirects=False
             ) as response:
-                return Answer(response.status, response.headers, await response.read())
+                return DepotResponse(response.status, response.headers, await response.read())
 
         fetched = await request_download(REDIRECT)
         assert (fetched.status, fetched.data, fetched.headers["Cache-Control"]) == (
@@ -78,11 +86,11 @@ async def test_download_redirects_to_the_object_store(
             assert client._transport.store_from == 0  # The object store responded.
 
         private = {"target": "x86_64-linux"}
-        hidden = await depot.ask(
+        hidden = await depot.request(
             routes.VISIBILITY,
             token=token,
             query=private,
-            **parts(package.ident),
+            **ident_params(package.ident),
             visibility="private",
         )
         assert hidden.status == 200, hidden
@@ -108,13 +116,13 @@ async def test_nginx_serves_package_files(shared_directory: Path, tmp_path: Path
         blob_path = data / "blobs" / package.checksum[:2] / package.checksum
         with nginx(depot.port, data) as url:
 
-            async def download(method: str = "GET", **headers: str) -> Answer:
+            async def download(method: str = "GET", **headers: str) -> DepotResponse:
                 path = (
-                    f"{depot.prefix}{routes.DOWNLOAD.path(**parts(package.ident))}"
+                    f"{depot.prefix}{routes.DOWNLOAD.path(**ident_params(package.ident))}"
                     "?target=x86_64-linux"
                 )
                 async with depot.session.request(method, url + path, headers=headers) as response:
-                    return Answer(response.status, response.headers, await response.read())
+                    return DepotResponse(response.status, response.headers, await response.read())
 
             from_depot = await download()
             assert (from_depot.status, from_depot.data, stat.S_IMODE(blob_path.stat().st_mode)) == (
@@ -156,6 +164,8 @@ async def test_nginx_serves_package_files(shared_directory: Path, tmp_path: Path
             internal_path = f"/stead-packages/{package.checksum[:2]}/{package.checksum}"
             async with depot.session.get(url + internal_path) as response:
                 assert response.status == 404  # The location is internal.
-        assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).data == package.data
+        assert (
+            await depot.request(routes.DOWNLOAD, **ident_params(package.ident))
+        ).data == package.data
         readable = [path.name for path in data.iterdir() if path.stat().st_mode & 0o077]
         assert readable == ["blobs"]

@@ -20,7 +20,7 @@ from depot import routes
 from depot.server.delivery.downloads import VerifiedBlobs, _send_and_verify, parse_range
 from steadlib import limits
 from tests.support.depot.artifacts import Artifact, artifact
-from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import RunningDepot, ident_params, running_depot
 
 
 @asynccontextmanager
@@ -29,7 +29,7 @@ async def depot_with_package(
 ) -> AsyncIterator[tuple[RunningDepot, Artifact]]:
     async with running_depot(directory / "data") as depot:
         token, package = (
-            await depot.acme(),
+            await depot.create_acme_origin(),
             artifact(directory, content=random.Random(size).randbytes(size)),
         )
         assert (await depot.upload(package, token)).status == 201
@@ -105,8 +105,10 @@ async def test_download_has_filename_length_checksum_and_etag_headers(tmp_path: 
     """The first download is hashed while it is sent. The second uses sendfile and must match."""
     async with depot_with_package(tmp_path) as (depot, package):
         for _ in range(2):
-            response = await depot.ask(
-                routes.DOWNLOAD, query={"target": str(package.target)}, **parts(package.ident)
+            response = await depot.request(
+                routes.DOWNLOAD,
+                query={"target": str(package.target)},
+                **ident_params(package.ident),
             )
             assert response.status == 200
             assert response.data == package.data
@@ -125,7 +127,9 @@ async def test_download_has_filename_length_checksum_and_etag_headers(tmp_path: 
 @pytest.mark.asyncio
 async def test_head_request_returns_only_headers(tmp_path: Path) -> None:
     async with depot_with_package(tmp_path) as (depot, package):
-        response = await depot.ask(routes.DOWNLOAD, method="HEAD", **parts(package.ident))
+        response = await depot.request(
+            routes.DOWNLOAD, method="HEAD", **ident_params(package.ident)
+        )
         assert (response.status, response.data, response.headers["Content-Length"]) == (
             200,
             b"",
@@ -138,8 +142,11 @@ async def test_head_request_returns_only_headers(tmp_path: Path) -> None:
 async def test_head_request_ignores_range(tmp_path: Path, range_header: str) -> None:
     """RFC 9110, section 14.2, defines Range only for GET."""
     async with depot_with_package(tmp_path) as (depot, package):
-        response = await depot.ask(
-            routes.DOWNLOAD, method="HEAD", headers={"Range": range_header}, **parts(package.ident)
+        response = await depot.request(
+            routes.DOWNLOAD,
+            method="HEAD",
+            headers={"Range": range_header},
+            **ident_params(package.ident),
         )
         assert (response.status, response.headers["Content-Length"]) == (
             200,
@@ -155,18 +162,18 @@ async def test_response_varies_by_user_agent_unless_the_url_has_a_target(tmp_pat
         for route in (routes.DOWNLOAD, routes.PACKAGE, routes.LATEST):
             params = {
                 name: text
-                for name, text in parts(package.ident).items()
+                for name, text in ident_params(package.ident).items()
                 if f"{{{name}}}" in route.pattern
             }
-            assert (await depot.ask(route, **params)).headers["Vary"] == "User-Agent"
+            assert (await depot.request(route, **params)).headers["Vary"] == "User-Agent"
             assert (
                 "Vary"
                 not in (
-                    await depot.ask(route, query={"target": str(package.target)}, **params)
+                    await depot.request(route, query={"target": str(package.target)}, **params)
                 ).headers
             )
-        unchanged = await depot.ask(
-            routes.DOWNLOAD, headers={"If-None-Match": "*"}, **parts(package.ident)
+        unchanged = await depot.request(
+            routes.DOWNLOAD, headers={"If-None-Match": "*"}, **ident_params(package.ident)
         )
         assert (unchanged.status, unchanged.headers["Vary"]) == (304, "User-Agent")
 
@@ -177,8 +184,8 @@ async def test_404_response_is_not_cacheable(tmp_path: Path) -> None:
     async with depot_with_package(tmp_path) as (depot, package):
         for query in ({"target": "aarch64-linux"}, None):
             for accept in ("*/*", routes.PROBLEM_JSON):
-                absent = {**parts(package.ident), "name": "absent"}
-                response = await depot.ask(
+                absent = {**ident_params(package.ident), "name": "absent"}
+                response = await depot.request(
                     routes.DOWNLOAD, query=query, headers={"Accept": accept}, **absent
                 )
                 assert (response.status, response.headers["Cache-Control"]) == (
@@ -196,17 +203,19 @@ async def test_download_can_be_resumed_with_if_range(tmp_path: Path) -> None:
             (routes.etag("0" * 64), 200, package.data),
         ):
             headers = {"Range": f"bytes={half}-", "If-Range": tag}
-            response = await depot.ask(routes.DOWNLOAD, headers=headers, **parts(package.ident))
+            response = await depot.request(
+                routes.DOWNLOAD, headers=headers, **ident_params(package.ident)
+            )
             assert (response.status, response.data) == (status, data)
             if status == 206:
                 assert (
                     response.headers["Content-Range"]
                     == f"bytes {half}-{len(package.data) - 1}/{len(package.data)}"
                 )
-        response = await depot.ask(
+        response = await depot.request(
             routes.DOWNLOAD,
             headers={"Range": f"bytes={len(package.data)}-"},
-            **parts(package.ident),
+            **ident_params(package.ident),
         )
         assert (response.status, response.headers["Content-Range"]) == (
             416,
@@ -218,12 +227,12 @@ async def test_download_can_be_resumed_with_if_range(tmp_path: Path) -> None:
 async def test_matching_etag_returns_304(tmp_path: Path) -> None:
     async with depot_with_package(tmp_path) as (depot, package):
         for tag in (routes.etag(package.checksum), f'W/{routes.etag(package.checksum)}, "x"', "*"):
-            response = await depot.ask(
-                routes.DOWNLOAD, headers={"If-None-Match": tag}, **parts(package.ident)
+            response = await depot.request(
+                routes.DOWNLOAD, headers={"If-None-Match": tag}, **ident_params(package.ident)
             )
             assert (response.status, response.data) == (304, b"")
-        response = await depot.ask(
-            routes.DOWNLOAD, headers={"If-None-Match": '"other"'}, **parts(package.ident)
+        response = await depot.request(
+            routes.DOWNLOAD, headers={"If-None-Match": '"other"'}, **ident_params(package.ident)
         )
         assert response.status == 200
 
@@ -241,7 +250,7 @@ async def test_corrupt_blob_is_never_served_completely(
         path.write_bytes(corrupted)
         for _ in range(2):
             with pytest.raises(aiohttp.ClientPayloadError):
-                await depot.ask(routes.DOWNLOAD, **parts(package.ident))
+                await depot.request(routes.DOWNLOAD, **ident_params(package.ident))
     assert package.checksum in capfd.readouterr().err
 
 
@@ -250,9 +259,9 @@ async def test_truncated_or_missing_blob_returns_an_error_status(tmp_path: Path)
     async with depot_with_package(tmp_path) as (depot, package):
         path = get_blob_path(depot, package)
         path.write_bytes(b"short")
-        assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).status == 500
+        assert (await depot.request(routes.DOWNLOAD, **ident_params(package.ident))).status == 500
         path.unlink()
-        assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).status == 404
+        assert (await depot.request(routes.DOWNLOAD, **ident_params(package.ident))).status == 404
 
 
 @pytest.mark.asyncio
@@ -285,10 +294,10 @@ async def test_client_disconnect_does_not_affect_later_downloads(
     async with depot_with_package(tmp_path, 6_000_000) as (depot, package):
         for _ in range(3):
             reader, writer = await asyncio.open_connection("127.0.0.1", depot.port)
-            path = depot.prefix + routes.DOWNLOAD.path(**parts(package.ident))
+            path = depot.prefix + routes.DOWNLOAD.path(**ident_params(package.ident))
             writer.write(f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
             await reader.read(1000)
             writer.transport.abort()
-        result = await depot.ask(routes.DOWNLOAD, **parts(package.ident))
+        result = await depot.request(routes.DOWNLOAD, **ident_params(package.ident))
         assert result.data == package.data
     assert "request.bug" not in capfd.readouterr().err

@@ -25,7 +25,12 @@ from hart.root import Root
 from hart.target import host_target
 from tests.support.builder.workshop import Workshop
 from tests.support.depot.artifacts import KEY, RELEASE, Artifact, artifact, ident
-from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import (
+    DepotResponse,
+    RunningDepot,
+    ident_params,
+    running_depot,
+)
 from tests.support.packages.building import metadata, write_tree
 
 OLD, NEW = ident(), ident(version="1.1", release="20260102030406")
@@ -51,7 +56,7 @@ async def depot_with_releases(
     directory: Path, new: bytes = TEXT.replace(b"7777", b"8888", 1)
 ) -> AsyncIterator[RunningDepot]:
     async with running_depot(directory / "data") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         for package in (
             build_package(directory, OLD, TEXT),
             build_package(directory, NEW, new),
@@ -64,13 +69,13 @@ async def depot_with_releases(
 
 async def request_delta(
     depot: RunningDepot, release_ident: Ident = NEW, since: str = f"1.0/{RELEASE}", **headers: str
-) -> Answer:
+) -> DepotResponse:
     query = {"since": since, "target": str(host_target())}
-    return await depot.ask(
+    return await depot.request(
         routes.UPDATE,
         query=query,
         headers={"Accept": routes.PROBLEM_JSON, **headers},
-        **parts(release_ident),
+        **ident_params(release_ident),
     )
 
 

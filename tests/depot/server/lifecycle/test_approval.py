@@ -11,7 +11,7 @@ from depot.server.lifecycle.approval import ChannelRules, describe_unmet_rules
 from hart.evidence.bundle import BLAKE2B
 from hart.evidence.envelope import Kind, Subject, sign
 from tests.support.depot.artifacts import KEY, Artifact, artifact, ident
-from tests.support.depot.running_depot import parts, running_depot
+from tests.support.depot.running_depot import ident_params, running_depot
 
 STABLE = {"origin": "acme", "channel": "stable"}
 
@@ -33,13 +33,13 @@ def test_unmet_rules_are_described() -> None:
 async def test_protected_channel_requires_two_distinct_approvers(tmp_path: Path) -> None:
     """This applies to single and bulk promotions. A demotion resets the approvals."""
     async with running_depot(tmp_path / "depot") as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         bob = await depot.member(owner, "bob", "maintainer")
         web, lib = artifact(tmp_path / "w"), artifact(tmp_path / "w", ident("lib"))
         for package in (web, lib):
             assert (await depot.upload(package, owner)).status == 201
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **STABLE
             )
         ).status == 200
@@ -49,31 +49,35 @@ async def test_protected_channel_requires_two_distinct_approvers(tmp_path: Path)
         assert (await depot.promote(web, "stable", bob)).status == 200
         assert (await depot.promote(web, "stable", bob)).status == 200
         bulk_params = {"query": {"channel": "stable"}, "origin": "acme", "channel": "unstable"}
-        assert (await depot.ask(routes.PROMOTE_ALL, token=bob, **bulk_params)).status == 409
-        assert (await depot.ask(routes.CHANNEL_PKGS, **STABLE)).json["total_count"] == 1
-        assert (await depot.ask(routes.PROMOTE_ALL, token=owner, **bulk_params)).status == 200
-        params = {"query": {"target": "x86_64-linux"}, "channel": "stable", **parts(web.ident)}
-        assert (await depot.ask(routes.DEMOTE, token=bob, **params)).status == 200
+        assert (await depot.request(routes.PROMOTE_ALL, token=bob, **bulk_params)).status == 409
+        assert (await depot.request(routes.CHANNEL_PKGS, **STABLE)).json["total_count"] == 1
+        assert (await depot.request(routes.PROMOTE_ALL, token=owner, **bulk_params)).status == 200
+        params = {
+            "query": {"target": "x86_64-linux"},
+            "channel": "stable",
+            **ident_params(web.ident),
+        }
+        assert (await depot.request(routes.DEMOTE, token=bob, **params)).status == 200
         assert (await depot.promote(web, "stable", bob)).status == 409
 
 
 @pytest.mark.asyncio
 async def test_promotion_requires_signed_test_results_without_failures(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "depot") as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         good, bad = artifact(tmp_path / "w"), artifact(tmp_path / "w", ident("lib"))
 
         async def upload_test_result(package: Artifact, result: str) -> None:
             subjects = (Subject(name="x.hart", digests={BLAKE2B: package.checksum}),)
             data = sign(Kind.TESTS, subjects, {"result": result}, KEY)
             assert (
-                await depot.ask(
-                    routes.EVIDENCE_UPLOAD, token=owner, data=data, **parts(package.ident)
+                await depot.request(
+                    routes.EVIDENCE_UPLOAD, token=owner, data=data, **ident_params(package.ident)
                 )
             ).status == 201
 
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"tested": True}, **STABLE
             )
         ).status == 200

@@ -9,7 +9,12 @@ import pytest
 
 from depot import routes
 from tests.support.depot.artifacts import artifact, ident
-from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import (
+    DepotResponse,
+    RunningDepot,
+    ident_params,
+    running_depot,
+)
 
 pytestmark = pytest.mark.asyncio
 
@@ -22,9 +27,12 @@ async def delete(
     release: str = "20260102030405",
     name: str = "web",
     **query: str,
-) -> Answer:
-    return await depot.ask(
-        routes.PACKAGE_DELETE, token=token, query=query, **parts(ident(name, release=release))
+) -> DepotResponse:
+    return await depot.request(
+        routes.PACKAGE_DELETE,
+        token=token,
+        query=query,
+        **ident_params(ident(name, release=release)),
     )
 
 
@@ -33,12 +41,12 @@ async def test_deleted_release_can_be_republished_only_with_identical_content(
 ) -> None:
     """Hosts rely on releases being immutable."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w")
+        token, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         assert (await depot.upload(package, token)).status == 201
         assert (await delete(depot, token)).status == 204
         assert (await delete(depot, token)).status == 404
-        assert (await depot.ask(routes.PACKAGE, **parts(package.ident))).status == 404
-        assert (await depot.ask("/depot/pkgs/search/web")).json["total_count"] == 0
+        assert (await depot.request(routes.PACKAGE, **ident_params(package.ident))).status == 404
+        assert (await depot.request("/depot/pkgs/search/web")).json["total_count"] == 0
         other = await depot.upload(artifact(tmp_path / "w", content=b"other"), token)
         assert (other.status, b"with different contents and then deleted" in other.data) == (
             409,
@@ -51,11 +59,11 @@ async def test_stable_releases_and_dependencies_cannot_be_deleted(tmp_path: Path
     """The messages match Habitat Builder's. `exact` considers only this release's dependents."""
     old, new = (ident("lib", release=f"2026010{day}000000") for day in (1, 2))
     async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         web = artifact(tmp_path / "w", deps=(new,), tdeps=(new,))
         for package in (artifact(tmp_path / "w", old), artifact(tmp_path / "w", new), web):
             assert (await depot.upload(package, token)).status == 201
-        response = await depot.ask(routes.RDEPS, origin="acme", name="lib")
+        response = await depot.request(routes.RDEPS, origin="acme", name="lib")
         assert response.json == {"origin": "acme", "name": "lib", "rdeps": ["acme/web"]}
         refused = await delete(depot, token, old.release or "", "lib")
         assert (
@@ -84,7 +92,7 @@ async def test_concurrent_upload_prevents_deletion_of_its_dependency(
     """The upload arrives between the check for dependents and the write."""
     old, new = (ident("lib", release=f"2026010{day}000000") for day in (1, 2))
     async with running_depot(tmp_path / "depot") as depot:
-        token, write = await depot.acme(), depot.store.write
+        token, write = await depot.create_acme_origin(), depot.store.write
         for package in (artifact(tmp_path / "w", old), artifact(tmp_path / "w", new)):
             assert (await depot.upload(package, token)).status == 201
 
@@ -95,7 +103,7 @@ async def test_concurrent_upload_prevents_deletion_of_its_dependency(
 
         monkeypatch.setattr(depot.store, "write", upload_then_write)
         if pruned:
-            response = await depot.ask(
+            response = await depot.request(
                 routes.PRUNE, token=token, origin="acme", query={"keep": "1", "age": "0"}
             )
             assert response.json["releases"] == []
@@ -103,22 +111,22 @@ async def test_concurrent_upload_prevents_deletion_of_its_dependency(
             assert (
                 await delete(depot, token, old.release or "", "lib", exact="true")
             ).status == 422
-        assert (await depot.ask(routes.PACKAGE, **parts(old))).status == 200
+        assert (await depot.request(routes.PACKAGE, **ident_params(old))).status == 200
 
 
 async def test_private_dependent_is_hidden_from_anonymous_users(tmp_path: Path) -> None:
     lib = ident("lib")
     async with running_depot(tmp_path / "depot") as depot:
-        token, web = await depot.acme(), artifact(tmp_path / "w", tdeps=(lib,))
+        token, web = await depot.create_acme_origin(), artifact(tmp_path / "w", tdeps=(lib,))
         for package in (artifact(tmp_path / "w", lib), web):
             assert (await depot.upload(package, token)).status == 201
         assert (
-            await depot.ask(
-                routes.VISIBILITY, token=token, visibility="private", **parts(web.ident)
+            await depot.request(
+                routes.VISIBILITY, token=token, visibility="private", **ident_params(web.ident)
             )
         ).status == 200
-        assert (await depot.ask(routes.RDEPS, origin="acme", name="lib")).json["rdeps"] == []
-        assert (await depot.ask(routes.RDEPS, token=token, origin="acme", name="lib")).json[
+        assert (await depot.request(routes.RDEPS, origin="acme", name="lib")).json["rdeps"] == []
+        assert (await depot.request(routes.RDEPS, token=token, origin="acme", name="lib")).json[
             "rdeps"
         ] == ["acme/web"]
 
@@ -126,19 +134,21 @@ async def test_private_dependent_is_hidden_from_anonymous_users(tmp_path: Path) 
 async def test_events_list_promotions_and_demotions_of_visible_packages(tmp_path: Path) -> None:
     """Events of a deleted package remain visible only to the account that caused them."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, stranger = await depot.acme(), await depot.token("stranger")
+        token, stranger = await depot.create_acme_origin(), await depot.token("stranger")
         web, db = artifact(tmp_path / "w"), artifact(tmp_path / "w", ident("db"))
-        await depot.ask(routes.CHANNEL_CREATE, token=token, origin="acme", channel="rc")
+        await depot.request(routes.CHANNEL_CREATE, token=token, origin="acme", channel="rc")
         for package in (web, db):
             assert (await depot.upload(package, token)).status == 201
             assert (await depot.promote(package, "rc", token)).status == 200
-        params = {"channel": "rc", **parts(web.ident)}
+        params = {"channel": "rc", **ident_params(web.ident)}
         assert (
-            await depot.ask(routes.DEMOTE, token=token, query={"target": "x86_64-linux"}, **params)
+            await depot.request(
+                routes.DEMOTE, token=token, query={"target": "x86_64-linux"}, **params
+            )
         ).status == 200
 
         async def list_events(by: str | None = None, **query: str) -> list[str]:
-            response = await depot.ask(routes.EVENTS, token=by, query=DAYS | query)
+            response = await depot.request(routes.EVENTS, token=by, query=DAYS | query)
             assert response.status == 200
             return [
                 f"{row['operation']} {row['package_ident']['name']} {row['channel']}"
@@ -157,7 +167,9 @@ async def test_events_list_promotions_and_demotions_of_visible_packages(tmp_path
             "Promote web rc",
         ]
         assert (
-            await depot.ask(routes.EVENTS, query={"from_date": "2026-13-1", "to_date": "2026-1-1"})
+            await depot.request(
+                routes.EVENTS, query={"from_date": "2026-13-1", "to_date": "2026-1-1"}
+            )
         ).status == 400
 
 
@@ -181,21 +193,21 @@ async def test_deleting_a_release_requires_permission_to_demote_it(
     """Deletion removes the release from its channels, so protected channels forbid it."""
     async with running_depot(tmp_path / "depot") as depot:
         owner, package, channel = (
-            await depot.acme(),
+            await depot.create_acme_origin(),
             artifact(tmp_path / "w"),
             {"origin": "acme", "channel": channel_name},
         )
         assert (await depot.upload(package, owner)).status == 201
-        await depot.ask(routes.CHANNEL_CREATE, token=owner, **channel)
+        await depot.request(routes.CHANNEL_CREATE, token=owner, **channel)
         if channel_name != "unstable":
             assert (await depot.promote(package, channel_name, owner)).status == 200
         assert (
-            await depot.ask(routes.CHANNEL_RULES_CHANGE, token=owner, json=rules, **channel)
+            await depot.request(routes.CHANNEL_RULES_CHANGE, token=owner, json=rules, **channel)
         ).status == 200
         for role, status in (("member", member_status), ("maintainer", maintainer_status)):
             token = await depot.member(owner, role, role)
             assert (await delete(depot, token)).status == status, role
-            remaining = (await depot.ask(routes.CHANNEL_PKGS, **channel)).json["total_count"]
+            remaining = (await depot.request(routes.CHANNEL_PKGS, **channel)).json["total_count"]
             assert remaining == int(status != 204)
             await depot.upload(package, owner)
 
@@ -205,16 +217,18 @@ async def test_deleting_a_protected_channel_requires_permission_to_change_its_ru
 ) -> None:
     """Otherwise a maintainer could recreate the channel without its rules."""
     async with running_depot(tmp_path / "depot") as depot:
-        owner, beta = await depot.acme(), {"origin": "acme", "channel": "beta"}
+        owner, beta = await depot.create_acme_origin(), {"origin": "acme", "channel": "beta"}
         bob = await depot.member(owner, "bob", "maintainer")
         ci_token = await depot.token("alice", "promote:acme/beta")
-        assert (await depot.ask(routes.CHANNEL_CREATE, token=bob, **beta)).status == 201
+        assert (await depot.request(routes.CHANNEL_CREATE, token=bob, **beta)).status == 201
         assert (
-            await depot.ask(routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **beta)
+            await depot.request(
+                routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **beta
+            )
         ).status == 200
         assert [
-            (await depot.ask(routes.CHANNEL_DELETE, token=token, **beta)).status
+            (await depot.request(routes.CHANNEL_DELETE, token=token, **beta)).status
             for token in (bob, ci_token, owner)
         ] == [403, 403, 200]
-        assert (await depot.ask(routes.CHANNEL_CREATE, token=bob, **beta)).status == 201
-        assert (await depot.ask(routes.CHANNEL_RULES, **beta)).json["approvals"] == 1
+        assert (await depot.request(routes.CHANNEL_CREATE, token=bob, **beta)).status == 201
+        assert (await depot.request(routes.CHANNEL_RULES, **beta)).json["approvals"] == 1

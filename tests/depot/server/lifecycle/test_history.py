@@ -9,7 +9,7 @@ import pytest
 from depot import routes
 from depot.server.lifecycle.history import ChannelChange, compute_earlier_membership
 from tests.support.depot.artifacts import Artifact, artifact, ident
-from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import RunningDepot, ident_params, running_depot
 
 LINUX = {"target": "x86_64-linux"}
 STABLE = {"origin": "acme", "channel": "stable"}
@@ -45,18 +45,22 @@ async def publish_versions(
 
 
 async def list_stable_versions(depot: RunningDepot) -> list[str]:
-    return [row["version"] for row in (await depot.ask(routes.CHANNEL_PKGS, **STABLE)).json["data"]]
+    return [
+        row["version"] for row in (await depot.request(routes.CHANNEL_PKGS, **STABLE)).json["data"]
+    ]
 
 
 @pytest.mark.asyncio
 async def test_channel_reverts_the_last_change_or_to_a_numbered_change(tmp_path: Path) -> None:
     """A revert can itself be reverted. Deleted releases are reported instead of restored."""
     async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         one, two, three = await publish_versions(depot, token, tmp_path / "w", "1", "2", "3")
 
         async def revert(**query: str) -> dict[str, list[str]]:
-            response = await depot.ask(routes.CHANNEL_REVERT, token=token, query=query, **STABLE)
+            response = await depot.request(
+                routes.CHANNEL_REVERT, token=token, query=query, **STABLE
+            )
             assert response.status == 200, response
             return {
                 word: [text.split("/")[2] for text in idents]
@@ -64,10 +68,10 @@ async def test_channel_reverts_the_last_change_or_to_a_numbered_change(tmp_path:
                 if idents
             }
 
-        assert (await depot.ask(routes.CHANNEL_REVERT, token=token, **STABLE)).status == 404
+        assert (await depot.request(routes.CHANNEL_REVERT, token=token, **STABLE)).status == 404
         await depot.promote(one, "stable", token)
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.PROMOTE_ALL,
                 token=token,
                 query={"channel": "stable"},
@@ -76,7 +80,7 @@ async def test_channel_reverts_the_last_change_or_to_a_numbered_change(tmp_path:
             )
         ).status == 200
         assert await list_stable_versions(depot) == ["1", "2", "3"]
-        steps = (await depot.ask(routes.CHANNEL_HISTORY, **STABLE)).json["data"]
+        steps = (await depot.request(routes.CHANNEL_HISTORY, **STABLE)).json["data"]
         assert [[len(step["added"]), step["account"]] for step in steps] == [
             [2, "alice"],
             [1, "alice"],
@@ -89,16 +93,18 @@ async def test_channel_reverts_the_last_change_or_to_a_numbered_change(tmp_path:
             {"added": ["2", "3"]},
             ["1", "2", "3"],
         )
-        await depot.ask(
-            routes.DEMOTE, token=token, query=LINUX, channel="stable", **parts(three.ident)
+        await depot.request(
+            routes.DEMOTE, token=token, query=LINUX, channel="stable", **ident_params(three.ident)
         )
         assert (
-            await depot.ask(routes.PACKAGE_DELETE, token=token, query=LINUX, **parts(three.ident))
+            await depot.request(
+                routes.PACKAGE_DELETE, token=token, query=LINUX, **ident_params(three.ident)
+            )
         ).status == 204
         assert await revert(to=str(steps[0]["number"])) == {"deleted": ["3"]}
         assert await revert(to="0") == {"removed": ["1", "2"]}
         assert (
-            await depot.ask(routes.CHANNEL_REVERT, token=token, query={"to": "x"}, **STABLE)
+            await depot.request(routes.CHANNEL_REVERT, token=token, query={"to": "x"}, **STABLE)
         ).status == 400
         assert two.ident.version == "2"
 
@@ -108,17 +114,17 @@ async def test_yanked_release_is_never_latest_but_is_available_by_full_ident(
     tmp_path: Path,
 ) -> None:
     async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         _, new = await publish_versions(depot, token, tmp_path / "w", "1", "2")
         params = {"origin": "acme", "name": "web"}
 
         async def get_latest_versions() -> list[str]:
             responses = [
-                await depot.ask(routes.LATEST, **params),
-                await depot.ask(routes.CHANNEL_LATEST, channel="unstable", **params),
+                await depot.request(routes.LATEST, **params),
+                await depot.request(routes.CHANNEL_LATEST, channel="unstable", **params),
             ]
             heads = (
-                await depot.ask(
+                await depot.request(
                     routes.CHANNEL_HEADS, query=LINUX, origin="acme", channel="unstable"
                 )
             ).json["data"]
@@ -130,15 +136,22 @@ async def test_yanked_release_is_never_latest_but_is_available_by_full_ident(
         assert await get_latest_versions() == ["2", "2", "2"]
         yank = {"reason": "loses data"}
         assert (
-            await depot.ask(routes.RELEASE_NOTICE, token=token, json=yank, **parts(new.ident))
+            await depot.request(
+                routes.RELEASE_NOTICE, token=token, json=yank, **ident_params(new.ident)
+            )
         ).status == 204
         assert await get_latest_versions() == ["1", "1", "1"]
-        assert (await depot.ask(routes.PACKAGE, **parts(new.ident))).json["yanked"] == "loses data"
+        assert (await depot.request(routes.PACKAGE, **ident_params(new.ident))).json[
+            "yanked"
+        ] == "loses data"
         assert [
-            row.get("yanked") for row in (await depot.ask(routes.LIST_NAME, **params)).json["data"]
+            row.get("yanked")
+            for row in (await depot.request(routes.LIST_NAME, **params)).json["data"]
         ] == [True, None]
         assert (
-            await depot.ask(routes.RELEASE_NOTICE_REMOVE, token=token, **parts(new.ident))
+            await depot.request(
+                routes.RELEASE_NOTICE_REMOVE, token=token, **ident_params(new.ident)
+            )
         ).status == 204
         assert await get_latest_versions() == ["2", "2", "2"]
 
@@ -146,14 +159,14 @@ async def test_yanked_release_is_never_latest_but_is_available_by_full_ident(
 @pytest.mark.asyncio
 async def test_a_deprecated_package_names_its_successor(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         await publish_versions(depot, token, tmp_path / "w", "1")
         params = {"origin": "acme", "name": "web"}
         body = {"reason": "renamed", "successor": "acme/site"}
         assert (
-            await depot.ask(routes.PACKAGE_NOTICE, token=token, json=body, **params)
+            await depot.request(routes.PACKAGE_NOTICE, token=token, json=body, **params)
         ).status == 204
-        assert (await depot.ask(routes.LATEST, **params)).json["deprecated"] == body
+        assert (await depot.request(routes.LATEST, **params)).json["deprecated"] == body
         for invalid in (
             {"successor": "acme/web"},
             {"successor": "acme/site/1"},
@@ -161,12 +174,14 @@ async def test_a_deprecated_package_names_its_successor(tmp_path: Path) -> None:
             {"reason": "a\nb"},
         ):
             assert (
-                await depot.ask(routes.PACKAGE_NOTICE, token=token, json=invalid, **params)
+                await depot.request(routes.PACKAGE_NOTICE, token=token, json=invalid, **params)
             ).status == 400, invalid
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.PACKAGE_NOTICE, token=token, json=body, origin="acme", name="none"
             )
         ).status == 404
-        assert (await depot.ask(routes.PACKAGE_NOTICE_REMOVE, token=token, **params)).status == 204
-        assert "deprecated" not in (await depot.ask(routes.LATEST, **params)).json
+        assert (
+            await depot.request(routes.PACKAGE_NOTICE_REMOVE, token=token, **params)
+        ).status == 204
+        assert "deprecated" not in (await depot.request(routes.LATEST, **params)).json

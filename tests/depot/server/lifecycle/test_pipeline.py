@@ -19,7 +19,7 @@ from depot.server.lifecycle.pipeline import (
 from hart.evidence.bundle import BLAKE2B
 from hart.evidence.envelope import Kind, Subject, sign
 from tests.support.depot.artifacts import KEY, artifact, ident
-from tests.support.depot.running_depot import parts, running_depot
+from tests.support.depot.running_depot import ident_params, running_depot
 
 
 def make_event(
@@ -76,22 +76,22 @@ async def test_pipeline_lists_tests_approvals_and_promotions_of_recent_releases(
     tmp_path: Path,
 ) -> None:
     async with running_depot(tmp_path / "depot") as depot:
-        owner, bob = await depot.acme(), await depot.token("bob")
+        owner, bob = await depot.create_acme_origin(), await depot.token("bob")
         packages = [artifact(tmp_path / "w", ident(version=version)) for version in ("1", "2", "3")]
         for package in packages:
             assert (await depot.upload(package, owner)).status == 201
-        invited = await depot.ask(
+        invited = await depot.request(
             routes.INVITE, token=owner, origin="acme", user="bob", query={"role": "maintainer"}
         )
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.INVITATION_ACCEPT, token=bob, origin="acme", invitation=invited.json["id"]
             )
         ).status == 204
         assert (await depot.promote(packages[0], "stable", owner)).status == 200
         rules = {"approvals": 2}
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.CHANNEL_RULES_CHANGE,
                 token=owner,
                 json=rules,
@@ -105,13 +105,13 @@ async def test_pipeline_lists_tests_approvals_and_promotions_of_recent_releases(
         subjects = (Subject(name="x.hart", digests={BLAKE2B: packages[1].checksum}),)
         results = sign(Kind.TESTS, subjects, {"result": "PASSED"}, KEY)
         assert (
-            await depot.ask(
-                routes.EVIDENCE_UPLOAD, token=owner, data=results, **parts(packages[1].ident)
+            await depot.request(
+                routes.EVIDENCE_UPLOAD, token=owner, data=results, **ident_params(packages[1].ident)
             )
         ).status == 201
 
         releases = (
-            await depot.ask(routes.PIPELINE, origin="acme", name=packages[0].ident.name)
+            await depot.request(routes.PIPELINE, origin="acme", name=packages[0].ident.name)
         ).json["releases"]
         assert [row["package"] for row in releases] == [
             str(package.ident) for package in reversed(packages)
@@ -122,11 +122,13 @@ async def test_pipeline_lists_tests_approvals_and_promotions_of_recent_releases(
         assert [(row["promoted"], row["account"], row["approved_by"]) for row in stable] == [
             (False, "bob", ["bob"]), (True, "bob", ["alice", "bob"]), (True, "alice", []),
         ]  # fmt: skip
-        limited = await depot.ask(
+        limited = await depot.request(
             routes.PIPELINE, origin="acme", name=packages[0].ident.name, query={"count": "1"}
         )
         assert len(limited.json["releases"]) == 1
         for count in ("0", "21", "x"):
             assert (
-                await depot.ask(routes.PIPELINE, origin="acme", name="web", query={"count": count})
+                await depot.request(
+                    routes.PIPELINE, origin="acme", name="web", query={"count": count}
+                )
             ).status == 400

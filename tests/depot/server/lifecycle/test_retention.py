@@ -16,8 +16,13 @@ from depot.server.lifecycle.retention import Candidate, select_prunable
 from depot.server.store import now_us
 from steadlib import limits
 from steadlib.errors import UnavailableError
-from tests.support.depot.artifacts import KEY, STRANGER, Artifact, artifact, ident
-from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import KEY, SECOND_KEY, Artifact, artifact, ident
+from tests.support.depot.running_depot import (
+    DepotResponse,
+    RunningDepot,
+    ident_params,
+    running_depot,
+)
 
 DAY_US = 86_400_000_000
 
@@ -87,7 +92,7 @@ def test_yanked_and_private_releases_do_not_displace_the_latest_public_one() -> 
 
 
 async def prune(depot: RunningDepot, token: str, **query: str) -> list[str]:
-    response = await depot.ask(
+    response = await depot.request(
         routes.PRUNE, token=token, origin="acme", query={"keep": "1", "age": "0"} | query
     )
     assert response.status == 200
@@ -98,7 +103,7 @@ async def prune(depot: RunningDepot, token: str, **query: str) -> list[str]:
 async def test_files_of_pruned_releases_are_collected_after_a_day(tmp_path: Path) -> None:
     """A dry run changes nothing. A file that is referenced again is kept."""
     async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         packages = [
             artifact(tmp_path / "w", ident(version=version)) for version in ("1", "2", "3", "4")
         ]
@@ -109,7 +114,8 @@ async def test_files_of_pruned_releases_are_collected_after_a_day(tmp_path: Path
         assert await prune(depot, token) == ["3", "1"]
         assert await prune(depot, token) == []
         assert [
-            (await depot.ask(routes.PACKAGE, **parts(package.ident))).status for package in packages
+            (await depot.request(routes.PACKAGE, **ident_params(package.ident))).status
+            for package in packages
         ] == [
             404,
             200,
@@ -122,7 +128,7 @@ async def test_files_of_pruned_releases_are_collected_after_a_day(tmp_path: Path
         assert depot.blobs() == sorted(
             package.checksum for package in packages if package is not packages[2]
         )
-        assert (await depot.ask(routes.PRUNE, token=token, origin="acme")).status == 400
+        assert (await depot.request(routes.PRUNE, token=token, origin="acme")).status == 400
 
 
 async def publish_versions(
@@ -138,25 +144,28 @@ async def publish_versions(
 async def test_latest_public_and_private_releases_are_kept(tmp_path: Path) -> None:
     """Version 5 is yanked, and versions 3 and 4 are private."""
     async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         packages = await publish_versions(depot, token, tmp_path, "1", "2", "3", "4", "5")
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.RELEASE_NOTICE,
                 token=token,
                 json={"reason": "broken"},
-                **parts(packages[4].ident),
+                **ident_params(packages[4].ident),
             )
         ).status == 204
         for package in packages[2:4]:
             assert (
-                await depot.ask(
-                    routes.VISIBILITY, token=token, visibility="private", **parts(package.ident)
+                await depot.request(
+                    routes.VISIBILITY,
+                    token=token,
+                    visibility="private",
+                    **ident_params(package.ident),
                 )
             ).status == 200
         assert await prune(depot, token) == ["5", "3", "1"]
         for reader, version in ((None, "2"), (token, "4")):
-            newest = await depot.ask(
+            newest = await depot.request(
                 routes.CHANNEL_LATEST, token=reader, origin="acme", channel="unstable", name="web"
             )
             assert newest.json["ident"]["version"] == version
@@ -166,22 +175,22 @@ async def test_latest_public_and_private_releases_are_kept(tmp_path: Path) -> No
 async def test_release_awaiting_approval_is_kept(tmp_path: Path) -> None:
     """The protection lasts until the channel has a newer release or its rules are removed."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, params = await depot.acme(), {"origin": "acme", "channel": "stable"}
+        token, params = await depot.create_acme_origin(), {"origin": "acme", "channel": "stable"}
         packages = await publish_versions(depot, token, tmp_path, "1", "2", "3")
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.CHANNEL_RULES_CHANGE, token=token, json={"approvals": 2}, **params
             )
         ).status == 200
         await depot.promote(packages[1], "stable", token)
         assert await prune(depot, token, dry_run="true") == ["1"]
         assert (
-            await depot.ask(routes.CHANNEL_RULES_CHANGE, token=token, json={}, **params)
+            await depot.request(routes.CHANNEL_RULES_CHANGE, token=token, json={}, **params)
         ).status == 200
         assert await prune(depot, token, dry_run="true") == ["2", "1"]
         await depot.promote(packages[2], "stable", token)
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.CHANNEL_RULES_CHANGE, token=token, json={"approvals": 2}, **params
             )
         ).status == 200
@@ -192,18 +201,18 @@ async def test_release_awaiting_approval_is_kept(tmp_path: Path) -> None:
 async def test_release_signed_with_a_revoked_key_does_not_count_as_latest(tmp_path: Path) -> None:
     """Hosts reject that release, so they need the previous one."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, params = await depot.acme(), {"origin": "acme", "channel": "stable"}
+        token, params = await depot.create_acme_origin(), {"origin": "acme", "channel": "stable"}
         text, stolen = (
-            STRANGER.public.text(),
-            artifact(tmp_path / "w", ident(version="3"), key=STRANGER),
+            SECOND_KEY.public.text(),
+            artifact(tmp_path / "w", ident(version="3"), key=SECOND_KEY),
         )
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.KEY_UPLOAD,
                 token=token,
                 data=text,
                 origin="acme",
-                revision=STRANGER.key.revision,
+                revision=SECOND_KEY.key.revision,
             )
         ).status == 201
         await publish_versions(depot, token, tmp_path, "1", "2")
@@ -211,9 +220,9 @@ async def test_release_signed_with_a_revoked_key_does_not_count_as_latest(tmp_pa
         state = ChannelState(
             origin="acme", channel="stable", version=1, expires_us=1, lasts_days=1, releases={}
         )
-        revoked = sign(replace(state, revoked=frozenset({STRANGER.key})), KEY)
+        revoked = sign(replace(state, revoked=frozenset({SECOND_KEY.key})), KEY)
         assert (
-            await depot.ask(routes.CHANNEL_SIGN, token=token, data=revoked, **params)
+            await depot.request(routes.CHANNEL_SIGN, token=token, data=revoked, **params)
         ).status == 201
         assert await prune(depot, token) == ["3", "1"]
 
@@ -224,17 +233,17 @@ async def test_upload_is_rejected_while_the_same_file_is_being_removed(
 ) -> None:
     """Otherwise a slow removal would delete the file of the newly published package."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w")
+        token, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         assert (await depot.upload(package, token)).status == 201
         assert (
-            await depot.ask(routes.PACKAGE_DELETE, token=token, **parts(package.ident))
+            await depot.request(routes.PACKAGE_DELETE, token=token, **ident_params(package.ident))
         ).status == 204
         later, remove, loop = (
             now_us() + 2 * DAY_US,
             depot.store.blobs.remove,
             asyncio.get_running_loop(),
         )
-        responses = list[Answer]()
+        responses = list[DepotResponse]()
 
         def upload_then_remove(checksum: str) -> None:
             responses.append(
@@ -254,7 +263,9 @@ async def test_upload_is_rejected_while_the_same_file_is_being_removed(
         )
         assert responses[0].headers["Retry-After"]
         assert (await depot.upload(package, token)).status == 201
-        assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).data == package.data
+        assert (
+            await depot.request(routes.DOWNLOAD, **ident_params(package.ident))
+        ).data == package.data
 
 
 @pytest.mark.asyncio
@@ -263,10 +274,14 @@ async def test_interrupted_removal_is_retried_after_a_timeout(
 ) -> None:
     """Any server may retry once the first attempt can no longer be in flight."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, package, later = await depot.acme(), artifact(tmp_path / "w"), now_us() + 2 * DAY_US
+        token, package, later = (
+            await depot.create_acme_origin(),
+            artifact(tmp_path / "w"),
+            now_us() + 2 * DAY_US,
+        )
         assert (await depot.upload(package, token)).status == 201
         assert (
-            await depot.ask(routes.PACKAGE_DELETE, token=token, **parts(package.ident))
+            await depot.request(routes.PACKAGE_DELETE, token=token, **ident_params(package.ident))
         ).status == 204
 
         def fail_removal(checksum: str) -> None:
@@ -290,14 +305,16 @@ async def test_upload_detects_that_its_file_was_just_removed(
 ) -> None:
     """The file existed when the upload checked, but was collected before the commit."""
     async with running_depot(tmp_path / "depot") as depot:
-        token, package = await depot.acme(), artifact(tmp_path / "w")
+        token, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         assert (await depot.upload(package, token)).status == 201
         assert (
-            await depot.ask(routes.PACKAGE_DELETE, token=token, **parts(package.ident))
+            await depot.request(routes.PACKAGE_DELETE, token=token, **ident_params(package.ident))
         ).status == 204
         assert await collect(depot.store, now=now_us() + 2 * DAY_US) == 1
         with monkeypatch.context() as patched:
             patched.setattr(depot.store.blobs, "store_staged", lambda _staged, *, repair: None)
             assert (await depot.upload(package, token)).status == 503
         assert (await depot.upload(package, token)).status == 201
-        assert (await depot.ask(routes.DOWNLOAD, **parts(package.ident))).data == package.data
+        assert (
+            await depot.request(routes.DOWNLOAD, **ident_params(package.ident))
+        ).data == package.data

@@ -15,7 +15,12 @@ from depot.server.lifecycle.running import REPORT_LIFETIME_US, find_matching_ide
 from hart.ident import Ident
 from steadlib.errors import SteadError
 from tests.support.depot.artifacts import Artifact, artifact, ident
-from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.running_depot import (
+    DepotResponse,
+    RunningDepot,
+    ident_params,
+    running_depot,
+)
 
 MEMBER, OTHER = "a" * 32, "b" * 32
 LIB = "core/tls/1.1/20260101000000"
@@ -59,20 +64,20 @@ async def send_report(
     member: str = MEMBER,
     host: str = "web-1",
     **extra: Any,
-) -> Answer:
+) -> DepotResponse:
     body = {
         "ring": "prod",
         "releases": {str(package.ident): {host: 5} for package in packages},
         **extra,
     }
-    return await depot.ask(routes.RUNNING_REPORT, token=token, json=body, member=member)
+    return await depot.request(routes.RUNNING_REPORT, token=token, json=body, member=member)
 
 
 async def find_running(
     depot: RunningDepot, token: str, query_ident: object
 ) -> list[tuple[str, list[str]]]:
     """Return each running release that matches or depends on an ident, with its hosts."""
-    response = await depot.ask(routes.RUNNING, token=token, query={"ident": str(query_ident)})
+    response = await depot.request(routes.RUNNING, token=token, query={"ident": str(query_ident)})
     assert response.status == 200, response.data
     return [(row["package"], list(row["hosts"])) for row in response.json["releases"]]
 
@@ -81,7 +86,7 @@ async def find_running(
 @pytest.mark.usefixtures("storage")
 async def test_running_release_is_kept_until_its_report_expires(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         old, new = [artifact(tmp_path / "w", ident(version=version)) for version in ("1", "2")]
         for package in (old, new):
             assert (await depot.upload(package, token)).status == 201
@@ -90,14 +95,14 @@ async def test_running_release_is_kept_until_its_report_expires(tmp_path: Path) 
         assert await find_running(depot, token, old.ident.family) == [(str(old.ident), ["web-1"])]
         assert await find_running(depot, token, new.ident) == []
 
-        refused = await depot.ask(routes.PACKAGE_DELETE, token=token, **parts(old.ident))
+        refused = await depot.request(routes.PACKAGE_DELETE, token=token, **ident_params(old.ident))
         assert (refused.status, b"runs on web-1" in refused.data) == (422, True)
         prune = {"token": token, "origin": "acme", "query": {"keep": "1", "age": "0"}}
-        assert (await depot.ask(routes.PRUNE, **prune)).json["releases"] == []
+        assert (await depot.request(routes.PRUNE, **prune)).json["releases"] == []
 
         await send_report(depot, token)
         assert await find_running(depot, token, old.ident) == []
-        assert (await depot.ask(routes.PRUNE, **prune)).json["releases"] == [], (
+        assert (await depot.request(routes.PRUNE, **prune)).json["releases"] == [], (
             "its host may be about to start again"
         )
 
@@ -111,7 +116,7 @@ async def test_running_release_is_kept_until_its_report_expires(tmp_path: Path) 
         await depot.store.write(expire_reports, by="test")
         assert await find_running(depot, token, old.ident) == []
         assert [
-            row["package"] for row in (await depot.ask(routes.PRUNE, **prune)).json["releases"]
+            row["package"] for row in (await depot.request(routes.PRUNE, **prune)).json["releases"]
         ] == [str(old.ident)]
 
 
@@ -119,7 +124,7 @@ async def test_running_release_is_kept_until_its_report_expires(tmp_path: Path) 
 async def test_dependency_of_a_running_release_is_found_and_kept(tmp_path: Path) -> None:
     """This lets an operator find the hosts that use a vulnerable library."""
     async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         libs = [artifact(tmp_path / "w", ident("lib", version)) for version in ("1", "2")]
         old, new = [
             artifact(
@@ -140,7 +145,7 @@ async def test_dependency_of_a_running_release_is_found_and_kept(tmp_path: Path)
         )
         assert await find_running(depot, token, libs[1].ident) == []
         prune = {"token": token, "origin": "acme", "query": {"keep": "1", "age": "0"}}
-        assert (await depot.ask(routes.PRUNE, **prune)).json["releases"] == []
+        assert (await depot.request(routes.PRUNE, **prune)).json["releases"] == []
 
 
 @pytest.mark.asyncio
@@ -148,7 +153,7 @@ async def test_report_replaces_only_reports_from_the_same_ring(tmp_path: Path) -
     """Another member takes over when the reporter is lost. Two rings can share a name."""
     async with running_depot(tmp_path / "depot") as depot:
         token, web, lib = (
-            await depot.acme(),
+            await depot.create_acme_origin(),
             artifact(tmp_path / "w"),
             artifact(tmp_path / "w", ident("lib")),
         )
@@ -166,16 +171,20 @@ async def test_report_replaces_only_reports_from_the_same_ring(tmp_path: Path) -
 @pytest.mark.asyncio
 async def test_only_members_of_an_origin_report_and_see_its_hosts(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "depot") as depot:
-        token, eve, web = await depot.acme(), await depot.token("eve"), artifact(tmp_path / "w")
+        token, eve, web = (
+            await depot.create_acme_origin(),
+            await depot.token("eve"),
+            artifact(tmp_path / "w"),
+        )
         assert (await send_report(depot, None, web)).status == 401
         assert (await send_report(depot, eve, web)).json == {"ignored": ["acme"]}
         assert await find_running(depot, token, web.ident) == []
         await send_report(depot, token, web)
         params = {"query": {"ident": str(web.ident)}}
-        assert (await depot.ask(routes.RUNNING, **params)).status == 401
-        assert (await depot.ask(routes.RUNNING, token=eve, **params)).status == 403
+        assert (await depot.request(routes.RUNNING, **params)).status == 401
+        assert (await depot.request(routes.RUNNING, token=eve, **params)).status == 403
         assert (
-            await depot.ask(routes.ORIGIN_CREATE, token=eve, json={"name": "other"})
+            await depot.request(routes.ORIGIN_CREATE, token=eve, json={"name": "other"})
         ).status == 201
         assert await find_running(depot, eve, web.ident) == []
-        assert (await depot.ask(routes.RUNNING, token=eve, query={"ident": "x"})).status == 400
+        assert (await depot.request(routes.RUNNING, token=eve, query={"ident": "x"})).status == 400

@@ -11,9 +11,9 @@ from aiohttp import test_utils, web
 from depot import routes
 from depot.server.mirror import upstream
 from tests.support.depot.artifacts import artifact, ident
-from tests.support.depot.mirrors import newest, publish, upstream_and_mirror
-from tests.support.depot.running_depot import parts, running_depot
-from tests.support.depot.tcp_relay import Line
+from tests.support.depot.mirrors import get_latest_version, publish, upstream_and_mirror
+from tests.support.depot.running_depot import ident_params, running_depot
+from tests.support.depot.tcp_relay import TcpRelay
 
 
 @pytest.mark.asyncio
@@ -29,24 +29,28 @@ async def test_mirror_serves_cached_data_and_refreshes_in_the_background(
     monkeypatch.setattr(upstream, "RECHECK_INTERVAL_S", 0.0)
     monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.05)
     async with running_depot(tmp_path / "first") as source:
-        token = await source.acme()
+        token = await source.create_acme_origin()
         old = await publish(source, token, artifact(tmp_path / "w"))
-        relay = Line(int(source.url.rpartition(":")[2]))
+        relay = TcpRelay(int(source.url.rpartition(":")[2]))
         await relay.connect()
         async with (
             running_depot(tmp_path / "second", upstream=f"http://127.0.0.1:{relay.port}") as mirror,
             asyncio.timeout(15),
             asyncio.TaskGroup() as group,
         ):
-            assert await newest(mirror) == "1.0"
+            assert await get_latest_version(mirror) == "1.0"
             new = await publish(source, token, artifact(tmp_path / "w", ident(version="2.0")))
             other = await publish(source, token, artifact(tmp_path / "w", ident("other")))
-            async with relay.silent():
-                download = group.create_task(mirror.ask(routes.DOWNLOAD, **parts(other.ident)))
-                assert await newest(mirror, **query) == "1.0"
+            async with relay.stalled():
+                download = group.create_task(
+                    mirror.request(routes.DOWNLOAD, **ident_params(other.ident))
+                )
+                assert await get_latest_version(mirror, **query) == "1.0"
                 monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 1000.0)
-                assert (await mirror.ask(routes.KEY_LATEST, origin="acme")).status == 200
-                assert (await mirror.ask(routes.DOWNLOAD, **parts(old.ident))).data == old.data
+                assert (await mirror.request(routes.KEY_LATEST, origin="acme")).status == 200
+                assert (
+                    await mirror.request(routes.DOWNLOAD, **ident_params(old.ident))
+                ).data == old.data
             assert (await download).data == other.data
             while not await mirror.store.read(  # noqa: ASYNC110  A request would start a refresh.
                 lambda reader: reader.get_package(new.ident, new.target, channel="stable")
@@ -65,10 +69,10 @@ async def test_a_mirror_does_not_make_hosts_wait_while_it_is_throttled(
     monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.05)
     async with upstream_and_mirror(tmp_path) as (source, token, mirror):
         await publish(source, token, artifact(tmp_path / "w"))
-        assert await newest(mirror) == "1.0"
+        assert await get_latest_version(mirror) == "1.0"
     async with (
         asyncio.timeout(15),
         test_utils.RawTestServer(throttle) as server,
         running_depot(tmp_path / "second", upstream=f"http://127.0.0.1:{server.port}") as mirror,
     ):
-        assert await newest(mirror) == "1.0"
+        assert await get_latest_version(mirror) == "1.0"

@@ -19,10 +19,10 @@ from depot.client.api import Depot
 from depot.server.database.trust_records import get_revoked_keys
 from depot.server.mirror import upstream
 from steadlib.errors import TrustError, UnavailableError
-from tests.support.depot.revocation import GOOD
+from tests.support.depot.revocation import GOOD_RELEASE
 from tests.support.depot.running_depot import running_depot
-from tests.support.depot.tcp_relay import Line
-from tests.support.depot.trust import NEW, OLD, Company, company
+from tests.support.depot.tcp_relay import TcpRelay
+from tests.support.depot.trust import NEW_KEY, OLD_KEY, AcmeOrigin, run_acme_origin
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 
@@ -30,20 +30,20 @@ pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 @asynccontextmanager
 async def running_mirror(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[tuple[Company, Company, Line]]:
+) -> AsyncIterator[tuple[AcmeOrigin, AcmeOrigin, TcpRelay]]:
     """Yield an upstream, a mirror that has web 1.0 of a signed channel, and their connection."""
     monkeypatch.setattr(upstream, "RECHECK_INTERVAL_S", 0.0)
     monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 60.0)
-    async with company(tmp_path) as acme:
+    async with run_acme_origin(tmp_path) as acme:
         await acme.laptop.run("origin sign", "acme", "stable")
         await acme.publish("1.0")
-        relay = Line(int(acme.depot.url.rpartition(":")[2]))
+        relay = TcpRelay(int(acme.depot.url.rpartition(":")[2]))
         await relay.connect()
         try:
             url = f"http://127.0.0.1:{relay.port}"
             async with running_depot(tmp_path / "mirror", upstream=url) as depot:
-                mirror = Company(tmp_path / "site", depot, "")
-                assert await mirror.computer("first").newest() == "1.0"
+                mirror = AcmeOrigin(tmp_path / "site", depot, "")
+                assert await mirror.computer("first").install_latest() == "1.0"
                 async with asyncio.timeout(15):
                     yield acme, mirror, relay
         finally:
@@ -75,24 +75,24 @@ async def test_refreshing_a_state_prefetches_new_releases_and_their_dependencies
         await acme.publish("1.0", name="other")
         await mirror.computer("first").run("pkg install", "acme/other")
         monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.05)
-        async with relay.silent():
-            assert await mirror.computer("new").newest() == "2.0"
+        async with relay.stalled():
+            assert await mirror.computer("new").install_latest() == "2.0"
 
 
 async def test_a_hanging_download_delays_a_release_but_not_a_revocation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running_mirror(tmp_path, monkeypatch) as (acme, mirror, _):
-        await acme.publish("2.0", key=NEW)
+        await acme.publish("2.0", key=NEW_KEY)
         break_downloads(monkeypatch, hangs=True)
         monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.2)
-        assert await mirror.computer("new").newest() == "1.0"
+        assert await mirror.computer("new").install_latest() == "1.0"
 
-        await acme.laptop.run("origin key revoke", OLD.key)
+        await acme.laptop.run("origin key revoke", OLD_KEY.key)
         while not await mirror.depot.store.read(lambda reader: get_revoked_keys(reader, "acme")):
-            await mirror.depot.ask(routes.KEY_LATEST, origin="acme")
+            await mirror.depot.request(routes.KEY_LATEST, origin="acme")
         with pytest.raises(TrustError):
-            await mirror.computer("last").run("pkg install", GOOD, "--fetch-keys")
+            await mirror.computer("last").run("pkg install", GOOD_RELEASE, "--fetch-keys")
 
 
 async def test_a_release_that_cannot_be_downloaded_does_not_freeze_the_channel(

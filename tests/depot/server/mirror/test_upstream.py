@@ -20,9 +20,9 @@ from depot.server.mirror import upstream
 from hart.ident import Ident
 from hart.target import Target
 from steadlib.errors import FormatError
-from tests.support.depot.artifacts import KEY, RELEASE, STRANGER, artifact, ident
-from tests.support.depot.mirrors import newest, publish, upstream_and_mirror
-from tests.support.depot.running_depot import parts, running_depot
+from tests.support.depot.artifacts import KEY, RELEASE, SECOND_KEY, artifact, ident
+from tests.support.depot.mirrors import get_latest_version, publish, upstream_and_mirror
+from tests.support.depot.running_depot import ident_params, running_depot
 
 pytestmark = pytest.mark.asyncio
 
@@ -37,35 +37,35 @@ async def test_cached_package_is_served_when_the_upstream_is_down(
     tmp_path: Path,
 ) -> None:
     async with running_depot(tmp_path / "second") as standalone:
-        assert await newest(standalone) is None
+        assert await get_latest_version(standalone) is None
     async with running_depot(tmp_path / "first") as source:
-        token = await source.acme()
+        token = await source.create_acme_origin()
         package = await publish(source, token, artifact(tmp_path / "w", ident(version="1.0")))
         async with running_depot(tmp_path / "second", upstream=source.url) as mirror:
-            assert await newest(mirror) == "1.0"
+            assert await get_latest_version(mirror) == "1.0"
             assert (
-                await mirror.ask(routes.KEY_LATEST, origin="acme")
+                await mirror.request(routes.KEY_LATEST, origin="acme")
             ).data.decode() == KEY.public.text()
     async with running_depot(tmp_path / "second", upstream=source.url) as offline_mirror:
-        assert await newest(offline_mirror) == "1.0"
+        assert await get_latest_version(offline_mirror) == "1.0"
         assert (
-            await offline_mirror.ask(routes.DOWNLOAD, **parts(package.ident))
+            await offline_mirror.request(routes.DOWNLOAD, **ident_params(package.ident))
         ).data == package.data
 
 
 async def test_mirror_follows_promotions_and_demotions(tmp_path: Path) -> None:
     async with upstream_and_mirror(tmp_path) as (source, token, mirror):
         await publish(source, token, artifact(tmp_path / "w", ident(version="1.0")))
-        assert await newest(mirror) == "1.0"
+        assert await get_latest_version(mirror) == "1.0"
         bad = await publish(source, token, artifact(tmp_path / "w", ident(version="2.0")))
-        assert await newest(mirror) == "2.0"
-        response = await source.ask(
-            routes.DEMOTE, token=token, channel="stable", **parts(bad.ident)
+        assert await get_latest_version(mirror) == "2.0"
+        response = await source.request(
+            routes.DEMOTE, token=token, channel="stable", **ident_params(bad.ident)
         )
         assert response.status == 200
-        assert await newest(mirror) == "1.0"
-        assert await newest(mirror, "unstable") == "2.0"
-        assert await newest(mirror, "nightly") is None
+        assert await get_latest_version(mirror) == "1.0"
+        assert await get_latest_version(mirror, "unstable") == "2.0"
+        assert await get_latest_version(mirror, "nightly") is None
 
 
 @pytest.mark.parametrize("channel", ["stable", "unstable"])
@@ -75,17 +75,19 @@ async def test_mirror_follows_added_and_removed_notices_of_cached_releases(
     async with upstream_and_mirror(tmp_path) as (source, token, mirror):
         await publish(source, token, artifact(tmp_path / "w", ident(version="1.0")))
         bad = await publish(source, token, artifact(tmp_path / "w", ident(version="2.0")))
-        assert await newest(mirror, channel) == "2.0"
-        params = parts(bad.ident)
+        assert await get_latest_version(mirror, channel) == "2.0"
+        params = ident_params(bad.ident)
         assert (
-            await source.ask(
+            await source.request(
                 routes.RELEASE_NOTICE, token=token, json={"reason": "loses data"}, **params
             )
         ).status == 204
-        assert (await mirror.ask(routes.PACKAGE, **params)).json["yanked"] == "loses data"
-        assert await newest(mirror, channel) == "1.0"
-        assert (await source.ask(routes.RELEASE_NOTICE_REMOVE, token=token, **params)).status == 204
-        assert await newest(mirror, channel) == "2.0"
+        assert (await mirror.request(routes.PACKAGE, **params)).json["yanked"] == "loses data"
+        assert await get_latest_version(mirror, channel) == "1.0"
+        assert (
+            await source.request(routes.RELEASE_NOTICE_REMOVE, token=token, **params)
+        ).status == 204
+        assert await get_latest_version(mirror, channel) == "2.0"
 
 
 async def test_first_fetch_of_a_release_includes_its_notices(
@@ -95,22 +97,23 @@ async def test_first_fetch_of_a_release_includes_its_notices(
     async with upstream_and_mirror(tmp_path) as (source, token, mirror):
         bad = await publish(source, token, artifact(tmp_path / "w", ident(version="2.0")))
         for json, route, params in (
-            ({"reason": "loses data"}, routes.RELEASE_NOTICE, parts(bad.ident)),
+            ({"reason": "loses data"}, routes.RELEASE_NOTICE, ident_params(bad.ident)),
             (
                 {"reason": "old", "successor": "acme/new"},
                 routes.PACKAGE_NOTICE,
                 {"origin": "acme", "name": "web"},
             ),
         ):
-            assert (await source.ask(route, token=token, json=json, **params)).status == 204
+            assert (await source.request(route, token=token, json=json, **params)).status == 204
         monkeypatch.setattr(upstream, "RECHECK_INTERVAL_S", 1000.0)
-        body = (await mirror.ask(routes.PACKAGE, **parts(bad.ident))).json
+        body = (await mirror.request(routes.PACKAGE, **ident_params(bad.ident))).json
         assert (body["yanked"], body["deprecated"]) == (
             "loses data",
             {"reason": "old", "successor": "acme/new"},
         )
         assert [
-            row["package"] for row in (await mirror.ask(routes.NOTICES, origin="acme")).json["data"]
+            row["package"]
+            for row in (await mirror.request(routes.NOTICES, origin="acme")).json["data"]
         ] == ["acme/web", str(bad.ident)]
 
 
@@ -121,18 +124,18 @@ async def test_release_stays_yanked_when_the_upstream_makes_it_private(tmp_path:
     async with upstream_and_mirror(tmp_path) as (source, token, mirror):
         for version in ("1.0", "2.0"):
             package = await publish(source, token, artifact(tmp_path / "w", ident(version=version)))
-            assert await newest(mirror, "unstable") == version
-        params = parts(package.ident)
+            assert await get_latest_version(mirror, "unstable") == version
+        params = ident_params(package.ident)
         assert (
-            await source.ask(
+            await source.request(
                 routes.RELEASE_NOTICE, token=token, json={"reason": "loses data"}, **params
             )
         ).status == 204
         for _ in range(2):
-            body = (await mirror.ask(routes.NOTICES, origin="acme")).json["data"]
+            body = (await mirror.request(routes.NOTICES, origin="acme")).json["data"]
             assert [row["package"] for row in body] == [str(package.ident)]
             assert (
-                await source.ask(routes.VISIBILITY, token=token, visibility="private", **params)
+                await source.request(routes.VISIBILITY, token=token, visibility="private", **params)
             ).status == 200
 
 
@@ -150,11 +153,11 @@ async def test_yanked_release_is_skipped_when_the_upstream_has_no_notice_list(
             (routes.RELEASE_NOTICE_REMOVE, "2.0"),
         ):
             assert (
-                await source.ask(
-                    route, token=token, json={"reason": "loses data"}, **parts(bad.ident)
+                await source.request(
+                    route, token=token, json={"reason": "loses data"}, **ident_params(bad.ident)
                 )
             ).status == 204
-            assert await newest(mirror, "unstable") == version
+            assert await get_latest_version(mirror, "unstable") == version
 
 
 async def return_no_notices(*_: object) -> None: ...
@@ -170,15 +173,17 @@ async def test_deleting_one_target_does_not_yank_the_other(tmp_path: Path) -> No
                 artifact(tmp_path / target, ident(version="2.0"), target=target),
                 stable=False,
             )
-            assert await newest(mirror, "unstable", target=target) == "2.0"
-        await source.ask(
+            assert await get_latest_version(mirror, "unstable", target=target) == "2.0"
+        await source.request(
             routes.PACKAGE_DELETE,
             token=token,
             query={"target": Target.AARCH64_LINUX},
-            **parts(package.ident),
+            **ident_params(package.ident),
         )
-        await newest(mirror, "unstable", target=Target.AARCH64_LINUX)
-        assert (await mirror.ask(routes.PACKAGE, **parts(package.ident))).json.get("yanked") is None
+        await get_latest_version(mirror, "unstable", target=Target.AARCH64_LINUX)
+        assert (await mirror.request(routes.PACKAGE, **ident_params(package.ident))).json.get(
+            "yanked"
+        ) is None
 
 
 async def test_mirror_follows_channel_membership_of_an_older_version(tmp_path: Path) -> None:
@@ -186,16 +191,16 @@ async def test_mirror_follows_channel_membership_of_an_older_version(tmp_path: P
         old = await publish(source, token, artifact(tmp_path / "w", ident(version="1.0")))
         await publish(source, token, artifact(tmp_path / "w", ident(version="2.0")))
         params = {"origin": "acme", "channel": "stable", "name": "web", "version": "1.0"}
-        assert (await mirror.ask(routes.CHANNEL_LATEST_OF_VERSION, **params)).status == 200
-        assert await newest(mirror) == "2.0"
+        assert (await mirror.request(routes.CHANNEL_LATEST_OF_VERSION, **params)).status == 200
+        assert await get_latest_version(mirror) == "2.0"
         query = {"target": str(old.target)}
         assert (
-            await source.ask(
-                routes.DEMOTE, token=token, query=query, channel="stable", **parts(old.ident)
+            await source.request(
+                routes.DEMOTE, token=token, query=query, channel="stable", **ident_params(old.ident)
             )
         ).status == 200
-        assert (await mirror.ask(routes.CHANNEL_LATEST_OF_VERSION, **params)).status == 404
-        assert await newest(mirror) == "2.0"
+        assert (await mirror.request(routes.CHANNEL_LATEST_OF_VERSION, **params)).status == 404
+        assert await get_latest_version(mirror) == "2.0"
 
 
 async def test_release_hidden_by_the_upstream_is_not_latest(tmp_path: Path) -> None:
@@ -205,59 +210,68 @@ async def test_release_hidden_by_the_upstream_is_not_latest(tmp_path: Path) -> N
         package = await publish(source, token, artifact(tmp_path / "w", ident(version="2.0")))
         for visibility, version in (("public", "2.0"), ("private", "1.0"), ("public", "2.0")):
             assert (
-                await source.ask(
-                    routes.VISIBILITY, token=token, visibility=visibility, **parts(package.ident)
+                await source.request(
+                    routes.VISIBILITY,
+                    token=token,
+                    visibility=visibility,
+                    **ident_params(package.ident),
                 )
             ).status == 200
-            assert await newest(mirror, "unstable") == version
-        assert (await mirror.ask(routes.DOWNLOAD, **parts(package.ident))).data == package.data
+            assert await get_latest_version(mirror, "unstable") == version
+        assert (
+            await mirror.request(routes.DOWNLOAD, **ident_params(package.ident))
+        ).data == package.data
 
 
 async def test_mirror_propagates_key_revocations(tmp_path: Path) -> None:
     """This must work even if no host follows the channel that revokes the key."""
     async with upstream_and_mirror(tmp_path) as (source, token, mirror):
         package = await publish(source, token, artifact(tmp_path / "w"), stable=False)
-        assert (await mirror.ask(routes.DOWNLOAD, **parts(package.ident))).status == 200
-        text, params = STRANGER.public.text(), {"origin": "acme", "channel": "stable"}
+        assert (await mirror.request(routes.DOWNLOAD, **ident_params(package.ident))).status == 200
+        text, params = SECOND_KEY.public.text(), {"origin": "acme", "channel": "stable"}
         assert (
-            await source.ask(
+            await source.request(
                 routes.KEY_UPLOAD,
                 token=token,
                 data=text,
                 origin="acme",
-                revision=STRANGER.key.revision,
+                revision=SECOND_KEY.key.revision,
             )
         ).status == 201
         state = ChannelState(
             origin="acme", channel="stable", version=1, expires_us=1, lasts_days=1, releases={}
         )
-        signed = sign(replace(state, revoked=frozenset({KEY.key})), STRANGER)
+        signed = sign(replace(state, revoked=frozenset({KEY.key})), SECOND_KEY)
         assert (
-            await source.ask(routes.CHANNEL_SIGN, token=token, data=signed, **params)
+            await source.request(routes.CHANNEL_SIGN, token=token, data=signed, **params)
         ).status == 201
-        assert (await mirror.ask(routes.PACKAGE, **parts(package.ident))).json[
+        assert (await mirror.request(routes.PACKAGE, **ident_params(package.ident))).json[
             "revoked_in"
         ] == "stable"
-        assert (await mirror.ask(routes.CHANNEL_STATE, **params)).data == signed
-        renewed = sign(replace(state, version=2, revoked=frozenset({KEY.key})), STRANGER)
+        assert (await mirror.request(routes.CHANNEL_STATE, **params)).data == signed
+        renewed = sign(replace(state, version=2, revoked=frozenset({KEY.key})), SECOND_KEY)
         assert (
-            await source.ask(routes.CHANNEL_SIGN, token=token, data=renewed, **params)
+            await source.request(routes.CHANNEL_SIGN, token=token, data=renewed, **params)
         ).status == 201
-        assert (await mirror.ask(routes.CHANNEL_STATE, **params)).data == renewed
+        assert (await mirror.request(routes.CHANNEL_STATE, **params)).data == renewed
 
 
 async def test_release_is_fetched_by_full_ident(tmp_path: Path) -> None:
     async with upstream_and_mirror(tmp_path) as (source, token, mirror):
         package = await publish(source, token, artifact(tmp_path / "w"), stable=False)
-        assert (await mirror.ask(routes.DOWNLOAD, **parts(package.ident))).data == package.data
+        assert (
+            await mirror.request(routes.DOWNLOAD, **ident_params(package.ident))
+        ).data == package.data
 
 
 async def test_long_poll_returns_an_upstream_change(tmp_path: Path) -> None:
     async with upstream_and_mirror(tmp_path) as (source, token, mirror):
         old = await publish(source, token, artifact(tmp_path / "w", ident(version="1.0")))
         await publish(source, token, artifact(tmp_path / "w", ident(version="2.0")))
-        assert await newest(mirror, wait="30", known=str(old.ident)) == "2.0"
-        assert await newest(mirror, wait="0.1", known=f"acme/web/2.0/{RELEASE}") == "2.0"
+        assert await get_latest_version(mirror, wait="30", known=str(old.ident)) == "2.0"
+        assert (
+            await get_latest_version(mirror, wait="0.1", known=f"acme/web/2.0/{RELEASE}") == "2.0"
+        )
 
 
 async def test_local_origin_is_not_mirrored(tmp_path: Path) -> None:
@@ -266,17 +280,17 @@ async def test_local_origin_is_not_mirrored(tmp_path: Path) -> None:
         running_depot(tmp_path / "first") as source,
         running_depot(tmp_path / "second") as standalone,
     ):
-        await publish(source, await source.acme(), artifact(tmp_path / "w"))
-        local_token = await standalone.acme("bob")
+        await publish(source, await source.create_acme_origin(), artifact(tmp_path / "w"))
+        local_token = await standalone.create_acme_origin("bob")
     async with (
         running_depot(tmp_path / "first") as source,
         running_depot(tmp_path / "second", upstream=source.url) as mirror,
     ):
-        assert await newest(mirror) is None
+        assert await get_latest_version(mirror) is None
         await publish(
             mirror, local_token, artifact(tmp_path / "w", Ident("acme", "web", "0.9", RELEASE))
         )
-        assert await newest(mirror) == "0.9"
+        assert await get_latest_version(mirror) == "0.9"
 
 
 async def test_upstream_origin_cannot_be_created_on_the_mirror(tmp_path: Path) -> None:
@@ -287,17 +301,17 @@ async def test_upstream_origin_cannot_be_created_on_the_mirror(tmp_path: Path) -
     async with upstream_and_mirror(tmp_path) as (source, token, mirror):
         await publish(source, token, artifact(tmp_path / "w"))
         mallory = await mirror.token("mallory")
-        refused = await mirror.ask(routes.ORIGIN_CREATE, token=mallory, json={"name": "acme"})
+        refused = await mirror.request(routes.ORIGIN_CREATE, token=mallory, json={"name": "acme"})
         assert (refused.status, b"already exists in the upstream depot" in refused.data) == (
             409,
             True,
         )
         assert (
-            await mirror.ask(routes.ORIGIN_CREATE, token=mallory, json={"name": "mine"})
+            await mirror.request(routes.ORIGIN_CREATE, token=mallory, json={"name": "mine"})
         ).status == 201
-        assert await newest(mirror) == "1.0"
+        assert await get_latest_version(mirror) == "1.0"
     async with running_depot(tmp_path / "second", upstream=source.url) as offline_mirror:
-        refused = await offline_mirror.ask(
+        refused = await offline_mirror.request(
             routes.ORIGIN_CREATE, token=mallory, json={"name": "other"}
         )
         assert (refused.status, b"is not responding" in refused.data) == (503, True)
@@ -315,12 +329,12 @@ async def test_user_cannot_claim_the_account_that_owns_mirrored_origins(tmp_path
         assert name == "17"
         with pytest.raises(FormatError, match="a name reserved by the depot"):
             await mirror.token("upstream")
-        assert await newest(mirror) == "1.0"
-        params = {"origin": "acme", "revision": STRANGER.key.revision}
+        assert await get_latest_version(mirror) == "1.0"
+        params = {"origin": "acme", "revision": SECOND_KEY.key.revision}
         user_token = await mirror.token(name)
         assert (
-            await mirror.ask(
-                routes.KEY_UPLOAD, token=user_token, data=STRANGER.public.text(), **params
+            await mirror.request(
+                routes.KEY_UPLOAD, token=user_token, data=SECOND_KEY.public.text(), **params
             )
         ).status == 403
 
@@ -339,27 +353,30 @@ async def test_existing_account_named_upstream_does_not_own_mirrored_origins(
         await mirror.store.write(create, by=access.CONSOLE_ACCOUNT)
         user_token = await mirror.token("upstream")
         assert (
-            await mirror.ask(routes.ORIGIN_CREATE, token=user_token, json={"name": "mine"})
+            await mirror.request(routes.ORIGIN_CREATE, token=user_token, json={"name": "mine"})
         ).status == 201
-        assert await newest(mirror) == "1.0"
-        assert (await mirror.ask(routes.ORIGIN_SHOW, origin="acme")).json[
+        assert await get_latest_version(mirror) == "1.0"
+        assert (await mirror.request(routes.ORIGIN_SHOW, origin="acme")).json[
             "owner_account"
         ] == "(upstream)"
         assert [
-            row["name"] for row in (await mirror.ask(routes.USER_ORIGINS, token=user_token)).json
+            row["name"]
+            for row in (await mirror.request(routes.USER_ORIGINS, token=user_token)).json
         ] == ["mine"]
 
 
 async def test_resource_missing_from_both_depots_returns_404(tmp_path: Path) -> None:
     async with upstream_and_mirror(tmp_path) as (_, _, mirror):
-        assert (await mirror.ask(routes.ORIGIN_SHOW, origin="nobody")).status == 404
+        assert (await mirror.request(routes.ORIGIN_SHOW, origin="nobody")).status == 404
         assert (
-            await mirror.ask(
+            await mirror.request(
                 routes.PACKAGE, origin="acme", name="none", version="1", release=RELEASE
             )
         ).status == 404
         assert (
-            await mirror.ask(routes.PACKAGE, origin="acme", name="none", version="1", release="x")
+            await mirror.request(
+                routes.PACKAGE, origin="acme", name="none", version="1", release="x"
+            )
         ).status == 404
 
 
@@ -369,5 +386,7 @@ async def test_mirror_serves_each_client_its_package_format(tmp_path: Path) -> N
         stead = await publish(source, token, artifact(tmp_path / "w", blocks=True))
         habitat = await publish(source, token, artifact(tmp_path / "w"), stable=False)
         for package, query in ((stead, routes.READS_STEAD), (habitat, {})):
-            response = await mirror.ask(routes.DOWNLOAD, query=dict(query), **parts(package.ident))
+            response = await mirror.request(
+                routes.DOWNLOAD, query=dict(query), **ident_params(package.ident)
+            )
             assert response.data == package.data

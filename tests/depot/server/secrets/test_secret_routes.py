@@ -13,7 +13,7 @@ import pytest
 from depot import routes
 from hart.keys.encrypted_message import seal
 from hart.keys.format import PublicBoxKey, generate_box_pair, parse_key
-from tests.support.depot.artifacts import KEY, STRANGER
+from tests.support.depot.artifacts import KEY, SECOND_KEY
 from tests.support.depot.running_depot import running_depot
 
 pytestmark = pytest.mark.asyncio
@@ -31,30 +31,32 @@ def assert_encrypted_at_rest(data: Path) -> None:
 async def test_secret_key_round_trips_and_is_not_stored_in_plaintext(tmp_path: Path) -> None:
     """Habitat's client accepts only 200, and sends the key's full name as the revision."""
     async with running_depot(tmp_path) as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         params = {"origin": "acme", "revision": str(KEY.key)}
         assert (
-            await depot.ask(
+            await depot.request(
                 routes.SECRET_KEY_UPLOAD, token=owner, data=KEY.text(), headers=HAB, **params
             )
         ).status == 200
         assert (
-            await depot.ask(routes.SECRET_KEY_UPLOAD, token=owner, data=KEY.text(), **params)
+            await depot.request(routes.SECRET_KEY_UPLOAD, token=owner, data=KEY.text(), **params)
         ).status == 409
         assert (
-            await depot.ask(routes.SECRET_KEY_UPLOAD, token=owner, data=STRANGER.text(), **params)
+            await depot.request(
+                routes.SECRET_KEY_UPLOAD, token=owner, data=SECOND_KEY.text(), **params
+            )
         ).status == 201
-        response = await depot.ask(routes.SECRET_KEY_LATEST, token=owner, origin="acme")
+        response = await depot.request(routes.SECRET_KEY_LATEST, token=owner, origin="acme")
         assert (response.data.decode(), response.headers[routes.X_FILENAME]) == (
-            STRANGER.text(),
-            f"{STRANGER.key}.sig.key",
+            SECOND_KEY.text(),
+            f"{SECOND_KEY.key}.sig.key",
         )
-        assert (await depot.ask(routes.ORIGIN_SHOW, origin="acme")).json["private_key_name"] == str(
-            STRANGER.key
-        )
+        assert (await depot.request(routes.ORIGIN_SHOW, origin="acme")).json[
+            "private_key_name"
+        ] == str(SECOND_KEY.key)
         restricted = await depot.token("alice", "publish:acme")
         assert (
-            await depot.ask(routes.SECRET_KEY_LATEST, token=restricted, origin="acme")
+            await depot.request(routes.SECRET_KEY_LATEST, token=restricted, origin="acme")
         ).status == 403
     assert_encrypted_at_rest(tmp_path)
 
@@ -64,11 +66,11 @@ async def test_missing_encryption_key_is_reported(
 ) -> None:
     """The depot must not generate a new key, or servers could not read each other's secrets."""
     async with running_depot(tmp_path) as depot:
-        owner = await depot.acme()
-        assert (await depot.ask(routes.KEY_GENERATE, token=owner, origin="acme")).status == 201
+        owner = await depot.create_acme_origin()
+        assert (await depot.request(routes.KEY_GENERATE, token=owner, origin="acme")).status == 201
         shutil.rmtree(tmp_path / "secrets")
         for route in (routes.SECRET_KEY_LATEST, routes.ENCRYPTION_KEY):
-            response = await depot.ask(route, token=owner, origin="acme")
+            response = await depot.request(route, token=owner, origin="acme")
             assert (
                 response.status,
                 b"is missing the encryption key for its stored secrets" in response.data,
@@ -80,13 +82,13 @@ async def test_missing_encryption_key_is_reported(
 async def test_secret_must_be_encrypted_with_the_origins_key(tmp_path: Path) -> None:
     """The error messages match Habitat Builder's."""
     async with running_depot(tmp_path) as depot:
-        owner = await depot.acme()
-        fetched = await depot.ask(routes.ENCRYPTION_KEY, token=owner, origin="acme")
+        owner = await depot.create_acme_origin()
+        fetched = await depot.request(routes.ENCRYPTION_KEY, token=owner, origin="acme")
         key = parse_key(fetched.data)
         assert isinstance(key, PublicBoxKey)
         assert fetched.headers[routes.X_FILENAME] == f"{key.key}.pub"
         assert (
-            await depot.ask(routes.ENCRYPTION_KEY, token=owner, origin="acme")
+            await depot.request(routes.ENCRYPTION_KEY, token=owner, origin="acme")
         ).data == fetched.data
         value = seal(b"s3cret", key).text()
         other = seal(b"s3cret", generate_box_pair("acme", key.key.revision).public).text()
@@ -98,32 +100,32 @@ async def test_secret_must_be_encrypted_with_the_origins_key(tmp_path: Path) -> 
             ({"name": "TOKEN", "value": value}, 201, ""),
             ({"name": "TOKEN", "value": value}, 409, "secret TOKEN of acme: already exists"),
         ):
-            response = await depot.ask(routes.SECRET_ADD, token=owner, origin="acme", json=body)
+            response = await depot.request(routes.SECRET_ADD, token=owner, origin="acme", json=body)
             assert (response.status, response.data.decode().startswith(text)) == (status, True), (
                 response
             )
-        (row,) = (await depot.ask(routes.SECRET_LIST, token=owner, origin="acme")).json
+        (row,) = (await depot.request(routes.SECRET_LIST, token=owner, origin="acme")).json
         assert (row["name"], row["value"], row["origin_id"]) == ("TOKEN", value, "0")
         assert (
-            await depot.ask(routes.SECRET_DELETE, token=owner, origin="acme", name="TOKEN")
+            await depot.request(routes.SECRET_DELETE, token=owner, origin="acme", name="TOKEN")
         ).status == 200
 
 
 async def test_an_integration_is_shown_without_its_password(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         params = {"origin": "acme", "integration": "docker", "name": "hub"}
         body = {"username": "acme", "password": "s3cret"}
         assert (
-            await depot.ask(routes.INTEGRATION_ADD, token=owner, json=body, **params)
+            await depot.request(routes.INTEGRATION_ADD, token=owner, json=body, **params)
         ).status == 201
         assert (
-            await depot.ask(routes.INTEGRATION_ADD, token=owner, json=body, **params)
+            await depot.request(routes.INTEGRATION_ADD, token=owner, json=body, **params)
         ).status == 409
-        response = await depot.ask(routes.INTEGRATION_SHOW, token=owner, **params)
+        response = await depot.request(routes.INTEGRATION_SHOW, token=owner, **params)
         assert response.json == {**params, "body": {"username": "acme"}}
-        assert (await depot.ask(routes.INTEGRATION_LIST, token=owner, origin="acme")).json == {
+        assert (await depot.request(routes.INTEGRATION_LIST, token=owner, origin="acme")).json == {
             "docker": ["hub"]
         }
-        refused = await depot.ask(routes.ORIGIN_DELETE, token=owner, origin="acme")
+        refused = await depot.request(routes.ORIGIN_DELETE, token=owner, origin="acme")
         assert refused.data == b"There are 1 integrations remaining in origin acme. Must be zero."

@@ -17,5 +17,5 @@ _numbers = itertools.count()
 def catalog_url(postgres: Database) -> Iterator[str]:
     """Provide the URL of an empty catalog database."""
     name = f"shared_{os.getpid()}_{next(_numbers)}"
-    yield postgres.place(name)
+    yield postgres.create_schema(name)
     postgres.remove(name)

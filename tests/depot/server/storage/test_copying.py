@@ -163,7 +163,7 @@ async def test_depot_migrates_to_postgresql_and_an_object_store_and_back(
     async with open_uploader(tmp_path) as uploader:
         await populate(uploader, tmp_path)
         shared = await open_target(
-            tmp_path / "shared", StorageLocations(postgres.place(name), bucket_url)
+            tmp_path / "shared", StorageLocations(postgres.create_schema(name), bucket_url)
         )
         local = await open_target(tmp_path / "back")
         try:

@@ -18,8 +18,8 @@ from depot.server.storage.locations import strip_passwords
 from depot.server.storage.postgres import open_postgres
 from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import UnavailableError, UsageError
-from tests.support.aws.fake_aws import Front
-from tests.support.aws.fixtures import aws, front  # noqa: F401  fixtures
+from tests.support.aws.fake_aws import AwsProxy
+from tests.support.aws.fixtures import aws, aws_proxy  # noqa: F401  fixtures
 from tests.support.depot.postgres import Database
 
 ARN = "arn:aws:secretsmanager:eu-west-1:123456789012:secret:rds!db-0a1b-AbCdEf"
@@ -59,7 +59,7 @@ def rotated_url(postgres: Database) -> Iterator[str]:
         pytest.skip("PostgreSQL runs elsewhere")
     before = hba_file.read_text()
     postgres.execute("CREATE ROLE rotated SUPERUSER LOGIN PASSWORD 'first'")
-    url = postgres.place("rotated").replace("user=stead", "user=rotated")
+    url = postgres.create_schema("rotated").replace("user=stead", "user=rotated")
     hba_file.write_text(f"local all rotated scram-sha-256\n{before}")
     postgres.execute("SELECT pg_reload_conf()")
     yield url
@@ -72,7 +72,7 @@ def rotated_url(postgres: Database) -> Iterator[str]:
 @pytest.mark.slow
 @pytest.mark.asyncio
 async def test_rotated_password_is_fetched_again(
-    aws: Front,  # noqa: F811
+    aws: AwsProxy,  # noqa: F811
     postgres: Database,
     rotated_url: str,
 ) -> None:

@@ -21,7 +21,7 @@ from depot.server.storage.disk_space import build_no_space_error, is_no_space, p
 from depot.server.storage.sqlite import open_catalog
 from steadlib.errors import StorageError, UnavailableError
 from steadlib.files import translate_os_errors
-from tests.support.disks import fill, small_disk
+from tests.support.disks import fill_disk, small_disk
 
 ProbeErrorSetter = Callable[[int | None], None]
 
@@ -33,7 +33,7 @@ def test_successful_probe_leaves_no_file(tmp_path: Path) -> None:
 
 def test_probe_detects_a_full_disk(tmp_path: Path) -> None:
     with small_disk(tmp_path / "disk", "1m") as disk:
-        fill(disk / "hog")
+        fill_disk(disk / "hog")
         error = probe_write(disk)
         assert error is not None
         assert error.errno == errno.ENOSPC
@@ -125,7 +125,7 @@ def test_opening_a_catalog_on_a_full_disk_reports_no_space(tmp_path: Path) -> No
     with small_disk(tmp_path / "disk", "1m") as disk:
         path = disk / "depot.sqlite"
         asyncio.run(open_catalog(path).close())
-        fill(disk / "hog")
+        fill_disk(disk / "hog")
         with pytest.raises(StorageError, match="no space left on the device") as caught:
             open_catalog(path)
         assert f"df -h {disk}" in caught.value.next

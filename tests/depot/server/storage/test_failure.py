@@ -20,7 +20,7 @@ from steadlib.errors import ConflictError, NotFoundError, SteadError, StorageErr
 from steadlib.files import translate_os_errors
 from tests.support.depot.artifacts import artifact, ident
 from tests.support.depot.fake_store import REFUSALS
-from tests.support.depot.running_depot import RunningDepot, parts
+from tests.support.depot.running_depot import RunningDepot, ident_params
 from tests.support.depot.storage_failures import depot_with_object_store, populated_depot
 
 ACCEPT_HEADERS = ("*/*", "application/problem+json", "text/html")
@@ -46,17 +46,17 @@ async def collect_responses(
     package, new = artifact(workspace), artifact(workspace, ident("new"))
     requests = {
         "latest": (routes.LATEST, {"origin": "acme", "name": "web"}, None),
-        "download": (routes.DOWNLOAD, parts(package.ident), None),
-        "evidence": (routes.EVIDENCE, parts(package.ident), None),
+        "download": (routes.DOWNLOAD, ident_params(package.ident), None),
+        "evidence": (routes.EVIDENCE, ident_params(package.ident), None),
         "secret key": (routes.SECRET_KEY_LATEST, {"origin": "acme"}, None),
         "channel": (routes.CHANNEL_CREATE, {"origin": "acme", "channel": "new"}, None),
-        "upload": (routes.UPLOAD, parts(new.ident), new.data),
+        "upload": (routes.UPLOAD, ident_params(new.ident), new.data),
     }
     responses = {}
     for kind in ACCEPT_HEADERS:
         for name, (route, params, data) in requests.items():
             query = {"checksum": new.checksum} if data else None
-            result = await depot.ask(
+            result = await depot.request(
                 route, token=owner, data=data, query=query, headers={"Accept": kind}, **params
             )
             text = "" if result.status < 400 else f"{result.headers} {result.data.decode()}"
@@ -151,11 +151,11 @@ async def test_startup_check_rejects_a_misconfigured_object_store(
     """The error says what to correct. The failure is permanent, so requests are not retried."""
     async with depot_with_object_store(tmp_path, monkeypatch) as (objects, depot, _):
         objects.refusal, objects.writes = refusal, refusal == "read only"
-        objects.asked.clear()
+        objects.request_counts.clear()
         with pytest.raises(StorageError) as caught:
             await depot.store.check_files()
         assert message in caught.value.next
-        assert set(objects.asked.values()) == {1}
+        assert set(objects.request_counts.values()) == {1}
 
 
 @pytest.mark.slow

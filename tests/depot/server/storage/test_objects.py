@@ -18,7 +18,7 @@ from depot.server.verify import check_store
 from steadlib.errors import NotFoundError, TrustError, UnavailableError, UsageError
 from tests.support.aws.fake_aws import MetadataService, serving
 from tests.support.depot.artifacts import artifact
-from tests.support.depot.running_depot import parts, running_depot
+from tests.support.depot.running_depot import ident_params, running_depot
 
 objects_module = pytest.importorskip(
     "depot.server.storage.objects", reason="obstore is not installed", exc_type=ImportError
@@ -85,9 +85,11 @@ def test_metadata_service_is_contacted_only_after_opt_in(
         signed = asyncio.run(blobs.signed_url("0" * 64))
         with pytest.raises(UnavailableError):
             blobs.remove("0" * 64)
-    assert ("Credential=of-the-role%2F" in signed, bool(service.asked), bool(service.tokens)) == (
-        opted_in,
-    ) * 3
+    assert (
+        "Credential=of-the-role%2F" in signed,
+        bool(service.request_counts),
+        bool(service.tokens),
+    ) == (opted_in,) * 3
 
 
 @pytest.mark.parametrize(
@@ -144,14 +146,14 @@ async def test_downloads_come_from_the_object_store(
         locations, "load_locations", lambda _directory: StorageLocations(blobs=bucket_url)
     )
     async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         package = artifact(tmp_path, content=os.urandom(3_000_000))
         assert (await depot.upload(package, token)).status == 201
         assert depot.blobs() == []
 
         async def download(method: str = "GET", **headers: str) -> tuple[int, bytes, str | None]:
-            response = await depot.ask(
-                routes.DOWNLOAD, method=method, headers=headers, **parts(package.ident)
+            response = await depot.request(
+                routes.DOWNLOAD, method=method, headers=headers, **ident_params(package.ident)
             )
             return response.status, response.data, response.headers.get("Content-Range")
 

@@ -153,7 +153,7 @@ async def test_pipelined_http_requests_get_responses_in_order(
     )
     async with running_depot(tmp_path / "d") as depot:
         package = artifact(tmp_path)
-        assert (await depot.upload(package, await depot.acme())).status == 201
+        assert (await depot.upload(package, await depot.create_acme_origin())).status == 201
         catalog = depot.store.catalog
         assert isinstance(catalog, PostgresCatalog)
         await wait_for_pipeline(catalog)

@@ -22,7 +22,7 @@ from steadlib.limits import CHANNEL_WAIT_MAX_S
 from tests.support.depot.artifacts import artifact
 from tests.support.depot.catalog import CatalogDriver, make_metadata, open_postgres
 from tests.support.depot.postgres import Database
-from tests.support.depot.running_depot import parts, running_depot
+from tests.support.depot.running_depot import ident_params, running_depot
 from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
@@ -241,7 +241,7 @@ async def test_change_on_another_server_invalidates_the_cache_and_wakes_long_pol
         locations, "load_locations", lambda _directory: locations.StorageLocations(catalog_url)
     )
     async with running_depot(tmp_path / "one") as one, running_depot(tmp_path / "other") as other:
-        token = await one.acme()
+        token = await one.create_acme_origin()
         first, second = (
             artifact(tmp_path),
             artifact(tmp_path, Ident.parse("acme/web/2.0/20260102030405")),
@@ -251,20 +251,20 @@ async def test_change_on_another_server_invalidates_the_cache_and_wakes_long_pol
         # This timeout expires before the long poll does, so only a notification passes the test.
         async with asyncio.timeout(CHANNEL_WAIT_MAX_S):
             for _ in range(3):  # Warm the response cache.
-                assert (await other.ask(path)).json["ident"]["version"] == "1.0"
+                assert (await other.request(path)).json["ident"]["version"] == "1.0"
             waiting = asyncio.ensure_future(
-                other.ask(
+                other.request(
                     path,
                     query={
                         "wait": str(CHANNEL_WAIT_MAX_S),
-                        "known": "/".join(parts(first.ident).values()),
+                        "known": "/".join(ident_params(first.ident).values()),
                     },
                 )
             )
             await until_async("the request is waiting", lambda: len(other.store.channel_watch))
             assert (await one.upload(second, token)).status == 201
             assert (await waiting).json["ident"]["version"] == "2.0"
-            assert (await other.ask(path)).json["ident"]["version"] == "2.0"
+            assert (await other.request(path)).json["ident"]["version"] == "2.0"
 
 
 async def test_string_with_nul_matches_nothing(catalog_url: str) -> None:

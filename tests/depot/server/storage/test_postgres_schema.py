@@ -19,7 +19,7 @@ from tests.support import forked
 from tests.support.depot.catalog import CatalogDriver, open_postgres
 from tests.support.depot.postgres import Database
 from tests.support.depot.running_depot import running_depot
-from tests.support.released.releases import HERE as RELEASED
+from tests.support.released.releases import RECORDINGS_DIR as RELEASED
 from tests.support.released.releases import RELEASES
 from tests.support.released.stored import StoredData, set_clock
 
@@ -147,7 +147,7 @@ def dump_sqlite(catalog: Path) -> dict[str, set[tuple[Any, ...]]]:
 def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[StoredData]:
     """Unpack the data of a release, and set the clock to the time of its recording."""
     data = StoredData(RELEASED / f"stored-{request.param}.toml", tmp_path)
-    with set_clock(data.questions["recorded_at"]):
+    with set_clock(data.checks["recorded_at"]):
         yield data
 
 
@@ -177,5 +177,5 @@ async def test_released_data_moves_to_postgresql_completely(
             )
             assert set(map(tuple, migrated)) == expected, name
 
-    with closing(stored.story):
+    with closing(stored.scenario):
         await asyncio.to_thread(stored.check_depot)

@@ -18,7 +18,7 @@ from hart.ident import Ident
 from tests.support.browser import browser_page, needs_chromium
 from tests.support.depot.artifacts import KEY, RELEASE, artifact
 from tests.support.depot.running_depot import RunningDepot, running_depot
-from tests.support.depot.web_forms import FORM_HEADERS, send
+from tests.support.depot.web_forms import FORM_HEADERS, submit_form
 
 RELEASE_PATH = f"/pkgs/acme/web/1.0/{RELEASE}"
 
@@ -32,7 +32,7 @@ async def get_page(depot: RunningDepot, token: str, path: str) -> str:
 
 async def publish_package(depot: RunningDepot, directory: Path) -> str:
     """Publish acme/web and return the owner's token."""
-    token = await depot.acme()
+    token = await depot.create_acme_origin()
     assert (await depot.upload(artifact(directory / "w"), token)).status == 201
     return token
 
@@ -42,12 +42,18 @@ async def test_maintainer_can_promote_and_demote(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await publish_package(depot, tmp_path)
         fields = {"channel": "stable", "target": "x86_64-linux", "next": RELEASE_PATH}
-        assert await send(depot, token, f"{RELEASE_PATH}/promote", **fields) == (303, RELEASE_PATH)
+        assert await submit_form(depot, token, f"{RELEASE_PATH}/promote", **fields) == (
+            303,
+            RELEASE_PATH,
+        )
         assert "Demote from stable" in await get_page(depot, token, RELEASE_PATH)
         assert "will no longer be able to install the package from this channel" in await get_page(
             depot, token, RELEASE_PATH
         ), "the page should explain the effect of a demotion"
-        assert await send(depot, token, f"{RELEASE_PATH}/demote", **fields) == (303, RELEASE_PATH)
+        assert await submit_form(depot, token, f"{RELEASE_PATH}/demote", **fields) == (
+            303,
+            RELEASE_PATH,
+        )
         assert "Demote from stable" not in await get_page(depot, token, RELEASE_PATH)
 
 
@@ -56,19 +62,23 @@ async def test_promote_form_enforces_channel_rules(tmp_path: Path) -> None:
     """The channel requires two approvals, so the first account's form only records one."""
     async with running_depot(tmp_path) as depot:
         token, bob = await publish_package(depot, tmp_path), await depot.token("bob")
-        assert (await send(depot, token, "/origins/acme/invite", account="bob", role="maintainer"))[
+        assert (
+            await submit_form(
+                depot, token, "/origins/acme/invite", account="bob", role="maintainer"
+            )
+        )[0] == 303
+        assert (await submit_form(depot, bob, "/origins/acme/invitation", answer="accept"))[
             0
         ] == 303
-        assert (await send(depot, bob, "/origins/acme/invitation", answer="accept"))[0] == 303
         rules = {"token": token, "json": {"approvals": 2}, "origin": "acme", "channel": "stable"}
-        assert (await depot.ask(routes.CHANNEL_RULES_CHANGE, **rules)).status == 200
+        assert (await depot.request(routes.CHANNEL_RULES_CHANGE, **rules)).status == 200
         fields = {"channel": "stable", "target": "x86_64-linux", "next": RELEASE_PATH}
         for account, expected_count in ((token, 0), (token, 0), (bob, 1)):
-            assert await send(depot, account, f"{RELEASE_PATH}/promote", **fields) == (
+            assert await submit_form(depot, account, f"{RELEASE_PATH}/promote", **fields) == (
                 303,
                 RELEASE_PATH,
             )
-            assert (await depot.ask(routes.CHANNEL_PKGS, origin="acme", channel="stable")).json[
+            assert (await depot.request(routes.CHANNEL_PKGS, origin="acme", channel="stable")).json[
                 "total_count"
             ] == expected_count
 
@@ -78,23 +88,23 @@ async def test_last_channel_change_can_be_reverted(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token = await publish_package(depot, tmp_path)
         assert (
-            await send(
+            await submit_form(
                 depot, token, f"{RELEASE_PATH}/promote", channel="stable", target="x86_64-linux"
             )
         )[0] == 303
         number = str(
-            (await depot.ask(routes.CHANNEL_HISTORY, origin="acme", channel="stable")).json["data"][
-                0
-            ]["number"]
+            (await depot.request(routes.CHANNEL_HISTORY, origin="acme", channel="stable")).json[
+                "data"
+            ][0]["number"]
         )
-        assert (await send(depot, token, "/origins/acme/channels/stable/revert", number="1"))[
-            0
-        ] == 409, "a stale change number should be rejected"
-        assert (await send(depot, token, "/origins/acme/channels/stable/revert", number=number))[
-            0
-        ] == 303
+        assert (
+            await submit_form(depot, token, "/origins/acme/channels/stable/revert", number="1")
+        )[0] == 409, "a stale change number should be rejected"
+        assert (
+            await submit_form(depot, token, "/origins/acme/channels/stable/revert", number=number)
+        )[0] == 303
         assert "Demote from stable" not in await get_page(depot, token, RELEASE_PATH)
-        assert (await send(depot, token, "/origins/acme/channels/unstable/revert"))[0] == 403
+        assert (await submit_form(depot, token, "/origins/acme/channels/unstable/revert"))[0] == 403
 
 
 @pytest.mark.asyncio
@@ -102,7 +112,7 @@ async def test_private_packages_are_visible_only_to_members(tmp_path: Path) -> N
     async with running_depot(tmp_path) as depot:
         token = await publish_package(depot, tmp_path)
         assert (
-            await depot.ask(
+            await depot.request(
                 f"/depot/pkgs/acme/web/1.0/{RELEASE}/private", method="PATCH", token=token
             )
         ).status == 200
@@ -137,9 +147,11 @@ async def test_non_members_cannot_see_or_submit_forms(tmp_path: Path) -> None:
         )
         assert "/promote" not in await get_page(depot, stranger, RELEASE_PATH)
         for token, status in ((stranger, 403), ("", 401)):
-            assert (await send(depot, token, f"{RELEASE_PATH}/promote", **fields))[0] == status
+            assert (await submit_form(depot, token, f"{RELEASE_PATH}/promote", **fields))[
+                0
+            ] == status
         assert (
-            await send(
+            await submit_form(
                 depot, stranger, "/origins/acme/invite", account="mallory", role="administrator"
             )
         )[0] == 403
@@ -164,9 +176,9 @@ async def test_signed_channel_cannot_be_changed_in_the_browser(tmp_path: Path) -
         )
         path = "/depot/channels/acme/stable/state"
         assert (
-            await depot.ask(path, method="PUT", token=token, data=sign(state, KEY))
+            await depot.request(path, method="PUT", token=token, data=sign(state, KEY))
         ).status == 201
-        status, text = await send(
+        status, text = await submit_form(
             depot, token, f"{RELEASE_PATH}/promote", channel="stable", target="x86_64-linux"
         )
         assert status == 403
@@ -177,20 +189,26 @@ async def test_signed_channel_cannot_be_changed_in_the_browser(tmp_path: Path) -
 async def test_members_are_invited_changed_and_removed(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token, bob = await publish_package(depot, tmp_path), await depot.token("bob")
-        assert (await send(depot, token, "/origins/acme/invite", account="bob", role="member"))[
-            0
-        ] == 303
+        assert (
+            await submit_form(depot, token, "/origins/acme/invite", account="bob", role="member")
+        )[0] == 303
         assert "You are invited to <strong>acme</strong> as member" in await get_page(
             depot, bob, "/account"
         )
-        assert (await send(depot, bob, "/origins/acme/invitation", answer="accept"))[0] == 303
-        assert (await send(depot, bob, "/origins/acme/members/bob", role="administrator"))[0] == 403
-        assert (await send(depot, token, "/origins/acme/members/bob", role="maintainer"))[0] == 303
+        assert (await submit_form(depot, bob, "/origins/acme/invitation", answer="accept"))[
+            0
+        ] == 303
+        assert (await submit_form(depot, bob, "/origins/acme/members/bob", role="administrator"))[
+            0
+        ] == 403
+        assert (await submit_form(depot, token, "/origins/acme/members/bob", role="maintainer"))[
+            0
+        ] == 303
         assert (
             "changed the role of <strong>bob</strong> from member to maintainer"
             in await get_page(depot, bob, "/origins/acme/history")
         )
-        assert (await send(depot, token, "/origins/acme/members/bob", role=""))[0] == 303
+        assert (await submit_form(depot, token, "/origins/acme/members/bob", role=""))[0] == 303
         assert "bob" not in (await get_page(depot, token, "/origins/acme/members")).replace(
             "bob is no longer a member of acme", ""
         )
@@ -202,18 +220,22 @@ async def test_maintainer_can_invite_only_read_only_members(tmp_path: Path) -> N
     async with running_depot(tmp_path) as depot:
         token, bob = await publish_package(depot, tmp_path), await depot.token("bob")
         await depot.token("eve")
-        assert (await send(depot, token, "/origins/acme/invite", account="bob", role="maintainer"))[
+        assert (
+            await submit_form(
+                depot, token, "/origins/acme/invite", account="bob", role="maintainer"
+            )
+        )[0] == 303
+        assert (await submit_form(depot, bob, "/origins/acme/invitation", answer="accept"))[
             0
         ] == 303
-        assert (await send(depot, bob, "/origins/acme/invitation", answer="accept"))[0] == 303
         for role, status in (("administrator", 403), ("member", 403), ("readonly_member", 303)):
-            assert (await send(depot, bob, "/origins/acme/invite", account="eve", role=role))[
-                0
-            ] == status, role
-        status, text = await send(depot, bob, "/origins/acme/invitations/eve/withdraw")
+            assert (
+                await submit_form(depot, bob, "/origins/acme/invite", account="eve", role=role)
+            )[0] == status, role
+        status, text = await submit_form(depot, bob, "/origins/acme/invitations/eve/withdraw")
         assert (status, "stead origin role acme bob administrator" in text) == (403, True)
-        assert (await send(depot, token, "/origins/acme/invitations/eve/withdraw"))[0] == 303
-        assert (await send(depot, token, "/origins/acme/invitations/eve/withdraw"))[0] == 404
+        assert (await submit_form(depot, token, "/origins/acme/invitations/eve/withdraw"))[0] == 303
+        assert (await submit_form(depot, token, "/origins/acme/invitations/eve/withdraw"))[0] == 404
 
 
 @pytest.mark.asyncio
@@ -227,23 +249,27 @@ async def test_administrators_change_settings(tmp_path: Path) -> None:
             ({"approvals": "²"}, 400),
             ({}, 400),
         ):
-            assert (await send(depot, token, stable, **fields))[0] == status, fields
-        assert (await depot.ask(routes.CHANNEL_RULES, origin="acme", channel="stable")).json == {
+            assert (await submit_form(depot, token, stable, **fields))[0] == status, fields
+        assert (
+            await depot.request(routes.CHANNEL_RULES, origin="acme", channel="stable")
+        ).json == {
             "approvals": 2,
             "tested": False,
         }
-        assert (await send(depot, token, "/origins/acme/visibility", visibility="private"))[
+        assert (await submit_form(depot, token, "/origins/acme/visibility", visibility="private"))[
             0
         ] == 303
-        assert (await depot.ask(routes.ORIGIN_SHOW, origin="acme")).json[
+        assert (await depot.request(routes.ORIGIN_SHOW, origin="acme")).json[
             "default_package_visibility"
         ] == "private"
-        assert (await send(depot, token, "/origins/acme/visibility", visibility="secret"))[0] == 400
+        assert (await submit_form(depot, token, "/origins/acme/visibility", visibility="secret"))[
+            0
+        ] == 400
         for path, field in (
             (stable, {"approvals": "1"}),
             ("/origins/acme/visibility", {"visibility": "public"}),
         ):
-            assert (await send(depot, stranger, path, **field))[0] == 403
+            assert (await submit_form(depot, stranger, path, **field))[0] == 403
 
 
 @pytest.mark.asyncio
@@ -301,17 +327,17 @@ async def test_page_with_a_new_token_is_not_cacheable(tmp_path: Path) -> None:
 async def test_a_token_is_shown_once_and_revoked_by_its_owner(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
         token, stranger = await publish_package(depot, tmp_path), await depot.token("mallory")
-        status, text = await send(
+        status, text = await submit_form(
             depot, token, "/account/tokens", scopes="publish:acme", expires="30d"
         )
         assert status == 200
         new_token = text.partition('data-copy="')[2].partition('"')[0]
-        assert (await depot.ask("/profile", token=new_token)).status == 200
+        assert (await depot.request("/profile", token=new_token)).status == 200
         assert new_token not in await get_page(depot, token, "/account")
         path = f"/account/tokens/{new_token[6:22]}/revoke"
-        assert (await send(depot, stranger, path))[0] == 404
-        assert (await send(depot, token, path))[0] == 303
-        assert (await depot.ask("/profile", token=new_token)).status == 401
+        assert (await submit_form(depot, stranger, path))[0] == 404
+        assert (await submit_form(depot, token, path))[0] == 303
+        assert (await depot.request("/profile", token=new_token)).status == 401
 
 
 @pytest.mark.asyncio
@@ -432,4 +458,4 @@ async def test_release_is_promoted_and_demoted_in_a_real_browser(tmp_path: Path)
             await page.get_by_role("status").get_by_text("has been removed from stable").wait_for()
             await page.get_by_role("button", name="Sign out").click()
             await page.get_by_role("link", name="Sign in").wait_for()
-            assert (await depot.ask("/profile", token=token)).status == 401
+            assert (await depot.request("/profile", token=token)).status == 401

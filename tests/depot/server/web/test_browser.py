@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.asyncio, pytest.mark.slow, needs_chromium]
 @pytest.mark.parametrize("width", [1200, 360])
 async def test_a_visitor_finds_a_package_and_its_files(tmp_path: Path, width: int) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         for name in ("web", "api"):
             package = artifact(
                 tmp_path / "w",
@@ -48,7 +48,7 @@ async def test_a_visitor_finds_a_package_and_its_files(tmp_path: Path, width: in
 
 async def test_pages_work_without_javascript(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         assert (await depot.upload(artifact(tmp_path / "w"), token)).status == 201
         async with browser_page(depot.url, scripts=False) as page:
             await page.goto("/")
@@ -63,7 +63,7 @@ async def test_pages_work_without_javascript(tmp_path: Path) -> None:
 async def test_package_list_is_filtered_while_typing(tmp_path: Path) -> None:
     """The URL is updated to include the filter."""
     async with running_depot(tmp_path) as depot:
-        await depot.acme("ada")
+        await depot.create_acme_origin("ada")
         await depot.store.write(
             lambda writer: insert_packages(writer, writer.ensure_account("ada").id, 60), by="ada"
         )

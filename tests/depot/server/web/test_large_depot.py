@@ -56,7 +56,7 @@ def extract_names(text: str) -> list[str]:
 async def test_page_size_is_bounded(tmp_path: Path) -> None:
     """The owner's pages are the largest, with a form in each row. Bulk changes are abbreviated."""
     async with running_depot(tmp_path) as depot:
-        owner = await depot.acme("ada")
+        owner = await depot.create_acme_origin("ada")
 
         def populate(writer: SqliteWriter) -> None:
             account = writer.ensure_account("ada").id
@@ -83,7 +83,7 @@ async def test_page_size_is_bounded(tmp_path: Path) -> None:
             await get_page(depot, f"/origins/acme/channels{last.replace('&amp;', '&')}", owner)
         )[-1] == get_package_name(COUNT - 1)
         assert "and 9997 more" in await get_page(depot, "/origins/acme/channels", owner)
-        response = await depot.ask(routes.LIST_ORIGIN, origin="acme", query={"range": "-1"})
+        response = await depot.request(routes.LIST_ORIGIN, origin="acme", query={"range": "-1"})
         assert len(response.json["data"]) == COUNT
 
 
@@ -103,7 +103,7 @@ async def test_chunked_json_encoding_round_trips() -> None:
 async def test_file_list_is_paginated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("depot.server.web.pages.FILES_PER_PAGE", 2)
     async with running_depot(tmp_path) as depot:
-        owner, package = await depot.acme(), artifact(tmp_path / "w")
+        owner, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         assert (await depot.upload(package, owner)).status == 201
         first = await get_page(depot, f"/pkgs/{package.ident}/files", owner)
         assert ("IDENT" in first, "bin/it" in first) == (True, False)
@@ -117,14 +117,14 @@ async def test_channel_history_page_is_shortened_at_the_row_limit(
     """Clients continue from the last entry that they received."""
     monkeypatch.setattr(history.limits, "UNPAGINATED_ROWS_MAX", 3)
     async with running_depot(tmp_path) as depot:
-        owner = await depot.acme()
+        owner = await depot.create_acme_origin()
         for number in range(4):
             package = artifact(tmp_path / "w", Ident("acme", "web", f"1.{number}", RELEASES[0]))
             assert (await depot.upload(package, owner)).status == 201
             assert (await depot.promote(package, "stable", owner)).status == 200
         pages, start = [], 0
         while start is not None:
-            response = await depot.ask(
+            response = await depot.request(
                 routes.CHANNEL_HISTORY, origin="acme", channel="stable", query={"range": str(start)}
             )
             pages.append([step["added"][0].split("/")[2] for step in response.json["data"]])

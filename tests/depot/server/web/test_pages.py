@@ -38,7 +38,7 @@ async def test_an_empty_depot_shows_the_first_steps(tmp_path: Path) -> None:
 async def test_every_page_shows_the_package_and_escapes_its_metadata(tmp_path: Path) -> None:
     manifest = f'# acme / web\n{MARKUP}\n\n* __Maintainer__: {MARKUP}\n* __Upstream URL__: https://example.org/"{MARKUP}\n'
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         package = artifact(
             tmp_path / "w", manifest=manifest, default_config=f'title = "{MARKUP}"\n'
         )
@@ -65,7 +65,7 @@ async def test_search_query_is_escaped(tmp_path: Path) -> None:
 async def test_search_matches_descriptions_and_suggests_corrections(tmp_path: Path) -> None:
     """New uploads are searchable immediately. Private releases are never matched or suggested."""
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         for name, release, description in (
             ("redis", RELEASE, "An in-memory database"),
             ("ledger", RELEASE, "A secret database"),
@@ -79,7 +79,7 @@ async def test_search_matches_descriptions_and_suggests_corrections(tmp_path: Pa
             assert (await depot.upload(package, token)).status == 201
             if description != "An in-memory database":
                 assert (
-                    await depot.ask(
+                    await depot.request(
                         f"/depot/pkgs/{package.ident}/private", method="PATCH", token=token
                     )
                 ).status == 200
@@ -96,11 +96,11 @@ async def test_search_matches_descriptions_and_suggests_corrections(tmp_path: Pa
 
 async def test_a_package_is_shown_although_all_its_releases_are_yanked(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         assert (await depot.upload(artifact(tmp_path / "w"), token)).status == 201
         notice = {"reason": "It loses data.", "successor": None}
         assert (
-            await depot.ask(f"/depot/notices/{WEB}", method="PUT", token=token, json=notice)
+            await depot.request(f"/depot/notices/{WEB}", method="PUT", token=token, json=notice)
         ).status == 204
         assert "yanked" in await get_page(depot, "/")
         assert "yanked" in await get_page(depot, "/pkgs/acme/web")
@@ -116,7 +116,7 @@ async def test_read_only_depot_shows_a_warning(tmp_path: Path) -> None:
 
 async def test_channel_comparison_can_show_only_differences(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        token = await depot.acme()
+        token = await depot.create_acme_origin()
         for name, version, stable in (
             ("web", "1.0", True),
             ("web", "2.0", False),
@@ -149,7 +149,7 @@ async def test_browser_gets_an_html_404_page(tmp_path: Path, path: str) -> None:
 
 async def test_api_client_gets_a_plain_text_404(tmp_path: Path) -> None:
     async with running_depot(tmp_path) as depot:
-        response = await depot.ask("/depot/origins/none", headers={"Accept": "*/*"})
+        response = await depot.request("/depot/origins/none", headers={"Accept": "*/*"})
         assert (response.status, response.data) == (404, b"origin none: does not exist")
 
 

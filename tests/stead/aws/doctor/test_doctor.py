@@ -50,7 +50,7 @@ def fleet(aws, imds):
     )
     (group,) = call("autoscaling", "DescribeAutoScalingGroups")["AutoScalingGroups"]
     hosts = [instance["InstanceId"] for instance in group["Instances"]]
-    imds.be(hosts[0])
+    imds.set_instance(hosts[0])
     aws.complete_lifecycle_actions()
     # moto does not implement instance refreshes.
     aws.rules.append(
@@ -107,7 +107,7 @@ def test_host_created_from_the_template_passes_all_checks(fleet, require_imdsv2)
 
 
 def test_roles_of_loaded_services_are_checked(aws, imds, tmp_path):
-    imds.be("i-1")
+    imds.set_instance("i-1")
     specs = tmp_path / "sup" / "default" / "specs"
     specs.mkdir(parents=True)
     (specs / "web.spec").write_text(
@@ -115,7 +115,7 @@ def test_roles_of_loaded_services_are_checked(aws, imds, tmp_path):
     )
     command = ("aws", "doctor", "--feature", "service-roles", f"--root={tmp_path}")
     assert forked.stead(*command).returncode == 0
-    aws.refuse("AssumeRole", query_error("AccessDenied", status=403))
+    aws.stub_response("AssumeRole", query_error("AccessDenied", status=403))
     assert forked.stead(*command).returncode == 12
 
 
@@ -196,7 +196,7 @@ def test_closed_port_is_reported_with_the_command_that_opens_it(fleet, require_i
 
 
 def test_no_api_calls_are_made_without_credentials(aws, imds, monkeypatch):
-    imds.be("i-1")
+    imds.set_instance("i-1")
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
     result = forked.stead("aws", "doctor", "--quiet")
@@ -207,7 +207,7 @@ def test_no_api_calls_are_made_without_credentials(aws, imds, monkeypatch):
 
 
 def test_clock_skew_is_reported(aws, imds, monkeypatch):
-    imds.be("i-1")
+    imds.set_instance("i-1")
     wall = probes.clock.wall
     monkeypatch.setattr(probes.clock, "wall", lambda: wall() + 400)
     (findings,) = run_doctor_checks()

@@ -18,7 +18,7 @@ import pytest
 from stead.aws.template.archive import render_archive_install
 from stead.aws.template.fleet import Fleet
 from steadlib.clouds.aws.client import with_aws
-from tests.support.aws.fake_aws import Call, Front, MetadataService, query_error
+from tests.support.aws.fake_aws import AwsProxy, Call, MetadataService, query_error
 
 pytestmark = [
     pytest.mark.slow,
@@ -28,7 +28,7 @@ PROGRAM = "hab/pkgs/stead/stead/0.1.0/20260101000000/bin/stead"
 
 
 @pytest.fixture
-def archive(tmp_path: Path, aws: Front, imds: MetadataService) -> Path:
+def archive(tmp_path: Path, aws: AwsProxy, imds: MetadataService) -> Path:
     """Upload a stub archive to S3, and put role credentials in the metadata service."""
     program = tmp_path / "made" / PROGRAM
     program.parent.mkdir(parents=True)
@@ -124,7 +124,7 @@ def is_signed_by_role(call: Call) -> bool:
 
 
 def test_curl_downloads_the_archive_once_with_role_credentials(
-    tmp_path: Path, aws: Front, archive: Path
+    tmp_path: Path, aws: AwsProxy, archive: Path
 ) -> None:
     """The script falls back to curl on images without the AWS CLI, such as Ubuntu."""
     aws.rules.append(
@@ -161,7 +161,7 @@ def test_curl_downloads_the_archive_once_with_role_credentials(
 
 @pytest.mark.skipif(shutil.which("aws") is None, reason="needs AWS's command line")
 def test_aws_cli_downloads_the_archive_when_available(
-    tmp_path: Path, aws: Front, archive: Path
+    tmp_path: Path, aws: AwsProxy, archive: Path
 ) -> None:
     result = install(tmp_path, hashlib.sha256(archive.read_bytes()).hexdigest(), os.environ["PATH"])
     assert result.returncode == 0, result.stderr

@@ -13,7 +13,7 @@ import pytest
 
 from stead.aws.template.changes import Effect, read_changes
 from tests.support import forked
-from tests.support.aws.fake_aws import Front
+from tests.support.aws.fake_aws import AwsProxy
 from tests.support.aws.fleets import WHEEL
 
 
@@ -111,7 +111,7 @@ def compare(*options: str) -> Any:
 
 
 @pytest.mark.slow
-def test_a_template_is_compared_with_the_running_stack(aws: Front) -> None:
+def test_a_template_is_compared_with_the_running_stack(aws: AwsProxy) -> None:
     """moto does not report replacements, so the test adds one to its response."""
     missing = compare()
     assert (missing.returncode, "stack fleet: does not exist" in missing.stderr) == (5, True), (

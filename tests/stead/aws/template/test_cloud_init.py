@@ -15,7 +15,7 @@ from jsonschema import Draft4Validator
 from stead.aws.template.depot_user_data import render_depot_user_data
 from stead.aws.template.user_data import render_host_user_data
 from tests.support.aws.fleets import FLEETS
-from tests.support.debian import unpacked
+from tests.support.debian import extract_package
 
 pytestmark = [
     pytest.mark.network,
@@ -29,7 +29,7 @@ SCHEMA = "usr/lib/python3/dist-packages/cloudinit/config/schemas/schema-cloud-co
 
 @pytest.fixture(scope="module")
 def schema(tmp_path_factory):
-    folder = unpacked(tmp_path_factory.mktemp("apt"), "cloud-init")
+    folder = extract_package(tmp_path_factory.mktemp("apt"), "cloud-init")
     return Draft4Validator(json.loads(Path(folder, SCHEMA).read_text()))
 
 

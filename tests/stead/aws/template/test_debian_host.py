@@ -23,7 +23,7 @@ from hart.keys.cache import KeyCache
 from hart.root import Root
 from tests.support import debian, forked, release_builds
 from tests.support.aws.debian_host import AMAZON_LINUX, PACKAGES, DebianHost
-from tests.support.aws.fake_aws import Front, moto, serving
+from tests.support.aws.fake_aws import AwsProxy, moto, serving
 from tests.support.aws.instances import Instances
 from tests.support.aws.stack_group import StackGroup
 from tests.support.aws.target_groups import (
@@ -118,7 +118,7 @@ def start_refresh(
     """Start an instance refresh of a group with one healthy host, and boot the replacement."""
     with ExitStack() as stack:
         stack.enter_context(loopback_only())
-        front = Front(stack.enter_context(moto()))
+        front = AwsProxy(stack.enter_context(moto()))
         stack.enter_context(serving(front.server))
         instances = Instances(front, directory, stack)
         balancer = TargetGroups(
@@ -239,7 +239,7 @@ def test_a_host_serves_before_and_after_a_reboot_and_drains_without_a_failed_req
             group.terminate(instance, scenario.metadata)
             until("the host has drained", lambda: group.states[instance] == "Terminated")
             host.kill()
-        assert (traffic.report.failed, traffic.report.most_away) == ([], 1)
+        assert (traffic.report.failed, traffic.report.max_unavailable) == ([], 1)
         assert (group.signals, group.notifications) == ([(instance, "SUCCESS")], [])
 
 

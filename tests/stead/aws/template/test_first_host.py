@@ -16,7 +16,7 @@ import yaml
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from tests.support import forked
-from tests.support.aws.fake_aws import Front, MetadataService
+from tests.support.aws.fake_aws import AwsProxy, MetadataService
 from tests.support.aws.fake_programs import SYSTEMCTL, write_executable
 from tests.support.aws.stack_group import render_user_data
 from tests.support.paths import PROJECT
@@ -62,7 +62,7 @@ def run_user_data(user_data: str, folder: Path) -> subprocess.CompletedProcess[s
 def test_new_host_installs_and_runs_its_service(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
-    aws: Front,
+    aws: AwsProxy,
     imds: MetadataService,
     source: tuple[str, str],
 ) -> None:
@@ -71,7 +71,7 @@ def test_new_host_installs_and_runs_its_service(
     It trusts the signing keys from the key cache of the template's author.
     """
     port = free_port()
-    imds.be("i-1", region="eu-west-1")
+    imds.set_instance("i-1", region="eu-west-1")
     imds.values["meta-data/tags/instance/aws:autoscaling:groupName"] = "fleet-HostScaling-1"
     s3 = boto3.client("s3", endpoint_url=aws.url, region_name="eu-west-1")
     s3.create_bucket(Bucket="ring", CreateBucketConfiguration={"LocationConstraint": "eu-west-1"})

@@ -21,7 +21,7 @@ from steadlib.clouds.aws.client import Aws, with_aws
 from steadlib.errors import LimitError, UsageError
 from supervisor.clouds.aws.permissions import load_permissions
 from tests.support import forked
-from tests.support.aws.fake_aws import Front
+from tests.support.aws.fake_aws import AwsProxy
 from tests.support.aws.fake_programs import write_executable
 from tests.support.aws.fleets import ARCHIVE, FLEETS, SHA256
 from tests.support.paths import PROJECT
@@ -101,7 +101,7 @@ def test_build_script_installs_service_packages(tmp_path: Path) -> None:
     assert not host.sup.exists(), "all hosts from the image would share one identity"
 
 
-def test_hosts_start_from_the_named_image(aws: Front) -> None:
+def test_hosts_start_from_the_named_image(aws: AwsProxy) -> None:
     """The image is an AMI ID or an SSM parameter, which moto leaves unresolved."""
 
     async def launch_and_list_images(connection: Aws, image: str) -> set[str]:

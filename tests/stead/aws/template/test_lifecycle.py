@@ -153,10 +153,10 @@ class Deployment:
 class MotoDeployment(Deployment):
     """A stack in moto, which neither boots, replaces nor refreshes instances by itself."""
 
-    def __init__(self, front, imds):
+    def __init__(self, aws_proxy, imds):
         super().__init__(RELEASED_FLEET)
         self.imds = imds
-        front.refuse(
+        aws_proxy.stub_response(
             "SignalResource", (200, {"Content-Type": "text/xml"}, b"<SignalResourceResponse/>")
         )
 
@@ -182,7 +182,7 @@ class MotoDeployment(Deployment):
 
     def boot_depot(self):
         """Run the command with which the instance's user data attaches the volume."""
-        self.imds.be(self.ids["Depot"])
+        self.imds.set_instance(self.ids["Depot"])
         encoded = self.ec2.describe_instance_attribute(
             InstanceId=self.ids["Depot"], Attribute="userData"
         )["UserData"]["Value"]

@@ -28,7 +28,7 @@ from supervisor.clouds.aws.scaling.core.launch import LaunchAction
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.monitoring.notifications.core.events import Event, EventKind
 from supervisor.service.balancers.registrar import Registrar
-from tests.support.aws.fake_aws import Front, MetadataService
+from tests.support.aws.fake_aws import AwsProxy, MetadataService
 from tests.support.aws.fleets import WHEEL
 from tests.support.aws.scaling_group import FakeScalingGroup
 from tests.support.aws.target_groups import TargetGroups as FakeTargetGroups
@@ -155,7 +155,7 @@ def list_granted_actions(**options: Any) -> set[str]:
 
 
 @pytest.fixture
-def resources(aws: Front, imds: MetadataService) -> SimpleNamespace:
+def resources(aws: AwsProxy, imds: MetadataService) -> SimpleNamespace:
     """Create the AWS resources that the features expect to exist."""
 
     def client(name: str) -> Any:

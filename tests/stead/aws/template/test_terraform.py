@@ -20,7 +20,7 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.terraform.hcl import Block, Call, Expression, Text, render_block
 from stead.aws.template.terraform.module import convert_resources, render_module
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.support.aws.fake_aws import Front
+from tests.support.aws.fake_aws import AwsProxy
 from tests.support.aws.fleets import FLEETS, HOST_FILE, RELEASED_FLEET, RELEASED_STACK, WHEEL
 from tests.support.aws.stack_group import render_user_data
 from tests.support.aws.terraform import Terraform, list_schema_names, needs_terraform
@@ -215,7 +215,7 @@ DEPLOYED_FLEETS = {
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("name", DEPLOYED_FLEETS)
 def test_terraform_creates_changes_and_destroys_the_fleet(
-    tmp_path: Path, aws: Front, name: str
+    tmp_path: Path, aws: AwsProxy, name: str
 ) -> None:
     fleet = DEPLOYED_FLEETS[name]
     if fleet.depot_image:  # The provider looks up the image's root device, so the AMI must exist.
@@ -264,7 +264,7 @@ def test_terraform_creates_changes_and_destroys_the_fleet(
 @needs_terraform
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
-def test_terraform_keeps_the_volume_of_a_released_module(tmp_path: Path, aws: Front) -> None:
+def test_terraform_keeps_the_volume_of_a_released_module(tmp_path: Path, aws: AwsProxy) -> None:
     """The volume survives the upgrade and a later replacement, and leaves a snapshot at the end."""
     ec2 = pytest.importorskip("boto3").client("ec2", endpoint_url=aws.url, region_name="eu-west-1")
     image = ec2.describe_images(Owners=["amazon"])["Images"][0]["ImageId"]

@@ -17,7 +17,7 @@ from stead.project.agent.uninstall import find_installation, remove_stead
 from steadlib.errors import ConflictError, NotFoundError, ServiceError
 from supervisor.cli.systemd.host_setup import NO_LOGIN, USER_COMMENT, SystemPaths
 from tests.support.supervisor.fake_system import make_system, read_commands
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 STEAD_FILES = {
     "etc/needrestart/conf.d/stead.conf",
@@ -106,7 +106,7 @@ def test_data_and_service_user_are_removed_only_by_purge(system: SystemPaths) ->
 def test_package_directory_with_application_data_is_kept_until_purge(system: SystemPaths) -> None:
     root = Root(system.locate("/hab"))
     for name in ("web", "lib"):
-        ident = lay_package(root, f"t/{name}/1/20260101000000")
+        ident = install_package(root, f"t/{name}/1/20260101000000")
         (root.package(ident) / "IDENT").touch()  # Newer files count as added.
     database = root.pkgs / "t/web/1/20260101000000/guests.db"
     database.touch()

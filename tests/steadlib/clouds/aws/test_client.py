@@ -42,7 +42,7 @@ def test_pages_are_followed_and_counted(aws):
 
 def test_region_defaults_to_the_instance_metadata(aws, imds, monkeypatch):
     monkeypatch.delenv("AWS_REGION")
-    imds.be("i-1", region="eu-north-1")
+    imds.set_instance("i-1", region="eu-north-1")
     result, _ = run(lambda connection: connection.region())
     assert result == "eu-north-1"
 
@@ -59,7 +59,7 @@ def test_cross_account_role_is_assumed_once(aws):
 
 
 def test_denied_assume_role_names_the_permission(aws):
-    aws.refuse("AssumeRole", query_error("AccessDenied", status=403))
+    aws.stub_response("AssumeRole", query_error("AccessDenied", status=403))
     with pytest.raises(DeniedError) as caught:
         run(
             lambda connection: connection.call(
@@ -70,7 +70,7 @@ def test_denied_assume_role_names_the_permission(aws):
 
 
 def test_error_names_the_missing_permission(aws):
-    aws.refuse("DescribeInstances", query_error("UnauthorizedOperation", status=403))
+    aws.stub_response("DescribeInstances", query_error("UnauthorizedOperation", status=403))
     with pytest.raises(DeniedError) as caught:
         run(lambda connection: connection.call("ec2", "DescribeInstances"))
     assert caught.value.next == "allow ec2:DescribeInstances in the role's policy"
@@ -127,6 +127,6 @@ def test_missing_region_suggests_aws_region(aws, monkeypatch):
 
 
 def test_html_response_is_attributed_to_a_proxy(aws):
-    aws.refuse("DescribeInstances", (200, {"Content-Type": "text/html"}, b"Please log in"))
+    aws.stub_response("DescribeInstances", (200, {"Content-Type": "text/html"}, b"Please log in"))
     with pytest.raises(UnavailableError, match="may have come from a proxy"):
         run(lambda connection: connection.call("ec2", "DescribeInstances"))

@@ -25,7 +25,7 @@ from steadlib.clouds.aws.describe_instances import (
 from steadlib.clouds.aws.metadata import Metadata
 from supervisor.clouds.aws.join.core.candidates import get_address
 from supervisor.clouds.aws.join.core.selector import AddressKind
-from tests.support.aws.fake_aws import Front, query_error, serving
+from tests.support.aws.fake_aws import AwsProxy, query_error, serving
 from tests.support.forward_proxy import forward_proxy
 
 FILTERS = [
@@ -60,8 +60,8 @@ def make_response(instances=INSTANCE, extra_xml=""):
 @pytest.fixture
 def ec2(monkeypatch):
     """Yield a fake EC2 endpoint that lists one instance, with instance metadata disabled."""
-    front = Front(0)
-    front.refuse("DescribeInstances", (200, {"Content-Type": "text/xml"}, make_response()))
+    front = AwsProxy(0)
+    front.stub_response("DescribeInstances", (200, {"Content-Type": "text/xml"}, make_response()))
     for name, value in {
         **BASIC_ENV,
         "AWS_ENDPOINT_URL": front.url,
@@ -173,7 +173,7 @@ def test_error_and_assumed_role_fall_back_to_botocore(ec2, monkeypatch):
 def test_only_transient_statuses_are_retried(ec2, status, calls, monkeypatch):
     monkeypatch.setattr("steadlib.clouds.aws.describe_instances.RETRY_DELAYS_S", (0.0, 0.0))
     ec2.rules.clear()
-    ec2.refuse("DescribeInstances", (status, {}, b""))
+    ec2.stub_response("DescribeInstances", (status, {}, b""))
     assert asyncio.run(describe_instances(os.environ, Metadata(os.environ), "", FILTERS)) == (
         None,
         calls,

@@ -21,7 +21,7 @@ def fetch_metadata(path=None, *, times=1):
 
 
 def test_identity_is_parsed_and_cached(imds):
-    imds.be("i-1", region="eu-west-1", address="10.0.0.9")
+    imds.set_instance("i-1", region="eu-west-1", address="10.0.0.9")
     identities = fetch_metadata(times=2)
     assert (
         identities[0].instance,
@@ -34,7 +34,7 @@ def test_identity_is_parsed_and_cached(imds):
         "eu-west-1a",
         "10.0.0.9",
     )
-    assert imds.asked["dynamic/instance-identity/document"] == 1
+    assert imds.request_counts["dynamic/instance-identity/document"] == 1
 
 
 def test_missing_path_returns_none(imds):
@@ -42,7 +42,7 @@ def test_missing_path_returns_none(imds):
 
 
 def test_expired_token_is_renewed(imds):
-    imds.be("i-1")
+    imds.set_instance("i-1")
 
     async def main():
         service = Metadata()
@@ -55,11 +55,11 @@ def test_expired_token_is_renewed(imds):
 
 
 def test_there_is_no_fallback_to_imdsv1(imds):
-    imds.be("i-1")
+    imds.set_instance("i-1")
     imds.v1_only = True
     with pytest.raises(UnavailableError, match="does not support IMDSv2"):
         fetch_metadata("meta-data/instance-id")
-    assert not imds.asked
+    assert not imds.request_counts
 
 
 def test_disabled_service_is_reported_with_advice(imds):

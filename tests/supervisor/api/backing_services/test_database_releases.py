@@ -10,7 +10,7 @@ from hart.installed.tree import InstalledTree
 from hart.root import Root
 from stead.project.steps.backing_services import switch_release
 from steadlib.errors import ServiceError
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import Program
 from tests.support.supervisor.simulated_supervisor import simulated
 
@@ -22,9 +22,9 @@ def install(root, name, version, collation=None):
     """Install a server, which is from conda-forge unless `collation` is None."""
     files = {}
     if collation is not None:
-        dependency = f"{lay_package(root, f'me/conda-{name}/1/{RELEASE}')}\n"
+        dependency = f"{install_package(root, f'me/conda-{name}/1/{RELEASE}')}\n"
         files = {"DEPS": dependency, "TDEPS": dependency, "STEAD_COLLATION": collation}
-    return str(lay_package(root, f"me/{name}/{version}/{RELEASE}", files=files))
+    return str(install_package(root, f"me/{name}/{version}/{RELEASE}", files=files))
 
 
 def write_data(root, files):
@@ -82,8 +82,8 @@ def test_svc_commands_keep_a_database_on_its_version_when_a_newer_one_is_loaded(
         ):
             for command in commands:
                 assert host.stead("svc", *command.split()).returncode == 0
-            assert host.row("db")["release"] == old
-        assert host.row("staging")["release"] == new
+            assert host.service_status("db")["release"] == old
+        assert host.service_status("staging")["release"] == new
 
 
 def test_switch_release_starts_the_given_release_and_reverts_a_broken_one(tmp_path):
@@ -91,10 +91,10 @@ def test_switch_release_starts_the_given_release_and_reverts_a_broken_one(tmp_pa
     old, new, broken, _ = (install(root, "mariadb", v) for v in ("10.1", "10.2", "10.3", "11"))
     (root.package(Ident.parse(broken)) / "hooks/init").write_text("#!/bin/sh\n")
     with simulated(root) as supervisor:
-        supervisor.ask("load", ident=old, wait_s=60)
+        supervisor.send_command("load", ident=old, wait_s=60)
         host = SimpleNamespace(
             services={"mariadb": SimpleNamespace(release=old)},
-            send=lambda request: supervisor.ask(
+            send=lambda request: supervisor.send_command(
                 "load",
                 **{
                     key: getattr(request, key)
@@ -102,13 +102,13 @@ def test_switch_release_starts_the_given_release_and_reverts_a_broken_one(tmp_pa
                 },
             ),
         )
-        supervisor.does("mariadb", "init", Program(code=1))
+        supervisor.stub_hook("mariadb", "init", Program(code=1))
         with pytest.raises(ServiceError):
             switch_release(host, "mariadb", broken)
-        assert supervisor.row("mariadb")["release"] == old
+        assert supervisor.service_status("mariadb")["release"] == old
         assert supervisor.stead("svc", "stop", "mariadb").returncode == 0  # As in a cutover.
         switch_release(host, "mariadb", new)
-        row = supervisor.row("mariadb")
+        row = supervisor.service_status("mariadb")
         assert (row["release"], row["ident"], row["state"]) == (new, "me/mariadb", "ready")
 
 

@@ -17,9 +17,9 @@ import pytest
 
 from hart.root import Root
 from tests.support.paths import PROJECT
-from tests.support.plans.another_user import another_user
+from tests.support.plans.another_user import get_unprivileged_prefix
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import STEAD, supervised
+from tests.support.supervisor.real_supervisor import STEAD, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 APPLICATIONS = {"chat": ("node", "npm"), "notes": ("python3",), "orders": ("php",)}
@@ -49,7 +49,7 @@ def test_application_stores_data_in_its_automatically_loaded_database(
     shutil.copytree(PROJECT / "tests/builder/applications" / name, directory)
 
     def stead(*args: str, stdin: str = "") -> str:
-        command = [*another_user(), *STEAD, *args]
+        command = [*get_unprivileged_prefix(), *STEAD, *args]
         result = subprocess.run(
             command,
             cwd=directory,
@@ -66,7 +66,7 @@ def test_application_stores_data_in_its_automatically_loaded_database(
     stead("plan", "init")
     stead("pkg", "build")
     stead("pkg", "install", *map(str, (directory / "results").glob("*.hart")))
-    with supervised(root, "--http-disable", within=another_user()) as host:
+    with run_supervisor(root, "--http-disable", within=get_unprivileged_prefix()) as host:
         port = free_port()  # Another test may use the default port.
         stead("config", "apply", f"{name}.default", stdin=f"port = {port}")
         load_output = stead("svc", "load", f"me/{name}", "--with-needs", "--wait", "600")
@@ -78,7 +78,7 @@ def test_application_stores_data_in_its_automatically_loaded_database(
         ):
             pass
         # Restart the database first, because the application connects at startup.
-        services = sorted((row["service"] for row in host.ask("status")), reverse=True)
+        services = sorted((row["service"] for row in host.send_command("status")), reverse=True)
         assert len(services) == 2
         stead("svc", "restart", *services)
         host.until_state(name, "ready")

@@ -21,9 +21,9 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.storage.spec_store import SpecDir
 from tests.support.gateway.fake_host import fake_host
 from tests.support.supervisor.backing_services import REDIS, REDIS_FILES, SHOP, SHOP_FILES
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_depot import SimulatedDepot
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 REQUIRED_ENV_SCHEMA = (
     '{"properties": {"env": {"required": ["JWT_SECRET", "SITE"], "additionalProperties": '
@@ -32,20 +32,22 @@ REQUIRED_ENV_SCHEMA = (
 
 
 @pytest.fixture
-def host(tmp_path: Path) -> Iterator[Simulated]:
+def host(tmp_path: Path) -> Iterator[SimulatedSupervisor]:
     root = Root(tmp_path / "root")
-    lay_package(root, REDIS, files=REDIS_FILES)
-    lay_package(root, SHOP, files=SHOP_FILES)
+    install_package(root, REDIS, files=REDIS_FILES)
+    install_package(root, SHOP, files=SHOP_FILES)
     with simulated(root, in_ring=True) as supervisor:
         yield supervisor
 
 
-def read_rendered_config(host: Simulated, name: str) -> dict[str, str]:
+def read_rendered_config(host: SimulatedSupervisor, name: str) -> dict[str, str]:
     config: dict[str, str] = json.loads((host.root.service(name) / "config/needs.json").read_text())
     return config
 
 
-def test_each_application_gets_a_dedicated_redis_with_a_generated_password(host: Simulated) -> None:
+def test_each_application_gets_a_dedicated_redis_with_a_generated_password(
+    host: SimulatedSupervisor,
+) -> None:
     result = host.stead("svc", "load", "me/shop")
     assert (
         "shop can use Redis but has no bind configured; to load and bind a dedicated instance, "
@@ -68,7 +70,7 @@ def test_each_application_gets_a_dedicated_redis_with_a_generated_password(host:
     assert not read_rendered_config(host, "other")["url"].endswith(f"@{port}")
 
 
-def test_repeated_load_keeps_the_password_and_port(host: Simulated) -> None:
+def test_repeated_load_keeps_the_password_and_port(host: SimulatedSupervisor) -> None:
     assert host.stead("svc", "load", "me/shop", "--with-needs", "--wait", "60").returncode == 0
     before = read_rendered_config(host, "shop")
     result = host.stead("svc", "load", "me/shop", "--with-needs", "--wait", "60")
@@ -77,10 +79,10 @@ def test_repeated_load_keeps_the_password_and_port(host: Simulated) -> None:
 
 
 def test_missing_required_settings_are_reported_before_the_first_start(
-    host: Simulated,
+    host: SimulatedSupervisor,
 ) -> None:
     """The error suggests a command that sets the value or generates the secret."""
-    lay_package(host.root, SHOP, files=SHOP_FILES | {"config.schema.json": REQUIRED_ENV_SCHEMA})
+    install_package(host.root, SHOP, files=SHOP_FILES | {"config.schema.json": REQUIRED_ENV_SCHEMA})
     result = host.stead("svc", "load", "me/shop")
     assert result.returncode == 3
     assert (
@@ -106,7 +108,9 @@ def test_missing_required_settings_are_reported_before_the_first_start(
     assert "example.org" in str(read_rendered_config(host, "shop")["env"])
 
 
-def test_publicly_known_default_secret_is_replaced_by_a_generated_one(host: Simulated) -> None:
+def test_publicly_known_default_secret_is_replaced_by_a_generated_one(
+    host: SimulatedSupervisor,
+) -> None:
     """This only happens at the first start, because the secret may later have encrypted data.
 
     A value that an operator has set is kept.
@@ -116,7 +120,7 @@ def test_publicly_known_default_secret_is_replaced_by_a_generated_one(host: Simu
         for name in ("SECRET_KEY", "JWT_SECRET", "API_TOKEN")
     }
     schema = {"properties": {"env": {"properties": names}}, "additionalProperties": True}
-    lay_package(host.root, SHOP, files=SHOP_FILES | {"config.schema.json": json.dumps(schema)})
+    install_package(host.root, SHOP, files=SHOP_FILES | {"config.schema.json": json.dumps(schema)})
     assert (
         host.stead("config", "apply", "shop.default", stdin='env.JWT_SECRET = "own"').returncode
         == 0
@@ -131,14 +135,14 @@ def test_publicly_known_default_secret_is_replaced_by_a_generated_one(host: Simu
         )
 
 
-def test_explicit_bind_replaces_the_automatic_one(host: Simulated) -> None:
+def test_explicit_bind_replaces_the_automatic_one(host: SimulatedSupervisor) -> None:
     assert host.stead("svc", "load", "me/shop", "--with-needs", "--wait", "60").returncode == 0
     assert host.stead("svc", "load", "me/redis", "--name", "shared", "--wait", "60").returncode == 0
     result = host.stead(
         "svc", "load", "me/shop", "--with-needs", "--bind", "redis:shared.default", "--wait", "60"
     )
     assert result.returncode == 0, result.stderr
-    assert host.row("shop")["binds"] == ["redis:shared.default"]
+    assert host.service_status("shop")["binds"] == ["redis:shared.default"]
 
 
 def test_needed_services_come_from_the_depot_and_channel_of_the_application(tmp_path: Path) -> None:

@@ -8,8 +8,8 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConflictError, FormatError, NotFoundError, ServiceError, UsageError
-from tests.support.supervisor.real_supervisor import lay_package
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import install_package
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 NO_SERVICE_FILES = {
     "service.py": "",
@@ -36,7 +36,7 @@ def root(tmp_path: Path) -> Root:
 
 
 def install_bundle(root: Root, release: int, text: str) -> None:
-    lay_package(
+    install_package(
         root,
         f"t/shop/1.0/2026010{release}000000",
         files=NO_SERVICE_FILES,
@@ -44,13 +44,13 @@ def install_bundle(root: Root, release: int, text: str) -> None:
     )
 
 
-def get_states(host: Simulated) -> dict[str, str]:
-    return {row["service"]: row["state"] for row in host.ask("status")}
+def get_states(host: SimulatedSupervisor) -> dict[str, str]:
+    return {row["service"]: row["state"] for row in host.send_command("status")}
 
 
 def test_a_bundle_is_loaded_stopped_started_and_unloaded_as_one(root: Root) -> None:
     for name in ("web", "db"):
-        lay_package(root, f"t/{name}/1.0/20260101000000")
+        install_package(root, f"t/{name}/1.0/20260101000000")
     install_bundle(root, 1, SHOP_BUNDLE)
     running_states = {"shop-db": "ready", "shop-sweep": "scheduled", "shop-web": "ready"}
     with simulated(root) as host:
@@ -71,9 +71,9 @@ def test_a_bundle_is_loaded_stopped_started_and_unloaded_as_one(root: Root) -> N
             0,
             True,
         )
-        assert host.ask("stop", name="shop")["state"] == "down"
+        assert host.send_command("stop", name="shop")["state"] == "down"
         assert set(get_states(host).values()) == {"down"}
-        assert host.ask("start", name="t/shop")["services"]["shop-web"]["state"] == "ready"
+        assert host.send_command("start", name="t/shop")["services"]["shop-web"]["state"] == "ready"
         install_bundle(
             root,
             2,
@@ -84,13 +84,13 @@ def test_a_bundle_is_loaded_stopped_started_and_unloaded_as_one(root: Root) -> N
             "the dropped service is unloaded",
             lambda: get_states(host) == {"extra": "ready", "shop-db": "ready", "shop-web": "ready"},
         )
-        assert host.notes("shop-web") == ["start first", "term", "start first"], (
+        assert host.recorded_events("shop-web") == ["start first", "term", "start first"], (
             "an unchanged service must not restart"
         )
-        assert host.ask("unload", name="shop")["state"] == "down"
+        assert host.send_command("unload", name="shop")["state"] == "down"
         host.until("all services are unloaded", lambda: get_states(host) == {})
         with pytest.raises(NotFoundError):
-            host.ask("unload", name="shop")
+            host.send_command("unload", name="shop")
 
 
 @pytest.mark.parametrize(
@@ -114,7 +114,7 @@ def test_bundle_with_one_invalid_service_loads_nothing(
     root: Root, invalid_entry: str, error: type[Exception], message: str
 ) -> None:
     for name in ("web", "db"):
-        lay_package(root, f"t/{name}/1.0/20260101000000")
+        install_package(root, f"t/{name}/1.0/20260101000000")
     install_bundle(root, 1, SHOP_BUNDLE + invalid_entry)
     with simulated(root) as host:
         host.load("t/web")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 
@@ -14,7 +14,7 @@ def test_rollout_options_are_rejected_if_the_change_starts_no_rollout(tmp_path: 
 
     A group without members only gets a warning, because nothing restarts.
     """
-    lay_package(Root(tmp_path), "t/web/1.0/20260101000000")
+    install_package(Root(tmp_path), "t/web/1.0/20260101000000")
     with simulated(Root(tmp_path), in_ring=True) as host:
         host.load("t/web")
         for args in (
@@ -26,7 +26,7 @@ def test_rollout_options_are_rejected_if_the_change_starts_no_rollout(tmp_path: 
                 6,
                 True,
             ), result.stderr
-        assert not host.inside.records.keys("group/")
+        assert not host.internals.records.keys("group/")
         assert (
             "have no effect"
             in host.stead(

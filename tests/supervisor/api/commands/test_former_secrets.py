@@ -11,20 +11,23 @@ from supervisor.api.commands.monitoring.reading import WITHHELD_NOTICE, make_lin
 from supervisor.base import clock
 from supervisor.holder.log_writer import format_timestamp
 from supervisor.service.logs.line import parse_log_lines
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 
 def test_old_log_lines_are_withheld_after_a_secret_is_rotated(tmp_path):
     root = Root(tmp_path)
-    lay_package(root, "t/web/1.0/20260101000000")
+    install_package(root, "t/web/1.0/20260101000000")
 
     def make_log_line(text):
         return next(parse_log_lines([format_timestamp(clock.wall()) + text + b"\n"], "run"))
 
     def redact(line):
         return (
-            make_line_redactor(host.inside.services["web"])(line).decode().partition(" ")[2].strip()
+            make_line_redactor(host.internals.services["web"])(line)
+            .decode()
+            .partition(" ")[2]
+            .strip()
         )
 
     def restart():

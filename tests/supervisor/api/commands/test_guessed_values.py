@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from tests.support.supervisor.real_supervisor import DEFAULT, config, lay_package
-from tests.support.supervisor.secret_operator import Operator
+from tests.support.supervisor.real_supervisor import DEFAULT_TOML, config_template, install_package
+from tests.support.supervisor.secret_operator import RemoteOperator
 from tests.support.supervisor.simulated_supervisor import simulated
 
 SCHEMA = json.dumps(
@@ -21,21 +21,21 @@ SCHEMA = json.dumps(
 )
 FILES = {
     "config.schema.json": SCHEMA,
-    "default.toml": f'{DEFAULT}pin = "0000"\n',
-    "config/service.json": config(', "pin": "{{cfg.pin}}"'),
+    "default.toml": f'{DEFAULT_TOML}pin = "0000"\n',
+    "config/service.json": config_template(', "pin": "{{cfg.pin}}"'),
 }
 
 
 def run_dry_run(root: Root, applied: str, *, loaded: bool, **fields: Any) -> Any:
     """Store `applied`, then return the response and messages of an operator's dry run."""
-    lay_package(root, "t/web/1.0/20260101000000", files=FILES)
+    install_package(root, "t/web/1.0/20260101000000", files=FILES)
     with simulated(root, in_ring=True) as host:
-        host.ask("config apply", group="web.default", body=applied.encode(), wait_s=0)
+        host.send_command("config apply", group="web.default", body=applied.encode(), wait_s=0)
         if loaded:
             host.load("t/web")
-        return Operator(host, "operate").ask(
+        return RemoteOperator(host, "operate").send_command(
             "config apply", group="web.default", dry_run=True, **fields
-        ), host.said
+        ), host.progress_messages
 
 
 @pytest.mark.parametrize("loaded", [True, False])

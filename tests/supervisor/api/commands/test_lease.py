@@ -58,7 +58,7 @@ async def test_the_first_electorate_sets_the_duration_of_leases(
             put(key, body)
 
         monkeypatch.setattr(ring, "put", put_document)
-        ring.meet(2, "h2")
+        ring.add_member(2, "h2")
         assert await set_electorate(host, first_preset, "h1") == lease_s
         electorate = host.leases.electorate(GROUP)
         assert electorate is not None

@@ -29,7 +29,7 @@ from supervisor.gossip.record_types import departed_key
 from supervisor.model.messages.ring import DiscoveryStatus, GetRingStatus
 from supervisor.ring.status import MAX_BODY_BYTES
 from tests.support.gateway.fake_host import KEYS, FakeHost, fake_host
-from tests.support.ring.large_ring import many_members
+from tests.support.ring.large_ring import add_fake_members
 
 H1 = "192.0.2.1:9638"
 
@@ -56,7 +56,7 @@ def render(status: object) -> Any:
 
 @pytest.mark.asyncio
 async def test_status_of_a_healthy_ring_has_five_lines(host: FakeHost) -> None:
-    host.ring.meet(2, "h2")
+    host.ring.add_member(2, "h2")
     status, _ = await run_ring_command(host, "status")
     output = render(status)
     assert list(output) == ["this member", "ring", "encryption", "members", "records"]
@@ -71,10 +71,10 @@ async def test_status_of_a_healthy_ring_has_five_lines(host: FakeHost) -> None:
 @pytest.mark.asyncio
 async def test_status_shows_a_cause_and_a_next_command_for_each_problem(host: FakeHost) -> None:
     ring = host.ring
-    ring.meet(
+    ring.add_member(
         2, "h2", health=MemberHealth.DEPARTED, because="its supervisor was stopped; reported by h3"
     )
-    ring.meet(
+    ring.add_member(
         3,
         "h3",
         health=MemberHealth.DEAD,
@@ -140,7 +140,11 @@ async def test_suspect_member_is_listed_with_its_accusers(host: FakeHost) -> Non
     from supervisor.gossip.messages import MemberClaim
 
     ring = host.ring
-    suspect, first, second = ring.meet(2, "h2"), ring.meet(3, "h3"), ring.meet(4, "h4")
+    suspect, first, second = (
+        ring.add_member(2, "h2"),
+        ring.add_member(3, "h3"),
+        ring.add_member(4, "h4"),
+    )
     states = ring.node._states
     for accuser in (first, second):
         states.receive_claim(
@@ -167,7 +171,7 @@ async def test_unencrypted_ring_suggests_generating_a_key(tmp_path: Path) -> Non
 @pytest.mark.asyncio
 async def test_list_of_dead_members_is_truncated(host: FakeHost) -> None:
     for number in range(2, 60):
-        host.ring.meet(number, f"h{number}", health=MemberHealth.DEAD)
+        host.ring.add_member(number, f"h{number}", health=MemberHealth.DEAD)
     status, _ = await run_ring_command(host, "status")
     lines = render(status)["not alive"]
     assert (len(lines), lines[-1]) == (21, "and 38 more: stead ring members")
@@ -180,7 +184,7 @@ async def test_record_bodies_are_shown_only_with_reveal(host: FakeHost) -> None:
         ("group/web.default/config", b'password = "hunter2"'),
         ("group/web.default/file/logo.png", b"\xff\xd8binary"),
         (
-            f"ring/departed/{ring.meet(2, 'h2').id.hex()}",
+            f"ring/departed/{ring.add_member(2, 'h2').id.hex()}",
             wire.encode({"why": "scaled in", "by": b"\x01\x02"}),
         ),
     ]:
@@ -225,7 +229,7 @@ async def test_truncated_member_list_omits_dead_members_first(
     host: FakeHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """`--on all` sends its command to the members in this list."""
-    many_members(host, 10, 0)
+    add_fake_members(host, 10, 0)
     monkeypatch.setattr("supervisor.ring.status.MAX_ROWS", len(host.ring.members) - 1)
     result, _ = await run_ring_command(host, "members")
     assert {"web-7", "web-9"} & {row["name"] for row in result["rows"]} == {"web-9"}
@@ -239,7 +243,7 @@ async def test_cli_lists_dead_members_even_if_the_member_list_is_truncated(
     """Error messages refer users to `stead ring members`, and `--on all` must fail for
     unreachable hosts.
     """
-    many_members(host, 10, 0)
+    add_fake_members(host, 10, 0)
     monkeypatch.setattr("supervisor.ring.status.MAX_ROWS", len(host.ring.members) - 1)
     responses = {
         f"ring {command}": (await run_ring_command(host, command))[0]
@@ -301,7 +305,7 @@ async def test_refuted_suspicion_does_not_count_as_a_join_response(
 ) -> None:
     """Suspicions are common on a busy host and must not make a failed join look successful."""
     ring = host.ring
-    old = ring.meet(3, "h3")
+    old = ring.add_member(3, "h3")
     ring.node.members.set_health(old, MemberHealth.SUSPECT, 0, clock.now())
     real_join = ring.join
 
@@ -336,7 +340,7 @@ async def test_invalid_join_address_is_rejected_without_side_effects(
 
 @pytest.mark.asyncio
 async def test_departed_host_can_rejoin(host: FakeHost) -> None:
-    host.ring.meet(2, "h2")
+    host.ring.add_member(2, "h2")
     host.ring.departure_reason = "stead ring depart"
     await run_ring_command(host, "join", addresses=["192.0.2.2"])
     assert host.ring.calls[0] == ("come back",)
@@ -349,7 +353,7 @@ async def test_departed_host_can_rejoin(host: FakeHost) -> None:
 async def test_depart_explains_how_to_rejoin_and_is_idempotent(
     host: FakeHost,
 ) -> None:
-    host.ring.meet(2, "h2")
+    host.ring.add_member(2, "h2")
     result, messages = await run_ring_command(host, "depart", why="new rack")
     assert host.ring.calls == [("depart", "new rack")]
     assert result["name"] == "h1"
@@ -366,7 +370,7 @@ async def test_depart_explains_how_to_rejoin_and_is_idempotent(
 async def test_member_is_selected_by_name_id_or_id_prefix(
     host: FakeHost, selector_kind: str
 ) -> None:
-    member = host.ring.meet(2, "h2", health=MemberHealth.DEAD)
+    member = host.ring.add_member(2, "h2", health=MemberHealth.DEAD)
     selector = {
         "name": "h2",
         "id": member.id.hex(),
@@ -384,7 +388,10 @@ async def test_member_is_selected_by_name_id_or_id_prefix(
 
 @pytest.mark.asyncio
 async def test_ambiguous_name_removes_no_member_and_lists_the_matches(host: FakeHost) -> None:
-    first, second = host.ring.meet(2, "web"), host.ring.meet(3, "web", health=MemberHealth.DEAD)
+    first, second = (
+        host.ring.add_member(2, "web"),
+        host.ring.add_member(3, "web", health=MemberHealth.DEAD),
+    )
     with pytest.raises(ConflictError, match="is ambiguous: it matches 2") as refused:
         await run_ring_command(host, "depart", member="web")
     assert f"{first.id.hex()} (alive)" in refused.value.cause
@@ -398,7 +405,7 @@ async def test_ambiguous_name_removes_no_member_and_lists_the_matches(host: Fake
 
 @pytest.mark.asyncio
 async def test_departed_member_is_not_removed_again(host: FakeHost) -> None:
-    member = host.ring.meet(2, "h2", health=MemberHealth.DEPARTED)
+    member = host.ring.add_member(2, "h2", health=MemberHealth.DEPARTED)
     host.ring.put(
         departed_key(member.id),
         encode({"generation": member.generation, "by": member.id, "why": ""}),

@@ -79,7 +79,7 @@ def add_member(
     health: MemberHealth = MemberHealth.ALIVE,
 ) -> None:
     """Add a ring member that reports having the keys in `keyring`."""
-    member = host.ring.meet(number, name, health=health)
+    member = host.ring.add_member(number, name, health=health)
     key = MemberKey(bytes([number]) * 31 + b"\0")
     if keyring is not None:
         publish_keys(host, key, keyring, 1)
@@ -191,7 +191,7 @@ async def test_warning_lists_shut_down_members_but_not_removed_ones(
     host: FakeHost,
 ) -> None:
     """A host that was shut down will start again with its old keys."""
-    removed = host.ring.meet(2, "h2")
+    removed = host.ring.add_member(2, "h2")
     host.ring.node.members.set_health(removed, MemberHealth.DEPARTED, 0, clock.now())
     key = MemberKey(bytes([3]) * 31 + b"\0")
     announcement = announce(

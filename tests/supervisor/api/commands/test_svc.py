@@ -22,11 +22,11 @@ from supervisor.base.control.progress import WarningEvent, get_event
 from tests.support.supervisor.real_command import STEAD, stead
 from tests.support.supervisor.real_supervisor import (
     SERVICE_TOML,
-    Supervised,
-    lay_package,
-    supervised,
+    RealSupervisor,
+    install_package,
+    run_supervisor,
 )
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 CRASH = "#!/bin/sh\necho no route to the database >&2; exit 3\n"
 
@@ -35,37 +35,39 @@ CRASH = "#!/bin/sh\necho no route to the database >&2; exit 3\n"
 def root(tmp_path: Path) -> Root:
     """Install four services: working, crashing, hanging in its init hook, and unhealthy."""
     root = Root(tmp_path / "root")
-    lay_package(root, "t/good/1.0/20260101000000")
-    lay_package(root, "t/crash/1.0/20260101000000", files={"hooks/run": CRASH})
-    lay_package(root, "t/hang/1.0/20260101000000", files={"hooks/init": "#!/bin/sh\nsleep 1000\n"})
+    install_package(root, "t/good/1.0/20260101000000")
+    install_package(root, "t/crash/1.0/20260101000000", files={"hooks/run": CRASH})
+    install_package(
+        root, "t/hang/1.0/20260101000000", files={"hooks/init": "#!/bin/sh\nsleep 1000\n"}
+    )
     sick = "[health]\nexec = 'exit 2'\ninterval_s = 0.1\nfailures = 1\n"
-    lay_package(root, "t/sick/1.0/20260101000000", files={"service.toml": SERVICE_TOML + sick})
+    install_package(root, "t/sick/1.0/20260101000000", files={"service.toml": SERVICE_TOML + sick})
     return root
 
 
 @pytest.fixture
-def host(root: Root) -> Iterator[Simulated]:
+def host(root: Root) -> Iterator[SimulatedSupervisor]:
     with simulated(root) as supervisor:
         supervisor.load("t/good")
         yield supervisor
 
 
 @pytest.fixture
-def real_host(root: Root) -> Iterator[Supervised]:
-    with supervised(root) as supervisor:
+def real_host(root: Root) -> Iterator[RealSupervisor]:
+    with run_supervisor(root) as supervisor:
         supervisor.load("t/good")
         yield supervisor
 
 
 @pytest.fixture
-def crashing_host(host: Simulated) -> Simulated:
+def crashing_host(host: SimulatedSupervisor) -> SimulatedSupervisor:
     host.load("t/crash", wait_s=0)
     host.until_state("crash", "crash-looping")
     return host
 
 
 def test_waiting_for_a_crash_looping_service_fails_with_the_reason(
-    crashing_host: Simulated,
+    crashing_host: SimulatedSupervisor,
 ) -> None:
     for arguments in (["crash"], []):
         result = crashing_host.stead("svc", "status", *arguments, "--wait", "30")
@@ -76,67 +78,72 @@ def test_waiting_for_a_crash_looping_service_fails_with_the_reason(
     assert result.returncode == 0
 
 
-def test_wait_reports_every_service_that_is_not_ready(crashing_host: Simulated) -> None:
+def test_wait_reports_every_service_that_is_not_ready(crashing_host: SimulatedSupervisor) -> None:
     crashing_host.load("t/hang", wait_s=0)
     result = crashing_host.stead("svc", "status", "--wait", "1")
     assert result.returncode == 11
     assert "service crash: " in result.stderr
     assert "service hang: " in result.stderr
-    crashing_host.ask("unload", name="hang")
+    crashing_host.send_command("unload", name="hang")
 
 
-def test_wait_skips_stopped_services(host: Simulated) -> None:
+def test_wait_skips_stopped_services(host: SimulatedSupervisor) -> None:
     """Waiting for a stopped service by name fails immediately and explains how to start it."""
     host.load("t/hang", wait_s=0)
-    host.ask("stop", name="hang")
+    host.send_command("stop", name="hang")
     assert host.stead("svc", "status", "--wait", "60").returncode == 0
     result = host.stead("svc", "status", "hang", "--wait", "600")
     assert (result.returncode, "stead svc start hang" in result.stderr) == (11, True)
-    host.ask("unload", name="hang")
+    host.send_command("unload", name="hang")
 
 
-def test_check_exits_with_12_if_a_running_service_is_unhealthy(host: Simulated) -> None:
+def test_check_exits_with_12_if_a_running_service_is_unhealthy(host: SimulatedSupervisor) -> None:
     assert host.stead("svc", "status", "--check").returncode == 0
     host.load("t/sick")
-    host.until("the service is unhealthy", lambda: host.row("sick")["health"] == "unhealthy")
+    host.until(
+        "the service is unhealthy", lambda: host.service_status("sick")["health"] == "unhealthy"
+    )
     result = host.stead("svc", "status", "--check")
     assert (result.returncode, result.stdout.count("\n")) == (12, 2)
     assert "sick: unhealthy: " in result.stderr, "monitoring systems display stderr"
     assert host.stead("svc", "status", "good", "--check").returncode == 0
     result = host.stead("svc", "status", "sick", "--check", "--json")
     assert (result.returncode, json.loads(result.stdout)[0]["health"]) == (12, "unhealthy")
-    host.ask("stop", name="sick")
+    host.send_command("stop", name="sick")
     assert host.stead("svc", "status", "--check").returncode == 0
-    host.ask("unload", name="sick")
+    host.send_command("unload", name="sick")
 
 
-def test_check_prints_the_status_even_after_a_failed_wait(crashing_host: Simulated) -> None:
+def test_check_prints_the_status_even_after_a_failed_wait(
+    crashing_host: SimulatedSupervisor,
+) -> None:
     result = crashing_host.stead("svc", "status", "--wait", "30", "--check", "--json")
     assert result.returncode == 12
     assert {row["service"] for row in json.loads(result.stdout)} == {"good", "crash"}
 
 
-def test_unreadable_spec_is_listed_and_fails_the_check(host: Simulated) -> None:
+def test_unreadable_spec_is_listed_and_fails_the_check(host: SimulatedSupervisor) -> None:
     """Requesting its status by name is an error, because no service was created from it."""
     spec = host.root.sup / "specs" / "lost.spec"
     spec.write_text('ident = "t/lo')
     host.until(
-        "the spec is listed", lambda: "lost" in {row["service"] for row in host.ask("status")}
+        "the spec is listed",
+        lambda: "lost" in {row["service"] for row in host.send_command("status")},
     )
-    row = host.row("lost")
+    row = host.service_status("lost")
     assert (row["state"], "lost.spec" in row["because"]) == ("invalid-spec", True)
-    assert set(row) <= set(host.row("good"))
+    assert set(row) <= set(host.service_status("good"))
     result = host.stead("svc", "status", "--check")
     assert (result.returncode, "lost\t" in result.stdout) == (12, True)
     assert host.stead("svc", "status", "lost").returncode == 5
     assert host.stead("svc", "unload", "lost").returncode == 0
     host.until(
         "the spec is no longer listed",
-        lambda: "lost" not in {row["service"] for row in host.ask("status")},
+        lambda: "lost" not in {row["service"] for row in host.send_command("status")},
     )
 
 
-def test_misspelled_service_name_gets_a_suggestion(host: Simulated) -> None:
+def test_misspelled_service_name_gets_a_suggestion(host: SimulatedSupervisor) -> None:
     for command in ("status", "stop", "start", "unload", "restart"):
         result = host.stead("svc", command, "god")
         assert (result.returncode, "did you mean good?" in result.stderr) == (5, True), (
@@ -149,12 +156,12 @@ def test_check_succeeds_without_a_specs_directory(tmp_path: Path) -> None:
         assert host.stead("svc", "status", "--check").returncode == 0
 
 
-def test_restart_starts_a_new_process_of_the_same_release(host: Simulated) -> None:
+def test_restart_starts_a_new_process_of_the_same_release(host: SimulatedSupervisor) -> None:
     """The old process is terminated first, and the command returns when the new one is ready."""
-    before = host.row("good")
-    lay_package(host.root, "t/good/1.1/20260102000000")
+    before = host.service_status("good")
+    install_package(host.root, "t/good/1.1/20260102000000")
     result = host.stead("svc", "restart", "good")
-    after = host.row("good")
+    after = host.service_status("good")
     assert (result.returncode, result.stdout, result.stderr.startswith("good: ready: ")) == (
         0,
         "",
@@ -162,39 +169,43 @@ def test_restart_starts_a_new_process_of_the_same_release(host: Simulated) -> No
     ), result.stderr
     assert (after["state"], after["release"]) == ("ready", before["release"])
     assert after["pid"] != before["pid"]
-    assert host.notes("good")[-2:] == ["term", "start first"]
+    assert host.recorded_events("good")[-2:] == ["term", "start first"]
     assert any("stead svc restart" in line["because"] for line in after["why"])
 
 
-def test_restart_of_a_crashing_service_fails_with_the_reason(crashing_host: Simulated) -> None:
+def test_restart_of_a_crashing_service_fails_with_the_reason(
+    crashing_host: SimulatedSupervisor,
+) -> None:
     """A restart resets the backoff, so the service starts immediately."""
-    failures = crashing_host.row("crash")["failures"]
+    failures = crashing_host.service_status("crash")["failures"]
     result = crashing_host.stead("svc", "restart", "crash")
     assert (result.returncode, "exited with code 3" in result.stderr) == (11, True), result.stderr
     assert failures >= 3
 
 
-def test_restart_of_a_job_or_stopped_service_suggests_the_right_command(host: Simulated) -> None:
+def test_restart_of_a_job_or_stopped_service_suggests_the_right_command(
+    host: SimulatedSupervisor,
+) -> None:
     host.load("t/crash", every="1h")
     result = host.stead("svc", "restart", "crash")
     assert (result.returncode, "next: stead svc run-once crash" in result.stderr) == (6, True), (
         result.stderr
     )
-    host.ask("unload", name="crash")
+    host.send_command("unload", name="crash")
     host.load("t/hang", wait_s=0)
-    host.ask("stop", name="hang")
+    host.send_command("stop", name="hang")
     result = host.stead("svc", "restart", "hang")
     assert (
         result.returncode,
         "is stopped" in result.stderr,
         "next: stead svc start hang" in result.stderr,
     ) == (6, True, True), result.stderr
-    host.ask("unload", name="hang")
+    host.send_command("unload", name="hang")
 
 
-def test_restart_is_refused_if_the_configuration_is_invalid(host: Simulated) -> None:
+def test_restart_is_refused_if_the_configuration_is_invalid(host: SimulatedSupervisor) -> None:
     """The running process keeps serving, because a new one could not start."""
-    user_toml, pid = host.root.user_config("good"), host.row("good")["pid"]
+    user_toml, pid = host.root.user_config("good"), host.service_status("good")["pid"]
     user_toml.parent.mkdir(parents=True, exist_ok=True)
     user_toml.write_text("port = = 1\n")
     result = host.stead("svc", "restart", "good")
@@ -204,11 +215,14 @@ def test_restart_is_refused_if_the_configuration_is_invalid(host: Simulated) -> 
         True,
     ), result.stderr
     user_toml.unlink()
-    assert (host.row("good")["pid"], host.row("good")["state"]) == (pid, "ready")
+    assert (host.service_status("good")["pid"], host.service_status("good")["state"]) == (
+        pid,
+        "ready",
+    )
 
 
 def test_all_named_services_are_processed_and_the_worst_exit_code_is_returned(
-    host: Simulated,
+    host: SimulatedSupervisor,
 ) -> None:
     host.load("t/good", name="other")
     result = host.stead("svc", "stop", "good", "nobody", "other")
@@ -216,7 +230,7 @@ def test_all_named_services_are_processed_and_the_worst_exit_code_is_returned(
     assert [
         line.split(":")[0] for line in result.stderr.splitlines() if not line.startswith(" ")
     ] == ["good", "error", "other"]
-    assert {host.row(name)["state"] for name in ("good", "other")} == {"down"}
+    assert {host.service_status(name)["state"] for name in ("good", "other")} == {"down"}
     result = host.stead("svc", "start", "good", "other", "good", "--json")
     assert [(row["service"], row["state"]) for row in json.loads(result.stdout)] == [
         ("good", "ready"),
@@ -234,7 +248,7 @@ def test_all_named_services_are_processed_and_the_worst_exit_code_is_returned(
     assert json.loads(result.stdout)["service"] == "other", "a single name yields an object"
 
 
-def test_the_running_services_of_a_bundle_are_restarted_as_one(host: Simulated) -> None:
+def test_the_running_services_of_a_bundle_are_restarted_as_one(host: SimulatedSupervisor) -> None:
     no_service_files = {
         "service.py": "",
         "hooks/run": "",
@@ -246,15 +260,15 @@ def test_the_running_services_of_a_bundle_are_restarted_as_one(host: Simulated) 
         '[service.shop-a]\nident = "t/good"\n[service.shop-b]\nident = "t/good"\n'
         '[service.shop-sweep]\nident = "t/good"\nevery = "1h"\n'
     )
-    lay_package(
+    install_package(
         host.root,
         "t/shop/1.0/20260101000000",
         files=no_service_files,
         metafiles={"bundle.toml": text},
     )
     host.load("t/shop")
-    host.ask("stop", name="shop-b")
-    before = host.row("shop-a")["pid"]
+    host.send_command("stop", name="shop-b")
+    before = host.service_status("shop-a")["pid"]
     result = host.stead("svc", "restart", "shop", "--json")
     bundle = json.loads(result.stdout)
     assert (result.returncode, bundle["service"], list(bundle["services"])) == (
@@ -262,12 +276,12 @@ def test_the_running_services_of_a_bundle_are_restarted_as_one(host: Simulated) 
         "shop",
         ["shop-a"],
     )
-    assert host.row("shop-a")["pid"] != before
-    assert host.row("shop-b")["state"] == "down"
+    assert host.service_status("shop-a")["pid"] != before
+    assert host.service_status("shop-b")["state"] == "down"
     assert host.stead("svc", "unload", "shop").returncode == 0
 
 
-def test_why_prints_the_current_state_last(crashing_host: Simulated) -> None:
+def test_why_prints_the_current_state_last(crashing_host: SimulatedSupervisor) -> None:
     """The summary goes to stdout, so that it always appears directly above the prompt."""
     for name in ("crash", "crash.default", "t/crash"):
         result = crashing_host.stead("why", name)
@@ -283,7 +297,7 @@ def test_why_prints_the_current_state_last(crashing_host: Simulated) -> None:
     assert (result.returncode, "did you mean crash?" in result.stderr) == (5, True)
 
 
-def test_service_name_may_include_its_group_or_origin(host: Simulated) -> None:
+def test_service_name_may_include_its_group_or_origin(host: SimulatedSupervisor) -> None:
     """Habitat's commands accept the same forms."""
     for name in ("good.default", "good.default@acme", "t/good", "t/good/1.0"):
         assert (
@@ -292,11 +306,11 @@ def test_service_name_may_include_its_group_or_origin(host: Simulated) -> None:
         assert host.stead("svc", "logs", name).returncode == 0
     result = host.stead("svc", "stop", "good.prod")
     assert (result.returncode, "good is in group good.default" in result.stderr) == (5, True)
-    assert host.row("good")["state"] == "ready"
+    assert host.service_status("good")["state"] == "ready"
     assert host.stead("config", "show", "good.default@acme").returncode == 0
 
 
-def test_status_accepts_several_names_and_the_habitat_format(host: Simulated) -> None:
+def test_status_accepts_several_names_and_the_habitat_format(host: SimulatedSupervisor) -> None:
     host.load("t/good", name="other")
     host.load("t/good", name="third")
     rows = json.loads(host.stead("svc", "status", "third", "good", "--json").stdout)
@@ -328,7 +342,7 @@ def test_status_accepts_several_names_and_the_habitat_format(host: Simulated) ->
     assert host.stead("svc", "unload", "other", "third").returncode == 0
 
 
-def test_misspelled_group_gets_a_suggestion(host: Simulated) -> None:
+def test_misspelled_group_gets_a_suggestion(host: SimulatedSupervisor) -> None:
     """`config apply` still succeeds, because a group may be configured before it has services."""
     result = host.stead("config", "apply", "god.default", "--no-wait", stdin="a = 1\n")
     assert (result.returncode, "did you mean good.default?" in result.stderr) == (0, True), (
@@ -388,7 +402,7 @@ def run_piped(root: Root, command: str, *, interactive: bool) -> str:
 
 @pytest.mark.slow
 def test_piped_output_is_a_table_at_a_prompt_and_tab_separated_in_scripts(
-    real_host: Supervised,
+    real_host: RealSupervisor,
 ) -> None:
     """A user reads the output of `| less`, but scripts need a stable format even on a terminal."""
     columns = stead(real_host.root, "svc", "status").stdout.split("\t")
@@ -410,16 +424,16 @@ def test_piped_output_is_a_table_at_a_prompt_and_tab_separated_in_scripts(
     assert any(line.startswith("now: ") for line in output[-3:])
 
 
-def test_a_slow_start_is_reported_while_the_command_waits(host: Simulated) -> None:
+def test_a_slow_start_is_reported_while_the_command_waits(host: SimulatedSupervisor) -> None:
     with pytest.raises(SteadError):
-        host.ask("load", ident="t/hang", options={}, wait_s=2 * SLOW_START_S)
-    assert WarningEvent(is_slow_start=True) in map(get_event, host.said)
+        host.send_command("load", ident="t/hang", options={}, wait_s=2 * SLOW_START_S)
+    assert WarningEvent(is_slow_start=True) in map(get_event, host.progress_messages)
 
 
-def test_waiting_command_reports_what_blocks_the_service(host: Simulated) -> None:
+def test_waiting_command_reports_what_blocks_the_service(host: SimulatedSupervisor) -> None:
     """The command keeps waiting, because the operator may fix the cause in the meantime."""
     file = host.root.user_config("good")
-    host.ask("stop", name="good")
+    host.send_command("stop", name="good")
     file.mkdir(parents=True)
     try:
         result = host.stead("svc", "start", "good", "--wait", "5")

@@ -18,8 +18,8 @@ import pytest
 
 from hart.root import Root
 from supervisor.api.gateway.pages.context import COOKIE
-from tests.support.ring.queries import OWN_PORTS, journal
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.ring.queries import EPHEMERAL_PORTS, read_journal_entries
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
 pytestmark = pytest.mark.slow
 
@@ -36,15 +36,15 @@ SCHEMA = json.dumps({"properties": PROPERTIES, "additionalProperties": True})
 class Form:
     """One operator's form. `status` and `text` hold the last response."""
 
-    def __init__(self, host: Supervised, group: str, role: str = "operate") -> None:
+    def __init__(self, host: RealSupervisor, group: str, role: str = "operate") -> None:
         self.base = next(
             line["because"].split()[2]
-            for line in journal(host)
+            for line in read_journal_entries(host)
             if line["because"].startswith("listening on ")
         )
         self.address, self.token = (
             f"/groups/{group}/configuration",
-            host.ask("sup token create", name="ann", role=role)["token"],
+            host.send_command("sup token create", name="ann", role=role)["token"],
         )
         self.status, self.text = self.send(None)
 
@@ -84,13 +84,13 @@ class Form:
 
 
 @pytest.fixture
-def host(tmp_path: Path) -> Iterator[Supervised]:
+def host(tmp_path: Path) -> Iterator[RealSupervisor]:
     root = Root(tmp_path)
-    lay_package(root, "t/app/1.0/20260101000000", files={"config.schema.json": SCHEMA})
-    lay_package(root, "t/plain/1.0/20260101000000")
-    with supervised(root, *OWN_PORTS, "--no-mdns") as supervisor:
+    install_package(root, "t/app/1.0/20260101000000", files={"config.schema.json": SCHEMA})
+    install_package(root, "t/plain/1.0/20260101000000")
+    with run_supervisor(root, *EPHEMERAL_PORTS, "--no-mdns") as supervisor:
         for name in ("app", "plain"):
-            supervisor.ask(
+            supervisor.send_command(
                 "config apply",
                 group=f"{name}.default",
                 body=f'password = "{SECRET}"\nlong = "{LONG}"'.encode(),
@@ -100,14 +100,14 @@ def host(tmp_path: Path) -> Iterator[Supervised]:
         yield supervisor
 
 
-def get_stored_config(host: Supervised, name: str) -> dict[str, Any]:
-    config: dict[str, Any] = host.ask(
+def get_stored_config(host: RealSupervisor, name: str) -> dict[str, Any]:
+    config: dict[str, Any] = host.send_command(
         "config show", target=f"{name}.default", applied=True, reveal=True
     )["config"]
     return config
 
 
-def test_change_is_previewed_applied_once_and_preserves_secrets(host: Supervised) -> None:
+def test_change_is_previewed_applied_once_and_preserves_secrets(host: RealSupervisor) -> None:
     assert Form(host, "app.default", "view").status == 403
     form, before = Form(host, "app.default"), get_stored_config(host, "app")
     assert form.preview() == 200
@@ -125,7 +125,7 @@ def test_change_is_previewed_applied_once_and_preserves_secrets(host: Supervised
     assert get_stored_config(host, "app") == {"password": SECRET, "long": LONG, "word": "second"}
     assert [
         row["by"].partition("@")[0]
-        for row in host.ask("config history", group="app.default")["rows"]
+        for row in host.send_command("config history", group="app.default")["rows"]
     ][:-1] == ["ann"]
 
     toml_form = Form(host, "plain.default")
@@ -136,14 +136,14 @@ def test_change_is_previewed_applied_once_and_preserves_secrets(host: Supervised
     assert get_stored_config(host, "plain") == {"password": SECRET, "long": LONG, "added": "\u202e"}
 
 
-def test_concurrent_change_causes_a_conflict_and_keeps_the_user_input(host: Supervised) -> None:
+def test_concurrent_change_causes_a_conflict_and_keeps_the_user_input(host: RealSupervisor) -> None:
     form = Form(host, "app.default")
-    host.ask("config apply", group="app.default", body=b'long = "theirs"', wait_s=0)
+    host.send_command("config apply", group="app.default", body=b'long = "theirs"', wait_s=0)
     assert form.preview(word="mine") == 409
     fields = form.fields("Preview changes")
     assert (fields["value:word"], fields["value:long"]) == ("mine", "theirs")
     assert form.preview() == 200
-    host.ask(
+    host.send_command(
         "config apply",
         group="app.default",
         body=b'password = "hidden, so the page looks the same"',
@@ -153,8 +153,8 @@ def test_concurrent_change_causes_a_conflict_and_keeps_the_user_input(host: Supe
     assert "word" not in get_stored_config(host, "app")
 
 
-def test_editing_a_list_preserves_date_values(host: Supervised) -> None:
-    host.ask(
+def test_editing_a_list_preserves_date_values(host: RealSupervisor) -> None:
+    host.send_command(
         "config apply",
         group="app.default",
         body=b'days = [2026-12-24, "2026-12-25", 12:30:00]',

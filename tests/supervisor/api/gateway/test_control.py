@@ -23,9 +23,9 @@ from supervisor.base.control.messages import OperatorRole
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.remote_commands.client import GatewayAddress, run_on_host
 from supervisor.ring.remote_commands.operators import TOKEN_FORMAT
-from tests.support.gateway.control_client import operator
-from tests.support.gateway.running_gateway import served, url
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.gateway.control_client import create_operator_token
+from tests.support.gateway.running_gateway import serve_gateway, url
+from tests.support.supervisor.real_supervisor import install_package
 
 
 async def send_command(gateway: Gateway, token: str, command: str, **fields: Any) -> Any:
@@ -38,8 +38,8 @@ async def send_command(gateway: Gateway, token: str, command: str, **fields: Any
 
 @pytest.mark.asyncio
 async def test_command_runs_only_if_the_operator_has_the_required_role(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
-        token = operator(host)
+    async with serve_gateway(tmp_path) as (host, gateway):
+        token = create_operator_token(host)
         assert [
             row["name"] for row in (await send_command(gateway, token, "ring members"))["rows"]
         ] == ["h1"]
@@ -55,7 +55,7 @@ async def test_only_an_administrator_sees_values_that_no_schema_declares(
     tmp_path: Path, installed: bool
 ) -> None:
     """This applies both to a package without a schema and to one that is not installed."""
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         for version, word in enumerate(("first", "second"), start=1):
             host.ring.put(
                 "group/db.default/config",
@@ -69,13 +69,13 @@ async def test_only_an_administrator_sees_values_that_no_schema_declares(
             ("config diff", {"group": "db.default"}),
         ]
         if installed:
-            lay_package(host.root, "t/db/1.0/20260101000000")
+            install_package(host.root, "t/db/1.0/20260101000000")
             requests += [
                 ("config show", {"target": "t/db"}),
                 ("config show", {"target": "t/db", "why": "log.level"}),
             ]
         for role in OperatorRole:
-            token = operator(host, role)
+            token = create_operator_token(host, role)
             for command, fields in requests:
                 response = await send_command(gateway, token, command, **fields, unprivileged=False)
                 assert "log" in str(response)
@@ -87,7 +87,7 @@ async def test_only_an_administrator_sees_values_that_no_schema_declares(
 
 @pytest.mark.asyncio
 async def test_unknown_token_is_rejected(tmp_path: Path) -> None:
-    async with served(tmp_path) as (_, gateway):
+    async with serve_gateway(tmp_path) as (_, gateway):
         with pytest.raises(DeniedError, match="unknown to this ring") as caught:
             await send_command(gateway, TOKEN_FORMAT.mint(bytes(10), bytes(32)), "status")
         assert "stead sup token create" in caught.value.next
@@ -107,8 +107,8 @@ async def test_unknown_token_is_rejected(tmp_path: Path) -> None:
 async def test_malformed_request_gets_a_problem_json_response(
     tmp_path: Path, method: str, body: bytes, status: int
 ) -> None:
-    async with served(tmp_path) as (host, gateway), aiohttp.ClientSession() as session:
-        headers = {"Authorization": f"Bearer {operator(host)}"}
+    async with serve_gateway(tmp_path) as (host, gateway), aiohttp.ClientSession() as session:
+        headers = {"Authorization": f"Bearer {create_operator_token(host)}"}
         async with session.request(
             method, url(gateway, "/v1/control"), data=body, headers=headers
         ) as response:

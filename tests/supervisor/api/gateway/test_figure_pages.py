@@ -15,11 +15,11 @@ from supervisor.base import clock
 from supervisor.gossip.membership.members import RingMember
 from supervisor.monitoring.metrics.store import add_sample
 from supervisor.ring.remote_commands import control, permissions
-from tests.support.gateway.control_client import operator
+from tests.support.gateway.control_client import create_operator_token
 from tests.support.gateway.fake_host import become_ready
 from tests.support.gateway.pages import fetch_page
-from tests.support.gateway.running_gateway import served
-from tests.support.ring.large_ring import many_members
+from tests.support.gateway.running_gateway import serve_gateway
+from tests.support.ring.large_ring import add_fake_members
 
 pytestmark = pytest.mark.asyncio
 
@@ -32,10 +32,10 @@ def find_graph_labels(text: str) -> list[str]:
 async def test_ring_host_service_and_group_pages_have_labeled_graphs(
     tmp_path: Path,
 ) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
         become_ready(host.load("t/app/1.0/20260101000000"))
-        token, host_path = operator(host), f"/hosts/{host.sys.member_id}"
+        token, host_path = create_operator_token(host), f"/hosts/{host.sys.member_id}"
         assert "No metrics for the last hour" in await fetch_page(gateway, token, host_path)
         sample = {"ring": {"failing": 2}, "host": {"disk": 1024}, "app.default": {"restarts": 3}}
         add_sample(host.settings.metrics_path, clock.wall() - 7200, sample)
@@ -79,10 +79,10 @@ async def test_group_page_queries_a_limited_number_of_hosts_once_and_lists_failu
         }
 
     monkeypatch.setattr(control, "run_on_member", run_on_member)
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
-        many_members(host, 20, 1)
-        token = operator(host)
+        add_fake_members(host, 20, 1)
+        token = create_operator_token(host)
         await fetch_page(gateway, token, "/")
         assert queried_hosts == [], "the home page must not query other hosts"
         for _ in range(2):
@@ -97,16 +97,16 @@ async def test_group_page_queries_a_limited_number_of_hosts_once_and_lists_failu
 async def test_page_of_a_service_with_an_unreadable_spec_has_no_graphs(
     tmp_path: Path,
 ) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
         host.spec_errors["app"] = "is not TOML"
         text = await fetch_page(
-            gateway, operator(host), f"/hosts/{host.sys.member_id}/services/app"
+            gateway, create_operator_token(host), f"/hosts/{host.sys.member_id}/services/app"
         )
         assert "is not TOML" in text
         assert 'id="figures"' not in text
         assert "is not TOML" in await fetch_page(
-            gateway, operator(host), f"/hosts/{host.sys.member_id}"
+            gateway, create_operator_token(host), f"/hosts/{host.sys.member_id}"
         )
 
 

@@ -22,8 +22,8 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.lifecycle.events import Check, ServiceState
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.storage.spec_store import SpecDir
-from tests.support.gateway.control_client import operator
-from tests.support.gateway.running_gateway import SECRET, WEB, get, send_raw, served
+from tests.support.gateway.control_client import create_operator_token
+from tests.support.gateway.running_gateway import SECRET, WEB, get, send_raw, serve_gateway
 
 pytestmark = pytest.mark.asyncio
 
@@ -77,7 +77,7 @@ def has_type(value: Any, kind: type | None) -> bool:
 
 
 async def test_service_has_all_habitat_fields_and_no_secrets(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         service = host.load(WEB, secret=SECRET, health=True)
         for state in (ServiceState.DOWN, ServiceState.READY):
             service.machine.state = state
@@ -104,7 +104,7 @@ async def test_service_has_all_habitat_fields_and_no_secrets(tmp_path: Path) -> 
 
 
 async def test_spec_file_field_points_to_an_existing_file(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         specs = SpecDir(host.host.settings.specs_dir)
         specs.write(host.load(WEB).spec)
         _, body = await get(gateway, "/services/web/default")
@@ -113,7 +113,7 @@ async def test_spec_file_field_points_to_an_existing_file(tmp_path: Path) -> Non
 
 async def test_unprepared_service_is_listed(tmp_path: Path) -> None:
     """Monitoring must also see a service that is still waiting for its dependencies."""
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         service = host.load(WEB)
         service.run.prepared = service.run.cfg = None
         status, body = await get(gateway, "/services/web/default")
@@ -141,7 +141,7 @@ async def test_unprepared_service_is_listed(tmp_path: Path) -> None:
 )
 async def test_unknown_service_or_path_returns_404(tmp_path: Path, path: str) -> None:
     """Services never belong to an organization, so paths with one (`acme`) match nothing."""
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.load(WEB)
         assert (await get(gateway, path))[0] == 404
 
@@ -160,7 +160,7 @@ async def test_unknown_service_or_path_returns_404(tmp_path: Path, path: str) ->
 async def test_health_returns_the_status_and_output_of_the_last_check(
     tmp_path: Path, state: ServiceState, check: Check | None, status: int, label: str
 ) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         service = host.load(WEB, health=True)
         assert service.run.prepared is not None
         service.machine.state, service.machine.plan = state, service.run.prepared.plan
@@ -179,13 +179,13 @@ async def test_health_returns_the_status_and_output_of_the_last_check(
 
 
 async def test_ready_service_without_a_health_check_is_healthy(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.load(WEB).machine.state = ServiceState.READY
         assert (await get(gateway, "/services/web/default/health"))[0] == 200
 
 
 async def test_the_census_has_groups_with_their_population_and_leader(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.load(WEB, secret=SECRET, exports="word=word")
         host.add_remote_member("web.default", "ab" * 16, word="there")
         host.ring.put(
@@ -218,10 +218,10 @@ async def test_the_census_has_groups_with_their_population_and_leader(tmp_path: 
 
 async def test_butterfly_lists_members_and_documents_without_their_content(tmp_path: Path) -> None:
     """The response has both Habitat's current and its legacy field names."""
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.load(WEB, exports="word=word")
-        host.ring.meet(2, "h2")
-        departed_id = host.ring.meet(3, "h3", health=MemberHealth.DEPARTED).id.hex()
+        host.ring.add_member(2, "h2")
+        departed_id = host.ring.add_member(3, "h3", health=MemberHealth.DEPARTED).id.hex()
         host.ring.put(
             "group/web.default/config",
             encode({"text": f'password = "{SECRET}"\n', "by": "ann", "at": 1.0, "why": ""}),
@@ -247,7 +247,7 @@ async def test_butterfly_lists_members_and_documents_without_their_content(tmp_p
 
 
 async def test_response_size_is_bounded_in_a_large_ring(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.load(WEB)
         for number in range(1500):
             host.add_remote_member("web.default", f"{number:032x}", word="x" * 4000)
@@ -263,7 +263,7 @@ async def test_response_size_is_bounded_in_a_large_ring(tmp_path: Path) -> None:
 
 
 async def test_index_lists_the_same_paths_as_html_and_json(tmp_path: Path) -> None:
-    async with served(tmp_path) as (_, gateway):
+    async with serve_gateway(tmp_path) as (_, gateway):
         page = await send_raw(
             gateway, b"GET / HTTP/1.1\r\nHost: localhost\r\nAccept: text/html,*/*;q=0.8\r\n\r\n"
         )
@@ -273,7 +273,7 @@ async def test_index_lists_the_same_paths_as_html_and_json(tmp_path: Path) -> No
 
 
 async def test_endpoints_require_the_configured_token(tmp_path: Path) -> None:
-    async with served(tmp_path, token="good") as (host, gateway):
+    async with serve_gateway(tmp_path, token="good") as (host, gateway):
         host.load(WEB)
         for path in ("/services", "/services/web/default/config", "/census", "/butterfly"):
             assert (await get(gateway, path))[0] == 401
@@ -281,7 +281,7 @@ async def test_endpoints_require_the_configured_token(tmp_path: Path) -> None:
 
 async def test_without_a_schema_only_exported_ports_are_shown(tmp_path: Path) -> None:
     """Without a schema, any value could be a secret, regardless of its key."""
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.load(
             WEB,
             default=(
@@ -300,11 +300,11 @@ async def test_without_a_schema_only_exported_ports_are_shown(tmp_path: Path) ->
 
 
 async def test_administrator_sees_values_that_are_not_marked_secret(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.load(WEB, default='note = "for-administrators"\n')
         host.load("t/db/1.0/20260101000000", secret=SECRET)
         for role in OperatorRole:
-            token = {"Authorization": f"Bearer {operator(host, role)}"}
+            token = {"Authorization": f"Bearer {create_operator_token(host, role)}"}
             configs = [
                 (await get(gateway, f"/services/{name}/default/config", headers=token))[1]
                 for name in ("web", "db")
@@ -323,7 +323,7 @@ async def test_remote_host_decides_which_of_its_exports_are_public(
 
     Older versions declare no public exports, so only their ports are shown.
     """
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.load(WEB)
         host.add_remote_member(
             "db.default", "ab" * 16, password=SECRET, port=5432, word="harmless-word"

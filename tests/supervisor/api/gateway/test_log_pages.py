@@ -11,9 +11,9 @@ import pytest
 
 from supervisor.api.gateway.pages import logs
 from supervisor.base.control.messages import OperatorRole
-from tests.support.gateway.control_client import operator
+from tests.support.gateway.control_client import create_operator_token
 from tests.support.gateway.pages import fetch_page
-from tests.support.gateway.running_gateway import SECRET, served
+from tests.support.gateway.running_gateway import SECRET, serve_gateway
 
 pytestmark = pytest.mark.asyncio
 LOG = f"""2026-01-01T10:00:00.000Z started
@@ -27,12 +27,12 @@ async def serve_log(
     path: Path, role: OperatorRole = OperatorRole.VIEW
 ) -> AsyncIterator[Callable[[str], Awaitable[str]]]:
     """Serve `LOG` and yield a function that fetches the log page with a URL suffix."""
-    async with served(path) as (host, gateway):
+    async with serve_gateway(path) as (host, gateway):
         host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
         host.load("t/app/1.0/20260101000000", secret=SECRET)
         (directory := host.root.service("app") / "logs").mkdir(parents=True)
         (directory / "run.log").write_text(LOG)
-        token = operator(host, role)
+        token = create_operator_token(host, role)
         yield lambda suffix: fetch_page(
             gateway, token, f"/hosts/{host.sys.member_id}/services/app/lines{suffix}"
         )

@@ -17,7 +17,7 @@ from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.status import ROLLOUT_STATES
 from supervisor.gossip.messages import MemberHealth
 from tests.support.certificates.loopback import needs_openssl, self_signed
-from tests.support.gateway.running_gateway import WEB, read_metric, served, url
+from tests.support.gateway.running_gateway import WEB, read_metric, serve_gateway, url
 
 
 def test_metrics_work_with_older_prometheus_client_versions(
@@ -37,7 +37,7 @@ async def test_dead_members_count_as_not_serving_and_departed_ones_are_excluded(
     tmp_path: Path,
 ) -> None:
     """The last state that a dead host published still claims that its service is serving."""
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.load(WEB)
         host.add_remote_member("web.default", "01" * 16)
         host.add_remote_member("web.default", "02" * 16, presence=MemberHealth.DEAD)
@@ -52,7 +52,7 @@ async def test_certificate_expiry_is_exported(tmp_path: Path) -> None:
     tls = self_signed(tmp_path, "server")
     ssl_context = ssl.create_default_context(cafile=tls.certificate)
     async with (
-        served(tmp_path, tls=tls) as (_, gateway),
+        serve_gateway(tmp_path, tls=tls) as (_, gateway),
         aiohttp.ClientSession() as session,
         session.get(url(gateway, "/metrics", "https"), ssl=ssl_context) as response,
     ):

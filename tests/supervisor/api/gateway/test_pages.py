@@ -14,11 +14,11 @@ from supervisor.base.control.messages import OperatorRole
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.service.workers.process import ExtraProcess
-from tests.support.gateway.control_client import operator
+from tests.support.gateway.control_client import create_operator_token
 from tests.support.gateway.fake_host import become_ready
 from tests.support.gateway.pages import fetch_page
-from tests.support.gateway.running_gateway import served
-from tests.support.ring.large_ring import many_members
+from tests.support.gateway.running_gateway import serve_gateway
+from tests.support.ring.large_ring import add_fake_members
 
 RELEASE = Ident.parse("t/app/1.0/20260101000000")
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -26,9 +26,9 @@ MARKUP = "<img src=x onerror=alert(1)>"
 
 @pytest.mark.asyncio
 async def test_text_from_other_hosts_is_escaped_and_truncated(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
-        token = operator(host)
-        hostile = host.ring.meet(
+    async with serve_gateway(tmp_path) as (host, gateway):
+        token = create_operator_token(host)
+        hostile = host.ring.add_member(
             2, MARKUP, health=MemberHealth.DEAD, because=f"{MARKUP}\x1b[31m\x07" + "x" * 1_000_000
         )
         for path in ("/", f"/hosts/{hostile.id.hex()}"):
@@ -45,10 +45,10 @@ async def test_page_of_a_dead_host_suggests_next_steps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pages, "find_blocked_rollouts", lambda *_: ["web.default"])
-    async with served(tmp_path) as (host, gateway):
-        lost = host.ring.meet(2, "h2", health=MemberHealth.DEAD)
+    async with serve_gateway(tmp_path) as (host, gateway):
+        lost = host.ring.add_member(2, "h2", health=MemberHealth.DEAD)
         text = await fetch_page(
-            gateway, operator(host, OperatorRole.OPERATE), f"/hosts/{lost.id.hex()}"
+            gateway, create_operator_token(host, OperatorRole.OPERATE), f"/hosts/{lost.id.hex()}"
         )
         for suggestion in (
             "Continue the rollout of web.default without h2?",
@@ -56,14 +56,14 @@ async def test_page_of_a_dead_host_suggests_next_steps(
             "stead ring depart",
         ):
             assert suggestion in text
-        host.ring.meet(3, "h3", health=MemberHealth.SUSPECT)
-        text = await fetch_page(gateway, operator(host), f"/hosts/{lost.id.hex()}")
+        host.ring.add_member(3, "h3", health=MemberHealth.SUSPECT)
+        text = await fetch_page(gateway, create_operator_token(host), f"/hosts/{lost.id.hex()}")
         assert ("can reach only 1 of 3 hosts" in text, "stead ring depart" in text) == (True, False)
 
 
 @pytest.mark.asyncio
 async def test_the_page_of_a_service_shows_its_processes(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
         service = host.load("t/app/1.0/20260101000000")
         become_ready(service)
@@ -72,7 +72,7 @@ async def test_the_page_of_a_service_shows_its_processes(tmp_path: Path) -> None
             "service", "app.worker", "the process exited with code 1", state="backoff"
         )
         text = await fetch_page(
-            gateway, operator(host), f"/hosts/{host.sys.member_id}/services/app"
+            gateway, create_operator_token(host), f"/hosts/{host.sys.member_id}/services/app"
         )
         rows = text.partition("<h2>Processes</h2>")[2].partition("</table>")[0]
         assert ">worker</td>" in rows
@@ -85,13 +85,13 @@ async def test_the_page_of_a_service_shows_its_processes(tmp_path: Path) -> None
 async def test_the_page_of_a_group_without_rollouts_shows_its_update(
     tmp_path: Path, choice: dict[str, Ident]
 ) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         service = host.load("t/app/1.1/20260102000000")
         become_ready(service)
         service.records.save(
             choice=ReleaseChoice(release=Ident.parse("t/app/1.1/20260102000000"), **choice)
         )
-        text = await fetch_page(gateway, operator(host), "/groups/app.default")
+        text = await fetch_page(gateway, create_operator_token(host), "/groups/app.default")
         assert "update on this host" in text
         assert "Try again" not in text
 
@@ -107,9 +107,9 @@ def test_text_helpers_escape_and_truncate() -> None:
 @pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_thousand_hosts_fit_on_pages_of_less_than_a_megabyte(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
-        many_members(host, 1000, 2)
-        token = operator(host)
+    async with serve_gateway(tmp_path) as (host, gateway):
+        add_fake_members(host, 1000, 2)
+        token = create_operator_token(host)
         home_page = await fetch_page(gateway, token, "/")
         assert "1001 hosts" in home_page
         assert "20 unreachable" in home_page

@@ -19,21 +19,21 @@ from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.metrics.core.graph import locate_times
 from supervisor.monitoring.metrics.core.spans import HOUR
 from supervisor.ring.remote_commands import operators
-from tests.support.gateway.control_client import operator
+from tests.support.gateway.control_client import create_operator_token
 from tests.support.gateway.fake_host import become_ready
 from tests.support.gateway.pages import fetch_page
 from tests.support.gateway.project_record import write_project
-from tests.support.gateway.running_gateway import served
+from tests.support.gateway.running_gateway import serve_gateway
 
 RELEASE = "t/app/1.0/20260101000000"
 
 
 @pytest.mark.asyncio
 async def test_the_page_shows_the_commit_the_log_and_the_backups(tmp_path):
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.sys = dataclasses.replace(host.sys, member_id=host.ring.key.id.hex())
         write_project(host.root.path, "app", [RELEASE])
-        token = operator(host)
+        token = create_operator_token(host)
         assert 'href="/projects/app"' in await fetch_page(gateway, token, "/")
         assert ">not serving<" in await fetch_page(gateway, token, "/projects/app")
         become_ready(host.load(RELEASE))
@@ -53,9 +53,9 @@ async def test_stead_open_gets_a_session_and_a_page_that_exists(
         host.ring.put(operators.DOCUMENT, operators.encode_tokens(tokens))
 
     monkeypatch.setattr(session, "update_tokens", update_tokens)
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         write_project(host.root.path, "app", [RELEASE])
-        token = operator(host)
+        token = create_operator_token(host)
         path = f"/projects/{service}"
         cookie, first_page = await asyncio.to_thread(sign_in, gateway.address[1], token, path)
         assert first_page == expected
@@ -82,7 +82,7 @@ def test_rollback_button_is_offered_only_after_a_change_of_code_or_variables(cha
 
 @pytest.mark.asyncio
 async def test_root_cause_remedy_and_backup_appear_at_the_top(tmp_path, monkeypatch):
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         write_project(host.root.path, "app", [RELEASE])
         failure = ServiceFailure(reason="it fails", since=1)
         disk = Symptom(
@@ -94,7 +94,9 @@ async def test_root_cause_remedy_and_backup_appear_at_the_top(tmp_path, monkeypa
         )
         crash = replace(disk, kind=IncidentKind.CRASH_LOOP, group="app.default")
         monkeypatch.setattr(project, "list_symptoms", lambda _: [crash, disk])
-        top = (await fetch_page(gateway, operator(host), "/projects/app")).partition("<h2>")[0]
+        top = (await fetch_page(gateway, create_operator_token(host), "/projects/app")).partition(
+            "<h2>"
+        )[0]
         assert top.count("data-check=") == 1
         for expected in ('data-check="disk"', "du -a", "/var/backups"):
             assert expected in top
@@ -106,12 +108,12 @@ def test_only_rollouts_within_a_graph_are_marked():
 
 @pytest.mark.asyncio
 async def test_page_warns_about_data_without_a_second_copy(tmp_path):
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.sys = dataclasses.replace(host.sys, member_id=host.ring.key.id.hex())
         write_project(host.root.path, "app", [RELEASE])
         hosts = {"1": {"login": "me@web1", "member": host.sys.member_id}}
         record = {"hosts": hosts, "backup_host": "1", "backup_at": "@hourly"}
         (host.root.path / "projects/app/record.json").write_text(json.dumps(record))
-        text = await fetch_page(gateway, operator(host), "/projects/app")
+        text = await fetch_page(gateway, create_operator_token(host), "/projects/app")
         assert 'data-check="copy"' in text
         assert 'data-kind="files"' in text

@@ -34,7 +34,7 @@ from tests.support.gateway.running_gateway import (
     read_metric,
     scrape_metrics,
     send_raw,
-    served,
+    serve_gateway,
     url,
 )
 from tests.support.waiting import until_async
@@ -56,7 +56,7 @@ PROBLEM = "application/problem+json"
 async def test_missing_or_wrong_token_returns_401_for_every_path(
     tmp_path: Path, path: str, authorization: str | None
 ) -> None:
-    async with served(tmp_path, token="good") as (_, gateway):
+    async with serve_gateway(tmp_path, token="good") as (_, gateway):
         lines = [
             f"GET {path} HTTP/1.1",
             "Host: h",
@@ -74,7 +74,7 @@ async def test_missing_or_wrong_token_returns_401_for_every_path(
 async def test_auth_scheme_is_case_insensitive_and_checked_before_the_method(
     tmp_path: Path,
 ) -> None:
-    async with served(tmp_path, token="good") as (_, gateway):
+    async with serve_gateway(tmp_path, token="good") as (_, gateway):
         assert (await get(gateway, "/", headers={"Authorization": "bearer good"}))[0] == 200
         assert (await send_raw(gateway, b"DELETE /v1/ring HTTP/1.1\r\nHost: h\r\n\r\n")).startswith(
             b"HTTP/1.1 401 "
@@ -86,7 +86,7 @@ async def test_foreign_host_header_is_rejected_when_no_token_is_configured(
     tmp_path: Path,
 ) -> None:
     """This prevents DNS rebinding, in which a browser sends the attacker's domain as `Host`."""
-    async with served(tmp_path) as (_, gateway):
+    async with serve_gateway(tmp_path) as (_, gateway):
         assert (await get(gateway, "/v1/services", headers={"Host": "evil.example:9631"}))[0] == 403
         for name in ("localhost", "localhost:9631", "127.0.0.1", "[::1]:9631"):
             assert (await get(gateway, "/v1/services", headers={"Host": name}))[0] == 200
@@ -138,7 +138,7 @@ async def test_non_loopback_address_requires_a_token_tls_or_http_open(
 @pytest.mark.asyncio
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE", "PATCH", "OPTIONS", "TRACE"])
 async def test_methods_other_than_get_and_head_return_405(tmp_path: Path, method: str) -> None:
-    async with served(tmp_path) as (_, gateway):
+    async with serve_gateway(tmp_path) as (_, gateway):
         response = await send_raw(
             gateway,
             (
@@ -155,7 +155,7 @@ async def test_methods_other_than_get_and_head_return_405(tmp_path: Path, method
 @pytest.mark.asyncio
 async def test_all_errors_use_the_problem_json_format(tmp_path: Path) -> None:
     """This includes errors from the HTTP parser, which must not echo the request."""
-    async with served(tmp_path) as (_, gateway):
+    async with serve_gateway(tmp_path) as (_, gateway):
         status, body = await get(gateway, "/v1/nowhere")
         assert (status, set(body)) == (404, {"type", "title", "status", "detail", "next"})
         for hostile in (
@@ -176,7 +176,7 @@ async def test_all_errors_use_the_problem_json_format(tmp_path: Path) -> None:
 async def test_head_is_get_without_a_body_and_each_connection_carries_one_request(
     tmp_path: Path,
 ) -> None:
-    async with served(tmp_path) as (_, gateway):
+    async with serve_gateway(tmp_path) as (_, gateway):
         response = await send_raw(
             gateway,
             b"HEAD /v1/ring HTTP/1.1\r\nHost: localhost\r\n\r\nGET / HTTP/1.1\r\n"
@@ -193,7 +193,7 @@ async def test_head_is_get_without_a_body_and_each_connection_carries_one_reques
 @pytest.mark.asyncio
 async def test_service_endpoints_redact_secrets(tmp_path: Path) -> None:
     """A password that a hook prints ends up in the status text, so that text is redacted too."""
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         web = host.load(WEB, secret=SECRET)
         become_ready(web)
         web.reconfiguration.last_error = (
@@ -252,7 +252,7 @@ def test_json_escaped_and_url_encoded_secrets_are_redacted() -> None:
 
 @pytest.mark.asyncio
 async def test_health_maps_to_status_codes_for_load_balancers(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         plain, checked = host.load(WEB), host.load("t/api/1.0/20260101000000", health=True)
         assert await get_health(gateway, "web") == (503, "not ready")
         assert await get_health(gateway, "none") == (404, None)
@@ -282,10 +282,10 @@ async def get_health(gateway: Gateway, name: str) -> tuple[int, str | None]:
 
 @pytest.mark.asyncio
 async def test_ring_endpoint_shows_unreachable_members_but_no_record_bodies(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         ring = host.ring
-        ring.meet(2, "h2")
-        dead_member = ring.meet(
+        ring.add_member(2, "h2")
+        dead_member = ring.add_member(
             3,
             "h3",
             health=MemberHealth.DEAD,
@@ -330,7 +330,7 @@ async def test_ring_endpoint_shows_unreachable_members_but_no_record_bodies(tmp_
 async def test_census_redacts_secret_exports(
     tmp_path: Path,
 ) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         web = host.load(WEB, secret=SECRET, exports="word=word\nlogin=password\n")
         become_ready(web)
         host.add_remote_member("web.default", "a" * 32, word="far", login="their own")
@@ -348,7 +348,7 @@ async def test_census_redacts_secret_exports(
 
 @pytest.mark.asyncio
 async def test_unhandled_exception_returns_500_and_is_logged(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.services["web"] = None  # type: ignore[assignment]  # Provoke an exception.
         status, body = await get(gateway, "/v1/services")
         assert (status, body["detail"]) == (
@@ -364,12 +364,12 @@ async def test_unhandled_exception_returns_500_and_is_logged(tmp_path: Path) -> 
 
 @pytest.mark.asyncio
 async def test_metrics_reflect_the_host_state_at_scrape_time(tmp_path: Path) -> None:
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         web = host.load(WEB, health=True)
         assert (await read_metric(gateway, "stead_service_ready", service="web")) == 0
         become_ready(web)
         record_health_check(web, Check.OK)
-        host.ring.meet(2, "h2", health=MemberHealth.DEAD)
+        host.ring.add_member(2, "h2", health=MemberHealth.DEAD)
         host.ring.receive_invalid_packets("ring", 5)
         host.aws.call_counts["ec2:DescribeInstances"] += 2
         for name, labels, value in [
@@ -424,7 +424,7 @@ RELEASED_METRICS = [
 @pytest.mark.asyncio
 async def test_released_metrics_keep_their_names(tmp_path: Path) -> None:
     """Dashboards and alerts would go blank without an error."""
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         host.load(WEB)
         async with (
             aiohttp.ClientSession() as session,
@@ -441,7 +441,7 @@ async def test_released_metrics_keep_their_names(tmp_path: Path) -> None:
 @pytest.mark.asyncio
 async def test_request_paths_do_not_become_metric_labels(tmp_path: Path) -> None:
     """Otherwise, every path that a scanner tries would create a permanent time series."""
-    async with served(tmp_path) as (_, gateway):
+    async with serve_gateway(tmp_path) as (_, gateway):
         for number in range(20):
             await get(gateway, f"/v1/scan-{number}")
             await get(gateway, f"/v1/services/scan-{number}")
@@ -461,7 +461,7 @@ async def test_idle_clients_count_toward_the_connection_limit_until_they_time_ou
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(server, "GATEWAY_CONNECTIONS", 3)
-    async with served(tmp_path) as (_, gateway):
+    async with serve_gateway(tmp_path) as (_, gateway):
         silent = [await asyncio.open_connection(*gateway.address) for _ in range(3)]
         silent[0][1].write(b"GET / HTTP/1.1\r\nHost: loc")  # An incomplete request.
         for reader, _ in silent:
@@ -473,7 +473,7 @@ async def test_idle_clients_count_toward_the_connection_limit_until_they_time_ou
         assert refused == b""
         assert gateway.counts.refused == 1
         with monkeypatch.context() as patch:
-            deadlines.pass_when(patch, lambda: True)
+            deadlines.expire_timeouts_when(patch, lambda: True)
             for reader, writer in silent:
                 assert await is_closed(reader)
                 writer.close()
@@ -493,10 +493,10 @@ async def test_client_that_does_not_read_is_disconnected_without_blocking_others
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("supervisor.api.gateway.connection.GATEWAY_CONNECTION_S", 1.0)
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         for number in range(20, 220):
             # The response totals 8 MB, which exceeds the socket buffers.
-            host.ring.meet(number, f"host-{number}", because="x" * 40_000)
+            host.ring.add_member(number, f"host-{number}", because="x" * 40_000)
         connection = socket.create_connection(gateway.address)
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         connection.sendall(b"GET /v1/ring HTTP/1.1\r\nHost: localhost\r\n\r\n")
@@ -562,7 +562,9 @@ async def test_mutual_tls_requires_a_client_certificate_and_tolerates_a_stalled_
     tmp_path: Path,
 ) -> None:
     files, client = self_signed(tmp_path, "server"), self_signed(tmp_path, "client")
-    async with served(tmp_path, tls=replace(files, client_authorities=client.certificate)) as (
+    async with serve_gateway(
+        tmp_path, tls=replace(files, client_authorities=client.certificate)
+    ) as (
         _,
         gateway,
     ):
@@ -583,7 +585,7 @@ async def test_mutual_tls_requires_a_client_certificate_and_tolerates_a_stalled_
 async def test_a_renewed_certificate_is_served_to_the_next_connection(tmp_path: Path) -> None:
     """Renewing a certificate must not require a supervisor restart."""
     tls, new = self_signed(tmp_path, "server"), self_signed(tmp_path, "renewed")
-    async with served(tmp_path, tls=tls) as (host, gateway):
+    async with serve_gateway(tmp_path, tls=tls) as (host, gateway):
         for old, renewed in ((tls.key, new.key), (tls.certificate, new.certificate)):
             renewed.replace(old)
             served_certificate = await asyncio.to_thread(

@@ -13,9 +13,9 @@ import pytest
 from steadlib.wire import encode
 from supervisor.api.gateway import connection, request_body, streaming_response
 from supervisor.base.control.client import ProgressCallback
-from tests.support.gateway.control_client import operator
+from tests.support.gateway.control_client import create_operator_token
 from tests.support.gateway.fake_host import FakeHost
-from tests.support.gateway.running_gateway import get, send_raw, served
+from tests.support.gateway.running_gateway import get, send_raw, serve_gateway
 from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.asyncio
@@ -29,7 +29,7 @@ def build_request(host: FakeHost, *, body: bytes | None = None, length: int | No
     )
     head = (
         "POST /v1/control HTTP/1.1\r\nHost: localhost\r\n"
-        f"Authorization: Bearer {operator(host)}\r\n"
+        f"Authorization: Bearer {create_operator_token(host)}\r\n"
     )
     return (
         f"{head}Content-Length: {len(body) if length is None else length}\r\n\r\n".encode() + body
@@ -66,7 +66,7 @@ async def test_command_is_cancelled_when_the_client_disconnects(
 ) -> None:
     """This must work even while there is nothing to send, as with the log of an idle service."""
     monkeypatch.setattr("supervisor.base.control.conversation.KEEPALIVE_S", 10 * DEADLINE_S)
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         started, ended = patch_stream(host, monkeypatch, b"")
         _, writer = await asyncio.open_connection(*gateway.address)
         writer.write(build_request(host))
@@ -80,7 +80,7 @@ async def test_a_client_that_does_not_read_loses_its_connection(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(streaming_response, "IDLE_TIMEOUT_S", 0.2)
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         _, ended = patch_stream(host, monkeypatch, bytes(1_000_000))
         with socket.create_connection(gateway.address) as silent:
             silent.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
@@ -94,7 +94,7 @@ async def test_incomplete_request_body_returns_408(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(request_body, "CONTROL_REQUEST_S", 0.1)
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         response = await send_raw(gateway, build_request(host, body=b"half", length=100))
         assert response.startswith(b"HTTP/1.1 408 ")
         assert b"was not received within" in response
@@ -105,7 +105,7 @@ async def test_stream_limit_leaves_connections_free_for_health_checks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connection, "LONG_LIVED_MAX", 2)
-    async with served(tmp_path) as (host, gateway):
+    async with serve_gateway(tmp_path) as (host, gateway):
         started, ended = patch_stream(host, monkeypatch, b"")
         readers = []
         for _ in range(2):

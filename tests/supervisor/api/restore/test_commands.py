@@ -26,41 +26,47 @@ from supervisor.base import clock
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberHealth, Record, RecordVersion
 from supervisor.model.spec.spec import ServiceGroup
-from tests.support.rollouts.restore_histories import restore_moments
-from tests.support.rollouts.restoring_supervisor import Running, Scene, ident, lay, scene
-from tests.support.supervisor.secret_operator import Operator
+from tests.support.rollouts.restore_histories import run_random_restores
+from tests.support.rollouts.restoring_supervisor import (
+    RestoreHarness,
+    Running,
+    install_numbered_release,
+    make_release_ident,
+    restore_harness,
+)
+from tests.support.supervisor.secret_operator import RemoteOperator
 from tests.support.supervisor.simulated_depot import SimulatedDepot
 from tests.support.supervisor.simulated_programs import fails
 
 
 @pytest.fixture
-def env(tmp_path: Path) -> Iterator[Scene]:
-    with scene(tmp_path) as environment:
+def env(tmp_path: Path) -> Iterator[RestoreHarness]:
+    with restore_harness(tmp_path) as environment:
         environment.load("api")
         yield environment
 
 
-def upgrade_both_groups(env: Scene) -> str:
+def upgrade_both_groups(env: RestoreHarness) -> str:
     """Upgrade `api` and its dependent `admin` to release 2, and return the time before that."""
     env.load("admin", binds="api")
-    past_time = env.moment()
+    past_time = env.mark_restore_point()
     env.deploy("api", 2)
     env.deploy("admin", 2, binds="api")
     return past_time
 
 
-def get_releases(env: Scene) -> tuple[int, int]:
+def get_releases(env: RestoreHarness) -> tuple[int, int]:
     return env.running("api").release, env.running("admin").release
 
 
-def test_restore_can_be_previewed_applied_and_undone(env: Scene) -> None:
+def test_restore_can_be_previewed_applied_and_undone(env: RestoreHarness) -> None:
     env.configure("api", 'word = "old"\nweb.domains = ["old.example.org"]\n')
-    past_time = env.moment()
+    past_time = env.mark_restore_point()
     env.deploy("api", 2, body=b'word = "new"\nweb.domains = ["new.example.org"]\n')
     new, stead = env.running("api"), env.host.stead
     assert stead("deploy", "restore", "--at", past_time, "--dry-run").stdout.splitlines()[1:] == [
         "api.default: rollout on 1 host, stage 1",
-        f"  release  {ident('api', 2)} → {ident('api', 1)}",
+        f"  release  {make_release_ident('api', 2)} → {make_release_ident('api', 1)}",
         '  config   word: "new" → "old"',
         "  routes   new.example.org/ → old.example.org/",
         "service data, group files and secret values are not restored",
@@ -83,9 +89,9 @@ def test_restore_can_be_previewed_applied_and_undone(env: Scene) -> None:
 
 
 @pytest.mark.simulation
-def test_restore_to_a_time_with_unknown_state_changes_nothing(env: Scene) -> None:
+def test_restore_to_a_time_with_unknown_state_changes_nothing(env: RestoreHarness) -> None:
     env.load("web")
-    env.moment()
+    env.mark_restore_point()
     env.deploy("api", 2, wait_s=0, policy={"min_healthy_time": "3s"})
     env.host.wait(2)
     during = clock.format_timestamp(clock.wall())
@@ -107,10 +113,10 @@ def test_restore_to_a_time_with_unknown_state_changes_nothing(env: Scene) -> Non
 
 
 def test_newer_group_is_kept_and_non_rolling_group_restores_only_its_configuration(
-    env: Scene,
+    env: RestoreHarness,
 ) -> None:
     env.load("cache", strategy="none")
-    past_time = env.moment()
+    past_time = env.mark_restore_point()
     env.load("later")
     env.configure("cache", 'word = "new"\n')
     assert {name: row["action"] for name, row in env.difference(past_time).items()} == {
@@ -120,51 +126,51 @@ def test_newer_group_is_kept_and_non_rolling_group_restores_only_its_configurati
     }
     env.restore(past_time)
     assert env.running("cache") == Running(1, "first")
-    env.host.load(lay(env.host.root, "cache", 2), force=True)
+    env.host.load(install_numbered_release(env.host.root, "cache", 2), force=True)
     with pytest.raises(
         ConflictError,
         match=(
             "does not use the rolling strategy; on each of its hosts, run: "
-            f"stead svc load {ident('cache', 1)} --force"
+            f"stead svc load {make_release_ident('cache', 1)} --force"
         ),
     ):
         env.restore(past_time)
 
 
 @pytest.mark.simulation
-def test_failure_stops_later_groups_and_reports_their_releases(env: Scene) -> None:
+def test_failure_stops_later_groups_and_reports_their_releases(env: RestoreHarness) -> None:
     past_time = upgrade_both_groups(env)
-    env.host.does("api", "run", fails(1))
+    env.host.stub_hook("api", "run", fails(1))
     env.restore(past_time, wait_s=0)
     env.host.until(
         "the restore has stopped",
-        lambda: env.host.ask("deploy restore status")["result"] == "stopped",
+        lambda: env.host.send_command("deploy restore status")["result"] == "stopped",
     )
     with pytest.raises(
         ServiceError,
         match=(
             r"stopped at api.default: rolled back.*admin.default \(not begun\) runs "
-            rf"{ident('admin', 2)} on 1"
+            rf"{make_release_ident('admin', 2)} on 1"
         ),
     ):
-        env.host.ask("deploy restore status", wait_s=1)
+        env.host.send_command("deploy restore status", wait_s=1)
     with pytest.raises(ConflictError, match="--despite-quarantine"):
         env.restore(past_time)
-    quarantine = env.host.ask("deploy status", group="api")["quarantine"]
-    assert [row["release"] for row in quarantine] == [ident("api", 1)], (
+    quarantine = env.host.send_command("deploy status", group="api")["quarantine"]
+    assert [row["release"] for row in quarantine] == [make_release_ident("api", 1)], (
         "the release that still runs is not in quarantine"
     )
 
 
 @pytest.mark.simulation
-def test_repeated_command_attaches_to_the_running_restore(env: Scene) -> None:
+def test_repeated_command_attaches_to_the_running_restore(env: RestoreHarness) -> None:
     past_time = upgrade_both_groups(env)
     env.restore(past_time, wait_s=0, policy={"min_healthy_time": "3s"})
     env.host.until("the first group is restored", lambda: get_releases(env) == (1, 2))
     env.host.kill_supervisor()
-    starts = len(env.host.started("api"))
+    starts = len(env.host.start_times("api"))
     response = env.restore(past_time)
-    assert (response["result"], get_releases(env), len(env.host.started("api"))) == (
+    assert (response["result"], get_releases(env), len(env.host.start_times("api"))) == (
         "done",
         (1, 1),
         starts,
@@ -174,9 +180,9 @@ def test_repeated_command_attaches_to_the_running_restore(env: Scene) -> None:
 
 
 @pytest.mark.simulation
-def test_concurrent_changes_are_not_overwritten(env: Scene) -> None:
+def test_concurrent_changes_are_not_overwritten(env: RestoreHarness) -> None:
     past_time = upgrade_both_groups(env)
-    digest = env.host.ask("deploy restore difference", at=past_time)["digest"]
+    digest = env.host.send_command("deploy restore difference", at=past_time)["digest"]
     env.configure("admin", 'word = "new"\n')
     with pytest.raises(ConflictError, match="has changed since the preview"):
         env.restore(past_time, digest=digest)
@@ -185,17 +191,17 @@ def test_concurrent_changes_are_not_overwritten(env: Scene) -> None:
         env.restore(past_time, groups="api")
     env.deploy("admin", 3, binds="api", wait_s=0, by="bob")
     with pytest.raises(ServiceError, match=r"bob@.* started a rollout"):
-        env.host.ask("deploy restore status", wait_s=60)
+        env.host.send_command("deploy restore status", wait_s=60)
     assert get_releases(env) == (1, 3)
 
 
 @pytest.mark.simulation
 def test_only_an_urgent_restore_overrides_a_freeze_and_replaces_a_waiting_rollout(
-    env: Scene,
+    env: RestoreHarness,
 ) -> None:
-    past_time = env.moment()
+    past_time = env.mark_restore_point()
     env.deploy("api", 2)
-    env.host.ask("deploy hold")
+    env.host.send_command("deploy hold")
     env.deploy("api", 3, wait_s=0, body=b'word = "new"\n')
     with pytest.raises(ConflictError, match=r"everything is frozen.*--now"):
         env.restore(past_time)
@@ -211,22 +217,24 @@ def test_channel_update_does_not_undo_a_restore(tmp_path: Path, promoted: str) -
     A later release is rolled out as usual.
     """
     depot = SimulatedDepot()
-    depot.publish(ident("api", 1))
-    with scene(tmp_path, depot) as env:
+    depot.publish(make_release_ident("api", 1))
+    with restore_harness(tmp_path, depot) as env:
         env.load("api")
-        past_time = env.moment()
-        env.deploy("api", 2) if promoted == "after its rollout" else lay(env.host.root, "api", 2)
-        depot.publish(ident("api", 2))
+        past_time = env.mark_restore_point()
+        env.deploy("api", 2) if promoted == "after its rollout" else install_numbered_release(
+            env.host.root, "api", 2
+        )
+        depot.publish(make_release_ident("api", 2))
         env.host.wait(15)
         assert env.running("api").release == 2
-        depot.answers = False
+        depot.is_reachable = False
         env.host.kill_supervisor()
         env.restore(past_time)
-        depot.answers = True
+        depot.is_reachable = True
         env.host.wait(30)
         assert env.running("api").release == 1
         assert env.difference("", undo=True)["api"]["action"] == "rollout"
-        depot.publish(lay(env.host.root, "api", 3))
+        depot.publish(install_numbered_release(env.host.root, "api", 3))
         env.host.until("the channel is followed", lambda: env.running("api").release == 3)
 
 
@@ -236,7 +244,7 @@ def test_unprivileged_roles_can_neither_see_nor_restore_secrets(
     """A viewer only sees values that the schemas of both releases declare as not secret."""
     monkeypatch.setenv("PLANTED", "value")
     text = {"type": "string"}
-    with scene(tmp_path, allowed_secrets=("env:PLANTED",)) as env:
+    with restore_harness(tmp_path, allowed_secrets=("env:PLANTED",)) as env:
         env.load(
             "api",
             schema={
@@ -249,14 +257,14 @@ def test_unprivileged_roles_can_neither_see_nor_restore_secrets(
             'word = "old"\npin = "old-pin"\nother = "old-other"\n'
             'key = { secret = "env:PLANTED" }\n',
         )
-        past_time = env.moment()
-        release = lay(
+        past_time = env.mark_restore_point()
+        release = install_numbered_release(
             env.host.root,
             "api",
             2,
             schema={"properties": {"word": text, "pin": text}, "additionalProperties": True},
         )
-        env.host.ask(
+        env.host.send_command(
             "deploy start",
             group="api",
             release=release,
@@ -274,19 +282,21 @@ def test_unprivileged_roles_can_neither_see_nor_restore_secrets(
                 if not row["key"].startswith("key")
             ]
 
-        viewer, operator = Operator(env.host, "view"), Operator(env.host, "operate")
-        assert list_past_values(viewer.ask("deploy restore difference", at=past_time)) == [
+        viewer, operator = RemoteOperator(env.host, "view"), RemoteOperator(env.host, "operate")
+        assert list_past_values(viewer.send_command("deploy restore difference", at=past_time)) == [
             "***",
             "***",
             "old",
         ]
-        assert list_past_values(env.host.ask("deploy restore difference", at=past_time)) == [
+        assert list_past_values(
+            env.host.send_command("deploy restore difference", at=past_time)
+        ) == [
             "old-other",
             "***",
             "old",
         ]
         assert list_past_values(
-            env.host.ask("deploy restore difference", at=past_time, reveal=True)
+            env.host.send_command("deploy restore difference", at=past_time, reveal=True)
         ) == [
             "old-other",
             "old-pin",
@@ -297,14 +307,16 @@ def test_unprivileged_roles_can_neither_see_nor_restore_secrets(
             (operator, "deploy restore difference", {"reveal": True}),
         ):
             with pytest.raises(DeniedError):
-                denied.ask(command, at=past_time, **fields)
+                denied.send_command(command, at=past_time, **fields)
         with pytest.raises(
             ConflictError,
             match="restoring the secret reference in key requires the administer role",
         ):
-            operator.ask("deploy restore", at=past_time)
-        shutil.rmtree(env.host.root.package(Ident.parse(ident("api", 1))))
-        assert list_past_values(env.host.ask("deploy restore difference", at=past_time)) == [
+            operator.send_command("deploy restore", at=past_time)
+        shutil.rmtree(env.host.root.package(Ident.parse(make_release_ident("api", 1))))
+        assert list_past_values(
+            env.host.send_command("deploy restore difference", at=past_time)
+        ) == [
             "***",
             "***",
             "***",
@@ -312,9 +324,9 @@ def test_unprivileged_roles_can_neither_see_nor_restore_secrets(
 
 
 @pytest.mark.simulation
-def test_a_configuration_that_was_lost_with_its_host_is_stored_again(env: Scene) -> None:
+def test_a_configuration_that_was_lost_with_its_host_is_stored_again(env: RestoreHarness) -> None:
     """The rollout was replicated but its configuration was not, so members would wait forever."""
-    past_time = env.moment()
+    past_time = env.mark_restore_point()
     env.configure("api", 'word = "new"\n')
     with patch("supervisor.api.restore.driver.store_for_release", return_value=2):
         env.restore(past_time, wait_s=10)
@@ -323,35 +335,37 @@ def test_a_configuration_that_was_lost_with_its_host_is_stored_again(env: Scene)
 
 def test_deleted_secret_blocks_the_restore(tmp_path: Path) -> None:
     """Otherwise the restore would stop halfway, at this group."""
-    with scene(tmp_path) as env:
+    with restore_harness(tmp_path) as env:
         env.configure("api.default", 'key = { secret = "ring:api.default/key" }\n')
         env.configure("api.default", "", replace=True)
         group = ServiceGroup("api", "default")
         present = CurrentGroup(
-            group=group, history=read_history(env.host.inside, group), members=[]
+            group=group, history=read_history(env.host.internals, group), members=[]
         )
         plan = GroupPlan(
             current=present, verdict=Verdict.ROLLOUT, past_state=RolloutTarget(None, 1)
         )
         assert (
             "key refers to ring:api.default/key, which no longer exists in the ring"
-            in find_secrets_obstacle(env.host.inside, plan, privileged=True)
+            in find_secrets_obstacle(env.host.internals, plan, privileged=True)
         )
 
 
-def test_past_releases_stay_installed_and_the_preview_reports_missing_ones(env: Scene) -> None:
+def test_past_releases_stay_installed_and_the_preview_reports_missing_ones(
+    env: RestoreHarness,
+) -> None:
     past_time, tree, first = (
-        env.moment(),
-        env.host.inside.installed_packages,
-        Ident.parse(ident("api", 1)),
+        env.mark_restore_point(),
+        env.host.internals.installed_packages,
+        Ident.parse(make_release_ident("api", 1)),
     )
     for number in (2, 3):
         env.deploy("api", number)
-    env.moment()
+    env.mark_restore_point()
     assert not tree.uninstall(first.family, keep_latest=1, delete_added=True).packages
     assert not env.difference(past_time)["api"]["notes"]
     assert tree.uninstall(first, delete_added=True).packages == (first,)
-    env.moment()
+    env.mark_restore_point()
     assert f"{first} is not installed on " in env.difference(past_time)["api"]["notes"][0]
     with patch("supervisor.api.restore.core.history.HISTORY_RELEASES", 2):
         assert (
@@ -361,13 +375,13 @@ def test_past_releases_stay_installed_and_the_preview_reports_missing_ones(env: 
 
 
 @pytest.mark.simulation
-def test_restore_reaches_further_back_than_the_configuration_history(env: Scene) -> None:
+def test_restore_reaches_further_back_than_the_configuration_history(env: RestoreHarness) -> None:
     env.configure("api", 'word = "old"\n')
-    past_time = env.moment()
+    past_time = env.mark_restore_point()
     for number in range(RING_CONFIG_KEPT + 1):
         env.configure("api", f'word = "w{number}"\n')
     env.host.kill_supervisor()
-    assert 1 not in env.host.ask("config show", target="api")["versions"]
+    assert 1 not in env.host.send_command("config show", target="api")["versions"]
     env.restore(past_time)
     assert env.running("api") == Running(1, "old")
 
@@ -375,12 +389,12 @@ def test_restore_reaches_further_back_than_the_configuration_history(env: Scene)
 @pytest.mark.simulation
 def test_random_moments_are_restored_exactly(tmp_path: Path) -> None:
     """benchmarks/restore/simulated.py runs the same check a thousand times."""
-    assert restore_moments(tmp_path, 1, changes=5, moments=3)["differed"]
+    assert run_random_restores(tmp_path, 1, changes=5, moments=3)["differed"]
 
 
 @pytest.mark.simulation
 def test_failure_reason_does_not_leak_hidden_values(tmp_path: Path) -> None:
-    with scene(tmp_path) as env:
+    with restore_harness(tmp_path) as env:
         text = {"type": "string"}
         env.load(
             "api",
@@ -389,14 +403,16 @@ def test_failure_reason_does_not_leak_hidden_values(tmp_path: Path) -> None:
                 "additionalProperties": {"type": ["integer", "boolean"]},
             },
         )
-        past_time = env.moment()
+        past_time = env.mark_restore_point()
         env.deploy("api", 2, body=b'word = "new"\n')
         user_toml = env.host.root.user_config("api")
         user_toml.parent.mkdir(parents=True, exist_ok=True)
         user_toml.write_text('other = "hidden-value"\n')
         with pytest.raises(ServiceError, match="other"):
             env.restore(past_time)
-        assert "hidden-value" not in str(Operator(env.host, "view").ask("deploy restore status"))
+        assert "hidden-value" not in str(
+            RemoteOperator(env.host, "view").send_command("deploy restore status")
+        )
 
 
 @pytest.mark.simulation
@@ -405,19 +421,19 @@ def test_operator_cannot_restore_a_secret_that_a_rollout_is_removing(
 ) -> None:
     """The rollout may finish before the restore reaches that group."""
     monkeypatch.setenv("PLANTED", "value")
-    with scene(tmp_path, allowed_secrets=("env:PLANTED",)) as env:
+    with restore_harness(tmp_path, allowed_secrets=("env:PLANTED",)) as env:
         env.load("api")
         env.configure("api", 'key = { secret = "env:PLANTED" }\n')
-        past_time = env.moment()
+        past_time = env.mark_restore_point()
         env.configure(
             "api", 'word = "new"\n', replace=True, wait_s=0, policy={"min_healthy_time": "3s"}
         )
         with pytest.raises(ConflictError, match="requires the administer role"):
-            Operator(env.host, "operate").ask("deploy restore", at=past_time)
+            RemoteOperator(env.host, "operate").send_command("deploy restore", at=past_time)
 
 
-def test_failure_to_store_one_history_does_not_block_other_groups(env: Scene) -> None:
-    ring, put = env.host.inside.ring, env.host.inside.ring.put
+def test_failure_to_store_one_history_does_not_block_other_groups(env: RestoreHarness) -> None:
+    ring, put = env.host.internals.ring, env.host.internals.ring.put
 
     async def put_or_fail(key: str, body: bytes | None, **options: Any) -> Record:
         if key == "ring/history/api.default":
@@ -427,12 +443,12 @@ def test_failure_to_store_one_history_does_not_block_other_groups(env: Scene) ->
     with patch.object(ring, "put", put_or_fail):
         env.load("web")
         env.deploy("api", 2)
-        env.moment()
-    assert "ring/history/web.default" in env.host.inside.records.keys("ring/history/")
+        env.mark_restore_point()
+    assert "ring/history/web.default" in env.host.internals.records.keys("ring/history/")
 
 
 @pytest.mark.simulation
-def test_step_that_is_not_started_in_time_fails_the_restore(env: Scene) -> None:
+def test_step_that_is_not_started_in_time_fails_the_restore(env: RestoreHarness) -> None:
     past_time = upgrade_both_groups(env)
     with patch.object(RestoreDriver, "_is_driver", return_value=False):
         env.restore(past_time, wait_s=0)
@@ -441,7 +457,7 @@ def test_step_that_is_not_started_in_time_fails_the_restore(env: Scene) -> None:
         patch("supervisor.api.restore.driver.STEP_START_TIMEOUT_S", 5),
         pytest.raises(ServiceError, match="no host started this step within 5 s"),
     ):
-        env.host.ask("deploy restore status", wait_s=60)
+        env.host.send_command("deploy restore status", wait_s=60)
     assert get_releases(env) == (2, 2)
     # Time spent in an earlier stage does not count toward the timeout.
     with patch("supervisor.api.restore.driver.STEP_START_TIMEOUT_S", 2):
@@ -450,7 +466,7 @@ def test_step_that_is_not_started_in_time_fails_the_restore(env: Scene) -> None:
 
 
 @pytest.mark.simulation
-def test_restore_stops_if_a_restored_group_is_changed_again(env: Scene) -> None:
+def test_restore_stops_if_a_restored_group_is_changed_again(env: RestoreHarness) -> None:
     past_time = upgrade_both_groups(env)
     env.restore(past_time, wait_s=0, policy={"min_healthy_time": "3s"})
     env.host.until("the first group is restored", lambda: get_releases(env) == (1, 2))
@@ -458,11 +474,11 @@ def test_restore_stops_if_a_restored_group_is_changed_again(env: Scene) -> None:
         env.host.wait(6)
         env.deploy("api", 3, by="bob")
     with pytest.raises(ServiceError, match=r"bob@.* changed api.default after it was restored"):
-        env.host.ask("deploy restore status", wait_s=60)
+        env.host.send_command("deploy restore status", wait_s=60)
     assert get_releases(env) == (3, 2)
 
 
-def test_another_host_takes_over_the_restore_from_a_downgraded_host(env: Scene) -> None:
-    host, record = env.host.inside, Record(RESTORE_KEY, RecordVersion(1, 0), bytes(32), b"", b"")
+def test_another_host_takes_over_the_restore_from_a_downgraded_host(env: RestoreHarness) -> None:
+    host, record = env.host.internals, Record(RESTORE_KEY, RecordVersion(1, 0), bytes(32), b"", b"")
     with patch.object(host.ring, "get_member_health", return_value=MemberHealth.ALIVE):
         assert RestoreDriver(host)._is_driver(record)

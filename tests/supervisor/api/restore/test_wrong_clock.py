@@ -11,12 +11,12 @@ from supervisor.api.restore.core.history import GroupHistory, Sighting, UnknownS
 from supervisor.api.restore.wrong_clock import correct_times
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.model.groups.config import ConfigDocument
-from tests.support.rollouts.history_records import rollout, state
+from tests.support.rollouts.history_records import make_rollout_revisions, make_target
 
 DAY_S = 86_400.0
 START = 1000 * DAY_S
 NOW, AHEAD, BEHIND = START + 1000, START + 200 * DAY_S, 0.0
-INITIAL_HISTORY = GroupHistory(sightings=(Sighting(START + 50, state(0).release),))
+INITIAL_HISTORY = GroupHistory(sightings=(Sighting(START + 50, make_target(0).release),))
 
 
 def make_shifted_rollout(number: int, offset_s: float = START, config: int = 0) -> list[Rollout]:
@@ -27,7 +27,7 @@ def make_shifted_rollout(number: int, offset_s: float = START, config: int = 0) 
             proposed_at=revision.proposed_at + offset_s,
             ended_at=revision.ended_at and revision.ended_at + offset_s,
         )
-        for revision in rollout(number, config=config)
+        for revision in make_rollout_revisions(number, config=config)
     ]
 
 
@@ -56,22 +56,26 @@ def test_only_the_moments_around_a_wrongly_dated_rollout_are_unknown(wrong_s: fl
             [],
         )
     )
-    assert [history.state_at(START + at) for at in (60, 350, 450)] == [state(0), state(3), state(4)]
+    assert [history.state_at(START + at) for at in (60, 350, 450)] == [
+        make_target(0),
+        make_target(3),
+        make_target(4),
+    ]
     assert isinstance(history.state_at(START + 250), UnknownState)
     assert history.list_retained_releases(NOW) == [
-        state(number).release for number in (4, 3, 2, 1, 0)
+        make_target(number).release for number in (4, 3, 2, 1, 0)
     ]
 
 
 def test_a_first_release_and_configuration_from_the_future_do_not_hide_later_rollouts() -> None:
-    first = GroupHistory(sightings=(Sighting(AHEAD, state(0).release),))
+    first = GroupHistory(sightings=(Sighting(AHEAD, make_target(0).release),))
     history = trim_and_correct(
         first.with_entries(
             [*make_shifted_rollout(1, config=1), *make_shifted_rollout(2, config=1)],
             [ConfigDocument(1, "a = 1\n", applied_at=AHEAD)],
         )
     )
-    assert history.state_at(START + 250) == state(2, 1)
+    assert history.state_at(START + 250) == make_target(2, 1)
 
 
 def test_configuration_with_a_future_timestamp_is_ordered_by_its_version() -> None:
@@ -81,7 +85,7 @@ def test_configuration_with_a_future_timestamp_is_ordered_by_its_version() -> No
     ]
     history = trim_and_correct(INITIAL_HISTORY.with_entries([], documents))
     assert isinstance(history.state_at(START + 250), UnknownState)
-    assert history.state_at(START + 350) == state(0, 3)
+    assert history.state_at(START + 350) == make_target(0, 3)
 
 
 def test_a_history_that_was_pruned_while_the_clock_was_ahead_grows_again() -> None:
@@ -96,9 +100,9 @@ def test_a_history_that_was_pruned_while_the_clock_was_ahead_grows_again() -> No
             .trim_to_limits(NOW)
         )
     assert [trim_and_correct(history).state_at(START + at) for at in (350, 450, 550)] == [
-        state(3),
-        state(4),
-        state(5),
+        make_target(3),
+        make_target(4),
+        make_target(5),
     ]
 
 

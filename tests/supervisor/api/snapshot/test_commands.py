@@ -13,7 +13,7 @@ from supervisor.api.snapshot import transfer
 from tests.support.sim.fleet.aws import SNAPSHOT_URL
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.snapshots import NEWER, new_host, read_web, run, set_up_web
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.secret_service import FILES, WEB
 
 pytestmark = pytest.mark.slow
@@ -77,14 +77,15 @@ def test_wrong_key_and_corrupt_file_are_rejected(snapshot_file, tmp_path):
 def test_a_rollout_that_has_lost_all_its_hosts_continues_on_a_new_host(tmp_path):
     with new_host(tmp_path / "old") as host:
         set_up_web(host)
-        lay_package(host.root, NEWER, files=FILES)
+        install_package(host.root, NEWER, files=FILES)
         run(host, "deploy", "start", "web.default", "--release", NEWER)
         run(host, "ring", "snapshot", "save", tmp_path / "snapshot")
     with new_host(tmp_path / "new", NEWER) as host:
         run(host, "ring", "snapshot", "restore", tmp_path / "snapshot")
         host.load("t/web", strategy="rolling")
         host.until(
-            "the rollout has finished", lambda: not host.ask("deploy status", group="web")["open"]
+            "the rollout has finished",
+            lambda: not host.send_command("deploy status", group="web")["open"],
         )
         assert read_web(host) == (NEWER, "saved", "first-value")
 

@@ -26,7 +26,7 @@ from tests.support.sim.fleet.snapshots import (
     run,
     set_up_web,
 )
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.secret_service import FILES
 
 pytestmark = pytest.mark.slow
@@ -73,8 +73,8 @@ def test_an_empty_host_starts_nothing_until_it_can_restore(
     with new_host(tmp_path / "new", NEWER, parts=PARTS) as host:
         host.load("t/web", strategy=strategy, wait_s=0)
         host.wait(200)
-        assert (host.started("web"), store.writes) == ([], writes)
-        assert "the ring snapshot has not been restored" in host.row("web")["because"]
+        assert (host.start_times("web"), store.writes) == ([], writes)
+        assert "the ring snapshot has not been restored" in host.service_status("web")["because"]
         assert "is not accepting changes yet" in run(
             host, "config", "apply", "web.default", "word=early", code=7
         )
@@ -109,10 +109,11 @@ def test_a_stopped_host_starts_without_the_store_and_then_catches_up(store, tmp_
 
 
 def roll_out(host, release):
-    lay_package(host.root, release, files=FILES)
+    install_package(host.root, release, files=FILES)
     run(host, "deploy", "start", "web.default", "--release", release)
     host.until(
-        "the rollout has ended", lambda: not host.ask("deploy status", group="web.default")["open"]
+        "the rollout has ended",
+        lambda: not host.send_command("deploy status", group="web.default")["open"],
     )
 
 
@@ -127,13 +128,13 @@ def test_a_host_with_old_state_converges_in_an_empty_fleet(store, tmp_path, monk
         host.wait(10)
         host.load("t/web", strategy="rolling")
         roll_out(host, NEWER)
-        host.ask("config apply", group="web.default", body=b'word = "later"', wait_s=60)
+        host.send_command("config apply", group="web.default", body=b'word = "later"', wait_s=60)
         host.wait(10)
         if case == "open rollout":
             run(host, "deploy", "start", "web.default", "--release", NEWEST)
             run(host, "deploy", "pause", "web.default")
             host.wait(4)
-        depots = type(host.inside.depots)
+        depots = type(host.internals.depots)
     store.is_down, parts = True, [*PARTS]
     if case == "newer release in the channel":
         monkeypatch.setattr(depots, "poll_latest", read_head)
@@ -141,14 +142,14 @@ def test_a_host_with_old_state_converges_in_an_empty_fleet(store, tmp_path, monk
     with new_host(tmp_path / "old", parts=parts) as host:
         host.until_state("web", "ready")
         for release in (NEWER, NEWEST):
-            lay_package(host.root, release, files=FILES)
+            install_package(host.root, release, files=FILES)
         host.wait(100)
         assert read_web(host) == (WEB, "saved", "first-value")
         store.is_down = False
         host.wait(300)
         release = NEWEST if case == "newer release in the channel" else NEWER
         assert read_web(host) == (release, "later", "first-value")
-        assert not host.ask("deploy status", group="web.default")["open"]
+        assert not host.send_command("deploy status", group="web.default")["open"]
 
 
 def test_restarted_host_rejects_changes_until_it_has_read_the_snapshot(store, tmp_path):
@@ -197,7 +198,7 @@ def test_saving_continues_after_the_response_to_the_first_write_is_lost(tmp_path
     store = LossyStore()
     monkeypatch.setattr(AwsCloud, "stored_object", lambda *_: store)
     with new_host(tmp_path / "old") as host:
-        lay_package(host.root, "t/plain/1.0/20260101000000")
+        install_package(host.root, "t/plain/1.0/20260101000000")
         host.load("t/plain", strategy="rolling")
     with new_host(tmp_path / "old", parts=PARTS) as host:
         host.until_state("plain", "ready")
@@ -205,7 +206,8 @@ def test_saving_continues_after_the_response_to_the_first_write_is_lost(tmp_path
         run(host, "config", "apply", "web.default", "word=saved")
         host.wait(30)
         assert (
-            "web.default" in decrypt(store.data, host.inside.ring.keyring, thing="snapshot").groups
+            "web.default"
+            in decrypt(store.data, host.internals.ring.keyring, thing="snapshot").groups
         )
 
 
@@ -222,16 +224,16 @@ def test_interrupted_restore_keeps_services_from_starting(store, tmp_path, monke
         host.wait(5)
         host.kill_supervisor()
         host.wait(5)
-        assert "has not been restored" in host.inside.sync.hold_reason
+        assert "has not been restored" in host.internals.sync.hold_reason
 
 
 def test_hosts_that_cannot_reach_each_other_stop_rewriting_secrets(store, tmp_path):
     with new_host(tmp_path / "new", parts=PARTS) as host:
         host.wait(10)
-        stored = decrypt(store.data, host.inside.ring.keyring, thing="snapshot")
+        stored = decrypt(store.data, host.internals.ring.keyring, thing="snapshot")
         other = MemberKey(bytes(32))
         secret = sealed.seal("web.default", "password", "first-value", [other.public_key])
-        record = host.inside.records.draft_document(
+        record = host.internals.records.draft_document(
             "group/web.default/secret/password", secret.encode_body(), expect=None, author=other
         )
         rewritten = replace(
@@ -240,10 +242,10 @@ def test_hosts_that_cannot_reach_each_other_stop_rewriting_secrets(store, tmp_pa
             values={record.signature: "first-value"},
             hosts={other.public_key},
         )
-        store.data = encrypt(rewritten, host.inside.ring.keyring, bytes(24))
+        store.data = encrypt(rewritten, host.internals.ring.keyring, bytes(24))
         host.wait(60)
         assert (
-            len(sealed.get_stored_secret(host.inside.records, "web.default", "password").readers)
+            len(sealed.get_stored_secret(host.internals.records, "web.default", "password").readers)
             == 2
         )
 
@@ -281,7 +283,7 @@ def test_a_freeze_does_not_keep_a_returning_host_on_a_release_that_was_rolled_ba
     with new_host(tmp_path / "new", NEWER, parts=PARTS) as host:
         host.wait(10)
         host.load("t/web", strategy="rolling")
-        host.ask("deploy rollback", group="web.default", wait_s=60)
+        host.send_command("deploy rollback", group="web.default", wait_s=60)
         run(host, "deploy", "freeze", "web.default")
         host.wait(10)
     store.is_down = True
@@ -289,4 +291,4 @@ def test_a_freeze_does_not_keep_a_returning_host_on_a_release_that_was_rolled_ba
         host.wait(30)
         store.is_down = False
         host.wait(200)
-        assert host.row("web")["release"] == WEB
+        assert host.service_status("web")["release"] == WEB

@@ -11,7 +11,7 @@ from hart.root import Root
 from supervisor.base.journal import history
 from supervisor.base.journal.writer import Journal
 from tests.support.supervisor.overlap_service import WEB, WEB_2
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 from tests.support.supervisor.simulated_supervisor import simulated
 
 LINE = b'{"at": "2026-01-01T00:00:00Z", "kind": "service", "subject": "web", "because": "up"}\n'
@@ -26,11 +26,11 @@ def test_nul_bytes_left_by_older_versions_are_ignored() -> None:
 
 @pytest.mark.parametrize("tail", [b"", bytes(70_000), LINE[:30], LINE[:30] + bytes(40)], ids=len)
 def test_why_shows_that_the_host_went_down_during_a_rollout(tmp_path: Path, tail: bytes) -> None:
-    lay_package(root := Root(tmp_path), WEB)
+    install_package(root := Root(tmp_path), WEB)
     with simulated(root, in_ring=True) as host:
         host.load("t/web", strategy="rolling")
-        lay_package(root, WEB_2)
-        host.ask("deploy start", group="web.default", release=WEB_2)
+        install_package(root, WEB_2)
+        host.send_command("deploy start", group="web.default", release=WEB_2)
         host.wait(5)
         with host.without_supervisor(), host.settings.journal.open("ab") as journal:
             host.holder.lose_power()
@@ -61,7 +61,7 @@ def test_the_steps_of_a_rollout_are_synced_to_disk(
 
 @pytest.mark.slow
 def test_a_clean_shutdown_leaves_no_sign_of_a_power_cut(tmp_path: Path) -> None:
-    with supervised(Root(tmp_path)) as host:
+    with run_supervisor(Root(tmp_path)) as host:
         marker = host.settings.journal.with_name("boot-id")
         host.until("the boot is recorded", marker.exists)
     assert not marker.exists()

@@ -51,7 +51,7 @@ def test_failed_requests_are_shown_early_and_the_cause_of_a_rollback_once(tmp_pa
         site.deploy()
         while not statuses or statuses[-1].is_unfinished:
             site.wait(REFRESH_S)
-            statuses.append(convert(site.ask("deploy status"), RolloutStatus))
+            statuses.append(convert(site.send_command("deploy status"), RolloutStatus))
             lines += log.describe_changes(statuses[-1])
     print(*lines, sep="\n")
     first = next(status for status in statuses if status.traffic and status.traffic.errors)

@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from tests.support.aws.fixtures import aws, front, imds
+from tests.support.aws.fixtures import aws, aws_proxy, imds
 
-__all__ = ["aws", "front", "imds"]  # Fixtures.
+__all__ = ["aws", "aws_proxy", "imds"]  # Fixtures.

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.aws.fake_aws import Front
+from tests.support.aws.fake_aws import AwsProxy
 from tests.support.fleet.fleet import Fleet, fleet
 from tests.support.forked import stead
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.fixture
-def cloudwatch(aws: Front) -> Any:
+def cloudwatch(aws: AwsProxy) -> Any:
     boto3 = pytest.importorskip("boto3")
     client = boto3.client("cloudwatch", endpoint_url=aws.url, region_name="eu-west-1")
     client.put_metric_alarm(
@@ -39,7 +39,7 @@ def cluster(tmp_path: Path, cloudwatch: Any) -> Iterator[Fleet]:
 
 
 def test_alarm_delays_the_start_of_a_rollout_and_later_rolls_it_back(
-    cluster: Fleet, cloudwatch: Any, aws: Front
+    cluster: Fleet, cloudwatch: Any, aws: AwsProxy
 ) -> None:
     """Only one of the two members polls the alarm."""
 
@@ -50,7 +50,7 @@ def test_alarm_delays_the_start_of_a_rollout_and_later_rolls_it_back(
 
     set_alarm_state("ALARM")
     aws.calls.clear()
-    old, new = cluster.releases()[0], cluster.lay(2)
+    old, new = cluster.releases()[0], cluster.install_release(2)
     cluster.deploy(new)
     cluster.until(
         "the rollout waits for the alarm",
@@ -68,8 +68,8 @@ def test_alarm_delays_the_start_of_a_rollout_and_later_rolls_it_back(
         lambda: any(row["step"] == "done" for row in cluster.status()["rows"]),
     )
     set_alarm_state("ALARM")
-    status = cluster.until_over()
-    assert status["result"] == "rolled back", cluster.told()
+    status = cluster.wait_for_rollout()
+    assert status["result"] == "rolled back", cluster.format_status()
     assert "alarm errors is in ALARM" in status["because"]
     assert cluster.releases() == [old, old]
     assert sum(aws.calls.values()) < 40, aws.calls

@@ -10,8 +10,8 @@ import pytest
 
 from hart.root import Root
 from supervisor.clouds.aws.checks import list_open_ports
-from tests.support.aws.fake_aws import Front
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.aws.fake_aws import AwsProxy
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 CHECKS = """
 [aws_security_group]
@@ -43,7 +43,7 @@ def test_only_ports_open_to_the_internet_are_listed() -> None:
 
 
 @pytest.mark.slow
-def test_supervisor_checks_each_aws_resource_type(aws: Front, tmp_path: Path) -> None:
+def test_supervisor_checks_each_aws_resource_type(aws: AwsProxy, tmp_path: Path) -> None:
     boto3 = pytest.importorskip("boto3")
 
     def client(service: str) -> Any:
@@ -84,12 +84,12 @@ def test_supervisor_checks_each_aws_resource_type(aws: Front, tmp_path: Path) ->
     )
 
     root = Root(tmp_path)
-    lay_package(root, "t/web/1.0/20260101000000")
-    with supervised(root) as host:
+    install_package(root, "t/web/1.0/20260101000000")
+    with run_supervisor(root) as host:
         host.load("t/web")
         findings = {
             row["check"]: row["found"]
-            for row in host.ask("verify checks", name="web", texts=[CHECKS])["checks"]
+            for row in host.send_command("verify checks", name="web", texts=[CHECKS])["checks"]
         }
     assert {name: text for name, text in findings.items() if text} == {
         "aws_security_group default": "open_to_world []",

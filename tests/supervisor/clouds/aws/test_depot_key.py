@@ -6,12 +6,12 @@ import pytest
 
 from depot.server.secrets.vault import Vault
 from supervisor.clouds.aws.depot_key import fetch
-from tests.support.aws.fake_aws import Front
+from tests.support.aws.fake_aws import AwsProxy
 
 pytestmark = pytest.mark.slow
 
 
-def test_all_hosts_of_a_depot_have_the_same_key(aws: Front, tmp_path: Path) -> None:
+def test_all_hosts_of_a_depot_have_the_same_key(aws: AwsProxy, tmp_path: Path) -> None:
     for name in ("first", "second"):
         assert (
             fetch("/stead-depot/prod/secrets-key", tmp_path / name / "secrets").stat().st_mode

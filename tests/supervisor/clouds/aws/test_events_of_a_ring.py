@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.support.aws.fake_aws import Call, Front, HttpResponse, json_error, json_response
+from tests.support.aws.fake_aws import AwsProxy, Call, HttpResponse, json_error, json_response
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -25,7 +25,7 @@ RELEASE = "t/web/1.0/20260101000000"
 class FakeEventBus:
     """An event bus that records events with their sender, and rejects `denied_hosts`."""
 
-    def __init__(self, aws: Front) -> None:
+    def __init__(self, aws: AwsProxy) -> None:
         self.events: list[tuple[str, str]] = []  # host and type
         self.denied_hosts: set[str] = set()
         aws.rules.append(self.respond)
@@ -47,7 +47,7 @@ class FakeEventBus:
         return Counter(kind for _, kind in self.events)
 
 
-def test_each_event_is_sent_once_when_the_sender_fails_over(tmp_path: Path, aws: Front) -> None:
+def test_each_event_is_sent_once_when_the_sender_fails_over(tmp_path: Path, aws: AwsProxy) -> None:
     """The longest-running host sends the events.
 
     The second host takes over when the first is denied, and the third when the second is killed.
@@ -55,11 +55,13 @@ def test_each_event_is_sent_once_when_the_sender_fails_over(tmp_path: Path, aws:
     bus, port = FakeEventBus(aws), free_port()
     with ExitStack() as stack:
 
-        def start(name: str, *options: str) -> Supervised:
+        def start(name: str, *options: str) -> RealSupervisor:
             root = Root(tmp_path / name)
-            lay_package(root, RELEASE)
+            install_package(root, RELEASE)
             return stack.enter_context(
-                supervised(root, "--notify=eventbridge", *options, env={"AWS_ACCESS_KEY_ID": name})
+                run_supervisor(
+                    root, "--notify=eventbridge", *options, env={"AWS_ACCESS_KEY_ID": name}
+                )
             )
 
         start("first", f"--listen-gossip=127.0.0.1:{port}")
@@ -74,7 +76,7 @@ def test_each_event_is_sent_once_when_the_sender_fails_over(tmp_path: Path, aws:
             lambda: (
                 sum(
                     report_key in row["key"]
-                    for row in third.ask("ring records", prefix="member/")["rows"]
+                    for row in third.send_command("ring records", prefix="member/")["rows"]
                 )
                 == 3
             ),
@@ -82,13 +84,15 @@ def test_each_event_is_sent_once_when_the_sender_fails_over(tmp_path: Path, aws:
 
         def list_sent_events() -> list[list[object]]:
             """Return the events that each host has sent, according to the third host."""
-            rows = third.ask("ring records", prefix="member/", reveal=True)["rows"]
+            rows = third.send_command("ring records", prefix="member/", reveal=True)["rows"]
             return [row["body"]["sent"] for row in rows if report_key in row["key"]]
 
         def roll_out(count: int) -> set[str]:
             """Run a rollout and return the hosts that sent its events."""
             before = len(bus.events)
-            third.ask("deploy start", group="web.default", release=RELEASE, by="ann", wait_s=60)
+            third.send_command(
+                "deploy start", group="web.default", release=RELEASE, by="ann", wait_s=60
+            )
             third.until(
                 "the rollout's final event has arrived",
                 lambda: bus.count_by_type()["rollout done"] >= count,

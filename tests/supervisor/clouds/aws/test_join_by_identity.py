@@ -23,19 +23,19 @@ from steadlib.errors import DeniedError, NotFoundError
 from supervisor.base import clock
 from supervisor.clouds.aws.identity import admit, identify_by_document
 from supervisor.ring.admission.core.rules import HostIdentity, HostRule, ProofKind
-from tests.support.aws.fake_aws import ACCOUNT, Front, MetadataService, serving
+from tests.support.aws.fake_aws import ACCOUNT, AwsProxy, MetadataService, serving
 from tests.support.aws.identity_document import document, get_signing_identity, sign_document
 from tests.support.aws.instances import Instances
 from tests.support.ring.joining import (
     LOCAL,
     STEAD,
-    journal,
-    member,
-    port_of,
-    said,
+    get_gossip_address,
+    read_journal_text,
+    read_stderr_until,
+    running_member,
     stead,
 )
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 
 pytestmark = pytest.mark.slow
 RULES = f"""[[host]]
@@ -99,10 +99,10 @@ def get_role_credentials(instance: str) -> dict[str, str]:
 
 
 @pytest.fixture
-def ring(aws: Front, tmp_path: Path) -> Iterator[tuple[Supervised, str]]:
+def ring(aws: AwsProxy, tmp_path: Path) -> Iterator[tuple[RealSupervisor, str]]:
     """Yield a ring member that has join rules, and the ring's fingerprint."""
     (tmp_path / "rules.toml").write_text(RULES)
-    with member(tmp_path / "h1") as first:
+    with running_member(tmp_path / "h1") as first:
         applied = stead(first, "ring", "join-rules", "apply", str(tmp_path / "rules.toml"))
         assert "ring prod has 1 join rule" in applied.stderr, applied.stderr
         assert stead(first, "ring", "join-rules", "show").stdout == RULES
@@ -111,7 +111,7 @@ def ring(aws: Front, tmp_path: Path) -> Iterator[tuple[Supervised, str]]:
 
 def attempt_join(
     root: Path,
-    peer: Supervised,
+    peer: RealSupervisor,
     fingerprint: str,
     environ: dict[str, str],
     proof: str,
@@ -125,14 +125,16 @@ def attempt_join(
         "--ring=prod",
         f"--ring-fingerprint={fingerprint}",
         f"--join-with={proof}",
-        f"--peer={port_of(peer)}",
+        f"--peer={get_gossip_address(peer)}",
         *LOCAL,
     ]
-    return said([STEAD, "sup", "run", "--root", str(root), *options], environ, expected_text)
+    return read_stderr_until(
+        [STEAD, "sup", "run", "--root", str(root), *options], environ, expected_text
+    )
 
 
 def test_an_instance_that_matches_joins(
-    aws: Front, ring: tuple[Supervised, str], tmp_path: Path
+    aws: AwsProxy, ring: tuple[RealSupervisor, str], tmp_path: Path
 ) -> None:
     first, fingerprint = ring
     name, environ = launch_instance(ring="prod")
@@ -140,23 +142,23 @@ def test_an_instance_that_matches_joins(
         "--ring=prod",
         f"--ring-fingerprint={fingerprint}",
         "--join-with=aws-sts",
-        f"--peer={port_of(first)}",
+        f"--peer={get_gossip_address(first)}",
     )
-    with supervised(
+    with run_supervisor(
         Root(tmp_path / "h2"), "--listen-gossip=127.0.0.1:0", *LOCAL[1:], *options, env=environ
     ) as second:
         second.until(
             "the new host has joined the ring",
-            lambda: second.ask("ring status")["counts"]["alive"] == 2,
+            lambda: second.send_command("ring status")["counts"]["alive"] == 2,
         )
     assert re.search(
         rf"sent the ring key to \S+: {name} of account {ACCOUNT} with role stead-host",
-        journal(first),
+        read_journal_text(first),
     )
     assert aws.calls["ec2:DescribeInstances"]
 
 
-def test_an_instance_needs_only_its_tag_and_its_role(aws: Front, tmp_path: Path) -> None:
+def test_an_instance_needs_only_its_tag_and_its_role(aws: AwsProxy, tmp_path: Path) -> None:
     """Hosts from `stead aws template` start without a peer address, key or secret."""
     (tmp_path / "rules.toml").write_text(RULES)
     with ExitStack() as stack:
@@ -169,7 +171,7 @@ def test_an_instance_needs_only_its_tag_and_its_role(aws: Front, tmp_path: Path)
         )
         name, address = fleet.launch()
         metadata = MetadataService()
-        metadata.be(name, address=address)
+        metadata.set_instance(name, address=address)
         stack.enter_context(serving(metadata.server))
         options = [
             *("--ring=prod", f"--ring-fingerprint={applied['fingerprint']}", "--join-with=aws-sts"),
@@ -184,15 +186,15 @@ def test_an_instance_needs_only_its_tag_and_its_role(aws: Front, tmp_path: Path)
             "AWS_EC2_METADATA_DISABLED": "false",
             **get_role_credentials(name),
         }
-        second = stack.enter_context(supervised(Root(tmp_path / "new"), *options, env=environ))
+        second = stack.enter_context(run_supervisor(Root(tmp_path / "new"), *options, env=environ))
         second.until(
             "the new host has joined the ring",
-            lambda: second.ask("ring status")["counts"]["alive"] == 2,
+            lambda: second.send_command("ring status")["counts"]["alive"] == 2,
         )
 
 
 def test_instance_that_does_not_match_is_rejected(
-    ring: tuple[Supervised, str], tmp_path: Path
+    ring: tuple[RealSupervisor, str], tmp_path: Path
 ) -> None:
     first, fingerprint = ring
     reason = "the tag ring is test, not prod"
@@ -204,11 +206,11 @@ def test_instance_that_does_not_match_is_rejected(
         "aws-sts",
         "rejected the proof",
     )
-    first.until("the reason is in the journal", lambda: reason in journal(first))
+    first.until("the reason is in the journal", lambda: reason in read_journal_text(first))
 
 
 def test_proof_is_not_sent_to_a_ring_with_the_wrong_fingerprint(
-    aws: Front, ring: tuple[Supervised, str], tmp_path: Path
+    aws: AwsProxy, ring: tuple[RealSupervisor, str], tmp_path: Path
 ) -> None:
     attempt_join(
         tmp_path / "h2",
@@ -222,7 +224,7 @@ def test_proof_is_not_sent_to_a_ring_with_the_wrong_fingerprint(
 
 
 def test_an_identity_document_admits_one_host(
-    aws: Front, imds: MetadataService, ring: tuple[Supervised, str], tmp_path: Path
+    aws: AwsProxy, imds: MetadataService, ring: tuple[RealSupervisor, str], tmp_path: Path
 ) -> None:
     """Any program on the instance can read and replay the document, so it is single-use."""
     first, fingerprint = ring
@@ -239,10 +241,14 @@ def test_an_identity_document_admits_one_host(
     attempt_join(
         tmp_path / "h2", first, fingerprint, {}, "aws-instance", "received the key for ring prod"
     )
-    assert re.search(rf"sent the ring key to \S+: {name} of account {ACCOUNT}", journal(first))
+    assert re.search(
+        rf"sent the ring key to \S+: {name} of account {ACCOUNT}", read_journal_text(first)
+    )
     assert name in stead(first, "ring", "token", "list").stdout
     attempt_join(tmp_path / "h3", first, fingerprint, {}, "aws-instance", "rejected the proof")
-    first.until("the reason is in the journal", lambda: "was used 1 of 1 times" in journal(first))
+    first.until(
+        "the reason is in the journal", lambda: "was used 1 of 1 times" in read_journal_text(first)
+    )
 
 
 def test_identity_document_expires_an_hour_after_launch() -> None:
@@ -263,7 +269,7 @@ def test_identity_document_expires_an_hour_after_launch() -> None:
         identify_by_document(text, {}, expires_at)
 
 
-def test_instance_must_be_running_in_the_authenticated_account(aws: Front) -> None:
+def test_instance_must_be_running_in_the_authenticated_account(aws: AwsProxy) -> None:
     """A caller in another account could use one of this account's instance IDs as a session
     name.
     """

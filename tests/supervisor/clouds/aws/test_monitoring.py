@@ -9,15 +9,15 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from tests.support.aws.fake_aws import Call, Front, forward
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.aws.fake_aws import AwsProxy, Call, forward
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 GROUP = "/stead/test"
 
 
-def test_logs_decisions_metrics_and_events_arrive(tmp_path: Path, aws: Front) -> None:
+def test_logs_decisions_metrics_and_events_arrive(tmp_path: Path, aws: AwsProxy) -> None:
     """The supervisor does not create the log group, but delivers earlier entries once it exists."""
 
     def call_logs_api(action: str, **parameters: Any) -> Any:
@@ -44,8 +44,8 @@ def test_logs_decisions_metrics_and_events_arrive(tmp_path: Path, aws: Front) ->
 
     aws.rules.append(record_events)
     root = Root(tmp_path / "root")
-    lay_package(root, "t/web/1.0/20260101000000")
-    with supervised(root, f"--cloudwatch={GROUP}", "--notify=eventbridge") as host:
+    install_package(root, "t/web/1.0/20260101000000")
+    with run_supervisor(root, f"--cloudwatch={GROUP}", "--notify=eventbridge") as host:
 
         def read_journal() -> str:
             return host.root.sup.joinpath("journal.jsonl").read_text()
@@ -77,7 +77,7 @@ def test_logs_decisions_metrics_and_events_arrive(tmp_path: Path, aws: Front) ->
         assert json.loads(messages["metrics"][0])["group"] == "web.default"
         assert any("does not exist" in line for line in messages["decisions"])
 
-        host.ask(
+        host.send_command(
             "deploy start",
             group="web.default",
             release="t/web/1.0/20260101000000",

@@ -14,9 +14,9 @@ import pytest
 
 from hart.root import Root
 from tests.support import forked
-from tests.support.aws.fake_aws import ACCOUNT, Front
+from tests.support.aws.fake_aws import ACCOUNT, AwsProxy
 from tests.support.supervisor.real_depot import depot
-from tests.support.supervisor.real_supervisor import supervised
+from tests.support.supervisor.real_supervisor import run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 TOKEN = re.compile(rb"stead_[a-z2-7]{20}")
@@ -24,7 +24,7 @@ INSTANCE = "i-0123456789abcdef0"
 
 
 def test_private_package_is_installed_with_the_instance_role(
-    aws: Front, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    aws: AwsProxy, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     with depot(tmp_path) as server:
         server.publish("t/web/1.0/20260101000000")
@@ -49,7 +49,7 @@ def test_private_package_is_installed_with_the_instance_role(
         for name, value in aws.role("stead-host", INSTANCE).items():
             monkeypatch.setenv(name, value)
         host = Root(tmp_path / "host")
-        server.trusted_by(host)
+        server.install_key_in(host)
         base_env = {
             name: value
             for name, value in os.environ.items()
@@ -62,8 +62,8 @@ def test_private_package_is_installed_with_the_instance_role(
         result = forked.stead("pkg", "install", "t/web", env=role_env, timeout_s=300)
         assert result.returncode == 0, result.stderr
         second = Root(tmp_path / "second")
-        server.trusted_by(second)
-        with supervised(second, env=role_env | {"STEAD_ROOT": str(second.path)}) as supervisor:
+        server.install_key_in(second)
+        with run_supervisor(second, env=role_env | {"STEAD_ROOT": str(second.path)}) as supervisor:
             supervisor.load("t/web", wait_s=300)
             supervisor.until_state("web", "ready")
         token_list = server.stead(

@@ -10,7 +10,7 @@ from supervisor.clouds.aws.stored_object import S3Object
 from tests.support.aws.instances import Instances
 from tests.support.ring.secret_hosts import stead
 from tests.support.sim.fleet.snapshots import NEWER, read_web
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.secret_service import FILES, WEB
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -47,7 +47,7 @@ def test_state_survives_replacing_the_only_host_and_scaling_to_zero(aws, tmp_pat
             launched = [instances.launch() for _ in range(count)]
             hosts = [instances.start(*instance, f"--ring-snapshot={URL}") for instance in launched]
             for host in hosts:
-                lay_package(host.root, WEB, files=FILES)
+                install_package(host.root, WEB, files=FILES)
             return hosts
 
         def terminate(host):
@@ -55,25 +55,29 @@ def test_state_survives_replacing_the_only_host_and_scaling_to_zero(aws, tmp_pat
             instances.terminate(host.root.path.name)
 
         def assert_state_restored(host):
-            lay_package(host.root, NEWER, files=CRASHING)
+            install_package(host.root, NEWER, files=CRASHING)
             host.load("t/web", strategy="rolling", wait_s=0)
             host.until_state("web", "ready")
             assert read_web(host) == (WEB, "saved", "first-value")
-            assert NEWER in str(host.ask("deploy status", group="web.default")["quarantine"])
+            assert NEWER in str(
+                host.send_command("deploy status", group="web.default")["quarantine"]
+            )
 
         (first,) = launch(1)
         first.until(
             "the first snapshot is saved",
-            lambda: first.ask("ring records", prefix="ring/lineage")["rows"],
+            lambda: first.send_command("ring records", prefix="ring/lineage")["rows"],
         )
         stead(first, "config", "apply", "web.default", "word=saved")
         stead(first, "config", "apply", "--secret", "web.default", "password", given="first-value")
         first.load("t/web", strategy="rolling", policy={"min_healthy_time": "1s"})
-        lay_package(first.root, NEWER, files=CRASHING)
+        install_package(first.root, NEWER, files=CRASHING)
         stead(first, "deploy", "start", "web.default", "--release", NEWER)
         first.until(
             "the release is rolled back",
-            lambda: first.ask("deploy status", group="web.default")["result"] == "rolled back",
+            lambda: (
+                first.send_command("deploy status", group="web.default")["result"] == "rolled back"
+            ),
         )
 
         (second,) = launch(1)

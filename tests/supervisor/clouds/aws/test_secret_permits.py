@@ -9,11 +9,11 @@ import pytest
 
 from hart.root import Root
 from steadlib.clouds.aws.client import Aws
-from tests.support.aws.fake_aws import ACCOUNT, Front
+from tests.support.aws.fake_aws import ACCOUNT, AwsProxy
 from tests.support.ports import free_port
-from tests.support.ring.secret_hosts import member, stead
-from tests.support.supervisor.real_supervisor import lay_package, supervised
-from tests.support.supervisor.secret_service import FILES, WEB, password
+from tests.support.ring.secret_hosts import get_member_id, stead
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
+from tests.support.supervisor.secret_service import FILES, WEB, read_rendered_password
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 RULES = f'[[host]]\naccount = "{ACCOUNT}"\nrole = "stead-web"\ntags = {{ ring = "prod" }}\n'
@@ -51,10 +51,10 @@ def start_instance(role: str) -> tuple[str, dict[str, str]]:
     return asyncio.run(main())
 
 
-def test_a_new_host_gets_the_secrets_by_its_role(aws: Front, tmp_path: Path) -> None:
+def test_a_new_host_gets_the_secrets_by_its_role(aws: AwsProxy, tmp_path: Path) -> None:
     roots = [Root(tmp_path / name) for name in ("old", "new", "other")]
     for root in roots:
-        lay_package(root, WEB, files=FILES)
+        install_package(root, WEB, files=FILES)
     (tmp_path / "rules.toml").write_text(RULES)
     port = free_port()
     common = ["--http-disable", "--network=local"]
@@ -64,7 +64,7 @@ def test_a_new_host_gets_the_secrets_by_its_role(aws: Front, tmp_path: Path) -> 
         "--aws-identity",
         *common,
     ]
-    with supervised(roots[0], f"--listen-gossip=127.0.0.1:{port}", *common) as old:
+    with run_supervisor(roots[0], f"--listen-gossip=127.0.0.1:{port}", *common) as old:
         old.load("t/web")
         stead(
             old,
@@ -74,7 +74,7 @@ def test_a_new_host_gets_the_secrets_by_its_role(aws: Front, tmp_path: Path) -> 
             "web.default",
             "password",
             "--for",
-            member(old),
+            get_member_id(old),
             given="first-value",
         )
         output = stead(
@@ -86,13 +86,13 @@ def test_a_new_host_gets_the_secrets_by_its_role(aws: Front, tmp_path: Path) -> 
             start_instance("stead-db"),
         )
         with (
-            supervised(roots[1], *join_options, env=web_credentials) as new,
-            supervised(roots[2], *join_options, env=db_credentials) as other,
+            run_supervisor(roots[1], *join_options, env=web_credentials) as new,
+            run_supervisor(roots[2], *join_options, env=db_credentials) as other,
         ):
             for host in (new, other):
                 host.load("t/web", wait_s=0)
             new.until_state("web", "ready")
-            assert password(new.root) == "first-value"
+            assert read_rendered_password(new.root) == "first-value"
             old.until(
                 "the host with the wrong role is rejected",
                 lambda: "the role is stead-db, not stead-web" in old.log(),
@@ -101,7 +101,7 @@ def test_a_new_host_gets_the_secrets_by_its_role(aws: Front, tmp_path: Path) -> 
                 f"access to the group's secrets: {name} of account {ACCOUNT} with role stead-web"
                 in old.log()
             )
-            assert "is not encrypted for this host" in other.row("web")["because"]
+            assert "is not encrypted for this host" in other.service_status("web")["because"]
             error_output = stead(
                 other,
                 "config",

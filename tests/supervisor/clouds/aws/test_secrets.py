@@ -11,7 +11,7 @@ from steadlib.errors import DeniedError, NotFoundError
 from supervisor.clouds.aws.cloud import AwsCloud
 from supervisor.model.cloud import Clouds
 from supervisor.model.secrets.sources import Sources
-from tests.support.aws.fake_aws import Front, json_error
+from tests.support.aws.fake_aws import AwsProxy, json_error
 
 pytestmark = pytest.mark.slow
 
@@ -33,7 +33,7 @@ def read_secrets(*references: str) -> list[str]:
 
 
 @pytest.fixture
-def arn(aws: Front) -> str:
+def arn(aws: AwsProxy) -> str:
     """Create the test secrets and return the ARN of `prod/db`."""
 
     async def main() -> str:
@@ -58,7 +58,7 @@ def arn(aws: Front) -> str:
     return asyncio.run(main())
 
 
-def test_string_binary_and_parameter_secrets_are_read(aws: Front, arn: str) -> None:
+def test_string_binary_and_parameter_secrets_are_read(aws: AwsProxy, arn: str) -> None:
     assert read_secrets("aws-sm:prod/db", f"aws-sm:{arn}", "aws-sm:raw", "aws-ssm:/prod/key") == [
         '{"password": "of-sm"}',
         '{"password": "of-sm"}',
@@ -67,14 +67,14 @@ def test_string_binary_and_parameter_secrets_are_read(aws: Front, arn: str) -> N
     ]
 
 
-def test_a_missing_permission_is_named(aws: Front) -> None:
-    aws.refuse(
+def test_a_missing_permission_is_named(aws: AwsProxy) -> None:
+    aws.stub_response(
         "GetSecretValue",
         json_error(
             "AccessDeniedException", "not authorized to perform: secretsmanager:GetSecretValue"
         ),
     )
-    aws.refuse(
+    aws.stub_response(
         "GetParameter",
         json_error("AccessDeniedException", "not authorized to perform: ssm:GetParameter"),
     )
@@ -87,8 +87,8 @@ def test_a_missing_permission_is_named(aws: Front) -> None:
         assert caught.value.next == f"allow {permission} in the role's policy"
 
 
-def test_missing_kms_permission_is_reported(aws: Front) -> None:
-    aws.refuse(
+def test_missing_kms_permission_is_reported(aws: AwsProxy) -> None:
+    aws.stub_response(
         "GetSecretValue", json_error("AccessDeniedException", "Access to KMS is not allowed")
     )
     with pytest.raises(DeniedError) as caught:
@@ -96,7 +96,7 @@ def test_missing_kms_permission_is_reported(aws: Front) -> None:
     assert caught.value.next == "allow kms:Decrypt on the secret's key in the role's policy"
 
 
-def test_missing_secret_raises_not_found(aws: Front) -> None:
+def test_missing_secret_raises_not_found(aws: AwsProxy) -> None:
     for reference in ("aws-sm:nothing", "aws-ssm:/nothing"):
         with pytest.raises(NotFoundError):
             read_secrets(reference)

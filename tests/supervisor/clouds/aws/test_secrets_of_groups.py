@@ -22,15 +22,15 @@ import pytest
 from hart.root import Root
 from steadlib.clouds.aws.client import Aws
 from steadlib.linux import procfs
-from tests.support.aws.fake_aws import Front
+from tests.support.aws.fake_aws import AwsProxy
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import (
-    DEFAULT,
+    DEFAULT_TOML,
     STEAD,
-    Supervised,
-    config,
-    lay_package,
-    supervised,
+    RealSupervisor,
+    config_template,
+    install_package,
+    run_supervisor,
 )
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -41,16 +41,16 @@ TEMPLATE = ", ".join(f'"{kind}": {{{{toJson cfg.secrets.{kind}}}}}' for kind in 
 
 
 def install_service(root: Root, name: str) -> None:
-    default = DEFAULT + "[secrets]\n" + "".join(f'{kind} = "none"\n' for kind in KINDS)
-    lay_package(
+    default = DEFAULT_TOML + "[secrets]\n" + "".join(f'{kind} = "none"\n' for kind in KINDS)
+    install_package(
         root,
         f"t/{name}/1.0/20260101000000",
-        files={"config/service.json": config(f", {TEMPLATE}"), "default.toml": default},
+        files={"config/service.json": config_template(f", {TEMPLATE}"), "default.toml": default},
     )
 
 
 @pytest.fixture
-def hosts(aws: Front, tmp_path: Path) -> Iterator[list[Supervised]]:
+def hosts(aws: AwsProxy, tmp_path: Path) -> Iterator[list[RealSupervisor]]:
     """Start a ring of two `web` hosts and one `api` host, all with IAM access to the secrets."""
 
     async def create_secrets() -> None:
@@ -89,19 +89,19 @@ def hosts(aws: Front, tmp_path: Path) -> Iterator[list[Supervised]]:
             allowed = [f"--allow-secret=file:{tmp_path}/secret", "--allow-secret=env:PLANTED"]
             # Run the installed program, because a fork would inherit the secrets in memory.
             host = stack.enter_context(
-                supervised(root, *options, *allowed, env=environment, stead=STEAD)
+                run_supervisor(root, *options, *allowed, env=environment, stead=STEAD)
             )
             host.load(f"t/{service}")
             supervisors.append(host)
         for host in supervisors:
             host.until(
                 "all hosts have joined the ring",
-                lambda host=host: len(host.ask("ring members")["rows"]) == 3,
+                lambda host=host: len(host.send_command("ring members")["rows"]) == 3,
             )
         yield supervisors
 
 
-def run(host: Supervised, *args: str, stdin: str = "") -> str:
+def run(host: RealSupervisor, *args: str, stdin: str = "") -> str:
     result = subprocess.run(
         [*STEAD, *args, f"--root={host.root.path}"],
         input=stdin,
@@ -118,7 +118,7 @@ def list_encodings(text: str) -> list[bytes]:
     return [text.encode(), text.encode().hex().encode(), base64.b64encode(text.encode())[:20]]
 
 
-def list_pids(host: Supervised) -> list[int]:
+def list_pids(host: RealSupervisor) -> list[int]:
     mark = str(host.root.path).encode()
     return [
         pid
@@ -139,7 +139,7 @@ def read_memory(pid: int) -> Iterator[bytes]:
                     yield memory_file.read(end - start)
 
 
-def find_secrets(host: Supervised, *, in_memory: bool) -> set[str]:
+def find_secrets(host: RealSupervisor, *, in_memory: bool) -> set[str]:
     """Return each occurrence of a secret on the host as "KIND: LOCATION"."""
     occurrences = set()
     for path in host.root.path.rglob("*"):
@@ -162,10 +162,12 @@ def find_secrets(host: Supervised, *, in_memory: bool) -> set[str]:
 
 
 def test_secret_appears_only_in_the_rendered_file_of_its_own_group(
-    hosts: list[Supervised], tmp_path: Path
+    hosts: list[RealSupervisor], tmp_path: Path
 ) -> None:
     first, second, other = hosts
-    readers = ",".join(str(host.ask("sup status")["member_id"]) for host in (first, second))
+    readers = ",".join(
+        str(host.send_command("sup status")["member_id"]) for host in (first, second)
+    )
     text = f"""[secrets]
 aws-sm = {{ secret = "aws-sm:prod/db#password" }}
 aws-ssm = {{ secret = "aws-ssm:/prod/key" }}
@@ -200,9 +202,9 @@ env = {{ secret = "env:PLANTED" }}
         assert find_secrets(host, in_memory=False) == {
             f"{kind}: svc/web/config/service.json 600" for kind in KINDS
         }
-    assert other.ask("ring records", prefix="group/web.default/secret/", reveal=True)["rows"], (
-        "the api host should replicate the encrypted secret"
-    )
+    assert other.send_command("ring records", prefix="group/web.default/secret/", reveal=True)[
+        "rows"
+    ], "the api host should replicate the encrypted secret"
     assert len(list_pids(other)) >= 2
     assert find_secrets(other, in_memory=True) == set()
     assert any("memory" in occurrence for occurrence in find_secrets(first, in_memory=True)), (

@@ -16,7 +16,7 @@ from hart.runtime.private_view import find_view_obstacle
 from steadlib.errors import DeniedError
 from steadlib.linux.service_user import list_service_users
 from tests.support import forked
-from tests.support.aws.fake_aws import Front, MetadataService
+from tests.support.aws.fake_aws import AwsProxy, MetadataService
 from tests.support.aws.service_role import (
     APPLICATION,
     SLEEPER,
@@ -25,7 +25,7 @@ from tests.support.aws.service_role import (
     get_role_arn,
     host_env,
 )
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 __all__ = ["host_env"]  # Fixtures.
 
@@ -52,14 +52,16 @@ def root(tmp_path: Path) -> Iterator[Root]:
 
 
 def test_a_service_gets_only_its_own_role(
-    root: Root, aws: Front, imds: MetadataService, host_env: dict[str, str]
+    root: Root, aws: AwsProxy, imds: MetadataService, host_env: dict[str, str]
 ) -> None:
-    lay_package(root, f"t/{OTHER}/1.0/20260101000000", files=SLEEPER)
-    web = lay_package(root, f"t/{WEB}/1.0/20260101000000", files={**SLEEPER, "app.py": APPLICATION})
+    install_package(root, f"t/{OTHER}/1.0/20260101000000", files=SLEEPER)
+    web = install_package(
+        root, f"t/{WEB}/1.0/20260101000000", files={**SLEEPER, "app.py": APPLICATION}
+    )
     copy_boto3(root.package(web))
     other_credentials = root.service(OTHER) / "aws-role" / "credentials.json"
     result_file = root.service(WEB) / "data" / "result"
-    with supervised(root, env=host_env) as host:
+    with run_supervisor(root, env=host_env) as host:
         # The endpoints keep the application's SDK on loopback. The host's credentials are in the
         # environment of the holder.
         command = (
@@ -74,7 +76,7 @@ def test_a_service_gets_only_its_own_role(
         host.until("the application has finished", result_file.read_text)
         result = json.loads(result_file.read_text())
         assert_has_only_own_role(result, WEB)
-        assert (imds.asked, imds.tokens) == ({}, {})
+        assert (imds.request_counts, imds.tokens) == ({}, {})
         # The file permissions also keep out the services that have no private view.
         assert stat.S_IMODE(other_credentials.stat().st_mode) == 0o640
         assert (other_credentials.owner(), other_credentials.group()) == ("root", f"hab-{OTHER}")

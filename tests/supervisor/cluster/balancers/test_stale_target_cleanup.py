@@ -15,7 +15,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.cloud import Clouds
 from supervisor.service.balancers.core.stale_targets import HostTargets
 from tests.support.aws.fake_aws import ACCOUNT
-from tests.support.aws.fixtures import aws, front, imds  # noqa: F401  fixtures
+from tests.support.aws.fixtures import aws, aws_proxy, imds  # noqa: F401  fixtures
 from tests.support.aws.target_groups import TargetGroups as FakeTargetGroups
 from tests.support.aws.target_groups import create_group
 
@@ -60,7 +60,7 @@ class FakeHost:
 
 
 def test_targets_are_removed_once_the_instance_has_stopped(aws, imds):  # noqa: F811
-    imds.be("i-0abc", address="10.0.0.1")
+    imds.set_instance("i-0abc", address="10.0.0.1")
     create_group(aws, "web", "ip")
     group, ec2 = (
         FakeTargetGroups(aws),

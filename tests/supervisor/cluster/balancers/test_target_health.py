@@ -7,17 +7,17 @@ import pytest
 from hart.root import Root
 from supervisor.cluster.balancers import target_health
 from tests.support.aws.fake_aws import MetadataService, serving
-from tests.support.aws.fixtures import aws, front  # noqa: F401  fixtures
+from tests.support.aws.fixtures import aws, aws_proxy  # noqa: F401  fixtures
 from tests.support.aws.target_groups import TargetGroups, create_group
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def get_health(host):
     """Return whether the host's target is healthy, and the reason."""
-    (row,) = host.row("web")["load_balancers"]
+    (row,) = host.service_status("web")["load_balancers"]
     return row.get("ok"), row.get("because", "")
 
 
@@ -31,9 +31,9 @@ def test_unhealthy_target_is_detected_quickly(tmp_path, aws, monkeypatch):  # no
         hosts = {}
         for number in range(2):
             imds, root = MetadataService(), Root(tmp_path / f"h{number}")
-            imds.be(f"i-{number}")
+            imds.set_instance(f"i-{number}")
             stack.enter_context(serving(imds.server))
-            lay_package(root, "t/web/1/20260101000000")
+            install_package(root, "t/web/1/20260101000000")
             gossip_options = (
                 [f"--listen-gossip=127.0.0.1:{free_port()}", f"--peer=127.0.0.1:{port}"]
                 if number
@@ -44,12 +44,12 @@ def test_unhealthy_target_is_detected_quickly(tmp_path, aws, monkeypatch):  # no
                 "AWS_EC2_METADATA_DISABLED": "false",
             }
             host = stack.enter_context(
-                supervised(
+                run_supervisor(
                     root, *gossip_options, "--no-mdns", "--http-disable", "--network=local", env=env
                 )
             )
             host.load("t/web", load_balancers=["aws-target-group:web"])
-            hosts[host.ask("sup status")["member_id"]] = host, (f"i-{number}", 80)
+            hosts[host.send_command("sup status")["member_id"]] = host, (f"i-{number}", 80)
         (first, _), (second, endpoint) = (hosts[member_id] for member_id in sorted(hosts))
         first.until("both are healthy", lambda: get_health(first)[0] and get_health(second)[0])
         unhealthy.add(endpoint)

@@ -17,18 +17,20 @@ from steadlib.errors import DeniedError
 from supervisor.cluster.certificates import account
 from supervisor.cluster.certificates.core.documents import ACCOUNT_SECRET
 from supervisor.model.secrets import sealed
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 GROUP = "web.default"
 
 
 @pytest.fixture
-def host(tmp_path: Any) -> Iterator[Simulated]:
+def host(tmp_path: Any) -> Iterator[SimulatedSupervisor]:
     with simulated(Root(tmp_path), in_ring=True) as host:
         yield host
 
 
-def test_account_is_trusted_only_if_its_author_could_read_the_previous_one(host: Simulated) -> None:
+def test_account_is_trusted_only_if_its_author_could_read_the_previous_one(
+    host: SimulatedSupervisor,
+) -> None:
     supervisor = host._host.result()
 
     def store(**fields: Any) -> None:

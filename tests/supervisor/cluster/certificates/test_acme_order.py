@@ -223,7 +223,7 @@ def test_validation_and_trust_errors_are_explained(authority: Pebble, site: Path
         ProblemKind.NAME,
         True,
     ), reason
-    authority.forget("unknown.example.com")
+    authority.fail_lookups("unknown.example.com")
     kind, reason = get_problem("unknown.example.com")
     assert (kind, reason.startswith("the CA cannot connect to http://unknown.example.com")) == (
         ProblemKind.NAME,

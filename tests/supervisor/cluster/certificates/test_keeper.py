@@ -25,26 +25,38 @@ from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.messages.certificate import ListCertificates
 from supervisor.model.secrets import sealed
 from supervisor.monitoring.doctor import doctor_probes
-from tests.support.certificates.fake_authority import DAY, NAME, TOKEN, WRONG, Authority, typed
+from tests.support.certificates.fake_authority import (
+    DAY,
+    DNS_ERROR,
+    NAME,
+    TOKEN,
+    FakeAuthority,
+    run_certificate_cli,
+)
 from tests.support.certificates.self_signed import certificate_for
-from tests.support.supervisor.real_supervisor import DEFAULT, RECONFIGURE, SERVICE_TOML, lay_package
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import (
+    DEFAULT_TOML,
+    RECONFIGURE,
+    SERVICE_TOML,
+    install_package,
+)
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 
 @pytest.fixture
 def root(tmp_path: Path) -> Root:
     root = Root(tmp_path)
-    lay_package(root, "t/web/1.0/20260101000000", files={"hooks/reconfigure": RECONFIGURE})
+    install_package(root, "t/web/1.0/20260101000000", files={"hooks/reconfigure": RECONFIGURE})
     return root
 
 
 @pytest.fixture
-def authority(root: Root) -> Authority:
-    return Authority(root)
+def authority(root: Root) -> FakeAuthority:
+    return FakeAuthority(root)
 
 
 @pytest.fixture
-def host(root: Root, authority: Authority) -> Iterator[Simulated]:
+def host(root: Root, authority: FakeAuthority) -> Iterator[SimulatedSupervisor]:
     with simulated(
         root, in_ring=True, parts=[lambda host: CertificateKeeper(host, authority.begin)]
     ) as host:
@@ -53,14 +65,16 @@ def host(root: Root, authority: Authority) -> Iterator[Simulated]:
 
 
 def test_certificate_is_written_to_the_service_data_directory(
-    host: Simulated, authority: Authority
+    host: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
-    output = typed(host, "add", "web", NAME, code=5)
+    output = run_certificate_cli(host, "add", "web", NAME, code=5)
     assert "is not configured, so no host can request" in output
     assert "stead certificate authority web.default letsencrypt --agree-tos" in output
     assert authority.orders == []
-    assert "requires you to accept" in typed(host, "authority", "web", "letsencrypt", code=2)
-    typed(
+    assert "requires you to accept" in run_certificate_cli(
+        host, "authority", "web", "letsencrypt", code=2
+    )
+    run_certificate_cli(
         host,
         "authority",
         "web",
@@ -69,7 +83,7 @@ def test_certificate_is_written_to_the_service_data_directory(
         "--email",
         "ops@example.com",
     )
-    output = typed(host, "add", "web", NAME)
+    output = run_certificate_cli(host, "add", "web", NAME)
     assert "renews automatically" in output
     assert authority.served_challenge == "answer"
     host.until(
@@ -91,8 +105,8 @@ def test_certificate_is_written_to_the_service_data_directory(
 
 
 @pytest.fixture
-def host_with_ca(host: Simulated) -> Simulated:
-    typed(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
+def host_with_ca(host: SimulatedSupervisor) -> SimulatedSupervisor:
+    run_certificate_cli(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
     return host
 
 
@@ -106,19 +120,19 @@ RATE_LIMIT_ERROR = {
 
 
 def test_error_reports_the_fix_and_the_next_attempt(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     host = host_with_ca
-    authority.errors = [WRONG]
-    output = typed(host, "add", "web", NAME, code=7)
+    authority.errors = [DNS_ERROR]
+    output = run_certificate_cli(host, "add", "web", NAME, code=7)
     assert f"{NAME} does not resolve in DNS: NXDOMAIN; next attempt after " in output
     assert (
         f"next: point {NAME} to the hosts of web.default, then stead certificate renew web.default "
         f"{NAME}" in output
     )
-    assert f"{NAME} does not resolve in DNS" in typed(host, "list")
+    assert f"{NAME} does not resolve in DNS" in run_certificate_cli(host, "list")
     ((name, description, _),) = doctor_probes.find_certificate_problems(
-        ListCertificates.read_reply(host.ask("certificate list"))
+        ListCertificates.read_reply(host.send_command("certificate list"))
     )
     assert (name, description) == (
         NAME,
@@ -127,28 +141,30 @@ def test_error_reports_the_fix_and_the_next_attempt(
             "NXDOMAIN"
         ),
     )
-    assert "renews automatically" in typed(host, "renew", "web", NAME)
+    assert "renews automatically" in run_certificate_cli(host, "renew", "web", NAME)
     assert len(authority.orders) == 2
 
 
 def test_no_order_is_placed_before_retry_after(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     host = host_with_ca
     authority.errors = [RATE_LIMIT_ERROR]
-    assert "the CA's rate limit was reached: too many certificates" in typed(
+    assert "the CA's rate limit was reached: too many certificates" in run_certificate_cli(
         host, "add", "web", NAME, code=7
     )
-    assert "the CA is rate-limiting requests until" in typed(host, "renew", "web", NAME, code=6)
+    assert "the CA is rate-limiting requests until" in run_certificate_cli(
+        host, "renew", "web", NAME, code=6
+    )
     host.wait(60)
     assert len(authority.orders) == 1
 
 
 def test_nothing_is_repeated_after_a_restart_of_the_supervisor(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     host = host_with_ca
-    typed(host, "add", "web", NAME)
+    run_certificate_cli(host, "add", "web", NAME)
     notes = authority.data / "notes"
     host.until("the service is reconfigured", lambda: "hup" in notes.read_text())
     host.kill_supervisor()
@@ -158,10 +174,10 @@ def test_nothing_is_repeated_after_a_restart_of_the_supervisor(
 
 
 def test_order_interrupted_by_a_supervisor_crash_is_retried(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     host, authority.hangs = host_with_ca, True
-    typed(host, "add", "web", NAME, "--wait", "10")
+    run_certificate_cli(host, "add", "web", NAME, "--wait", "10")
     assert len(authority.orders) == 1
     with host.without_supervisor():
         authority.hangs = False
@@ -173,8 +189,8 @@ def test_order_interrupted_by_a_supervisor_crash_is_retried(
 
 @pytest.mark.parametrize("error", [ConnectionResetError("Connection lost"), KeyError("planted")])
 def test_unexpected_error_is_retried_with_backoff(
-    host_with_ca: Simulated,
-    authority: Authority,
+    host_with_ca: SimulatedSupervisor,
+    authority: FakeAuthority,
     monkeypatch: pytest.MonkeyPatch,
     error: Exception,
 ) -> None:
@@ -182,7 +198,7 @@ def test_unexpected_error_is_retried_with_backoff(
         raise error
 
     monkeypatch.setattr(authority, "confirm_challenges", raise_error)
-    assert "this host cannot request a certificate" in typed(
+    assert "this host cannot request a certificate" in run_certificate_cli(
         host_with_ca, "add", "web", NAME, code=7
     )
     host_with_ca.wait(600)
@@ -191,10 +207,10 @@ def test_unexpected_error_is_retried_with_backoff(
 
 @pytest.mark.slow
 def test_repeated_crashes_during_an_order_back_off(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     host, authority.hangs = host_with_ca, True
-    typed(host, "add", "web", NAME, "--wait", "10")
+    run_certificate_cli(host, "add", "web", NAME, "--wait", "10")
     for _ in range(10):
         host.kill_supervisor()
         host.wait(30)
@@ -202,41 +218,43 @@ def test_repeated_crashes_during_an_order_back_off(
 
 
 def test_unwritable_certificate_directory_causes_no_internal_error(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     (authority.data / "certificates").write_text("a file is in the way")
-    typed(host_with_ca, "add", "web", NAME, "--wait", "60")
+    run_certificate_cli(host_with_ca, "add", "web", NAME, "--wait", "60")
     host_with_ca.wait(10)
     assert "internal error" not in host_with_ca.log()
 
 
 def test_removed_certificates_are_deleted_with_their_keys(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     host, directory = host_with_ca, authority.data / "certificates"
-    typed(host, "add", "web", NAME, "other.example.com")
+    run_certificate_cli(host, "add", "web", NAME, "other.example.com")
     host.until(
         "both certificates are installed", lambda: len(list(directory.glob("*/privkey.pem"))) == 2
     )
-    typed(host, "remove", "web", NAME)
+    run_certificate_cli(host, "remove", "web", NAME)
     host.until(
         "the first certificate is deleted",
         lambda: (
             [path.parent.name for path in directory.glob("*/*.pem")] == ["other.example.com"] * 2
         ),
     )
-    typed(host, "remove", "web", "other.example.com")
+    run_certificate_cli(host, "remove", "web", "other.example.com")
     host.until("the last certificate is deleted", lambda: not list(directory.glob("*/*.pem")))
-    assert "no group has certificates" in typed(host, "list")
-    assert "does not exist in web.default" in typed(host, "renew", "web", NAME, code=5)
+    assert "no group has certificates" in run_certificate_cli(host, "list")
+    assert "does not exist in web.default" in run_certificate_cli(
+        host, "renew", "web", NAME, code=5
+    )
 
 
 def test_forged_account_does_not_grant_access_to_the_next_private_key(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     """Any member can overwrite the account secret, because encrypting it needs only public keys."""
     host, stranger = host_with_ca, MemberKey(b"s" * 32)
-    typed(host, "add", "web", NAME)
+    run_certificate_cli(host, "add", "web", NAME)
     ring, group = host._host.result().ring, "web.default"
     planted = sealed.seal(
         group, ACCOUNT_SECRET, "{}", [ring.identity.key.public_key, stranger.public_key]
@@ -244,18 +262,23 @@ def test_forged_account_does_not_grant_access_to_the_next_private_key(
     host._run(
         ring.put(sealed.record_key(group, ACCOUNT_SECRET), planted.encode_body(), expect=None)
     )
-    output = typed(host, "renew", "web", NAME, "--wait", "20")
+    output = run_certificate_cli(host, "renew", "web", NAME, "--wait", "20")
     assert "was replaced by a host that could not read the previous account" in output
     assert "stead certificate authority web.default ADDRESS --for HOST,HOST" in host.log()
     assert len(authority.orders) == 1
-    assert "was replaced by a host" in typed(
+    assert "was replaced by a host" in run_certificate_cli(
         host, "authority", "web", "https://ca.example.com/dir", "--agree-tos", code=8
     )
     member_id = ring.identity.key.id.hex()
-    typed(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos", "--for", member_id)
+    run_certificate_cli(
+        host, "authority", "web", "https://ca.example.com/dir", "--agree-tos", "--for", member_id
+    )
     host.until(
         "the certificate is renewed",
-        lambda: len(authority.orders) == 2 and "renews automatically" in typed(host, "list"),
+        lambda: (
+            len(authority.orders) == 2
+            and "renews automatically" in run_certificate_cli(host, "list")
+        ),
     )
     stored = sealed.get_stored_secret(ring.records, group, f"certificate.{NAME}")
     assert stored is not None
@@ -263,30 +286,30 @@ def test_forged_account_does_not_grant_access_to_the_next_private_key(
 
 
 def test_a_host_that_was_down_deletes_the_last_certificate_too(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     host, key = host_with_ca, authority.data / "certificates" / NAME / "privkey.pem"
-    typed(host, "add", "web", NAME)
+    run_certificate_cli(host, "add", "web", NAME)
     host.until("the certificate is installed", key.exists)
-    typed(host, "remove", "web", NAME)
+    run_certificate_cli(host, "remove", "web", NAME)
     host.kill_supervisor()
     host.until("the key is deleted", lambda: not key.exists())
 
 
 def test_changing_the_ca_suggests_the_renew_command(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     host = host_with_ca
-    typed(host, "add", "web", NAME)
-    output = typed(host, "authority", "web", "letsencrypt", "--agree-tos")
+    run_certificate_cli(host, "add", "web", NAME)
+    output = run_certificate_cli(host, "authority", "web", "letsencrypt", "--agree-tos")
     assert f"stead certificate renew web.default {NAME}" in output
-    assert "stead certificate renew" not in typed(
+    assert "stead certificate renew" not in run_certificate_cli(
         host, "authority", "web", "letsencrypt", "--agree-tos"
     )
 
 
 def test_the_authority_changes_only_after_it_has_issued_every_certificate(
-    host_with_ca: Simulated, authority: Authority, monkeypatch: pytest.MonkeyPatch
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host, other, new = host_with_ca, "other.example.com", "https://new.example.com/dir"
     monkeypatch.setattr(replacement, "begin_order", authority.begin)
@@ -297,28 +320,28 @@ def test_the_authority_changes_only_after_it_has_issued_every_certificate(
         chains = sorted(
             path.read_text() for path in authority.data.glob("certificates/*/fullchain.pem")
         )
-        secrets = host.ask("ring records", prefix="group/web.default/secret/")["rows"]
+        secrets = host.send_command("ring records", prefix="group/web.default/secret/")["rows"]
         return (
             chains,
-            host.ask("certificate list", group="web.default"),
+            host.send_command("certificate list", group="web.default"),
             [(row["key"], row["version"]) for row in secrets],
         )
 
-    typed(host, "add", "web", NAME, other)
+    run_certificate_cli(host, "add", "web", NAME, other)
     before = capture_state()
-    authority.errors = [None, WRONG]
-    assert "NXDOMAIN; the previous CA and its certificates remain in use" in typed(
+    authority.errors = [None, DNS_ERROR]
+    assert "NXDOMAIN; the previous CA and its certificates remain in use" in run_certificate_cli(
         host, *change, code=7
     )
     assert capture_state() == before
 
-    assert "stead certificate renew" not in typed(host, *change)
+    assert "stead certificate renew" not in run_certificate_cli(host, *change)
     chains, listing, _ = capture_state()
     assert chains == ["chain 5", "chain 6"]
     assert {listing["authority"]["directory"], *(row["authority"] for row in listing["rows"])} == {
         new
     }
-    typed(host, "renew", "web", NAME)
+    run_certificate_cli(host, "renew", "web", NAME)
     assert [(order["directory"], "uri" in order["account"]) for order in authority.orders[4:]] == [
         (new, False),
         (new, True),
@@ -328,12 +351,12 @@ def test_the_authority_changes_only_after_it_has_issued_every_certificate(
 
 
 def test_a_certificate_is_renewed_early_when_the_authority_suggests_it(
-    host_with_ca: Simulated, authority: Authority, monkeypatch: pytest.MonkeyPatch
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(renewal_info, "POLL_S", 30.0)
     monkeypatch.setattr(renewal_info, "POLL_MIN_S", 30.0)
     host, authority.renew_at = host_with_ca, clock.wall() + DAY
-    typed(host, "add", "web", NAME)
+    run_certificate_cli(host, "add", "web", NAME)
     host.wait(50)
     assert (authority.polls, len(authority.orders)) == (["chain 1"], 1)
     authority.renew_at = clock.wall() - 3600
@@ -345,67 +368,79 @@ def test_a_certificate_is_renewed_early_when_the_authority_suggests_it(
 
 @pytest.mark.slow
 def test_certificate_without_a_ca_is_listed_as_overdue_and_then_expired(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     host, authority.term_s = host_with_ca, 600.0
-    typed(host, "add", "web", NAME)
-    typed(host, "authority", "web", "none")
+    run_certificate_cli(host, "add", "web", NAME)
+    run_certificate_cli(host, "authority", "web", "none")
     host.wait(540)
-    assert "is overdue for renewal: no certificate authority is configured" in typed(host, "list")
+    assert "is overdue for renewal: no certificate authority is configured" in run_certificate_cli(
+        host, "list"
+    )
     host.wait(100)
-    assert "has expired: no certificate authority is configured" in typed(host, "list")
+    assert "has expired: no certificate authority is configured" in run_certificate_cli(
+        host, "list"
+    )
 
 
 def test_operator_can_upload_a_certificate(
-    host: Simulated, authority: Authority, tmp_path: Path
+    host: SimulatedSupervisor, authority: FakeAuthority, tmp_path: Path
 ) -> None:
     key, other = new_key(), new_key()
     (tmp_path / "key").write_bytes(key)
     (tmp_path / "other").write_bytes(other)
     (tmp_path / "chain").write_bytes(certificate_for("*.example.com", key=key))
     upload_options = ("--chain", str(tmp_path / "chain"), "--key")
-    assert "does not match the certificate" in typed(
+    assert "does not match the certificate" in run_certificate_cli(
         host, "add", "web", "*.example.com", *upload_options, str(tmp_path / "other"), code=4
     )
-    assert "it covers *.example.com" in typed(
+    assert "it covers *.example.com" in run_certificate_cli(
         host, "add", "web", "www.example.org", *upload_options, str(tmp_path / "key"), code=4
     )
-    assert "Test authority" in typed(
+    assert "Test authority" in run_certificate_cli(
         host, "add", "web", "*.example.com", *upload_options, str(tmp_path / "key")
     )
     stored = authority.data / "certificates" / "_.example.com"
     host.until("the certificate is installed", (stored / "privkey.pem").exists)
     assert (stored / "privkey.pem").read_bytes() == key
-    typed(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
-    assert "was uploaded by an operator" in typed(host, "renew", "web", "*.example.com", code=6)
+    run_certificate_cli(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
+    assert "was uploaded by an operator" in run_certificate_cli(
+        host, "renew", "web", "*.example.com", code=6
+    )
     assert authority.orders == []
 
 
 @pytest.mark.slow
 def test_pending_order_does_not_overwrite_an_uploaded_certificate(
-    host_with_ca: Simulated, authority: Authority, tmp_path: Path
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority, tmp_path: Path
 ) -> None:
     host, key, authority.late_s = host_with_ca, new_key(), 30.0
     (tmp_path / "key").write_bytes(key)
     (tmp_path / "chain").write_bytes(certificate_for(NAME, key=key))
-    typed(host, "add", "web", NAME, "--wait", "75")  # By now, validation has been requested.
-    typed(
+    run_certificate_cli(
+        host, "add", "web", NAME, "--wait", "75"
+    )  # By now, validation has been requested.
+    run_certificate_cli(
         host, "add", "web", NAME, "--chain", str(tmp_path / "chain"), "--key", str(tmp_path / "key")
     )
     host.wait(200)
     assert len(authority.orders) == 1
     assert (authority.data / "certificates" / NAME / "privkey.pem").read_bytes() == key
-    assert "uploaded by an operator" in typed(host, "list")
+    assert "uploaded by an operator" in run_certificate_cli(host, "list")
 
 
 def test_internal_ca_issues_a_valid_certificate(root: Root, tmp_path: Path) -> None:
     """This test uses the real issuing process instead of the fake CA."""
     with simulated(root, in_ring=True, parts=[CertificateKeeper]) as host:
         host.load("t/web")
-        assert "stead certificate root web.default" in typed(host, "authority", "web", "internal")
-        assert "is already the internal CA" in typed(host, "authority", "web", "internal", code=6)
-        assert "Stead web" in typed(host, "add", "web", "*.shop.internal")
-        (tmp_path / "root.pem").write_text(typed(host, "root", "web"))
+        assert "stead certificate root web.default" in run_certificate_cli(
+            host, "authority", "web", "internal"
+        )
+        assert "is already the internal CA" in run_certificate_cli(
+            host, "authority", "web", "internal", code=6
+        )
+        assert "Stead web" in run_certificate_cli(host, "add", "web", "*.shop.internal")
+        (tmp_path / "root.pem").write_text(run_certificate_cli(host, "root", "web"))
         directory = root.path / "svc" / "web" / "data" / "certificates" / "_.shop.internal"
         host.until("the certificate is installed", (directory / "privkey.pem").exists)
     server, client = (
@@ -438,16 +473,16 @@ def perform_handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str)
 
 @pytest.mark.slow
 def test_reverse_proxy_gets_certificates_for_the_domains_of_all_services(
-    root: Root, authority: Authority
+    root: Root, authority: FakeAuthority
 ) -> None:
     """This applies while a service uses the domain, unless an operator removed the certificate."""
-    lay_package(
+    install_package(
         root, "t/web/1.0/20260101000000", files={"service.toml": f"routes = true\n{SERVICE_TOML}"}
     )
-    lay_package(
+    install_package(
         root,
         "t/shop/1.0/20260101000000",
-        files={"default.toml": f"port = 8080\n{DEFAULT}"},
+        files={"default.toml": f"port = 8080\n{DEFAULT_TOML}"},
         metafiles={"EXPORTS": "port=port\n"},
     )
     with simulated(
@@ -463,48 +498,51 @@ def test_reverse_proxy_gets_certificates_for_the_domains_of_all_services(
         )
         host.wait(20)
         assert authority.orders == [], "no operator has chosen an authority"
-        typed(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
+        run_certificate_cli(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
         host.until(
-            "the certificate is installed", lambda: "renews automatically" in typed(host, "list")
+            "the certificate is installed",
+            lambda: "renews automatically" in run_certificate_cli(host, "list"),
         )
         host.wait(20)
         assert [order["name"] for order in authority.orders] == ["shop.example.org"]
         assert host.stead("config", "apply", "shop", "--unset", "web").returncode == 0
-        assert "no service uses this domain" in typed(host, "list")
+        assert "no service uses this domain" in run_certificate_cli(host, "list")
         # `stead up` writes an empty list.
         for domains, is_routed in (('["shop.example.org"]', True), ("[]", False)):
             assert (
                 host.stead("config", "apply", "shop", stdin=f"web.domains = {domains}").returncode
                 == 0
             )
-            assert host.ask("certificate list")["rows"][0]["in_use"] is is_routed
-        typed(host, "remove", "web", "shop.example.org")
+            assert host.send_command("certificate list")["rows"][0]["in_use"] is is_routed
+        run_certificate_cli(host, "remove", "web", "shop.example.org")
         assert host.stead("config", "apply", "shop", "web.domains=shop.example.org").returncode == 0
         host.wait(20)
         assert len(authority.orders) == 1
 
 
 def test_certificate_can_be_added_before_the_web_server_runs(
-    root: Root, authority: Authority
+    root: Root, authority: FakeAuthority
 ) -> None:
     with simulated(
         root, in_ring=True, parts=[lambda host: CertificateKeeper(host, authority.begin)]
     ) as host:
-        typed(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
-        assert "no host runs web.default, so no host can request the certificate" in typed(
-            host, "add", "web", NAME, "--wait", "5"
+        run_certificate_cli(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
+        assert (
+            "no host runs web.default, so no host can request the certificate"
+            in run_certificate_cli(host, "add", "web", NAME, "--wait", "5")
         )
         host.load("t/web")
         host.until(
-            "the certificate is issued", lambda: "renews automatically" in typed(host, "list")
+            "the certificate is issued",
+            lambda: "renews automatically" in run_certificate_cli(host, "list"),
         )
 
 
 def test_config_secret_cannot_overwrite_certificate_secrets(
-    host_with_ca: Simulated,
+    host_with_ca: SimulatedSupervisor,
 ) -> None:
     host = host_with_ca
-    typed(host, "add", "web", NAME)
+    run_certificate_cli(host, "add", "web", NAME)
     for key, command in (
         (f"certificate.{NAME}", f"add web.default {NAME} --chain"),
         (ACCOUNT_SECRET, "authority"),
@@ -513,7 +551,7 @@ def test_config_secret_cannot_overwrite_certificate_secrets(
         result = host.stead("config", "apply", "--secret", "web", key, stdin="other text")
         assert result.returncode == 6, result.stderr
         assert f"next: stead certificate {command}" in result.stderr
-    assert "renews automatically" in typed(host, "renew", "web", NAME)
+    assert "renews automatically" in run_certificate_cli(host, "renew", "web", NAME)
     assert (
         host.stead(
             "config",
@@ -528,20 +566,20 @@ def test_config_secret_cannot_overwrite_certificate_secrets(
 
 
 def test_conflicting_config_secret_is_reported_and_kept(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     """The secret may predate the certificate or come from an older version, and may be in use."""
     host, key = host_with_ca, f"certificate.{NAME}"
     assert host.stead("config", "apply", "--secret", "web", key, stdin="other text").returncode == 0
     forget = f"stead config secret-readers web.default --forget {key}"
     for command in ("add", "renew"):
-        assert f"next: {forget}" in typed(host, command, "web", NAME, code=6)
+        assert f"next: {forget}" in run_certificate_cli(host, command, "web", NAME, code=6)
     assert (
         f"cannot be renewed: secret {key} of web.default: contains a value that is not a "
-        "certificate" in typed(host, "list")
+        "certificate" in run_certificate_cli(host, "list")
     )
     ((_, description, advice),) = doctor_probes.find_certificate_problems(
-        ListCertificates.read_reply(host.ask("certificate list"))
+        ListCertificates.read_reply(host.send_command("certificate list"))
     )
     assert ("contains a value that is not" in description, forget in advice) == (True, True)
     assert authority.orders == []
@@ -560,10 +598,10 @@ def test_conflicting_config_secret_is_reported_and_kept(
     ],
 )
 def test_the_dns_provider_reaches_the_order(
-    host_with_ca: Simulated, authority: Authority, args: list[str], settings: Any
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority, args: list[str], settings: Any
 ) -> None:
     host = host_with_ca
-    assert "stead certificate dns web.default PROVIDER" in typed(
+    assert "stead certificate dns web.default PROVIDER" in run_certificate_cli(
         host, "add", "web", "*.example.com", code=2
     )
     result = host.stead("certificate", "dns", "web", *args, stdin=f"{'t' * 40}\n")
@@ -571,12 +609,14 @@ def test_the_dns_provider_reaches_the_order(
     assert ("--allow-dns-program /usr/local/bin/dns" in result.stdout + result.stderr) is (
         "program" in settings
     )
-    typed(host, "add", "web", "*.example.com")
+    run_certificate_cli(host, "add", "web", "*.example.com")
     assert [(order["dns"], order["dns_programs"]) for order in authority.orders] == [(settings, [])]
     assert "t" * 40 not in result.stdout + result.stderr + host.log()
 
 
-def test_a_host_passes_on_the_dns_programs_that_it_allows(root: Root, authority: Authority) -> None:
+def test_a_host_passes_on_the_dns_programs_that_it_allows(
+    root: Root, authority: FakeAuthority
+) -> None:
     with simulated(
         root,
         in_ring=True,
@@ -584,12 +624,12 @@ def test_a_host_passes_on_the_dns_programs_that_it_allows(root: Root, authority:
         dns_programs=("/bin/dns",),
     ) as host:
         host.load("t/web")
-        typed(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
-        assert "aws-route53" in typed(host, "dns", "web", "route53", code=2)
-        assert "does not accept --key" in typed(
+        run_certificate_cli(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
+        assert "aws-route53" in run_certificate_cli(host, "dns", "web", "route53", code=2)
+        assert "does not accept --key" in run_certificate_cli(
             host, "dns", "web", "exec:/bin/dns", "--key", "-", code=2
         )
-        typed(host, "dns", "web", "exec:/bin/dns")
+        run_certificate_cli(host, "dns", "web", "exec:/bin/dns")
         authority.errors = [
             {
                 "type": "update",
@@ -599,28 +639,28 @@ def test_a_host_passes_on_the_dns_programs_that_it_allows(root: Root, authority:
                 "date": "",
             }
         ]
-        assert "next: the remedy, then stead certificate renew" in typed(
+        assert "next: the remedy, then stead certificate renew" in run_certificate_cli(
             host, "add", "web", "*.example.com", code=7
         )
         assert authority.orders[0]["dns_programs"] == ["/bin/dns"]
 
 
 def test_an_account_binding_reaches_the_order_and_stays_with_the_account(
-    host: Simulated, authority: Authority, tmp_path: Path
+    host: SimulatedSupervisor, authority: FakeAuthority, tmp_path: Path
 ) -> None:
     key, file = "c2VjcmV0IG9mIHRoZSB0ZXN0cw", tmp_path / "eab.key"
     binding = ("--agree-tos", "--eab-kid", "kid-1", "--eab-key", str(file))
-    assert "--eab-kid ID --eab-key FILE" in typed(
+    assert "--eab-kid ID --eab-key FILE" in run_certificate_cli(
         host, "authority", "web", "zerossl", "--agree-tos", code=2
     )
-    assert "--eab-kid ID --eab-key FILE" in typed(
+    assert "--eab-kid ID --eab-key FILE" in run_certificate_cli(
         host, "authority", "web", "letsencrypt", *binding[:3], code=2
     )
     file.write_text(f"key: {key}")
-    assert key not in typed(host, "authority", "web", "zerossl", *binding, code=3)
+    assert key not in run_certificate_cli(host, "authority", "web", "zerossl", *binding, code=3)
     file.write_text(f"{key}\r\n")
-    typed(host, "authority", "web", "zerossl", *binding)
-    typed(host, "add", "web", NAME, "other.example.com")
+    run_certificate_cli(host, "authority", "web", "zerossl", *binding)
+    run_certificate_cli(host, "add", "web", NAME, "other.example.com")
     assert [order["account"]["binding"] for order in authority.orders] == [
         {"kid": "kid-1", "key": key}
     ] * 2
@@ -628,11 +668,11 @@ def test_an_account_binding_reaches_the_order_and_stays_with_the_account(
 
 
 def test_other_domains_wait_until_the_binding_has_created_the_account(
-    host: Simulated, authority: Authority, tmp_path: Path
+    host: SimulatedSupervisor, authority: FakeAuthority, tmp_path: Path
 ) -> None:
     """Otherwise two hosts could use the external account binding concurrently."""
     (tmp_path / "eab.key").write_text("c2VjcmV0IG9mIHRoZSB0ZXN0cw")
-    typed(
+    run_certificate_cli(
         host,
         "authority",
         "web",
@@ -650,25 +690,27 @@ def test_other_domains_wait_until_the_binding_has_created_the_account(
     assert {order["name"] for order in authority.orders} == {"a.example.com"}
 
 
-def test_account_secret_cannot_be_deleted_while_in_use(host_with_ca: Simulated) -> None:
+def test_account_secret_cannot_be_deleted_while_in_use(host_with_ca: SimulatedSupervisor) -> None:
     forget = ("config", "secret-readers", "web.default", "--forget", ACCOUNT_SECRET)
     assert (
         "next: stead certificate authority web.default none" in host_with_ca.stead(*forget).stderr
     )
-    typed(host_with_ca, "authority", "web", "none")
+    run_certificate_cli(host_with_ca, "authority", "web", "none")
     assert host_with_ca.stead(*forget).returncode == 0
 
 
 def test_incomplete_request_is_rejected_instead_of_matching_another_variant(
-    host_with_ca: Simulated, authority: Authority
+    host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     host = host_with_ca
     with pytest.raises(FormatError):
-        host.ask("certificate authority", group="web", directory="https://other.example.com/dir")
+        host.send_command(
+            "certificate authority", group="web", directory="https://other.example.com/dir"
+        )
     with pytest.raises(FormatError):
-        host.ask("certificate add", group="web", names=[NAME], body=b"without a key")
+        host.send_command("certificate add", group="web", names=[NAME], body=b"without a key")
     assert (
-        host.ask("certificate list", group="web")["authority"]["directory"]
+        host.send_command("certificate list", group="web")["authority"]["directory"]
         == "https://ca.example.com/dir"
     )
     assert authority.orders == []

@@ -22,7 +22,7 @@ from tests.support import forked
 from tests.support.certificates.pebble import BINDING, Pebble, pebble
 from tests.support.certificates.rate_limiter import RETRY_AFTER_S, rate_limiting_proxy
 from tests.support.ring.pair import two_hosts
-from tests.support.supervisor.real_supervisor import RECONFIGURE, Supervised, lay_package
+from tests.support.supervisor.real_supervisor import RECONFIGURE, RealSupervisor, install_package
 
 pytestmark = pytest.mark.network
 NAME = "www.example.com"
@@ -44,10 +44,10 @@ def authority(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Pebble
 
 
 @pytest.fixture
-def hosts(tmp_path: Path, authority: Pebble) -> Iterator[tuple[Supervised, Supervised]]:
+def hosts(tmp_path: Path, authority: Pebble) -> Iterator[tuple[RealSupervisor, RealSupervisor]]:
     with two_hosts(
         tmp_path,
-        lambda root: lay_package(
+        lambda root: install_package(
             root, "t/web/1.0/20260101000000", files={"hooks/reconfigure": RECONFIGURE}
         ),
     ) as hosts:
@@ -64,38 +64,38 @@ def hosts(tmp_path: Path, authority: Pebble) -> Iterator[tuple[Supervised, Super
             server.server_close()
 
 
-def get_data_dir(host: Supervised) -> Path:
+def get_data_dir(host: RealSupervisor) -> Path:
     return host.root.path / "svc" / "web" / "data"
 
 
-def read_chain(host: Supervised) -> str:
+def read_chain(host: RealSupervisor) -> str:
     path = get_data_dir(host) / "certificates" / NAME / "fullchain.pem"
     return path.read_text() if path.exists() else ""
 
 
-def stead(host: Supervised, *args: str, code: int = 0) -> str:
+def stead(host: RealSupervisor, *args: str, code: int = 0) -> str:
     result = forked.stead("certificate", *args, f"--root={host.root.path}")
     assert result.returncode == code, result.stderr
     return result.stdout + result.stderr
 
 
-def wait_for_replication(first: Supervised, second: Supervised) -> None:
+def wait_for_replication(first: RealSupervisor, second: RealSupervisor) -> None:
     """Wait until both hosts have the same service group records."""
 
-    def documents(host: Supervised) -> list[tuple[str, str]]:
+    def documents(host: RealSupervisor) -> list[tuple[str, str]]:
         return sorted(
             (row["key"], row["version"])
-            for row in host.ask("ring records", prefix="group/")["rows"]
+            for row in host.send_command("ring records", prefix="group/")["rows"]
         )
 
     second.until("the records are replicated", lambda: documents(first) == documents(second))
 
 
 def test_both_hosts_get_the_certificate_and_the_surviving_host_renews_it(
-    hosts: tuple[Supervised, Supervised], authority: Pebble
+    hosts: tuple[RealSupervisor, RealSupervisor], authority: Pebble
 ) -> None:
     first, second = hosts
-    members = ",".join(str(host.ask("sup status")["member_id"]) for host in hosts)
+    members = ",".join(str(host.send_command("sup status")["member_id"]) for host in hosts)
     stead(
         first,
         "authority",
@@ -122,7 +122,7 @@ def test_both_hosts_get_the_certificate_and_the_surviving_host_renews_it(
         lambda: json.loads(stead(first, "list", "--json"))[0]["state"] == "renews automatically",
     )
 
-    member_id = str(second.ask("sup status")["member_id"])
+    member_id = str(second.send_command("sup status")["member_id"])
     for option, expects_warning in (("--remove", True), ("--add", False)):
         result = forked.stead(
             "config", "secret-readers", "web", option, member_id, f"--root={first.root.path}"
@@ -141,10 +141,10 @@ def test_both_hosts_get_the_certificate_and_the_surviving_host_renews_it(
 
 
 def test_unresolvable_domain_is_reported_and_does_not_block_a_valid_one(
-    hosts: tuple[Supervised, Supervised], authority: Pebble
+    hosts: tuple[RealSupervisor, RealSupervisor], authority: Pebble
 ) -> None:
     first, _ = hosts
-    members = ",".join(str(host.ask("sup status")["member_id"]) for host in hosts)
+    members = ",".join(str(host.send_command("sup status")["member_id"]) for host in hosts)
     stead(
         first,
         "authority",
@@ -156,7 +156,7 @@ def test_unresolvable_domain_is_reported_and_does_not_block_a_valid_one(
         "--for",
         members,
     )
-    authority.forget("wrong.example.com")
+    authority.fail_lookups("wrong.example.com")
     output = stead(first, "add", "web", "wrong.example.com", code=7)
     assert "the CA cannot connect to http://wrong.example.com" in output
     assert "next attempt after" in output
@@ -165,10 +165,10 @@ def test_unresolvable_domain_is_reported_and_does_not_block_a_valid_one(
 
 @pytest.mark.parametrize("authority", [True], indirect=True, ids=["with an account binding"])
 def test_rate_limit_stops_orders_on_all_hosts_and_keeps_the_certificate(
-    hosts: tuple[Supervised, Supervised], authority: Pebble, tmp_path: Path
+    hosts: tuple[RealSupervisor, RealSupervisor], authority: Pebble, tmp_path: Path
 ) -> None:
     first, second = hosts
-    members = ",".join(str(host.ask("sup status")["member_id"]) for host in hosts)
+    members = ",".join(str(host.send_command("sup status")["member_id"]) for host in hosts)
     (tmp_path / "eab.key").write_text(f"{BINDING['key']}\n")
     binding = ("--eab-kid", BINDING["kid"], "--eab-key", str(tmp_path / "eab.key"))
     with rate_limiting_proxy(authority) as proxy:
@@ -196,7 +196,7 @@ def test_rate_limit_stops_orders_on_all_hosts_and_keeps_the_certificate(
         assert datetime.fromisoformat(stamp).timestamp() >= int(started_at) + RETRY_AFTER_S
         second.until(
             "the second host knows about the rate limit",
-            lambda: "rate limit" in second.ask("certificate list")["rows"][0]["state"],
+            lambda: "rate limit" in second.send_command("certificate list")["rows"][0]["state"],
         )
         for host in hosts:
             assert "the CA is rate-limiting requests until" in stead(

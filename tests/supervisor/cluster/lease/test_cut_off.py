@@ -15,24 +15,24 @@ import pytest
 
 from hart.keys.cache import KeyCache
 from hart.root import Root
-from tests.support.fleet.namespaces import Network, network, possible
-from tests.support.ring.real_ring import KEY, healths
+from tests.support.fleet.namespaces import Network, find_namespace_obstacle, network
+from tests.support.ring.real_ring import KEY, get_member_health
 from tests.support.supervisor.real_supervisor import (
     RECONFIGURE,
     RUN,
-    Supervised,
-    config,
-    lay_package,
-    supervised,
+    RealSupervisor,
+    config_template,
+    install_package,
+    run_supervisor,
 )
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.timeout(600),
-    pytest.mark.skipif(bool(possible()), reason="needs network namespaces"),
+    pytest.mark.skipif(bool(find_namespace_obstacle()), reason="needs network namespaces"),
 ]
 
-LEADER_CONFIG = config(
+LEADER_CONFIG = config_template(
     ', "term": {{svc.leader_term}}, "leads": {{toJson svc.me.leader}}, "leader": '
     '"{{svc.leader.sys.hostname}}"'
 )
@@ -56,24 +56,24 @@ def net() -> Iterator[Network]:
 
 def start_hosts(
     path: Path, net: Network, stack: ExitStack, services: Mapping[str, Mapping[str, str]]
-) -> list[Supervised]:
+) -> list[RealSupervisor]:
     """Start three hosts with these services, and make the first host the leader of all groups."""
     hosts = []
     for number in range(3):
         root = Root(path / f"h{number}")
         KeyCache(root.keys).store(KEY)
         for name, files in services.items():
-            lay_package(root, f"t/{name}/1/20260101000000", files=files)
+            install_package(root, f"t/{name}/1/20260101000000", files=files)
         peer = f"--peer={net.address(0 if number else 1)}"
         options = (peer, "--no-mdns", "--http-disable", "--network=local")
-        hosts.append(stack.enter_context(supervised(root, *options, within=net.within(number))))
+        hosts.append(stack.enter_context(run_supervisor(root, *options, within=net.within(number))))
     hosts[0].until(
         "all hosts have joined the ring",
-        lambda: all(list(healths(host).values()).count("alive") == 3 for host in hosts),
+        lambda: all(list(get_member_health(host).values()).count("alive") == 3 for host in hosts),
     )
-    ids = [host.ask("sup status")["member_id"] for host in hosts]
+    ids = [host.send_command("sup status")["member_id"] for host in hosts]
     for name in services:
-        hosts[0].ask("lease electorate", group=f"{name}.default", hosts=ids)
+        hosts[0].send_command("lease electorate", group=f"{name}.default", hosts=ids)
         # only a host that runs the service can lead
         hosts[0].load(f"t/{name}", wait_s=0, topology="leader")
     hosts[0].until(
@@ -87,21 +87,23 @@ def start_hosts(
             host.load(f"t/{name}", wait_s=0, topology="leader")
     hosts[0].until(
         "all services are ready",
-        lambda: all(host.row(name)["state"] == "ready" for host in hosts for name in services),
+        lambda: all(
+            host.service_status(name)["state"] == "ready" for host in hosts for name in services
+        ),
     )
     return hosts
 
 
-def get_lease_status(host: Supervised, name: str) -> dict[str, Any]:
-    response: dict[str, Any] = host.ask("lease status", group=f"{name}.default")
+def get_lease_status(host: RealSupervisor, name: str) -> dict[str, Any]:
+    response: dict[str, Any] = host.send_command("lease status", group=f"{name}.default")
     return response
 
 
-def read_config(host: Supervised, name: str) -> dict[str, Any]:
+def read_config(host: RealSupervisor, name: str) -> dict[str, Any]:
     return dict(json.loads((host.root.service(name) / "config" / "service.json").read_text()))
 
 
-def read_terms(host: Supervised) -> list[str]:
+def read_terms(host: RealSupervisor) -> list[str]:
     return (host.root.service("environment") / "data/terms").read_text().split()
 
 
@@ -123,13 +125,13 @@ def test_partitioned_leader_steps_down_before_another_host_leads(
         )
         tokens, pid = (
             {name: get_lease_status(old_leader, name)["token"] for name in SERVICES},
-            old_leader.row("reconfigures")["pid"],
+            old_leader.service_status("reconfigures")["pid"],
         )
         assert read_terms(old_leader)[-1] == f"term={tokens['environment']}"
         assert read_terms(old_leader)[-1] not in read_terms(other)
         net.part([0])
         for name in iter_failovers(other, tokens):
-            row = old_leader.row(name)
+            row = old_leader.service_status(name)
             assert get_lease_status(old_leader, name)["leader"] is None
             if name == "reconfigures":
                 assert (row["pid"], row["state"]) == (pid, "ready")
@@ -139,7 +141,7 @@ def test_partitioned_leader_steps_down_before_another_host_leads(
                     "leads": False,
                     "leader": "",
                 }
-                assert old_leader.notes(name)[-1].split()[0] == "hup", (
+                assert old_leader.recorded_events(name)[-1].split()[0] == "hup", (
                     "the process should have been reloaded"
                 )
             else:
@@ -152,7 +154,7 @@ def test_partitioned_leader_steps_down_before_another_host_leads(
         assert "no quorum" in get_lease_status(old_leader, "restarts")["because"]
 
 
-def iter_failovers(host: Supervised, tokens: dict[str, int]) -> Iterator[str]:
+def iter_failovers(host: RealSupervisor, tokens: dict[str, int]) -> Iterator[str]:
     """Yield each service name as soon as `host` sees a new leader for its group."""
     pending = dict(tokens)
     while pending:
@@ -176,7 +178,7 @@ def test_stopped_leader_releases_its_lease(tmp_path: Path, net: Network) -> None
     with ExitStack() as stack:
         first, other, _ = start_hosts(tmp_path, net, stack, {"web": {}})
         token = get_lease_status(first, "web")["token"]
-        first.ask("term")
+        first.send_command("term")
         other.until(
             "another host leads", lambda: (get_lease_status(other, "web")["token"] or 0) > token
         )

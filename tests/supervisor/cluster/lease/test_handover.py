@@ -5,7 +5,7 @@ Successors are chosen among the electors, the hosts that vote in the leader elec
 
 from supervisor.cluster.lease.core.eligibility import find_successors
 from supervisor.cluster.lease.core.lease import LeaseOrders, Phase, Snapshot
-from tests.support.ring.lease_table import ALL, IDS, Table
+from tests.support.ring.lease_table import FULL_ELECTORATE, IDS, ElectorGroup
 
 ME, SECOND, THIRD = IDS
 NO_ORDERS = LeaseOrders()
@@ -14,7 +14,9 @@ SNAPSHOTS = {SECOND: VOTED, THIRD: VOTED}
 
 
 def list_successors(*, orders=NO_ORDERS, at_risk=(ME,), snapshots=SNAPSHOTS, eligible=IDS):
-    return find_successors(ME, ALL, snapshots, orders, at_risk=at_risk, eligible=eligible)
+    return find_successors(
+        ME, FULL_ELECTORATE, snapshots, orders, at_risk=at_risk, eligible=eligible
+    )
 
 
 def test_every_other_elector_whose_service_is_ready_can_lead():
@@ -35,7 +37,7 @@ def test_leader_keeps_the_lease_if_all_hosts_are_at_risk_or_it_is_pinned():
 
 def test_elector_at_risk_requests_the_lease_last():
     """Risk outweighs suitability and an earlier promotion, but the host leads if no other does."""
-    election = Table()
+    election = ElectorGroup()
     lease = election.leases[ME]
     lease.next_request_at = 0.0
     snapshots = {member: election.leases[member].state for member in (SECOND, THIRD)}

@@ -9,12 +9,12 @@ from steadlib.errors import UnavailableError
 from supervisor.cluster.rollout.core.alarms import AlarmState
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.model.groups.facts import HostVersion
-from tests.support.rollouts.alarms import WITH_ALARMS, Place
+from tests.support.rollouts.alarms import WITH_ALARMS, FakeAlarmHost
 from tests.support.rollouts.situations import IDS
 
 
 def test_one_member_polls_alarms_periodically_until_the_rollout_ends() -> None:
-    host = Place()
+    host = FakeAlarmHost()
     reading = host.poll()
     assert reading is not None
     assert [(alarm.name, alarm.state, alarm.since) for alarm in reading.alarms] == [
@@ -25,12 +25,12 @@ def test_one_member_polls_alarms_periodically_until_the_rollout_ends() -> None:
     assert host.calls == 1
     host.rollout = replace(WITH_ALARMS, result=Result.DONE)
     assert host.poll() is None
-    other_host = Place(reader=IDS[2])
+    other_host = FakeAlarmHost(reader=IDS[2])
     assert (other_host.poll(), other_host.calls) == (None, 0)
 
 
 def test_next_member_polls_if_the_first_does_not_support_alarms() -> None:
-    second_host = Place(me=IDS[1])
+    second_host = FakeAlarmHost(me=IDS[1])
     assert second_host.poll() is None
     second_host.versions[IDS[0]] = HostVersion("0.1.0", frozenset())
     assert second_host.poll() is not None
@@ -38,7 +38,7 @@ def test_next_member_polls_if_the_first_does_not_support_alarms() -> None:
 
 def test_polling_continues_after_an_alarm_has_fired() -> None:
     """Otherwise no further member could update when the failure budget covers the alarm."""
-    host = Place()
+    host = FakeAlarmHost()
     host.rollout = replace(WITH_ALARMS, alarm_reason="alarm errors is in ALARM")
     assert host.poll() is not None
 
@@ -47,7 +47,7 @@ def test_read_error_is_published() -> None:
     def raise_unavailable() -> dict[str, Any]:
         raise UnavailableError("AWS cloudwatch:DescribeAlarms", "no answer")
 
-    host = Place()
+    host = FakeAlarmHost()
     host.get_response = raise_unavailable
     reading = host.poll()
     assert reading is not None

@@ -28,7 +28,7 @@ def fleet(tmp_path):
 
 def break_hosts(fleet, hosts):
     for host in hosts:
-        host.does("web", "run", fails(1))
+        host.stub_hook("web", "run", fails(1))
         host.exit("web", code=1)
     fleet.wait(10)
 
@@ -39,13 +39,13 @@ def test_a_good_change_succeeds_and_names_the_members_left_out(fleet, kind):
     break_hosts(fleet, broken)
     value = fleet.publish("t/web/2") if kind == "release" else "new"
     if kind == "word":
-        healthy.ask("config apply", group=str(GROUP), body=b'word = "new"', wait_s=0)
+        healthy.send_command("config apply", group=str(GROUP), body=b'word = "new"', wait_s=0)
     rollout = finish_rollout(fleet)
     assert (rollout.result, rollout.quarantine) == (Result.DONE, ())
-    status = healthy.ask("deploy status", group=str(GROUP))
+    status = healthy.send_command("deploy status", group=str(GROUP))
     for host in broken:
         assert host.name in status["because"]
-        host.holder.forget_told("web", "run")
+        host.holder.clear_override("web", "run")
     fleet.until_serving(**{kind: value})
 
 
@@ -65,9 +65,9 @@ def test_a_fix_succeeds_if_it_repairs_one_of_the_broken_members(fleet, position)
     fleet.step_until("the rollout begins", lambda: get_rollout(fleet))
     name = get_rollout(fleet).roster[position].name
     host = next(host for host in fleet.hosts if host.name == name)
-    records = host.inside.services["web"].records
+    records = host.internals.services["web"].records
     fleet.step_until("the host switches", lambda: str(records.current.choice.release) == release)
-    host.holder.forget_told("web", "run")
+    host.holder.clear_override("web", "run")
     assert finish_rollout(fleet).result is Result.DONE
     assert host.serves(release=release)
 

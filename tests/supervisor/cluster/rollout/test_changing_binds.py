@@ -12,10 +12,10 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConfigError, ServiceError
-from tests.support.supervisor.overlap_service import WEB, WEB_2, WEB_3, serving
-from tests.support.supervisor.real_supervisor import DEFAULT, lay_package
+from tests.support.supervisor.overlap_service import WEB, WEB_2, WEB_3, get_serving_release
+from tests.support.supervisor.real_supervisor import DEFAULT_TOML, install_package
 from tests.support.supervisor.simulated_depot import SimulatedDepot
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 pytestmark = pytest.mark.slow
 
@@ -30,63 +30,67 @@ def depot() -> SimulatedDepot:
 
 
 @pytest.fixture
-def host(tmp_path: Path, depot: SimulatedDepot) -> Iterator[Simulated]:
+def host(tmp_path: Path, depot: SimulatedDepot) -> Iterator[SimulatedSupervisor]:
     root = Root(tmp_path)
-    exports = {"EXPORTS": "port=port\n", "default.toml": f"{DEFAULT}port = 5432\n"}
-    lay_package(root, "t/db/1.0/20260101000000", metafiles=exports)
-    lay_package(root, WEB)
+    exports = {"EXPORTS": "port=port\n", "default.toml": f"{DEFAULT_TOML}port = 5432\n"}
+    install_package(root, "t/db/1.0/20260101000000", metafiles=exports)
+    install_package(root, WEB)
     with simulated(root, in_ring=True, depot=depot, update_period_s=5) as host:
         host.load("t/db")
         yield host
 
 
-def test_a_bind_is_added_without_a_restart_and_follows_the_release(host: Simulated) -> None:
+def test_a_bind_is_added_without_a_restart_and_follows_the_release(
+    host: SimulatedSupervisor,
+) -> None:
     host.load("t/web", strategy="rolling", policy={"min_healthy_time": "1s"})
     host.load("t/web", force=True, binds=BINDS)
-    assert len(host.started("web")) == 1
-    lay_package(host.root, WEB_2, files=NEEDS_DB)
-    host.ask("deploy start", group=GROUP, release=WEB_2, wait_s=60)
+    assert len(host.start_times("web")) == 1
+    install_package(host.root, WEB_2, files=NEEDS_DB)
+    host.send_command("deploy start", group=GROUP, release=WEB_2, wait_s=60)
     assert (host.root.service("web") / "config/db").read_text() == "5432"
-    host.ask("deploy rollback", group=GROUP, wait_s=60)
-    assert serving(host) == WEB
+    host.send_command("deploy rollback", group=GROUP, wait_s=60)
+    assert get_serving_release(host) == WEB
 
 
-def test_a_release_with_a_missing_bind_is_refused_until_the_bind_is_added(host: Simulated) -> None:
+def test_a_release_with_a_missing_bind_is_refused_until_the_bind_is_added(
+    host: SimulatedSupervisor,
+) -> None:
     host.load("t/web", strategy="rolling", policy={"min_healthy_time": "1s"})
-    lay_package(host.root, WEB_2, files=NEEDS_DB)
+    install_package(host.root, WEB_2, files=NEEDS_DB)
     with pytest.raises(ServiceError, match="--bind db:"):
-        host.ask("deploy start", group=GROUP, release=WEB_2, wait_s=60)
-    assert len(host.started("web")) == 1
+        host.send_command("deploy start", group=GROUP, release=WEB_2, wait_s=60)
+    assert len(host.start_times("web")) == 1
     host.load("t/web", force=True, binds=BINDS)
-    host.ask("deploy retry", group=GROUP, wait_s=60)
-    assert serving(host) == WEB_2
+    host.send_command("deploy retry", group=GROUP, wait_s=60)
+    assert get_serving_release(host) == WEB_2
 
 
-def test_an_unused_bind_does_not_delay_the_start(host: Simulated) -> None:
+def test_an_unused_bind_does_not_delay_the_start(host: SimulatedSupervisor) -> None:
     host.load("t/web", strategy="rolling", binds=["cache:absent.default"])
-    assert serving(host) == WEB
+    assert get_serving_release(host) == WEB
 
 
-def test_a_service_without_updates_refuses_an_undeclared_bind(host: Simulated) -> None:
+def test_a_service_without_updates_refuses_an_undeclared_bind(host: SimulatedSupervisor) -> None:
     with pytest.raises(ConfigError):
         host.load("t/web", binds=BINDS)
 
 
 def test_at_once_keeps_the_reason_for_a_quarantine_until_the_bind_is_added(
-    host: Simulated, depot: SimulatedDepot
+    host: SimulatedSupervisor, depot: SimulatedDepot
 ) -> None:
     host.load("t/web", strategy="at-once")
     depot.publish(WEB_2, files=NEEDS_DB)
-    host.until("the release is quarantined", lambda: host.row("web")["quarantined"])
+    host.until("the release is quarantined", lambda: host.service_status("web")["quarantined"])
     host.kill_supervisor()
     host.wait(15)
-    assert "--bind db:" in host.row("web")["update"]
+    assert "--bind db:" in host.service_status("web")["update"]
     host.load("t/web", force=True, binds=BINDS)
-    host.until("the release serves", lambda: serving(host) == WEB_2)
+    host.until("the release serves", lambda: get_serving_release(host) == WEB_2)
 
 
 def test_a_local_rollback_keeps_a_bind_that_was_added_in_advance(
-    host: Simulated, depot: SimulatedDepot
+    host: SimulatedSupervisor, depot: SimulatedDepot
 ) -> None:
     host.load("t/web", strategy="at-once")
     host.wait(15)
@@ -94,7 +98,7 @@ def test_a_local_rollback_keeps_a_bind_that_was_added_in_advance(
     depot.publish(WEB_2, files={**NEEDS_DB, "hooks/run": "#!/bin/sh\nexit 9\n"})
     host.until(
         "the release is rolled back",
-        lambda: host.row("web")["quarantined"] and serving(host) == WEB,
+        lambda: host.service_status("web")["quarantined"] and get_serving_release(host) == WEB,
     )
     depot.publish(WEB_3, files=NEEDS_DB)
-    host.until("the fixed release serves", lambda: serving(host) == WEB_3)
+    host.until("the fixed release serves", lambda: get_serving_release(host) == WEB_3)

@@ -12,7 +12,7 @@ from steadlib.errors import UnavailableError
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.service.depot.depot_access import Depots
 from tests.support.supervisor.overlap_service import WEB
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 
@@ -38,7 +38,7 @@ def test_only_a_depot_that_is_in_use_is_reported_as_unreachable(
     monkeypatch.setenv(
         "STEAD_DEPOT_URL", "http://depot.test" if depot == "in the environment" else ""
     )
-    lay_package(root := Root(tmp_path), WEB)
+    install_package(root := Root(tmp_path), WEB)
     with simulated(
         root, in_ring=True, parts=[lambda host: ChannelPoller(host, host.rollouts, host.proposer)]
     ) as host:
@@ -58,8 +58,8 @@ def test_a_response_about_the_previous_channel_starts_no_rollout(tmp_path, monke
     async def poll_latest(*_, channel, **__):
         if channel == "stable":
             return Ident.parse(WEB)
-        while host.inside.services["web"].spec.channel == channel:
-            await host.inside.changed.wait_for_change_since(host.inside.changed.count, 1)
+        while host.internals.services["web"].spec.channel == channel:
+            await host.internals.changed.wait_for_change_since(host.internals.changed.count, 1)
         return Ident.parse(newer)
 
     async def check_channel(*_):
@@ -67,7 +67,7 @@ def test_a_response_about_the_previous_channel_starts_no_rollout(tmp_path, monke
 
     monkeypatch.setattr(Depots, "poll_latest", poll_latest)
     monkeypatch.setattr(Depots, "check_channel", check_channel)
-    lay_package(root := Root(tmp_path), WEB)
+    install_package(root := Root(tmp_path), WEB)
     parts = [lambda host: ChannelPoller(host, host.rollouts, host.proposer)]
     with simulated(root, in_ring=True, parts=parts) as host:
         host.load("t/web", strategy="rolling", channel="unstable")

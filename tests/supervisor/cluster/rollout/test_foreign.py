@@ -38,7 +38,7 @@ from supervisor.model.spec.update_policy import read as read_policy
 from supervisor.model.spec.windows import explain_closed_windows
 from tests.support.ring import records
 from tests.support.rollouts.foreign_records import make_unsigned_record
-from tests.support.rollouts.situations import CHANGE, IDS, NEW, decide_for, local_member, report
+from tests.support.rollouts.situations import IDS, NEW, ROLLOUT, decide_for, local_member, report
 
 GROUP = ServiceGroup("web", "default")
 POLICY_FIELDS = {
@@ -49,7 +49,7 @@ POLICY_FIELDS = {
 }
 POLICY = read_policy(POLICY_FIELDS, "policy")
 FULL_ROLLOUT = replace(
-    CHANGE,
+    ROLLOUT,
     policy=POLICY,
     skipped=(RolloutOutcome(bytes(16), "h9", "absent", "silent"),),
     quarantine=(QuarantinedRelease(NEW.release, "it crashed", 1.0),)
@@ -138,7 +138,7 @@ def read_report(body: bytes) -> None:
         local_member(RolloutStep.PREPARED),
         View(reports={IDS[1]: member_report}, health={IDS[1]: MemberHealth.ALIVE}),
     )
-    status.build_member_rows(CHANGE, View(reports={IDS[1]: member_report}))
+    status.build_member_rows(ROLLOUT, View(reports={IDS[1]: member_report}))
 
 
 def read_member(body: bytes) -> None:

@@ -16,10 +16,10 @@ from stead.project.configuration.project_file import Project
 from stead.project.ssh_transport.old_agent import format_options
 from supervisor.base import clock
 from supervisor.service.zero_downtime import memory
-from tests.support.supervisor.overlap_service import WEB, WEB_2, serving
-from tests.support.supervisor.real_supervisor import lay_package
-from tests.support.supervisor.simulated_programs import RUNS, Program, fails
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.overlap_service import WEB, WEB_2, get_serving_release
+from tests.support.supervisor.real_supervisor import install_package
+from tests.support.supervisor.simulated_programs import RUNS_FOREVER, Program, fails
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 pytestmark = pytest.mark.slow
 PROJECT = Project(name="web", domains=("shop.example.org",), health_check_period="100s")
@@ -27,9 +27,9 @@ PLAN = {"service.toml": "overlap = true\n[health]\nexec = 'true'\ninterval_s = 3
 
 
 @pytest.fixture
-def host(tmp_path: Path) -> Iterator[Simulated]:
+def host(tmp_path: Path) -> Iterator[SimulatedSupervisor]:
     root = Root(tmp_path)
-    lay_package(root, WEB, metafiles=PLAN)
+    install_package(root, WEB, metafiles=PLAN)
     with simulated(root, in_ring=True) as host:
         assert (
             host.stead(
@@ -38,11 +38,11 @@ def host(tmp_path: Path) -> Iterator[Simulated]:
             == 0
         )
         host.wait(30)
-        lay_package(root, WEB_2, metafiles=PLAN)
+        install_package(root, WEB_2, metafiles=PLAN)
         yield host
 
 
-def deploy(host: Simulated) -> None:
+def deploy(host: SimulatedSupervisor) -> None:
     command = host.stead(
         "deploy",
         "start",
@@ -53,21 +53,22 @@ def deploy(host: Simulated) -> None:
     assert command.returncode == 0, command.stderr
 
 
-def await_result(host: Simulated) -> str:
+def await_result(host: SimulatedSupervisor) -> str:
     host.until(
-        "the rollout ends", lambda: not host.ask("deploy status", group="web.default")["open"]
+        "the rollout ends",
+        lambda: not host.send_command("deploy status", group="web.default")["open"],
     )
-    return str(host.ask("deploy status", group="web.default")["result"])
+    return str(host.send_command("deploy status", group="web.default")["result"])
 
 
-def measure_new_instance_uptime(host: Simulated) -> float:
+def measure_new_instance_uptime(host: SimulatedSupervisor) -> float:
     """Return for how long the last instance had been running when the rollout succeeded."""
     assert await_result(host) == "done"
-    assert serving(host) == WEB_2
-    return host.inside.services["web"].machine.get_uptime_s(clock.now())
+    assert get_serving_release(host) == WEB_2
+    return host.internals.services["web"].machine.get_uptime_s(clock.now())
 
 
-def test_the_warm_up_is_part_of_the_period(host: Simulated) -> None:
+def test_the_warm_up_is_part_of_the_period(host: SimulatedSupervisor) -> None:
     deploy(host)
     assert 100 <= measure_new_instance_uptime(host) <= 103
 
@@ -75,15 +76,20 @@ def test_the_warm_up_is_part_of_the_period(host: Simulated) -> None:
 @pytest.mark.parametrize("after_s", [8, 85])
 @pytest.mark.parametrize(
     "interrupt",
-    [Simulated.cut_power, Simulated.kill_supervisor, lambda host: host.exit("web", code=1)],
+    [
+        SimulatedSupervisor.cut_power,
+        SimulatedSupervisor.kill_supervisor,
+        lambda host: host.exit("web", code=1),
+    ],
 )
 def test_an_interruption_does_not_shorten_the_period(
-    host: Simulated, interrupt: Callable[[Simulated], None], after_s: int
+    host: SimulatedSupervisor, interrupt: Callable[[SimulatedSupervisor], None], after_s: int
 ) -> None:
     deploy(host)
     host.wait(after_s)
     is_serving_instance_killed = (
-        interrupt not in (Simulated.cut_power, Simulated.kill_supervisor) and serving(host) == WEB_2
+        interrupt not in (SimulatedSupervisor.cut_power, SimulatedSupervisor.kill_supervisor)
+        and get_serving_release(host) == WEB_2
     )
     interrupt(host)
     if is_serving_instance_killed:
@@ -93,7 +99,7 @@ def test_an_interruption_does_not_shorten_the_period(
 
 
 def test_without_memory_for_two_instances_the_new_one_serves_the_whole_period(
-    host: Simulated, monkeypatch: pytest.MonkeyPatch
+    host: SimulatedSupervisor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(memory, "check_memory", lambda *_: "no memory for a second instance")
     deploy(host)
@@ -102,25 +108,27 @@ def test_without_memory_for_two_instances_the_new_one_serves_the_whole_period(
 
 @pytest.mark.parametrize("power_cuts", [1, 2])
 def test_reboot_during_a_warm_up_never_exposes_a_bad_release(
-    host: Simulated, power_cuts: int
+    host: SimulatedSupervisor, power_cuts: int
 ) -> None:
     crashes_late = Program(code=1, after_s=62)
-    host.does("web", "run", crashes_late, *[RUNS] * power_cuts, crashes_late, RUNS)
+    host.stub_hook(
+        "web", "run", crashes_late, *[RUNS_FOREVER] * power_cuts, crashes_late, RUNS_FOREVER
+    )
     deploy(host)
     host.wait(8)
     for _ in range(power_cuts):
         host.cut_power()
         host.until("a process runs", host.holder.running)
     served = set()
-    while host.ask("deploy status", group="web.default")["open"]:
-        served.add(serving(host))
+    while host.send_command("deploy status", group="web.default")["open"]:
+        served.add(get_serving_release(host))
         host.wait(0.5)
     assert served - {""} == {WEB}
     assert await_result(host) == "rolled back"
 
 
 def test_reboot_during_a_warm_up_starts_the_previous_configuration(
-    host: Simulated,
+    host: SimulatedSupervisor,
 ) -> None:
     host.stead(
         "config",
@@ -143,21 +151,21 @@ def test_reboot_during_a_warm_up_starts_the_previous_configuration(
 
 
 def test_the_rollout_continues_if_the_old_release_does_not_start_after_the_boot(
-    host: Simulated,
+    host: SimulatedSupervisor,
 ) -> None:
-    host.does("web", "run", RUNS, fails(1), RUNS)
+    host.stub_hook("web", "run", RUNS_FOREVER, fails(1), RUNS_FOREVER)
     deploy(host)
     host.wait(8)
     host.cut_power()
     assert measure_new_instance_uptime(host) >= 100
 
 
-def test_period_starts_after_the_warm_up_by_default(host: Simulated) -> None:
-    host.ask("deploy start", group="web.default", release=WEB_2)
+def test_period_starts_after_the_warm_up_by_default(host: SimulatedSupervisor) -> None:
+    host.send_command("deploy start", group="web.default", release=WEB_2)
     assert measure_new_instance_uptime(host) >= 170
 
 
-def test_the_warm_up_of_an_earlier_rollout_does_not_count(host: Simulated) -> None:
+def test_the_warm_up_of_an_earlier_rollout_does_not_count(host: SimulatedSupervisor) -> None:
     deploy(host)
     before_s = measure_new_instance_uptime(host)
     deploy(host)

@@ -43,7 +43,7 @@ from supervisor.model.groups.packed_rollout import UNPACKED_BYTES_MAX
 from supervisor.model.spec.update_policy import Policy
 from tests.support.rollouts.large_rollouts import make_large_rollout
 from tests.support.rollouts.records import make_rollout_record
-from tests.support.rollouts.situations import CHANGE, NEW, OLD
+from tests.support.rollouts.situations import NEW, OLD, ROLLOUT
 
 OLDER_VERSION = HostVersion("0.1.0", frozenset({"alarms"}))
 
@@ -71,7 +71,7 @@ def make_candidates(
 
 def propose_rollout(candidates: list[RolloutCandidate]) -> Rollout:
     return propose(
-        CHANGE.group,
+        ROLLOUT.group,
         NEW,
         before=None,
         candidates=candidates,
@@ -153,7 +153,7 @@ def test_largest_rollout_fits_its_record_with_incompressible_text() -> None:
     }
     policy = Policy(alarms=tuple(random_text(255) for _ in range(10)))
     largest = dataclasses.replace(
-        CHANGE,
+        ROLLOUT,
         roster=roster,
         outcomes=tuple(outcomes),
         quarantine=quarantine,
@@ -187,7 +187,9 @@ def test_corrupt_document_raises_input_error(damage: Any) -> None:
     outer = decode(make_large_rollout(ROLLOUT_LEGACY_MEMBERS_MAX + 1).body(), thing="it")
     value = decode(zlib.decompress(outer["packed"]), thing="it")
     with pytest.raises(InputError):
-        document.read(make_rollout_record(encode({**outer, "packed": damage(value)})), CHANGE.group)
+        document.read(
+            make_rollout_record(encode({**outer, "packed": damage(value)})), ROLLOUT.group
+        )
 
 
 def test_only_reachable_members_count_for_the_limit() -> None:
@@ -261,7 +263,7 @@ def test_older_member_blocks_a_large_rollout_and_a_large_rollback() -> None:
     assert caught.value.next == "run `stead sup upgrade` on old"
     with pytest.raises(OlderMemberError) as caught:
         build_undo_rollout(
-            CHANGE,
+            ROLLOUT,
             OLD,
             candidates=[replace(old, health=MemberHealth.DEAD), *others],
             change_id="y",

@@ -42,7 +42,7 @@ def run(fleet, command, *arguments):
 
 def find_leader(fleet):
     for host in fleet.hosts:
-        if host.inside.leases.local_electors[GROUP].held_token is not None:
+        if host.internals.leases.local_electors[GROUP].held_token is not None:
             return host.name
     return None
 

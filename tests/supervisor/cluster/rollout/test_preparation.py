@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
-from tests.support.rollouts.restoring_supervisor import Running, scene
+from tests.support.rollouts.restoring_supervisor import Running, restore_harness
 
 
 @pytest.mark.simulation
@@ -17,16 +17,18 @@ def test_rollout_is_rolled_back_if_its_configuration_never_arrives(tmp_path: Pat
 
     Repeating the command must succeed.
     """
-    with scene(tmp_path) as harness:
+    with restore_harness(tmp_path) as harness:
         harness.load("api")
-        with patch("supervisor.api.commands.rollouts.deploy_request.store_for_release", return_value=1):
+        with patch(
+            "supervisor.api.commands.rollouts.deploy_request.store_for_release", return_value=1
+        ):
             harness.deploy("api", 2, body=b'word = "new"', wait_s=0)
         harness.host.wait(60)
-        assert harness.host.ask("deploy status", group="api")["open"], (
+        assert harness.host.send_command("deploy status", group="api")["open"], (
             "the configuration may still arrive"
         )
         harness.host.wait(400)
-        status = harness.host.ask("deploy status", group="api")
+        status = harness.host.send_command("deploy status", group="api")
         assert (status["result"], harness.running("api")) == ("rolled back", Running(1, "first"))
         assert "configuration 1 was not received" in status["because"]
         harness.deploy("api", 2, body=b'word = "new"', despite=True)

@@ -18,16 +18,16 @@ from supervisor.gossip.record_types import classify_key
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.rollouts.foreign_records import make_unsigned_record
 from tests.support.rollouts.situations import (
-    CHANGE,
     IDS,
     NEW,
     OLD,
     PREPARED,
+    ROLLOUT,
     report,
     view,
 )
 
-GROUP = CHANGE.group
+GROUP = ROLLOUT.group
 REQUEST = QueuedRequest(
     group=GROUP,
     id="abc",
@@ -40,7 +40,7 @@ REQUEST = QueuedRequest(
 FAILED = report(RolloutStep.FAILED_AFTERWARDS, failed=True, reason="it crashed", serving=False)
 
 
-@pytest.mark.parametrize("policy", [None, CHANGE.policy])
+@pytest.mark.parametrize("policy", [None, ROLLOUT.policy])
 def test_request_round_trips_and_invalid_data_parses_as_none(policy: object) -> None:
     request = replace(REQUEST, policy=policy)
     assert read(make_unsigned_record(key_of(GROUP), request.body())) == request
@@ -86,15 +86,15 @@ def test_author_starts_the_request_first_and_other_hosts_are_fallbacks() -> None
 
 def test_predicted_rollback_result_quarantines_the_failed_release() -> None:
     """A request for that release can therefore be refused immediately."""
-    ended = predict_rollback_result(CHANGE, view(FAILED, PREPARED, PREPARED), wall_s=9.0)
+    ended = predict_rollback_result(ROLLOUT, view(FAILED, PREPARED, PREPARED), wall_s=9.0)
     assert (ended.result, ended.desired) == (Result.ROLLED_BACK, OLD)
     assert ended.find_quarantine_entry(NEW.release) is not None
 
 
 def test_rollback_cannot_be_cancelled() -> None:
     """A command may still turn the rollback into an abort or skip a member."""
-    rollback = dataclasses.replace(CHANGE, mode=Mode.BACK)
-    refuse_to_cancel(CHANGE, rollback)
+    rollback = dataclasses.replace(ROLLOUT, mode=Mode.BACK)
+    refuse_to_cancel(ROLLOUT, rollback)
     refuse_to_cancel(rollback, rollback.with_member_skipped(IDS[1], "it is lost", absent=True))
     for revision in (
         dataclasses.replace(rollback, mode=Mode.FORWARD),
@@ -106,7 +106,7 @@ def test_rollback_cannot_be_cancelled() -> None:
 
 def test_inherited_failures_are_distinguished_from_own_failures() -> None:
     """A proposal is retried if all its failures came from the rollout that it superseded."""
-    replacing = dataclasses.replace(CHANGE, replaced_ids=("before",))
+    replacing = dataclasses.replace(ROLLOUT, replaced_ids=("before",))
     inherited = replace(FAILED, is_failure_inherited=True)
     assert has_only_inherited_failures(replacing, view(inherited, PREPARED, PREPARED))
     assert has_only_inherited_failures(
@@ -118,4 +118,4 @@ def test_inherited_failures_are_distinguished_from_own_failures() -> None:
     assert not has_only_inherited_failures(
         dataclasses.replace(replacing, mode=Mode.BACK), view(inherited, PREPARED, PREPARED)
     )
-    assert not has_only_inherited_failures(CHANGE, view(inherited, PREPARED, PREPARED))
+    assert not has_only_inherited_failures(ROLLOUT, view(inherited, PREPARED, PREPARED))

@@ -21,7 +21,7 @@ def make_state(reason: str, *, serving: bool = False) -> LocalState:
 
 def test_transient_reason_is_debounced_and_lasting_reason_is_published(tmp_path: Path) -> None:
     with simulated(Root(tmp_path)) as host:
-        member = host.inside.rollout_driver.get_local_member(ServiceGroup("web", "default"))
+        member = host.internals.rollout_driver.get_local_member(ServiceGroup("web", "default"))
         assert member.refresh(make_state("draining"), 10)
         assert not member.refresh(make_state("stopping"), 12)
         assert not member.refresh(make_state("starting"), 12.1)

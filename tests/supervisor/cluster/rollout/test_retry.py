@@ -9,18 +9,20 @@ from dataclasses import replace
 from supervisor.cluster.rollout.core.document import Mode, Result
 from supervisor.cluster.rollout.core.proposal import was_overwritten
 from supervisor.cluster.rollout.core.steps import RevisionId
-from tests.support.rollouts.situations import CHANGE
+from tests.support.rollouts.situations import ROLLOUT
 
-NEXT = CHANGE.revision_id.revision + 1
-PROPOSED = replace(CHANGE, id="y", revision_id=RevisionId(NEXT, b"b"))
-PAUSED = replace(CHANGE, mode=Mode.PAUSED, revision_id=RevisionId(NEXT, b"b"))
+NEXT = ROLLOUT.revision_id.revision + 1
+PROPOSED = replace(ROLLOUT, id="y", revision_id=RevisionId(NEXT, b"b"))
+PAUSED = replace(ROLLOUT, mode=Mode.PAUSED, revision_id=RevisionId(NEXT, b"b"))
 
 
 def test_proposal_overwritten_by_the_previous_rollouts_result_is_retried() -> None:
     """The revision number of that result does not matter."""
-    ended = replace(CHANGE, result=Result.DONE, revision_id=RevisionId(NEXT, b"c"))
-    assert was_overwritten(PROPOSED, CHANGE, ended)
-    assert was_overwritten(PROPOSED, CHANGE, replace(ended, revision_id=RevisionId(NEXT + 3, b"a")))
+    ended = replace(ROLLOUT, result=Result.DONE, revision_id=RevisionId(NEXT, b"c"))
+    assert was_overwritten(PROPOSED, ROLLOUT, ended)
+    assert was_overwritten(
+        PROPOSED, ROLLOUT, replace(ended, revision_id=RevisionId(NEXT + 3, b"a"))
+    )
 
 
 def test_proposal_that_won_or_lost_to_another_proposal_is_not_retried() -> None:
@@ -28,32 +30,32 @@ def test_proposal_that_won_or_lost_to_another_proposal_is_not_retried() -> None:
 
     A later revision of the same proposal is not an overwrite.
     """
-    assert not was_overwritten(PROPOSED, CHANGE, PROPOSED)
+    assert not was_overwritten(PROPOSED, ROLLOUT, PROPOSED)
     assert not was_overwritten(
-        PROPOSED, CHANGE, replace(PROPOSED, revision_id=RevisionId(NEXT + 1, b"x"))
+        PROPOSED, ROLLOUT, replace(PROPOSED, revision_id=RevisionId(NEXT + 1, b"x"))
     )
     assert not was_overwritten(
-        PROPOSED, CHANGE, replace(CHANGE, id="z", revision_id=RevisionId(NEXT, b"c"))
+        PROPOSED, ROLLOUT, replace(ROLLOUT, id="z", revision_id=RevisionId(NEXT, b"c"))
     )
     assert not was_overwritten(
-        PROPOSED, None, replace(CHANGE, id="z", revision_id=RevisionId(NEXT, b"c"))
+        PROPOSED, None, replace(ROLLOUT, id="z", revision_id=RevisionId(NEXT, b"c"))
     )
 
 
 def test_command_overwritten_by_a_concurrent_reordering_is_retried() -> None:
     """A later revision does not count, because it may have undone the command on purpose."""
-    reordered = replace(CHANGE, roster=CHANGE.roster[::-1], revision_id=RevisionId(NEXT, b"c"))
-    assert was_overwritten(PAUSED, CHANGE, reordered)
+    reordered = replace(ROLLOUT, roster=ROLLOUT.roster[::-1], revision_id=RevisionId(NEXT, b"c"))
+    assert was_overwritten(PAUSED, ROLLOUT, reordered)
     assert not was_overwritten(
-        PAUSED, CHANGE, replace(reordered, revision_id=RevisionId(NEXT + 1, b"c"))
+        PAUSED, ROLLOUT, replace(reordered, revision_id=RevisionId(NEXT + 1, b"c"))
     )
-    assert not was_overwritten(PAUSED, CHANGE, replace(reordered, result=Result.DONE))
+    assert not was_overwritten(PAUSED, ROLLOUT, replace(reordered, result=Result.DONE))
 
 
 def test_operator_proposal_overwritten_by_a_channel_proposal_is_retried() -> None:
     written = replace(PROPOSED, author="ann@web1")
-    winner = replace(CHANGE, id="z", author="channel stable", revision_id=RevisionId(NEXT, b"c"))
-    assert was_overwritten(written, CHANGE, winner)
-    assert not was_overwritten(written, CHANGE, replace(winner, replaced_ids=(written.id,)))
-    assert not was_overwritten(written, CHANGE, replace(winner, base=written.target))
-    assert not was_overwritten(written, CHANGE, replace(winner, author="stead@web2"))
+    winner = replace(ROLLOUT, id="z", author="channel stable", revision_id=RevisionId(NEXT, b"c"))
+    assert was_overwritten(written, ROLLOUT, winner)
+    assert not was_overwritten(written, ROLLOUT, replace(winner, replaced_ids=(written.id,)))
+    assert not was_overwritten(written, ROLLOUT, replace(winner, base=written.target))
+    assert not was_overwritten(written, ROLLOUT, replace(winner, author="stead@web2"))

@@ -19,8 +19,8 @@ from supervisor.monitoring.incidents.finding_watch import SymptomWatch
 from supervisor.service import request_counters
 from supervisor.service.host import HostResources
 from tests.support.sim.traffic import Counter
-from tests.support.supervisor.overlap_service import WEB, WEB_2, serving
-from tests.support.supervisor.real_supervisor import DEFAULT, config, lay_package
+from tests.support.supervisor.overlap_service import WEB, WEB_2, get_serving_release
+from tests.support.supervisor.real_supervisor import DEFAULT_TOML, config_template, install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 pytestmark = pytest.mark.slow
@@ -93,11 +93,11 @@ def running_host(tmp_path, proxy, *, overlap=True, **policy):
     root = Root(tmp_path / "root")
     metafiles = {
         "service.toml": f"overlap = {str(overlap).lower()}\n[health]\nexec = 'true'\n",
-        "default.toml": f"port = 80\n{DEFAULT}",
+        "default.toml": f"port = 80\n{DEFAULT_TOML}",
         "EXPORTS": "port=port\n",
     }
-    files = {"config/service.json": config()}
-    lay_package(root, WEB, metafiles=metafiles, files=files)
+    files = {"config/service.json": config_template()}
+    install_package(root, WEB, metafiles=metafiles, files=files)
     parts = [
         lambda host: host.parts[SymptomWatch],
         lambda host: FunctionPart("proxy", lambda: proxy.run(host)),
@@ -106,29 +106,31 @@ def running_host(tmp_path, proxy, *, overlap=True, **policy):
         host.apply(GROUP, 1, 'web.domains = "shop.example.org"\n')
         host.load("t/web", strategy="rolling", policy={"traffic_check": "errors", **policy})
         host.wait(90)
-        lay_package(root, WEB_2, metafiles=metafiles, files=files)
+        install_package(root, WEB_2, metafiles=metafiles, files=files)
         yield host
 
 
 def await_result(host):
-    host.until("the rollout ends", lambda: not host.ask("deploy status", group=GROUP)["open"])
-    return host.ask("deploy status", group=GROUP)["result"]
+    host.until(
+        "the rollout ends", lambda: not host.send_command("deploy status", group=GROUP)["open"]
+    )
+    return host.send_command("deploy status", group=GROUP)["result"]
 
 
 def deploy(host, **fields):
-    host.ask("deploy start", group=GROUP, **(fields or {"release": WEB_2}))
+    host.send_command("deploy start", group=GROUP, **(fields or {"release": WEB_2}))
     return await_result(host)
 
 
 def list_topics(host):
-    return [row.get("topic") for row in host.ask("incident list")["incidents"]]
+    return [row.get("topic") for row in host.send_command("incident list")["incidents"]]
 
 
 def test_a_good_release_gets_the_requests_in_steps(tmp_path, proxy):
     with running_host(tmp_path, proxy) as host:
         assert deploy(host) == "done"
-        assert (serving(host), proxy.shares) == (WEB_2, [0.1, 0.25])
-        assert host.inside.services["web"].published.last_member.web.split is None
+        assert (get_serving_release(host), proxy.shares) == (WEB_2, [0.1, 0.25])
+        assert host.internals.services["web"].published.last_member.web.split is None
 
 
 @pytest.mark.parametrize("error_rate", [1.0, 0.2])
@@ -147,7 +149,7 @@ def test_a_failing_release_without_overlap_is_compared_with_the_time_before(tmp_
     with running_host(tmp_path, proxy, overlap=False) as host:
         proxy.error_rates = {WEB_2: 0.5}
         assert deploy(host) == "rolled back"
-        assert serving(host) == WEB
+        assert get_serving_release(host) == WEB
 
 
 def test_an_outage_that_hits_both_releases_does_not_roll_back(tmp_path, proxy):
@@ -167,7 +169,7 @@ def test_without_traffic_the_home_page_decides(tmp_path, proxy, overlap, broken,
 def test_traffic_that_begins_with_the_update_is_judged(tmp_path, proxy):
     proxy.has_traffic, proxy.error_rates = False, {WEB_2: 1.0}
     with running_host(tmp_path, proxy) as host:
-        host.ask("deploy start", group=GROUP, release=WEB_2)
+        host.send_command("deploy start", group=GROUP, release=WEB_2)
         host.wait(11)
         proxy.has_traffic = True
         assert await_result(host) == "rolled back"
@@ -181,27 +183,27 @@ def test_the_checks_end_before_a_short_deadline_fails_a_good_release(tmp_path, p
 def test_an_aborted_rollout_ends_the_split(tmp_path, proxy):
     with running_host(tmp_path, proxy) as host:
         old_instance = host.holder.running()["web"]
-        host.ask("deploy start", group=GROUP, release=WEB_2)
+        host.send_command("deploy start", group=GROUP, release=WEB_2)
         host.until("the split begins", lambda: proxy.shares)
-        host.ask("deploy abort", group=GROUP)
+        host.send_command("deploy abort", group=GROUP)
         assert await_result(host) == "aborted"
         assert host.holder.running()["web"] == old_instance
-        assert host.inside.services["web"].published.last_member.web.split is None
+        assert host.internals.services["web"].published.last_member.web.split is None
 
 
 def test_a_restart_during_the_check_is_checked_again(tmp_path, proxy):
     with running_host(tmp_path, proxy) as host:
-        host.ask("deploy start", group=GROUP, release=WEB_2)
+        host.send_command("deploy start", group=GROUP, release=WEB_2)
         host.until("the split begins", lambda: proxy.shares)
-        host.ask("restart", name="web", wait_s=0)
+        host.send_command("restart", name="web", wait_s=0)
         assert await_result(host) == "done"
-        assert (serving(host), proxy.shares) == (WEB_2, [0.1, 0.1, 0.25])
+        assert (get_serving_release(host), proxy.shares) == (WEB_2, [0.1, 0.1, 0.25])
 
 
 def test_a_new_supervisor_repeats_an_interrupted_check(tmp_path, proxy):
     with running_host(tmp_path, proxy) as host:
         proxy.error_rates = {WEB_2: 1.0}
-        host.ask("deploy start", group=GROUP, release=WEB_2)
+        host.send_command("deploy start", group=GROUP, release=WEB_2)
         host.until("the split begins", lambda: proxy.shares)
         host.kill_supervisor()
         assert await_result(host) == "rolled back"
@@ -213,12 +215,12 @@ def test_without_the_check_a_regression_is_an_incident_until_the_rollback(tmp_pa
         proxy.error_rates = {WEB_2: 0.2}
         assert deploy(host) == "done"
         host.wait(75)
-        (incident,) = host.ask("incident list")["incidents"]
+        (incident,) = host.send_command("incident list")["incidents"]
         assert (incident["event"], incident["topic"]) == ("degraded", "release")
         assert WEB_2 in incident["because"]
-        host.ask("deploy rollback", group=GROUP)
+        host.send_command("deploy rollback", group=GROUP)
         await_result(host)
-        assert host.ask("project problems", service="web", members=[]) == []
+        assert host.send_command("project problems", service="web", members=[]) == []
 
 
 def test_an_outage_is_an_incident_without_any_update(tmp_path, proxy):
@@ -237,7 +239,7 @@ def test_repeated_crashes_are_a_problem_but_a_single_one_is_not(tmp_path, proxy)
         for _ in range(2):
             host.exit("web", code=1)
             host.wait(30)
-            counts.append(len(host.ask("project problems", service="web", members=[])))
+            counts.append(len(host.send_command("project problems", service="web", members=[])))
         assert (counts, list_topics(host)) == ([0, 1], ["crashes"])
 
 

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.simulation
 
 
 def read_symptoms(site):
-    host = site.fleet.hosts[0].inside
+    host = site.fleet.hosts[0].internals
     states = {name: status.state for name, status in get_rollout_statuses(host.rollouts).items()}
     symptoms, _ = collect_all_symptoms(host, host.rollouts, states)
     return {symptom.topic: symptom.level for symptom in symptoms if symptom.topic}
@@ -27,7 +27,7 @@ def test_a_release_that_fails_a_fifth_of_its_requests_is_caught(tmp_path, rate, 
     with visited_site(tmp_path, rate=rate, hosts=hosts, overlap=overlap) as site:
         site.error_rates = {site.new: 0.2}
         site.deploy()
-        site.until(lambda: site.alerts or "failure" in site.ask("deploy status"))
+        site.until(lambda: site.alerts or "failure" in site.send_command("deploy status"))
         seconds = site.fleet.now - site.new_since
         result = site.finish()["result"]
         print(f"{rate=} {hosts=} {overlap=}: {result}, {site.failed} failed, {seconds:.1f} s")
@@ -43,7 +43,7 @@ def test_an_update_is_unverified_until_all_hosts_together_have_enough_requests(t
         assert read_symptoms(site) == {"traffic": Level.UNVERIFIED}
         site.rate = 1
         site.until(lambda: not read_symptoms(site))
-        assert 40 <= site.ask("deploy status")["traffic"]["requests"] < 60
+        assert 40 <= site.send_command("deploy status")["traffic"]["requests"] < 60
         assert not site.alerts
 
 
@@ -63,7 +63,7 @@ def test_monitoring_survives_idle_time_and_restarts_and_resolves_its_incident(tm
         assert read_symptoms(site) == {"release": Level.FAILED}
         if repair == "rollback":
             site.rate = 0
-            site.ask("deploy rollback")
+            site.send_command("deploy rollback")
         else:
             site.error_rates = {}
         site.until(lambda: Level.FAILED not in read_symptoms(site).values(), within_s=40)
@@ -75,7 +75,7 @@ def test_errors_on_a_finished_host_stop_the_rollout(tmp_path):
     with visited_site(tmp_path, rate=12, hosts=3) as site:
         site.deploy()
         site.until(lambda: site.new_since)
-        site.ask("deploy pause")
+        site.send_command("deploy pause")
         site.wait(30)
         site.error_rates = {site.new: 0.3}
         assert site.finish()["result"] == "rolled back"
@@ -86,13 +86,13 @@ def test_a_rollout_does_not_continue_past_an_unconfirmed_outage(tmp_path, later_
     with visited_site(tmp_path, rate=12, hosts=3, age_s=20) as site:
         site.deploy()
         site.until(lambda: site.new_since)
-        site.ask("deploy pause")
+        site.send_command("deploy pause")
         site.wait(30)
         site.rate, site.error_rates = 100, {site.new: 1.0}
         site.wait(1)
         site.rate, site.error_rates = later_rate, {}
         site.wait(5)
-        site.ask("deploy resume")
+        site.send_command("deploy resume")
         assert site.finish()["result"] == result
 
 

@@ -35,11 +35,11 @@ from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.core.transitions import acknowledge_revision, mark_withdrawn
 from tests.support.rollouts.records import make_rollout_record
 from tests.support.rollouts.situations import (
-    CHANGE,
     IDS,
     NEW,
     OLD,
     OTHER,
+    ROLLOUT,
     decide_for,
     local_member,
     report,
@@ -47,7 +47,7 @@ from tests.support.rollouts.situations import (
 
 
 def test_rollout_document_round_trips() -> None:
-    rollout = CHANGE.with_command("paused by ann", mode=Mode.PAUSED).with_member_skipped(
+    rollout = ROLLOUT.with_command("paused by ann", mode=Mode.PAUSED).with_member_skipped(
         IDS[2], "silent", absent=True
     )
     failed = (RolloutOutcome(IDS[0], "h1", "failed", "it crashed"),)
@@ -57,10 +57,10 @@ def test_rollout_document_round_trips() -> None:
         bad=QuarantinedRelease(Ident("t", "web", "1.0", "20260101000002"), "it crashed", 7.0),
     )
     written = make_rollout_record(rollout.body())
-    parsed = document.read(written, CHANGE.group)
+    parsed = document.read(written, ROLLOUT.group)
     assert parsed.revision_id.revision == 5
     assert document.replace(parsed, revision_id=rollout.revision_id) == rollout
-    assert document.read_or_none(None, CHANGE.group) == (None, "")
+    assert document.read_or_none(None, ROLLOUT.group) == (None, "")
 
 
 def test_largest_legacy_rollout_fits_its_record() -> None:
@@ -79,7 +79,7 @@ def test_largest_legacy_rollout_fits_its_record() -> None:
         for number in range(16)
     )
     rollout = document.replace(
-        CHANGE,
+        ROLLOUT,
         roster=roster,
         outcomes=outcomes,
         quarantine=bad,
@@ -92,7 +92,7 @@ def test_largest_legacy_rollout_fits_its_record() -> None:
 @given(st.binary(max_size=200))
 def test_arbitrary_bytes_raise_input_error(data: bytes) -> None:
     for read in (
-        lambda: document.read(make_rollout_record(data), CHANGE.group),
+        lambda: document.read(make_rollout_record(data), ROLLOUT.group),
         lambda: MemberReport.parse(data, "a report"),
         lambda: member_store.parse(data, "a part"),
     ):
@@ -104,7 +104,7 @@ def test_arbitrary_bytes_raise_input_error(data: bytes) -> None:
 def test_flipped_byte_raises_nothing_but_input_error(
     data: st.DataObject,
 ) -> None:
-    for body in (CHANGE.body(), report(RolloutStep.DONE, reason="it serves").body()):
+    for body in (ROLLOUT.body(), report(RolloutStep.DONE, reason="it serves").body()):
         offset = data.draw(st.integers(0, len(body) - 1))
         flipped = (
             body[:offset]
@@ -112,7 +112,7 @@ def test_flipped_byte_raises_nothing_but_input_error(
             + body[offset + 1 :]
         )
         with contextlib.suppress(InputError):
-            document.read(make_rollout_record(flipped), CHANGE.group)
+            document.read(make_rollout_record(flipped), ROLLOUT.group)
         with contextlib.suppress(InputError):
             MemberReport.parse(flipped, "a report")
 
@@ -125,15 +125,15 @@ def test_member_report_round_trips(step: RolloutStep) -> None:
 
 def test_local_state_round_trips_and_a_corrupt_file_is_set_aside(tmp_path: Path) -> None:
     local_state = LocalState(
-        report=report(RolloutStep.SWITCHING), target=NEW, base=OLD, policy=CHANGE.policy
+        report=report(RolloutStep.SWITCHING), target=NEW, base=OLD, policy=ROLLOUT.policy
     )
-    member_store.write(tmp_path, CHANGE.group, local_state)
-    assert member_store.read(tmp_path, CHANGE.group) == local_state
-    assert member_store.list_groups(tmp_path) == [CHANGE.group]
-    (tmp_path / str(CHANGE.group)).write_bytes(b"\xc1")
-    assert member_store.read(tmp_path, CHANGE.group) == LocalState()
-    assert (tmp_path / f"{CHANGE.group}.broken").exists()
-    member_store.forget(tmp_path, CHANGE.group)
+    member_store.write(tmp_path, ROLLOUT.group, local_state)
+    assert member_store.read(tmp_path, ROLLOUT.group) == local_state
+    assert member_store.list_groups(tmp_path) == [ROLLOUT.group]
+    (tmp_path / str(ROLLOUT.group)).write_bytes(b"\xc1")
+    assert member_store.read(tmp_path, ROLLOUT.group) == LocalState()
+    assert (tmp_path / f"{ROLLOUT.group}.broken").exists()
+    member_store.forget(tmp_path, ROLLOUT.group)
 
 
 @pytest.mark.parametrize(
@@ -156,17 +156,17 @@ def test_local_state_with_an_unknown_step_survives_a_downgrade(
         report=report(RolloutStep.DONE, at=at, failed=failed),
         target=NEW,
         base=OLD,
-        policy=CHANGE.policy,
+        policy=ROLLOUT.policy,
     )
-    member_store.write(tmp_path, CHANGE.group, local_state)
-    path = tmp_path / str(CHANGE.group)
+    member_store.write(tmp_path, ROLLOUT.group, local_state)
+    path = tmp_path / str(ROLLOUT.group)
     value = decode(path.read_bytes(), thing="part")
     value["report"] = encode(
         {**decode(value["report"], thing="report"), "step": "soaking", "weather": "fine"}
     )
     value["policy"] = {**value["policy"], "max_unavailable": "two racks"}
     path.write_bytes(encode(value))
-    loaded = member_store.read(tmp_path, CHANGE.group)
+    loaded = member_store.read(tmp_path, ROLLOUT.group)
     assert (loaded.report, loaded.target, loaded.base) == (
         replace(local_state.report, step=step),
         NEW,
@@ -177,7 +177,7 @@ def test_local_state_with_an_unknown_step_survives_a_downgrade(
 def test_acknowledging_a_revision_keeps_progress_only_within_the_same_attempt() -> None:
     """A retry or a different rollout starts from the beginning."""
     member = local_member(RolloutStep.DONE, failed=True)
-    newer = document.replace(CHANGE, revision_id=RevisionId(6, b"six"))
+    newer = document.replace(ROLLOUT, revision_id=RevisionId(6, b"six"))
     kept_report = acknowledge_revision(member.local_state, newer, member).report
     assert (kept_report.step, kept_report.failed, kept_report.revision_id) == (
         RolloutStep.DONE,
@@ -194,7 +194,7 @@ def test_acknowledging_a_revision_keeps_progress_only_within_the_same_attempt() 
 
 def test_unset_base_defaults_to_the_members_state_at_first_acknowledgement() -> None:
     """The base stays the same when another rollout supersedes the first."""
-    first = document.replace(CHANGE, base=RolloutTarget(None, 0))
+    first = document.replace(ROLLOUT, base=RolloutTarget(None, 0))
     member = local_member(RolloutStep.PREPARING, at=RunningState.OTHER)
     local_state = acknowledge_revision(
         LocalState(), first, replace(member, local_state=LocalState())

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from steadlib.errors import LimitError
 from supervisor.gossip.keys.keyring import OVERHEAD, TCP, UDP, Keyring, Reason, Refused, key_id
-from tests.support.sim.gossip.keyrings import using, with_key, without
+from tests.support.sim.gossip.keyrings import with_key, with_primary_key, without_key
 
 OLD, NEW = b"o" * 32, b"n" * 32
 NONCE = b"x" * 24
@@ -70,8 +70,8 @@ def test_encrypted_and_unencrypted_rings_reject_each_other() -> None:
 def test_members_one_rotation_step_apart_can_communicate() -> None:
     before = Keyring("ring", OLD)
     added = with_key(before, NEW)
-    used = using(added, NEW)
-    after = without(used, OLD)
+    used = with_primary_key(added, NEW)
+    after = without_key(used, OLD)
     for one, other in ((before, added), (added, used), (used, after)):
         assert (
             one.open(seal_text(other), purpose=UDP) == b"text"

@@ -5,11 +5,11 @@ import pytest
 from steadlib.wire import encode
 from supervisor.model.groups import at_risk
 from supervisor.model.groups.at_risk import encode_risk_fact, hosts_at_risk, read_risk_reason
-from tests.support.ring.records import ME, PEER, THIRD, fact, records_with
+from tests.support.ring.records import ME, PEER, THIRD, fact, make_record_store
 
 
 def test_at_risk_host_publishes_its_reason():
-    records = records_with(
+    records = make_record_store(
         [
             fact(PEER, at_risk.FACT_NAME, encode_risk_fact("EC2 may take it back")),
             fact(THIRD, at_risk.FACT_NAME, None),
@@ -22,6 +22,6 @@ def test_at_risk_host_publishes_its_reason():
 @pytest.mark.parametrize("body", [b"", b"\xff", encode([1]), encode({}), encode({"because": 7})])
 def test_host_with_unreadable_reason_is_still_at_risk(body):
     assert (
-        read_risk_reason(records_with([fact(PEER, at_risk.FACT_NAME, body)]), PEER.id)
+        read_risk_reason(make_record_store([fact(PEER, at_risk.FACT_NAME, body)]), PEER.id)
         == "no reason given"
     )

@@ -23,18 +23,24 @@ from supervisor.model.groups.census import (
 from supervisor.model.spec.spec import Bind, BindingMode, ServiceSpec
 from supervisor.model.template_rendering.core.binds import NotFedError, resolve_binds
 from supervisor.model.template_rendering.core.context import build_template_context, collect_exports
-from tests.support.ring.census import METADATA, member, place
+from tests.support.ring.census import METADATA, make_group_member, make_package_view
 
 SPEC = ServiceSpec(ident=METADATA.ident.family, binds=(Bind("redis", "redis.default"),))
-REDIS_UP = build_census([member(port=6379)])
+REDIS_UP = build_census([make_group_member(port=6379)])
 
 
 @pytest.mark.parametrize(
     ("census", "expected"),
     [
         (Census(), "no host runs redis.default"),
-        (build_census([member(serving=False, port=1)]), "no ready member of redis.default"),
-        (build_census([member(serving=False, port=1), member("h2")]), "does not export port"),
+        (
+            build_census([make_group_member(serving=False, port=1)]),
+            "no ready member of redis.default",
+        ),
+        (
+            build_census([make_group_member(serving=False, port=1), make_group_member("h2")]),
+            "does not export port",
+        ),
         (REDIS_UP, None),
     ],
 )
@@ -61,7 +67,7 @@ def test_missing_export_of_a_relaxed_bind_is_reported() -> None:
     """Otherwise, a load balancer would have no backends and return 503 without any explanation."""
     relaxed = replace(SPEC, binding_mode=BindingMode.RELAXED)
     assert resolve_binds(
-        relaxed, METADATA, build_census([member(http=80)]), {}, is_waiting_to_start=True
+        relaxed, METADATA, build_census([make_group_member(http=80)]), {}, is_waiting_to_start=True
     ) == (
         {},
         "bind redis: redis.default does not export port",
@@ -75,7 +81,7 @@ def test_lost_bind_keeps_its_last_members_and_reports_degradation() -> None:
     binds_after_loss, degraded = resolve_binds(
         SPEC,
         METADATA,
-        build_census([member(serving=False, port=6379)]),
+        build_census([make_group_member(serving=False, port=6379)]),
         binds,
         is_waiting_to_start=False,
     )
@@ -86,9 +92,9 @@ def test_lost_bind_keeps_its_last_members_and_reports_degradation() -> None:
 
 
 def test_context_has_the_keys_that_habitat_templates_use() -> None:
-    me = member("h1", "web", serving=False)
+    me = make_group_member("h1", "web", serving=False)
     binds, _ = resolve_binds(SPEC, METADATA, REDIS_UP, {}, is_waiting_to_start=True)
-    context = build_template_context(place(), {"word": "x"}, REDIS_UP, me, binds)
+    context = build_template_context(make_package_view(), {"word": "x"}, REDIS_UP, me, binds)
     assert set(context) == {"sys", "pkg", "cfg", "svc", "bind"}
     assert context["pkg"]["svc_config_path"] == "/hab/svc/web/config"
     assert context["bind"]["redis"]["first"]["cfg"] == {"port": 6379}
@@ -101,16 +107,21 @@ def test_becoming_ready_changes_nothing_that_is_rendered() -> None:
     """Otherwise, a service that lists its group's members would restart as soon as it became
     ready.
     """
-    starting, ready = member("h1", "web", serving=False), member("h1", "web", serving=True)
-    before = build_template_context(place(), {}, build_census([starting]), starting, {})
-    after = build_template_context(place(), {}, build_census([ready]), starting, {})
+    starting, ready = (
+        make_group_member("h1", "web", serving=False),
+        make_group_member("h1", "web", serving=True),
+    )
+    before = build_template_context(make_package_view(), {}, build_census([starting]), starting, {})
+    after = build_template_context(make_package_view(), {}, build_census([ready]), starting, {})
     assert before == after
 
 
 def test_non_serving_peers_are_hidden_from_templates() -> None:
-    me = member("h2", "web", serving=False)
-    census = build_census([me, member("h1", "web"), member("h3", "web", serving=False)])
-    visible = build_template_context(place(), {}, census, me, {})["svc"]["members"]
+    me = make_group_member("h2", "web", serving=False)
+    census = build_census(
+        [me, make_group_member("h1", "web"), make_group_member("h3", "web", serving=False)]
+    )
+    visible = build_template_context(make_package_view(), {}, census, me, {})["svc"]["members"]
     assert [entry["member_id"] for entry in visible] == ["h1", "h2"]
 
 
@@ -118,7 +129,16 @@ def test_exports_are_looked_up_by_dotted_key() -> None:
     assert collect_exports(METADATA, {"http": {"port": 8080}}) == {"port": 8080}
 
 
-@given(st.permutations([member("h3"), member("h1"), member("h2"), member("h1", "web")]))
+@given(
+    st.permutations(
+        [
+            make_group_member("h3"),
+            make_group_member("h1"),
+            make_group_member("h2"),
+            make_group_member("h1", "web"),
+        ]
+    )
+)
 def test_the_census_does_not_depend_on_the_order_of_facts(members: list[GroupMember]) -> None:
     """All hosts must agree on the first member."""
     census = build_census(members)
@@ -127,13 +147,13 @@ def test_the_census_does_not_depend_on_the_order_of_facts(members: list[GroupMem
 
 def test_members_of_dead_hosts_appear_only_in_all_members() -> None:
     """Habitat's four liveness flags distinguish the entries of `all_members`."""
-    dead_member = replace(member("h1", port=1), host_health=MemberHealth.DEAD)
+    dead_member = replace(make_group_member("h1", port=1), host_health=MemberHealth.DEAD)
     census = build_census(
-        [dead_member, replace(member("h2", port=2), host_health=MemberHealth.SUSPECT)]
+        [dead_member, replace(make_group_member("h2", port=2), host_health=MemberHealth.SUSPECT)]
     )
     binds, _ = resolve_binds(SPEC, METADATA, census, {}, is_waiting_to_start=True)
     visible = build_template_context(
-        place(), {}, census, member("h1", "web", serving=False), binds
+        make_package_view(), {}, census, make_group_member("h1", "web", serving=False), binds
     )["bind"]["redis"]
     assert [entry["member_id"] for entry in visible["members"]] == ["h2"]
     assert (
@@ -160,11 +180,11 @@ def test_lost_bind_has_no_members_but_keeps_first() -> None:
     """A load balancer must drop stopped backends, while a single-address client keeps its last
     address.
     """
-    me = member("h1", "web", serving=False)
+    me = make_group_member("h1", "web", serving=False)
     binds, _ = resolve_binds(SPEC, METADATA, REDIS_UP, {}, is_waiting_to_start=False)
-    down = build_census([member(serving=False, port=6379)])
+    down = build_census([make_group_member(serving=False, port=6379)])
     lost, degraded = resolve_binds(SPEC, METADATA, down, binds, is_waiting_to_start=False)
-    visible = build_template_context(place(), {}, down, me, lost)["bind"]["redis"]
+    visible = build_template_context(make_package_view(), {}, down, me, lost)["bind"]["redis"]
     assert (visible["members"], visible["first"]["cfg"], bool(degraded)) == (
         [],
         {"port": 6379},
@@ -173,12 +193,14 @@ def test_lost_bind_has_no_members_but_keeps_first() -> None:
 
 
 def test_stopped_member_is_removed_from_a_bind_with_other_members() -> None:
-    both = build_census([member("h1", port=1), member("h2", port=2)])
+    both = build_census([make_group_member("h1", port=1), make_group_member("h2", port=2)])
     binds, _ = resolve_binds(SPEC, METADATA, both, {}, is_waiting_to_start=False)
     binds, degraded = resolve_binds(
         SPEC,
         METADATA,
-        build_census([member("h1", port=1, serving=False), member("h2", port=2)]),
+        build_census(
+            [make_group_member("h1", port=1, serving=False), make_group_member("h2", port=2)]
+        ),
         binds,
         is_waiting_to_start=False,
     )
@@ -187,7 +209,7 @@ def test_stopped_member_is_removed_from_a_bind_with_other_members() -> None:
 
 def test_state_timestamp_changes_only_with_state_health_or_release() -> None:
     """Otherwise, every publication would differ from the last and be gossiped to all hosts."""
-    ready = replace(member(), state="ready", health="healthy")
+    ready = replace(make_group_member(), state="ready", health="healthy")
     first = stamp_state_change(ready, None, entered_at=100.4, now=160.0)
     assert first.state_changed_at == 100, (
         "the first timestamp must be the time at which the state was entered"

@@ -20,14 +20,14 @@ from supervisor.model.groups.census import ConfigReport, GroupMember
 from supervisor.model.groups.census_cache import CensusCache
 from supervisor.model.spec.spec import Bind, ServiceSpec
 from supervisor.model.template_rendering.core.binds import get_visible_census
-from tests.support.ring.census_cache import Ring, told
+from tests.support.ring.census_cache import CensusHarness, make_service_fact
 from tests.support.ring.records import ME, PEER, RING, THIRD, fact, member
 
 
 def test_remote_members_are_read_from_their_facts() -> None:
-    ring = Ring()
+    ring = CensusHarness()
     local, remote = member(ME), member(PEER, exports={"port": 80})
-    ring.records.merge(told(remote, PEER))
+    ring.records.merge(make_service_fact(remote, PEER))
     census = ring.census(local)
     assert census.members("web.default") == tuple(
         sorted([local, remote], key=lambda entry: entry.sys.member_id)
@@ -40,8 +40,8 @@ def test_remote_members_are_read_from_their_facts() -> None:
 
 def test_local_services_override_gossiped_facts() -> None:
     """Gossiped facts about this host may be stale or predate a restart."""
-    ring = Ring()
-    ring.records.merge(told(member(ME, exports={"port": 1}), ME))
+    ring = CensusHarness()
+    ring.records.merge(make_service_fact(member(ME, exports={"port": 1}), ME))
     assert ring.census(member(ME, exports={"port": 2})).members("web.default")[0].exports == {
         "port": 2
     }
@@ -49,8 +49,8 @@ def test_local_services_override_gossiped_facts() -> None:
 
 
 def test_withdrawn_fact_removes_the_member_immediately() -> None:
-    ring = Ring()
-    ring.records.merge(told(member(PEER), PEER))
+    ring = CensusHarness()
+    ring.records.merge(make_service_fact(member(PEER), PEER))
     assert ring.census().members("web.default") != ()
     ring.records.merge(fact(PEER, "service/web.default", None, 2))
     assert ring.census().members("web.default") == ()
@@ -60,7 +60,7 @@ def test_withdrawn_fact_removes_the_member_immediately() -> None:
     ("generation", "is_kept"), [(2, True), (1, False)], ids=["reboot", "unload"]
 )
 def test_a_withdrawn_member_is_kept_while_its_host_reboots(generation, is_kept):
-    ring, body = Ring(), facts.encode_service_fact(member(PEER))
+    ring, body = CensusHarness(), facts.encode_service_fact(member(PEER))
 
     def publish(generation, counter, body):
         key, version = (
@@ -78,8 +78,8 @@ def test_a_withdrawn_member_is_kept_while_its_host_reboots(generation, is_kept):
 
 def test_only_alive_and_suspect_hosts_are_serving() -> None:
     """Members on dead or departed hosts stay listed, but those on forgotten hosts do not."""
-    ring = Ring()
-    ring.records.merge(told(member(PEER), PEER))
+    ring = CensusHarness()
+    ring.records.merge(make_service_fact(member(PEER), PEER))
     for health, present in (
         (MemberHealth.ALIVE, 1),
         (MemberHealth.SUSPECT, 1),
@@ -102,8 +102,8 @@ def test_only_alive_and_suspect_hosts_are_serving() -> None:
 
 def test_rejoined_host_serves_only_after_republishing() -> None:
     """After a power failure, the host's old facts still claim that its services are up."""
-    ring = Ring()
-    ring.records.merge(told(member(PEER), PEER))
+    ring = CensusHarness()
+    ring.records.merge(make_service_fact(member(PEER), PEER))
     assert len(ring.census().serving_members("web.default")) == 1
     # The host rejoins with a new generation number.
     ring.records.get_joined_generation = lambda _: 2
@@ -121,11 +121,11 @@ def test_rejoined_host_serves_only_after_republishing() -> None:
 
 
 def test_unchanged_census_is_the_same_object() -> None:
-    ring = Ring()
-    ring.records.merge(told(member(PEER), PEER))
+    ring = CensusHarness()
+    ring.records.merge(make_service_fact(member(PEER), PEER))
     first = ring.census(member(ME, "api"))
     assert ring.census(member(ME, "api")) is first
-    ring.records.merge(told(member(THIRD, "db"), THIRD))
+    ring.records.merge(make_service_fact(member(THIRD, "db"), THIRD))
     second = ring.census(member(ME, "api"))
     assert second is not first
     assert second.groups["web.default"] is first.groups["web.default"], (
@@ -134,14 +134,14 @@ def test_unchanged_census_is_the_same_object() -> None:
 
 
 def test_each_fact_is_parsed_once(monkeypatch: object) -> None:
-    ring, parsed_keys = Ring(), []
+    ring, parsed_keys = CensusHarness(), []
     before = facts.parse_service_fact
     try:
         facts.parse_service_fact = lambda record, *rest: (
             parsed_keys.append(record.key) or before(record, *rest)
         )
         for number, key in enumerate((PEER, THIRD)):
-            ring.records.merge(told(member(key), key))
+            ring.records.merge(make_service_fact(member(key), key))
             ring.census()
             assert len(parsed_keys) == number + 1
     finally:
@@ -153,11 +153,11 @@ def test_visible_census_ignores_changes_that_templates_cannot_see() -> None:
 
     Its exports and availability affect templates.
     """
-    ring = Ring()
+    ring = CensusHarness()
     spec = ServiceSpec(ident=member(ME).pkg.family, binds=(Bind("db", "db.default"),))
     local, peer, database = member(ME), member(PEER), member(THIRD, "db")
-    ring.records.merge(told(peer, PEER))
-    ring.records.merge(told(database, THIRD))
+    ring.records.merge(make_service_fact(peer, PEER))
+    ring.records.merge(make_service_fact(database, THIRD))
 
     def get_visible(own: GroupMember) -> object:
         return get_visible_census(spec, ring.census(own), ME.id.hex())
@@ -167,24 +167,24 @@ def test_visible_census_ignores_changes_that_templates_cannot_see() -> None:
         "the service's own readiness must be ignored"
     )
     ring.records.merge(
-        told(
+        make_service_fact(
             replace(peer, state="ready", health="healthy", config_report=ConfigReport(revision=3)),
             PEER,
             2,
         )
     )
-    ring.records.merge(told(member(PEER, "other"), PEER, 3))
+    ring.records.merge(make_service_fact(member(PEER, "other"), PEER, 3))
     assert get_visible(local) == before
-    ring.records.merge(told(replace(database, exports={"port": 2}), THIRD, 2))
+    ring.records.merge(make_service_fact(replace(database, exports={"port": 2}), THIRD, 2))
     assert get_visible(local) != before
     before = get_visible(local)
-    ring.records.merge(told(replace(peer, serving=False), PEER, 4))
+    ring.records.merge(make_service_fact(replace(peer, serving=False), PEER, 4))
     assert get_visible(local) != before
 
 
 def test_invalid_fact_is_skipped_and_reported_once() -> None:
-    ring = Ring()
-    ring.records.merge(told(member(THIRD), THIRD))
+    ring = CensusHarness()
+    ring.records.merge(make_service_fact(member(THIRD), THIRD))
     ring.records.merge(fact(PEER, "service/web.default", b"\xc1"))
     assert [entry.sys.member_id for entry in ring.census().members("web.default")] == [
         THIRD.id.hex()
@@ -205,13 +205,13 @@ def test_incremental_census_matches_a_full_rebuild(
 ) -> None:
     """The two must match even after the change log overflows."""
     monkeypatch.setattr(change_log, "MAX_ENTRIES", 3)
-    ring, rng, presence = Ring(), Random(seed), ChangeLog[MemberId]()
+    ring, rng, presence = CensusHarness(), Random(seed), ChangeLog[MemberId]()
     for counter in range(1, 150):
         key, service = rng.choice((PEER, THIRD)), rng.choice(("web", "db"))
         match rng.choice(("told", "told", "withdrawn", "health", "dropped")):
             case "told":
                 ring.records.merge(
-                    told(
+                    make_service_fact(
                         member(key, service, serving=rng.random() < 0.5, state=str(counter % 2)),
                         key,
                         counter,
@@ -232,16 +232,16 @@ def test_incremental_census_matches_a_full_rebuild(
 
 
 def test_refresh_examines_only_the_changed_host() -> None:
-    ring, presence, queried_hosts = Ring(), ChangeLog[MemberId](), list[MemberId]()
+    ring, presence, queried_hosts = CensusHarness(), ChangeLog[MemberId](), list[MemberId]()
 
     def health_of(host: MemberId) -> MemberHealth:
         queried_hosts.append(host)
         return MemberHealth.ALIVE
 
     for key in (PEER, THIRD):
-        ring.records.merge(told(member(key), key))
+        ring.records.merge(make_service_fact(member(key), key))
     ring.cache.refresh([], ME.id, ring.records, health_of, presence)
     queried_hosts.clear()
-    ring.records.merge(told(member(PEER, serving=False), PEER, 2))
+    ring.records.merge(make_service_fact(member(PEER, serving=False), PEER, 2))
     ring.cache.refresh([], ME.id, ring.records, health_of, presence)
     assert queried_hosts == [PEER.id]

@@ -18,11 +18,11 @@ from supervisor.model.groups.config import (
     parse_document,
     parse_record,
 )
-from tests.support.ring.records import PEER, WEB, config, put, records_with
+from tests.support.ring.records import PEER, WEB, config, make_record_store, put
 
 
 def test_newest_document_is_current_and_recent_versions_are_kept() -> None:
-    records = records_with()
+    records = make_record_store()
     groups = GroupConfigs(records)
     assert (
         groups.current(WEB),
@@ -48,7 +48,7 @@ def test_newest_document_is_current_and_recent_versions_are_kept() -> None:
 
 
 def test_document_round_trips_through_a_record() -> None:
-    records = records_with()
+    records = make_record_store()
     put(
         records,
         make_config_key(WEB),
@@ -68,7 +68,7 @@ def test_the_largest_text_fits_a_record_with_its_envelope() -> None:
     "body", [b"", b"\xc1", encode(7), encode({}), encode({"text": 7}), encode({"text": b"a = 1"})]
 )
 def test_malformed_body_yields_a_document_with_a_read_error(body: bytes) -> None:
-    records = records_with()
+    records = make_record_store()
     put(records, make_config_key(WEB), body)
     document = GroupConfigs(records).current(WEB)
     assert document is not None
@@ -79,7 +79,7 @@ def test_malformed_body_yields_a_document_with_a_read_error(body: bytes) -> None
 
 @given(st.binary(max_size=100))
 def test_arbitrary_body_fails_only_when_its_table_is_parsed(body: bytes) -> None:
-    records = records_with()
+    records = make_record_store()
     document = parse_record(put(records, make_config_key(WEB), body))
     with pytest.raises(InputError):
         document.parse_table(WEB)
@@ -88,7 +88,7 @@ def test_arbitrary_body_fails_only_when_its_table_is_parsed(body: bytes) -> None
 def test_invalid_metadata_fields_are_ignored() -> None:
     document = parse_record(
         put(
-            records_with(),
+            make_record_store(),
             make_config_key(WEB),
             encode({"text": "", "by": 7, "at": "never", "why": ["x"]}),
         )
@@ -97,7 +97,7 @@ def test_invalid_metadata_fields_are_ignored() -> None:
 
 
 def test_withdrawn_document_keeps_its_version_number() -> None:
-    records = records_with()
+    records = make_record_store()
     config(records, "a = 1\n")
     put(records, make_config_key(WEB), None)
     groups = GroupConfigs(records)
@@ -111,7 +111,7 @@ def test_withdrawn_document_keeps_its_version_number() -> None:
 
 def test_conflicting_documents_resolve_to_one_version() -> None:
     """The documents are written on opposite sides of a network partition."""
-    ours, theirs = records_with(), records_with()
+    ours, theirs = make_record_store(), make_record_store()
     config(ours, "a = 1\n")
     record = put(
         theirs, make_config_key(WEB), ConfigDocument(1, "a = 2\n").encode_body(), author=PEER
@@ -130,7 +130,7 @@ def list_candidate_versions(groups: GroupConfigs, minimum: int = 0) -> list[int 
 
 
 def test_missing_pinned_version_does_not_fall_back() -> None:
-    records = records_with()
+    records = make_record_store()
     config(records, "a = 1\n")
     with pytest.raises(NotFoundError):
         GroupConfigs(records).candidates(WEB, pinned_version=4)
@@ -138,7 +138,7 @@ def test_missing_pinned_version_does_not_fall_back() -> None:
 
 def test_candidates_are_newest_first_down_to_the_active_version() -> None:
     """Running without a configuration (None) is a candidate only while the history is complete."""
-    records = records_with()
+    records = make_record_store()
     groups = GroupConfigs(records)
     assert list_candidate_versions(groups) == [None]
     for number in (3, 4, 7):
@@ -171,7 +171,7 @@ def test_candidates_after_rollouts_overflow_the_history() -> None:
 
     An evicted pinned version raises an error.
     """
-    records = records_with()
+    records = make_record_store()
     for number in range(1, RING_CONFIG_KEPT + 3):
         config(records, f"word = {number}\n", rolled=True)
     groups = GroupConfigs(records)

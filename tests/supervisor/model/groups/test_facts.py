@@ -20,7 +20,7 @@ from supervisor.model.groups import facts
 from supervisor.model.groups.census import ConfigReport, Sys, UpdateOutcome
 from supervisor.model.groups.facts import encode_facts
 from supervisor.model.spec.spec import ServiceGroup
-from tests.support.ring.records import ME, PEER, fact, member, sys_of
+from tests.support.ring.records import ME, PEER, fact, make_sys_info, member
 
 NAME = "service/web.default"
 VALUES = st.recursive(
@@ -67,7 +67,7 @@ def test_author_and_group_come_from_the_signed_key() -> None:
     body = facts.encode_service_fact(
         replace(
             member(PEER),
-            sys=replace(sys_of(PEER), member_id=ME.id.hex()),
+            sys=replace(make_sys_info(PEER), member_id=ME.id.hex()),
             group=ServiceGroup("other", "default"),
         )
     )
@@ -184,7 +184,7 @@ def test_non_service_keys_are_rejected(key: str) -> None:
 
 
 def make_host(*members: Any) -> Any:
-    return SimpleNamespace(publish_errors={}, sys=sys_of(ME), own_members=members)
+    return SimpleNamespace(publish_errors={}, sys=make_sys_info(ME), own_members=members)
 
 
 def publish_facts(host: Any) -> dict[str, Record]:
@@ -195,7 +195,9 @@ def publish_facts(host: Any) -> dict[str, Record]:
 def test_host_publishes_a_host_fact_and_one_fact_per_service() -> None:
     host = make_host(member(ME), member(ME, "api"))
     assert sorted(publish_facts(host)) == ["host", "service/api.default", "service/web.default"]
-    assert decode(publish_facts(host)["host"].body or b"", thing="host") == asdict(sys_of(ME)) | {
+    assert decode(publish_facts(host)["host"].body or b"", thing="host") == asdict(
+        make_sys_info(ME)
+    ) | {
         "services": 2,
         "knows": [
             "alarms",

@@ -25,7 +25,7 @@ from supervisor.model.groups.files import (
     read,
     validate_file_name,
 )
-from tests.support.ring.records import WEB, config, put, records_with
+from tests.support.ring.records import WEB, config, make_record_store, put
 
 UNSAFE_NAMES = {
     "the parent": "..",
@@ -89,7 +89,7 @@ def test_accepted_name_cannot_escape_its_directory(name: str) -> None:
 def test_receiver_also_rejects_unsafe_names(name: str) -> None:
     """The host that writes the file does not rely on the sender's validation."""
     record = put(
-        records_with(),
+        make_record_store(),
         make_file_key(WEB, "x"),
         RingFile(name="x", revision=1, data=b"data").encode_body(),
     )
@@ -110,7 +110,7 @@ def test_receiver_also_rejects_unsafe_names(name: str) -> None:
     ],
 )
 def test_malformed_body_is_rejected(body: bytes) -> None:
-    record = put(records_with(), make_file_key(WEB, "x"), b"")
+    record = put(make_record_store(), make_file_key(WEB, "x"), b"")
     with pytest.raises(InputError):
         read(record._replace(body=body))
 
@@ -129,7 +129,7 @@ def test_the_largest_file_fits_a_record_with_its_envelope() -> None:
 
 
 def test_group_files_reflect_the_ring_records() -> None:
-    records = records_with()
+    records = make_record_store()
     files = RingFiles(records)
     assert (files.files(WEB), files.revision(WEB, "b"), dict(files.records(WEB))) == (
         ([], []),
@@ -157,7 +157,7 @@ def test_group_files_reflect_the_ring_records() -> None:
 
 
 def test_invalid_file_does_not_hide_valid_files() -> None:
-    records = records_with()
+    records = make_record_store()
     put(records, make_file_key(WEB, "bad"), b"\xc1")
     put(
         records,

@@ -16,7 +16,7 @@ from supervisor.model.groups import turns
 from supervisor.model.groups.census import Census, GroupMember, TurnReport, TurnStep
 from supervisor.model.groups.turns import RolloutRole, TurnInputs, TurnState, advance
 from supervisor.model.spec.update_policy import Amount, Policy
-from tests.support.ring.census import member
+from tests.support.ring.census import make_group_member
 
 ME = "h5"
 POLICY = Policy()
@@ -28,7 +28,7 @@ UNHEALTHY = {"serving": False, "health": "unhealthy"}
 
 def peer(host, step=TurnStep.IDLE, round_number=1, **fields) -> GroupMember:
     fields = {"state": "ready", "turn": TurnReport(round_number, step), **fields}
-    return replace(member(host, "web"), **fields)
+    return replace(make_group_member(host, "web"), **fields)
 
 
 def decide(state, *members, now=0.0, policy=POLICY, **fields) -> TurnState:

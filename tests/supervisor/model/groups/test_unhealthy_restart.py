@@ -9,7 +9,7 @@ import pytest
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.unhealthy_restart import STAGGER_S, decide, explain_no_restart
-from tests.support.ring.census import member
+from tests.support.ring.census import make_group_member
 
 ME = "h5"
 
@@ -22,7 +22,7 @@ def make_member(
     host_health: MemberHealth = MemberHealth.ALIVE,
 ) -> GroupMember:
     return replace(
-        member(host, "web", serving=health == "healthy"),
+        make_group_member(host, "web", serving=health == "healthy"),
         state=state,
         health=health,
         host_health=host_health,

@@ -10,17 +10,22 @@ import pytest
 from hart.root import Root
 from steadlib.errors import ServiceError, SteadError
 from supervisor.service.preparation import Preparation
-from tests.support.supervisor.real_supervisor import RECONFIGURE, RUN, lay_package
-from tests.support.supervisor.secret_service import FILES, WEB, password, read_config_mode
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import RECONFIGURE, RUN, install_package
+from tests.support.supervisor.secret_service import (
+    FILES,
+    WEB,
+    read_config_mode,
+    read_rendered_password,
+)
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 
-def collect_visible_output(host: Simulated) -> str:
+def collect_visible_output(host: SimulatedSupervisor) -> str:
     """Return the status, configuration and log output, in which no secret value may appear."""
     responses = [
-        host.ask("status"),
-        host.ask("config show", target="web", reveal=True),
-        host.ask("config history", group="web.default"),
+        host.send_command("status"),
+        host.send_command("config show", target="web", reveal=True),
+        host.send_command("config history", group="web.default"),
     ]
     return f"{responses} {host.log()}"
 
@@ -28,32 +33,34 @@ def collect_visible_output(host: Simulated) -> str:
 def test_changed_file_secret_restarts_the_service(tmp_path: Path) -> None:
     root, file = Root(tmp_path / "root"), tmp_path / "db"
     file.write_text("first-secret\n")
-    lay_package(root, WEB, files=FILES)
+    install_package(root, WEB, files=FILES)
     with simulated(root, allowed_secrets=(f"file:{file}",), secret_period_s=1) as host:
         host.load("t/web")
         host.apply("web.default", 1, f'password = {{ secret = "file:{file}" }}', wait_s=20)
-        assert password(root) == "first-secret"
+        assert read_rendered_password(root) == "first-secret"
         assert (read_config_mode(root, "service.json"), read_config_mode(root, "public.json")) == (
             "0o600",
             "0o740",
         )
-        pid = host.row("web")["pid"]
+        pid = host.service_status("web")["pid"]
         file.write_text("second-secret\n")
-        host.until_again("web", pid)
-        assert password(root) == "second-secret"
-        pid = host.row("web")["pid"]
+        host.until_restarted("web", pid)
+        assert read_rendered_password(root) == "second-secret"
+        pid = host.service_status("web")["pid"]
         file.unlink()
         host.until("the reason is told", lambda: "the failure is logged" in host.log())
         host.kill_supervisor()
         host.until(
             "the new supervisor waits for the secret",
-            lambda: "is waiting for secret" in host.row("web")["degraded"],
+            lambda: "is waiting for secret" in host.service_status("web")["degraded"],
         )
-        assert host.row("web")["pid"] == pid, "the service must keep running"
-        assert password(root) == "second-secret"
+        assert host.service_status("web")["pid"] == pid, "the service must keep running"
+        assert read_rendered_password(root) == "second-secret"
         file.write_text("second-secret")
-        host.until("all is well", lambda: not host.row("web")["the service has recovered"])
-        assert host.row("web")["pid"] == pid
+        host.until(
+            "all is well", lambda: not host.service_status("web")["the service has recovered"]
+        )
+        assert host.service_status("web")["pid"] == pid
         output = collect_visible_output(host)
         assert f"file:{file}" in output
         assert "first-secret" not in output
@@ -64,19 +71,19 @@ def test_start_waits_for_a_disallowed_secret_and_suggests_a_fix(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     root = Root(tmp_path / "root")
-    lay_package(root, WEB, files=FILES)
+    install_package(root, WEB, files=FILES)
     for name, value in {"DB_PASSWORD": "of-the-env", "OTHER": "of-another"}.items():
         monkeypatch.setenv(name, value)
     with simulated(root, allowed_secrets=("env:DB_*",), secret_period_s=1) as host:
         host.apply("web.default", 1, 'password = { secret = "env:OTHER" }', wait_s=0)
         with pytest.raises(SteadError):
             host.load("t/web", wait_s=2)
-        row = host.row("web")
+        row = host.service_status("web")
         assert "is waiting for secret env:OTHER" in row["because"]
         assert "--allow-secret env:OTHER" in row["because"]
         host.apply("web.default", 2, 'password = { secret = "env:DB_PASSWORD" }', wait_s=20)
         host.until_state("web", "ready")
-        assert password(root) == "of-the-env"
+        assert read_rendered_password(root) == "of-the-env"
         assert "of-the-env" not in collect_visible_output(host)
 
 
@@ -85,7 +92,7 @@ def test_a_configuration_with_an_unreadable_secret_is_not_applied(
 ) -> None:
     """The command fails, and the service keeps its current configuration."""
     root = Root(tmp_path / "root")
-    lay_package(root, WEB, files=FILES)
+    install_package(root, WEB, files=FILES)
     for name, value in {"DB_PASSWORD": "of-the-env"}.items():
         monkeypatch.setenv(name, value)
     with simulated(root, allowed_secrets=("env:*",), secret_period_s=1) as host:
@@ -94,14 +101,14 @@ def test_a_configuration_with_an_unreadable_secret_is_not_applied(
         with pytest.raises(ServiceError, match="is waiting for secret env:MISSING") as caught:
             host.apply("web.default", 2, 'password = { secret = "env:MISSING" }', wait_s=20)
         assert caught.value.next == "apply a corrected configuration"
-        assert password(root) == "of-the-env"
+        assert read_rendered_password(root) == "of-the-env"
 
 
 def test_schema_violation_is_reported_without_the_secret_value(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     root = Root(tmp_path / "root")
-    lay_package(root, WEB, files={**FILES, "hooks/reconfigure": RECONFIGURE})
+    install_package(root, WEB, files={**FILES, "hooks/reconfigure": RECONFIGURE})
     for name, value in {"LONG": "x" * 41, "RIGHT": "as-it-should-be"}.items():
         monkeypatch.setenv(name, value)
     with simulated(root, allowed_secrets=("env:*",), secret_period_s=1) as host:
@@ -109,10 +116,10 @@ def test_schema_violation_is_reported_without_the_secret_value(
         with pytest.raises(SteadError) as caught:
             host.apply("web.default", 1, 'password = { secret = "env:LONG" }', wait_s=20)
         assert "password: the value is longer than 40 characters" in str(caught.value)
-        pid = host.row("web")["pid"]
+        pid = host.service_status("web")["pid"]
         host.apply("web.default", 1, 'password = { secret = "env:RIGHT" }', wait_s=20)
-        assert password(root) == "as-it-should-be"
-        assert host.row("web")["pid"] == pid, "the reconfigure hook must avoid a restart"
+        assert read_rendered_password(root) == "as-it-should-be"
+        assert host.service_status("web")["pid"] == pid, "the reconfigure hook must avoid a restart"
 
 
 def test_apply_waits_for_the_result_while_the_service_is_retrying(
@@ -130,7 +137,7 @@ def test_apply_waits_for_the_result_while_the_service_is_retrying(
 
     monkeypatch.setattr(Preparation, "_prepare", prepare_slowly)
     root = Root(tmp_path / "root")
-    lay_package(
+    install_package(
         root,
         WEB,
         files=FILES
@@ -138,7 +145,7 @@ def test_apply_waits_for_the_result_while_the_service_is_retrying(
     )
     with simulated(root, in_ring=True) as host:
         host.load("t/web")
-        member = host.ask("sup status")["member_id"]
+        member = host.send_command("sup status")["member_id"]
         result = host.stead(
             "config", "apply", "--secret", "web.default", "password", "--for", member, stdin="right"
         )
@@ -152,4 +159,4 @@ def test_apply_waits_for_the_result_while_the_service_is_retrying(
         host.until_state("web", "waiting")
         result = host.stead("config", "apply", "--secret", "web.default", "password", stdin="right")
         assert "in use by web" in result.stdout + result.stderr
-        assert host.row("web")["state"] == "ready"
+        assert host.service_status("web")["state"] == "ready"

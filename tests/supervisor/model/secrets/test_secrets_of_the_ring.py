@@ -12,21 +12,26 @@ from pathlib import Path
 import pytest
 
 from tests.support.ring.pair import two_hosts
-from tests.support.ring.secret_hosts import member, stead
-from tests.support.supervisor.real_supervisor import RUN, Supervised, lay_package
-from tests.support.supervisor.secret_service import FILES, WEB, password, read_config_mode
+from tests.support.ring.secret_hosts import get_member_id, stead
+from tests.support.supervisor.real_supervisor import RUN, RealSupervisor, install_package
+from tests.support.supervisor.secret_service import (
+    FILES,
+    WEB,
+    read_config_mode,
+    read_rendered_password,
+)
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def hosts(tmp_path: Path) -> Iterator[tuple[Supervised, Supervised]]:
-    with two_hosts(tmp_path, lambda root: lay_package(root, WEB, files=FILES)) as hosts:
+def hosts(tmp_path: Path) -> Iterator[tuple[RealSupervisor, RealSupervisor]]:
+    with two_hosts(tmp_path, lambda root: install_package(root, WEB, files=FILES)) as hosts:
         yield hosts
 
 
 def test_host_can_read_a_secret_only_while_it_is_a_reader(
-    hosts: tuple[Supervised, Supervised],
+    hosts: tuple[RealSupervisor, RealSupervisor],
 ) -> None:
     host1, host2 = hosts
     host1.load("t/web")
@@ -49,11 +54,11 @@ def test_host_can_read_a_secret_only_while_it_is_a_reader(
         "web.default",
         "password",
         "--for",
-        member(host1),
+        get_member_id(host1),
         given="first-value\n",
     )
     assert "password is encrypted for" in output
-    assert (password(host1.root), read_config_mode(host1.root, "service.json")) == (
+    assert (read_rendered_password(host1.root), read_config_mode(host1.root, "service.json")) == (
         "first-value",
         "0o600",
     )
@@ -61,38 +66,44 @@ def test_host_can_read_a_secret_only_while_it_is_a_reader(
     host2.load("t/web", wait_s=0)
     host2.until(
         "the second host reports that it cannot decrypt the secret",
-        lambda: "is not encrypted for this host" in host2.row("web")["because"],
+        lambda: "is not encrypted for this host" in host2.service_status("web")["because"],
     )
-    output = stead(host2, "config", "secret-readers", "web.default", "--add", member(host2), code=8)
+    output = stead(
+        host2, "config", "secret-readers", "web.default", "--add", get_member_id(host2), code=8
+    )
     assert "is not encrypted for this host" in output, "a host must not be able to add itself"
-    stead(host1, "config", "secret-readers", "web.default", "--add", member(host2))
+    stead(host1, "config", "secret-readers", "web.default", "--add", get_member_id(host2))
     host2.until_state("web", "ready")
-    assert password(host2.root) == "first-value"
+    assert read_rendered_password(host2.root) == "first-value"
 
     output = stead(
         host2, "config", "apply", "--secret", "web.default", "password", given="second-value"
     )
     assert "updated password for web.default; in use by web" in output
     assert "nothing to change" not in output
-    assert password(host2.root) == "second-value", "the value must already be in use"
+    assert read_rendered_password(host2.root) == "second-value", "the value must already be in use"
     for host in hosts:
         host.until(
-            "both have the new value", lambda host=host: password(host.root) == "second-value"
+            "both have the new value",
+            lambda host=host: read_rendered_password(host.root) == "second-value",
         )
         host.until_state("web", "ready")
 
-    output = stead(host1, "config", "secret-readers", "web.default", "--remove", member(host2))
+    output = stead(
+        host1, "config", "secret-readers", "web.default", "--remove", get_member_id(host2)
+    )
     assert "a removed host had access to password: rotate the secret" in output
     stead(host1, "config", "apply", "--secret", "web.default", "password", given="third-value")
     host1.until(
-        "the other one has it", lambda: password(host1.root) == "the first host has the new value"
+        "the other one has it",
+        lambda: read_rendered_password(host1.root) == "the first host has the new value",
     )
     host2.until(
         "the removed host logs the failure",
         lambda: "is not encrypted for this host" in host2.log().rpartition("has changed")[2],
     )
-    assert password(host2.root) == "second-value"
-    assert host2.row("web")["state"] == "ready"
+    assert read_rendered_password(host2.root) == "second-value"
+    assert host2.service_status("web")["state"] == "ready"
     rows = json.loads(stead(host1, "config", "secret-readers", "web.default", "--json"))["rows"]
     assert [(row["key"], len(row["hosts"])) for row in rows] == [("password", 1)]
     stead(host1, "config", "apply", "web.default", "--unset", "password")
@@ -105,7 +116,7 @@ def test_host_can_read_a_secret_only_while_it_is_a_reader(
 
 @pytest.mark.parametrize(("arrives", "code"), [(True, 0), (False, 11)])
 def test_a_configuration_waits_briefly_for_its_secret(
-    hosts: tuple[Supervised, Supervised], arrives: bool, code: int
+    hosts: tuple[RealSupervisor, RealSupervisor], arrives: bool, code: int
 ) -> None:
     """Gossip may deliver a configuration before the secret to which it refers."""
     host1, _ = hosts
@@ -116,27 +127,36 @@ def test_a_configuration_waits_briefly_for_its_secret(
             stead, host1, "config", "apply", "web.default", "-", given=document, code=code
         )
         host1.until(
-            "the secret is missed", lambda: host1.row("web")["the secret is reported missing"]
+            "the secret is missed",
+            lambda: host1.service_status("web")["the secret is reported missing"],
         )
         if arrives:
             stead(
                 host1,
-                *("config", "apply", "--secret", "web.default", "password", "--for", member(host1)),
+                *(
+                    "config",
+                    "apply",
+                    "--secret",
+                    "web.default",
+                    "password",
+                    "--for",
+                    get_member_id(host1),
+                ),
                 given="late-value",
             )
         applied.result()
-    assert (password(host1.root) == "late-value") == arrives
+    assert (read_rendered_password(host1.root) == "late-value") == arrives
 
 
 def test_secret_that_breaks_the_service_is_reported_with_the_reason(
-    hosts: tuple[Supervised, Supervised],
+    hosts: tuple[RealSupervisor, RealSupervisor],
 ) -> None:
     """The command exits with 11, as for any failed configuration.
 
     A correct value repairs the service.
     """
     host1, _ = hosts
-    lay_package(
+    install_package(
         host1.root,
         WEB,
         files=FILES
@@ -148,7 +168,7 @@ def test_secret_that_breaks_the_service_is_reported_with_the_reason(
         ("wrong", 11, "exited with code 7"),
         ("right", 0, "in use by web"),
     ):
-        reader_options = ["--for", member(host1)] if expected == "is applied" else []
+        reader_options = ["--for", get_member_id(host1)] if expected == "is applied" else []
         output = stead(
             host1,
             "config",
@@ -164,7 +184,7 @@ def test_secret_that_breaks_the_service_is_reported_with_the_reason(
 
 
 def test_a_group_cannot_refer_to_the_secret_of_another_one(
-    hosts: tuple[Supervised, Supervised],
+    hosts: tuple[RealSupervisor, RealSupervisor],
 ) -> None:
     host1, _ = hosts
     host1.load("t/web")
@@ -179,7 +199,9 @@ def test_a_group_cannot_refer_to_the_secret_of_another_one(
     assert "ring:api.default/password belongs to another service group" in output
 
 
-def test_a_multi_line_secret_keeps_its_final_newline(hosts: tuple[Supervised, Supervised]) -> None:
+def test_a_multi_line_secret_keeps_its_final_newline(
+    hosts: tuple[RealSupervisor, RealSupervisor],
+) -> None:
     """OpenSSH refuses a private key without it."""
     host1, _ = hosts
     key = "BEGIN KEY\nQUJD\nEND KEY\n"
@@ -192,7 +214,7 @@ def test_a_multi_line_secret_keeps_its_final_newline(hosts: tuple[Supervised, Su
         "web.default",
         "password",
         "--for",
-        member(host1),
+        get_member_id(host1),
         given=key,
     )
-    assert password(host1.root) == key
+    assert read_rendered_password(host1.root) == key

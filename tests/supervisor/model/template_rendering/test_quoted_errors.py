@@ -15,7 +15,7 @@ from supervisor.model.template_rendering.release import merge_and_validate_confi
 from supervisor.model.template_rendering.rendering import render_release
 from supervisor.model.template_rendering.secret_values import list_quoted_forms
 from tests.support.gateway.fake_host import FakeHost, fake_host
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 pytestmark = pytest.mark.asyncio
 WEB = "t/web/1.0/20260101000000"
@@ -30,7 +30,7 @@ LONG_VALUE = (
 
 def render_package(fake: FakeHost, values: str, **files: str) -> None:
     """Render the files of a package with these values."""
-    lay_package(fake.root, WEB, files={"default.toml": values, **files})
+    install_package(fake.root, WEB, files={"default.toml": values, **files})
     spec = ServiceSpec.parse('ident = "t/web"\n', thing="spec")
     prepared = prepare_release(fake.host, spec, fake.installed_packages.get(spec.ident))
     merge_and_validate_config(fake.host, spec, prepared, None)

@@ -10,12 +10,12 @@ from hart.root import Root
 from supervisor.base import clock
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.model.template_rendering.release import compute_cache_key
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 
 
 def test_cache_key_changes_with_the_spec_and_package_files(tmp_path: Path) -> None:
     root = Root(tmp_path)
-    ident = lay_package(root, "t/web/1.0/20260101000000")
+    ident = install_package(root, "t/web/1.0/20260101000000")
 
     def package() -> InstalledPackage:
         return InstalledTree(root).get(ident)

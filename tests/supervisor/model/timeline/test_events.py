@@ -23,8 +23,15 @@ from supervisor.model.timeline.core.entry import (
 )
 from supervisor.model.timeline.core.service_changes import ServiceChanges
 from supervisor.monitoring.timeline_recorder import Recorder
-from tests.support.supervisor.incidents import DRAINS, LOST, SICK, STARTS, WELL, census
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.incidents import (
+    DRAINING,
+    HEALTHY,
+    STARTING,
+    UNHEALTHY,
+    UNREACHABLE,
+    census,
+)
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import fails
 from tests.support.supervisor.simulated_supervisor import simulated
 
@@ -36,13 +43,16 @@ STARTED = Entry(
 @pytest.mark.parametrize(
     ("states", "texts"),
     [
-        ([None, STARTS, WELL], ["started with 2/20260101000000"]),
-        ([WELL, DRAINS, STARTS, {**WELL, "state_changed_at": 5}], ["restarted"]),
-        ([WELL, SICK, STARTS, SICK, WELL], ["is unhealthy: HTTP 500", "serves again"]),
-        ([{**WELL, "instance_id": 1}, {**WELL, "instance_id": 2}], ["restarted"]),
-        ([{**WELL, "instance_id": 1}, {**WELL, "instance_id": 1, "state_changed_at": 5}], []),
-        ([WELL, DRAINS, None], ["stopped"]),
-        ([WELL, LOST, WELL, LOST, None], []),
+        ([None, STARTING, HEALTHY], ["started with 2/20260101000000"]),
+        ([HEALTHY, DRAINING, STARTING, {**HEALTHY, "state_changed_at": 5}], ["restarted"]),
+        (
+            [HEALTHY, UNHEALTHY, STARTING, UNHEALTHY, HEALTHY],
+            ["is unhealthy: HTTP 500", "serves again"],
+        ),
+        ([{**HEALTHY, "instance_id": 1}, {**HEALTHY, "instance_id": 2}], ["restarted"]),
+        ([{**HEALTHY, "instance_id": 1}, {**HEALTHY, "instance_id": 1, "state_changed_at": 5}], []),
+        ([HEALTHY, DRAINING, None], ["stopped"]),
+        ([HEALTHY, UNREACHABLE, HEALTHY, UNREACHABLE, None], []),
     ],
 )
 def test_only_settled_states_of_reachable_members_are_events(states, texts):
@@ -101,7 +111,7 @@ def test_a_row_stays_within_one_rollout_and_keeps_the_order_on_each_host(events,
 @pytest.mark.parametrize("plan", ["overlap = false", "overlap = true"])
 def test_a_restart_soon_after_a_takeover_is_listed_once_with_its_rollout(tmp_path, plan):
     root = Root(tmp_path)
-    lay_package(root, "t/web/1.0/20260101000000", metafiles={"service.toml": plan})
+    install_package(root, "t/web/1.0/20260101000000", metafiles={"service.toml": plan})
     with simulated(root, in_ring=True, parts=[lambda host: host.parts[Recorder]]) as host:
         host.stead("svc", "load", "t/web", "--strategy=rolling")
         host.wait(45)
@@ -109,19 +119,21 @@ def test_a_restart_soon_after_a_takeover_is_listed_once_with_its_rollout(tmp_pat
         host.wait(15)
         host.stead("config", "apply", "web.default", "word=second")
         host.wait(30)
-        good_rollout = host.ask("deploy status", group="web.default")["change"]
+        good_rollout = host.send_command("deploy status", group="web.default")["change"]
         host.stead("svc", "restart", "web")
         host.wait(30)
-        assert [row["rollout"] for row in host.ask("events") if row["what"] == "restarted"] == [
+        assert [
+            row["rollout"] for row in host.send_command("events") if row["what"] == "restarted"
+        ] == [
             good_rollout,
             "",
         ]
         host.stead("config", "apply", "web.default", "crash=true")
         host.wait(30)
-        bad_rollout = host.ask("deploy status", group="web.default")["change"]
-        assert [row["rollout"] for row in host.ask("events", kinds=["rollout", "crash"])] == [
-            good_rollout
-        ] * 2 + [bad_rollout] * 3
+        bad_rollout = host.send_command("deploy status", group="web.default")["change"]
+        assert [
+            row["rollout"] for row in host.send_command("events", kinds=["rollout", "crash"])
+        ] == [good_rollout] * 2 + [bad_rollout] * 3
 
 
 def test_filter_includes_events_of_related_hosts_and_groups():
@@ -185,7 +197,7 @@ def test_listing_the_readers_of_secrets_is_not_an_event():
 
 def test_events_survive_a_supervisor_restart_and_a_full_disk(tmp_path, monkeypatch):
     root = Root(tmp_path)
-    lay_package(root, "t/web/1.0/20260101000000")
+    install_package(root, "t/web/1.0/20260101000000")
     monkeypatch.setenv("LOGNAME", "ann")
     monkeypatch.delenv("SUDO_USER", raising=False)
 
@@ -229,26 +241,26 @@ def test_events_survive_a_supervisor_restart_and_a_full_disk(tmp_path, monkeypat
 
 def test_a_crash_loop_is_one_event_and_is_dated_by_its_first_failure(tmp_path):
     root = Root(tmp_path)
-    lay_package(root, "t/web/1.0/20260101000000")
+    install_package(root, "t/web/1.0/20260101000000")
     with simulated(
         root,
         backoff=RestartBackoff(min_s=1, max_s=30),
         in_ring=True,
         parts=[lambda host: host.parts[Recorder]],
     ) as host:
-        host.does("web", "run", fails(1))
+        host.stub_hook("web", "run", fails(1))
         host.load("t/web", wait_s=0)
         host.until_state("web", "crash-looping")
-        since = host.row("web")["since"]
+        since = host.service_status("web")["since"]
         host.wait(100)
         host.until_state("web", "crash-looping")
-        assert host.row("web")["since"] == since
-        assert len(host.ask("events", kinds=["crash"])) == 4 < len(host.started("web"))
+        assert host.service_status("web")["since"] == since
+        assert len(host.send_command("events", kinds=["crash"])) == 4 < len(host.start_times("web"))
 
 
 def test_misspelled_name_is_reported_and_unloaded_service_keeps_events(tmp_path):
     root = Root(tmp_path)
-    lay_package(root, "t/payments/1.0/20260101000000")
+    install_package(root, "t/payments/1.0/20260101000000")
     with simulated(root, in_ring=True, parts=[lambda host: host.parts[Recorder]]) as host:
         host.load("t/payments")
         host.wait(45)

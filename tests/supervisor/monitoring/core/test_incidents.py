@@ -20,14 +20,21 @@ from supervisor.monitoring.incidents.core.incidents import (
     detect_symptoms,
     update_incidents,
 )
-from tests.support.supervisor.incidents import DRAINS, LOST, SICK, STARTS, WELL, census
+from tests.support.supervisor.incidents import (
+    DRAINING,
+    HEALTHY,
+    STARTING,
+    UNHEALTHY,
+    UNREACHABLE,
+    census,
+)
 
 CRASHED = {
     "state": "backoff",
     "health": "unknown",
     "failure": ServiceFailure(reason="exited with code 3", since=1000),
 }
-DEPARTED = {**WELL, "host_health": MemberHealth.DEPARTED}
+DEPARTED = {**HEALTHY, "host_health": MemberHealth.DEPARTED}
 
 
 def detect_delays(*members: Mapping[str, Any], rollout: str = "") -> dict[str, float]:
@@ -39,17 +46,17 @@ def detect_delays(*members: Mapping[str, Any], rollout: str = "") -> dict[str, f
 @pytest.mark.parametrize(
     ("members", "expected"),
     [
-        ([WELL], {}),
-        ([STARTS], {}),
-        ([DRAINS, STARTS], {}),
+        ([HEALTHY], {}),
+        ([STARTING], {}),
+        ([DRAINING, STARTING], {}),
         ([DEPARTED], {}),
-        ([SICK, WELL], {"unhealthy: web.default@h1": 30}),
-        ([SICK], {"group down: web.default@": 5, "unhealthy: web.default@h1": 30}),
-        ([SICK, SICK], {"group down: web.default@": 5}),
-        ([SICK, CRASHED, LOST, DEPARTED], {"group down: web.default@": 5}),
-        ([SICK, STARTS], {"unhealthy: web.default@h1": 30}),
-        ([CRASHED, WELL], {"unhealthy: web.default@h1": 30}),
-        ([{**CRASHED, "state": "crash-looping"}, WELL], {"crash loop: web.default@h1": 0}),
+        ([UNHEALTHY, HEALTHY], {"unhealthy: web.default@h1": 30}),
+        ([UNHEALTHY], {"group down: web.default@": 5, "unhealthy: web.default@h1": 30}),
+        ([UNHEALTHY, UNHEALTHY], {"group down: web.default@": 5}),
+        ([UNHEALTHY, CRASHED, UNREACHABLE, DEPARTED], {"group down: web.default@": 5}),
+        ([UNHEALTHY, STARTING], {"unhealthy: web.default@h1": 30}),
+        ([CRASHED, HEALTHY], {"unhealthy: web.default@h1": 30}),
+        ([{**CRASHED, "state": "crash-looping"}, HEALTHY], {"crash loop: web.default@h1": 0}),
     ],
 )
 def test_failures_are_symptoms_but_starting_and_draining_are_not(
@@ -65,18 +72,20 @@ def test_failures_are_symptoms_but_starting_and_draining_are_not(
 def test_active_rollout_delays_the_report_by_a_minute() -> None:
     """The delay allows for an automatic rollback, which a halted rollout will not perform."""
     for rollout, delay_s in (("rolling", 60), ("turning back", 60), ("halted", 5), ("done", 5)):
-        assert detect_delays(SICK, SICK, rollout=rollout) == {"group down: web.default@": delay_s}
+        assert detect_delays(UNHEALTHY, UNHEALTHY, rollout=rollout) == {
+            "group down: web.default@": delay_s
+        }
 
 
 @pytest.mark.parametrize(
     ("rollout", "member", "command"),
     [
-        ("done", SICK, "stead rollout rollback web.default"),
-        ("rolled back", SICK, "stead --on h1 why web"),
-        ("", SICK, "stead --on h1 why web"),
+        ("done", UNHEALTHY, "stead rollout rollback web.default"),
+        ("rolled back", UNHEALTHY, "stead --on h1 why web"),
+        ("", UNHEALTHY, "stead --on h1 why web"),
         ("done", CRASHED, "stead --on h1 why web"),
-        ("halted", SICK, "stead rollout status web.default"),
-        ("done", LOST, "stead ring members"),
+        ("halted", UNHEALTHY, "stead rollout status web.default"),
+        ("done", UNREACHABLE, "stead ring members"),
     ],
 )
 def test_suggested_command_depends_on_the_cause(
@@ -88,7 +97,9 @@ def test_suggested_command_depends_on_the_cause(
 
 
 def test_members_with_the_same_failure_reason_are_grouped() -> None:
-    (symptom,), _ = detect_symptoms(census(SICK, LOST, SICK, CRASHED, LOST), [], {}, 1000.0)
+    (symptom,), _ = detect_symptoms(
+        census(UNHEALTHY, UNREACHABLE, UNHEALTHY, CRASHED, UNREACHABLE), [], {}, 1000.0
+    )
     assert (
         symptom.failure.reason == "h1, h3: HTTP 500; h4: exited with code 3; h2, h5 are unreachable"
     )
@@ -114,7 +125,7 @@ def test_failed_job_is_reported_immediately_until_a_run_succeeds() -> None:
 
 def replay(
     *steps: tuple[float, Mapping[str, Any]],
-    others: tuple[Mapping[str, Any], ...] = (WELL,),
+    others: tuple[Mapping[str, Any], ...] = (HEALTHY,),
     is_new_monitor: bool = False,
 ) -> list[list[str]]:
     """Apply (time, member state) steps and return the reported incident kinds after each."""
@@ -132,15 +143,24 @@ def replay(
 
 def test_unhealthy_service_is_reported_and_resolved_after_a_delay() -> None:
     """A brief failure is not an incident, and a service that is only starting has not recovered."""
-    assert replay((1000, SICK), (1020, SICK), (1040, WELL), (1050, SICK), (1075, SICK)) == [[]] * 5
+    assert (
+        replay(
+            (1000, UNHEALTHY),
+            (1020, UNHEALTHY),
+            (1040, HEALTHY),
+            (1050, UNHEALTHY),
+            (1075, UNHEALTHY),
+        )
+        == [[]] * 5
+    )
     steps = (
-        (1000, SICK),
-        (1060, SICK),
-        (1100, STARTS),
-        (1400, STARTS),
-        (1402, WELL),
-        (1420, WELL),
-        (1431, WELL),
+        (1000, UNHEALTHY),
+        (1060, UNHEALTHY),
+        (1100, STARTING),
+        (1400, STARTING),
+        (1402, HEALTHY),
+        (1420, HEALTHY),
+        (1431, HEALTHY),
     )
     assert replay(*steps) == [
         [],
@@ -155,7 +175,7 @@ def test_unhealthy_service_is_reported_and_resolved_after_a_delay() -> None:
 
 def test_group_that_recovers_quickly_from_a_crash_is_not_reported() -> None:
     assert (
-        replay((1000, CRASHED), (1002, CRASHED), (1004, WELL), (1006, CRASHED), others=())
+        replay((1000, CRASHED), (1002, CRASHED), (1004, HEALTHY), (1006, CRASHED), others=())
         == [[]] * 4
     )
     assert replay((1000, CRASHED), (1006, CRASHED), others=()) == [[], ["group down"]]
@@ -163,5 +183,5 @@ def test_group_that_recovers_quickly_from_a_crash_is_not_reported() -> None:
 
 def test_new_monitor_treats_old_incidents_as_already_reported() -> None:
     """Otherwise, every new or restarted host would repeat the alert."""
-    assert replay((1010, SICK), is_new_monitor=True) == [[]]
-    assert replay((1070, SICK), is_new_monitor=True) == [["unhealthy"]]
+    assert replay((1010, UNHEALTHY), is_new_monitor=True) == [[]]
+    assert replay((1070, UNHEALTHY), is_new_monitor=True) == [["unhealthy"]]

@@ -36,7 +36,7 @@ from supervisor.monitoring.doctor.rules import (
 )
 from supervisor.ring.reach import describe_low_reachability
 from tests.support.supervisor.real_command import stead
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 NOON = 1_767_268_800.0  # 2026-01-01T12:00:00Z
 FREE_PORTS = tuple(
@@ -480,10 +480,10 @@ def test_doctor_lists_services_that_run_as_root_because_their_user_is_missing(
 ) -> None:
     """The finding comes from the running supervisor and matches the notice in `svc status`."""
     root = Root(tmp_path / "root")
-    lay_package(root, "t/web/1.0/20260101000000")
-    with supervised(root, "--verify-period=0") as host:
+    install_package(root, "t/web/1.0/20260101000000")
+    with run_supervisor(root, "--verify-period=0") as host:
         loaded = stead(root, "svc", "load", "t/web", "--wait", "30").stderr.splitlines()
-        notice = host.row("web")["notice"]
+        notice = host.service_status("web")["notice"]
         findings = json.loads(stead(root, "doctor", "--json").stdout)
         descriptions = [finding["what"] for finding in findings if finding["check"] == "users"]
         assert bool(notice) == (os.geteuid() == 0 and not has_user("hab"))

@@ -18,7 +18,7 @@ from supervisor.monitoring.fleet.groups import (
 )
 from supervisor.monitoring.fleet.service_level import StatusLevel
 from tests.support.ring.records import ME, PEER, member
-from tests.support.rollouts.situations import CHANGE
+from tests.support.rollouts.situations import ROLLOUT
 
 LATEST_RELEASE = "t/web/2.0/20260201000000"
 AWAITING_APPROVAL = replace(
@@ -45,8 +45,8 @@ def test_a_release_waits_for_approval_until_it_runs_or_fails() -> None:
         find_pending_release([replace(AWAITING_APPROVAL, host_health=MemberHealth.DEAD)], None)
         is None
     )
-    assert find_pending_release([AWAITING_APPROVAL], CHANGE) is None, "a rollout is under way"
-    ended = CHANGE.with_result(Result.DONE, [])
+    assert find_pending_release([AWAITING_APPROVAL], ROLLOUT) is None, "a rollout is under way"
+    ended = ROLLOUT.with_result(Result.DONE, [])
     assert find_pending_release([AWAITING_APPROVAL], ended) is not None
     failed = replace(
         ended, quarantine=(QuarantinedRelease(Ident.parse_full(LATEST_RELEASE), "it crashed", 0.0),)

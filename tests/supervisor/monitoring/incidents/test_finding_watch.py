@@ -34,11 +34,17 @@ from supervisor.monitoring.incidents.protection_checks import (
 from supervisor.monitoring.notifications.core.events import Event
 from supervisor.monitoring.notifications.message import describe_event
 from supervisor.monitoring.notifications.notifier import Notifier
-from tests.support.certificates.fake_authority import DAY, NAME, WRONG, Authority, typed
+from tests.support.certificates.fake_authority import (
+    DAY,
+    DNS_ERROR,
+    NAME,
+    FakeAuthority,
+    run_certificate_cli,
+)
 from tests.support.certificates.self_signed import certificate_for
-from tests.support.supervisor.real_supervisor import DEFAULT, lay_package
+from tests.support.supervisor.real_supervisor import DEFAULT_TOML, install_package
 from tests.support.supervisor.simulated_programs import fails
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 pytestmark = pytest.mark.slow
 
@@ -46,10 +52,10 @@ pytestmark = pytest.mark.slow
 class MonitoredHost:
     """A host with the service `web`, and the notifications that it sends."""
 
-    host: Simulated
+    host: SimulatedSupervisor
 
     def __init__(self, root: Root) -> None:
-        self.root, self.authority, self._events = root, Authority(root), list[Event]()
+        self.root, self.authority, self._events = root, FakeAuthority(root), list[Event]()
 
     async def send(self, events: list[Event]) -> tuple[list[Event], None]:
         self._events += events
@@ -67,7 +73,7 @@ class MonitoredHost:
         (self.root.path / "projects/web" / name).write_text(json.dumps(fields))
 
     def load(self, name: str, **options: Any) -> None:
-        lay_package(self.root, f"t/{name}/1.0/20260101000000", files={"service.toml": ""})
+        install_package(self.root, f"t/{name}/1.0/20260101000000", files={"service.toml": ""})
         self.host.load(f"t/{name}", **options)
 
 
@@ -76,10 +82,10 @@ def monitor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Monitor
     monkeypatch.setattr(finding_watch, "TRANSIENT_DELAY_S", 200.0)
     monitor = MonitoredHost(Root(tmp_path))
     exports = {"EXPORTS": "port=port\n"}
-    lay_package(
+    install_package(
         monitor.root,
         "t/web/1.0/20260101000000",
-        files={"default.toml": f"port = 8080\n{DEFAULT}"},
+        files={"default.toml": f"port = 8080\n{DEFAULT_TOML}"},
         metafiles=exports,
     )
     parts = [
@@ -93,23 +99,27 @@ def monitor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Monitor
 
 
 def test_a_failed_renewal_is_reported_and_resolved(monitor: MonitoredHost) -> None:
-    typed(monitor.host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
-    typed(monitor.host, "add", "web", NAME)
+    run_certificate_cli(
+        monitor.host, "authority", "web", "https://ca.example.com/dir", "--agree-tos"
+    )
+    run_certificate_cli(monitor.host, "add", "web", NAME)
     assert monitor.collect_messages() == []
-    monitor.authority.errors = [WRONG]
-    typed(monitor.host, "renew", "web", NAME, code=7)
+    monitor.authority.errors = [DNS_ERROR]
+    run_certificate_cli(monitor.host, "renew", "web", NAME, code=7)
     (message,) = monitor.collect_messages()
     assert message.startswith(f"certificate problem: Certificate problem for {NAME}")
     assert f"NXDOMAIN. Next: point {NAME} to the hosts" in message
     assert "certificate problem" in monitor.host.stead("incident", "list").stdout
-    typed(monitor.host, "renew", "web", NAME)
+    run_certificate_cli(monitor.host, "renew", "web", NAME)
     assert [message.partition(":")[0] for message in monitor.collect_messages()] == ["resolved"]
 
 
 def test_unreachable_ca_is_reported_only_if_the_outage_persists(monitor: MonitoredHost) -> None:
-    typed(monitor.host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
-    monitor.authority.errors = [{**WRONG, "type": "away"}] * 9
-    typed(monitor.host, "add", "web", NAME, code=7)
+    run_certificate_cli(
+        monitor.host, "authority", "web", "https://ca.example.com/dir", "--agree-tos"
+    )
+    monitor.authority.errors = [{**DNS_ERROR, "type": "away"}] * 9
+    run_certificate_cli(monitor.host, "add", "web", NAME, code=7)
     assert monitor.collect_messages(150) == []
     (message,) = monitor.collect_messages(150)
     assert "has not been issued, and the last request failed: the CA is not responding" in message
@@ -122,7 +132,7 @@ def test_a_supplied_certificate_is_reported_before_it_expires(
     (tmp_path / "key").write_bytes(key)
     for name, days in (("soon.example.com", 10), ("later.example.com", 60)):
         (tmp_path / "chain").write_bytes(certificate_for(name, key=key, days=days))
-        typed(
+        run_certificate_cli(
             monitor.host,
             "add",
             "web",
@@ -180,7 +190,7 @@ def test_a_backup_job_that_was_unloaded_is_reported(monitor: MonitoredHost) -> N
 
 
 def test_backups_that_could_not_be_set_up_are_reported(monitor: MonitoredHost) -> None:
-    owner = {"login": "web1", "member": monitor.host.ask("sup status")["member_id"]}
+    owner = {"login": "web1", "member": monitor.host.send_command("sup status")["member_id"]}
     monitor.write_project_file(
         "record.json", backup_at="17 3 * * *", data_host="id", hosts={"id": owner}
     )
@@ -189,10 +199,10 @@ def test_backups_that_could_not_be_set_up_are_reported(monitor: MonitoredHost) -
 
 
 def test_a_failed_backup_job_is_reported_once(monitor: MonitoredHost) -> None:
-    monitor.host.does("web-backup", "run", fails(1))
+    monitor.host.stub_hook("web-backup", "run", fails(1))
     monitor.load("web-backup", every="1m", wait_s=0)
     monitor.host.until(
-        "the backup job has failed", lambda: monitor.host.row("web-backup")["last_run"]
+        "the backup job has failed", lambda: monitor.host.service_status("web-backup")["last_run"]
     )
     monitor.write_project_file("record.json")
     monitor.write_project_file(
@@ -286,11 +296,11 @@ def test_missing_isolation_is_a_failure_only_if_it_voids_a_restriction(
     monitor.load("web-server")
     monitor.host.stead("config", "apply", "web", "web.domains=shop.example.org")
     table = "[sites.web]\n{} = '{}'\n".format(*rule.split("="))
-    monitor.host.ask("config apply", group="web-server.default", body=table.encode())
+    monitor.host.send_command("config apply", group="web-server.default", body=table.encode())
     listener = SimpleNamespace(port=8080, address=address)
     with monkeypatch.context() as patch:
         patch.setattr(sock_diag, "iter_sockets", lambda *_: [listener])
-        (symptom,) = check_protection(monitor.host.inside, "web", Record())
+        (symptom,) = check_protection(monitor.host.internals, "web", Record())
     assert (symptom.topic, symptom.level) == expected
 
 

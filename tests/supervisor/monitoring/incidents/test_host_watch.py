@@ -23,7 +23,7 @@ from supervisor.monitoring.incidents.host_watch import HostWatch
 from supervisor.monitoring.notifications.message import describe_event
 from supervisor.monitoring.notifications.notifier import Notifier
 from tests.support.supervisor import simulated_holder
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 
@@ -99,7 +99,7 @@ def test_oom_kill_is_recognized_by_its_code_or_by_legacy_text(
     monkeypatch.setattr(
         simulated_holder, "Exited", partial(Exited, cause=cause, cause_code=cause_code)
     )
-    lay_package(Root(tmp_path), "t/web/1.0/20260101000000", files={"service.toml": ""})
+    install_package(Root(tmp_path), "t/web/1.0/20260101000000", files={"service.toml": ""})
     with simulated(Root(tmp_path), in_ring=True, parts=[HostWatch]) as host:
         host.load("t/web")
         host.exit("web", signal=9)

@@ -28,14 +28,16 @@ def replace_fleet(fleet, lifecycle_state):
     fleet.until_serving()
     first.apply("web.default", 1, 'word = "saved"', wait_s=0)
     fleet.until_serving(word="saved")
-    fleet.until("the rollout ends", lambda: not first.ask("deploy status", group="web")["open"])
+    fleet.until(
+        "the rollout ends", lambda: not first.send_command("deploy status", group="web")["open"]
+    )
     fleet.remove_host(first)
     fleet.aws.instances[SILENT] = Instance(SILENT, "10.0.0.99", lifecycle_state=lifecycle_state)
     return fleet.add_hosts(2, load=False)
 
 
 def is_awaiting_restore(host):
-    return bool(host.inside.sync.hold_reason)
+    return bool(host.internals.sync.hold_reason)
 
 
 def assert_restored(fleet, within_s):
@@ -50,7 +52,7 @@ def assert_restored(fleet, within_s):
 
 
 def list_incidents(host):
-    return host.ask("incident list")["incidents"]
+    return host.send_command("incident list")["incidents"]
 
 
 def test_a_restore_stops_waiting_for_an_instance_that_was_terminated(fleet):

@@ -7,13 +7,13 @@ from pathlib import Path
 
 from hart.root import Root
 from supervisor.monitoring.metrics.sampler import Sampler
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
 
 def test_restart_count_survives_a_supervisor_restart(tmp_path: Path) -> None:
     root = Root(tmp_path)
-    lay_package(root, "t/web/1.0/20260101000000")
+    install_package(root, "t/web/1.0/20260101000000")
     with simulated(root, parts=[lambda host: host.parts[Sampler]]) as host:
         host.load("t/web")
         assert "metrics are sampled once a minute" in host.stead("figures", "web").stderr
@@ -45,15 +45,17 @@ def test_write_failure_is_logged_once_and_retried(tmp_path: Path) -> None:
         assert "cannot store metrics" in host.stead("figures").stderr
         (tmp_path / "missing").mkdir()
         host.wait(125)
-        assert host.ask("figures")["trouble"] is None
-        assert "memory" in host.ask("figures")["figures"]
+        assert host.send_command("figures")["trouble"] is None
+        assert "memory" in host.send_command("figures")["figures"]
 
 
 def test_proxy_request_counts_are_attributed_to_the_backend_group(
     tmp_path: Path,
 ) -> None:
     root = Root(tmp_path)
-    lay_package(root, "t/front/1.0/20260101000000", metafiles={"service.toml": "routes = true\n"})
+    install_package(
+        root, "t/front/1.0/20260101000000", metafiles={"service.toml": "routes = true\n"}
+    )
     with simulated(root, parts=[lambda host: host.parts[Sampler]]) as host:
         host.load("t/front")
         host.wait(61)
@@ -62,7 +64,7 @@ def test_proxy_request_counts_are_attributed_to_the_backend_group(
             '{"shop.default": {"requests": 120, "errors": 3, "waited_us": 6000000}}'
         )
         host.wait(125)
-        metrics = host.ask("figures", name="shop.default")["figures"]
+        metrics = host.send_command("figures", name="shop.default")["figures"]
         assert {name: max(filter(None, values)) for name, values in metrics.items()} == {
             "requests": 2,
             "errors": 3,
@@ -72,7 +74,9 @@ def test_proxy_request_counts_are_attributed_to_the_backend_group(
 
 def test_temporarily_unreadable_counters_are_not_counted_twice(tmp_path: Path) -> None:
     root = Root(tmp_path)
-    lay_package(root, "t/front/1.0/20260101000000", metafiles={"service.toml": "routes = true\n"})
+    install_package(
+        root, "t/front/1.0/20260101000000", metafiles={"service.toml": "routes = true\n"}
+    )
     with simulated(root, parts=[lambda host: host.parts[Sampler]]) as host:
         host.load("t/front")
         host.wait(61)
@@ -81,4 +85,9 @@ def test_temporarily_unreadable_counters_are_not_counted_twice(tmp_path: Path) -
         for text in (counts, "damaged", counts):
             (directory / "1-1.json").write_text(text)
             host.wait(64)
-        assert sum(filter(None, host.ask("figures", name="shop.default")["figures"]["errors"])) == 3
+        assert (
+            sum(
+                filter(None, host.send_command("figures", name="shop.default")["figures"]["errors"])
+            )
+            == 3
+        )

@@ -18,7 +18,7 @@ from supervisor.monitoring.notifications.message import (
 )
 from supervisor.monitoring.notifications.stored_webhook import StoredWebhook
 from supervisor.monitoring.notifications.webhook import Webhook
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import fails
 from tests.support.supervisor.simulated_supervisor import simulated
 
@@ -50,8 +50,8 @@ def test_notifications_follow_the_url_as_it_is_set_changed_and_removed(
             )
 
         def load_crashing_service(name: str) -> None:
-            lay_package(root, f"t/{name}/1.0/20260101000000")
-            host.does(name, "run", fails(1))
+            install_package(root, f"t/{name}/1.0/20260101000000")
+            host.stub_hook(name, "run", fails(1))
             host.load(f"t/{name}", wait_s=0)
             host.wait(20)
 

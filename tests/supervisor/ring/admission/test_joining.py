@@ -21,40 +21,59 @@ from supervisor.gossip.discovery.source import parse_peer
 from supervisor.ring.admission.core import tokens
 from supervisor.ring.admission.core.tokens import JoinToken
 from supervisor.ring.admission.joining import Applicant
-from tests.support.ring.joining import KEY, LOCAL, STEAD, journal, member, port_of, said, stead
-from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.ring.joining import (
+    KEY,
+    LOCAL,
+    STEAD,
+    get_gossip_address,
+    read_journal_text,
+    read_stderr_until,
+    running_member,
+    stead,
+)
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")
-def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Supervised, Supervised]]:
+def pair(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> Iterator[tuple[RealSupervisor, RealSupervisor]]:
     with two_members(tmp_path_factory.mktemp("ring")) as members:
         yield members
 
 
 @contextmanager
-def two_members(path: Path, *options: str) -> Iterator[tuple[Supervised, Supervised]]:
+def two_members(path: Path, *options: str) -> Iterator[tuple[RealSupervisor, RealSupervisor]]:
     with ExitStack() as stack:
-        first = stack.enter_context(member(path / "h1", *options))
-        second = stack.enter_context(member(path / "h2", f"--peer={port_of(first)}", *options))
-        first.until("both are alive", lambda: first.ask("ring status")["counts"]["alive"] == 2)
-        second.until("both are alive", lambda: second.ask("ring status")["counts"]["alive"] == 2)
+        first = stack.enter_context(running_member(path / "h1", *options))
+        second = stack.enter_context(
+            running_member(path / "h2", f"--peer={get_gossip_address(first)}", *options)
+        )
+        first.until(
+            "both are alive", lambda: first.send_command("ring status")["counts"]["alive"] == 2
+        )
+        second.until(
+            "both are alive", lambda: second.send_command("ring status")["counts"]["alive"] == 2
+        )
         yield first, second
 
 
-def create_token(host: Supervised, *options: str) -> str:
+def create_token(host: RealSupervisor, *options: str) -> str:
     result = stead(host, "ring", "token", "create", *options)
     assert result.returncode == 0, result.stderr
     return result.stdout
 
 
 @contextmanager
-def joining_host(path: Path, token: str, peer: Supervised, *options: str) -> Iterator[Supervised]:
+def joining_host(
+    path: Path, token: str, peer: RealSupervisor, *options: str
+) -> Iterator[RealSupervisor]:
     path.mkdir(exist_ok=True)
     (path / "token").write_text(token)
-    peers = f"--peer={port_of(peer)}"
-    with supervised(
+    peers = f"--peer={get_gossip_address(peer)}"
+    with run_supervisor(
         Root(path),
         "--listen-gossip=127.0.0.1:0",
         *LOCAL[1:],
@@ -66,13 +85,14 @@ def joining_host(path: Path, token: str, peer: Supervised, *options: str) -> Ite
 
 
 def test_a_host_with_a_token_joins_once(
-    pair: tuple[Supervised, Supervised], tmp_path: Path
+    pair: tuple[RealSupervisor, RealSupervisor], tmp_path: Path
 ) -> None:
     first, second = pair
     token = create_token(first, "--note", "for web-3")
     with joining_host(tmp_path / "h3", token, first) as third:
         third.until(
-            "the new host has joined", lambda: third.ask("ring status")["counts"]["alive"] == 3
+            "the new host has joined",
+            lambda: third.send_command("ring status")["counts"]["alive"] == 3,
         )
         cached = KeyCache(third.root.keys).list()
         assert [str(entry.key) for entry in cached] == [str(KEY.key)]
@@ -81,10 +101,13 @@ def test_a_host_with_a_token_joins_once(
         lambda: "was used 1 of 1 times" in stead(second, "ring", "token", "list").stdout,
     )
     assert "for web-3" in stead(second, "ring", "token", "list").stdout
-    assert re.search(r"sent the ring key to \S+: join token", journal(first))
+    assert re.search(r"sent the ring key to \S+: join token", read_journal_text(first))
     secret = token.strip().rpartition(".")[2]
     for host in pair:
-        assert secret not in journal(host) + stead(host, "ring", "records", "--reveal").stdout
+        assert (
+            secret
+            not in read_journal_text(host) + stead(host, "ring", "records", "--reveal").stdout
+        )
 
     command = [
         STEAD,
@@ -93,23 +116,31 @@ def test_a_host_with_a_token_joins_once(
         "--root",
         str(tmp_path / "h4"),
         "--join-with=token",
-        f"--peer={port_of(second)}",
+        f"--peer={get_gossip_address(second)}",
         *LOCAL,
     ]
-    assert secret not in said(command, {"STEAD_JOIN_TOKEN": token}, "rejected the proof")
+    assert secret not in read_stderr_until(
+        command, {"STEAD_JOIN_TOKEN": token}, "rejected the proof"
+    )
     second.until(
-        "the reason is in the member's journal", lambda: "was used 1 of 1 times" in journal(second)
+        "the reason is in the member's journal",
+        lambda: "was used 1 of 1 times" in read_journal_text(second),
     )
 
 
-def test_a_restart_needs_no_token(pair: tuple[Supervised, Supervised], tmp_path: Path) -> None:
+def test_a_restart_needs_no_token(
+    pair: tuple[RealSupervisor, RealSupervisor], tmp_path: Path
+) -> None:
     token = create_token(pair[0])
     with joining_host(tmp_path / "h3", token, pair[0]):
         pass
     (tmp_path / "h3" / "token").unlink()
-    options = (f"--join-with=token:{tmp_path / 'h3' / 'token'}", f"--peer={port_of(pair[0])}")
-    with supervised(Root(tmp_path / "h3"), *LOCAL, *options) as restarted:
-        assert restarted.ask("ring status")["ring"] == "prod"
+    options = (
+        f"--join-with=token:{tmp_path / 'h3' / 'token'}",
+        f"--peer={get_gossip_address(pair[0])}",
+    )
+    with run_supervisor(Root(tmp_path / "h3"), *LOCAL, *options) as restarted:
+        assert restarted.send_command("ring status")["ring"] == "prod"
 
 
 def test_concurrent_joins_do_not_exceed_the_tokens_use_limit(tmp_path: Path) -> None:
@@ -122,7 +153,7 @@ def test_concurrent_joins_do_not_exceed_the_tokens_use_limit(tmp_path: Path) -> 
         check_concurrent_joins(pair)
 
 
-def check_concurrent_joins(pair: tuple[Supervised, Supervised]) -> None:
+def check_concurrent_joins(pair: tuple[RealSupervisor, RealSupervisor]) -> None:
     token = JoinToken.parse(create_token(pair[0], "--uses", "5"), thing="token")
     pair[1].until(
         "both know the token",
@@ -131,7 +162,7 @@ def check_concurrent_joins(pair: tuple[Supervised, Supervised]) -> None:
             in stead(pair[1], "ring", "token", "list").stdout
         ),
     )
-    members = [parse_peer(port_of(peer)) for peer in pair]
+    members = [parse_peer(get_gossip_address(peer)) for peer in pair]
 
     async def prove(binding: bytes) -> dict[str, Any]:
         return {"kind": "token", **token.prove(binding)}
@@ -164,10 +195,10 @@ def test_old_token_does_not_yield_a_manually_replaced_key(tmp_path: Path) -> Non
         check_key_exclusion(pair)
 
 
-def check_key_exclusion(pair: tuple[Supervised, Supervised]) -> None:
+def check_key_exclusion(pair: tuple[RealSupervisor, RealSupervisor]) -> None:
     first, _ = pair
     token = create_token(first)
-    fingerprint = first.ask("ring token list")["fingerprint"]
+    fingerprint = first.send_command("ring token list")["fingerprint"]
     new_key = generate_ring_key("prod", "20260201000000")
     for host in pair:
         KeyCache(host.root.keys).store(new_key)
@@ -175,19 +206,20 @@ def check_key_exclusion(pair: tuple[Supervised, Supervised]) -> None:
     response = request_key_once(token, first)
     assert "does not admit hosts" in response
     first.until(
-        "the journal has the reason", lambda: "is being replaced manually" in journal(first)
+        "the journal has the reason",
+        lambda: "is being replaced manually" in read_journal_text(first),
     )
     assert "new hosts cannot join until" in stead(first, "ring", "token", "create").stderr
-    first.until("both are alive", lambda: first.ask("ring status")["counts"]["alive"] == 2)
+    first.until("both are alive", lambda: first.send_command("ring status")["counts"]["alive"] == 2)
     result = stead(first, "ring", "key", "remove", KEY.key.revision, "--exclude")
     assert "revoked all join tokens and join rules" in result.stderr, result.stderr
-    assert first.ask("ring token list")["rows"] == []
-    assert first.ask("ring token list")["fingerprint"] != fingerprint
+    assert first.send_command("ring token list")["rows"] == []
+    assert first.send_command("ring token list")["fingerprint"] != fingerprint
     assert "does not admit hosts" in request_key_once(token, first)
     assert request_key_once(create_token(first), first) == new_key.text()
 
 
-def request_key_once(text: str, peer: Supervised) -> str:
+def request_key_once(text: str, peer: RealSupervisor) -> str:
     """Request the ring key once, and return the key or the error message."""
     token = JoinToken.parse(text, thing="token")
 
@@ -198,13 +230,13 @@ def request_key_once(text: str, peer: Supervised) -> str:
         ring="prod", fingerprint=token.fingerprint, prove=prove, key=PrivateKey.generate()
     )
     try:
-        return asyncio.run(host.request_key(parse_peer(port_of(peer)))).text()
+        return asyncio.run(host.request_key(parse_peer(get_gossip_address(peer)))).text()
     except SteadError as error:
         return str(error)
 
 
 def test_revoking_all_tokens_changes_the_fingerprint_and_rejects_new_hosts(
-    pair: tuple[Supervised, Supervised], tmp_path: Path
+    pair: tuple[RealSupervisor, RealSupervisor], tmp_path: Path
 ) -> None:
     before = json.loads(stead(pair[0], "ring", "token", "list", "--json").stdout)["fingerprint"]
     token = create_token(pair[0])
@@ -218,10 +250,10 @@ def test_revoking_all_tokens_changes_the_fingerprint_and_rejects_new_hosts(
         "--root",
         str(tmp_path),
         "--join-with=token",
-        f"--peer={port_of(pair[0])}",
+        f"--peer={get_gossip_address(pair[0])}",
         *LOCAL,
     ]
-    said(command, {"STEAD_JOIN_TOKEN": token}, "does not admit hosts to ring prod")
+    read_stderr_until(command, {"STEAD_JOIN_TOKEN": token}, "does not admit hosts to ring prod")
 
 
 def test_invalid_join_options_exit_with_an_error(tmp_path: Path) -> None:

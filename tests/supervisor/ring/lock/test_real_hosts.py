@@ -20,10 +20,10 @@ from supervisor.base.control.messages import OperatorRole
 from supervisor.model.secrets import sealed
 from supervisor.ring.lock.client import sign_request
 from tests.support import forked
-from tests.support.ring.operator_keys import People
-from tests.support.ring.queries import OWN_PORTS, WEB, journal, status
+from tests.support.ring.operator_keys import OperatorAccounts
+from tests.support.ring.queries import EPHEMERAL_PORTS, WEB, get_ring_status, read_journal_entries
 from tests.support.ring.stolen_host import StolenHost
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -32,7 +32,7 @@ GROUP = "web.default"
 
 @pytest.fixture
 def users(tmp_path, monkeypatch):
-    return People(tmp_path / "people", monkeypatch)
+    return OperatorAccounts(tmp_path / "people", monkeypatch)
 
 
 @contextmanager
@@ -43,13 +43,14 @@ def start_ring(directory, count):
         for number in range(count):
             root = Root(directory / f"h{number}")
             KeyCache(root.keys).store(key)
-            lay_package(root, WEB)
-            peers = [f"--peer={status(host)['address']}" for host in hosts[:1]]
-            options = (*OWN_PORTS, "--no-mdns", f"--hostname=h{number}", *peers)
-            hosts.append(stack.enter_context(supervised(root, *options)))
+            install_package(root, WEB)
+            peers = [f"--peer={get_ring_status(host)['address']}" for host in hosts[:1]]
+            options = (*EPHEMERAL_PORTS, "--no-mdns", f"--hostname=h{number}", *peers)
+            hosts.append(stack.enter_context(run_supervisor(root, *options)))
         for host in hosts:
             host.until(
-                "all members are alive", lambda host=host: status(host)["counts"]["alive"] == count
+                "all members are alive",
+                lambda host=host: get_ring_status(host)["counts"]["alive"] == count,
             )
         yield hosts
 
@@ -64,8 +65,11 @@ def run(host, *arguments, code=0, stdin="", **variables):
 
 def lock_ring(host, path, **variables):
     def has_facts():
-        rows = host.ask("ring records", prefix="member/")["rows"]
-        return sum(row["key"].endswith("/host") for row in rows) == status(host)["counts"]["alive"]
+        rows = host.send_command("ring records", prefix="member/")["rows"]
+        return (
+            sum(row["key"].endswith("/host") for row in rows)
+            == get_ring_status(host)["counts"]["alive"]
+        )
 
     host.until("the host knows the versions of its peers", has_facts)
     run(host, "ring", "lock", path, **variables)
@@ -73,14 +77,16 @@ def lock_ring(host, path, **variables):
 
 def list_documents(host):
     rows = [
-        row for kind in ("group/", "ring/") for row in host.ask("ring records", prefix=kind)["rows"]
+        row
+        for kind in ("group/", "ring/")
+        for row in host.send_command("ring records", prefix=kind)["rows"]
     ]
     return {(row["key"], row["version"]) for row in rows if row["key"] != "ring/join"}
 
 
 def send_remotely(host, target, request, token=""):
     call = {"token": token, "on": target, "id": os.urandom(16).hex(), "request": request}
-    return host.ask("remote", call=call)
+    return host.send_command("remote", call=call)
 
 
 def get_challenge(host, target, request):
@@ -123,11 +129,11 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
                 "all hosts have the same documents",
                 lambda host=host: list_documents(host) == list_documents(stolen),
             )
-        documents, pid = list_documents(first), first.row("web")["pid"]
+        documents, pid = list_documents(first), first.service_status("web")["pid"]
 
         users.log_in("thief")
         thief = StolenHost(stolen.settings, "prod")
-        victim = bytes.fromhex(status(second)["member"])
+        victim = bytes.fromhex(get_ring_status(second)["member"])
         forgeries = thief.forge_documents(GROUP, victim, old_records)
         # A host stores few versions of each key, so it offers one forgery of each at a time.
         by_key = groupby(
@@ -139,14 +145,16 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
             thief.disable_lock([*planted, thief.forge_list(users.get_line("thief"))])
             refusals = count_refusals(hosts[:-1])
             stolen.kill_supervisor()
-            stolen.ask("ring join", addresses=[status(first)["address"]])
+            stolen.send_command("ring join", addresses=[get_ring_status(first)["address"]])
             until(
                 "the forgeries are refused",
                 lambda before=refusals: count_refusals(hosts[:-1]) > before,
             )
         run(stolen, "ring", "key", "add", "--wait", "0.1")
-        stolen.ask("ring depart", member="h1")
-        stolen.ask("config apply", group=GROUP, body=b'word = "evil"', replace=True, wait_s=0)
+        stolen.send_command("ring depart", member="h1")
+        stolen.send_command(
+            "config apply", group=GROUP, body=b'word = "evil"', replace=True, wait_s=0
+        )
         for command, role in REQUIRED_ROLES.items():
             if role is OperatorRole.VIEW or command.split()[-1] in ("pause", "abort", "rollback"):
                 continue
@@ -155,9 +163,11 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
 
         for host in hosts[:-1]:
             assert list_documents(host) == documents
-            assert [row["name"] for row in host.ask("ring operators")["operators"]] == ["ann"]
-        assert first.row("web")["pid"] == pid
-        assert not status(second)["departed"]
+            assert [row["name"] for row in host.send_command("ring operators")["operators"]] == [
+                "ann"
+            ]
+        assert first.service_status("web")["pid"] == pid
+        assert not get_ring_status(second)["departed"]
         records = StolenHost(first.settings, "prod").records
         assert sealed.read(records, thief.key, "web.other/password") == "its own"
         with pytest.raises(DeniedError):
@@ -165,7 +175,9 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
 
 
 def count_refusals(hosts):
-    return sum(status(host)["counters"].get("refused record unapproved", 0) for host in hosts)
+    return sum(
+        get_ring_status(host)["counters"].get("refused record unapproved", 0) for host in hosts
+    )
 
 
 def send_directly(host, command, token):
@@ -189,13 +201,13 @@ def test_a_signed_command_runs_once_and_only_where_the_operator_sent_it(tmp_path
         for request in (sign("h1", "h2"), {**sign("h2", "h2"), "command": "unload"}):
             with pytest.raises(DeniedError):
                 send_remotely(first, "h2", request)
-        assert third.row("web")["state"] == "ready"
+        assert third.service_status("web")["state"] == "ready"
         signed = sign("h1", "h1")
         assert send_remotely(first, "h1", signed)["state"] == "down"
-        second.ask("start", name="web")
+        second.send_command("start", name="web")
         with pytest.raises(DeniedError):
             send_remotely(first, "h1", signed)
-        assert second.row("web")["state"] == "ready"
+        assert second.service_status("web")["state"] == "ready"
 
 
 def test_an_rsa_key_in_an_agent_works_through_a_gateway_without_a_token(tmp_path, users):
@@ -212,7 +224,7 @@ def test_an_rsa_key_in_an_agent_works_through_a_gateway_without_a_token(tmp_path
         subprocess.run(["ssh-add", "-q", key], env={**os.environ, **variables}, check=True)
         key.unlink()
         lock_ring(first, f"{key}.pub", **variables)
-        lines = (entry["because"] for entry in journal(first))
+        lines = (entry["because"] for entry in read_journal_entries(first))
         (url,) = (line.split()[-1] for line in lines if line.startswith("listening on http"))
         variables |= {"STEAD_SUP_URL": url, "STEAD_ROOT": str(tmp_path / "laptop")}
         run(first, "--on", "h1", "svc", "load", WEB, "--strategy", "rolling", **variables)
@@ -220,7 +232,7 @@ def test_an_rsa_key_in_an_agent_works_through_a_gateway_without_a_token(tmp_path
         run(first, "--on", "h1", "config", "apply", GROUP, "word=second", **variables)
         first.until(
             "the rollout is done",
-            lambda: first.ask("deploy status", group=GROUP)["result"] == "done",
+            lambda: first.send_command("deploy status", group=GROUP)["result"] == "done",
         )
         assert "h1" in run(first, "--on", "all", "svc", "status", **variables)
         del variables["SSH_AUTH_SOCK"]

@@ -19,12 +19,12 @@ from supervisor.model.lock.operators_file import parse_operators
 from supervisor.model.lock.ssh_keys import compute_fingerprint, find_signer
 from supervisor.ring.lock import files
 from supervisor.ring.lock.client import sign, sign_list
-from tests.support.ring.operator_keys import People, write_key
+from tests.support.ring.operator_keys import OperatorAccounts, write_key
 
 
 @pytest.fixture
 def users(tmp_path, monkeypatch):
-    return People(tmp_path, monkeypatch)
+    return OperatorAccounts(tmp_path, monkeypatch)
 
 
 def test_operators_file_supports_roles_groups_and_comments(users):

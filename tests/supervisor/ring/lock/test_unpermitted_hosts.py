@@ -15,7 +15,7 @@ from supervisor.model.groups import release_hooks
 from supervisor.model.groups.release_hooks import HookReport, HookState
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.monitoring.core.document_entries import build_rollout_entries
-from tests.support.ring.operator_keys import People
+from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.aws import SECRET_RULES
 from tests.support.sim.fleet.commands import GROUP, run, set_password, start_web
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -26,7 +26,7 @@ WEB = ServiceGroup.parse(GROUP)
 
 @pytest.fixture
 def users(tmp_path, monkeypatch):
-    return People(tmp_path / "people", monkeypatch)
+    return OperatorAccounts(tmp_path / "people", monkeypatch)
 
 
 @pytest.fixture
@@ -49,12 +49,12 @@ def test_a_release_hook_does_not_wait_for_a_host_without_a_permit(fleet, users, 
     report = {
         release_hooks.RELEASE_HOOKS: release_hooks.write({GROUP: HookReport(HookState.RUNNING)})
     }
-    get_facts = outsider.inside.ring._get_facts
-    monkeypatch.setattr(outsider.inside.ring, "_get_facts", lambda: get_facts() | report)
+    get_facts = outsider.internals.ring._get_facts
+    monkeypatch.setattr(outsider.internals.ring, "_get_facts", lambda: get_facts() | report)
     fleet.publish("t/blog/1")
     run(outsider, "svc", "load", "t/blog")
     fleet.until(
-        "the hook report has arrived", lambda: a.inside.records.find_members_with_fact(*report)
+        "the hook report has arrived", lambda: a.internals.records.find_members_with_fact(*report)
     )
     release = fleet.publish("t/web/2", {"hooks/release": "#!/bin/sh\nexit 0\n"})
     fleet.until("the release is rolled out", lambda: a.serves(release=release))
@@ -75,7 +75,7 @@ def add_serving_outsider(fleet, users, *options):
     load_unsigned(host, users, *options)
     fleet.until("the host serves", host.serves)
     fleet.heal()
-    fleet.until("the host knows of the lock", lambda: host.inside.ring.lock.is_locked)
+    fleet.until("the host knows of the lock", lambda: host.internals.ring.lock.is_locked)
     fleet.wait(30)
     return host
 
@@ -93,7 +93,7 @@ def test_a_new_host_enters_service_only_with_a_permit(fleet, users):
     fleet.wait(120)
     instance = fleet.aws.instances[late.name]
     assert (late.process(), instance.lifecycle_state) == (None, "Pending:Wait")
-    assert f"stead --on h3 ring permit {GROUP}" in late.row("web")["because"]
+    assert f"stead --on h3 ring permit {GROUP}" in late.service_status("web")["because"]
     run(a, "config", "apply", GROUP, "word=new")
     assert read_steps(a) == ("done", {"h1": "done", "h2": "done", "h3": "left out"})
     run(late, "ring", "permit", GROUP)
@@ -110,7 +110,7 @@ def test_rules_admit_the_first_hosts_of_a_group(fleet, users, tmp_path):
     load_unsigned(first, users, "--strategy", "rolling")
     (tmp_path / "rules").write_text(SECRET_RULES)
     run(admin, "config", "secret-readers", GROUP, "--rules", str(tmp_path / "rules"))
-    fleet.until("the host is a group member", lambda: admin.inside.census.serving_members(GROUP))
+    fleet.until("the host is a group member", lambda: admin.internals.census.serving_members(GROUP))
 
 
 def test_serving_hosts_without_permits_keep_serving_and_never_restart_together(fleet, users):
@@ -132,7 +132,7 @@ def test_serving_hosts_without_permits_keep_serving_and_never_restart_together(f
         run(host, "ring", "permit", GROUP)
     fleet.until("both restart", lambda: all(host.serves(password="new") for host in hosts))
     first, second = sorted(host.process().started_at for host in hosts)
-    assert second - first >= hosts[0].inside.services["web"].spec.policy.min_healthy_s
+    assert second - first >= hosts[0].internals.services["web"].spec.policy.min_healthy_s
 
 
 @pytest.mark.parametrize("step", ["left out", "skipped"])
@@ -150,7 +150,7 @@ def test_a_rollout_finishes_without_an_unpermitted_host_and_names_it(
     assert any("h3" in line for line in result.stderr.splitlines() if line.startswith("warning"))
     fleet.wait(30)
     assert read_steps(a) == ("done", {"h1": "done", "h2": "done", "h3": step})
-    assert "h3" in list(build_rollout_entries(a.inside.rollouts.get_rollout(WEB)))[-1].text
+    assert "h3" in list(build_rollout_entries(a.internals.rollouts.get_rollout(WEB)))[-1].text
     assert outsider.serves()
     assert not outsider.serves(word="new")
     run(outsider, "ring", "permit", GROUP)
@@ -175,9 +175,9 @@ def test_an_elector_without_a_permit_votes_but_does_not_lead(fleet, users):
     for host in (b, c):
         load_unsigned(host, users, "--topology", "leader")
     fleet.wait(60)
-    assert a.inside.leases.leader(WEB) is None
+    assert a.internals.leases.leader(WEB) is None
     run(a, "svc", "load", "t/web", "--topology", "leader")
-    fleet.until("h1 leads", lambda: a.inside.leases.token(WEB) and a.serves())
+    fleet.until("h1 leads", lambda: a.internals.leases.token(WEB) and a.serves())
 
 
 def test_restore_distinguishes_a_missing_permit_from_a_missing_secret(fleet, users, tmp_path):
@@ -201,9 +201,9 @@ def test_a_new_permit_does_not_make_a_host_look_outdated_to_a_project(fleet, use
     """A project waits for every listed document, and a new permit replaces a shard of its table."""
     a, _ = start_web(fleet)
     lock_ring(a, users)
-    required_versions = a.ask("group versions")
+    required_versions = a.send_command("group versions")
     fleet.add_host(load=False)
     fleet.wait(5)
     run(fleet.hosts[-1], "svc", "load", "t/web")
     fleet.wait(30)
-    assert not is_behind(a.ask("group versions"), required_versions)
+    assert not is_behind(a.send_command("group versions"), required_versions)

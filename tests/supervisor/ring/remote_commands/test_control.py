@@ -78,7 +78,7 @@ async def test_unencrypted_ring_does_not_forward_tokens_to_other_hosts(tmp_path:
         async with await asyncio.start_server(
             lambda _, writer: connections.append(writer), "127.0.0.1", 0
         ) as server:
-            other = fake.ring.meet(7, "h2", address=server.sockets[0].getsockname())
+            other = fake.ring.add_member(7, "h2", address=server.sockets[0].getsockname())
             with pytest.raises(ConflictError, match="the ring has no key") as caught:
                 await send_command(fake, text, "status", on=other.id.hex())
         assert "stead ring key generate" in caught.value.next

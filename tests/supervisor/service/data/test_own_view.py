@@ -21,7 +21,7 @@ from hart.runtime.view import wrap_command
 from steadlib.errors import ConflictError
 from steadlib.linux.account import Account, can_switch_user
 from steadlib.linux.program import ProgramResult, run_program
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 from tests.support.supervisor.simulated_supervisor import simulated
 
 PACKAGE = "t/notes/1.0/20260101000000"
@@ -44,7 +44,7 @@ DATA_SETTING = 'data = ["app/kept/"]\n'
 def install_notes(root: Root, ident: str, **files: str) -> Path:
     """Install a package whose `app/kept` links to the data of `notes`, and return its path."""
     path = root.package(
-        lay_package(
+        install_package(
             root, ident, files={name.replace("_", "/", 1): text for name, text in files.items()}
         )
     )
@@ -63,7 +63,7 @@ def test_each_service_of_a_package_has_its_own_data(tmp_path: Path) -> None:
     (path / "service.toml").write_text(DATA_SETTING)
     if not can_bind_mount(root.path):
         pytest.skip("this host allows no mounts")
-    with supervised(root, "--own-user") as host:
+    with run_supervisor(root, "--own-user") as host:
         for name in ("notes", "second"):
             host.load("t/notes", name=name)
         for name in ("notes", "second"):
@@ -78,7 +78,7 @@ def test_each_service_of_a_package_has_its_own_data(tmp_path: Path) -> None:
             assert all(len(line.split()) == 2 for line in names_file.read_text().splitlines()), (
                 "$USER must be set"
             )
-            assert host.row(name)["data"] is None
+            assert host.service_status(name)["data"] is None
 
 
 @pytest.mark.slow
@@ -102,7 +102,7 @@ def test_second_service_can_notify_readiness_and_reopen_stdout() -> None:
         (path / "service.toml").write_text(f"{DATA_SETTING}[ready]\nnotify = true\n")
         if not can_bind_mount(root.path):
             pytest.skip("this host allows no mounts")
-        with supervised(root) as host:
+        with run_supervisor(root) as host:
             for name in ("notes", "second"):
                 host.load("t/notes", name=name)
                 host.until_state(name, "ready")
@@ -155,7 +155,7 @@ def test_update_is_refused_if_it_would_hide_data_shared_with_another_service(
         host.load("t/notes", name="second", force=True, wait_s=0)
         host.until(
             "the update is refused",
-            lambda: "data of service notes" in (host.row("second")["update"] or ""),
+            lambda: "data of service notes" in (host.service_status("second")["update"] or ""),
         )
         assert host.until_state("second", "ready")["release"] == PACKAGE
 

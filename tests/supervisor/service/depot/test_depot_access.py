@@ -18,7 +18,7 @@ from hart.root import Root
 from steadlib.errors import DeniedError, ServiceError
 from supervisor.service.depot.depot_access import Depots
 from tests.support.depot.running_depot import running_depot
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.asyncio
@@ -87,7 +87,7 @@ async def test_hanging_install_hooks_do_not_exhaust_default_thread_pool(
     client = make_client(tmp_path, {})
     packages = [
         client.tree.get(
-            lay_package(root, f"t/web{number}/1/20260101000000", files={"hooks/install": "x"})
+            install_package(root, f"t/web{number}/1/20260101000000", files={"hooks/install": "x"})
         )
         for number in range(40)
     ]
@@ -140,7 +140,7 @@ async def test_install_hook_still_running_after_cancelled_start_is_not_run_twice
     """Two concurrent migrations could corrupt a database."""
     root, runs, exit_flag = Root(tmp_path / "root"), tmp_path / "runs", tmp_path / "may-end"
     hook = f"#!/bin/sh\necho run >>{runs}\nwhile [ ! -e {exit_flag} ]; do sleep 0.01; done\n"
-    ident = lay_package(root, "t/web/1/20260101000000", files={"hooks/install": hook})
+    ident = install_package(root, "t/web/1/20260101000000", files={"hooks/install": hook})
     client = make_client(root.path, {})
     package = client.tree.find(ident)
     assert package is not None
@@ -157,7 +157,7 @@ async def test_install_hook_still_running_after_cancelled_start_is_not_run_twice
 
 async def test_install_hook_honors_timeout(tmp_path: Path) -> None:
     root = Root(tmp_path / "root")
-    ident = lay_package(
+    ident = install_package(
         root, "t/web/1/20260101000000", files={"hooks/install": "#!/bin/sh\nsleep 60\n"}
     )
     client = make_client(root.path, {})
@@ -170,8 +170,8 @@ async def test_install_hook_honors_timeout(tmp_path: Path) -> None:
 async def test_unknown_channel_produces_warning(tmp_path: Path) -> None:
     """A service that follows a nonexistent channel would never be updated."""
     async with running_depot(tmp_path / "depot") as depot:
-        owner = await depot.acme()
-        await depot.ask(routes.CHANNEL_CREATE, token=owner, origin="acme", channel="production")
+        owner = await depot.create_acme_origin()
+        await depot.request(routes.CHANNEL_CREATE, token=owner, origin="acme", channel="production")
         client = make_client(tmp_path / "root", {"STEAD_DEPOT_URL": depot.url})
         assert not await client.check_channel(None, "acme", "production")
         assert not await client.check_channel(None, "acme", "stable")

@@ -17,7 +17,7 @@ from hart.installed.tree import InstalledTree
 from hart.root import Root
 from steadlib.errors import SteadError
 from supervisor.service.depot.depot_access import Depots
-from tests.support.depot.simulator import Simulator, ident, make_package, trusting
+from tests.support.depot.simulator import Simulator, create_trusted_keys, ident, make_package
 
 APP, LIB = ident("acme/app"), ident("acme/lib")
 
@@ -33,7 +33,7 @@ def depot(tmp_path: Path) -> Iterator[Simulator]:
 @pytest.fixture
 def host(tmp_path: Path, depot: Simulator) -> Depots:
     root = Root(tmp_path / "root")
-    keys = trusting(root.keys, "acme")
+    keys = create_trusted_keys(root.keys, "acme")
     return Depots(InstalledTree(root), keys, {"STEAD_DEPOT_URL": depot.url}, switch=False)
 
 

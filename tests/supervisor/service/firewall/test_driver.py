@@ -23,14 +23,21 @@ from steadlib.linux.service_user import list_service_users
 from supervisor.model.groups.exposure import Rejection
 from supervisor.service.firewall.core.rejections import ENTRIES_MAX, list_sets, parse_key
 from supervisor.service.firewall.table import Table, find_nft
-from tests.support.fleet.namespaces import Network, ip, network, possible
+from tests.support.fleet.namespaces import Network, find_namespace_obstacle, ip, network
 from tests.support.network_isolation import CLONE_NEWNET, LIBC
-from tests.support.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import (
+    STEAD,
+    RealSupervisor,
+    install_package,
+    run_supervisor,
+)
 from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.skipif(bool(possible()) or not find_nft(), reason="needs network namespaces"),
+    pytest.mark.skipif(
+        bool(find_namespace_obstacle()) or not find_nft(), reason="needs network namespaces"
+    ),
 ]
 
 KEY = generate_ring_key("prod", "20260101000000")
@@ -71,12 +78,12 @@ class Machine:
         self.root = Root(path)
         KeyCache(self.root.keys).store(KEY)
 
-    def start(self, *within: str) -> Supervised:
+    def start(self, *within: str) -> RealSupervisor:
         options = ["--ring=prod", "--no-mdns", f"--listen-gossip={self.address}:9638"]
         if self.number:
             options.append(f"--peer={self.net.address(0)}:9638")
         self.host = self._stack.enter_context(
-            supervised(self.root, *options, within=(*self.net.within(self.number), *within))
+            run_supervisor(self.root, *options, within=(*self.net.within(self.number), *within))
         )
         return self.host
 
@@ -93,7 +100,7 @@ class Machine:
             "service.toml": settings
             + '\n[ready]\ntcp = "127.0.0.1:{{cfg.extra}}"\ninterval_s = 0.1\n',
         }
-        lay_package(self.root, f"t/{name}/1/20260101000000", files=files)
+        install_package(self.root, f"t/{name}/1/20260101000000", files=files)
         row = self.host.load(f"t/{name}", **{"isolate": True, **options})
         return Path(f"/proc/{row['pid']}").stat().st_uid
 
@@ -198,9 +205,9 @@ def test_only_allowed_users_of_allowed_hosts_reach_a_service(machines: list[Mach
     # Restarts of the services and of the supervisors change no rule.
     tables = server.list_tables(), client.list_tables()
     for machine, name in ((server, DB), (client, APP)):
-        pid = machine.host.row(name)["pid"]
+        pid = machine.host.service_status(name)["pid"]
         os.kill(pid, signal.SIGKILL)
-        machine.host.until_again(name, pid)
+        machine.host.until_restarted(name, pid)
         machine.host.kill_supervisor()
         machine.host.until_state(name, "ready")
     assert client.reaches(app, server.address, 7001, socket.SOCK_DGRAM)
@@ -209,17 +216,17 @@ def test_only_allowed_users_of_allowed_hosts_reach_a_service(machines: list[Mach
 
     with client.open_socket(app) as connection:
         connection.connect((server.address, 7000))
-        pid = server.host.row(DB)["pid"]
+        pid = server.host.service_status(DB)["pid"]
         server.load(DB, 7000, force=True, publish=[f"7001={BLOG}.default", outsider.address])
         until("the group is admitted", lambda: client.reaches(blog, server.address, 7001))
         until(
             "the address is admitted", lambda: outsider.reaches(UNRELATED_UID, server.address, 7000)
         )
         assert not client.reaches(blog, server.address, 7000)
-        client.host.ask("unload", name=APP)
+        client.host.send_command("unload", name=APP)
         until("the host is refused", lambda: not client.reaches(ROOT, server.address, 7000))
         assert echoes(connection)
-        assert server.host.row(DB)["pid"] == pid
+        assert server.host.service_status(DB)["pid"] == pid
 
 
 def test_user_of_stopped_service_can_still_reach_its_servers(machines: list[Machine]) -> None:
@@ -230,7 +237,7 @@ def test_user_of_stopped_service_can_still_reach_its_servers(machines: list[Mach
     binds = [f"db:{DB}.default"]
     remote, local = client.load(APP, 7100, binds=binds), server.load(BLOG, 7200, binds=binds)
     for machine, name in ((client, APP), (server, BLOG)):
-        machine.host.ask("stop", name=name)
+        machine.host.send_command("stop", name=name)
         machine.host.until_state(name, "down")
     client.host.stop()  # This deletes the table and its stored inputs, as a clean reboot does.
     until("the host is refused", lambda: not client.reaches(UNRELATED_UID, server.address, 7000))
@@ -256,7 +263,7 @@ def test_second_server_address_does_not_bypass_user_filter_on_client(
     until("the application is admitted", lambda: client.reaches(app, server.address, 7000))
     assert not client.reaches(UNRELATED_UID, second, 7000)
     assert outsider.reaches(UNRELATED_UID, second, 7000)
-    pid = server.host.ask("sup status")["pid"]
+    pid = server.host.send_command("sup status")["pid"]
     os.kill(pid, signal.SIGSTOP)  # Only the handshake rules cover the next port.
     try:
         with server.listen("0.0.0.0", 9000, uid=db):
@@ -270,7 +277,7 @@ def test_a_server_behind_nat_admits_its_clients(machines: list[Machine]) -> None
     server, client, _ = machines
     public = server.net.address(100)  # The server advertises this address, but does not have it.
     options = ("--ring=prod", "--no-mdns", f"--listen-gossip={server.address}:9638")
-    with supervised(
+    with run_supervisor(
         server.root, *options, f"--sys-ip-address={public}", within=server.net.within(0)
     ) as server.host:
         private = server.net.address(101)
@@ -299,7 +306,7 @@ def test_the_proxy_is_public_and_reaches_only_web_ports(
     assert not edge.reaches(ROOT, server.address, 7101)
 
     # The port stays closed, and open to the proxy, during a zero-downtime update.
-    pid = server.host.row(APP)["pid"]
+    pid = server.host.service_status(APP)["pid"]
     server.host.apply(f"{APP}.default", 2, 'extra = 7102\n[web]\ndomains = ["example.org"]\n')
 
     def is_updated() -> bool:
@@ -326,9 +333,9 @@ def test_the_table_exists_only_while_it_is_needed(machines: list[Machine]) -> No
     host.stop()
     assert not server.list_tables()
     host = server.start()
-    host.until("the service starts", lambda: host.row(DB)["pid"])
+    host.until("the service starts", lambda: host.service_status(DB)["pid"])
     assert [*server.list_tables()] == [name]
-    host.ask("unload", name=DB)
+    host.send_command("unload", name=DB)
     until("the table is deleted", lambda: not server.list_tables())
 
 
@@ -380,7 +387,7 @@ def test_host_without_firewall_support_runs_service_with_warning(
     server, _, outsider = machines
     host = server.start(*wrapper)
     server.load(DB, 7000)
-    (notice,) = host.row(DB)["isolation"]
+    (notice,) = host.service_status(DB)["isolation"]
     assert outsider.reaches(ROOT, server.address, 7000)
     command = [*STEAD, "svc", "load", f"--root={server.root.path}", f"t/{DB}", "--force"]
     result = subprocess.run(command, capture_output=True, text=True, check=True)
@@ -394,7 +401,10 @@ def test_a_client_shows_that_its_host_cannot_filter_users(machines: list[Machine
     server.load(DB, 7000)
     client.load(APP, 7100, isolate=False, binds=[f"db:{DB}.default"])
     client.load(BLOG, 7200, isolate=False)
-    until("only the client warns", lambda: len(host.row(APP)["less"]) > len(host.row(BLOG)["less"]))
+    until(
+        "only the client warns",
+        lambda: len(host.service_status(APP)["less"]) > len(host.service_status(BLOG)["less"]),
+    )
 
 
 def test_an_undeclared_port_is_closed_to_other_hosts_without_the_supervisor(
@@ -403,7 +413,7 @@ def test_an_undeclared_port_is_closed_to_other_hosts_without_the_supervisor(
     server, client, outsider = machines
     host = server.start()
     db = server.load(DB, 7000, publish=[client.address])
-    pid = host.ask("sup status")["pid"]
+    pid = host.send_command("sup status")["pid"]
     os.kill(pid, signal.SIGSTOP)
     try:
         with server.listen(server.address, 9000, uid=db):
@@ -451,7 +461,7 @@ def test_two_roots_keep_their_own_tables_and_a_leftover_table_can_be_removed(
         second = Machine(first.net, 0, tmp_path / "second", stack)
         options = ("--ring=prod", "--no-mdns", "--listen-gossip=127.0.0.1:9700")
         second.host = stack.enter_context(
-            supervised(second.root, *options, within=first.net.within(0))
+            run_supervisor(second.root, *options, within=first.net.within(0))
         )
         second.load(APP, 7100)
         assert not outsider.reaches(ROOT, first.address, 7100)

@@ -14,9 +14,9 @@ from hart.root import Root
 from steadlib.errors import ConflictError, LimitError, UsageError
 from supervisor.model.lifecycle.job_runs import JobHistory, Run
 from supervisor.service.jobs import job
-from tests.support.supervisor.real_supervisor import lay_package
-from tests.support.supervisor.simulated_programs import RUNS, Program, fails
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import install_package
+from tests.support.supervisor.simulated_programs import RUNS_FOREVER, Program, fails
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 JOB = "t/job/1.0/20260101000000"
 FILES = {"hooks/run": "#!/bin/sh\ntrue\n", "service.toml": "", "config/service.json": ""}
@@ -25,11 +25,11 @@ FILES = {"hooks/run": "#!/bin/sh\ntrue\n", "service.toml": "", "config/service.j
 @pytest.fixture
 def root(tmp_path: Path) -> Root:
     job_root = Root(tmp_path / "root")
-    lay_package(job_root, JOB, files=FILES)
+    install_package(job_root, JOB, files=FILES)
     return job_root
 
 
-def read_outcomes(host: Simulated) -> list[str]:
+def read_outcomes(host: SimulatedSupervisor) -> list[str]:
     return [str(run.outcome) for run in job.read_history(host.settings.jobs_dir, "job").runs]
 
 
@@ -38,28 +38,29 @@ def test_scheduled_job_runs_repeatedly_and_reports_its_status(root: Root) -> Non
     with simulated(root) as host:
         row = host.load("t/job", every="1m")
         assert (row["state"], row["schedule"], row["last_run"]) == ("scheduled", "every 1m", None)
-        host.until("the job has run twice", lambda: len(host.started("job")) == 2)
-        first, second = host.started("job")
+        host.until("the job has run twice", lambda: len(host.start_times("job")) == 2)
+        first, second = host.start_times("job")
         assert second - first == pytest.approx(60, abs=2)
         host.until(
-            "the status shows the result", lambda: "last run: ok" in host.row("job")["because"]
+            "the status shows the result",
+            lambda: "last run: ok" in host.service_status("job")["because"],
         )
         host.kill_supervisor()
-        host.until("the job runs a third time", lambda: len(host.started("job")) == 3)
-        assert host.started("job")[2] - second == pytest.approx(60, abs=2)
+        host.until("the job runs a third time", lambda: len(host.start_times("job")) == 3)
+        assert host.start_times("job")[2] - second == pytest.approx(60, abs=2)
         host.until_state("job", "scheduled")
-        host.does("job", "run", fails(6))
-        assert host.ask("run once", id="0123456789", ident="job")["exit_code"] == 6
-        assert host.row("job")["runs"][-1]["code"] == 6
-        assert "next run at" in host.row("job")["because"]
+        host.stub_hook("job", "run", fails(6))
+        assert host.send_command("run once", id="0123456789", ident="job")["exit_code"] == 6
+        assert host.service_status("job")["runs"][-1]["code"] == 6
+        assert "next run at" in host.service_status("job")["because"]
         with pytest.raises(
             UsageError, match="is already loaded, so this run cannot override channel"
         ):
-            host.ask("run once", id="0123456780", ident="job", options={"channel": "x"})
-        runs = len(host.started("job"))
-        assert host.ask("stop", name="job")["state"] == "down"
+            host.send_command("run once", id="0123456780", ident="job", options={"channel": "x"})
+        runs = len(host.start_times("job"))
+        assert host.send_command("stop", name="job")["state"] == "down"
         host.wait(300)
-        assert len(host.started("job")) == runs
+        assert len(host.start_times("job")) == runs
 
 
 @pytest.mark.parametrize(
@@ -69,41 +70,41 @@ def test_overlap_policy_applies_when_previous_run_is_still_active(
     root: Root, overlap: str, outcome: list[str]
 ) -> None:
     with simulated(root) as host:
-        host.does("job", "run", RUNS)
+        host.stub_hook("job", "run", RUNS_FOREVER)
         host.load("t/job", every="1m", overlap=overlap)
         host.until(
             "a second run is due",
-            lambda: host.row("job")["skipped"] or len(host.started("job")) > 1,
+            lambda: host.service_status("job")["skipped"] or len(host.start_times("job")) > 1,
         )
         host.until(
             "the outcome is recorded", lambda: read_outcomes(host)[: len(outcome)] == outcome
         )
-        assert host.inside.services["job"].job.report.failure is None
+        assert host.internals.services["job"].job.report.failure is None
         with pytest.raises(ConflictError, match="is already running"):
-            host.ask("run once", id="0123456789", ident="job")
-        assert host.ask("unload", name="job")["state"] == "down"
+            host.send_command("run once", id="0123456789", ident="job")
+        assert host.send_command("unload", name="job")["state"] == "down"
         assert "begun" not in read_outcomes(host)
 
 
 def test_run_is_stopped_at_timeout(root: Root) -> None:
     with simulated(root) as host:
-        host.does("job", "run", Program(after_s=3600))
-        result = host.ask("run once", id="0123456789", ident="t/job", timeout_s=60)
+        host.stub_hook("job", "run", Program(after_s=3600))
+        result = host.send_command("run once", id="0123456789", ident="t/job", timeout_s=60)
         assert (result["exit_code"], result["outcome"]) == (124, "timed out")
         assert "timed out after 60 s" in result["because"]
 
 
 def test_service_can_be_converted_to_job_and_back(root: Root) -> None:
-    lay_package(root, "t/web/1.0/20260101000000")
+    install_package(root, "t/web/1.0/20260101000000")
     with simulated(root) as host:
         host.load("t/web")
         with pytest.raises(ConflictError, match="is a long-running service, not a job"):
-            host.ask("run once", id="0123456789", ident="t/web")
+            host.send_command("run once", id="0123456789", ident="t/web")
         host.load("t/web", force=True, cron="0 3 * * *", time_zone="Europe/Berlin")
         host.until_state("web", "scheduled")
         row: dict[str, Any] = host.load("t/web", force=True, every="")
         assert row["state"] == "ready"
-        assert host.notes("web") == ["start first", "term", "start first"]
+        assert host.recorded_events("web") == ["start first", "term", "start first"]
 
 
 def test_oversized_arguments_do_not_crash_supervisor(root: Root) -> None:
@@ -118,8 +119,11 @@ def test_oversized_arguments_do_not_crash_supervisor(root: Root) -> None:
     with simulated(root) as host:
         host.until("the run is abandoned", lambda: read_outcomes(host) == ["not run"])
         with pytest.raises(LimitError, match="are 240004 bytes as JSON"):
-            host.ask("run once", id="9876543210", ident="t/job", args=["\u0436" * 40_000])
-        assert host.ask("run once", id="9876543211", ident="t/job", args=["3"])["exit_code"] == 0
+            host.send_command("run once", id="9876543210", ident="t/job", args=["\u0436" * 40_000])
+        assert (
+            host.send_command("run once", id="9876543211", ident="t/job", args=["3"])["exit_code"]
+            == 0
+        )
 
 
 def test_job_failure_describes_latest_run(root: Root) -> None:
@@ -133,10 +137,10 @@ def test_job_failure_describes_latest_run(root: Root) -> None:
         for number, program in enumerate(
             [fails(1, "no room\n"), fails(1, "no password\n"), Program(), fails(1, "no route\n")]
         ):
-            host.does("job", "run", program)
-            host.ask("run once", id=f"012345678{number}", ident="job")
+            host.stub_hook("job", "run", program)
+            host.send_command("run once", id=f"012345678{number}", ident="job")
             host.wait(60)
-            failures.append(host.inside.services["job"].job.report.failure)
+            failures.append(host.internals.services["job"].job.report.failure)
         first, second, after_success, last = failures
         assert [
             failure.reason.partition("last output: ")[2] for failure in (first, second, last)
@@ -153,23 +157,23 @@ def test_package_with_longer_name_is_not_mistaken_for_loaded_job(root: Root) -> 
     with simulated(root) as host:
         host.load("t/job", every="1h")
         with pytest.raises(ConflictError, match="is loaded as t/job, not as t/job2"):
-            host.ask("run once", id="0123456789", ident="t/job2", options={"name": "job"})
+            host.send_command("run once", id="0123456789", ident="t/job2", options={"name": "job"})
 
 
 def test_an_interrupted_run_is_a_failure_until_a_run_succeeds(root: Root) -> None:
     """The next supervisor has not read the job's secrets yet, but still states the cause."""
     with simulated(root) as host:
-        host.does("job", "run", RUNS)
+        host.stub_hook("job", "run", RUNS_FOREVER)
         host.load("t/job", every="1h")
         host.wait(3610)
         host.stop_all()
     with simulated(root) as host:
         host.until_state("job", "scheduled")
-        report = host.inside.services["job"].job.report
+        report = host.internals.services["job"].job.report
         assert report.last_result == "interrupted"
         assert report.last_result in report.failure.reason
-        assert host.ask("run once", id="0123456789", ident="job")["exit_code"] == 0
-        report = host.inside.services["job"].job.report
+        assert host.send_command("run once", id="0123456789", ident="job")["exit_code"] == 0
+        report = host.internals.services["job"].job.report
         assert (report.failure, report.last_result) == (None, "ok")
 
 
@@ -179,5 +183,5 @@ def test_a_frequent_job_rarely_changes_its_report(root: Root) -> None:
         times = set()
         for _ in range(7):
             host.wait(62)
-            times.add(host.inside.services["job"].job.report.last_run_at)
+            times.add(host.internals.services["job"].job.report.last_run_at)
         assert len(times) == 2

@@ -19,9 +19,9 @@ from supervisor.model.groups.release_hooks import HookReport, HookState, hash_re
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.service.lifecycle_hooks.release_hook import is_done
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import Program, fails
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 V1, V2 = "t/web/1.0/20260101000000", "t/web/2.0/20260102000000"
 HOOKS = {"hooks/init": "#!/bin/sh\ntrue\n", "hooks/release": "#!/bin/sh\ntrue\n"}
@@ -30,24 +30,24 @@ HOOKS = {"hooks/init": "#!/bin/sh\ntrue\n", "hooks/release": "#!/bin/sh\ntrue\n"
 @pytest.fixture
 def root(tmp_path: Path) -> Root:
     web_root = Root(tmp_path / "root")
-    lay_package(web_root, V1, files=HOOKS)
+    install_package(web_root, V1, files=HOOKS)
     return web_root
 
 
-def count_hook_runs(host: Simulated) -> tuple[int, int]:
+def count_hook_runs(host: SimulatedSupervisor) -> tuple[int, int]:
     """Return how often the init hook and the release hook have started."""
-    return len(host.started("web", "init")), len(host.started("web", "release"))
+    return len(host.start_times("web", "init")), len(host.start_times("web", "release"))
 
 
 def test_hook_runs_once_per_new_release(root: Root) -> None:
     """The hook does not run on a restart or after a downgrade to an earlier release."""
     with simulated(root) as host:
         host.load("t/web")
-        host.ask("restart", name="web")
+        host.send_command("restart", name="web")
         host.exit("web", code=1)
         host.until("the service restarts", lambda: count_hook_runs(host) == (3, 1))
         host.until_state("web", "ready")
-        lay_package(root, V2, files=HOOKS)
+        install_package(root, V2, files=HOOKS)
         host.load("t/web", force=True)
         assert count_hook_runs(host) == (4, 2)
         host.load(V1, force=True)
@@ -57,10 +57,10 @@ def test_hook_runs_once_per_new_release(root: Root) -> None:
 def test_completion_is_still_published_after_downgrade(root: Root) -> None:
     with simulated(root) as host:
         host.load("t/web")
-        lay_package(root, V2, files=HOOKS)
+        install_package(root, V2, files=HOOKS)
         host.load("t/web", force=True)
         host.load(V1, force=True, strategy="rolling")
-        assert host.inside.services["web"].release_hook.report == HookReport(
+        assert host.internals.services["web"].release_hook.report == HookReport(
             HookState.DONE, hash_release(V2)
         )
 
@@ -69,19 +69,19 @@ def test_a_release_whose_hook_fails_is_rolled_back(root: Root) -> None:
     with simulated(root) as host:
         host.load("t/web")
         host.wait(60)
-        lay_package(root, V2, files=HOOKS)
-        host.does("web", "release", fails(4, "no such table"))
+        install_package(root, V2, files=HOOKS)
+        host.stub_hook("web", "release", fails(4, "no such table"))
         with pytest.raises(
             ServiceError,
             match=r"rolled back to t/web/1\.0/.*the release hook exited with code 4: no such table",
         ):
             host.load("t/web", force=True)
-        assert host.row("web")["release"] == V1
+        assert host.service_status("web")["release"] == V1
 
 
 def test_hook_survives_supervisor_crash(root: Root) -> None:
     with simulated(root) as host:
-        host.does("web", "release", Program(after_s=100))
+        host.stub_hook("web", "release", Program(after_s=100))
         host.load("t/web", wait_s=0)
         host.until("the hook starts", lambda: count_hook_runs(host) == (1, 1))
         host.kill_supervisor()
@@ -91,12 +91,12 @@ def test_hook_survives_supervisor_crash(root: Root) -> None:
 
 def test_stopping_service_kills_hook(root: Root) -> None:
     with simulated(root) as host:
-        host.does("web", "release", Program(after_s=3600))
+        host.stub_hook("web", "release", Program(after_s=3600))
         host.load("t/web", wait_s=0)
         host.until("the hook starts", lambda: count_hook_runs(host) == (1, 1))
-        assert host.ask("stop", name="web")["state"] == "down"
-        host.does("web", "release", Program())
-        assert host.ask("start", name="web")["state"] == "ready"
+        assert host.send_command("stop", name="web")["state"] == "down"
+        host.stub_hook("web", "release", Program())
+        assert host.send_command("start", name="web")["state"] == "ready"
         assert count_hook_runs(host)[1] == 2
 
 
@@ -118,51 +118,51 @@ def test_nothing_starts_while_hook_from_previous_supervisor_is_running(root: Roo
     with simulated(root) as host:
         host.load("t/web")
         host.wait(60)
-        lay_package(root, V2, files=HOOKS)
-        host.does("web", "release", Program(after_s=1000))
+        install_package(root, V2, files=HOOKS)
+        host.stub_hook("web", "release", Program(after_s=1000))
         host.load("t/web", force=True, wait_s=0)
         host.until("the hook starts", lambda: count_hook_runs(host) == (2, 2))
-        host.does("web", "init", fails(3, "the database is locked"))
+        host.stub_hook("web", "init", fails(3, "the database is locked"))
         host.kill_supervisor()
         host.wait(500)
-        assert (count_hook_runs(host), len(host.started("web"))) == ((2, 2), 1)
-        assert "the release hook has been running" in host.row("web")["because"]
+        assert (count_hook_runs(host), len(host.start_times("web"))) == ((2, 2), 1)
+        assert "the release hook has been running" in host.service_status("web")["because"]
         host.until_state("web", "ready")
-        assert (count_hook_runs(host), host.row("web")["release"]) == ((2, 2), V2)
+        assert (count_hook_runs(host), host.service_status("web")["release"]) == ((2, 2), V2)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("hook", ["init", "release"])
 def test_release_without_hooks_waits_for_running_hook_of_old_release(root: Root, hook: str) -> None:
     """The service is switched to the new release while the supervisor is down."""
-    lay_package(root, V2)
+    install_package(root, V2)
     with simulated(root) as host:
-        host.does("web", hook, Program(after_s=1000))
+        host.stub_hook("web", hook, Program(after_s=1000))
         host.load(V1, wait_s=0)
-        host.until("the hook starts", lambda: host.started("web", hook))
+        host.until("the hook starts", lambda: host.start_times("web", hook))
         with host.without_supervisor():
             specs = SpecDir(host.settings.specs_dir)
             specs.write(replace(specs.require("web"), ident=Ident.parse_full(V2)))
         host.wait(500)
-        assert host.started("web") == []
-        assert f"the {hook} hook has been running" in host.row("web")["because"]
+        assert host.start_times("web") == []
+        assert f"the {hook} hook has been running" in host.service_status("web")["because"]
         host.until_state("web", "ready")
-        assert host.row("web")["release"] == V2
+        assert host.service_status("web")["release"] == V2
 
 
 def test_stopping_service_kills_hook_started_by_previous_supervisor(root: Root) -> None:
     with simulated(root) as host:
-        host.does("web", "release", Program(after_s=1000))
+        host.stub_hook("web", "release", Program(after_s=1000))
         host.load("t/web", wait_s=0)
         host.until("the hook starts", lambda: count_hook_runs(host) == (1, 1))
         host.kill_supervisor()
-        assert host.ask("stop", name="web")["state"] == "down"
+        assert host.send_command("stop", name="web")["state"] == "down"
         assert (count_hook_runs(host), host.holder._held) == ((1, 1), {})
 
 
 def test_hook_failure_suggests_log_command(root: Root) -> None:
     with simulated(root) as host:
-        host.does("web", "release", fails(4, "no such table"))
+        host.stub_hook("web", "release", fails(4, "no such table"))
         with pytest.raises(ServiceError, match="no such table") as caught:
             host.load("t/web")
         assert caught.value.next == "stead svc logs web --hook release"

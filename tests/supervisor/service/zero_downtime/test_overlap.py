@@ -28,9 +28,14 @@ from supervisor.service.run.probe import ProbeResult
 from supervisor.service.run.reuseport_filter import PROBE_SOURCE_ADDRESS
 from supervisor.service.zero_downtime import memory
 from supervisor.service.zero_downtime.overlap import Overlap
-from tests.support.supervisor.overlap_service import WEB, WEB_2, WEB_3, serving
-from tests.support.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, config, lay_package
-from tests.support.supervisor.simulated_programs import RUNS, Program, fails
+from tests.support.supervisor.overlap_service import WEB, WEB_2, WEB_3, get_serving_release
+from tests.support.supervisor.real_supervisor import (
+    DEFAULT_TOML,
+    SERVICE_TOML,
+    config_template,
+    install_package,
+)
+from tests.support.supervisor.simulated_programs import RUNS_FOREVER, Program, fails
 from tests.support.supervisor.simulated_supervisor import simulated
 
 OVERLAP = {"service.toml": f"overlap = true\n{SERVICE_TOML}"}
@@ -58,15 +63,15 @@ def health_file(root: Root) -> Path:
 
 
 def test_new_release_starts_while_old_one_serves(root: Root) -> None:
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         old_pid = host.load("t/web")["pid"]
-        host.until("the service is serving", lambda: serving(host))
-        lay_package(root, WEB_2, metafiles=OVERLAP)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        install_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True, wait_s=0)
         host.until("two instances run", lambda: len(host.holder.running()) == 2)
-        assert serving(host) == WEB
-        row = host.row("web")
+        assert get_serving_release(host) == WEB
+        row = host.service_status("web")
         assert (row["pid"], row["release"], row["state"], row["ready"]) == (
             old_pid,
             WEB,
@@ -74,7 +79,7 @@ def test_new_release_starts_while_old_one_serves(root: Root) -> None:
             True,
         )
         assert row["next"]["release"] == WEB_2
-        host.until("the new instance serves", lambda: serving(host) == WEB_2)
+        host.until("the new instance serves", lambda: get_serving_release(host) == WEB_2)
         assert len(host.holder.running()) == 2, "the old instance must stay on standby"
         assert (
             f"process {old_pid} is on standby in case the new instance fails"
@@ -82,136 +87,145 @@ def test_new_release_starts_while_old_one_serves(root: Root) -> None:
         )
         host.until("the old instance exits", lambda: len(host.holder.running()) == 1)
         assert [*host.holder.running()] == ["web"]
-        assert host.row("web")["pid"] != old_pid
+        assert host.service_status("web")["pid"] != old_pid
 
 
 def test_failed_release_leaves_old_instance_serving(root: Root) -> None:
     """The rollback reuses the old process instead of restarting it."""
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         old_pid = host.load("t/web")["pid"]
-        host.until("the service is serving", lambda: serving(host))
-        lay_package(root, WEB_2, metafiles=OVERLAP)
-        host.does("web", "run", fails(3, "no such table"))
+        host.until("the service is serving", lambda: get_serving_release(host))
+        install_package(root, WEB_2, metafiles=OVERLAP)
+        host.stub_hook("web", "run", fails(3, "no such table"))
         with pytest.raises(ServiceError, match=f"rolled back to {WEB}.*no such table"):
             host.load("t/web", force=True)
         host.until("only one instance runs", lambda: len(host.holder.running()) == 1)
-        row = host.row("web")
+        row = host.service_status("web")
         assert (row["pid"], row["release"], row["state"]) == (old_pid, WEB, "ready")
-        assert serving(host) == WEB
-        assert len(host.started("web")) == 2
+        assert get_serving_release(host) == WEB
+        assert len(host.start_times("web")) == 2
 
 
 def test_traffic_returns_to_old_instance_if_new_one_crashes(root: Root) -> None:
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         old_pid = host.load("t/web")["pid"]
-        host.until("the service is serving", lambda: serving(host))
-        lay_package(root, WEB_2, metafiles=OVERLAP)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        install_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True)
-        host.until("the new instance serves", lambda: serving(host) == WEB_2)
+        host.until("the new instance serves", lambda: get_serving_release(host) == WEB_2)
         host.exit("web", code=1)
-        assert serving(host) == WEB
+        assert get_serving_release(host) == WEB
         host.until(
             "the old instance is restored",
-            lambda: host.row("web")["pid"] == old_pid and host.row("web")["release"] == WEB,
+            lambda: (
+                host.service_status("web")["pid"] == old_pid
+                and host.service_status("web")["release"] == WEB
+            ),
         )
         assert [*host.holder.running()] == ["web"]
 
 
 def test_failed_restart_leaves_old_instance_serving(root: Root) -> None:
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         old_pid = host.load("t/web")["pid"]
-        host.until("the service is serving", lambda: serving(host))
-        host.does("web", "run", fails(3, "database is away"))
+        host.until("the service is serving", lambda: get_serving_release(host))
+        host.stub_hook("web", "run", fails(3, "database is away"))
         with pytest.raises(
             ServiceError,
             match=r"not restarted: .*database is away.*; the old instance is still serving",
         ):
-            host.ask("restart", name="web", wait_s=60)
-        assert host.row("web")["pid"] == old_pid
+            host.send_command("restart", name="web", wait_s=60)
+        assert host.service_status("web")["pid"] == old_pid
 
 
 @pytest.mark.parametrize("after_s", [0.1, 2.0])
 def test_second_restart_does_not_undo_first(root: Root, after_s: float) -> None:
     """The second restart arrives either before the new instance is ready or during standby."""
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         old_pid = host.load("t/web")["pid"]
-        host.until("the service is serving", lambda: serving(host))
-        host.ask("restart", name="web", wait_s=0)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        host.send_command("restart", name="web", wait_s=0)
         host.wait(after_s)
-        second_pid = host.row("web").get("next", host.row("web"))["pid"]
-        assert host.ask("restart", name="web", wait_s=60)["pid"] not in (old_pid, second_pid)
+        second_pid = host.service_status("web").get("next", host.service_status("web"))["pid"]
+        assert host.send_command("restart", name="web", wait_s=60)["pid"] not in (
+            old_pid,
+            second_pid,
+        )
         host.until("only one instance runs", lambda: [*host.holder.running()] == ["web"])
-        assert host.row("web")["pid"] not in (old_pid, second_pid)
+        assert host.service_status("web")["pid"] not in (old_pid, second_pid)
 
 
 def test_stop_during_update_stops_both_instances(root: Root) -> None:
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
-        host.does("web", "run", Program(after_s=None))
-        lay_package(root, WEB_2, metafiles=OVERLAP)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        host.stub_hook("web", "run", Program(after_s=None))
+        install_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True, wait_s=0)
         host.until("two instances run", lambda: len(host.holder.running()) == 2)
-        host.ask("stop", name="web", wait_s=60)
+        host.send_command("stop", name="web", wait_s=60)
         assert host.holder.running() == {}
-        assert not serving(host)
+        assert not get_serving_release(host)
 
 
 @pytest.mark.parametrize("stubborn", [False, True])
 def test_unload_completes_when_old_instance_exits_last(root: Root, stubborn: bool) -> None:
-    lay_package(
+    install_package(
         root,
         WEB,
         metafiles={
             **OVERLAP,
-            "default.toml": DEFAULT.replace(
+            "default.toml": DEFAULT_TOML.replace(
                 "stubborn = false", f"stubborn = {str(stubborn).lower()}"
             ),
         },
     )
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
-        lay_package(root, WEB_2, metafiles=OVERLAP)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        install_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True, wait_s=0)
-        host.until("the new instance serves", lambda: serving(host) == WEB_2)
-        host.ask("unload", name="web", wait_s=60)
+        host.until("the new instance serves", lambda: get_serving_release(host) == WEB_2)
+        host.send_command("unload", name="web", wait_s=60)
         host.wait(1)
-        assert (host.holder.running(), host.ask("status")) == ({}, [])
+        assert (host.holder.running(), host.send_command("status")) == ({}, [])
 
 
 def test_latest_of_two_concurrent_updates_wins(root: Root) -> None:
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
+        host.until("the service is serving", lambda: get_serving_release(host))
         for release in (WEB_2, WEB_3):
-            lay_package(root, release, metafiles=OVERLAP)
+            install_package(root, release, metafiles=OVERLAP)
             host.load("t/web", force=True, wait_s=0)
             host.until("two instances run", lambda: len(host.holder.running()) == 2)
-            assert serving(host)
-        host.until("the latest release serves", lambda: serving(host) == WEB_3)
+            assert get_serving_release(host)
+        host.until("the latest release serves", lambda: get_serving_release(host) == WEB_3)
         host.until("only one instance runs", lambda: len(host.holder.running()) == 1)
 
 
 def test_old_instance_stops_first_if_new_release_does_not_allow_overlap(root: Root) -> None:
     """The old instance is also deregistered from its load balancer."""
     hooks = {f"hooks/{name}": "#!/bin/sh\ntrue\n" for name in ("lb-in", "lb-out", "pre-stop")}
-    lay_package(root, WEB, metafiles=OVERLAP, files=hooks)
+    install_package(root, WEB, metafiles=OVERLAP, files=hooks)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
-        lay_package(root, WEB_2, files=hooks)
-        host.does("web", "run", RUNS)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        install_package(root, WEB_2, files=hooks)
+        host.stub_hook("web", "run", RUNS_FOREVER)
         host.load("t/web", force=True, wait_s=0)
-        host.until("the new instance starts", lambda: len(host.started("web")) == 2)
+        host.until("the new instance starts", lambda: len(host.start_times("web")) == 2)
         assert len(host.holder.running()) == 1
-        assert (len(host.started("web", "lb-out")), len(host.started("web", "pre-stop"))) == (1, 1)
+        assert (
+            len(host.start_times("web", "lb-out")),
+            len(host.start_times("web", "pre-stop")),
+        ) == (1, 1)
 
 
 @pytest.mark.parametrize(
@@ -224,26 +238,26 @@ def test_instances_overlap_only_if_probes_can_distinguish_them(
     for function in ("provide_sockets", "route_connections", "close"):
         monkeypatch.setattr(sockets, function, lambda *_, **__: None)
     metafiles = {"service.toml": f'listen = ["{address}"]\n{OVERLAP["service.toml"]}'}
-    lay_package(root, WEB, metafiles=metafiles)
+    install_package(root, WEB, metafiles=metafiles)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
-        host.ask("restart", name="web", wait_s=0)
-        host.until("the new instance starts", lambda: len(host.started("web")) == 2)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        host.send_command("restart", name="web", wait_s=0)
+        host.until("the new instance starts", lambda: len(host.start_times("web")) == 2)
         assert len(host.holder.running()) == instance_count
 
 
 def test_old_instance_stops_first_if_memory_is_short(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
+        host.until("the service is serving", lambda: get_serving_release(host))
         monkeypatch.setattr(
             memory, "check_memory", lambda *_: memory.describe_shortage(600 << 20, 200 << 20)
         )
-        lay_package(root, WEB_2, metafiles=OVERLAP)
+        install_package(root, WEB_2, metafiles=OVERLAP)
         decisions = host.load("t/web", force=True)["why"]
         assert any(
             "not enough memory for two instances: one instance uses 600 MiB, and 200 MiB are "
@@ -256,92 +270,92 @@ def test_old_instance_stops_first_if_memory_is_short(
 def test_update_can_wait_until_memory_fits_two_instances(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         old_pid = host.load("t/web", wait_for_memory=True)["pid"]
-        host.until("the service is serving", lambda: serving(host))
+        host.until("the service is serving", lambda: get_serving_release(host))
         with monkeypatch.context() as patch:
             patch.setattr(
                 memory, "check_memory", lambda *_: memory.describe_shortage(600 << 20, 200 << 20)
             )
-            lay_package(root, WEB_2, metafiles=OVERLAP)
+            install_package(root, WEB_2, metafiles=OVERLAP)
             host.load("t/web", force=True, wait_s=0)
             host.wait(60.0)
-            assert (host.row("web")["pid"], serving(host)) == (old_pid, WEB)
+            assert (host.service_status("web")["pid"], get_serving_release(host)) == (old_pid, WEB)
             assert (
                 "the update is postponed: not enough memory for two instances"
-                in host.row("web")["because"]
+                in host.service_status("web")["because"]
             )
-        while serving(host) != WEB_2:
-            assert serving(host) == WEB
+        while get_serving_release(host) != WEB_2:
+            assert get_serving_release(host) == WEB
             host.wait(0.01)
-        assert len(host.started("web")) == 2
+        assert len(host.start_times("web")) == 2
 
 
 @pytest.mark.parametrize("delay_s", [0.0, 0.05, 0.3, 1.0, 5.0, 11.0])
 def test_supervisor_crash_during_update_leaves_one_instance(root: Root, delay_s: float) -> None:
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
-        lay_package(root, WEB_2, metafiles=OVERLAP)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        install_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True, wait_s=0)
         host.wait(delay_s)
         assert host.holder.running()
         host.kill_supervisor()
         assert host.holder.running()
-        host.until("the new release serves", lambda: serving(host) == WEB_2)
+        host.until("the new release serves", lambda: get_serving_release(host) == WEB_2)
         host.until("only one instance runs", lambda: [*host.holder.running()] == ["web"])
 
 
 def test_new_supervisor_resumes_update_without_downtime(root: Root, health_file: Path) -> None:
     """The old instance serves even before the new supervisor's first health check."""
     assert health_file.exists()
-    lay_package(root, WEB, metafiles=WITH_HEALTH_CHECK)
+    install_package(root, WEB, metafiles=WITH_HEALTH_CHECK)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
-        lay_package(root, WEB_2, metafiles=WITH_HEALTH_CHECK)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        install_package(root, WEB_2, metafiles=WITH_HEALTH_CHECK)
         host.load("t/web", force=True, wait_s=0)
         host.until("two instances run", lambda: len(host.holder.running()) == 2)
         host.kill_supervisor()
-        while serving(host) != WEB_2:
-            assert serving(host), host.row("web")["because"]
+        while get_serving_release(host) != WEB_2:
+            assert get_serving_release(host), host.service_status("web")["because"]
             host.wait(0.01)
 
 
 def test_unhealthy_instance_gets_no_requests_during_restart(root: Root, health_file: Path) -> None:
-    lay_package(root, WEB, metafiles=WITH_HEALTH_CHECK)
+    install_package(root, WEB, metafiles=WITH_HEALTH_CHECK)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
+        host.until("the service is serving", lambda: get_serving_release(host))
         health_file.unlink()
-        host.until("the service is unhealthy", lambda: not serving(host))
-        host.ask("restart", name="web", wait_s=0)
-        while len(host.started("web")) < 2:
-            assert not serving(host), host.row("web")["because"]
+        host.until("the service is unhealthy", lambda: not get_serving_release(host))
+        host.send_command("restart", name="web", wait_s=0)
+        while len(host.start_times("web")) < 2:
+            assert not get_serving_release(host), host.service_status("web")["because"]
             host.wait(0.01)
 
 
 def test_leader_stops_before_new_instance_starts(root: Root) -> None:
     """Otherwise both would act as leader, the old one even after the host has lost the lease."""
-    lay_package(
+    install_package(
         root,
         WEB,
         metafiles=OVERLAP,
-        files={"config/service.json": config(', "leads": {{toJson svc.me.leader}}')},
+        files={"config/service.json": config_template(', "leads": {{toJson svc.me.leader}}')},
     )
     with simulated(root, in_ring=True) as host:
         host.load("t/web", topology="leader", wait_s=0)
-        host.ask(
+        host.send_command(
             "lease electorate",
             group="web.default",
-            hosts=[host.ask("sup status")["member_id"]],
+            hosts=[host.send_command("sup status")["member_id"]],
             by="me",
         )
-        host.until("the service is serving", lambda: serving(host))
-        host.ask("restart", name="web", wait_s=0)
-        host.until("the new instance starts", lambda: len(host.started("web")) == 2)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        host.send_command("restart", name="web", wait_s=0)
+        host.until("the new instance starts", lambda: len(host.start_times("web")) == 2)
         assert len(host.holder.running()) == 1
 
 
@@ -353,18 +367,18 @@ def test_instance_whose_promotion_fails_can_still_be_replaced(
     async def refuse(service: str, **_: str) -> None:
         raise ServiceError(service, "the new names cannot be recorded")
 
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
-        lay_package(root, WEB_2, metafiles=OVERLAP)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        install_package(root, WEB_2, metafiles=OVERLAP)
         with monkeypatch.context() as patch:
             patch.setattr(host.holder, "promote", refuse)
             host.load("t/web", force=True, wait_s=0)
-            host.until("the new instance serves", lambda: serving(host) == WEB_2)
-            host.ask("restart", name="web", wait_s=0)
-            host.until("the service restarts", lambda: len(host.started("web")) == 3)
-        host.until("the service is serving", lambda: serving(host) == WEB_2)
+            host.until("the new instance serves", lambda: get_serving_release(host) == WEB_2)
+            host.send_command("restart", name="web", wait_s=0)
+            host.until("the service restarts", lambda: len(host.start_times("web")) == 3)
+        host.until("the service is serving", lambda: get_serving_release(host) == WEB_2)
         host.until("only one instance runs", lambda: [*host.holder.running()] == ["web"])
 
 
@@ -381,12 +395,12 @@ def test_stop_request_during_fallback_to_old_instance_is_honored(
         resume(overlap, reason)
 
     monkeypatch.setattr(Overlap, "_resume", stop_first)
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
-        host.does("web", "run", fails(3))
-        host.ask("restart", name="web", wait_s=0)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        host.stub_hook("web", "run", fails(3))
+        host.send_command("restart", name="web", wait_s=0)
         host.until("the service has stopped", lambda: not host.holder.running())
         assert host.until_state("web", "down")["desired"] == "down"
 
@@ -401,18 +415,18 @@ def test_new_instance_survives_supervisor_crash_before_promotion_is_recorded(
         "set_serving_run",
         lambda store, run: None if run is None else set_serving_run(store, run),
     )
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
-        lay_package(root, WEB_2, metafiles=OVERLAP)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        install_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True, wait_s=0)
-        host.until("the new instance serves", lambda: serving(host) == WEB_2)
+        host.until("the new instance serves", lambda: get_serving_release(host) == WEB_2)
         monkeypatch.undo()
-        new_pid = host.row("web")["pid"]
+        new_pid = host.service_status("web")["pid"]
         host.kill_supervisor()
         host.until("only one instance runs", lambda: [*host.holder.running()] == ["web"])
-        assert (host.row("web")["pid"], serving(host)) == (new_pid, WEB_2)
+        assert (host.service_status("web")["pid"], get_serving_release(host)) == (new_pid, WEB_2)
 
 
 @pytest.mark.parametrize(("requests_s", "drain_s"), [(15.0, 15.0), (1000.0, 60.0)])
@@ -420,17 +434,17 @@ def test_old_instance_finishes_its_requests(
     root: Root, monkeypatch: pytest.MonkeyPatch, requests_s: float, drain_s: float
 ) -> None:
     """The deadline in [service.drain] limits the wait."""
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
+        host.until("the service is serving", lambda: get_serving_release(host))
         check_times = list[float]()
         monkeypatch.setattr(
             connections,
             "has_active_requests",
             lambda *_: check_times.append(clock.now()) or clock.now() < check_times[0] + requests_s,
         )
-        lay_package(root, WEB_2, metafiles=OVERLAP)
+        install_package(root, WEB_2, metafiles=OVERLAP)
         host.load("t/web", force=True)
         host.until("the old instance starts draining", lambda: check_times)
         host.until("only one instance runs", lambda: len(host.holder.running()) == 1)
@@ -440,17 +454,17 @@ def test_old_instance_finishes_its_requests(
 def test_old_instance_keeps_draining_after_supervisor_restart(
     root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
-        host.ask("restart", name="web", wait_s=60)
-        host.until("the new instance takes over", lambda: "earlier" in host.row("web"))
+        host.until("the service is serving", lambda: get_serving_release(host))
+        host.send_command("restart", name="web", wait_s=60)
+        host.until("the new instance takes over", lambda: "earlier" in host.service_status("web"))
         with monkeypatch.context() as patch:
             patch.setattr(connections, "has_active_requests", lambda *_: True)
             host.kill_supervisor()
             host.wait(30)
-            assert host.row("web")["earlier"]["state"] == "finishing"
+            assert host.service_status("web")["earlier"]["state"] == "finishing"
         host.wait(1)
         assert [*host.holder.running()] == ["web"]
 
@@ -480,29 +494,29 @@ def test_probe_response_from_old_instance_does_not_mark_new_one_ready(
             "deadline_s = 5\n"
         )
     }
-    lay_package(root, WEB, metafiles=metafiles)
+    install_package(root, WEB, metafiles=metafiles)
     with simulated(root) as host:
         host.load("t/web")
-        host.until("the service is serving", lambda: serving(host))
-        lay_package(root, WEB_2, metafiles=metafiles)
+        host.until("the service is serving", lambda: get_serving_release(host))
+        install_package(root, WEB_2, metafiles=metafiles)
         with pytest.raises(ServiceError, match="rolled back"):
             host.load("t/web", force=True)
-        assert serving(host) == WEB
+        assert get_serving_release(host) == WEB
 
 
 def test_old_instance_stops_first_after_new_one_failed_to_bind_port(root: Root) -> None:
     """The kernel may refuse to share the port, for example if the addresses differ."""
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         old_pid = host.load("t/web")["pid"]
-        host.until("the service is serving", lambda: serving(host))
-        host.does("web", "run", fails(1, "bind: Address already in use"))
+        host.until("the service is serving", lambda: get_serving_release(host))
+        host.stub_hook("web", "run", fails(1, "bind: Address already in use"))
         with pytest.raises(ServiceError, match="Address already in use"):
-            host.ask("restart", name="web", wait_s=60)
-        assert host.row("web")["pid"] == old_pid
-        host.does("web", "run", RUNS)
-        host.ask("restart", name="web", wait_s=0)
-        host.until("the new instance starts", lambda: len(host.started("web")) == 3)
+            host.send_command("restart", name="web", wait_s=60)
+        assert host.service_status("web")["pid"] == old_pid
+        host.stub_hook("web", "run", RUNS_FOREVER)
+        host.send_command("restart", name="web", wait_s=0)
+        host.until("the new instance starts", lambda: len(host.start_times("web")) == 3)
         assert len(host.holder.running()) == 1
 
 
@@ -511,7 +525,7 @@ def test_new_instance_shares_port_of_old_instance_that_just_crashed(
 ) -> None:
     """The holder still owns the socket, and a port conflict would roll back a good release."""
     metafiles = {"service.toml": f'listen = ["8080"]\noverlap = true\n{SERVICE_TOML}'}
-    lay_package(root, WEB, metafiles=metafiles)
+    install_package(root, WEB, metafiles=metafiles)
     with simulated(root) as host, monkeypatch.context() as patch:
         host.load("t/web")
         provided, listen = list[tuple[str, str]](), Overlap.set_up_sockets
@@ -526,25 +540,25 @@ def test_new_instance_shares_port_of_old_instance_that_just_crashed(
             "provide_sockets",
             lambda _, held_as, __, beside="": provided.append((held_as, beside)),
         )
-        host.ask("restart", name="web", wait_s=60)
+        host.send_command("restart", name="web", wait_s=60)
         assert provided == [("web._next", "web")]
 
 
 def test_exited_process_is_not_adopted_as_old_instance(root: Root) -> None:
     """Its exit would never be reported again, so every later update would wait for it."""
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
-        lay_package(root, WEB_2, metafiles=OVERLAP, files={"hooks/init": "#!/bin/sh\n"})
-        host.does("web", "init", Program(after_s=5), Program(after_s=0))
+        install_package(root, WEB_2, metafiles=OVERLAP, files={"hooks/init": "#!/bin/sh\n"})
+        host.stub_hook("web", "init", Program(after_s=5), Program(after_s=0))
         host.load("t/web", force=True, wait_s=0)
-        host.until("the init hook starts", lambda: host.started("web", "init"))
+        host.until("the init hook starts", lambda: host.start_times("web", "init"))
         host.holder.exit("web", 1)
         host.kill_supervisor()
-        host.until("the new release serves", lambda: serving(host) == WEB_2)
-        old_pid = host.row("web")["pid"]
-        host.ask("restart", name="web", wait_s=0)
-        host.until_again("web", old_pid)
+        host.until("the new release serves", lambda: get_serving_release(host) == WEB_2)
+        old_pid = host.service_status("web")["pid"]
+        host.send_command("restart", name="web", wait_s=0)
+        host.until_restarted("web", old_pid)
 
 
 def test_old_instance_keeps_its_name_if_new_one_crashes_during_switchover(
@@ -553,22 +567,22 @@ def test_old_instance_keeps_its_name_if_new_one_crashes_during_switchover(
     """If the supervisor and the holder disagreed on the name, signals would not reach the
     process and later updates could not overlap.
     """
-    lay_package(root, WEB, metafiles=OVERLAP)
+    install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         old_pid, route_connections = host.load("t/web")["pid"], Overlap._route_connections
 
         async def crash_then_route(overlap: Overlap, socket_index: int) -> None:
-            if socket_index == 1 and len(host.started("web")) == 2:
+            if socket_index == 1 and len(host.start_times("web")) == 2:
                 host.holder.exit("web._next", 1)
                 await asyncio.sleep(0.01)
             await route_connections(overlap, socket_index)
 
         monkeypatch.setattr(Overlap, "_route_connections", crash_then_route)
         with suppress(ServiceError):
-            host.ask("restart", name="web", wait_s=60)
+            host.send_command("restart", name="web", wait_s=60)
         host.wait(30)
-        assert host.row("web")["pid"] == old_pid
-        host.ask("restart", name="web", wait_s=0)
+        assert host.service_status("web")["pid"] == old_pid
+        host.send_command("restart", name="web", wait_s=0)
         host.until("two instances run", lambda: len(host.holder.running()) == 2)
 
 
@@ -580,7 +594,7 @@ def test_start_waits_for_leftover_instance_to_release_port(
     A port conflict with it would count as a service failure.
     """
     metafiles = {"service.toml": f'listen = ["8080"]\noverlap = true\n{SERVICE_TOML}'}
-    lay_package(root, WEB, metafiles=metafiles)
+    install_package(root, WEB, metafiles=metafiles)
     with simulated(root) as host, monkeypatch.context() as patch:
 
         def provide(_: Path, held_as: str, __: list[str], beside: str = "") -> None:
@@ -589,15 +603,18 @@ def test_start_waits_for_leftover_instance_to_release_port(
 
         patch.setattr(sockets, "provide_sockets", provide)
         host.load("t/web")
-        host.ask("restart", name="web", wait_s=0)
+        host.send_command("restart", name="web", wait_s=0)
         host.until("two instances run", lambda: len(host.holder.running()) == 2)
         with host.without_supervisor():
             host.exit("web", code=1)
         host.until(
-            "one instance serves", lambda: serving(host) and [*host.holder.running()] == ["web"]
+            "one instance serves",
+            lambda: get_serving_release(host) and [*host.holder.running()] == ["web"],
         )
         assert not [
-            decision for decision in host.row("web")["why"] if "in use" in decision["because"]
+            decision
+            for decision in host.service_status("web")["why"]
+            if "in use" in decision["because"]
         ]
 
 
@@ -608,7 +625,7 @@ def test_sockets_of_instance_that_never_started_are_closed(
 
     Otherwise the port would stay in use after a stop.
     """
-    lay_package(
+    install_package(
         root, WEB, metafiles={"service.toml": f'listen = ["8080"]\noverlap = true\n{SERVICE_TOML}'}
     )
     with simulated(root) as host, monkeypatch.context() as patch:
@@ -617,19 +634,19 @@ def test_sockets_of_instance_that_never_started_are_closed(
             host.exit("web", code=1)
             host.holder._held.clear()
             patch.setattr(sockets, "close", lambda _, held_as: closed.append(held_as))
-        host.until_again("web", old_pid)
+        host.until_restarted("web", old_pid)
         assert sorted(closed) == ["web._former", "web._next"]
 
 
 def test_status_reports_whether_zero_downtime_update_is_possible(
     root: Root, health_file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lay_package(root, WEB, files=WITH_HEALTH_CHECK)
-    lay_package(root, "t/db/1.0/20260101000000")
+    install_package(root, WEB, files=WITH_HEALTH_CHECK)
+    install_package(root, "t/db/1.0/20260101000000")
     with simulated(root) as host:
 
         def can_overlap(name: str = "web") -> bool:
-            return host.ask("status", name=name, overlap=True)[0]["can_overlap"]
+            return host.send_command("status", name=name, overlap=True)[0]["can_overlap"]
 
         host.load("t/web")
         host.load("t/db")
@@ -641,8 +658,10 @@ def test_status_reports_whether_zero_downtime_update_is_possible(
             with monkeypatch.context() as patched:
                 patched.setattr(module, name, lambda *_, result=result: result)
                 assert not can_overlap()
-        host.does("web", "probe", fails(1))
-        host.until("the service is unhealthy", lambda: host.row("web")["health"] == "unhealthy")
+        host.stub_hook("web", "probe", fails(1))
+        host.until(
+            "the service is unhealthy", lambda: host.service_status("web")["health"] == "unhealthy"
+        )
         assert not can_overlap()
 
 
@@ -659,7 +678,7 @@ def test_a_command_waits_until_the_new_instance_receives_the_requests(
 
     monkeypatch.setattr(Overlap, "_route_connections", route_slowly)
     metafiles = {"service.toml": f"{OVERLAP['service.toml']}[health]\nexec = 'sleep 1'\n"}
-    lay_package(root, WEB, metafiles=metafiles)
+    install_package(root, WEB, metafiles=metafiles)
     with simulated(root) as host:
         host.load("t/web")
         host.wait(30)
@@ -667,8 +686,8 @@ def test_a_command_waits_until_the_new_instance_receives_the_requests(
         if command == "config apply":
             host.apply("web.default", 1, 'word = "second"\n', wait_s=60)
         elif command == "restart":
-            host.ask("restart", name="web", wait_s=60)
+            host.send_command("restart", name="web", wait_s=60)
         else:
-            lay_package(root, WEB_2, metafiles=metafiles)
+            install_package(root, WEB_2, metafiles=metafiles)
             host.load("t/web", force=True)
         assert host.holder.running()["web"] != old_instance

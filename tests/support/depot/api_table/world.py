@@ -20,7 +20,7 @@ from depot.server.lifecycle import settings
 from hart.ident import Ident
 from tests.support.depot.api_table.row import CALLERS, ROLES, SCOPES, Row
 from tests.support.depot.artifacts import RELEASE, artifact
-from tests.support.depot.running_depot import Answer, RunningDepot, running_depot
+from tests.support.depot.running_depot import DepotResponse, RunningDepot, running_depot
 
 NUMBERS: Final = count(1)
 
@@ -86,7 +86,7 @@ class ConformanceDepot:
             by="owner",
         )
 
-    async def send(self, request: str, body: Any, token: str | None, agent: str) -> Answer:
+    async def send(self, request: str, body: Any, token: str | None, agent: str) -> DepotResponse:
         method, _, path = request.partition(" ")
         if method == "UPLOAD":
             origin, name = path.split("/")
@@ -94,7 +94,7 @@ class ConformanceDepot:
                 artifact(self.folder, Ident(origin, name, "1.0", RELEASE)), token
             )
         body_argument = {"data": body} if isinstance(body, str) else {"json": body}
-        return await self.server.ask(
+        return await self.server.request(
             path, method=method, token=token, headers={"User-Agent": agent}, **body_argument
         )
 
@@ -125,7 +125,7 @@ class ConformanceDepot:
         return mismatches
 
 
-def check_response(row: Row, caller: str, response: Answer) -> Iterable[str]:
+def check_response(row: Row, caller: str, response: DepotResponse) -> Iterable[str]:
     expected_statuses = row.expected_statuses(caller)
     text = response.data.decode(errors="replace")
     if response.status not in expected_statuses:
@@ -146,7 +146,7 @@ def check_response(row: Row, caller: str, response: Answer) -> Iterable[str]:
             yield from check_body(row, role, response.json)
 
 
-def check_headers(row: Row, response: Answer) -> Iterable[str]:
+def check_headers(row: Row, response: DepotResponse) -> Iterable[str]:
     if "Cache-Control" not in response.headers:
         yield "the Cache-Control header is missing"
     for name, prefix in row.headers.items():
@@ -186,7 +186,7 @@ async def run_conformance_depot(
         tokens |= {name: await depot.token("owner", scope) for name, scope in SCOPES.items()}
         expired = access.parse_token(tokens.setdefault("expired", await depot.token("owner")))
         assert expired is not None
-        await depot.acme("owner")
+        await depot.create_acme_origin("owner")
         example = artifact(folder / "packages", Ident("acme", "example", "1.0", RELEASE))
         assert (await depot.upload(example, tokens["owner"])).status == 201
         package = await depot.store.read(

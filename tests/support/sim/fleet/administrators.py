@@ -13,7 +13,7 @@ from typing import Final
 
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.cli.options import sign_locally
-from tests.support.ring.operator_keys import People
+from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.checkers import Rule, ViolationError
 from tests.support.sim.fleet.fleet import RING, Fleet
 from tests.support.sim.fleet.host import FleetHost
@@ -33,7 +33,11 @@ class Administrators:
     """
 
     def __init__(
-        self, fleet: Fleet, people: People, open_groups: Sequence[str], manual_groups: list[str]
+        self,
+        fleet: Fleet,
+        people: OperatorAccounts,
+        open_groups: Sequence[str],
+        manual_groups: list[str],
     ) -> None:
         self.names = ["ann", "bob"]
         self.former_names: list[str] = []
@@ -63,13 +67,18 @@ class Administrators:
         return self._people.write_file(*self.names)
 
     def has_latest_list(self, host: FleetHost) -> bool:
-        return host.is_up and self._list_id in (None, host.ask("ring operators")["list_id"])
+        return host.is_up and self._list_id in (
+            None,
+            host.send_command("ring operators")["list_id"],
+        )
 
     # --- Commands. Those that Stead may refuse return whether it has accepted them.
 
     def create_token(self, host: FleetHost) -> None:
         if self.is_locked and self.user not in self.tokens:
-            self.tokens[self.user] = host.ask("sup token create", name="dashboard")["token"]
+            self.tokens[self.user] = host.send_command("sup token create", name="dashboard")[
+                "token"
+            ]
 
     def lock(self, host: FleetHost) -> bool:
         return self._publish_list(host, self.names)
@@ -83,7 +92,7 @@ class Administrators:
     def unlock(self, host: FleetHost) -> bool:
         if self._run(host, "unlock") not in PUBLISHED:
             return False
-        self.is_locked, self._list_id = False, host.ask("ring operators")["list_id"]
+        self.is_locked, self._list_id = False, host.send_command("ring operators")["list_id"]
         return True
 
     def expel(self, host: FleetHost, expelled: FleetHost) -> bool:
@@ -104,7 +113,7 @@ class Administrators:
             return False
         self.former_names += [name for name in self.names if name not in names]
         self.names, self._open_groups = names, ()
-        self.is_locked, self._list_id = True, host.ask("ring operators")["list_id"]
+        self.is_locked, self._list_id = True, host.send_command("ring operators")["list_id"]
         return True
 
     def _run(self, host: FleetHost, verb: str, *arguments: str) -> int:
@@ -121,4 +130,4 @@ class Administrators:
 
 
 def list_authority_keys(host: FleetHost) -> set[str]:
-    return set(filter(AUTHORITY_KEYS.match, host.inside.records.document_keys("")))
+    return set(filter(AUTHORITY_KEYS.match, host.internals.records.document_keys("")))

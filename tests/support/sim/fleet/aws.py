@@ -193,7 +193,7 @@ class Client:
         )
 
     async def call(self, service: str, operation: str, **request: Any) -> dict[str, Any]:
-        rng = self._account.world.chance
+        rng = self._account.world.rng
         await asyncio.sleep(rng.uniform(*CALL_S))
         if service in self._account.outages:
             raise UnavailableError(f"{service}:{operation}", "did not respond")

@@ -14,7 +14,7 @@ GROUP = "web.default"
 # The service rejects the value "wrong", and needs 30 s to accept the value "slow".
 CHECK = 'test "{0}" = wrong && exit 1\ntest "{0}" = slow && sleep 30\n'
 VALUES = ("{{cfg.word}}", "{{cfg.password}}", "{{pkg.version}}", "$(cat {{pkg.svc_data_path}}/x)")
-PICKY = {
+VALIDATING_HOOKS = {
     "hooks/init": "#!/bin/sh\n" + "".join(map(CHECK.format, VALUES)) + "true\n",
     "hooks/file-updated": "#!/bin/sh\n"
     + CHECK.format("$(cat {{pkg.svc_files_path}}/x)")
@@ -22,7 +22,7 @@ PICKY = {
 }
 
 
-def start_group(fleet, count=2, strategy="rolling", files=PICKY):
+def start_group(fleet, count=2, strategy="rolling", files=VALIDATING_HOOKS):
     """Start the service on `count` hosts that can all read its password, and return them."""
     fleet.publish("t/web/1", files)
     fleet.load("t/web", strategy=strategy)

@@ -156,7 +156,7 @@ class RegressionChecker:
             if process is None or not process.is_responding or not host.is_up:
                 continue
             numbers = {Kind.FILE: read_file_number(host)}
-            if not host.ask("deploy status", group=GROUP).get("open"):
+            if not host.send_command("deploy status", group=GROUP).get("open"):
                 numbers = read_numbers(process) | numbers
             acknowledged = self._acknowledged[host.name]
             for kind, number in numbers.items():
@@ -211,9 +211,9 @@ class RollbackChecker:
         A locked ring does not combine concurrent changes, so the winner can have a lower number.
         """
         hosts = (host for host in self._fleet.hosts if host.name == process.host and host.is_up)
-        if (host := next(hosts, None)) is None or not host.inside.records.is_locked:
+        if (host := next(hosts, None)) is None or not host.internals.records.is_locked:
             return False
-        member = host.inside.rollout_driver.local_members.get(ServiceGroup.parse(GROUP))
+        member = host.internals.rollout_driver.local_members.get(ServiceGroup.parse(GROUP))
         return member is not None and member.local_state.report.step is RolloutStep.SWITCHING
 
 
@@ -287,7 +287,7 @@ def find_obstacle(fleet: Fleet, latest: Mapping[Kind, Change]) -> str:
         if process is None or not host.is_up or host.name not in healthy:
             return f"{host} is {fleet.balancer.get_state(host.name)} at the load balancer"
         database = host.process("db")
-        is_mutual = database is not None and host.inside.services["db"].spec.binds
+        is_mutual = database is not None and host.internals.services["db"].spec.binds
         for client in (process, database) if is_mutual else (process,):
             if outdated := find_outdated_list(fleet, client):
                 return outdated
@@ -296,7 +296,7 @@ def find_obstacle(fleet: Fleet, latest: Mapping[Kind, Change]) -> str:
     if any(other != state for other in states.values()):
         return f"the hosts serve different states: {states}"
     for host in fleet.hosts:
-        if (status := host.ask("deploy status", group=GROUP)).get("open"):
+        if (status := host.send_command("deploy status", group=GROUP)).get("open"):
             return f"{host} reports a rollout that is {status['result']}: {status['because']}"
     for kind, change in latest.items():
         if state[kind] != change.number and not change.may_fail:
@@ -311,16 +311,16 @@ def is_reported_as_failed(host: FleetHost, change: Change) -> bool:
         # The first secret also changes the configuration, and is rolled back with it.
         change = replace(change, kind=Kind.CONFIGURATION)
     if change.kind is Kind.SECRET:
-        record = host.inside.records.get(sealed.record_key(GROUP, "password"))
+        record = host.internals.records.get(sealed.record_key(GROUP, "password"))
         return format_timestamp(sealed.parse(record.body).undoes) >= change.at
-    if host.inside.services["web"].spec.strategy != "rolling":
+    if host.internals.services["web"].spec.strategy != "rolling":
         return is_reported_without_rollout(host, change)
     if change.kind is Kind.RELEASE:
-        quarantine = host.ask("deploy status", group=GROUP).get("quarantine", ())
+        quarantine = host.send_command("deploy status", group=GROUP).get("quarantine", ())
         versions = [Ident.parse_full(entry["release"]).version for entry in quarantine]
         return str(change.number) in versions
     if change.kind is Kind.CONFIGURATION:
-        rows: list[dict[str, Any]] = host.ask("deploy history", group=GROUP)["rows"]
+        rows: list[dict[str, Any]] = host.send_command("deploy history", group=GROUP)["rows"]
         return any(row["result"] in FAILED_RESULTS and row["at"] >= change.at for row in rows)
     return False  # The service accepts every file.
 
@@ -328,7 +328,7 @@ def is_reported_as_failed(host: FleetHost, change: Change) -> bool:
 def is_reported_without_rollout(host: FleetHost, change: Change) -> bool:
     if change.kind is Kind.RELEASE:
         return host.stead("svc", "status", "--check").returncode == 12
-    documents = host.inside.group_configs.documents(ServiceGroup.parse(GROUP))
+    documents = host.internals.group_configs.documents(ServiceGroup.parse(GROUP))
     return change.kind is Kind.CONFIGURATION and any(
         document.reverted_version and format_timestamp(document.applied_at) >= change.at
         for document in documents

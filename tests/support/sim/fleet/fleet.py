@@ -224,7 +224,7 @@ class Fleet:
         def is_serving(host: FleetHost) -> bool:
             if not host.is_up or not host.serves(service, **config):
                 return False
-            instance = host.inside.services[service]
+            instance = host.internals.services[service]
             return instance.serving and not instance.registration.wait_reason
 
         self.until(f"{service} serves {config}", lambda: all(map(is_serving, self.hosts)))

@@ -45,7 +45,7 @@ class FleetHost(SimulatedHost):
     def __init__(self, fleet: Fleet, settings: Settings) -> None:
         self.fleet, self.settings, self.root = fleet, settings, settings.root
         self.name, self.address = settings.hostname, settings.ring.listen
-        self.said = []
+        self.progress_messages = []
         self.disk_s = DISK_S
         self.is_powered = False
         self.is_shutting_down = False  # Whether the machine was told to shut down or terminate.
@@ -55,13 +55,13 @@ class FleetHost(SimulatedHost):
             fleet.world, self.name, on_start=fleet.record_start, on_stop=fleet.record_stop
         )
         self.loops: list[SupervisorLoop] = []
-        self._uptime_s = fleet.world.chance.uniform(100, 1000)
+        self._uptime_s = fleet.world.rng.uniform(100, 1000)
 
     def __repr__(self) -> str:
         return self.name
 
-    def ask(self, command: str, **fields: Any) -> Any:
-        ask = super().ask
+    def send_command(self, command: str, **fields: Any) -> Any:
+        ask = super().send_command
         if self.fleet.sign is None:
             return ask(command, **fields)
         request = {"command": command, **fields}
@@ -75,7 +75,7 @@ class FleetHost(SimulatedHost):
         return not self.loops[-1].is_killed and self.loops[-1].supervisor is not None
 
     @property
-    def inside(self) -> Host:
+    def internals(self) -> Host:
         supervisor = self.loops[-1].supervisor
         if supervisor is None or not self.is_up:
             raise UnavailableError(f"supervisor of {self.name}", "is not running")
@@ -129,7 +129,7 @@ class FleetHost(SimulatedHost):
         """Begin an orderly shutdown, after which the machine powers off."""
         self.fleet.note(self.name, "is told to shut down")
         self.is_shutting_down = True
-        self.inside.stop_requests.put_nowait("the machine is shutting down")
+        self.internals.stop_requests.put_nowait("the machine is shutting down")
 
     def restart(self) -> None:
         """Shut down in an orderly way, boot again, and wait for the supervisor."""
@@ -150,7 +150,7 @@ class FleetHost(SimulatedHost):
             fleet.network,
             self.address,
             self._uptime_s,
-            lambda: fleet.world.chance.uniform(*self.disk_s),
+            lambda: fleet.world.rng.uniform(*self.disk_s),
         )
         loop.machine = self
         loop.set_exception_handler(self._report_loop_error)

@@ -36,16 +36,16 @@ class PermitChecker:
 
     def _poll(self) -> None:
         for host in self._fleet.hosts:
-            if host.is_up and not host.is_shutting_down and host.inside.ring.lock.is_locked:
+            if host.is_up and not host.is_shutting_down and host.internals.ring.lock.is_locked:
                 for group in list_groups(host):
                     self._check(host, group)
         self._fleet.world.after(POLL_S, self._poll)
 
     def _check(self, host: FleetHost, group: str) -> None:
         fleet = self._fleet
-        if host.inside.ring.prover.find_permit(group) is not None:
+        if host.internals.ring.prover.find_permit(group) is not None:
             # A new host's locally pinned operator list may allow more than the ring's list.
-            if not host.inside.ring.lock.operators.is_pin:
+            if not host.internals.ring.lock.operators.is_pin:
                 self._permits.add((host, group))
         elif (host, group) in self._permits:
             fleet.fail(ViolationError(Rule.PERMITS, f"{host} has lost its permit for {group}"))
@@ -56,7 +56,7 @@ class PermitChecker:
 
 
 def list_groups(host: FleetHost) -> list[str]:
-    return [str(service.spec.service_group) for service in host.inside.services.values()]
+    return [str(service.spec.service_group) for service in host.internals.services.values()]
 
 
 def await_agreement(fleet: Fleet, administrators: Administrators) -> None:
@@ -80,10 +80,10 @@ def await_agreement(fleet: Fleet, administrators: Administrators) -> None:
 def find_disagreement(host: FleetHost, administrators: Administrators) -> ViolationError | None:
     if not administrators.has_latest_list(host):
         return ViolationError(Rule.OPERATORS, f"{host} does not follow the latest list")
-    if unpermitted := host.ask("ring operators")["unpermitted"]:
+    if unpermitted := host.send_command("ring operators")["unpermitted"]:
         return ViolationError(Rule.PERMITS, f"{host} ignores {unpermitted}")
     for name, token in administrators.tokens.items():
-        is_valid = host.inside.remote.is_operator(token)
+        is_valid = host.internals.remote.is_operator(token)
         if is_valid != (name in administrators.names):
             verb = "accepts" if is_valid else "rejects"
             return ViolationError(Rule.OPERATORS, f"{host} {verb} the token of {name}")
@@ -92,7 +92,7 @@ def find_disagreement(host: FleetHost, administrators: Administrators) -> Violat
 
 def check_denial(host: FleetHost, name: str) -> None:
     try:
-        host.ask("sup token create", name=f"{name}-again")
+        host.send_command("sup token create", name=f"{name}-again")
     except DeniedError:
         return
     raise ViolationError(Rule.OPERATORS, f"{host} accepts the key of {name}")
@@ -100,7 +100,7 @@ def check_denial(host: FleetHost, name: str) -> None:
 
 def await_release(fleet: Fleet, release: str, hosts: Sequence[FleetHost]) -> None:
     """Wait until these hosts of a fleet without faults serve the good release in their channel."""
-    is_rolling = hosts[0].inside.services["web"].spec.strategy == "rolling"
+    is_rolling = hosts[0].internals.services["web"].spec.strategy == "rolling"
     deadline = fleet.now + STALL_S
     while True:
         is_done = not is_rolling or check_coverage(hosts[0], release)
@@ -113,7 +113,7 @@ def await_release(fleet: Fleet, release: str, hosts: Sequence[FleetHost]) -> Non
 
 def check_coverage(observer: FleetHost, release: str) -> bool:
     """Return whether a rollout has succeeded, and check that it reports any skipped hosts."""
-    status = observer.ask("deploy status", group=GROUP)
+    status = observer.send_command("deploy status", group=GROUP)
     if (status["result"], status["desired_release"]) != ("done", release):
         return False
     names = re.findall(r"\w+", status["because"])

@@ -17,7 +17,7 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from tests.support.ring.operator_keys import People
+from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.administrators import Administrators
 from tests.support.sim.fleet.aws import SECRET_RULES
 from tests.support.sim.fleet.checkers import Rule, ViolationError
@@ -77,7 +77,7 @@ class LockScenario(Scenario):
     """A history in which about half of the episodes concern the lock."""
 
     def __init__(
-        self, fleet: Fleet, setup: Setup, rng: Random, lock: LockSetup, people: People
+        self, fleet: Fleet, setup: Setup, rng: Random, lock: LockSetup, people: OperatorAccounts
     ) -> None:
         super().__init__(fleet, setup, rng)
         self.lock = lock
@@ -110,7 +110,9 @@ class LockScenario(Scenario):
             self._begin(self.rng.choice((self._administer, self._administer_stopped_group)))
         if self._sets_rules:
             self._converge()
-            self.fleet.hosts[0].ask("config secret-readers", group=GROUP, rules=SECRET_RULES)
+            self.fleet.hosts[0].send_command(
+                "config secret-readers", group=GROUP, rules=SECRET_RULES
+            )
             self.admins.manual_groups.remove(GROUP)
             self._await_replication()
         if admission is Admission.JOINING_STACK:
@@ -213,12 +215,12 @@ class LockScenario(Scenario):
         self._switch_operator()
         with self.budget.suspend():
             for host in self.fleet.hosts:
-                host.ask("stop", name="web")
+                host.send_command("stop", name="web")
         self._pause(30.0)
         self._retry_until_accepted(self._change_operators, self._choose_host())
         self._pause()
         for host in self.fleet.hosts:
-            host.ask("start", name="web", wait_s=0)
+            host.send_command("start", name="web", wait_s=0)
         self._converge()
 
     def _administer_without_host(self) -> None:
@@ -234,7 +236,7 @@ class LockScenario(Scenario):
         else:
             absent.power_off()
         if self.lock.has_long_absence:
-            members = other.inside.ring.members
+            members = other.internals.ring.members
             fleet.until(
                 f"{absent} is forgotten",
                 lambda: all(member.display_name.split()[0] != absent.name for member in members),
@@ -283,7 +285,7 @@ class LockScenario(Scenario):
             host = self._add_host()
         self.fleet.wait(TRIAL_S)
         self._require_release(members)
-        host.ask("ring permit", group=GROUP)
+        host.send_command("ring permit", group=GROUP)
 
     def _join_and_release(self) -> None:
         """Show that the fleet still admits hosts and follows its channel."""

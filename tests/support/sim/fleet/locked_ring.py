@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.ring.operator_keys import People
+from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.aws import SECRET_RULES
 from tests.support.sim.fleet.commands import (
     GROUP,
@@ -19,7 +19,7 @@ from tests.support.sim.fleet.fleet import simulated_fleet
 
 @pytest.fixture
 def people(tmp_path, monkeypatch):
-    return People(tmp_path / "people", monkeypatch)
+    return OperatorAccounts(tmp_path / "people", monkeypatch)
 
 
 @pytest.fixture
@@ -34,18 +34,18 @@ def lock(host, people, *names, **settings):
     The first lock also confirms that hosts launched by Auto Scaling will need a permit.
     """
     host.wait(2)
-    if not host.inside.ring.lock.is_locked:
+    if not host.internals.ring.lock.is_locked:
         settings.setdefault("extra", "permitted-hosts *")
     run(host, "ring", "lock", people.write_file(*(names or ["ann"]), **settings))
 
 
 def list_documents(host):
     """Return the host's replicated records, except those that describe single members."""
-    return {record for record in host.inside.records.iter_all() if record.key[:7] != "member/"}
+    return {record for record in host.internals.records.iter_all() if record.key[:7] != "member/"}
 
 
 def list_members(host, group=GROUP):
-    return sorted(member.sys.hostname for member in host.inside.census.reachable_members(group))
+    return sorted(member.sys.hostname for member in host.internals.census.reachable_members(group))
 
 
 def allow_new_hosts(host, tmp_path):

@@ -92,7 +92,7 @@ class FleetOperator:
     def configure(self, host: FleetHost, *, is_bad: bool = False) -> None:
         def send(value: str) -> None:
             body = f'word = "{value}"\ncrash = {"true" if is_bad else "false"}\n'
-            host.ask("config apply", group=GROUP, body=body.encode(), wait_s=0)
+            host.send_command("config apply", group=GROUP, body=body.encode(), wait_s=0)
 
         self._change(Kind.CONFIGURATION, host, send, " (bad)" if is_bad else "")
 
@@ -100,18 +100,22 @@ class FleetOperator:
         """Set different keys on two hosts that cannot reach each other."""
         self._fleet.note("operator", f"sends a bad configuration to {bad.name}")
         try:
-            bad.ask("config apply", group=GROUP, body=b"crash = true", wait_s=0)
+            bad.send_command("config apply", group=GROUP, body=b"crash = true", wait_s=0)
         except SteadError as error:
             self._log_refusal(error)
 
         def send(value: str) -> None:
-            good.ask("config apply", group=GROUP, body=f'word = "{value}"'.encode(), wait_s=0)
+            good.send_command(
+                "config apply", group=GROUP, body=f'word = "{value}"'.encode(), wait_s=0
+            )
 
         self._change(Kind.CONFIGURATION, good, send)
 
     def upload_file(self, host: FleetHost) -> None:
         def send(value: str) -> None:
-            host.ask("file upload", group=GROUP, name=FILE_NAME, data=value.encode(), wait_s=0)
+            host.send_command(
+                "file upload", group=GROUP, name=FILE_NAME, data=value.encode(), wait_s=0
+            )
 
         self._change(Kind.FILE, host, send)
 
@@ -125,7 +129,7 @@ class FleetOperator:
             ).returncode:
                 raise SteadError("the secret", result.stderr)
             if Kind.SECRET not in self.latest:
-                host.ask("config secret-readers", group=GROUP, rules=SECRET_RULES)
+                host.send_command("config secret-readers", group=GROUP, rules=SECRET_RULES)
 
         self._change(Kind.SECRET, host, send, " (bad)" if is_bad else "")
 
@@ -133,7 +137,7 @@ class FleetOperator:
         """Load the bound service on one more host, if there is one without it."""
         binds = [f"db:{GROUP}"] if self._has_mutual_bind else []
         for host in self._fleet.hosts:
-            if host.is_up and "db" not in host.inside.services:
+            if host.is_up and "db" not in host.internals.services:
                 self._fleet.note("operator", f"loads db on {host.name}")
                 try:
                     host.load("t/db", wait_s=0, binds=binds, binding_mode="relaxed")

@@ -110,7 +110,7 @@ def forget_stopped_hosts(after_s: float) -> Iterator[None]:
 @contextmanager
 def patch_supervisor(fleet: Fleet) -> Iterator[None]:
     world = fleet.world
-    entropy = Random(world.chance.getrandbits(64))
+    entropy = Random(world.rng.getrandbits(64))
 
     def read_clock() -> float:
         loop = asyncio._get_running_loop()

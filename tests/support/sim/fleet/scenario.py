@@ -238,7 +238,7 @@ class Scenario:
         def is_connected(host: FleetHost) -> bool:
             if not host.is_up:
                 return False
-            return len(host.inside.ring.get_responsive_member_ids()) == len(self.fleet.hosts)
+            return len(host.internals.ring.get_responsive_member_ids()) == len(self.fleet.hosts)
 
         self.fleet.until("the ring is connected", lambda: all(map(is_connected, self.fleet.hosts)))
         self.fleet.wait(REPLICATION_S)
@@ -318,9 +318,10 @@ class Scenario:
                 hosts = self.fleet.hosts
                 if not all(host.is_up for host in hosts):
                     return False
-                ids = {bytes.fromhex(host.inside.sys.member_id) for host in hosts}
+                ids = {bytes.fromhex(host.internals.sys.member_id) for host in hosts}
                 return (
-                    set(hosts[0].inside.leases.electorate(ServiceGroup.parse(GROUP)).members) <= ids
+                    set(hosts[0].internals.leases.electorate(ServiceGroup.parse(GROUP)).members)
+                    <= ids
                 )
 
             self.fleet.until("the lost electors are replaced", are_present)
@@ -348,7 +349,7 @@ class Scenario:
         if self.rng.random() < 0.5:
             self._make_changes()
         fleet.isolate(host)
-        fleet.depot.answers = False
+        fleet.depot.is_reachable = False
         fleet.aws.outages.add("s3")
         has_served = any(
             (process.host, process.service) == (host.name, "web") for process in fleet.processes
@@ -362,7 +363,7 @@ class Scenario:
             await_service_after_boot(host)
         self._pause()
         fleet.aws.outages.clear()
-        fleet.depot.answers = True
+        fleet.depot.is_reachable = True
         fleet.heal()
 
     def _cut_power(self) -> None:
@@ -491,7 +492,7 @@ class Scenario:
         broken, other = self.rng.sample(self.fleet.hosts, 2)
         self.fleet.wait(TRIAL_S)
         broken.is_broken = True
-        broken.does("web", "run", fails(1))
+        broken.stub_hook("web", "run", fails(1))
         if broken.process() is not None:
             broken.exit("web", code=1)
         self.fleet.wait(30.0)

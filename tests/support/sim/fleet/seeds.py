@@ -18,7 +18,7 @@ from typing import Final
 
 import pytest
 
-from tests.support.ring.operator_keys import People
+from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim import seed_runner
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.lock_scenario import LockScenario, LockSetup
@@ -76,7 +76,7 @@ def run_seed(seed: int, *, is_varied: bool = True, may_lock: bool = True) -> Out
                 if lock is None:
                     scenario = Scenario(fleet, setup, rng)
                 else:
-                    people = People(Path(directory, "people"), monkeypatch)
+                    people = OperatorAccounts(Path(directory, "people"), monkeypatch)
                     scenario = LockScenario(fleet, setup, rng, lock, people)
                 scenario.run()
         except Exception as failure:  # noqa: BLE001  Every failure must name its seed.

@@ -15,15 +15,15 @@ from typing import Any, Final
 
 from supervisor.holder.protocol import HeldProcess, StartRequest
 from tests.support.sim.world import World
-from tests.support.supervisor.real_supervisor import DEFAULT, READY, config
+from tests.support.supervisor.real_supervisor import DEFAULT_TOML, READY, config_template
 from tests.support.supervisor.simulated_holder import FIRST_PID, SimulatedHolder
 
-DEFAULTS: Final = DEFAULT + 'password = "none"\nport = 8080\n'
+DEFAULTS: Final = DEFAULT_TOML + 'password = "none"\nport = 8080\n'
 # The addresses of the members of the optional bind `db`, separated by spaces.
 BOUND: Final = "{{#if bind.db}}{{#each bind.db.members}}{{sys.ip}} {{/each}}{{/if}}"
 WRONG_PASSWORD: Final = "rejected-password"
 CRASH: Final = '{{toJson (or cfg.crash (eq cfg.password "' + WRONG_PASSWORD + '"))}}'
-CONFIG: Final = config(
+CONFIG: Final = config_template(
     ', "release": "{{pkg.ident}}", "password": {{toJson cfg.password}}, "db": "' + BOUND + '"'
 ).replace("{{toJson cfg.crash}}", CRASH)
 # The service renders its release, `word`, `password` and bind, and restarts if one changes.

@@ -9,8 +9,8 @@ from unittest.mock import patch
 from hart.keys.cache import generate_ring_key
 from hart.root import Root
 from tests.support.supervisor import simulated_supervisor
-from tests.support.supervisor.real_supervisor import lay_package
-from tests.support.supervisor.secret_service import FILES, WEB, password
+from tests.support.supervisor.real_supervisor import install_package
+from tests.support.supervisor.secret_service import FILES, WEB, read_rendered_password
 
 KEY = generate_ring_key("t", "20260101000000")
 NEWER = "t/web/2.0/20260102000000"
@@ -20,7 +20,7 @@ NEWER = "t/web/2.0/20260102000000"
 def new_host(path, *releases, key=KEY, **options):
     """Start a supervisor with the given ring key, and with `WEB` and `releases` installed."""
     for release in (WEB, *releases):
-        lay_package(Root(path), release, files=FILES)
+        install_package(Root(path), release, files=FILES)
     with (
         patch.object(simulated_supervisor, "generate_ring_key", lambda *_: key),
         simulated_supervisor.simulated(Root(path), in_ring=True, keyed=True, **options) as host,
@@ -39,11 +39,11 @@ def set_up_web(host):
     """Load the service `web` with a configuration value, a secret and an uploaded file."""
     run(host, "config", "apply", "web.default", "word=saved")
     run(host, "config", "apply", "--secret", "web.default", "password", stdin="first-value")
-    host.ask("file upload", group="web.default", name="motd", data=b"welcome", wait_s=0)
+    host.send_command("file upload", group="web.default", name="motd", data=b"welcome", wait_s=0)
     host.load("t/web", strategy="rolling")
 
 
 def read_web(host):
     """Return the release, the configured `word` and the password that `web` uses."""
     word = json.loads((host.root.service("web") / "config/public.json").read_text())["word"]
-    return host.row("web")["release"], word, password(host.root)
+    return host.service_status("web")["release"], word, read_rendered_password(host.root)

@@ -57,7 +57,7 @@ class VisitedSite:
         self.failed = 0
         self.has_route = True  # Whether the hosts can connect to each other's services.
         self.new_since = None  # When the new release got its first request.
-        self._rng = Random(fleet.world.chance.random())
+        self._rng = Random(fleet.world.rng.random())
         self.old, self.new = self.publish(1, "stable"), self.publish(2)
 
     def publish(self, version, channel="unstable"):
@@ -80,7 +80,7 @@ class VisitedSite:
             self.wait(0.3)
 
     def _request(self, host):
-        service = host.is_up and host.inside.services.get("web")
+        service = host.is_up and host.internals.services.get("web")
         member = service and service.published.last_member
         if not member or not member.serving or not member.web:
             return
@@ -94,17 +94,17 @@ class VisitedSite:
         self.failed += is_error
         self.proxies[host].add(self._rng.randrange(self.clients), is_error, split, is_candidate)
 
-    def ask(self, command, **fields):
-        return self.fleet.hosts[0].ask(command, group=GROUP, **fields)
+    def send_command(self, command, **fields):
+        return self.fleet.hosts[0].send_command(command, group=GROUP, **fields)
 
     def deploy(self):
         """Start the rollout with the policy of `stead up`."""
         policy = {"max_unavailable": "100%", "count_warm_up": True} if self.overlap else None
-        self.ask("deploy start", release=self.new, policy=policy, despite=True)
+        self.send_command("deploy start", release=self.new, policy=policy, despite=True)
 
     def finish(self):
-        self.until(lambda: not self.ask("deploy status")["open"])
-        return self.ask("deploy status")
+        self.until(lambda: not self.send_command("deploy status")["open"])
+        return self.send_command("deploy status")
 
     @property
     def alerts(self):

@@ -16,7 +16,7 @@ from supervisor.gossip.keys.keyring import Keyring
 from supervisor.gossip.messages import MemberHealth
 from tests.support.sim.gossip.checkers import SafetyChecker
 from tests.support.sim.gossip.host import Disk, Host, ProcessState
-from tests.support.sim.gossip.keyrings import using, with_key, without
+from tests.support.sim.gossip.keyrings import with_key, with_primary_key, without_key
 from tests.support.sim.gossip.ring import Ring
 
 GROUPS: Final = ("redis.default", "web.default")
@@ -110,7 +110,7 @@ class FaultInjector:
         self.safety = safety
         self.is_finished = False
         self._serial = 0
-        self._rng = ring.world.chance
+        self._rng = ring.world.rng
 
     def begin(self) -> None:
         """Schedule all faults."""
@@ -336,5 +336,5 @@ class FaultInjector:
                 ring.world.after(2.9 * self._rng.random(), ring.change_keyring, host, change)
 
         step(lambda keyring: with_key(keyring, new_key))
-        ring.world.after(3.0, step, lambda keyring: using(keyring, new_key))
-        ring.world.after(6.0, step, lambda keyring: without(keyring, old_key))
+        ring.world.after(3.0, step, lambda keyring: with_primary_key(keyring, new_key))
+        ring.world.after(6.0, step, lambda keyring: without_key(keyring, old_key))

@@ -165,13 +165,13 @@ class Host:
         self.node = Node(
             key=key,
             generation=self.disk.generation,
-            session=self.world.chance.randbytes(8),
+            session=self.world.rng.randbytes(8),
             address=self.address,
             name=self.name,
             ring=ring.id,
             preset=ring.preset,
             codec=self.codec,
-            rng=self.world.chance,
+            rng=self.world.rng,
             records=records,
             verify=ring.verify,
             previous_peers=self.disk.announcements if known is None else known,
@@ -236,7 +236,7 @@ class Host:
         self._inbox.clear()
         self._close_streams()
         if not keep:
-            self.disk = Disk(seed=self.world.chance.randbytes(32), facts=self.disk.facts)
+            self.disk = Disk(seed=self.world.rng.randbytes(32), facts=self.disk.facts)
         self.ring.notify(self, "crash", None, [])
 
     def _close_streams(self) -> None:
@@ -402,7 +402,7 @@ class Host:
             return
         if self.slow_s:
             self._ready_at = (
-                max(self.world.now, self._ready_at) + self.slow_s * self.world.chance.random()
+                max(self.world.now, self._ready_at) + self.slow_s * self.world.rng.random()
             )
             self.world.at(self._ready_at, self._process_next_event)
         self._set_timer()
@@ -466,6 +466,6 @@ class Host:
         self.save()
         self.state = ProcessState.DOWN
         self._close_streams()
-        self.disk.seed = self.world.chance.randbytes(32)
+        self.disk.seed = self.world.rng.randbytes(32)
         self.disk.generation = 0
         self.start()

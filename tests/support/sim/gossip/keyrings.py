@@ -13,12 +13,12 @@ def with_key(keyring: Keyring, raw: bytes) -> Keyring:
     return Keyring(keyring.ring, keyring.primary, (*keyring.keys, raw))
 
 
-def using(keyring: Keyring, raw: bytes) -> Keyring:
+def with_primary_key(keyring: Keyring, raw: bytes) -> Keyring:
     """Return a keyring that encrypts with the key `raw`."""
     return Keyring(keyring.ring, raw, keyring.keys)
 
 
-def without(keyring: Keyring, raw: bytes) -> Keyring:
+def without_key(keyring: Keyring, raw: bytes) -> Keyring:
     """Return a keyring that no longer accepts the key `raw`."""
     assert raw != keyring.primary
     return Keyring(keyring.ring, keyring.primary, tuple(key for key in keyring.keys if key != raw))

@@ -32,7 +32,7 @@ class Ring:
         self.network = Network(self.world)
         self.preset = preset
         self.plain = plain
-        self.first_key: bytes | None = None if plain else self.world.chance.randbytes(32)
+        self.first_key: bytes | None = None if plain else self.world.rng.randbytes(32)
         self.keyring = Keyring(RING, self.first_key)  # New hosts get this keyring.
         self.id = self.keyring.ring_id
         self.hosts: dict[str, Host] = {}
@@ -51,7 +51,7 @@ class Ring:
         return (
             PlainCodec(self.keyring)
             if self.plain
-            else Codec(self.keyring, self.world.chance.randbytes)
+            else Codec(self.keyring, self.world.rng.randbytes)
         )
 
     def change_keyring(self, host: Host | None, change: Callable[[Keyring], Keyring]) -> None:
@@ -76,7 +76,7 @@ class Ring:
             self,
             name,
             address,
-            disk or Disk(seed=self.world.chance.randbytes(32)),
+            disk or Disk(seed=self.world.rng.randbytes(32)),
             self.codec(),
             peers,
         )
@@ -98,7 +98,7 @@ class Ring:
                     host.node.members.admit(
                         other.id, other.node.own_announcement, MemberHealth.ALIVE, 0.0
                     )
-            self.world.after(self.world.chance.random() * self.preset.period_s, host.begin)
+            self.world.after(self.world.rng.random() * self.preset.period_s, host.begin)
         return hosts
 
     def notify(self, host: Host, event: str, payload: Any, effects: list[Effect]) -> None:

@@ -82,7 +82,7 @@ from tests.support.sim.gossip.checkers import (
     view_differences,
 )
 from tests.support.sim.gossip.host import Disk, Host, ProcessState
-from tests.support.sim.gossip.keyrings import using, with_key, without
+from tests.support.sim.gossip.keyrings import with_key, with_primary_key, without_key
 from tests.support.sim.gossip.ring import Ring
 
 SCENARIO_DIR: Final = PROJECT / "tests/scenarios"
@@ -356,7 +356,7 @@ def _apply(scenario: Scenario, args: list[str]) -> None:
 
 
 def _large(scenario: Scenario, args: list[str]) -> None:
-    scenario.host(args[0]).apply(args[1], scenario.ring.world.chance.randbytes(int(args[2])))
+    scenario.host(args[0]).apply(args[1], scenario.ring.world.rng.randbytes(int(args[2])))
 
 
 def _burst(scenario: Scenario, args: list[str]) -> None:
@@ -396,7 +396,7 @@ def _forge(scenario: Scenario, args: list[str]) -> list[str]:
 def _key(scenario: Scenario, args: list[str]) -> None:
     change, name, *names = args
     ring = scenario.ring
-    new_key = scenario.keys.setdefault(name, ring.world.chance.randbytes(32))
+    new_key = scenario.keys.setdefault(name, ring.world.rng.randbytes(32))
     key = ring.first_key if name == "old" else new_key
     assert key is not None
     for host in scenario.select_hosts(names):
@@ -405,9 +405,9 @@ def _key(scenario: Scenario, args: list[str]) -> None:
             case "add":
                 host.codec.keyring = with_key(keyring, key)
             case "use":
-                host.codec.keyring = using(keyring, key)
+                host.codec.keyring = with_primary_key(keyring, key)
             case _:
-                host.codec.keyring = without(keyring, key)
+                host.codec.keyring = without_key(keyring, key)
 
 
 def _run(scenario: Scenario, args: list[str]) -> None:

@@ -88,7 +88,7 @@ def run_seed(seed: int, faults: Faults | None = None) -> Run:
 
 def _simulate(ring: Ring, faults: Faults, safety: SafetyChecker) -> float:
     """Form the ring, inject faults, heal it, and return the periods it needed to converge."""
-    rng = ring.world.chance
+    rng = ring.world.rng
     for number in range(faults.members):
         others = list(ring.hosts.values())
         host = ring.add(

@@ -39,7 +39,7 @@ from tests.support.sim.rollouts.world import (
 SITES: Final = 4
 IDLE_S: Final = 1.0  # The interval between decisions of a host that is not being updated.
 TIMEOUT_S: Final = 1800.0
-STORIES: Final = ("good", "faults", "bad release", "late failure")
+SCENARIOS: Final = ("good", "faults", "bad release", "late failure")
 
 
 class Site:
@@ -156,7 +156,7 @@ class LargeFleet(Fleet):
         self.sites = [Site(self, number) for number in range(SITES)]
         self.members: list[SiteHost] = []
         self.cut_off: Site | None = None
-        self.most_away = self.largest = 0
+        self.peak_unavailable = self.largest = 0
         self._unavailable: set[Host] = set()
         super().__init__(seed, members, policy=policy, start=RolloutTarget(release(0), 0))
         self._detect_failures()
@@ -166,13 +166,13 @@ class LargeFleet(Fleet):
         name = f"ip-10-0-{number >> 8}-{number & 255}.eu-central-1.compute.internal"
         host = self.hosts[name] = SiteHost(self, name, self.sites[number % SITES], runs)
         self.members.append(host)
-        self.world.after(self.world.chance.random() * IDLE_S, self._tick, host)
+        self.world.after(self.world.rng.random() * IDLE_S, self._tick, host)
         return host
 
     def _tick(self, host: Host) -> None:
         host.tick()
         self.world.after(
-            (TICK_S if host.active else IDLE_S) * self.world.chance.uniform(0.8, 1.2),
+            (TICK_S if host.active else IDLE_S) * self.world.rng.uniform(0.8, 1.2),
             self._tick,
             host,
         )
@@ -189,7 +189,7 @@ class LargeFleet(Fleet):
         assert isinstance(source, SiteHost)
         for site in self.sites:
             self.world.after(
-                self.world.chance.expovariate(1 / self.delay_s),
+                self.world.rng.expovariate(1 / self.delay_s),
                 self._deliver,
                 source.site,
                 site,
@@ -197,9 +197,9 @@ class LargeFleet(Fleet):
             )
 
     def _deliver(self, source: Site, site: Site, message: Any) -> None:
-        if self.are_partitioned(source, site) or self.world.chance.random() < self.loss:
+        if self.are_partitioned(source, site) or self.world.rng.random() < self.loss:
             self.world.after(
-                self.world.chance.uniform(0, SYNC_S), self._deliver, source, site, message
+                self.world.rng.uniform(0, SYNC_S), self._deliver, source, site, message
             )
         else:
             site.receive(message)
@@ -219,7 +219,7 @@ class LargeFleet(Fleet):
             self._unavailable = {
                 member for member in (*self._unavailable, host) if member.is_unavailable
             }
-            self.most_away = max(self.most_away, len(self._unavailable))
+            self.peak_unavailable = max(self.peak_unavailable, len(self._unavailable))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -232,8 +232,8 @@ class LargeRun:
 
     result: str
     took_s: float
-    may_be_away: int
-    most_away: int
+    max_unavailable: int
+    peak_unavailable: int
     steps: dict[str, int]
     revisions: int
     largest: int
@@ -292,8 +292,8 @@ def roll_out(scenario: str, members: int, percent: int, seed: int = 1) -> LargeR
     return LargeRun(
         result=str(rollout.result),
         took_s=took_s,
-        may_be_away=max_unavailable,
-        most_away=fleet.most_away,
+        max_unavailable=max_unavailable,
+        peak_unavailable=fleet.peak_unavailable,
         steps=steps,
         revisions=rollout.revision_id.revision,
         largest=fleet.largest,

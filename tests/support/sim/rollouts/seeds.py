@@ -163,8 +163,8 @@ class RolloutFaults:
 
     def begin(self) -> None:
         world = self.fleet.world
-        world.after(world.chance.uniform(0, 5), self.propose)
-        world.after(world.chance.uniform(1, 10), self.inject_random_fault)
+        world.after(world.rng.uniform(0, 5), self.propose)
+        world.after(world.rng.uniform(1, 10), self.inject_random_fault)
 
     def move_leader(self, rng: Random) -> None:
         """Move the leadership to random members until the faults end."""
@@ -258,8 +258,8 @@ class RolloutFaults:
             self.toggle_depot,
             self.toggle_freeze,
         ]
-        world.chance.choice(kinds)()
-        world.after(world.chance.uniform(1, 12), self.inject_random_fault)
+        world.rng.choice(kinds)()
+        world.after(world.rng.uniform(1, 12), self.inject_random_fault)
 
     def random_host(self) -> Host | None:
         running = [
@@ -267,11 +267,11 @@ class RolloutFaults:
             for host in self.fleet.hosts.values()
             if host.up and not host.paused and not host.departed
         ]
-        return self.fleet.world.chance.choice(running) if running else None
+        return self.fleet.world.rng.choice(running) if running else None
 
     def propose(self) -> None:
         """Propose a new release, configuration or both, sometimes on two hosts at once."""
-        rng = self.fleet.world.chance
+        rng = self.fleet.world.rng
         for _ in range(rng.choice([1, 1, 2])):
             self.last_version += 1
             host = self.random_host()
@@ -299,7 +299,7 @@ class RolloutFaults:
             self.fleet.note(host, f"refused: {error}")
 
     def command(self) -> None:
-        host, rng = self.random_host(), self.fleet.world.chance
+        host, rng = self.random_host(), self.fleet.world.rng
         if host is None or host.rollout is None:
             return
         if not host.rollout.open:
@@ -331,7 +331,7 @@ class RolloutFaults:
         host = self.random_host()
         if host is not None:
             host.crash()
-            self.fleet.world.after(self.fleet.world.chance.choice([0.5, 3, 20, 80]), host.start)
+            self.fleet.world.after(self.fleet.world.rng.choice([0.5, 3, 20, 80]), host.start)
 
     def pause(self) -> None:
         host = self.random_host()
@@ -342,17 +342,17 @@ class RolloutFaults:
             def resume() -> None:
                 host.paused = False
 
-            self.fleet.world.after(self.fleet.world.chance.uniform(1, 40), resume)
+            self.fleet.world.after(self.fleet.world.rng.uniform(1, 40), resume)
 
     def partition(self) -> None:
-        rng = self.fleet.world.chance
+        rng = self.fleet.world.rng
         self.fleet.sides = {name: rng.randrange(2) for name in self.fleet.hosts}
         self.fleet.world.after(rng.uniform(2, 60), self.heal)
 
     def one_way(self) -> None:
         names = list(self.fleet.hosts)
         self.fleet.one_way.add(
-            (self.fleet.world.chance.choice(names), self.fleet.world.chance.choice(names))
+            (self.fleet.world.rng.choice(names), self.fleet.world.rng.choice(names))
         )
 
     def heal(self) -> None:
@@ -364,7 +364,7 @@ class RolloutFaults:
         if self.joined >= 3:
             return
         self.joined += 1
-        rng = self.fleet.world.chance
+        rng = self.fleet.world.rng
         host = self.fleet.add(
             f"j{self.joined}", RolloutTarget(release(rng.choice([0, max(self.last_version, 0)])), 0)
         )
@@ -374,7 +374,7 @@ class RolloutFaults:
 
     def leave(self) -> None:
         """Remove a host from the ring, and sometimes let it rejoin later."""
-        host, rng = self.random_host(), self.fleet.world.chance
+        host, rng = self.random_host(), self.fleet.world.rng
         if host is None or sum(not member.departed for member in self.fleet.hosts.values()) < 5:
             return
         host.depart()
@@ -382,7 +382,7 @@ class RolloutFaults:
             self.fleet.world.after(rng.uniform(2, 40), host.rejoin)
 
     def unload(self) -> None:
-        host, rng = self.random_host(), self.fleet.world.chance
+        host, rng = self.random_host(), self.fleet.world.rng
         if host is None:
             return
         host.should_run = False
@@ -396,7 +396,7 @@ class RolloutFaults:
     def fail_temporarily(self) -> None:
         host = self.random_host()
         if host is not None:
-            host.service.unhealthy_until = self.fleet.world.now + self.fleet.world.chance.uniform(
+            host.service.unhealthy_until = self.fleet.world.now + self.fleet.world.rng.uniform(
                 0.5, 8
             )
 

@@ -223,7 +223,7 @@ class Host:
             self.preparation = (
                 self.rollout.revision_id,
                 state,
-                self.fleet.world.now + self.fleet.world.chance.uniform(0.1, 3.0),
+                self.fleet.world.now + self.fleet.world.rng.uniform(0.1, 3.0),
             )
 
     def view(self) -> View:
@@ -605,13 +605,13 @@ class Fleet:
         host = self.hosts[name] = Host(self, name, runs=runs)
         for other in self.hosts.values():
             other.last_contact[host.id] = host.last_contact[other.id] = self.world.now
-        self.world.after(self.world.chance.random() * TICK_S, self._tick, host)
-        self.world.after(self.world.chance.random() * HEARTBEAT_S, self._send_heartbeat, host)
+        self.world.after(self.world.rng.random() * TICK_S, self._tick, host)
+        self.world.after(self.world.rng.random() * HEARTBEAT_S, self._send_heartbeat, host)
         return host
 
     def _tick(self, host: Host) -> None:
         host.tick()
-        self.world.after(TICK_S * self.world.chance.uniform(0.8, 1.2), self._tick, host)
+        self.world.after(TICK_S * self.world.rng.uniform(0.8, 1.2), self._tick, host)
 
     def _read_alarms(self) -> None:
         """Let the first running member read the alarms for the group."""
@@ -631,8 +631,8 @@ class Fleet:
         """Broadcast a heartbeat, and occasionally synchronize fully with a random member."""
         if host.up and not host.paused and not host.departed:
             self.broadcast(host, ("beat",))
-            if self.world.chance.random() < HEARTBEAT_S / SYNC_S:
-                other = self.world.chance.choice(list(self.hosts.values()))
+            if self.world.rng.random() < HEARTBEAT_S / SYNC_S:
+                other = self.world.rng.choice(list(self.hosts.values()))
                 if (
                     not self.is_link_down(host, other)
                     and not self.is_link_down(other, host)
@@ -641,9 +641,7 @@ class Fleet:
                 ):
                     other.receive(host, host.build_sync_message())
                     host.receive(other, other.build_sync_message())
-        self.world.after(
-            HEARTBEAT_S * self.world.chance.uniform(0.8, 1.2), self._send_heartbeat, host
-        )
+        self.world.after(HEARTBEAT_S * self.world.rng.uniform(0.8, 1.2), self._send_heartbeat, host)
 
     def is_link_down(self, one: Host, other: Host) -> bool:
         return (
@@ -658,11 +656,11 @@ class Fleet:
             if (
                 other is source
                 or self.is_link_down(source, other)
-                or self.world.chance.random() < self.loss
+                or self.world.rng.random() < self.loss
             ):
                 continue
             self.world.after(
-                self.world.chance.expovariate(1 / self.delay_s),
+                self.world.rng.expovariate(1 / self.delay_s),
                 self._deliver,
                 source,
                 other,

@@ -20,10 +20,15 @@ from supervisor.api.restore.core.document import (
 )
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.steps import RevisionId
-from tests.support.rollouts.history_records import GROUP, record, rollout, state
+from tests.support.rollouts.history_records import (
+    GROUP,
+    make_history_record,
+    make_rollout_revisions,
+    make_target,
+)
 
 STEP = RestoreStep(
-    group=GROUP, stage=1, target=state(2), rollout_id="r2", previewed_rollout_id="r1"
+    group=GROUP, stage=1, target=make_target(2), rollout_id="r2", previewed_rollout_id="r1"
 )
 
 
@@ -61,36 +66,47 @@ def test_no_step_begins_before_its_stage_or_after_a_failure() -> None:
     ]
     document = replace(
         make_restore(done, failed, waiting),
-        previous_states={GROUP: state(1)},
+        previous_states={GROUP: make_target(1)},
         policy={"max_unavailable": "2"},
         urgent=True,
     )
-    assert parse_restore(record(document.body())) == document
+    assert parse_restore(make_history_record(document.body())) == document
 
 
 def test_a_step_has_the_state_of_its_rollout() -> None:
-    before, step_rollout = rollout(1), rollout(2)
+    before, step_rollout = make_rollout_revisions(1), make_rollout_revisions(2)
     assert derive_step_state(STEP, before)[0] is StepState.WAITING
     assert derive_step_state(STEP, [*before, step_rollout[0]])[0] is StepState.RUNNING
-    assert derive_step_state(STEP, [*before, *step_rollout, *rollout(3)])[0] is StepState.DONE
-    assert derive_step_state(STEP, [*before, *rollout(2, Result.ABORTED)])[0] is StepState.FAILED
-    assert derive_step_state(STEP, [*before, step_rollout[0], *rollout(3)])[0] is StepState.FAILED
+    assert (
+        derive_step_state(STEP, [*before, *step_rollout, *make_rollout_revisions(3)])[0]
+        is StepState.DONE
+    )
+    assert (
+        derive_step_state(STEP, [*before, *make_rollout_revisions(2, Result.ABORTED)])[0]
+        is StepState.FAILED
+    )
+    assert (
+        derive_step_state(STEP, [*before, step_rollout[0], *make_rollout_revisions(3)])[0]
+        is StepState.FAILED
+    )
 
 
 def test_step_waits_again_if_its_rollout_lost_a_race_with_the_previous_one() -> None:
     revisions = [
-        rollout(1)[0],
-        rollout(2)[0],
-        dataclasses.replace(rollout(1)[1], revision_id=RevisionId(3, b"greater")),
+        make_rollout_revisions(1)[0],
+        make_rollout_revisions(2)[0],
+        dataclasses.replace(make_rollout_revisions(1)[1], revision_id=RevisionId(3, b"greater")),
     ]
     assert derive_step_state(STEP, revisions)[0] is StepState.WAITING
     assert find_intervening_rollout(STEP, revisions) is None
 
 
 def test_rollout_by_stead_itself_does_not_count_as_intervening() -> None:
-    other = dataclasses.replace(rollout(3)[0], author="bob@h1")
-    assert find_intervening_rollout(STEP, [*rollout(1), other]) is other
+    other = dataclasses.replace(make_rollout_revisions(3)[0], author="bob@h1")
+    assert find_intervening_rollout(STEP, [*make_rollout_revisions(1), other]) is other
     assert (
-        find_intervening_rollout(STEP, [*rollout(1), dataclasses.replace(other, author="stead")])
+        find_intervening_rollout(
+            STEP, [*make_rollout_revisions(1), dataclasses.replace(other, author="stead")]
+        )
         is None
     )

@@ -25,29 +25,40 @@ from supervisor.api.restore.core.history import (
 )
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.model.groups.config import ConfigDocument
-from tests.support.rollouts.history_records import record, rollout, state
+from tests.support.rollouts.history_records import (
+    make_history_record,
+    make_rollout_revisions,
+    make_target,
+)
 
-INITIAL_HISTORY = GroupHistory(sightings=(Sighting(50, state(0).release),))
+INITIAL_HISTORY = GroupHistory(sightings=(Sighting(50, make_target(0).release),))
 
 
 def test_state_is_known_between_rollouts_and_unknown_during_one() -> None:
     history = INITIAL_HISTORY.with_entries(
-        [*rollout(1), *rollout(2, Result.ROLLED_BACK), rollout(3)[0]], []
+        [
+            *make_rollout_revisions(1),
+            *make_rollout_revisions(2, Result.ROLLED_BACK),
+            make_rollout_revisions(3)[0],
+        ],
+        [],
     )
     assert [history.state_at(at) for at in (49, 50, 99, 100, 110, 205, 210, 301)] == [
         UnknownState(UnknownReason.NOT_SEEN, ends_at=50),
-        state(0),
-        state(0),
+        make_target(0),
+        make_target(0),
         UnknownState(UnknownReason.CHANGING, 100, 110),
-        state(1),
+        make_target(1),
         UnknownState(UnknownReason.CHANGING, 200, 210),
-        state(1),
+        make_target(1),
         UnknownState(UnknownReason.CHANGING, 300),
     ]
 
 
 def test_a_rollout_that_was_replaced_lasts_until_the_end_of_the_next() -> None:
-    history = INITIAL_HISTORY.with_entries([rollout(1)[0], *rollout(2)], [])
+    history = INITIAL_HISTORY.with_entries(
+        [make_rollout_revisions(1)[0], *make_rollout_revisions(2)], []
+    )
     assert (
         history.state_at(150)
         == history.state_at(205)
@@ -57,10 +68,12 @@ def test_a_rollout_that_was_replaced_lasts_until_the_end_of_the_next() -> None:
 
 def test_state_is_unknown_where_rollouts_are_missing() -> None:
     """Such gaps occur when all hosts ran an older version of Stead for a while."""
-    history = INITIAL_HISTORY.with_entries(rollout(1), []).with_entries(rollout(3), [])
+    history = INITIAL_HISTORY.with_entries(make_rollout_revisions(1), []).with_entries(
+        make_rollout_revisions(3), []
+    )
     assert history.state_at(250) == UnknownState(UnknownReason.NOT_KEPT, 110, 300)
-    assert history.with_entries(rollout(2), []).state_at(250) == state(2)
-    assert GroupHistory().with_entries(rollout(3), []).state_at(250) == UnknownState(
+    assert history.with_entries(make_rollout_revisions(2), []).state_at(250) == make_target(2)
+    assert GroupHistory().with_entries(make_rollout_revisions(3), []).state_at(250) == UnknownState(
         UnknownReason.NOT_KEPT, ends_at=300
     )
 
@@ -73,7 +86,7 @@ def test_state_is_unknown_where_configurations_are_missing() -> None:
     history = INITIAL_HISTORY.with_entries([], documents)
     assert (history.state_at(450), history.state_at(550)) == (
         UnknownState(UnknownReason.NOT_KEPT, ends_at=500),
-        state(0, 5),
+        make_target(0, 5),
     )
 
 
@@ -85,45 +98,51 @@ def test_configuration_counts_only_while_it_was_in_effect() -> None:
         ConfigDocument(2, "", applied_at=90, uses_rollout=True),
         ConfigDocument(1, "", applied_at=60),
     ]
-    history = INITIAL_HISTORY.with_entries(rollout(1, config=2), documents)
+    history = INITIAL_HISTORY.with_entries(make_rollout_revisions(1, config=2), documents)
     states = [history.state_at(at) for at in (55, 95, 200, 305, 310)]
     assert states == [
-        state(0),
-        state(0, 1),
-        state(1, 2),
+        make_target(0),
+        make_target(0, 1),
+        make_target(1, 2),
         UnknownState(UnknownReason.CHANGING, 300, 310),
-        state(1, 5),
+        make_target(1, 5),
     ]
     assert history.get_config_text(3) is None
 
 
 def test_oldest_entries_are_trimmed_and_not_added_again() -> None:
     revisions = [
-        revision for number in range(1, HISTORY_ENTRIES + 4) for revision in rollout(number)
+        revision
+        for number in range(1, HISTORY_ENTRIES + 4)
+        for revision in make_rollout_revisions(number)
     ]
     history = INITIAL_HISTORY.with_entries(revisions, []).trim_to_limits(20_000)
     assert len(history.rollouts) == HISTORY_ENTRIES
     assert (history.state_at(150), history.state_at(550)) == (
         UnknownState(UnknownReason.NOT_KEPT, ends_at=500),
-        state(5),
+        make_target(5),
     )
-    assert history.with_entries(revisions, []) == history == parse_history(record(history.body()))
+    assert (
+        history.with_entries(revisions, [])
+        == history
+        == parse_history(make_history_record(history.body()))
+    )
     assert history.list_retained_releases(20_000) == [
-        state(HISTORY_ENTRIES + 3 - back).release for back in range(HISTORY_RELEASES)
+        make_target(HISTORY_ENTRIES + 3 - back).release for back in range(HISTORY_RELEASES)
     ]
 
 
 def test_trimming_keeps_the_state_at_the_start_of_the_retention_period() -> None:
     history = INITIAL_HISTORY.with_entries(
-        [*rollout(1), *rollout(2), *rollout(3)], []
+        [*make_rollout_revisions(1), *make_rollout_revisions(2), *make_rollout_revisions(3)], []
     ).trim_to_limits(HISTORY_RETENTION_S + 250)
     assert (history.state_at(249), history.state_at(250)) == (
         UnknownState(UnknownReason.NOT_KEPT, ends_at=250),
-        state(2),
+        make_target(2),
     )
     assert history.list_retained_releases(HISTORY_RETENTION_S + 250) == [
-        state(3).release,
-        state(2).release,
+        make_target(3).release,
+        make_target(2).release,
     ]
 
 
@@ -136,7 +155,7 @@ def test_large_configurations_shorten_the_history() -> None:
     assert len(history.body()) <= RING_CONFIG_MAX
     assert (history.state_at(150), history.state_at(250)) == (
         UnknownState(UnknownReason.NOT_KEPT, ends_at=200),
-        state(0, 2),
+        make_target(0, 2),
     )
 
 
@@ -160,8 +179,8 @@ def test_large_configurations_shorten_the_history() -> None:
 )
 def test_an_invalid_record_is_unreadable(packed: bytes) -> None:
     assert (
-        parse_history(record(packed))
-        is parse_history(record(encode({"lines": "", "packed": packed})))
+        parse_history(make_history_record(packed))
+        is parse_history(make_history_record(encode({"lines": "", "packed": packed})))
         is None
     )
 
@@ -174,10 +193,10 @@ def test_large_rollout_configurations_stay_within_the_record_size_limit() -> Non
         for number in (2, 1)
     ]
     history = INITIAL_HISTORY.with_entries(
-        [*rollout(1, config=1), *rollout(2, config=2)], documents
+        [*make_rollout_revisions(1, config=1), *make_rollout_revisions(2, config=2)], documents
     ).trim_to_limits(1000)
     assert len(history.body()) <= RING_CONFIG_MAX
-    assert history.state_at(210) == state(2, 2)
+    assert history.state_at(210) == make_target(2, 2)
 
 
 def test_compressed_size_does_not_leak_a_password() -> None:
@@ -192,7 +211,7 @@ def test_compressed_size_does_not_leak_a_password() -> None:
                 ConfigDocument(1, text[:30], applied_at=60.0),
             ],
         )
-        assert parse_history(record(history.body())) == history
+        assert parse_history(make_history_record(history.body())) == history
         return len(history.body())
 
     assert measure_size("k3Jx9QmZ7wPa") == measure_size("R5tYu8HnE4cD")

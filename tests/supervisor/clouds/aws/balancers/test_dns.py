@@ -63,7 +63,7 @@ async def register_until_healthy(entry, drain_s=9.0):
 
 @pytest.fixture
 def client(aws, imds):
-    imds.be("i-0abc", address="10.0.0.4")
+    imds.set_instance("i-0abc", address="10.0.0.4")
 
     def make(name):
         return boto3.client(name, endpoint_url=aws.url, region_name="eu-west-1")

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.aws.fake_aws import Front, MetadataService, query_error, serving
+from tests.support.aws.fake_aws import AwsProxy, MetadataService, query_error, serving
 from tests.support.aws.target_groups import TargetGroups, create_group, passes_health_check
 from tests.support.fleet.balancer import Traffic
 from tests.support.fleet.fleet import Fleet, fleet
-from tests.support.fleet.web_service import stops
+from tests.support.fleet.web_service import read_stop_times
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -25,7 +25,7 @@ def start_balanced_fleet(tmp_path: Path, count: int) -> Iterator[Fleet]:
 
         def environ(number: int) -> dict[str, str]:
             metadata = MetadataService()
-            metadata.be(f"i-{number}")
+            metadata.set_instance(f"i-{number}")
             stack.enter_context(serving(metadata.server))
             return {
                 "AWS_EC2_METADATA_DISABLED": "false",
@@ -39,25 +39,25 @@ def start_balanced_fleet(tmp_path: Path, count: int) -> Iterator[Fleet]:
 
 
 def test_no_request_is_lost_and_each_host_is_healthy_before_the_next_leaves(
-    tmp_path: Path, aws: Front
+    tmp_path: Path, aws: AwsProxy
 ) -> None:
     create_group(aws)
     group = TargetGroups(aws, healthy=passes_health_check, initial_s=0.5, drain_s=1.0, slow=True)
     with start_balanced_fleet(tmp_path, 3) as cluster:
         with Traffic([], members=3, ports=lambda: [port for _, port in group.serving()]) as traffic:
             group.events.clear()
-            release = cluster.lay(2)
+            release = cluster.install_release(2)
             cluster.deploy(release)
-            status = cluster.until_over(within_s=100)
-        assert status["result"] == "done", cluster.told()
+            status = cluster.wait_for_rollout(within_s=100)
+        assert status["result"] == "done", cluster.format_status()
         assert cluster.all_serve(release)
         assert traffic.report.failed[:9] == [], len(traffic.report.failed)
-        assert traffic.report.most_away <= 1
+        assert traffic.report.max_unavailable <= 1
         assert traffic.report.releases.keys() == {1, 2}, "requests went to one release only"
         assert min(traffic.report.releases.values()) > 50
 
         stopped = [
-            (stops(host.root)[0], "stopped", f"i-{number}")
+            (read_stop_times(host.root)[0], "stopped", f"i-{number}")
             for number, host in enumerate(cluster.members)
         ]
         timeline = sorted(
@@ -78,7 +78,7 @@ def test_no_request_is_lost_and_each_host_is_healthy_before_the_next_leaves(
 
 
 def test_rollout_waits_and_reports_the_reason_while_registration_is_denied(
-    tmp_path: Path, aws: Front
+    tmp_path: Path, aws: AwsProxy
 ) -> None:
     """The second host keeps serving until the first host can register again."""
     create_group(aws)
@@ -87,16 +87,17 @@ def test_rollout_waits_and_reports_the_reason_while_registration_is_denied(
         cluster.until("both hosts receive requests", lambda: len(group.serving()) == 2)
         refusal = query_error("AccessDenied", status=403)
         aws.rules.insert(0, lambda call: refusal if call.action == "RegisterTargets" else None)
-        release = cluster.lay(2)
+        release = cluster.install_release(2)
         cluster.deploy(release)
         cluster.until(
             "the missing permission is reported",
             lambda: (
-                "allow elasticloadbalancing:RegisterTargets in the role's policy" in cluster.told()
+                "allow elasticloadbalancing:RegisterTargets in the role's policy"
+                in cluster.format_status()
             ),
         )
-        assert cluster.switching()
+        assert cluster.get_updating_host()
         assert len(group.serving()) == 1
         del aws.rules[0]
-        assert cluster.until_over()["result"] == "done", cluster.told()
+        assert cluster.wait_for_rollout()["result"] == "done", cluster.format_status()
         assert cluster.all_serve(release)

@@ -10,9 +10,9 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConfigError
-from tests.support.aws.fake_aws import Front, MetadataService, query_error
+from tests.support.aws.fake_aws import AwsProxy, MetadataService, query_error
 from tests.support.aws.target_groups import TargetGroups, create_group
-from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -20,17 +20,17 @@ WEB = "t/web/1.0/20260101000000"
 
 
 @pytest.fixture
-def group(aws: Front, imds: MetadataService) -> TargetGroups:
-    imds.be("i-0abc")
+def group(aws: AwsProxy, imds: MetadataService) -> TargetGroups:
+    imds.set_instance("i-0abc")
     create_group(aws)
     return TargetGroups(aws)
 
 
 @pytest.fixture
-def host(tmp_path: Path, group: TargetGroups) -> Iterator[Supervised]:
+def host(tmp_path: Path, group: TargetGroups) -> Iterator[RealSupervisor]:
     root = Root(tmp_path / "root")
-    lay_package(root, WEB)
-    with supervised(root) as host:
+    install_package(root, WEB)
+    with run_supervisor(root) as host:
         yield host
 
 
@@ -38,18 +38,21 @@ def list_events(group: TargetGroups) -> list[tuple[str, int]]:
     return [(event, endpoint[1]) for _, event, endpoint in group.events]
 
 
-def until_healthy(host: Supervised, *balancers: str) -> None:
+def until_healthy(host: RealSupervisor, *balancers: str) -> None:
     host.until(
         "all targets are healthy",
         lambda: (
-            [(row["load_balancer"], row.get("ok")) for row in host.row("web")["load_balancers"]]
+            [
+                (row["load_balancer"], row.get("ok"))
+                for row in host.service_status("web")["load_balancers"]
+            ]
             == [(name, True) for name in balancers]
         ),
     )
 
 
 def test_targets_survive_a_supervisor_restart_and_change_only_when_the_spec_does(
-    aws: Front, group: TargetGroups, host: Supervised
+    aws: AwsProxy, group: TargetGroups, host: RealSupervisor
 ) -> None:
     """The service process keeps running throughout."""
     pid = host.load(
@@ -80,14 +83,14 @@ def test_targets_survive_a_supervisor_restart_and_change_only_when_the_spec_does
         lambda: list_events(group) == [("deregistered", 81), ("drained", 81)],
     )
     until_healthy(host, "aws-target-group:web,port=82")
-    assert host.row("web")["pid"] == pid
+    assert host.service_status("web")["pid"] == pid
 
-    host.ask("stop", name="web")
+    host.send_command("stop", name="web")
     assert list_events(group)[-2:] == [("deregistered", 82), ("drained", 82)]
 
 
 def test_denied_registration_is_reported_and_does_not_block_stopping(
-    aws: Front, group: TargetGroups, host: Supervised
+    aws: AwsProxy, group: TargetGroups, host: RealSupervisor
 ) -> None:
     aws.rules.insert(
         0,
@@ -100,19 +103,19 @@ def test_denied_registration_is_reported_and_does_not_block_stopping(
         "the missing permission is reported",
         lambda: (
             "allow elasticloadbalancing:RegisterTargets in the role's policy"
-            in (host.row("web")["degraded"] or "")
+            in (host.service_status("web")["degraded"] or "")
         ),
     )
-    assert host.row("web")["state"] == "ready"
-    assert host.ask("stop", name="web")["state"] == "down"
+    assert host.service_status("web")["state"] == "ready"
+    assert host.send_command("stop", name="web")["state"] == "down"
     assert any(
         "allow elasticloadbalancing:DeregisterTargets" in line["because"]
-        for line in host.row("web")["why"]
+        for line in host.service_status("web")["why"]
     )
 
 
 def test_load_balancer_removed_from_the_spec_is_deregistered_after_a_crash(
-    group: TargetGroups, host: Supervised
+    group: TargetGroups, host: RealSupervisor
 ) -> None:
     host.load("t/web", load_balancers=["aws-target-group:web"])
     until_healthy(host, "aws-target-group:web")
@@ -123,9 +126,9 @@ def test_load_balancer_removed_from_the_spec_is_deregistered_after_a_crash(
         "the target is drained",
         lambda: list_events(group)[-2:] == [("deregistered", 80), ("drained", 80)],
     )
-    assert host.row("web")["load_balancers"] == []
+    assert host.service_status("web")["load_balancers"] == []
 
 
-def test_a_port_that_the_package_does_not_export_is_refused(host: Supervised) -> None:
+def test_a_port_that_the_package_does_not_export_is_refused(host: RealSupervisor) -> None:
     with pytest.raises(ConfigError, match="'http' is not exported by t/web"):
         host.load("t/web", load_balancers=["aws-target-group:web,port=http"])

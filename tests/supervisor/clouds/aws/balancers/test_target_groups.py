@@ -72,7 +72,7 @@ async def register_until_healthy(registrar):
 
 @pytest.fixture
 def group(aws, imds):
-    imds.be("i-0abc", address="10.0.0.4")
+    imds.set_instance("i-0abc", address="10.0.0.4")
     create_group(aws)
     return FakeTargetGroups(aws, initial_s=0.2)
 
@@ -149,7 +149,7 @@ def test_port_change_deregisters_the_old_port(aws, group):
 
 
 def test_ip_target_group_registers_the_host_address(aws, imds):
-    imds.be("i-0abc", address="10.0.0.4")
+    imds.set_instance("i-0abc", address="10.0.0.4")
     create_group(aws, "by-address", "ip")
     group = FakeTargetGroups(aws)
     run(lambda host: register_until_healthy(host.make_registrar("aws-target-group:by-address")))
@@ -158,7 +158,7 @@ def test_ip_target_group_registers_the_host_address(aws, imds):
 
 def test_ipv6_target_group_registers_the_ipv6_address(aws, imds):
     """moto does not support IPv6 target groups, so the response is stubbed."""
-    imds.be("i-0abc")
+    imds.set_instance("i-0abc")
     imds.values["meta-data/ipv6"] = "2001:db8:0::4"
     arn, group = create_group(aws, "six", "ip"), FakeTargetGroups(aws)
     body = (

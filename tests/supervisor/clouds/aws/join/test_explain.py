@@ -23,7 +23,7 @@ def test_candidates_are_explained_without_a_running_supervisor(aws, imds):
         return instance_ids
 
     instance_ids, _ = run(scenario)
-    imds.be(instance_ids[1])
+    imds.set_instance(instance_ids[1])
     result = explain("ec2:tag:ring=prod", "--json")
     assert result.returncode == 0, result.stderr
     (source,) = json.loads(result.stdout)
@@ -37,7 +37,7 @@ def test_candidates_are_explained_without_a_running_supervisor(aws, imds):
 
 
 def test_a_missing_permission_is_named_and_the_other_sources_are_shown(aws):
-    aws.refuse("DescribeInstances", query_error("UnauthorizedOperation", status=403))
+    aws.stub_response("DescribeInstances", query_error("UnauthorizedOperation", status=403))
     result = explain("ec2:tag:ring=prod", "192.0.2.7")
     assert result.returncode == 7
     assert "192.0.2.7:9638" in result.stdout
@@ -45,7 +45,7 @@ def test_a_missing_permission_is_named_and_the_other_sources_are_shown(aws):
 
 
 def test_a_role_that_may_not_be_assumed_is_named(aws):
-    aws.refuse("AssumeRole", query_error("AccessDenied", status=403))
+    aws.stub_response("AssumeRole", query_error("AccessDenied", status=403))
     result = explain("ec2:tag:ring=prod,role=arn:aws:iam::210987654321:role/find")
     assert "allow sts:AssumeRole on arn:aws:iam::210987654321:role/find" in result.stderr
 
@@ -70,7 +70,7 @@ def test_metadata_service_failure_is_reported_only_for_sources_that_need_it(
 ):
     """`ec2:asg` needs the local instance's identity, but a tag in a known region does not."""
     run(lambda connection, _: launch(connection, 1, ring="prod"))
-    imds.be("i-1")
+    imds.set_instance("i-1")
     for name, value in state.items():
         setattr(imds, name, value)
     result = explain("ec2:asg", "ec2:tag:ring=prod")

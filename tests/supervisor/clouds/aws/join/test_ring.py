@@ -14,23 +14,23 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.support.aws.fake_aws import Call, Front, HttpResponse, query_error
+from tests.support.aws.fake_aws import AwsProxy, Call, HttpResponse, query_error
 from tests.support.aws.instances import Instances, crash
-from tests.support.ring.election import GROUP, are_electors, elect, leads
-from tests.support.supervisor.real_supervisor import Supervised, lay_package
+from tests.support.ring.election import GROUP, are_electors, elect_leader, is_leader
+from tests.support.supervisor.real_supervisor import RealSupervisor, install_package
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def fleet(aws: Front, tmp_path: Path) -> Iterator[Instances]:
+def fleet(aws: AwsProxy, tmp_path: Path) -> Iterator[Instances]:
     """Start supervisors without forking, because concurrent threads may hold locks."""
     with ExitStack() as stack:
         yield Instances(aws, tmp_path, stack)
 
 
-def count_alive(host: Supervised) -> int:
-    count: int = host.ask("ring status")["counts"]["alive"]
+def count_alive(host: RealSupervisor) -> int:
+    count: int = host.send_command("ring status")["counts"]["alive"]
     return count
 
 
@@ -48,17 +48,17 @@ def test_a_terminated_instance_leaves_the_ring_and_a_stopped_one_stays(fleet):
     hosts[0].until(
         "all hosts have published their instance", lambda: len(list_instance_records(hosts[0])) == 4
     )
-    elect(hosts, [hosts[3], *hosts[:2]])
+    elect_leader(hosts, [hosts[3], *hosts[:2]])
     fleet.terminate(instances[3][0])
     crash(hosts[3])
     for host in hosts[:3]:
         host.until(
             "the terminated host has departed",
-            lambda host=host: host.ask("ring status")["counts"]["departed"] == 1,
+            lambda host=host: host.send_command("ring status")["counts"]["departed"] == 1,
         )
-        (away,) = host.ask("ring status")["away"]
+        (away,) = host.send_command("ring status")["away"]
         assert f"its instance {instances[3][0]} was terminated" in away["because"]
-    hosts[0].until("another host is the leader", lambda: leads(hosts[2], hosts[0]) is not None)
+    hosts[0].until("another host is the leader", lambda: is_leader(hosts[2], hosts[0]) is not None)
     hosts[0].until("the third host is an elector", lambda: are_electors(hosts[:3], hosts[0]))
     fleet.stop(instances[2][0])
     calls = fleet.aws.calls.total()
@@ -66,12 +66,12 @@ def test_a_terminated_instance_leaves_the_ring_and_a_stopped_one_stays(fleet):
     hosts[0].until(
         "the stopped instance has been looked up", lambda: fleet.aws.calls.total() > calls
     )
-    assert len(hosts[0].ask("lease status", group=GROUP)["electors"]) == 3
-    (removal,) = hosts[0].ask("ring records", prefix="ring/departed")["rows"]
+    assert len(hosts[0].send_command("lease status", group=GROUP)["electors"]) == 3
+    (removal,) = hosts[0].send_command("ring records", prefix="ring/departed")["rows"]
     assert removal["version"] == "1"
     rows = {
         row["candidate"]: row["because"]
-        for source in hosts[0].ask("ring explain")["sources"]
+        for source in hosts[0].send_command("ring explain")["sources"]
         for row in source["candidates"]
     }
     assert rows[instances[0][0]] == "it is this host"
@@ -79,44 +79,44 @@ def test_a_terminated_instance_leaves_the_ring_and_a_stopped_one_stays(fleet):
     assert rows[instances[2][0]] == "it is stopped"
 
 
-def list_instance_records(host: Supervised) -> list[str]:
+def list_instance_records(host: RealSupervisor) -> list[str]:
     return [
         row["key"]
-        for row in host.ask("ring records", prefix="member/")["rows"]
+        for row in host.send_command("ring records", prefix="member/")["rows"]
         if row["key"].endswith("/ec2")
     ]
 
 
 @pytest.mark.timeout(600)
 def test_a_new_host_waits_for_the_last_good_state_while_aws_does_not_answer(
-    aws: Front, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    aws: AwsProxy, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The new host must not start the newer release on its disk, which may be broken."""
     monkeypatch.setattr("supervisor.cluster.census_sync.INITIAL_SYNC_WAIT_S", 0.5)
     with ExitStack() as stack:
         fleet = Instances(aws, tmp_path, stack, stead=())
         old = fleet.launch()
-        lay_package(Root(tmp_path / old[0]), "t/web/1.0/20260101000001")
+        install_package(Root(tmp_path / old[0]), "t/web/1.0/20260101000001")
         first = fleet.start(*old)
         first.load("t/web", strategy="rolling", wait_s=0)
         first.until_state("web", "ready")
 
         new = fleet.launch()
         for number in (1, 2):
-            lay_package(Root(tmp_path / new[0]), f"t/web/1.0/2026010100000{number}")
-        aws.refuse("DescribeInstances", query_error("RequestLimitExceeded", status=503))
+            install_package(Root(tmp_path / new[0]), f"t/web/1.0/2026010100000{number}")
+        aws.stub_response("DescribeInstances", query_error("RequestLimitExceeded", status=503))
         second = fleet.start(*new)
         second.load("t/web", strategy="rolling", wait_s=0)
         second.until(
             "the host reports why it is waiting",
             lambda: (
                 "is waiting for the last good state of web.default: --join ec2:"
-                in str(second.row("web"))
+                in str(second.service_status("web"))
             ),
         )
         aws.rules.clear()
         assert second.until_state("web", "ready")["release"] == "t/web/1.0/20260101000001"
-        assert second.notes("web") == ["start first"]
+        assert second.recorded_events("web") == ["start first"]
 
 
 @pytest.mark.timeout(600)

@@ -16,7 +16,7 @@ def test_tagged_instances_are_found_except_the_local_one(aws, imds):
     async def scenario(connection, create_sources):
         launched = await launch(connection, 3, ring="prod")
         await launch(connection, 1, ring="test")
-        imds.be(next(iter(launched)))
+        imds.set_instance(next(iter(launched)))
         (source,) = create_sources("tag:ring=prod")
         return (
             set(launched.values()),
@@ -54,7 +54,7 @@ def test_found_addresses_are_kept_while_a_permission_is_missing(aws):
         await launch(connection, 2, ring="prod")
         (source,) = create_sources("tag:ring=prod")
         outcomes = [await source.query_once()]
-        aws.refuse("DescribeInstances", query_error("UnauthorizedOperation", status=403))
+        aws.stub_response("DescribeInstances", query_error("UnauthorizedOperation", status=403))
         outcomes += [await source.query_once(), await source.query_once()]
         aws.rules.clear()
         return outcomes, len(source.candidates), await source.query_once()
@@ -96,7 +96,7 @@ def test_instances_are_found_by_own_or_named_auto_scaling_group(aws, imds):
         own, other = (
             instance["InstanceId"] for instance in groups["AutoScalingGroups"][0]["Instances"]
         )
-        imds.be(own)
+        imds.set_instance(own)
         own_group, named_group = create_sources("asg") + create_sources("asg:db")
         await own_group.query_once()
         await named_group.query_once()
@@ -113,7 +113,7 @@ def test_instances_are_found_by_own_or_named_auto_scaling_group(aws, imds):
 
 def test_instance_outside_an_auto_scaling_group_gets_a_hint(aws, imds):
     async def scenario(connection, create_sources):
-        imds.be(next(iter(await launch(connection, ring="prod"))))
+        imds.set_instance(next(iter(await launch(connection, ring="prod"))))
         (source,) = create_sources("asg")
         return await source.query_once()
 

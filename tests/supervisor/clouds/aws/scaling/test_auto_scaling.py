@@ -3,10 +3,10 @@
 import pytest
 
 from hart.root import Root
-from tests.support.aws.fixtures import aws, front, imds  # noqa: F401  fixtures
+from tests.support.aws.fixtures import aws, aws_proxy, imds  # noqa: F401  fixtures
 from tests.support.aws.scaling_events import list_departure_reasons, make_spot_notice, neighbour
 from tests.support.aws.scaling_group import FakeScalingGroup
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 __all__ = ["neighbour"]  # Fixtures.
 
@@ -19,14 +19,14 @@ def test_services_stop_before_the_root_volume_is_replaced(tmp_path, neighbour, a
     peer, options = neighbour
     group, root = FakeScalingGroup(aws), Root(tmp_path / "host")
     group.launch("i-1", imds)
-    lay_package(root, WEB)
-    with supervised(root, "--auto-scaling", *options) as host:
+    install_package(root, WEB)
+    with run_supervisor(root, "--auto-scaling", *options) as host:
         host.load("t/web")
         host.until("the instance is in service", lambda: group.states == {"i-1": "InService"})
         group.states["i-1"] = "ReplacingRootVolume:Wait"
         imds.values["meta-data/autoscaling/target-lifecycle-state"] = "RootVolumeReplaced"
         assert host.process.wait(60) == 0
-        assert host.notes("web") == ["start first", "term"]
+        assert host.recorded_events("web") == ["start first", "term"]
         assert group.states == {"i-1": "RootVolumeReplaced"}
         peer.until(
             "the host has left the ring",
@@ -44,8 +44,8 @@ def test_instance_lifecycle_from_launch_to_spot_interruption(tmp_path, neighbour
     peer, options = neighbour
     group, root = FakeScalingGroup(aws), Root(tmp_path / "host")
     group.launch("i-1", imds)
-    lay_package(root, WEB)
-    with supervised(root, "--auto-scaling", *options) as host:
+    install_package(root, WEB)
+    with run_supervisor(root, "--auto-scaling", *options) as host:
         host.until("the host has sent a heartbeat", lambda: group.heartbeats)
         assert group.states == {"i-1": "Pending:Wait"}
         host.load("t/web")
@@ -55,7 +55,7 @@ def test_instance_lifecycle_from_launch_to_spot_interruption(tmp_path, neighbour
         imds.values["meta-data/spot/instance-action"] = make_spot_notice()
         group.states["i-1"] = "Terminating:Wait"
         assert host.process.wait(60) == 0  # systemd does not restart it after exit code 0.
-        assert host.notes("web") == ["start first", "term"]
+        assert host.recorded_events("web") == ["start first", "term"]
         assert group.completed_actions[1:] == [("i-1", "stead-terminating", "CONTINUE")]
         assert aws.calls.total() - calls == 2
         peer.until(

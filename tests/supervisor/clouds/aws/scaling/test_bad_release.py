@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.aws.fake_aws import Front
+from tests.support.aws.fake_aws import AwsProxy
 from tests.support.aws.web_group import NOTICE_S, WAIT_S, WebGroup, speed_up_polling
 from tests.support.fleet.balancer import Traffic
 from tests.support.fleet.fleet import Fleet
-from tests.support.fleet.web_service import logged, stops
+from tests.support.fleet.web_service import read_service_log, read_stop_times
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 FIRST = "t/web/1.0/20260101000001"
@@ -35,7 +35,7 @@ def list_steps(cluster: Fleet) -> list[str]:
 
 
 def test_bad_release_is_rolled_back_while_hosts_are_added_and_removed(
-    tmp_path: Path, aws: Front
+    tmp_path: Path, aws: AwsProxy
 ) -> None:
     """The release works on the first host and fails on the second.
 
@@ -52,7 +52,7 @@ def test_bad_release_is_rolled_back_while_hosts_are_added_and_removed(
             [], members=5, rate=20, ports=lambda: [port for _, port in web.balancer.serving()]
         ) as traffic:
             web.balancer.events.clear()
-            bad = cluster.lay(2, lock=str(web.lock))
+            bad = cluster.install_release(2, lock=str(web.lock))
             cluster.deploy(bad)
             cluster.until(
                 "the second host is updating",
@@ -60,7 +60,7 @@ def test_bad_release_is_rolled_back_while_hosts_are_added_and_removed(
                 within_s=WAIT_S,
             )
             first, second, lost, spot, surplus = (
-                cluster.named(row["host"]) for row in cluster.status()["rows"]
+                cluster.find_member(row["host"]) for row in cluster.status()["rows"]
             )
 
             notice_time = time.monotonic()
@@ -80,8 +80,8 @@ def test_bad_release_is_rolled_back_while_hosts_are_added_and_removed(
                 "the crashed host is deregistered", lambda: web.events(lost), within_s=WAIT_S
             )
             web.lock.write_text("the second host gives up")
-            status = cluster.until_over(within_s=WAIT_S)
-            assert status["result"] == "rolled back", cluster.told()
+            status = cluster.wait_for_rollout(within_s=WAIT_S)
+            assert status["result"] == "rolled back", cluster.format_status()
             cluster.until(
                 "three hosts receive requests",
                 lambda: len(web.balancer.serving()) == 3,
@@ -100,17 +100,17 @@ def test_bad_release_is_rolled_back_while_hosts_are_added_and_removed(
         assert [
             host
             for host in (first, second, lost, spot, surplus, new)
-            if "web 2 says" in logged(host.root)
+            if "web 2 says" in read_service_log(host.root)
         ] == [first, second]
 
         # The new host started directly with the last good release.
         assert [event for _, event, _ in web.events(new)] == join_events
-        assert {host.row("web")["release"] for host in (first, second, new)} == {FIRST}
+        assert {host.service_status("web")["release"] for host in (first, second, new)} == {FIRST}
 
         # The departing hosts drained and then stopped within the notice period.
         for host in (spot, surplus):
             (_, left), (drained_at, drained) = [(at, event) for at, event, _ in web.events(host)]
-            (stopped_at,) = stops(host.root)
+            (stopped_at,) = read_stop_times(host.root)
             assert [left, drained] == leave_events
             assert drained_at < stopped_at < notice_time + NOTICE_S
 
@@ -122,7 +122,7 @@ def test_bad_release_is_rolled_back_while_hosts_are_added_and_removed(
             for _, _, endpoint in web.balancer.events
             if endpoint[0] == lost.root.path.name
         }
-        assert traffic.report.answered > 0
+        assert traffic.report.succeeded > 0
 
         # The bad release did not cause Auto Scaling to replace any host.
         assert {action for _, _, action in web.scaling.completed_actions} == {"CONTINUE"}

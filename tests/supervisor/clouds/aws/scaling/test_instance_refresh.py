@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.aws.fake_aws import Front
+from tests.support.aws.fake_aws import AwsProxy
 from tests.support.aws.web_group import WAIT_S, WebGroup, speed_up_polling
 from tests.support.fleet.balancer import Traffic
 from tests.support.fleet.fleet import Fleet
@@ -20,7 +20,7 @@ def fast_polling(monkeypatch: pytest.MonkeyPatch) -> None:
     speed_up_polling(monkeypatch)
 
 
-def test_all_hosts_are_replaced_and_no_request_fails(tmp_path: Path, aws: Front) -> None:
+def test_all_hosts_are_replaced_and_no_request_fails(tmp_path: Path, aws: AwsProxy) -> None:
     """Instances are replaced one at a time, as with a minimum healthy percentage of 66."""
     with ExitStack() as stack:
         web = WebGroup(aws, tmp_path, stack)
@@ -53,8 +53,8 @@ def test_all_hosts_are_replaced_and_no_request_fails(tmp_path: Path, aws: Front)
                 )
             web.scaling.refreshes[0]["Status"] = "Successful"
         assert traffic.report.failed[:9] == [], len(traffic.report.failed)
-        assert traffic.report.answered > 0
-        assert traffic.report.most_away == 1
+        assert traffic.report.succeeded > 0
+        assert traffic.report.max_unavailable == 1
         assert {endpoint[0] for endpoint in web.balancer.serving()} == {
             host.root.path.name for host in new_hosts
         }

@@ -12,12 +12,12 @@ import pytest
 from hart.root import Root
 from supervisor.clouds.aws.scaling.core.notices import REBALANCE_PATH
 from tests.support.aws.fake_aws import MetadataService, serving
-from tests.support.aws.fixtures import aws, front  # noqa: F401  fixtures
+from tests.support.aws.fixtures import aws, aws_proxy  # noqa: F401  fixtures
 from tests.support.aws.scaling_events import make_spot_notice
 from tests.support.aws.scaling_group import FakeScalingGroup
 from tests.support.ports import free_port
-from tests.support.ring.election import are_electors, elect, leads, token
-from tests.support.supervisor.real_supervisor import supervised
+from tests.support.ring.election import are_electors, elect_leader, get_fencing_token, is_leader
+from tests.support.supervisor.real_supervisor import run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -47,12 +47,14 @@ def start_hosts(path, group, count):
             options = ("--auto-scaling", "--no-mdns", "--http-disable", "--network=local")
             hosts.append(
                 stack.enter_context(
-                    supervised(Root(path / f"h{number}"), *gossip_options, *options, env=env)
+                    run_supervisor(Root(path / f"h{number}"), *gossip_options, *options, env=env)
                 )
             )
         hosts[0].until(
             "all hosts have joined the ring",
-            lambda: all(host.ask("ring status")["counts"]["alive"] == count for host in hosts),
+            lambda: all(
+                host.send_command("ring status")["counts"]["alive"] == count for host in hosts
+            ),
         )
         yield hosts, metadata_services
 
@@ -63,24 +65,29 @@ def test_the_leader_changes_before_its_instance_is_interrupted(tmp_path, aws):  
     The later interruption therefore causes no new election.
     """
     with start_hosts(tmp_path, FakeScalingGroup(aws), 4) as (hosts, metadata_services):
-        elect(hosts, hosts[:3])
+        elect_leader(hosts, hosts[:3])
         first, other = hosts[0], hosts[1]
-        pids = [host.row("web")["pid"] for host in hosts]
+        pids = [host.service_status("web")["pid"] for host in hosts]
         metadata_services[0].values[REBALANCE_PATH] = make_recommendation()
-        other.until("another host is the leader", lambda: leads(first, other) is False)
+        other.until("another host is the leader", lambda: is_leader(first, other) is False)
         first.until(
-            "the old leader's service is reloaded", lambda: first.notes("web")[-1].startswith("hup")
+            "the old leader's service is reloaded",
+            lambda: first.recorded_events("web")[-1].startswith("hup"),
         )
-        assert "EC2 may interrupt this Spot Instance soon" in first.ask("sup status")["at_risk"]
+        assert (
+            "EC2 may interrupt this Spot Instance soon"
+            in first.send_command("sup status")["at_risk"]
+        )
         assert (
             "this host is no longer the leader: lease released: rebalance recommendation"
             in first.log()
         )
         other.until("the other hosts are the electors", lambda: are_electors(hosts[1:], other))
-        assert [(host.row("web")["pid"], host.row("web")["state"]) for host in hosts] == [
-            (pid, "ready") for pid in pids
-        ]
-        lease_token = token(other)
+        assert [
+            (host.service_status("web")["pid"], host.service_status("web")["state"])
+            for host in hosts
+        ] == [(pid, "ready") for pid in pids]
+        lease_token = get_fencing_token(other)
         metadata_services[0].values["meta-data/spot/instance-action"] = make_spot_notice()
         assert first.process.wait(60) == 0
-        assert token(other) == lease_token
+        assert get_fencing_token(other) == lease_token

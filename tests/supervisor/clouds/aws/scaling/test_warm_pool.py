@@ -3,11 +3,11 @@
 import pytest
 
 from hart.root import Root
-from tests.support.aws.fixtures import aws, front, imds  # noqa: F401  fixtures
+from tests.support.aws.fixtures import aws, aws_proxy, imds  # noqa: F401  fixtures
 from tests.support.aws.scaling_events import list_departure_reasons, neighbour  # noqa: F401
 from tests.support.aws.scaling_group import FakeScalingGroup
 from tests.support.aws.target_groups import TargetGroups, create_group
-from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 OLD, NEW = "t/web/1.0/20260101000000", "t/web/2.0/20260102000000"
@@ -31,27 +31,27 @@ def test_a_warm_instance_gets_requests_only_with_the_last_good_release(
     create_group(aws)
     targets, group, root = TargetGroups(aws), FakeScalingGroup(aws), Root(tmp_path / "host")
     for host_root in (peer.root, root):
-        lay_package(host_root, OLD)
+        install_package(host_root, OLD)
     peer.load("t/web", strategy="rolling", policy=POLICY)
     group.warm("i-1", imds)
-    with supervised(root, "--auto-scaling", *options) as host:
+    with run_supervisor(root, "--auto-scaling", *options) as host:
         host.load(
             "t/web", strategy="rolling", policy=POLICY, load_balancers=["aws-target-group:web"]
         )
         host.until("the instance is in the warm pool", lambda: group.states == {"i-1": "Warmed"})
-        assert host.row("web")["state"] == "ready"
+        assert host.service_status("web")["state"] == "ready"
         assert "its instance waits in a warm pool" in list_departure_reasons(peer)[0]
         if restarted:
             assert host.stop() == 0
 
         for host_root in (peer.root, root):
-            lay_package(host_root, NEW)
-        peer.ask("deploy start", group="web.default", release=NEW, by="ann")
+            install_package(host_root, NEW)
+        peer.send_command("deploy start", group="web.default", release=NEW, by="ann")
         peer.until(
             "the rollout is done",
-            lambda: not peer.ask("deploy status", group="web.default")["open"],
+            lambda: not peer.send_command("deploy status", group="web.default")["open"],
         )
-        assert peer.row("web")["release"] == NEW
+        assert peer.service_status("web")["release"] == NEW
         assert targets.events == []
 
         group.launch("i-1", imds)
@@ -62,15 +62,15 @@ def test_a_warm_instance_gets_requests_only_with_the_last_good_release(
                 "the instance is back in the warm pool", lambda: group.states == {"i-1": "Warmed"}
             )
             assert [event for _, event, _ in targets.events][2:] == ["deregistered", "drained"]
-            assert len(host.notes("web")) == 3
+            assert len(host.recorded_events("web")) == 3
     if restarted:
-        with supervised(root, "--auto-scaling", *options) as host:
+        with run_supervisor(root, "--auto-scaling", *options) as host:
             assert_in_service(host, group, targets)
 
 
 def assert_in_service(host, group, targets):
     host.until("the instance is in service", lambda: group.states == {"i-1": "InService"})
-    assert (host.row("web")["release"], host.notes("web")) == (
+    assert (host.service_status("web")["release"], host.recorded_events("web")) == (
         NEW,
         ["start first", "term", "start first"],
     )

@@ -11,7 +11,7 @@ from supervisor.cluster.lease.core.eligibility import (
     is_ready,
 )
 from supervisor.model.lifecycle.events import ServiceHealth, ServiceState
-from tests.support.ring.lease_table import IDS, Table
+from tests.support.ring.lease_table import IDS, ElectorGroup
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_a_lease_is_handed_over_to_a_service_that_is_ready(
 
 def test_leader_releases_the_lease_when_its_service_stays_down() -> None:
     """The grace period is half a lease, so that a restart does not change the leader."""
-    election = Table()
+    election = ElectorGroup()
     election.grant(IDS[0], 10.0)
     lease = election.leases[IDS[0]]
     for now, is_held in (
@@ -67,7 +67,7 @@ def test_leader_releases_the_lease_when_its_service_stays_down() -> None:
         lease.update(
             now,
             {},
-            election.wish,
+            election.orders,
             suitability=0,
             alive=frozenset(IDS),
             ineligible_reason="its service is down",
@@ -76,7 +76,7 @@ def test_leader_releases_the_lease_when_its_service_stays_down() -> None:
     lease.update(
         60.0,
         {},
-        election.wish,
+        election.orders,
         suitability=0,
         alive=frozenset(IDS),
         ineligible_reason="its service is down",
@@ -85,14 +85,14 @@ def test_leader_releases_the_lease_when_its_service_stays_down() -> None:
 
 
 def test_leader_keeps_the_lease_during_short_restarts() -> None:
-    election = Table()
+    election = ElectorGroup()
     election.grant(IDS[0], 10.0)
     lease = election.leases[IDS[0]]
     for second in range(11, 20):
         lease.update(
             float(second),
             {},
-            election.wish,
+            election.orders,
             suitability=0,
             alive=frozenset(IDS),
             ineligible_reason="its service is down" if second % 5 else "",

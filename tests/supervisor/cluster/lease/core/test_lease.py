@@ -23,77 +23,85 @@ from supervisor.cluster.lease.core.lease import (
     find_missing_for_quorum,
     is_proposed,
 )
-from tests.support.ring.lease_table import ALL, IDS, Table
+from tests.support.ring.lease_table import FULL_ELECTORATE, IDS, ElectorGroup
 
 AFTER_SILENCE = 100.0
 
 
 def test_lease_expires_on_the_holder_before_any_acceptor() -> None:
     """The margin is twice the allowed clock drift."""
-    election = Table()
+    election = ElectorGroup()
     election.grant(IDS[0], 10.0)
     expires_at = 10.0 + LEASE_S * (1 - LEASE_DRIFT)
     assert election.leases[IDS[0]].get_held_token(expires_at - 0.01) is not None
     assert election.leases[IDS[0]].get_held_token(expires_at) is None
-    assert election.look(IDS[1], 10.0 + LEASE_S * (1 + LEASE_DRIFT) - 0.01, hears=()).accepted
-    assert not election.look(IDS[1], 10.0 + LEASE_S * (1 + LEASE_DRIFT) + 0.01, hears=()).accepted
+    assert election.update_elector(
+        IDS[1], 10.0 + LEASE_S * (1 + LEASE_DRIFT) - 0.01, reachable=()
+    ).accepted
+    assert not election.update_elector(
+        IDS[1], 10.0 + LEASE_S * (1 + LEASE_DRIFT) + 0.01, reachable=()
+    ).accepted
 
 
 def test_lease_duration_is_measured_from_the_request() -> None:
     """Late responses shorten the lease, and responses after a full duration grant nothing."""
     for response_time, held in ((8.0, True), (LEASE_S, False)):
-        election = Table()
+        election = ElectorGroup()
         first = election.leases[IDS[0]]
         first.next_request_at = -60.0
-        election.look(IDS[0], 0.0)
+        election.update_elector(IDS[0], 0.0)
         for other in IDS[1:]:
             election.leases[other].next_request_at = 60.0
-            election.look(other, 0.0)
-        assert election.look(IDS[0], 0.0).phase is Phase.PROPOSE
+            election.update_elector(other, 0.0)
+        assert election.update_elector(IDS[0], 0.0).phase is Phase.PROPOSE
         for other in IDS[1:]:
-            election.look(other, 0.0)
-        election.look(IDS[0], response_time)
+            election.update_elector(other, 0.0)
+        election.update_elector(IDS[0], response_time)
         assert (first.get_held_token(response_time) is not None) is held
         assert first.get_held_token(LEASE_S * (1 - LEASE_DRIFT)) is None
 
 
 def test_token_is_stable_across_renewals_and_increases_with_a_new_lease() -> None:
     """The token increases even if the same member acquires the lease again."""
-    election = Table()
+    election = ElectorGroup()
     token = election.grant(IDS[0], 0.0)
     for _ in range(3):
         for member in IDS:
-            election.look(member, LEASE_S / 2)
+            election.update_elector(member, LEASE_S / 2)
     assert election.leases[IDS[0]].get_held_token(LEASE_S * 1.2) == token
     later = 5 * LEASE_S
     for member in IDS:
-        election.look(member, later, hears=())
+        election.update_elector(member, later, reachable=())
     assert election.grant(IDS[0], later) > token
 
 
 def test_restarted_elector_does_not_vote_while_a_lease_may_be_active() -> None:
     """The elector may have voted for another host before it restarted."""
-    election = Table()
+    election = ElectorGroup()
     token = election.grant(IDS[0], 0.0)
     election.leases[IDS[1]] = Lease(
-        IDS[1], ALL, promised=election.leases[IDS[1]].state.promised, now=1.0, rng=Random(2)
+        IDS[1],
+        FULL_ELECTORATE,
+        promised=election.leases[IDS[1]].state.promised,
+        now=1.0,
+        rng=Random(2),
     )
     assert election.leases[IDS[1]].state.promised >= token
     election.leases[IDS[2]].next_request_at = -60.0
-    election.look(IDS[2], 2.0)
-    assert election.look(IDS[1], 2.0).promised_to == b""
+    election.update_elector(IDS[2], 2.0)
+    assert election.update_elector(IDS[1], 2.0).promised_to == b""
     assert "does not vote" in election.leases[IDS[1]].status_reason
 
 
 @pytest.mark.parametrize("orders", [LeaseOrders(step_down_token=99), LeaseOrders(pinned=IDS[2])])
 def test_holder_releases_on_request_and_acceptors_follow_immediately(orders: LeaseOrders) -> None:
     """No host has to wait for the lease to expire."""
-    election = Table()
+    election = ElectorGroup()
     election.grant(IDS[0], 0.0)
-    election.wish = orders
-    assert election.look(IDS[0], 1.0).phase is Phase.RELEASE
+    election.orders = orders
+    assert election.update_elector(IDS[0], 1.0).phase is Phase.RELEASE
     assert election.leases[IDS[0]].get_held_token(1.0) is None
-    assert not election.look(IDS[1], 1.0).accepted
+    assert not election.update_elector(IDS[1], 1.0).accepted
 
 
 def test_an_elector_that_missed_the_round_votes_for_its_holder() -> None:
@@ -101,19 +109,19 @@ def test_an_elector_that_missed_the_round_votes_for_its_holder() -> None:
 
     Its late vote preserves the majority when another voter restarts.
     """
-    election = Table()
+    election = ElectorGroup()
     first, second, third = IDS
     election.leases[first].next_request_at = -60.0
     for member in (first, second, first, second, first):
         election.leases[second].next_request_at = 60.0
-        election.look(member, 0.0, hears=(first, second))
+        election.update_elector(member, 0.0, reachable=(first, second))
     token = election.leases[first].get_held_token(0.0)
     assert token is not None
     assert not election.leases[third].state.accepted
-    assert election.look(third, 1.0).holder == first
+    assert election.update_elector(third, 1.0).holder == first
     # The second elector is restarting.
     votes = {elector: election.leases[elector].state for elector in (first, third)}
-    assert find_lease_holder(ALL, votes) == (first, token)
+    assert find_lease_holder(FULL_ELECTORATE, votes) == (first, token)
 
 
 def test_a_round_that_was_never_proposed_gets_no_vote() -> None:
@@ -128,70 +136,70 @@ def test_dead_holder_gets_no_late_votes() -> None:
     """The holder's last state remains in the ring, and voting for it would delay the next
     leader.
     """
-    election = Table()
+    election = ElectorGroup()
     first, second, third = IDS
     election.leases[first].next_request_at = -60.0
     for member in (first, second, first, second, first):
         election.leases[second].next_request_at = 60.0
-        election.look(member, 0.0, hears=(first, second))
+        election.update_elector(member, 0.0, reachable=(first, second))
     snapshots = {first: election.leases[first].state}
     election.leases[third].update(
-        1.0, snapshots, election.wish, suitability=0, alive=frozenset({second, third})
+        1.0, snapshots, election.orders, suitability=0, alive=frozenset({second, third})
     )
     assert not election.leases[third].state.accepted
 
 
 def test_holder_is_recognized_only_with_a_majority() -> None:
     """A host's own claim to hold the lease is not enough."""
-    election = Table()
+    election = ElectorGroup()
     token = election.grant(IDS[0], 0.0)
     snapshots = {elector: lease.state for elector, lease in election.leases.items()}
-    assert find_lease_holder(ALL, snapshots) == (IDS[0], token)
-    assert find_lease_holder(ALL, {IDS[0]: snapshots[IDS[0]]}) is None
+    assert find_lease_holder(FULL_ELECTORATE, snapshots) == (IDS[0], token)
+    assert find_lease_holder(FULL_ELECTORATE, {IDS[0]: snapshots[IDS[0]]}) is None
 
 
 def test_most_suitable_host_requests_the_lease_first() -> None:
-    election = Table()
+    election = ElectorGroup()
     for member, suitability in zip(IDS, (1, 9, 3), strict=True):
-        election.look(member, 0.0, hears=(), suits=suitability)
+        election.update_elector(member, 0.0, reachable=(), suitability=suitability)
         election.leases[member].state = Snapshot(electorate=1, suits=suitability)
         election.leases[member].next_request_at = 0.0
-    assert election.look(IDS[2], 0.1, suits=3).phase is Phase.IDLE
-    assert election.look(IDS[1], 0.1, suits=9).phase is Phase.PREPARE
+    assert election.update_elector(IDS[2], 0.1, suitability=3).phase is Phase.IDLE
+    assert election.update_elector(IDS[1], 0.1, suitability=9).phase is Phase.PREPARE
 
 
 def test_only_a_newer_electorate_is_adopted() -> None:
     """Adopting an electorate cancels the round in progress."""
-    lease = Lease(IDS[0], ALL, promised=0, now=0.0, rng=Random(1), fresh=True)
+    lease = Lease(IDS[0], FULL_ELECTORATE, promised=0, now=0.0, rng=Random(1), fresh=True)
     lease.update(0.0, {}, LeaseOrders(), suitability=0, alive=frozenset(IDS))
     lease.next_request_at = -60
     lease.update(0.1, {}, LeaseOrders(), suitability=0, alive=frozenset(IDS))
     assert lease.state.phase is Phase.PREPARE
     lease.adopt_electorate(Electorate(1, IDS[:1]), 0.2)
-    assert lease.electorate == ALL
+    assert lease.electorate == FULL_ELECTORATE
     lease.adopt_electorate(Electorate(2, IDS[:2]), 0.2)
     assert (lease.state.electorate, lease.state.phase) == (2, Phase.IDLE)
 
 
 def test_missing_electors_are_listed_only_without_a_quorum() -> None:
-    assert find_missing_for_quorum(ALL, frozenset(IDS[:1])) == list(IDS[1:])
-    assert find_missing_for_quorum(ALL, frozenset(IDS[:2])) == []
+    assert find_missing_for_quorum(FULL_ELECTORATE, frozenset(IDS[:1])) == list(IDS[1:])
+    assert find_missing_for_quorum(FULL_ELECTORATE, frozenset(IDS[:2])) == []
 
 
 def test_pinned_member_requests_a_released_lease_immediately() -> None:
     """The pinned member ignores its own backoff and the suitability of the others."""
-    election = Table()
+    election = ElectorGroup()
     election.grant(IDS[2], 0.0)
     for other in IDS[:2]:
         election.leases[other].next_request_at = 5.0
-    election.wish = LeaseOrders(pinned=IDS[0])
-    assert election.look(IDS[2], 1.0).phase is Phase.RELEASE
-    assert election.look(IDS[0], 1.1).phase is Phase.PREPARE
+    election.orders = LeaseOrders(pinned=IDS[0])
+    assert election.update_elector(IDS[2], 1.0).phase is Phase.RELEASE
+    assert election.update_elector(IDS[0], 1.1).phase is Phase.PREPARE
 
 
 def test_leader_releases_immediately_when_its_service_is_stopped() -> None:
     """A restarting service gets a grace period, but a stopped service will not return by itself."""
-    election = Table()
+    election = ElectorGroup()
     election.grant(IDS[0], 0.0)
     first = election.leases[IDS[0]]
     first.update(

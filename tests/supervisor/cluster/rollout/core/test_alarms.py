@@ -24,10 +24,10 @@ from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.status import assess_rollout
 from supervisor.cluster.rollout.core.steps import MemberReport, RolloutStep
 from tests.support.rollouts.situations import (
-    CHANGE,
     DONE,
     IDS,
     PREPARED,
+    ROLLOUT,
     decide_for,
     local_member,
     report,
@@ -118,7 +118,7 @@ def test_first_member_records_the_alarm_and_the_group_rolls_back() -> None:
     )
 
     alarmed = build_revision(
-        CHANGE, decision, IDS[0], first.local_state, view(done, PREPARED, PREPARED), wall_s=60.0
+        ROLLOUT, decision, IDS[0], first.local_state, view(done, PREPARED, PREPARED), wall_s=60.0
     )
     assert "errors is in ALARM" in alarmed.alarm_reason
     assert (
@@ -149,9 +149,9 @@ def test_first_member_records_the_alarm_and_the_group_rolls_back() -> None:
 def test_alarm_reverts_an_updating_member_unless_the_failure_budget_covers_it() -> None:
     """A member that serves errors could still pass its health-check period."""
     switching = local_member(RolloutStep.SWITCHING, number=1)
-    alarmed = dataclasses.replace(CHANGE, alarm_reason="alarm errors is in ALARM")
+    alarmed = dataclasses.replace(ROLLOUT, alarm_reason="alarm errors is in ALARM")
     with_budget = dataclasses.replace(
-        alarmed, policy=dataclasses.replace(CHANGE.policy, failure_budget=1)
+        alarmed, policy=dataclasses.replace(ROLLOUT.policy, failure_budget=1)
     )
     reports = view(DONE, report(RolloutStep.SWITCHING), PREPARED)
     assert decide_for(switching, reports, alarmed).action is RolloutAction.REVERT
@@ -179,7 +179,7 @@ def test_a_member_that_ignores_alarms_pauses_the_rollout() -> None:
         is RolloutAction.BEGIN
     )
     paused = build_revision(
-        CHANGE,
+        ROLLOUT,
         decision,
         IDS[0],
         local_member(RolloutStep.PREPARED).local_state,
@@ -195,17 +195,17 @@ def test_a_member_that_ignores_alarms_pauses_the_rollout() -> None:
 
 def test_budget_and_auto_rollback_apply_to_alarms_too() -> None:
     """All alarms of a rollout together count as one failure."""
-    alarmed = dataclasses.replace(CHANGE, alarm_reason="alarm errors is in ALARM")
+    alarmed = dataclasses.replace(ROLLOUT, alarm_reason="alarm errors is in ALARM")
     reports = view(DONE, PREPARED, PREPARED)
     with_budget = dataclasses.replace(
-        alarmed, policy=dataclasses.replace(CHANGE.policy, failure_budget=1)
+        alarmed, policy=dataclasses.replace(ROLLOUT.policy, failure_budget=1)
     )
     assert (
         decide_for(local_member(RolloutStep.PREPARED, number=1), reports, with_budget).action
         is RolloutAction.BEGIN
     )
     without_auto_rollback = dataclasses.replace(
-        alarmed, policy=dataclasses.replace(CHANGE.policy, auto_rollback=False)
+        alarmed, policy=dataclasses.replace(ROLLOUT.policy, auto_rollback=False)
     )
     halted: RolloutDecision = decide_for(
         local_member(RolloutStep.PREPARED, number=1), reports, without_auto_rollback

@@ -34,13 +34,13 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount
 from tests.support.rollouts.situations import (
     ALL_PREPARED,
-    CHANGE,
     DONE,
     IDS,
     NEW,
     OLD,
     OTHER,
     PREPARED,
+    ROLLOUT,
     decide_for,
     local_member,
     report,
@@ -95,7 +95,7 @@ def test_turn_waits_for_earlier_members_according_to_max_unavailable() -> None:
     second = local_member(RolloutStep.PREPARED, number=1)
     assert decide_for(second).action is RolloutAction.WAIT
     assert decide_for(second, view(DONE, PREPARED, PREPARED)).action is RolloutAction.BEGIN
-    two_at_a_time = dataclasses.replace(CHANGE.policy, max_unavailable=Amount(2))
+    two_at_a_time = dataclasses.replace(ROLLOUT.policy, max_unavailable=Amount(2))
     assert decide_for(second, policy=two_at_a_time).action is RolloutAction.BEGIN
     assert (
         decide_for(local_member(RolloutStep.PREPARED, number=2), policy=two_at_a_time).action
@@ -112,7 +112,7 @@ def test_the_first_member_runs_the_hooks_of_a_new_release_alone() -> None:
 
     The other members wait for the first member's health-check period only if it is a canary.
     """
-    two_at_a_time = dataclasses.replace(CHANGE.policy, max_unavailable=Amount(2))
+    two_at_a_time = dataclasses.replace(ROLLOUT.policy, max_unavailable=Amount(2))
     first, second = (
         replace(local_member(RolloutStep.PREPARED, number=number), has_migration_hooks=True)
         for number in (0, 1)
@@ -148,7 +148,7 @@ def test_the_next_member_runs_the_hooks_alone_if_the_first_has_not_run_them(
     step: RolloutStep,
 ) -> None:
     """The first member was unloaded or skipped, or it failed within the failure budget."""
-    all_at_once = dataclasses.replace(CHANGE.policy, max_unavailable=Amount(3), failure_budget=1)
+    all_at_once = dataclasses.replace(ROLLOUT.policy, max_unavailable=Amount(3), failure_budget=1)
     second, third = (
         replace(local_member(RolloutStep.PREPARED, number=number), has_migration_hooks=True)
         for number in (1, 2)
@@ -173,7 +173,7 @@ def test_a_member_is_initialized_while_the_target_runs_in_its_turn() -> None:
     def reports_initialized(step, started):
         member = replace(local_member(step), started_release=started)
         return MemberReport.parse(
-            refresh_report(member.local_state, member, CHANGE).report.body(), "report"
+            refresh_report(member.local_state, member, ROLLOUT).report.body(), "report"
         ).initialized
 
     assert reports_initialized(RolloutStep.SWITCHING, NEW.release)
@@ -247,7 +247,7 @@ def test_rejoined_member_withdraws_from_a_rollout_proposed_before_it_left() -> N
         RolloutStep.PREPARED, revision_id=RevisionId(4, b"four"), membership_epoch=7
     )
     assert decide_for(rejoined).action is RolloutAction.WITHDRAW_AFTER_ABSENCE
-    local_state = apply_decision(decide_for(rejoined), CHANGE, rejoined)
+    local_state = apply_decision(decide_for(rejoined), ROLLOUT, rejoined)
     assert local_state is not None
     assert (
         local_state.report.step,
@@ -255,15 +255,15 @@ def test_rejoined_member_withdraws_from_a_rollout_proposed_before_it_left() -> N
         local_state.membership_epoch,
     ) == (
         RolloutStep.WITHDRAWN,
-        CHANGE.revision_id,
+        ROLLOUT.revision_id,
         7,
     )
-    roster = (replace(CHANGE.roster[0], membership_epoch=7), *CHANGE.roster[1:])
+    roster = (replace(ROLLOUT.roster[0], membership_epoch=7), *ROLLOUT.roster[1:])
     assert decide_for(rejoined, roster=roster).action is RolloutAction.ACKNOWLEDGE
 
 
 def test_turn_started_before_a_departure_is_abandoned() -> None:
-    for change in (None, CHANGE, dataclasses.replace(CHANGE, result=Result.DONE)):
+    for change in (None, ROLLOUT, dataclasses.replace(ROLLOUT, result=Result.DONE)):
         assert decide_for(
             local_member(RolloutStep.SWITCHING, membership_epoch=7), rollout=change
         ).action in (
@@ -280,7 +280,7 @@ def test_stale_departure_does_not_apply_to_a_rejoined_roster_member() -> None:
     assert (
         decide_for(local_member(RolloutStep.PREPARED), departed_view).action is RolloutAction.BEGIN
     )
-    roster = (*CHANGE.roster[:2], replace(CHANGE.roster[2], membership_epoch=7))
+    roster = (*ROLLOUT.roster[:2], replace(ROLLOUT.roster[2], membership_epoch=7))
     assert (
         decide_for(local_member(RolloutStep.PREPARED), departed_view, roster=roster).action
         is RolloutAction.WAIT
@@ -441,7 +441,7 @@ def test_updated_member_can_still_fail_afterwards() -> None:
 def test_failure_budget_of_one_tolerates_one_failure() -> None:
     """Without auto-rollback, exceeding the budget halts the rollout and reverts nothing."""
     failed = report(RolloutStep.FAILED, failed=True)
-    budget = dataclasses.replace(CHANGE.policy, failure_budget=1)
+    budget = dataclasses.replace(ROLLOUT.policy, failure_budget=1)
     assert (
         decide_for(
             local_member(RolloutStep.PREPARED, number=1),
@@ -450,7 +450,7 @@ def test_failure_budget_of_one_tolerates_one_failure() -> None:
         ).action
         is RolloutAction.BEGIN
     )
-    no_auto_rollback = dataclasses.replace(CHANGE.policy, auto_rollback=False)
+    no_auto_rollback = dataclasses.replace(ROLLOUT.policy, auto_rollback=False)
     decision = decide_for(
         local_member(RolloutStep.PREPARED, number=1),
         view(failed, PREPARED, PREPARED),
@@ -513,7 +513,9 @@ def test_unreachable_member_is_skipped_only_if_the_policy_allows_it() -> None:
     """Half of a group or more is never skipped."""
     one_dead = view(PREPARED, PREPARED, None, health={2: MemberHealth.DEAD})
     assert decide_for(local_member(RolloutStep.PREPARED), one_dead).action is RolloutAction.WAIT
-    policy = dataclasses.replace(CHANGE.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True)))
+    policy = dataclasses.replace(
+        ROLLOUT.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True))
+    )
     decision = decide_for(local_member(RolloutStep.PREPARED), one_dead, policy=policy)
     assert (decision.action, decision.member) == (RolloutAction.SKIP, IDS[2])
     assert (
@@ -531,7 +533,9 @@ def test_unreachable_member_is_skipped_only_if_the_policy_allows_it() -> None:
 
 def test_member_that_dies_after_its_turn_is_also_skipped() -> None:
     """Otherwise the other members would wait for capacity that never returns."""
-    policy = dataclasses.replace(CHANGE.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True)))
+    policy = dataclasses.replace(
+        ROLLOUT.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True))
+    )
     dead = view(DONE, PREPARED, PREPARED, health={0: MemberHealth.DEAD})
     decision = decide_for(local_member(RolloutStep.PREPARED, number=1), dead, policy=policy)
     assert (decision.action, decision.member) == (RolloutAction.SKIP, IDS[0])
@@ -559,7 +563,9 @@ def test_halves_of_a_partition_never_skip_each_other() -> None:
         health=health,
         unreachable_s=dict.fromkeys(ids[2:4], 99.0),
     )
-    policy = dataclasses.replace(CHANGE.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True)))
+    policy = dataclasses.replace(
+        ROLLOUT.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True))
+    )
     roster = tuple(RosterEntry(member_id, member_id.hex()[:2]) for member_id in ids)
     assert (
         decide_for(local_member(RolloutStep.PREPARED), half, policy=policy, roster=roster).action
@@ -570,7 +576,7 @@ def test_halves_of_a_partition_never_skip_each_other() -> None:
 def test_rollback_skips_a_dead_member_after_twice_the_deadline() -> None:
     """A dead host blocks an update, but it must not keep the other hosts on a bad release."""
     rolling_back = view(DONE, DONE, report(RolloutStep.NOT_STARTED), health={1: MemberHealth.DEAD})
-    assert CHANGE.policy.deadline_s == 20.0
+    assert ROLLOUT.policy.deadline_s == 20.0
     assert (
         decide_for(
             local_member(RolloutStep.DONE),
@@ -597,7 +603,7 @@ def test_rollback_skips_a_dead_member_after_twice_the_deadline() -> None:
 
 def test_unhealthy_member_of_a_pair_reverts_although_its_peer_is_dead() -> None:
     """Half of a group cannot be skipped, but reverting a member that is down costs no capacity."""
-    pair_rollback = {"roster": CHANGE.roster[:2], "mode": Mode.BACK}
+    pair_rollback = {"roster": ROLLOUT.roster[:2], "mode": Mode.BACK}
     dead = dataclasses.replace(
         view(
             report(RolloutStep.FAILED_AFTERWARDS, failed=True, serving=False),
@@ -637,7 +643,7 @@ def test_member_that_fails_before_its_turn_reverts_immediately(
     )
     reported_state = apply_decision(
         decide_for(replace(stranded, failure_reason="it crashed"), peers_dead),
-        CHANGE,
+        ROLLOUT,
         replace(stranded, failure_reason="it crashed"),
     )
     assert reported_state is not None
@@ -671,7 +677,7 @@ def test_member_that_fails_before_its_turn_reverts_immediately(
 
 def test_unhealthy_member_reverts_alone_within_the_failure_budget() -> None:
     unhealthy = local_member(RolloutStep.FAILED_AFTERWARDS, failed=True, serving=False)
-    policy = dataclasses.replace(CHANGE.policy, failure_budget=1)
+    policy = dataclasses.replace(ROLLOUT.policy, failure_budget=1)
     assert (
         decide_for(
             unhealthy, view(unhealthy.local_state.report, PREPARED, PREPARED), policy=policy
@@ -706,7 +712,7 @@ def test_superseding_rollout_inherits_a_failure_if_it_contains_the_failed_change
         local_member(RolloutStep.FAILED),
         local_state=LocalState(report=failed_report, target=failed, base=OLD),
     )
-    newer = dataclasses.replace(CHANGE, target=target, replaced_ids=("before",))
+    newer = dataclasses.replace(ROLLOUT, target=target, replaced_ids=("before",))
     new_report = acknowledge_revision(member.local_state, newer, member).report
     assert (new_report.failed, new_report.is_failure_inherited, new_report.earlier_failure) == (
         is_inherited,
@@ -827,7 +833,7 @@ def test_member_skipped_during_its_turn_does_not_resume_an_unverified_target() -
     A member that has been serving the base state gets a normal follow-up turn.
     """
     absent = (RolloutOutcome(IDS[2], "h3", "absent", "silent"),)
-    returned, roster = local_member(RolloutStep.SWITCHING, number=2), CHANGE.roster[:2]
+    returned, roster = local_member(RolloutStep.SWITCHING, number=2), ROLLOUT.roster[:2]
     assert (
         decide_for(returned, skipped=absent, roster=roster).action
         is RolloutAction.WITHDRAW_AFTER_ABSENCE
@@ -878,7 +884,7 @@ def test_every_combination_of_step_and_mode_yields_a_decision() -> None:
                 for peer_report in peer_reports:
                     member = local_member(step, number=1, at=at)
                     assert decide(
-                        dataclasses.replace(CHANGE, mode=mode),
+                        dataclasses.replace(ROLLOUT, mode=mode),
                         member,
                         view(peer_report, None, peer_report),
                     ).reason
@@ -892,7 +898,7 @@ def test_all_done_requires_every_member_to_be_done_without_a_failure() -> None:
     """Callers can then expect the rollout's result to arrive shortly."""
 
     def all_done(*reports: MemberReport) -> bool:
-        return RolloutProgress(CHANGE, b"", LocalState(), view(*reports)).all_done
+        return RolloutProgress(ROLLOUT, b"", LocalState(), view(*reports)).all_done
 
     assert all_done(DONE, DONE, DONE)
     assert not all_done(DONE, DONE, PREPARED)
@@ -952,7 +958,7 @@ def test_rollback_is_detected_before_members_acknowledge_the_newest_revision() -
     A request that arrives at that moment must not start on top of the failed release.
     """
     before = view(report(RolloutStep.REVERTED), report(RolloutStep.NOT_STARTED))
-    skipped = dataclasses.replace(CHANGE, revision_id=RevisionId(6, b"six"))
+    skipped = dataclasses.replace(ROLLOUT, revision_id=RevisionId(6, b"six"))
     progress = RolloutProgress(skipped, b"", LocalState(), before)
     assert (progress.is_rolling_back, progress.is_attempt_rolling_back) == (False, True)
     assert not RolloutProgress(

@@ -25,9 +25,9 @@ from supervisor.model.messages.service import LoadOptions
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, Strategy
 from supervisor.model.storage.announced_services import announce
 from supervisor.monitoring.incidents.finding_watch import SymptomWatch
-from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_depot import SimulatedDepot
-from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 GROUP = ServiceGroup.parse("web.default")
 OLD, GOOD, BAD = (Ident.parse_full(f"t/web/{number}.0/20260101000000") for number in (1, 2, 3))
@@ -54,16 +54,16 @@ def depot() -> SimulatedDepot:
 
 
 @pytest.fixture
-def host(tmp_path: Path, depot: SimulatedDepot) -> Iterator[Simulated]:
+def host(tmp_path: Path, depot: SimulatedDepot) -> Iterator[SimulatedSupervisor]:
     """Return a host that has only the release that its group has rolled back."""
-    lay_package(root := Root(tmp_path), str(BAD), files=NEEDS_BIND)
+    install_package(root := Root(tmp_path), str(BAD), files=NEEDS_BIND)
     with simulated(root, in_ring=True, depot=depot, parts=[SymptomWatch]) as host:
         host.soon(
-            lambda: host.inside.tasks.create_task(
-                host.inside.proposer.write(ROLLED_BACK, over=None)
+            lambda: host.internals.tasks.create_task(
+                host.internals.proposer.write(ROLLED_BACK, over=None)
             )
         )
-        host.until("the rollout is stored", lambda: host.inside.rollouts.get_rollout(GROUP))
+        host.until("the rollout is stored", lambda: host.internals.rollouts.get_rollout(GROUP))
         yield host
 
 
@@ -73,9 +73,12 @@ def unknown_ring() -> Iterator[None]:
         yield
 
 
-def list_incidents(host: Simulated) -> list[str]:
+def list_incidents(host: SimulatedSupervisor) -> list[str]:
     host.wait(20)
-    return [f"{row['event']}: {row['because']}" for row in host.ask("incident list")["incidents"]]
+    return [
+        f"{row['event']}: {row['because']}"
+        for row in host.send_command("incident list")["incidents"]
+    ]
 
 
 @pytest.mark.parametrize(
@@ -112,56 +115,60 @@ def test_group_with_mixed_releases_offers_its_newest_verified_release(rollout: R
 @pytest.mark.parametrize(
     "command", ["apply -", "svc load t/web --strategy=rolling", "svc load t/web"]
 )
-def test_installed_quarantined_release_is_ignored_on_load(host: Simulated, command: str) -> None:
+def test_installed_quarantined_release_is_ignored_on_load(
+    host: SimulatedSupervisor, command: str
+) -> None:
     result = host.stead(*command.split(), "--wait=60", stdin=HOST_FILE)
     assert result.returncode == 0, result.stderr
     assert f"{GOOD} is loaded" in result.stderr
     assert str(BAD) not in result.stderr
-    assert host.row("web")["release"] == str(GOOD)
+    assert host.service_status("web")["release"] == str(GOOD)
 
 
-def test_a_dry_run_names_the_desired_release_without_installing_it(host: Simulated) -> None:
+def test_a_dry_run_names_the_desired_release_without_installing_it(
+    host: SimulatedSupervisor,
+) -> None:
     assert (
         f"{GOOD} would be installed"
         in host.stead("apply", "-", "--dry-run", stdin=HOST_FILE).stderr
     )
-    assert host.inside.installed_packages.find(GOOD) is None
+    assert host.internals.installed_packages.find(GOOD) is None
 
 
-def test_sup_run_is_not_blocked_by_the_quarantined_release(host: Simulated) -> None:
+def test_sup_run_is_not_blocked_by_the_quarantined_release(host: SimulatedSupervisor) -> None:
     with host.without_supervisor():
         preload_service(host.settings, "t/web", LoadOptions(strategy="rolling"), {})
     assert host.until_listed("web", "ready")["release"] == str(GOOD)
 
 
-def test_load_before_the_first_sync_defers_the_choice_of_release(host: Simulated) -> None:
+def test_load_before_the_first_sync_defers_the_choice_of_release(host: SimulatedSupervisor) -> None:
     with unknown_ring():
         assert host.load("t/web", strategy="rolling", wait_s=0)["release"] is None
     assert host.until_state("web", "ready")["release"] == str(GOOD)
 
 
-def test_apply_changes_nothing_while_the_ring_is_unknown(host: Simulated) -> None:
+def test_apply_changes_nothing_while_the_ring_is_unknown(host: SimulatedSupervisor) -> None:
     with unknown_ring():
         result = host.stead("apply", "-", stdin='[config."web.default"]\nword = "outdated"\n')
     assert "is not known yet: no peer responds" in result.stderr
-    assert host.inside.group_configs.current_version(GROUP) == 0
+    assert host.internals.group_configs.current_version(GROUP) == 0
 
 
 def test_an_unreachable_depot_is_an_incident_until_a_retry_succeeds(
-    host: Simulated, depot: SimulatedDepot
+    host: SimulatedSupervisor, depot: SimulatedDepot
 ) -> None:
-    depot.answers = False
+    depot.is_reachable = False
     assert "will keep trying" in host.stead("apply", "-", stdin=HOST_FILE).stderr
     assert list_incidents(host) == [
         "unhealthy: the host cannot join the group: depot: no depot is listening"
     ]
-    depot.answers = True
+    depot.is_reachable = True
     assert host.until_state("web", "ready")["release"] == str(GOOD)
     assert list_incidents(host) == []
 
 
 def test_a_refusal_is_an_incident_only_during_a_bootstrap(
-    host: Simulated, depot: SimulatedDepot
+    host: SimulatedSupervisor, depot: SimulatedDepot
 ) -> None:
     depot.publish(str(GOOD), files=NEEDS_BIND)
     assert host.stead("apply", "-", stdin=HOST_FILE).returncode == 3
@@ -190,20 +197,24 @@ def test_host_file_of_a_new_host_provides_only_initial_values() -> None:
     assert [note.split()[0] for note in notes] == ["web.default"]
 
 
-def test_sup_run_checks_new_options_of_a_service_that_has_run(host: Simulated) -> None:
+def test_sup_run_checks_new_options_of_a_service_that_has_run(host: SimulatedSupervisor) -> None:
     host.load("t/web", strategy="rolling")
     with host.without_supervisor(), pytest.raises(InputError, match="typo"):
         preload_service(host.settings, "t/web", LoadOptions(instances=["typo=2"]), {})
 
 
-def test_a_service_is_loaded_although_the_groups_configuration_has_not_arrived(host: Simulated):
+def test_a_service_is_loaded_although_the_groups_configuration_has_not_arrived(
+    host: SimulatedSupervisor,
+):
     """The ring's records arrive in any order."""
-    stored = host.inside.rollouts.get_rollout(GROUP)
+    stored = host.internals.rollouts.get_rollout(GROUP)
     rollout = replace(stored, base=RolloutTarget(GOOD, 3))
     host.soon(
-        lambda: host.inside.tasks.create_task(host.inside.proposer.write(rollout, over=stored))
+        lambda: host.internals.tasks.create_task(
+            host.internals.proposer.write(rollout, over=stored)
+        )
     )
     host.wait(1)
     host.load("t/web", strategy="rolling", wait_s=0)
     host.wait(10)
-    assert (host.row("web")["state"], host.started("web")) == ("waiting", [])
+    assert (host.service_status("web")["state"], host.start_times("web")) == ("waiting", [])

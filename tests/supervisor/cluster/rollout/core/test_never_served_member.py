@@ -14,10 +14,10 @@ from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.steps import RolloutStep
 from supervisor.model.spec.update_policy import Amount
 from tests.support.rollouts.situations import (
-    CHANGE,
     DONE,
     IDS,
     PREPARED,
+    ROLLOUT,
     decide_for,
     local_member,
     report,
@@ -41,7 +41,7 @@ def build_broken_member(step=RolloutStep.SWITCHING, **inputs):
     ("step", "failure"),
     [
         (RolloutStep.SWITCHING, CRASH),
-        (RolloutStep.SWITCHING, {"active_s": CHANGE.policy.deadline_s}),
+        (RolloutStep.SWITCHING, {"active_s": ROLLOUT.policy.deadline_s}),
         (RolloutStep.PREPARING, {"preparation_error": "a bind is missing"}),
     ],
 )
@@ -70,7 +70,7 @@ def test_member_withdraws_only_if_another_member_can_verify_the_target(
 
 
 def test_next_member_replaces_a_withdrawn_canary():
-    policy = dataclasses.replace(CHANGE.policy, canary=1, max_unavailable=Amount.parse("3", "k"))
+    policy = dataclasses.replace(ROLLOUT.policy, canary=1, max_unavailable=Amount.parse("3", "k"))
     group_view = view(WITHDRAWN, PREPARED, PREPARED)
     actions = [
         decide_for(
@@ -94,6 +94,6 @@ def test_the_budget_covers_a_failure_only_if_a_member_succeeds(step, third, acti
     member = local_member(step, failed=True)
     group_view = view(member.local_state.report, WITHDRAWN, third)
     decision = decide_for(
-        member, group_view, policy=dataclasses.replace(CHANGE.policy, failure_budget=1)
+        member, group_view, policy=dataclasses.replace(ROLLOUT.policy, failure_budget=1)
     )
     assert (decision.action, decision.result) == (action, result)

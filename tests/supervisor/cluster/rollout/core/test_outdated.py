@@ -11,9 +11,9 @@ import pytest
 from supervisor.cluster.rollout.core.document import QuarantinedRelease, Result
 from supervisor.cluster.rollout.core.outdated import StoredState, is_outdated
 from supervisor.cluster.rollout.core.steps import LocalState, MemberReport, RevisionId
-from tests.support.rollouts.situations import CHANGE, IDS, NEW, OLD, OTHER
+from tests.support.rollouts.situations import IDS, NEW, OLD, OTHER, ROLLOUT
 
-FINISHED = replace(CHANGE, result=Result.DONE)
+FINISHED = replace(ROLLOUT, result=Result.DONE)
 JOINED = LocalState()  # A host that joined after the last rollout has no report.
 
 
@@ -23,7 +23,7 @@ def make_participant_state(rollout_id, revision, target):
 
 
 def is_rollout_outdated(rollout, state, local_state=JOINED, history=()):
-    stored = StoredState(member=IDS[0], local_state=local_state, rollout_id=CHANGE.id)
+    stored = StoredState(member=IDS[0], local_state=local_state, rollout_id=ROLLOUT.id)
     desired_states = [revision.desired for revision in (rollout, *history)]
     return is_outdated(rollout, state, stored, desired_states)
 
@@ -34,8 +34,8 @@ def test_a_rollout_that_is_behind_the_service_is_outdated(state):
 
 
 def test_an_open_rollout_is_outdated_if_a_host_without_a_report_runs_its_target():
-    assert is_rollout_outdated(CHANGE, NEW)
-    assert not is_rollout_outdated(CHANGE, NEW, make_participant_state(CHANGE.id, 5, NEW))
+    assert is_rollout_outdated(ROLLOUT, NEW)
+    assert not is_rollout_outdated(ROLLOUT, NEW, make_participant_state(ROLLOUT.id, 5, NEW))
 
 
 @pytest.mark.parametrize("state", [OLD, NEW])
@@ -71,5 +71,5 @@ def test_superseded_or_quarantined_state_does_not_make_the_rollout_outdated():
 
 
 def test_new_rollout_is_current_only_if_its_roster_includes_this_host():
-    assert not is_rollout_outdated(replace(CHANGE, id="next"), OTHER)
-    assert is_rollout_outdated(replace(CHANGE, id="next", roster=()), OTHER)
+    assert not is_rollout_outdated(replace(ROLLOUT, id="next"), OTHER)
+    assert is_rollout_outdated(replace(ROLLOUT, id="next", roster=()), OTHER)

@@ -22,7 +22,7 @@ from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.spec import ServiceSpec
 from tests.support.rollouts import situations
-from tests.support.rollouts.situations import CHANGE, IDS, NEW, OLD, report, view
+from tests.support.rollouts.situations import IDS, NEW, OLD, ROLLOUT, report, view
 from tests.support.rollouts.snapshot_rules import ROLLBACK
 
 NEWCOMER = RolloutCandidate(id=b"n" * 16, name="new")
@@ -64,14 +64,14 @@ def test_a_new_host_waits_as_long_as_a_reboot_may_take(
 
 def test_a_release_that_failed_on_the_replaced_hosts_is_quarantined():
     group_view = view(report(RolloutStep.FAILED, failed=True), health=ALL_DEPARTED)
-    decision = decide(CHANGE, NEWCOMER_INPUTS, group_view)
-    closed = build_revision(CHANGE, decision, NEWCOMER.id, LocalState(), group_view, wall_s=0)
+    decision = decide(ROLLOUT, NEWCOMER_INPUTS, group_view)
+    closed = build_revision(ROLLOUT, decision, NEWCOMER.id, LocalState(), group_view, wall_s=0)
     assert closed.result is Result.ROLLED_BACK
     assert closed.find_quarantine_entry(NEW.release)
 
 
 def test_a_paused_rollout_stays_paused_after_a_handover():
-    paused = CHANGE.with_command("paused by ann", mode=Mode.PAUSED)
+    paused = ROLLOUT.with_command("paused by ann", mode=Mode.PAUSED)
     revision = hand_over(paused, [NEWCOMER])
     assert dataclasses.replace(revision, roster=paused.roster) == dataclasses.replace(
         paused, attempt=2, base_proven=True
@@ -86,14 +86,14 @@ def test_a_host_in_an_outdated_state_does_not_take_over_a_paused_rollout(state, 
     inputs = replace(NEWCOMER_INPUTS, running_state=state)
     assert (
         decide(
-            dataclasses.replace(CHANGE, mode=Mode.PAUSED), inputs, view(health=ALL_DEPARTED)
+            dataclasses.replace(ROLLOUT, mode=Mode.PAUSED), inputs, view(health=ALL_DEPARTED)
         ).action
         is action
     )
 
 
 def test_a_skipped_host_takes_over_only_if_it_is_reachable():
-    skipped = CHANGE.with_member_skipped(IDS[0], "lost", absent=True)
+    skipped = ROLLOUT.with_member_skipped(IDS[0], "lost", absent=True)
     returned = RolloutCandidate(id=IDS[0], name="h1")
     assert hand_over(skipped, [returned]).skipped == ()
     revision = hand_over(skipped, [replace(returned, health=MemberHealth.DEAD), NEWCOMER])
@@ -112,9 +112,9 @@ def test_a_skipped_host_takes_over_only_if_it_is_reachable():
 def test_members_that_all_withdraw_abort_only_if_no_other_can_take_over(member, result):
     inputs = situations.local_member(RolloutStep.WITHDRAWN)
     group_view = view(*[report(RolloutStep.WITHDRAWN)] * 3)
-    progress = RolloutProgress(CHANGE, inputs.id, inputs.local_state, group_view)
+    progress = RolloutProgress(ROLLOUT, inputs.id, inputs.local_state, group_view)
     revision = build_handover_revision(
-        progress, decide(CHANGE, inputs, group_view), [member], wall_s=0
+        progress, decide(ROLLOUT, inputs, group_view), [member], wall_s=0
     )
     assert revision.result is result
 
@@ -122,7 +122,7 @@ def test_members_that_all_withdraw_abort_only_if_no_other_can_take_over(member, 
 @pytest.mark.parametrize(("mode", "target"), [(Mode.FORWARD, NEW.release), (Mode.BACK, None)])
 def test_the_channel_repeats_an_aborted_rollout_unless_an_operator_aborted_it(mode, target):
     aborted = dataclasses.replace(
-        CHANGE, mode=mode, result=Result.ABORTED, channel_head=NEW.release
+        ROLLOUT, mode=mode, result=Result.ABORTED, channel_head=NEW.release
     )
     spec = ServiceSpec(ident=NEW.release.family)
     assert evaluate_channel_head(aborted, OLD.release, NEW.release, spec).target == target
@@ -131,7 +131,7 @@ def test_the_channel_repeats_an_aborted_rollout_unless_an_operator_aborted_it(mo
 @pytest.mark.parametrize(("replaced_ids", "target"), [(("x",), NEW.release), ((), None)])
 def test_the_channel_repeats_a_release_that_only_inherited_a_failure(replaced_ids, target):
     rollout = dataclasses.replace(
-        CHANGE, result=Result.ROLLED_BACK, channel_head=NEW.release, replaced_ids=replaced_ids
+        ROLLOUT, result=Result.ROLLED_BACK, channel_head=NEW.release, replaced_ids=replaced_ids
     )
     spec = ServiceSpec(ident=NEW.release.family)
     assert evaluate_channel_head(rollout, OLD.release, NEW.release, spec).target == target
@@ -148,7 +148,7 @@ def test_the_channel_repeats_a_release_that_only_inherited_a_failure(replaced_id
 )
 def test_a_skip_does_not_hide_a_rollback_from_the_remaining_hosts(skipped, inputs):
     rollout = dataclasses.replace(
-        CHANGE.with_member_skipped(skipped, "lost", absent=True), revision_id=RevisionId(6, b"six")
+        ROLLOUT.with_member_skipped(skipped, "lost", absent=True), revision_id=RevisionId(6, b"six")
     )
     group_view = view(
         report(RolloutStep.FAILED, failed=True),
@@ -171,7 +171,7 @@ def hand_over_to_newcomer(rollout, group_view):
 def test_a_handover_proves_only_a_base_that_may_have_been_healthy(never_served):
     prepared = replace(situations.PREPARED, never_served=never_served)
     group_view = view(prepared, prepared, prepared, health=ALL_DEPARTED)
-    assert hand_over_to_newcomer(CHANGE, group_view).base_proven is not never_served
+    assert hand_over_to_newcomer(ROLLOUT, group_view).base_proven is not never_served
 
 
 @pytest.mark.parametrize(
@@ -180,11 +180,11 @@ def test_a_handover_proves_only_a_base_that_may_have_been_healthy(never_served):
 )
 def test_the_previous_result_proves_the_base_of_a_rollout_without_members(result, is_proven):
     rollout = propose(
-        CHANGE.group,
+        ROLLOUT.group,
         situations.OTHER,
-        before=dataclasses.replace(CHANGE, result=result),
+        before=dataclasses.replace(ROLLOUT, result=result),
         candidates=[],
-        policy=CHANGE.policy,
+        policy=ROLLOUT.policy,
         change_id="y",
         by="ann",
         why="",

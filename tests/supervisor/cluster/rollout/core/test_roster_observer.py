@@ -25,37 +25,45 @@ from supervisor.model.groups import at_risk
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.monitoring.doctor import doctor_probes
 from supervisor.monitoring.doctor.rules import Facts
-from tests.support.ring.large_ring import many_members
-from tests.support.rollouts.large_group import key_of, tell, without_gossip
-from tests.support.supervisor.real_supervisor import lay_package
-from tests.support.supervisor.simulated_supervisor import Simulated
+from tests.support.ring.large_ring import add_fake_members
+from tests.support.rollouts.large_group import key_of, publish_peer_facts, without_gossip
+from tests.support.supervisor.real_supervisor import install_package
+from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor
 
 GROUP, NEXT = ServiceGroup("app-0", "default"), "t/app-0/2.0/20260101000000"
 
 
 @pytest.fixture
-def host(tmp_path: Path) -> Iterator[Simulated]:
+def host(tmp_path: Path) -> Iterator[SimulatedSupervisor]:
     with without_gossip(Root(tmp_path)) as supervisor:
-        lay_package(supervisor.root, "t/app-0/1.0/20260101000000")
+        install_package(supervisor.root, "t/app-0/1.0/20260101000000")
         yield supervisor
 
 
-def start_rollout(host: Simulated) -> None:
-    lay_package(host.root, NEXT)
-    host.ask("deploy start", group=str(GROUP), release=NEXT, by="ann", wait_s=0)
+def start_rollout(host: SimulatedSupervisor) -> None:
+    install_package(host.root, NEXT)
+    host.send_command("deploy start", group=str(GROUP), release=NEXT, by="ann", wait_s=0)
 
 
-def set_first_host_features(host: Simulated, *features: str) -> None:
-    record = host.inside.records.get(f"{fact_prefix(key_of(0).id)}host")
+def set_first_host_features(host: SimulatedSupervisor, *features: str) -> None:
+    record = host.internals.records.get(f"{fact_prefix(key_of(0).id)}host")
     assert record is not None
-    tell(host, "host", [encode({**decode(record.body or b"", thing="host"), "knows": [*features]})])
+    publish_peer_facts(
+        host, "host", [encode({**decode(record.body or b"", thing="host"), "knows": [*features]})]
+    )
 
 
-def test_incremental_view_matches_a_fresh_observer_after_every_change(host: Simulated) -> None:
-    many_members(host.inside, 4, 1)
+def test_incremental_view_matches_a_fresh_observer_after_every_change(
+    host: SimulatedSupervisor,
+) -> None:
+    add_fake_members(host.internals, 4, 1)
     host.load("t/app-0", strategy="rolling")
     start_rollout(host)
-    rollouts, records, members = host.inside.rollouts, host.inside.records, host.inside.ring.members
+    rollouts, records, members = (
+        host.internals.rollouts,
+        host.internals.records,
+        host.internals.ring.members,
+    )
     rollout, first, second = (
         rollouts.get_rollout(GROUP),
         *(members.by_id[key_of(number).id] for number in (0, 1)),
@@ -70,12 +78,14 @@ def test_incremental_view_matches_a_fresh_observer_after_every_change(host: Simu
     )
     at_risk_hosts = FactAuthors(at_risk.FACT_NAME)
     for apply_change in (
-        lambda: tell(host, f"{REPORT_FACT_PREFIX}{GROUP}", [report.body()] * 3),
-        lambda: tell(
+        lambda: publish_peer_facts(host, f"{REPORT_FACT_PREFIX}{GROUP}", [report.body()] * 3),
+        lambda: publish_peer_facts(
             host, f"{REPORT_FACT_PREFIX}{GROUP}", [None, replace(report, serving=True).body()]
         ),
-        lambda: tell(host, at_risk.FACT_NAME, [at_risk.encode_risk_fact("it is reclaimed")] * 2),
-        lambda: tell(host, at_risk.FACT_NAME, [None]),
+        lambda: publish_peer_facts(
+            host, at_risk.FACT_NAME, [at_risk.encode_risk_fact("it is reclaimed")] * 2
+        ),
+        lambda: publish_peer_facts(host, at_risk.FACT_NAME, [None]),
         lambda: members.set_health(first, MemberHealth.DEAD, 0, clock.now()),
         lambda: host.wait(3),
         lambda: members.set_health(second, MemberHealth.DEPARTED, 0, clock.now()),
@@ -104,9 +114,9 @@ def test_incremental_view_matches_a_fresh_observer_after_every_change(host: Simu
 
 
 def test_older_member_in_a_large_group_causes_a_warning_a_refusal_and_a_pause(
-    host: Simulated, monkeypatch: pytest.MonkeyPatch
+    host: SimulatedSupervisor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    many_members(host.inside, 256, 1)
+    add_fake_members(host.internals, 256, 1)
     set_first_host_features(host, "alarms")
     stderr, upgrade_hint = (
         host.stead("svc", "load", "t/app-0", "--strategy", "rolling").stderr,
@@ -115,7 +125,9 @@ def test_older_member_in_a_large_group_causes_a_warning_a_refusal_and_a_pause(
     assert "warning: app-0.default has 257 members, of which 1 run an older version" in stderr
     assert upgrade_hint in host.stead("ring", "status").stdout
     monkeypatch.setattr(
-        doctor_probes.client, "send_raw", lambda _, request, __: host.ask(request["command"])
+        doctor_probes.client,
+        "send_raw",
+        lambda _, request, __: host.send_command(request["command"]),
     )
     assert [
         fix for _, _, fix in doctor_probes.add_supervisor(Facts(now=0), host.settings).ring_limits
@@ -125,8 +137,8 @@ def test_older_member_in_a_large_group_causes_a_warning_a_refusal_and_a_pause(
 
     set_first_host_features(host, "alarms", "large rollouts")
     start_rollout(host)
-    assert len(host.ask("deploy status", group=str(GROUP))["rows"]) == 257
+    assert len(host.send_command("deploy status", group=str(GROUP))["rows"]) == 257
 
     set_first_host_features(host, "alarms")
-    status = host.ask("deploy status", group=str(GROUP))
+    status = host.send_command("deploy status", group=str(GROUP))
     assert (status["result"], status["because"][:24]) == ("paused", "web-0 runs Stead 0.1.0, ")

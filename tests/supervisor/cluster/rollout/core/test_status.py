@@ -21,7 +21,7 @@ from supervisor.cluster.rollout.core.status import assess_rollout, build_event, 
 from supervisor.cluster.rollout.core.steps import MemberReport, RevisionId, RolloutStep
 from supervisor.gossip.keys.identity import MemberKey, sign_record
 from supervisor.gossip.messages import MemberHealth, Record, RecordVersion
-from tests.support.rollouts.situations import CHANGE, DONE, PREPARED, report, view
+from tests.support.rollouts.situations import DONE, PREPARED, ROLLOUT, report, view
 
 KEY = MemberKey(bytes(32))
 
@@ -29,7 +29,7 @@ KEY = MemberKey(bytes(32))
 def test_blocking_host_is_the_unavailable_host_and_not_the_waiting_one() -> None:
     """A script may skip the host that the status names."""
     not_serving = replace(DONE, serving=False)
-    status = assess_rollout(CHANGE, view(not_serving, PREPARED, PREPARED), 0.0)
+    status = assess_rollout(ROLLOUT, view(not_serving, PREPARED, PREPARED), 0.0)
     assert (
         status.state,
         status.blocking_host,
@@ -46,7 +46,7 @@ def test_serving_state_is_unknown_for_dead_hosts_and_stale_reports() -> None:
         report(RolloutStep.DONE, revision_id=RevisionId(1, b"one")), rollout_id="before"
     )
     first, second, third = build_member_rows(
-        CHANGE, view(report(RolloutStep.SWITCHING), older, PREPARED, health={0: MemberHealth.DEAD})
+        ROLLOUT, view(report(RolloutStep.SWITCHING), older, PREPARED, health={0: MemberHealth.DEAD})
     )
     assert (first.is_serving, first.reachability) == (None, "dead")
     assert (second.step, second.running_description, second.is_serving) == (
@@ -59,7 +59,7 @@ def test_serving_state_is_unknown_for_dead_hosts_and_stale_reports() -> None:
 
 def test_rollback_status_shows_the_reason_and_the_unacknowledged_host() -> None:
     """`deploy rollback` prints this status when it does not wait."""
-    rollback = dataclasses.replace(CHANGE, mode=Mode.UNDO, command_reason="rollback by ann")
+    rollback = dataclasses.replace(ROLLOUT, mode=Mode.UNDO, command_reason="rollback by ann")
     status = assess_rollout(rollback, view(), 0.0)
     assert (status.state, status.reason, status.blocking_host) == (
         "turning back",
@@ -72,10 +72,10 @@ def test_hosts_with_the_same_failure_reason_are_grouped() -> None:
     reasons = ("no such table", "no space", "no such table")
     outcomes = tuple(
         RolloutOutcome(entry.id, entry.name, RolloutStep.FAILED, reason)
-        for entry, reason in zip(CHANGE.roster, reasons, strict=True)
+        for entry, reason in zip(ROLLOUT.roster, reasons, strict=True)
     )
     status = assess_rollout(
-        dataclasses.replace(CHANGE, result=Result.ROLLED_BACK, outcomes=outcomes), view(), 0.0
+        dataclasses.replace(ROLLOUT, result=Result.ROLLED_BACK, outcomes=outcomes), view(), 0.0
     )
     assert status.reason == "h1, h3: no such table; h2: no space"
 
@@ -92,13 +92,13 @@ def test_freeze_description_names_its_author_and_the_unfreeze_command() -> None:
         }
 
     description = freeze.describe_freeze(
-        make_freeze_records(freeze.key_of(CHANGE.group)), CHANGE.group, 0.0
+        make_freeze_records(freeze.key_of(ROLLOUT.group)), ROLLOUT.group, 0.0
     )
     assert description == (
         "web.default is frozen by ann@h1 (a match) until you run stead rollout unfreeze web.default"
     )
     assert freeze.describe_freeze(
-        make_freeze_records(freeze.RING_FREEZE_KEY), CHANGE.group, 0.0
+        make_freeze_records(freeze.RING_FREEZE_KEY), ROLLOUT.group, 0.0
     ).endswith("until you run stead rollout unfreeze")
 
 
@@ -111,9 +111,9 @@ def test_rollout_rejected_by_all_members_reports_the_reason() -> None:
             "left",
             "t/web/2 does not match t/web/1, which is loaded on this host",
         )
-        for entry in CHANGE.roster
+        for entry in ROLLOUT.roster
     ]
-    ended = CHANGE.with_result(Result.ABORTED, outcomes)
+    ended = ROLLOUT.with_result(Result.ABORTED, outcomes)
     record = sign_record(
         KEY,
         ring=bytes(8),
@@ -121,7 +121,7 @@ def test_rollout_rejected_by_all_members_reports_the_reason() -> None:
         version=RecordVersion(1, 0),
         body=ended.body(),
     )
-    status = assess_rollout(read(record, CHANGE.group), view(), 0.0)
+    status = assess_rollout(read(record, ROLLOUT.group), view(), 0.0)
     assert (status.state, status.reason) == (
         "aborted",
         "h1: t/web/2 does not match t/web/1, which is loaded on this host",
@@ -137,7 +137,7 @@ def test_event_reports_the_health_check_period_of_new_and_old_members(
 ) -> None:
     sent = replace(report(RolloutStep.SWITCHING), reason=reason, in_health_check_period=in_period)
     observed = view(MemberReport.parse(sent.body(), "report"), PREPARED, PREPARED)
-    event = build_event(CHANGE, observed, assess_rollout(CHANGE, observed, 0.0))
+    event = build_event(ROLLOUT, observed, assess_rollout(ROLLOUT, observed, 0.0))
     assert event == RolloutEvent(
         state="rolling",
         host="h1",
@@ -155,9 +155,9 @@ def test_event_advises_skipping_only_a_host_that_stays_unreachable(
 ) -> None:
     observed = dataclasses.replace(
         view(report(RolloutStep.SWITCHING), PREPARED, PREPARED),
-        unreachable_s={CHANGE.roster[0].id: unreachable_s},
+        unreachable_s={ROLLOUT.roster[0].id: unreachable_s},
     )
-    assert build_event(CHANGE, observed, assess_rollout(CHANGE, observed, 0.0)) == RolloutEvent(
+    assert build_event(ROLLOUT, observed, assess_rollout(ROLLOUT, observed, 0.0)) == RolloutEvent(
         state="rolling", host="h1", can_skip=can_skip, updating={"h1": 1}, total=3
     )
 
@@ -173,11 +173,11 @@ def test_event_advises_skipping_only_a_host_that_stays_unreachable(
 def test_quarantine_by_a_restore_is_read_from_new_and_old_documents(
     reason: str, by_restore: bool, expected: bool
 ) -> None:
-    assert CHANGE.target.release is not None
+    assert ROLLOUT.target.release is not None
     body = dataclasses.replace(
-        CHANGE, quarantine=(QuarantinedRelease(CHANGE.target.release, reason, 1.0, by_restore),)
+        ROLLOUT, quarantine=(QuarantinedRelease(ROLLOUT.target.release, reason, 1.0, by_restore),)
     ).body()
     record = sign_record(
-        KEY, ring=bytes(8), record_key=key_of(CHANGE.group), version=RecordVersion(1, 0), body=body
+        KEY, ring=bytes(8), record_key=key_of(ROLLOUT.group), version=RecordVersion(1, 0), body=body
     )
-    assert read(record, CHANGE.group).quarantine[0].by_restore is expected
+    assert read(record, ROLLOUT.group).quarantine[0].by_restore is expected

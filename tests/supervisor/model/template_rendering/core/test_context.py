@@ -12,7 +12,7 @@ from steadlib.errors import TemplateError
 from supervisor.model.groups.census import build_census
 from supervisor.model.template_rendering.core.context import build_template_context, without_leader
 from supervisor.model.template_rendering.templates import compute_file_digests
-from tests.support.ring.census import member, place
+from tests.support.ring.census import make_group_member, make_package_view
 
 GUARDED_TEMPLATE = "{{#if svc.leader}}replica of {{svc.leader.sys.ip}}{{else}}alone{{/if}}"
 UNGUARDED_TEMPLATE = (
@@ -26,8 +26,10 @@ def test_templates_render_when_there_is_no_leader() -> None:
 
     Otherwise, the old file would keep naming a former leader.
     """
-    me = member("h1", "web", port=80)
-    context = without_leader(build_template_context(place(), {}, build_census([me]), me, {}))
+    me = make_group_member("h1", "web", port=80)
+    context = without_leader(
+        build_template_context(make_package_view(), {}, build_census([me]), me, {})
+    )
     rendered = [
         compile_template(text, name="t", strict=True).render(context)
         for text in (GUARDED_TEMPLATE, UNGUARDED_TEMPLATE)
@@ -52,7 +54,7 @@ def test_new_leader_term_changes_only_a_run_hook_that_uses_it() -> None:
 
 def test_strict_template_can_test_for_an_optional_bind() -> None:
     """In a strict template, other uses of an undefined name are errors."""
-    me, base = member("h1", "web", port=80), place()
+    me, base = make_group_member("h1", "web", port=80), make_package_view()
     strict = structs.replace(base, metadata=replace(base.metadata, strict_templates=True))
     context = build_template_context(strict, {}, build_census([me]), me, {})
     template = (

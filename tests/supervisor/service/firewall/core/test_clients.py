@@ -12,14 +12,14 @@ from steadlib.wire import encode
 from supervisor.gossip.messages import MemberHealth
 from supervisor.service.firewall.core.clients import CLIENTS_FACT, encode_clients, read_clients
 from supervisor.service.firewall.core.ports import LocalService
-from tests.support.ring.records import ME, PEER, fact, records_with
+from tests.support.ring.records import ME, PEER, fact, make_record_store
 
 APP = LocalService(name="app", group="app.default", uids=(), binds=("db.default",), is_stopped=True)
 BODY = encode_clients([APP], ("10.0.0.2",))
 
 
 def read_peers(body=BODY, author=PEER, health=MemberHealth.ALIVE, may_run=None):
-    records = records_with([fact(author, CLIENTS_FACT, body)])
+    records = make_record_store([fact(author, CLIENTS_FACT, body)])
     if may_run is not None:
         records.set_guard(SimpleNamespace(is_locked=True, may_run=may_run))
     return list(read_clients(records, ME.id.hex(), lambda _: health))
