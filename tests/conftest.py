@@ -9,12 +9,13 @@ import socket
 import sys
 from collections.abc import Iterator
 from ipaddress import ip_address
+from pathlib import Path
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.suites import SUITES, find_suite
+from tests.suites import SUITES, find_shard, find_suite
 from tests.support.network_isolation import Isolation, create_isolation
 from tests.support.temporary_files import TMPFS, is_tmpfs_usable
 
@@ -40,6 +41,14 @@ REAL_GETADDRINFO = socket.getaddrinfo
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--suite", choices=list(SUITES), help="Run only the tests of this suite.")
+    parser.addoption("--shard", type=int, help="Collect only this worker's files of the suite.")
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    shard = config.getoption("shard")
+    if shard is None or not collection_path.match("test_*.py"):
+        return None
+    return find_shard(config.getoption("suite"), collection_path) != shard or None
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -31,7 +31,12 @@ def build_commands(name: str) -> list[list[str]]:
         *(f"tests/{path}" for path in suite.paths),
     ]
     if suite.dist == "shards":
-        return [[*command, "--quiet", f"--shard={index}"] for index in range(suite.workers)]
+        # These variables give each worker its own range of ports.
+        env = ("env", f"PYTEST_XDIST_WORKER_COUNT={suite.workers}")
+        return [
+            [*env, f"PYTEST_XDIST_WORKER=gw{index}", *command, "--quiet", f"--shard={index}"]
+            for index in range(suite.workers)
+        ]
     # Hand out single tests in their collected order, which has the longest first.
     scheduling = (f"--dist={suite.dist}", "--maxschedchunk=1", "--no-loadscope-reorder")
     return [[*command, f"--numprocesses={suite.workers}", *scheduling]]

@@ -39,13 +39,12 @@ SUITES = {
             *("sim", "steadlib", "stead", "e2e/test_tutorials.py"),
             *name_files("", "forked", "macos", "packaging", "performance_page", "rules", "suites"),
             name_files("supervisor/", "idle")[0] + "::test_an_idle_project_host_runs_few_callbacks",
-            "released/test_released.py::test_programs_see_what_they_saw_of_a_release",
+            "released/test_released.py::test_machine_readable_output_is_compatible_with_every_release",
             # The stored data of the other releases takes too long, and is left to `released`.
-            "released/test_released.py::test_stored_data_of_a_release_opens_completely[79fb560]",
-            "released/test_released.py::test_stored_data_of_a_release_opens_completely[89ebd8b4]",
+            "released/test_released.py::test_data_stored_by_a_release_is_still_readable[79fb560]",
+            "released/test_released.py::test_data_stored_by_a_release_is_still_readable[89ebd8b4]",
             "released/test_stored_project.py::test_the_backups_can_be_read[89ebd8b4]",
-            "released/test_upgrade.py::test_no_service_restarts_on_the_way_to_this_version_and_back"
-            "[89ebd8b4]",
+            "released/test_upgrade.py::test_upgrade_and_downgrade_restart_no_service[89ebd8b4]",
         ),
         dist="load",
     ),
@@ -54,7 +53,7 @@ SUITES = {
     "supervisor": Suite(
         (
             *("supervisor", "e2e", "sim"),
-            "e2e/test_tutorials.py::test_a_tutorial_does_what_it_says[first-rollout]",
+            "e2e/test_tutorials.py::test_tutorial_prints_the_documented_output[first-rollout]",
         ),
         workers=3,
     ),

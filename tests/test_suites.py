@@ -2,11 +2,13 @@
 
 import re
 import sys
+from unittest.mock import Mock
 
 import pytest
 
 from tests import run_suites
-from tests.suites import SUITES, Suite, find_shard, find_suite
+from tests.conftest import pytest_ignore_collect
+from tests.suites import SUITES, Suite, find_suite
 from tests.support.paths import PROJECT
 from tests.support.skips import ALLOWED
 
@@ -80,11 +82,11 @@ def run_file(pytester):
     return run
 
 
-def test_each_file_is_collected_by_exactly_one_shard():
-    for name in ("test_docs.py", "depot/test_new.py", "sim/test_fleet.py"):
-        assert find_shard("fast", PROJECT / "tests" / name) in range(SUITES["fast"].workers)
-    shards = [command[-1] for command in run_suites.build_commands("fast")]
-    assert shards == [f"--shard={index}" for index in range(SUITES["fast"].workers)]
+@pytest.mark.parametrize("name", ["test_docs.py", "test_new.py", "test_fleet.py"])
+def test_each_file_is_collected_by_exactly_one_shard(name):
+    shards = [int(command[-1].partition("=")[2]) for command in run_suites.build_commands("fast")]
+    configs = [Mock(getoption={"suite": "fast", "shard": shard}.get) for shard in shards]
+    assert sum(not pytest_ignore_collect(PROJECT / name, config) for config in configs) == 1
 
 
 @pytest.mark.slow
@@ -118,6 +120,6 @@ def fail(times, *marks):
 @pytest.mark.parametrize("case", [fail(1), fail(2), fail(1, pytest.mark.simulation)])
 def test(case): assert next(case)
 """
-    result = run_file("tests/sim/test_seeds.py", source, "--suite=core", "-n1")
+    result = run_file("tests/sim/test_gossip_seeds.py", source, "--suite=core", "-n1")
     result.assert_outcomes(passed=1, failed=2)
     assert re.findall(r"FLAKY \S+\[(\w+)\]", result.stdout.str()) == ["case0"]

@@ -50,7 +50,8 @@ def main() -> None:
         run = roll_out(scenario, members, batch_percent, args.seed)
         steps = ", ".join(f"{number} {step}" for step, number in run.steps.items())
         cells = (
-            f"{run.took_s:.0f} s | {run.peak_unavailable} of {run.max_unavailable} | {run.revisions} | "
+            f"{run.took_s:.0f} s | {run.peak_unavailable} of {run.max_unavailable} | "
+            f"{run.revisions} | "
             f"{run.largest / 1024:.0f} KiB"
         )
         print(

@@ -184,8 +184,8 @@ def roll_out(demo: Demo, depot: dict[str, str], ports: Ports) -> None:
         "not all hosts run the new release",
     )
     demo.claim(
-        f"{corrected} runs on all three hosts; {visitors.request_count} requests, none failed, and at "
-        "least two hosts were always serving"
+        f"{corrected} runs on all three hosts; {visitors.request_count} requests, none failed, "
+        "and at least two hosts were always serving"
     )
 
 

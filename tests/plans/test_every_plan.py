@@ -20,7 +20,7 @@ import pytest
 from builder.plan_test.suites import read_suites
 from tests.support.fleet.demo_stages import STEAD, stead
 from tests.support.paths import PROJECT
-from tests.support.plans.another_user import get_unprivileged_prefix
+from tests.support.plans.unprivileged_user import get_unprivileged_prefix
 from tests.support.waiting import until
 
 SMALLEST = "node-users"  # This plan downloads and compiles nothing.

@@ -22,7 +22,7 @@ from stead.project.agent.programs import DiskGuard, ProgramRunner
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.paths import PROJECT
-from tests.support.plans.another_user import get_unprivileged_prefix
+from tests.support.plans.unprivileged_user import get_unprivileged_prefix
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import run_supervisor
 from tests.support.waiting import until

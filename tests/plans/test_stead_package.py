@@ -35,7 +35,7 @@ def test_plan_keeps_botocore_models_for_every_aws_service_in_use() -> None:
     code = "".join(
         path.read_text() for path in files if not path.is_relative_to(PROJECT / "stead/project")
     )
-    called = set(re.findall(r"""\b(?:call|pages|client)\(\s*"([a-z0-9-]+)",""", code))
+    called = set(re.findall(r"""\b(?:call|pages|iter_pages|client)\(\s*"([a-z0-9-]+)",""", code))
     assert {"ec2", "ssm", "s3"} <= called
     kept = re.search(r"'! -name %s ' \\\n(.*?)\)", (PLAN / "plan.toml").read_text(), re.DOTALL)
     assert kept

@@ -222,7 +222,6 @@ def test_history_is_trusted_again_if_a_late_revision_contains_the_running_state(
     assert new.internals.rollouts.get_rollout(group) == newest
 
 
-@pytest.mark.long
 def roll_out_and_unload(fleet):
     """Return a host whose group has rolled out a configuration, and its former spec."""
     fleet.publish("t/web/1")
@@ -237,6 +236,7 @@ def roll_out_and_unload(fleet):
     return host, spec_file, spec_text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("package", "strategy", "is_configured"),
     [("t/web/2", "rolling", True), ("t/web/2", "none", True), ("t/other/1", "rolling", False)],

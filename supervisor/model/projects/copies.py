@@ -133,6 +133,7 @@ def estimate_losses(record: Record, copies: Iterable[Copy], now_s: float) -> lis
     return [
         choose_smallest([DataLoss(data=kind), *(_estimate(kind, copy, now_s) for copy in current)])
         for kind in (*sorted(record.servers), FILES)
+        if kind != "memcached"  # No backup contains this cache.
     ]
 
 

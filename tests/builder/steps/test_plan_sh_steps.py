@@ -87,12 +87,6 @@ def test_a_plan_with_default_callbacks_builds(workshop: Workshop) -> None:
         [package.path / "bin/hello"], capture_output=True, text=True, check=True
     )
     assert result.stdout == "hello from C\n"
-    assert (
-        b"not stripped"
-        not in subprocess.run(
-            ["readelf", "-S", package.path / "bin/hello"], capture_output=True, check=True
-        ).stdout
-    )
     symbols = subprocess.run(
         ["readelf", "-S", package.path / "bin/hello"], capture_output=True, text=True, check=True
     ).stdout

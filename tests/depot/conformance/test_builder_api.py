@@ -15,7 +15,7 @@ import pytest
 from depot import routes
 from tests.support.depot.api_table import accounts, channels, extensions, lists, packages
 from tests.support.depot.api_table.row import Row
-from tests.support.depot.api_table.world import run_conformance_depot
+from tests.support.depot.api_table.runner import run_conformance_depot
 
 TABLE = {
     "accounts": accounts.ACCOUNTS,

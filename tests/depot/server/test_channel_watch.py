@@ -117,7 +117,7 @@ async def test_every_change_of_the_latest_release_wakes_a_long_poll(tmp_path: Pa
         for change, is_available in changes:
             poll = await start_poll(depot, "" if is_available else package.ident, channel="rc")
             assert (await change()).status in (200, 204)
-            async with asyncio.timeout(60):
+            async with asyncio.timeout(LONG_S - 10):
                 response = await poll
             assert response.status == (200 if is_available else 404)
             if is_available:
@@ -141,7 +141,7 @@ async def test_poll_returns_immediately_if_the_client_is_out_of_date(tmp_path: P
         await depot.promote(new, "stable", token)
         for known in ("", str(old.ident)):
             query = {"wait": str(LONG_S), "known": known}
-            async with asyncio.timeout(60):
+            async with asyncio.timeout(LONG_S - 10):
                 response = await depot.request(
                     routes.CHANNEL_LATEST, query=query, origin="acme", channel="stable", name="web"
                 )
@@ -187,7 +187,7 @@ async def test_poll_returns_immediately_when_too_many_are_waiting(tmp_path: Path
         depot.store.channel_watch.max_waiting = 2
         first, second = await start_poll(depot, ""), await start_poll(depot, "")
         query = {"wait": str(LONG_S), "known": ""}
-        async with asyncio.timeout(60):
+        async with asyncio.timeout(LONG_S - 10):
             response = await depot.request(
                 routes.CHANNEL_LATEST, query=query, origin="acme", channel="stable", name="web"
             )

@@ -49,7 +49,7 @@ from tests.support.depot.artifacts import (
     artifact,
     ident,
 )
-from tests.support.depot.counter import open_uploader
+from tests.support.depot.uploader import open_uploader
 
 pytestmark = pytest.mark.usefixtures("storage")
 OBJECTS = True

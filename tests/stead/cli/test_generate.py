@@ -31,4 +31,4 @@ def test_the_help_lists_every_top_level_command_under_a_heading():
         for line in forked.stead("--help").stdout.splitlines()
         if line.endswith(":") and line[0] != " "
     ]
-    assert headings == ["Options:", *(f"{section}:" for section in Section)]
+    assert headings == ["Options:", "Common commands:", *(f"{section}:" for section in Section)]

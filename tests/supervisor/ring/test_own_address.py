@@ -13,8 +13,8 @@ import pytest
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from tests.support.fleet.namespaces import find_namespace_obstacle
-from tests.support.ring.cable import VethPair, veth_pair
 from tests.support.ring.real_ring import APP, DB, get_member_health
+from tests.support.ring.veth_pair import VethPair, veth_pair
 from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
 pytestmark = [

@@ -20,8 +20,8 @@ from tests.support.fleet.demo_stages import stead
 from tests.support.fleet.namespaces import network
 from tests.support.network_isolation import entered, loopback_only
 from tests.support.paths import PROJECT
-from tests.support.plans.another_user import get_unprivileged_prefix
 from tests.support.plans.cluster_clients import CLIENT_ERRORS
+from tests.support.plans.unprivileged_user import get_unprivileged_prefix
 from tests.support.supervisor.real_supervisor import run_supervisor
 from tests.support.waiting import NOT_READY, until
 

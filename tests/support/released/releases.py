@@ -72,8 +72,9 @@ def build_release(release: str, work: Path, destination: Path, env: dict[str, st
     ):
         pytest.skip(f"this checkout does not have the history up to {release}")
     program = work / "stead"  # the script expects `python` beside it
+    python = write_python_wrapper(code, work / "python")
     program.write_text(
-        f'#!/bin/sh\nexec {shlex.join([write_python_wrapper(code, work / "python"), *STEAD])} "$@"\n'
+        f'#!/bin/sh\nexec {shlex.join([python, *STEAD])} "$@"\n'
     )
     program.chmod(0o755)
     command = [code / "plans/stead/release", program, destination]

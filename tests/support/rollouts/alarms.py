@@ -17,7 +17,7 @@ from supervisor.cluster.rollout.core.alarms import RolloutAlarmReading
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.model.cloud import Clouds
 from supervisor.model.groups.facts import HostVersion
-from tests.support.rollouts.situations import IDS, NEW, ROLLOUT
+from tests.support.rollouts.decision_inputs import IDS, NEW, ROLLOUT
 
 GROUP = ROLLOUT.group
 WITH_ALARMS = replace(ROLLOUT, policy=replace(ROLLOUT.policy, alarms=("errors", "gone")))

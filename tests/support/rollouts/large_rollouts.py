@@ -9,7 +9,7 @@ from supervisor.cluster.rollout.core.document import (
     Rollout,
     RosterEntry,
 )
-from tests.support.rollouts.situations import ROLLOUT
+from tests.support.rollouts.decision_inputs import ROLLOUT
 
 
 def make_large_rollout(count: int) -> Rollout:

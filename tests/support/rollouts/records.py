@@ -5,7 +5,7 @@ from __future__ import annotations
 from supervisor.cluster.rollout.core import document
 from supervisor.gossip.keys.identity import MemberKey, sign_record
 from supervisor.gossip.messages import Record, RecordVersion
-from tests.support.rollouts.situations import ROLLOUT
+from tests.support.rollouts.decision_inputs import ROLLOUT
 
 KEY = MemberKey(bytes(32))
 

@@ -55,7 +55,7 @@ async def test_channel_reverts_the_last_change_or_to_a_numbered_change(tmp_path:
     """A revert can itself be reverted. Deleted releases are reported instead of restored."""
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.create_acme_origin()
-        one, two, three = await publish_versions(depot, token, tmp_path / "w", "1", "2", "3")
+        one, _, three = await publish_versions(depot, token, tmp_path / "w", "1", "2", "3")
 
         async def revert(**query: str) -> dict[str, list[str]]:
             response = await depot.request(
@@ -106,7 +106,6 @@ async def test_channel_reverts_the_last_change_or_to_a_numbered_change(tmp_path:
         assert (
             await depot.request(routes.CHANNEL_REVERT, token=token, query={"to": "x"}, **STABLE)
         ).status == 400
-        assert two.ident.version == "2"
 
 
 @pytest.mark.asyncio

@@ -19,8 +19,8 @@ from depot.server.store import Store, open_store
 from depot.server.verify import check_store
 from steadlib.errors import ConflictError, StorageError
 from tests.support.depot.artifacts import artifact, ident
-from tests.support.depot.counter import Uploader, open_uploader
 from tests.support.depot.postgres import Database
+from tests.support.depot.uploader import Uploader, open_uploader
 
 pytestmark = pytest.mark.asyncio
 TABLES = list(dialect.table_names(schema.TABLES + "".join(schema.ADDED_TABLES.values())))

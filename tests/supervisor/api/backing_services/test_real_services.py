@@ -17,7 +17,7 @@ import pytest
 
 from hart.root import Root
 from tests.support.paths import PROJECT
-from tests.support.plans.another_user import get_unprivileged_prefix
+from tests.support.plans.unprivileged_user import get_unprivileged_prefix
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import STEAD, run_supervisor
 

@@ -21,7 +21,7 @@ from supervisor.api.snapshot.rules import (
 from supervisor.cluster.rollout.core.document import Mode
 from supervisor.cluster.rollout.core.handover import vacate_if_orphaned
 from supervisor.gossip.messages import Record, RecordVersion
-from tests.support.rollouts.snapshot_rules import BAD, GOOD, ROLLBACK
+from tests.support.rollouts.sample_rollback import BAD, GOOD, ROLLBACK
 
 SNAPSHOT = Snapshot(
     records=frozenset({Record(LINEAGE_KEY, RecordVersion(1, 0), b"author", b"", b"1")})

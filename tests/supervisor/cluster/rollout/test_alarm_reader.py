@@ -10,7 +10,7 @@ from supervisor.cluster.rollout.core.alarms import AlarmState
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.model.groups.facts import HostVersion
 from tests.support.rollouts.alarms import WITH_ALARMS, FakeAlarmHost
-from tests.support.rollouts.situations import IDS
+from tests.support.rollouts.decision_inputs import IDS
 
 
 def test_one_member_polls_alarms_periodically_until_the_rollout_ends() -> None:

@@ -41,9 +41,9 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.facts import SUPPORTED_FEATURES, HostVersion
 from supervisor.model.groups.packed_rollout import UNPACKED_BYTES_MAX
 from supervisor.model.spec.update_policy import Policy
+from tests.support.rollouts.decision_inputs import NEW, OLD, ROLLOUT
 from tests.support.rollouts.large_rollouts import make_large_rollout
 from tests.support.rollouts.records import make_rollout_record
-from tests.support.rollouts.situations import NEW, OLD, ROLLOUT
 
 OLDER_VERSION = HostVersion("0.1.0", frozenset({"alarms"}))
 

@@ -16,8 +16,7 @@ from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.queued_request import QueuedRequest, key_of, read, start_delay_s
 from supervisor.gossip.record_types import classify_key
 from supervisor.model.spec.spec import ServiceGroup
-from tests.support.rollouts.foreign_records import make_unsigned_record
-from tests.support.rollouts.situations import (
+from tests.support.rollouts.decision_inputs import (
     IDS,
     NEW,
     OLD,
@@ -26,6 +25,7 @@ from tests.support.rollouts.situations import (
     report,
     view,
 )
+from tests.support.rollouts.foreign_records import make_unsigned_record
 
 GROUP = ROLLOUT.group
 REQUEST = QueuedRequest(

@@ -9,7 +9,7 @@ from dataclasses import replace
 from supervisor.cluster.rollout.core.document import Mode, Result
 from supervisor.cluster.rollout.core.proposal import was_overwritten
 from supervisor.cluster.rollout.core.steps import RevisionId
-from tests.support.rollouts.situations import ROLLOUT
+from tests.support.rollouts.decision_inputs import ROLLOUT
 
 NEXT = ROLLOUT.revision_id.revision + 1
 PROPOSED = replace(ROLLOUT, id="y", revision_id=RevisionId(NEXT, b"b"))

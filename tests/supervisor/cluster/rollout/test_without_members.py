@@ -17,7 +17,7 @@ from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.cluster.rollout.core.steps import RolloutStep
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.spec import ServiceGroup
-from tests.support.rollouts.situations import NEW, ROLLOUT, report, view
+from tests.support.rollouts.decision_inputs import NEW, ROLLOUT, report, view
 from tests.support.supervisor.overlap_service import WEB, WEB_2, get_serving_release
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_depot import SimulatedDepot

@@ -73,11 +73,7 @@ def test_members_one_rotation_step_apart_can_communicate() -> None:
     used = with_primary_key(added, NEW)
     after = without_key(used, OLD)
     for one, other in ((before, added), (added, used), (used, after)):
-        assert (
-            one.open(seal_text(other), purpose=UDP) == b"text"
-            if other is not used or one is not before
-            else True
-        )
+        assert one.open(seal_text(other), purpose=UDP) == b"text"
         assert other.open(seal_text(one), purpose=UDP) == b"text"
     assert expect_refusal(after, seal_text(before)) is Reason.KEY
     assert used.key_ids == (key_id(NEW), key_id(OLD))

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from supervisor.gossip.membership.broadcast_queue import EMPTY, BroadcastQueue, Urgency
 from supervisor.gossip.messages import MemberClaim, MemberHealth, RecordNotice, RecordVersion
 from supervisor.gossip.wire.codec import PACKET_ROOM, size_of
-from tests.support.ring.member_group import make_announcement
+from tests.support.ring.node_cluster import make_announcement
 
 
 def make_claim(

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from supervisor.gossip.membership.members import Members, MemberStanding, RingMember, supersedes
 from supervisor.gossip.messages import MemberHealth
-from tests.support.ring.member_group import key_of, make_announcement
+from tests.support.ring.node_cluster import key_of, make_announcement
 
 ALIVE, SUSPECT, DEAD, DEPARTED = MemberHealth
 

@@ -13,7 +13,7 @@ from supervisor.gossip.membership.suspicion import MAX_EXTENSION_FACTOR, Suspici
 from supervisor.gossip.membership.suspicion_timer import NEVER, Suspicions
 from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.presets import LAN
-from tests.support.ring.member_group import key_of, make_announcement
+from tests.support.ring.node_cluster import key_of, make_announcement
 
 
 def make_suspect(name: str = "b") -> RingMember:

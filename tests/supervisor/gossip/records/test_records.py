@@ -554,13 +554,12 @@ def test_a_draft_past_a_limit_is_refused() -> None:
         records.draft_document(
             CONFIG, bytes(limits.RING_CONFIG_MAX + 1), expect=None, author=KEYS[0]
         )
-    step, current = limits.RING_REVISION_STEP, limits.RING_GENERATION_MAX
+    current = limits.RING_GENERATION_MAX
     records = Records(RING)
     records._slots[CONFIG] = merge_all([document(KEYS[0], CONFIG, 1)])._slots[CONFIG]
     last = document(KEYS[0], CONFIG, current)
     # Simulate billions of earlier writes.
     records._slots[CONFIG].versions = (StoredVersion(last.version, content_hash(last), last),)
-    assert step > 0
     with pytest.raises(LimitError, match="reached the maximum revision"):
         records.draft_document(CONFIG, b"", expect=None, author=KEYS[0])
 

@@ -108,3 +108,9 @@ def test_the_restored_backup_counts_until_the_next_one_is_copied(backup, expecte
     copies = [count_restored_backup(copy, copied, restore)]
     losses = estimate_losses(replace(RECORD, generation=1), copies, NOW)
     assert [loss.loss_s for loss in losses] == expected
+
+
+def test_memcached_is_not_reported_as_copied():
+    record = replace(RECORD, servers={"memcached": ""})
+    losses = estimate_losses(record, [build_copy("c", 0, COPIED, LOG, NOW)], NOW)
+    assert [loss.data for loss in losses] == ["files"]

@@ -18,7 +18,7 @@ from supervisor.monitoring.fleet.groups import (
 )
 from supervisor.monitoring.fleet.service_level import StatusLevel
 from tests.support.ring.records import ME, PEER, member
-from tests.support.rollouts.situations import ROLLOUT
+from tests.support.rollouts.decision_inputs import ROLLOUT
 
 LATEST_RELEASE = "t/web/2.0/20260201000000"
 AWAITING_APPROVAL = replace(

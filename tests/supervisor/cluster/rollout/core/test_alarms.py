@@ -23,7 +23,7 @@ from supervisor.cluster.rollout.core.document import Mode, Result
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.status import assess_rollout
 from supervisor.cluster.rollout.core.steps import MemberReport, RolloutStep
-from tests.support.rollouts.situations import (
+from tests.support.rollouts.decision_inputs import (
     DONE,
     IDS,
     PREPARED,

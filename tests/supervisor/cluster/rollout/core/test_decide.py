@@ -32,7 +32,7 @@ from supervisor.cluster.rollout.core.transitions import (
 )
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount
-from tests.support.rollouts.situations import (
+from tests.support.rollouts.decision_inputs import (
     ALL_PREPARED,
     DONE,
     IDS,
@@ -891,7 +891,6 @@ def test_every_combination_of_step_and_mode_yields_a_decision() -> None:
     assert (
         decide(None, local_member(RolloutStep.PREPARED), ALL_PREPARED).action is RolloutAction.WAIT
     )
-    assert OTHER
 
 
 def test_all_done_requires_every_member_to_be_done_without_a_failure() -> None:

@@ -13,7 +13,7 @@ from supervisor.cluster.rollout.core.decision import RolloutAction
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.steps import RolloutStep
 from supervisor.model.spec.update_policy import Amount
-from tests.support.rollouts.situations import (
+from tests.support.rollouts.decision_inputs import (
     DONE,
     IDS,
     PREPARED,

@@ -11,7 +11,7 @@ import pytest
 from supervisor.cluster.rollout.core.document import QuarantinedRelease, Result
 from supervisor.cluster.rollout.core.outdated import StoredState, is_outdated
 from supervisor.cluster.rollout.core.steps import LocalState, MemberReport, RevisionId
-from tests.support.rollouts.situations import IDS, NEW, OLD, OTHER, ROLLOUT
+from tests.support.rollouts.decision_inputs import IDS, NEW, OLD, OTHER, ROLLOUT
 
 FINISHED = replace(ROLLOUT, result=Result.DONE)
 JOINED = LocalState()  # A host that joined after the last rollout has no report.

@@ -23,8 +23,8 @@ from supervisor.cluster.rollout.core.steps import (
 )
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount
+from tests.support.rollouts.decision_inputs import NEW, OLD, PREPARED, TARGETS_BY_STATE, report
 from tests.support.rollouts.large_rollouts import make_large_rollout
-from tests.support.rollouts.situations import NEW, OLD, PREPARED, TARGETS_BY_STATE, report
 
 LARGE = make_large_rollout(1000)
 IDS = [entry.id for entry in LARGE.roster]

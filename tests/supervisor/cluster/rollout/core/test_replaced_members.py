@@ -21,9 +21,9 @@ from supervisor.cluster.rollout.core.steps import LocalState, RevisionId, Rollou
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.spec import ServiceSpec
-from tests.support.rollouts import situations
-from tests.support.rollouts.situations import IDS, NEW, OLD, ROLLOUT, report, view
-from tests.support.rollouts.snapshot_rules import ROLLBACK
+from tests.support.rollouts import decision_inputs
+from tests.support.rollouts.decision_inputs import IDS, NEW, OLD, ROLLOUT, report, view
+from tests.support.rollouts.sample_rollback import ROLLBACK
 
 NEWCOMER = RolloutCandidate(id=b"n" * 16, name="new")
 NEWCOMER_INPUTS = MemberInputs(
@@ -80,7 +80,8 @@ def test_a_paused_rollout_stays_paused_after_a_handover():
 
 
 @pytest.mark.parametrize(
-    ("state", "action"), [(OLD, RolloutAction.HAND_OVER), (situations.OTHER, RolloutAction.CLOSE)]
+    ("state", "action"),
+    [(OLD, RolloutAction.HAND_OVER), (decision_inputs.OTHER, RolloutAction.CLOSE)],
 )
 def test_a_host_in_an_outdated_state_does_not_take_over_a_paused_rollout(state, action):
     inputs = replace(NEWCOMER_INPUTS, running_state=state)
@@ -110,7 +111,7 @@ def test_a_skipped_host_takes_over_only_if_it_is_reachable():
     ],
 )
 def test_members_that_all_withdraw_abort_only_if_no_other_can_take_over(member, result):
-    inputs = situations.local_member(RolloutStep.WITHDRAWN)
+    inputs = decision_inputs.local_member(RolloutStep.WITHDRAWN)
     group_view = view(*[report(RolloutStep.WITHDRAWN)] * 3)
     progress = RolloutProgress(ROLLOUT, inputs.id, inputs.local_state, group_view)
     revision = build_handover_revision(
@@ -144,7 +145,7 @@ def test_the_channel_repeats_a_release_that_only_inherited_a_failure(replaced_id
 
 @pytest.mark.parametrize("skipped", IDS[:2])
 @pytest.mark.parametrize(
-    "inputs", [NEWCOMER_INPUTS, situations.local_member(RolloutStep.WITHDRAWN, number=2)]
+    "inputs", [NEWCOMER_INPUTS, decision_inputs.local_member(RolloutStep.WITHDRAWN, number=2)]
 )
 def test_a_skip_does_not_hide_a_rollback_from_the_remaining_hosts(skipped, inputs):
     rollout = dataclasses.replace(
@@ -169,7 +170,7 @@ def hand_over_to_newcomer(rollout, group_view):
 
 @pytest.mark.parametrize("never_served", [True, False])
 def test_a_handover_proves_only_a_base_that_may_have_been_healthy(never_served):
-    prepared = replace(situations.PREPARED, never_served=never_served)
+    prepared = replace(decision_inputs.PREPARED, never_served=never_served)
     group_view = view(prepared, prepared, prepared, health=ALL_DEPARTED)
     assert hand_over_to_newcomer(ROLLOUT, group_view).base_proven is not never_served
 
@@ -181,7 +182,7 @@ def test_a_handover_proves_only_a_base_that_may_have_been_healthy(never_served):
 def test_the_previous_result_proves_the_base_of_a_rollout_without_members(result, is_proven):
     rollout = propose(
         ROLLOUT.group,
-        situations.OTHER,
+        decision_inputs.OTHER,
         before=dataclasses.replace(ROLLOUT, result=result),
         candidates=[],
         policy=ROLLOUT.policy,

@@ -21,7 +21,7 @@ from supervisor.cluster.rollout.core.status import assess_rollout, build_event, 
 from supervisor.cluster.rollout.core.steps import MemberReport, RevisionId, RolloutStep
 from supervisor.gossip.keys.identity import MemberKey, sign_record
 from supervisor.gossip.messages import MemberHealth, Record, RecordVersion
-from tests.support.rollouts.situations import DONE, PREPARED, ROLLOUT, report, view
+from tests.support.rollouts.decision_inputs import DONE, PREPARED, ROLLOUT, report, view
 
 KEY = MemberKey(bytes(32))
 

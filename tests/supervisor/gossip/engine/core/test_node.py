@@ -38,7 +38,7 @@ from supervisor.gossip.messages import (
 )
 from supervisor.gossip.presets import LAN
 from supervisor.gossip.record_types import departed_key, fact_prefix
-from tests.support.ring.member_group import (
+from tests.support.ring.node_cluster import (
     RING,
     NodeCluster,
     address_of,

@@ -33,8 +33,7 @@ from supervisor.cluster.rollout.core.steps import (
 )
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.core.transitions import acknowledge_revision, mark_withdrawn
-from tests.support.rollouts.records import make_rollout_record
-from tests.support.rollouts.situations import (
+from tests.support.rollouts.decision_inputs import (
     IDS,
     NEW,
     OLD,
@@ -44,6 +43,7 @@ from tests.support.rollouts.situations import (
     local_member,
     report,
 )
+from tests.support.rollouts.records import make_rollout_record
 
 
 def test_rollout_document_round_trips() -> None:

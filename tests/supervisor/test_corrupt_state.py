@@ -97,7 +97,6 @@ def test_service_with_unreadable_spec_is_not_started(root: Root) -> None:
             }
             for name in specs:
                 edit_both_spec_copies(host, name, 'group = "prod"', 'group = ["prod", "blue"]')
-            records = {name: (root.sup / "running" / f"{name}.toml").read_text() for name in specs}
         for name in ("web", "api"):
             host.until(
                 f"{name} is reported as unsupervised",
@@ -117,9 +116,8 @@ def test_service_with_unreadable_spec_is_not_started(root: Root) -> None:
         )
         with pytest.raises(FormatError, match="cannot read group"):
             host.send_command("start", name="api")
-        assert {
-            name: (root.sup / "running" / f"{name}.toml").read_text() for name in ("api", "db")
-        }.keys() <= records.keys()
+        for name in ("api", "db"):
+            assert 'group = ["prod", "blue"]' in (root.sup / "running" / f"{name}.toml").read_text()
         assert host.recorded_events("db") == ["start first", "term"]
         for name, text in specs.items():
             (root.sup / "specs" / f"{name}.spec").write_text(text)

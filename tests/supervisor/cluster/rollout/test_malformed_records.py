@@ -37,8 +37,15 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.spec.update_policy import read as read_policy
 from supervisor.model.spec.windows import explain_closed_windows
 from tests.support.ring import records
+from tests.support.rollouts.decision_inputs import (
+    IDS,
+    NEW,
+    ROLLOUT,
+    decide_for,
+    local_member,
+    report,
+)
 from tests.support.rollouts.foreign_records import make_unsigned_record
-from tests.support.rollouts.situations import IDS, NEW, ROLLOUT, decide_for, local_member, report
 
 GROUP = ServiceGroup("web", "default")
 POLICY_FIELDS = {
