@@ -115,16 +115,16 @@ def run(
     `cwd` is the working directory as the command sees it. `tick` is called about twice a second.
     `questions` is a channel on which the command can send requests to this process. `holding` lists
     file descriptors, such as locks, that the command and its children inherit. `has_own_tmpdir`
-    says that no concurrent command uses the same TMPDIR, whose path can then be shortened.
+    says that TMPDIR belongs to the build, so that its path may be shortened.
 
     Raise ExceededError if the command exceeds a limit that `meter` enforces.
     """
     if sandbox is None and not cwd.is_dir():
         raise BuildError(str(cwd), "no longer exists", next="check whether a step removes it")
-    may_shorten = has_own_tmpdir and sandbox is None
-    environment = shorten_tmpdir(environ) if may_shorten else contextlib.nullcontext(environ)
+    if has_own_tmpdir and sandbox is None:
+        environ = shorten_tmpdir(environ)
     # The gate holds a sandboxed command back until its monitoring is set up.
-    with open_gate(sandbox) as gate, environment as environ:
+    with open_gate(sandbox) as gate:
         inherited_fds = [*questions.inherited_fds, *holding] if questions else [*holding]
         if gate is None:
             child = start(argv, cwd, environ, inherited_fds)

@@ -160,8 +160,9 @@ def with_peers(
         is_new = member_id not in list_users(config)
         if is_new or member_id in outdated:
             endpoint = choose_endpoint(member_id, host.endpoint, statuses)
-            fallbacks = list_fallbacks(member_id, statuses) if has_fallbacks else ()
-            host = replace(host, endpoint=endpoint, fallbacks=fallbacks)
+            host = replace(host, endpoint=endpoint, fallbacks=list_fallbacks(member_id, statuses))
+        if not has_fallbacks:
+            host = replace(host, fallbacks=())
         if is_new or member_id in stated:
             host = replace(host, endpoint="")
         host = replace(host, public_key=status.public_key)
@@ -199,7 +200,9 @@ def diff_configs(old: NetworkConfig, new: NetworkConfig) -> tuple[dict[str, obje
         if changed := {key: value for key, value in after.items() if before.get(key) != value}:
             entries = changes[table] = to_builtins(changed)
             for key in changed if table == "hosts" else ():
-                if not (after[key].fallbacks or (key in before and before[key].fallbacks)):
+                if not after[key].fallbacks:
                     del entries[key]["fallbacks"]  # Older tunnels reject the key, even if empty.
+                    if key in before and before[key].fallbacks:
+                        removed.append(f"hosts.{key}.fallbacks")
         removed += [f"{table}.{key}" for key in before if key not in after]
     return changes, removed

@@ -56,7 +56,7 @@ INSTALLED_PATTERNS: Final = (
     "sup/default/specs",
     "sup/default/running",
     "sup/default/*.sock",
-    *(f"svc/*/{name}" for name in ("config", "config_install", "files", "hooks", "PID")),
+    *(f"svc/*/{name}" for name in ("config", "config_install", "files", "hooks", "run", "PID")),
 )
 DATA_PATTERNS: Final = ("svc/*", "scratch/*", "sup/*", "cache/keys", "cache/ssl")
 # Habitat's launcher, and the package of its command.
