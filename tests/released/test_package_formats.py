@@ -208,8 +208,7 @@ def test_upload_to_an_older_depot_uses_the_habitat_format(
             assert refused.returncode == 3
             assert (
                 f"stead pkg convert {depot_server.build_root.path / 'stead' / name} DIR "
-                "--format habitat"
-                in refused.stderr
+                "--format habitat" in refused.stderr
             )
             result = run_new(
                 "pkg",

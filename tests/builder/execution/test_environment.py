@@ -24,11 +24,11 @@ from hart.target import Target
 from tests.support.builder.workshop import Workshop
 
 
-def make_package(text: str, path: str, **metadata: Any) -> InstalledPackage:
+def make_package(text: str, directory: str, **metadata: Any) -> InstalledPackage:
     ident = Ident.parse(text)
     return InstalledPackage(
         ident=ident,
-        path=Path(path),
+        path=Path(directory),
         metadata=Metadata(ident=ident, target=Target.X86_64_LINUX, **metadata),
     )
 

@@ -25,13 +25,19 @@ def test_steps_without_a_sandbox_share_one_short_tmpdir(tmp_path):
     assert [path.is_socket() for path in directory.iterdir()] == [True, True]
     first, second = log.getvalue().decode().split()
     assert first == second
-    assert not Path(first).exists()
+    assert Path(first).samefile(directory), "an rpath must still resolve after its step"
 
 
 def test_a_directory_that_other_users_can_change_is_not_used(tmp_path, monkeypatch):
     monkeypatch.setattr(short_tmpdir, "LINKS_PARENT", tmp_path)
     environ = {"TMPDIR": "/long" * 30}
-    with short_tmpdir.shorten_tmpdir(environ) as shortened:
-        Path(shortened["TMPDIR"]).parents[1].chmod(0o777)
-    with short_tmpdir.shorten_tmpdir(environ) as unchanged:
-        assert unchanged == environ
+    Path(short_tmpdir.shorten_tmpdir(environ)["TMPDIR"]).parents[1].chmod(0o777)
+    assert short_tmpdir.shorten_tmpdir(environ) == environ
+
+
+def test_links_to_deleted_directories_are_pruned(tmp_path, monkeypatch):
+    monkeypatch.setattr(short_tmpdir, "LINKS_PARENT", tmp_path)
+    for name in ("/first", "/second"):
+        short_tmpdir.shorten_tmpdir({"TMPDIR": name * 30})
+    (links,) = tmp_path.iterdir()
+    assert [link.readlink().name for link in links.iterdir()] == ["second"]

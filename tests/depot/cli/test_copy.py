@@ -286,13 +286,13 @@ async def test_copied_state_does_not_bypass_approvals_at_the_destination(
         await depots.publish("2.0", relocatable=True)
         await depots.run("origin sign", "acme", "stable", url=depots.source.url)
         await depots.copy("acme")
-        assert (await depots.fetch_copied_version(), await host.fetch_copied_version()) == (
+        assert (await depots.fetch_copied_version(), await host.install_latest()) == (
             "1.0",
             "1.0",
         )
         depots.env["STEAD_TOKEN"] = eve
         await depots.copy("acme")
-        assert (await depots.fetch_copied_version(), await host.fetch_copied_version()) == (
+        assert (await depots.fetch_copied_version(), await host.install_latest()) == (
             "2.0",
             "2.0",
         )

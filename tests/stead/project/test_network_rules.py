@@ -109,3 +109,15 @@ def test_configuration_omits_fields_unknown_to_older_release():
     changes, _ = network_rules.diff_configs(EMPTY_CONFIG, config)
     keys = {key for host in changes["hosts"].values() for key in host}
     assert keys == {"address", "public-key", "endpoint"}
+
+
+def test_fallbacks_are_unset_when_an_older_tunnel_joins():
+    first = TunnelStatus(
+        "key", routes=("10.1.0.0/16",), addresses=("10.1.0.1",), has_fallbacks=True
+    )
+    statuses = {"a": first, "b": replace(first, addresses=("10.1.0.2",))}
+    before = network_rules.with_peers(EMPTY, "shop", statuses)
+    before = network_rules.with_users(before, "shop", statuses, groups=())
+    after = network_rules.with_peers(before, "shop", statuses | {"older": TunnelStatus("key")})
+    _, removed = network_rules.diff_configs(before, after)
+    assert removed == ["hosts.a.fallbacks", "hosts.b.fallbacks"]

@@ -73,9 +73,7 @@ def build_release(release: str, work: Path, destination: Path, env: dict[str, st
         pytest.skip(f"this checkout does not have the history up to {release}")
     program = work / "stead"  # the script expects `python` beside it
     python = write_python_wrapper(code, work / "python")
-    program.write_text(
-        f'#!/bin/sh\nexec {shlex.join([python, *STEAD])} "$@"\n'
-    )
+    program.write_text(f'#!/bin/sh\nexec {shlex.join([python, *STEAD])} "$@"\n')
     program.chmod(0o755)
     command = [code / "plans/stead/release", program, destination]
     if not command[0].exists():  # Later releases have a module instead of the script.

@@ -30,6 +30,7 @@ STEAD_FILES = {
     "hab/sup/default/specs/web.spec",
     "hab/svc/web/config/env",
     "hab/svc/web/hooks/run",
+    "hab/svc/web/run",
 }
 DATA_FILES = {
     "hab/cache/keys/acme-1.sig.key",

@@ -95,8 +95,8 @@ def test_host_can_read_a_secret_only_while_it_is_a_reader(
     assert "a removed host had access to password: rotate the secret" in output
     stead(host1, "config", "apply", "--secret", "web.default", "password", given="third-value")
     host1.until(
-        "the other one has it",
-        lambda: read_rendered_password(host1.root) == "the first host has the new value",
+        "the first host has the new value",
+        lambda: read_rendered_password(host1.root) == "third-value",
     )
     host2.until(
         "the removed host logs the failure",
@@ -127,8 +127,8 @@ def test_a_configuration_waits_briefly_for_its_secret(
             stead, host1, "config", "apply", "web.default", "-", given=document, code=code
         )
         host1.until(
-            "the secret is missed",
-            lambda: host1.service_status("web")["the secret is reported missing"],
+            "the secret is reported missing",
+            lambda: host1.service_status("web")["degraded"],
         )
         if arrives:
             stead(

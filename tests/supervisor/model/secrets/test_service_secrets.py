@@ -48,7 +48,7 @@ def test_changed_file_secret_restarts_the_service(tmp_path: Path) -> None:
         assert read_rendered_password(root) == "second-secret"
         pid = host.service_status("web")["pid"]
         file.unlink()
-        host.until("the reason is told", lambda: "the failure is logged" in host.log())
+        host.until("the failure is logged", lambda: "using the last known value" in host.log())
         host.kill_supervisor()
         host.until(
             "the new supervisor waits for the secret",
@@ -57,9 +57,7 @@ def test_changed_file_secret_restarts_the_service(tmp_path: Path) -> None:
         assert host.service_status("web")["pid"] == pid, "the service must keep running"
         assert read_rendered_password(root) == "second-secret"
         file.write_text("second-secret")
-        host.until(
-            "all is well", lambda: not host.service_status("web")["the service has recovered"]
-        )
+        host.until("the service has recovered", lambda: not host.service_status("web")["degraded"])
         assert host.service_status("web")["pid"] == pid
         output = collect_visible_output(host)
         assert f"file:{file}" in output

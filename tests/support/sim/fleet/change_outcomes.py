@@ -52,4 +52,6 @@ def get_error_code(result):
 
 
 def read_secret(host):
-    return sealed.read(host.inside.records, host.inside.ring.identity.key, f"{GROUP}/password")
+    return sealed.read(
+        host.internals.records, host.internals.ring.identity.key, f"{GROUP}/password"
+    )

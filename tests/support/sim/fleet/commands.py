@@ -25,7 +25,7 @@ def start_web(fleet, strategy="none", count=2):
 
 def configure(host, text):
     """Apply TOML configuration to the service group without waiting for it to take effect."""
-    host.ask("config apply", group=GROUP, body=text.encode(), wait_s=0)
+    host.send_command("config apply", group=GROUP, body=text.encode(), wait_s=0)
 
 
 def list_conflicts(host):
@@ -33,7 +33,7 @@ def list_conflicts(host):
 
 
 def list_incidents(host):
-    return [row["event"] for row in host.ask("incident list")["incidents"]]
+    return [row["event"] for row in host.send_command("incident list")["incidents"]]
 
 
 def set_password(host, value, *options):
@@ -42,5 +42,5 @@ def set_password(host, value, *options):
 
 def list_readers(host):
     """Return the names of the hosts that can decrypt the group's only secret."""
-    (row,) = host.ask("config secret-readers", group=GROUP)["rows"]
+    (row,) = host.send_command("config secret-readers", group=GROUP)["rows"]
     return [name.split()[0] for name in row["hosts"]]

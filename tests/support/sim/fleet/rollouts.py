@@ -9,7 +9,7 @@ GROUP = ServiceGroup("web", "default")
 
 def get_rollout(fleet):
     """Return the latest rollout that the first host knows, or None."""
-    return fleet.hosts[0].inside.rollouts.get_rollout(GROUP)
+    return fleet.hosts[0].internals.rollouts.get_rollout(GROUP)
 
 
 def finish_rollout(fleet):

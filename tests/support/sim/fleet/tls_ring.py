@@ -63,7 +63,7 @@ class Ring:
         for host in self.fleet.hosts:
             try:
                 sealed.read(
-                    host.inside.records, host.inside.ring.identity.key, f"{PROXY_GROUP}/{key}"
+                    host.internals.records, host.internals.ring.identity.key, f"{PROXY_GROUP}/{key}"
                 )
             except DeniedError:
                 continue
@@ -77,8 +77,8 @@ class Ring:
         assert self.list_readers(f"certificate.{name}") == names
         assert self.list_hosts_with(f"certificates/{name}/privkey.pem") == names
         for host in self.fleet.hosts:
-            assert not list(check_certificates(host.inside))
-            assert not any(row["warning"] for row in host.ask("certificate list")["rows"])
+            assert not list(check_certificates(host.internals))
+            assert not any(row["warning"] for row in host.send_command("certificate list")["rows"])
 
     def list_orders(self, domain):
         """Return the name of the host that placed each order for a domain."""
