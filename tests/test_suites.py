@@ -63,7 +63,7 @@ def test_a_failed_suite_fails_the_run_but_does_not_stop_it(pytester, monkeypatch
 
     monkeypatch.setattr(run_suites, "build_commands", build_commands)
     assert run_suites.run_suites(list(bodies)) == 1
-    summary = dict(line.split()[:2] for line in capsys.readouterr().out.splitlines())
+    summary = dict(line.split()[:2] for line in capsys.readouterr().out.splitlines()[-3:])
     assert summary == {"fails": "FAILED", "skips": "FAILED", "passes": "passed"}
 
 

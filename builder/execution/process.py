@@ -121,8 +121,7 @@ def run(
     """
     if sandbox is None and not cwd.is_dir():
         raise BuildError(str(cwd), "no longer exists", next="check whether a step removes it")
-    if has_own_tmpdir and sandbox is None:
-        environ = shorten_tmpdir(environ)
+    environ = shorten_tmpdir(environ) if has_own_tmpdir and sandbox is None else environ
     # The gate holds a sandboxed command back until its monitoring is set up.
     with open_gate(sandbox) as gate:
         inherited_fds = [*questions.inherited_fds, *holding] if questions else [*holding]

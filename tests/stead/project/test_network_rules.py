@@ -116,7 +116,7 @@ def test_fallbacks_are_unset_when_an_older_tunnel_joins():
         "key", routes=("10.1.0.0/16",), addresses=("10.1.0.1",), has_fallbacks=True
     )
     statuses = {"a": first, "b": replace(first, addresses=("10.1.0.2",))}
-    before = network_rules.with_peers(EMPTY, "shop", statuses)
+    before = network_rules.with_peers(EMPTY_CONFIG, "shop", statuses)
     before = network_rules.with_users(before, "shop", statuses, groups=())
     after = network_rules.with_peers(before, "shop", statuses | {"older": TunnelStatus("key")})
     _, removed = network_rules.diff_configs(before, after)
