@@ -33,6 +33,7 @@ def make_stored_token(
 def get_denial_status(
     required: Scope, role: Role | None, *scopes: str, deny_with_401: bool = False
 ) -> object:
+    """Return the HTTP status that denies a token with `scopes`. A non-member's role is None."""
     with pytest.raises(DeniedError) as caught:
         access.check_permission(
             make_stored_token(*scopes), required, role, deny_with_401=deny_with_401
@@ -61,7 +62,10 @@ def test_token_has_a_fixed_prefix_and_length_and_can_be_parsed(
 def test_mistyped_token_is_rejected(index: int, char: str) -> None:
     """The token's checksum detects any single wrong character without a database query."""
     invalid = TOKEN[:index] + char + TOKEN[index + 1 :]
-    assert (access.parse_token(invalid) is None) is (invalid != TOKEN)
+    if invalid == TOKEN:  # The replacement happens to be the original character.
+        assert access.parse_token(invalid) is not None
+    else:
+        assert access.parse_token(invalid) is None
 
 
 def test_digest_does_not_contain_the_secret() -> None:
@@ -86,18 +90,21 @@ def test_bearer_header_is_parsed() -> None:
 def test_a_token_is_accepted_until_it_expires() -> None:
     presented = access.parse_token(TOKEN)
     assert presented is not None
-    assert access.verify_token(presented, make_stored_token(), 999) is not None
-    assert access.verify_token(presented, make_stored_token(), 1000) is None
+    assert (
+        access.verify_token(presented, make_stored_token(expires_us=1000), now_us=999) is not None
+    )
+    assert access.verify_token(presented, make_stored_token(expires_us=1000), now_us=1000) is None
 
 
 def test_wrong_unknown_and_revoked_tokens_are_indistinguishable() -> None:
     presented = access.parse_token(TOKEN)
+    # This token has the same public ID but a different secret.
     other = access.parse_token(access.build_token(bytes(range(10)), bytes(32)))
     assert presented is not None
     assert other is not None
-    assert access.verify_token(other, make_stored_token(), 1) is None
-    assert access.verify_token(presented, None, 1) is None
-    assert access.verify_token(presented, make_stored_token(revoked_us=5), 1) is None
+    assert access.verify_token(other, make_stored_token(), now_us=1) is None
+    assert access.verify_token(presented, stored=None, now_us=1) is None
+    assert access.verify_token(presented, make_stored_token(revoked_us=5), now_us=1) is None
 
 
 @pytest.mark.parametrize(
@@ -164,7 +171,7 @@ def test_anonymous_caller_gets_401_and_unauthorized_caller_gets_403() -> None:
     """Channel routes use `deny_with_401` to return 401 in both cases."""
     required = Scope(Verb.PUBLISH, "acme")
     with pytest.raises(DeniedError) as caught:
-        access.check_permission(None, required, None)
+        access.check_permission(token=None, required_scope=required, role=None)
     assert caught.value.data["status"] == 401
     assert get_denial_status(required, Role.OWNER, "read") == 403
     assert get_denial_status(required, None, "publish:acme") == 403
@@ -182,6 +189,7 @@ def test_scope_and_role_are_both_needed() -> None:
 @pytest.mark.parametrize(
     ("scopes", "can_read", "private_origins"),
     [
+        # None means that the scopes do not restrict the origins.
         (["read"], True, None),
         (["admin"], True, None),
         (["publish:acme"], False, ("acme",)),

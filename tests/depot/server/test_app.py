@@ -42,10 +42,12 @@ async def send_raw(depot: RunningDepot, data: bytes, *, then_close: bool = False
 
 
 async def test_minimum_transfer_rate_applies_only_after_the_grace_period() -> None:
-    check_transfer_rate(0, limits.UPLOAD_GRACE_S)
-    check_transfer_rate(limits.UPLOAD_RATE_MIN, limits.UPLOAD_GRACE_S + 1)
+    check_transfer_rate(received=0, elapsed_s=limits.UPLOAD_GRACE_S)
+    check_transfer_rate(received=limits.UPLOAD_RATE_MIN, elapsed_s=limits.UPLOAD_GRACE_S + 1)
     with pytest.raises(UnavailableError) as caught:
-        check_transfer_rate(limits.UPLOAD_RATE_MIN - 1, limits.UPLOAD_GRACE_S + 1)
+        check_transfer_rate(
+            received=limits.UPLOAD_RATE_MIN - 1, elapsed_s=limits.UPLOAD_GRACE_S + 1
+        )
     assert routes.status_of(caught.value) == 408
 
 
@@ -210,6 +212,7 @@ async def test_truncated_upload_stores_nothing(tmp_path: Path) -> None:
             "Host: x\r\n"
             f"Authorization: Bearer {token}\r\n"
         )
+        # The first body lacks its last byte, and the second lacks its terminating chunk.
         for framing, body in (
             (f"Content-Length: {len(package.data)}", package.data[:-1]),
             (

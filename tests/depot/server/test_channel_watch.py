@@ -67,6 +67,8 @@ async def test_every_change_of_the_latest_release_wakes_a_long_poll(tmp_path: Pa
             **ident_params(package.ident),
         }
         bulk_params = {"query": {"channel": "rc"}, "origin": "acme", "channel": "stable"}
+        # Each change is paired with whether an anonymous client finds the release in `rc`
+        # afterwards.
         changes: list[tuple[Callable[[], Awaitable[DepotResponse]], bool]] = [
             (lambda: depot.promote(package, "rc", token), True),
             (lambda: depot.request(routes.DEMOTE, token=token, **package_params), False),
@@ -115,6 +117,8 @@ async def test_every_change_of_the_latest_release_wakes_a_long_poll(tmp_path: Pa
         ]
         assert (await depot.promote(package, "stable", token)).status == 200
         for change, is_available in changes:
+            # Every change flips the availability, so the poll starts from the opposite state. An
+            # empty `known` means that the client has seen no release.
             poll = await start_poll(depot, "" if is_available else package.ident, channel="rc")
             assert (await change()).status in (200, 204)
             async with asyncio.timeout(LONG_S - 10):
@@ -191,6 +195,7 @@ async def test_poll_returns_immediately_when_too_many_are_waiting(tmp_path: Path
             response = await depot.request(
                 routes.CHANNEL_LATEST, query=query, origin="acme", channel="stable", name="web"
             )
+        # 404 is the current state, because the channel is empty.
         assert response.status == 404
         first.cancel()
         # The deadline is shorter than LONG_S, after which the request would finish anyway.
@@ -216,4 +221,5 @@ async def test_shutdown_completes_all_pending_polls(tmp_path: Path) -> None:
             await until_async(
                 "all requests are waiting", lambda: len(depot.store.channel_watch) == len(polls)
             )
+        # 404 is the current state, because the channel is empty.
         assert {(await poll).status for poll in polls} == {404}

@@ -14,7 +14,7 @@ from depot.server import log
 def test_line_keeps_unicode_and_escapes_control_characters() -> None:
     """Names must be searchable as written, but must not be able to control a terminal."""
     written = log.format_line(
-        0, "request", {"account": "Jürgen", "path": "/\x1b[2J\x9b\u2028\udc80"}
+        at_us=0, event="request", fields={"account": "Jürgen", "path": "/\x1b[2J\x9b\u2028\udc80"}
     )
     assert '"account": "Jürgen"' in written
     assert written.isprintable()

@@ -30,6 +30,7 @@ async def test_metrics_count_requests_and_packages(tmp_path: Path) -> None:
             }
     assert samples["stead_depot_packages",] == 1
     assert samples["stead_depot_requests_total", "POST", "201"] == 3  # origin, key, package
+    # Unusual methods such as PROPFIND share the label "other".
     assert samples["stead_depot_requests_total", "other", "405"] == 1
     assert samples["stead_depot_request_seconds_count",] == 4
     assert samples["stead_depot_request_seconds_bucket", "+Inf"] == 4
@@ -70,6 +71,7 @@ async def test_probes_report_object_store_failures_using_cached_checks(
             health._clock = lambda: clock[0]
 
         async def probe() -> tuple[object, float, float]:
+            """Return the body of /ready, and the `blobs_up` and `writable` metrics."""
             async with depot.session.get(depot.url + "/ready") as response:
                 assert response.status == 200
                 readiness = await response.json()
@@ -86,6 +88,7 @@ async def test_probes_report_object_store_failures_using_cached_checks(
         objects.request_counts.clear()
         assert [await probe() for _ in range(5)] == [healthy] * 5
         assert objects.request_counts.total() == 0
+        # The store becomes unreachable. Advancing the clock expires the 5-second result cache.
         clock[0] += 10
         objects.refusal = "away"
         unreachable = (
@@ -95,9 +98,11 @@ async def test_probes_report_object_store_failures_using_cached_checks(
         )
         assert [await probe() for _ in range(5)] == [unreachable] * 5
         assert objects.request_counts.total() == 2  # one check and one retry
+        # The store recovers.
         clock[0] += 10
         objects.refusal = ""
         assert await probe() == healthy
+        # The store rejects only writes. The probes learn this from the failed upload.
         objects.refusal, objects.writes = "full", True
         assert (await depot.upload(artifact(tmp_path / "w", ident("new")), owner)).status == 507
         assert await probe() == (
@@ -108,6 +113,7 @@ async def test_probes_report_object_store_failures_using_cached_checks(
         clock[0] += 10
         objects.refusal = ""
         assert await probe() == healthy
+        # The write checks leave no objects behind.
         assert not [name for name in objects.objects if "probe" in name]
 
 

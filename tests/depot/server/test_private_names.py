@@ -36,6 +36,7 @@ async def test_no_route_leaks_a_private_package_name(tmp_path: Path) -> None:
                 await depot.request(routes.INVITE, token=owner, origin=origin, user="ivan")
             ).status == 201
         all_secrets = ("billing", PRIVATE_VERSION, "payroll")
+        # Map each caller to the names that it must not see. alice owns acme, and carl owns corp.
         secrets_by_token = {
             None: all_secrets,
             invited: all_secrets,
@@ -78,6 +79,7 @@ async def test_write_errors_do_not_leak_private_dependents(tmp_path: Path) -> No
             query={"target": "x86_64-linux"},
             **ident_params(ident("lib")),
         )
+        # The error names alice's own private dependent, but only counts corp/payroll.
         assert (
             refused.status,
             b"acme/billing" in refused.data,
@@ -108,6 +110,7 @@ async def test_private_package_is_indistinguishable_from_a_missing_one(tmp_path:
             for method, path, headers in iter_endpoints(depot.prefix):
                 if not any(word in path for word in ("{name}", "{query}", "/search")):
                     continue
+                # Pair each private package with a nonexistent name of the same length.
                 for query, name, other in (
                     (QUERY, "billing", "bullion"),
                     (query_without_target, "budget", "bucket"),

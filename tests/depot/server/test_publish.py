@@ -52,6 +52,7 @@ from tests.support.depot.artifacts import (
 from tests.support.depot.uploader import open_uploader
 
 pytestmark = pytest.mark.usefixtures("storage")
+# This flag asks the `storage` fixture to run the tests with an object store too.
 OBJECTS = True
 ONLY_SQLITE = pytest.mark.parametrize("storage", ["sqlite"], indirect=True)
 LINUX = Target.X86_64_LINUX
@@ -94,6 +95,8 @@ def test_catalog_row_is_built_from_package_metadata() -> None:
 @pytest.mark.parametrize(
     ("meta", "earlier", "text"),
     [
+        # ds:up:6 is an ident mismatch, and ds:up:1 a target mismatch. `earlier` is the package type
+        # of the previous releases.
         (Metadata(ident=ident("db"), target=LINUX), None, "ds:up:6"),
         (Metadata(ident=ident(release="20270101000000"), target=LINUX), None, "ds:up:6"),
         (Metadata(ident=ident(), target=Target.AARCH64_LINUX), None, "ds:up:1"),
@@ -124,6 +127,7 @@ def test_metadata_that_contradicts_the_upload_is_rejected(
 async def test_valid_artifact_is_stored_and_added_to_unstable(tmp_path: Path) -> None:
     async with open_uploader(tmp_path) as uploader:
         archive = artifact(tmp_path, content=b"x" * 5000)
+        # `announced` is the size that the client declares in advance.
         package = await uploader.publish(archive, announced=len(archive.data))
         assert (package.artifact.checksum, package.artifact.size, package.channels) == (
             archive.checksum,
@@ -175,6 +179,7 @@ async def test_publish_refuses_any_flipped_byte(tmp_path: Path) -> None:
     """The declared checksum matches the corrupt file, so it cannot reveal the change."""
     async with open_uploader(tmp_path) as uploader:
         package = artifact(tmp_path)
+        # Sample every 97th byte to keep the test fast.
         for offset in range(0, len(package.data), 97):
             flipped = bytearray(package.data)
             flipped[offset] ^= 1
@@ -210,13 +215,14 @@ async def test_publish_refuses_an_ident_or_target_other_than_in_the_url(tmp_path
         assert (await uploader.expect_rejection(package, ident=ident("db"))).data[
             "text"
         ] == "ds:up:6"
+        # Without a declared target, the depot uses the file's own and detects the duplicate.
         assert isinstance(await uploader.expect_rejection(package, target=None), ConflictError)
 
 
 @pytest.mark.asyncio
 async def test_publish_refuses_an_oversized_artifact(tmp_path: Path) -> None:
     """The limit applies whether or not the size is declared in advance."""
-    async with open_uploader(tmp_path, 2000) as uploader:
+    async with open_uploader(tmp_path, max_bytes=2000) as uploader:
         package = artifact(tmp_path, content=os.urandom(4000))
         assert isinstance(
             await uploader.expect_rejection(package, announced=len(package.data)), LimitError
@@ -253,7 +259,7 @@ async def test_exactly_one_of_fifty_concurrent_uploads_of_an_ident_wins(tmp_path
             or (isinstance(outcome, SteadError) and status_of(outcome) == 409)
             for outcome in outcomes
         )
-        assert [blob.checksum for blob in uploader.store.blobs.list_blobs(0.0)] == [
+        assert [blob.checksum for blob in uploader.store.blobs.list_blobs(now_s=0.0)] == [
             winners[0].artifact.checksum
         ]
         assert packages[outcomes.index(winners[0])].checksum == winners[0].artifact.checksum
@@ -267,6 +273,7 @@ async def test_forced_upload_repairs_a_blob_but_cannot_change_it(tmp_path: Path)
         await uploader.publish(package)
         (path,) = (uploader.store.directory / "blobs").glob("*/*")
         path.write_bytes(b"x" * len(package.data))
+        # ds:up:4 rejects a forced upload whose content differs from the published file.
         assert (await uploader.expect_rejection(other, forced=True)).data["text"] == "ds:up:4"
         assert (await uploader.publish(package, forced=True)).artifact.checksum == package.checksum
         assert path.read_bytes() == package.data
@@ -388,7 +395,9 @@ async def test_only_orphaned_blobs_older_than_a_day_are_collected(tmp_path: Path
         for path in (old, used):
             os.utime(path, (1000, 1000))
         assert await collect_orphans(uploader.store, now=now_us()) == 1
-        assert (old.exists(), young.exists(), used.exists()) == (False, True, True)
+        assert not old.exists()
+        assert young.exists()
+        assert used.exists()
 
 
 def _compute_checksums(*contents: bytes) -> list[str]:
@@ -456,6 +465,7 @@ async def test_second_format_must_have_the_same_contents(tmp_path: Path, blocks:
             error = await uploader.expect_rejection(other, forced=forced)
             assert status_of(error) == 409
             assert error.data["checksum"] == first.checksum
+            # bin/it is the file that holds a test package's `content`.
             assert "with a different bin/it" in error.cause
 
 
@@ -469,6 +479,7 @@ async def test_each_format_is_verified_and_repaired_separately(tmp_path: Path) -
         path = uploader.store.directory / "blobs" / blocks.checksum[:2] / blocks.checksum
         path.write_bytes(b"x" * len(blocks.data))
         (finding,) = (await check_store(uploader.store)).findings
+        # A finding's `thing` names the damaged object.
         assert finding.thing == "acme/web/1.0/20260102030405 for x86_64-linux in Stead's format"
         assert (
             await uploader.expect_rejection(
@@ -491,6 +502,8 @@ async def test_both_files_survive_garbage_collection_by_old_and_new_versions(
         tar, blocks = artifact(tmp_path), artifact(tmp_path, blocks=True)
         for package in (blocks, tar) if blocks_first else (tar, blocks):
             await uploader.publish(package)
+        # Apply the old rule about 3.5 days (3e5 seconds) from now. The `packages` table lists only
+        # the tar file, so the other file must not look old even then.
         referenced = {tar.checksum}
         removed = [
             blob
@@ -498,6 +511,7 @@ async def test_both_files_survive_garbage_collection_by_old_and_new_versions(
             if blob.age_s > limits.ORPHAN_AGE_S and blob.checksum not in referenced
         ]
         assert removed == []
+        # The current version keeps that file even if it does look old.
         os.utime(
             uploader.store.directory / "blobs" / blocks.checksum[:2] / blocks.checksum, (1000, 1000)
         )
@@ -517,6 +531,7 @@ async def test_upgrade_detects_which_packages_are_in_steads_format(
         for archive in (tar, blocks):
             await uploader.publish(archive)
     path = tmp_path / "data" / "depot.sqlite"
+    # Simulate a catalog from before Stead's format existed.
     with closing(sqlite3.connect(path)) as connection:
         connection.execute("DROP TABLE stead_files")
 
@@ -530,11 +545,12 @@ async def test_upgrade_detects_which_packages_are_in_steads_format(
         return [package is not None and package.stead_file is not None for package in packages]
 
     unmigrated = Store(
-        tmp_path / "data", SqliteCatalog(path), DirectoryBlobs(tmp_path / "data"), -1
+        tmp_path / "data", SqliteCatalog(path), DirectoryBlobs(tmp_path / "data"), lock_fd=-1
     )
     assert await list_stead_format_flags(unmigrated) == [False, False]
     assert (await check_store(unmigrated)).findings == []
     await unmigrated.close()
+    # The first opening upgrades the catalog, and the second must change nothing.
     for _ in range(2):
         store = await asyncio.to_thread(open_store, tmp_path / "data")
         try:

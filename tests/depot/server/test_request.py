@@ -35,6 +35,7 @@ async def download(depot: RunningDepot, package: Artifact, query: Mapping[str, s
         )
         assert record.status == 200
         checksums.add((record.json["checksum"], record.json["size"]))
+    # The unpacking fails unless all routes agree.
     ((checksum, size),) = checksums
     for download_query in (dict(query), LINUX | {"checksum": checksum}):
         file = await depot.request(
@@ -60,6 +61,7 @@ async def test_each_client_gets_the_format_that_it_supports(tmp_path: Path) -> N
     async with running_depot(tmp_path / "data") as depot:
         token = await depot.create_acme_origin()
         assert (await depot.upload(tar, token)).status == 201
+        # The repetition exercises the response cache.
         for _ in range(2):
             assert await download(depot, tar, LINUX) == tar.data
         fallback = await depot.request(

@@ -34,8 +34,10 @@ RESPONSE = b"HTTP/1.1 200 OK\r\nDate: Sun, 20 Dec 2026 12:00:00 GMT\r\nServer: s
 def test_response_is_cached_until_the_catalog_changes() -> None:
     """A cached response gets a fresh Date header."""
     changes = [0]
-    cache = ResponseCache(lambda: changes[0], lambda: 0)
+    cache = ResponseCache(get_catalog_version=lambda: changes[0], now_us=lambda: 0)
     cache.add(b"head", RESPONSE, catalog_version=0)
+    # The key is the request head. `find` returns the response and, for a large body, a file to
+    # send.
     assert cache.find(b"head") == (
         RESPONSE.replace(b"Sun, 20 Dec 2026 12:00:00", b"Thu, 01 Jan 1970 00:00:00"),
         None,
@@ -50,7 +52,7 @@ def test_response_is_cached_until_the_catalog_changes() -> None:
 def test_stale_response_is_not_cached() -> None:
     """A slow request can finish after a change has invalidated the data that it read."""
     changes = [1]
-    cache = ResponseCache(lambda: changes[0], lambda: 0)
+    cache = ResponseCache(get_catalog_version=lambda: changes[0], now_us=lambda: 0)
     cache.add(b"head", RESPONSE, catalog_version=0)
     assert cache.find(b"head") is None
 
@@ -60,10 +62,11 @@ def test_oldest_responses_are_evicted_and_oversized_ones_are_skipped(
 ) -> None:
     monkeypatch.setattr(limits, "RESPONSE_CACHE_BYTES", 3 * (ENTRY_OVERHEAD_BYTES + len(RESPONSE)))
     monkeypatch.setattr(limits, "CACHED_RESPONSE_MAX", ENTRY_OVERHEAD_BYTES + len(RESPONSE))
-    cache = ResponseCache(lambda: 0, lambda: 0)
+    cache = ResponseCache(get_catalog_version=lambda: 0, now_us=lambda: 0)
     for head in (b"1", b"2", b"3", b"4"):
         cache.add(head, RESPONSE, catalog_version=0)
     cache.add(b"5", RESPONSE * 2, catalog_version=0)
+    # The cache holds three entries, so 4 evicted 1. Response 5 was too large to store.
     assert [cache.find(head) is not None for head in (b"1", b"2", b"3", b"4", b"5")] == [
         False,
         True,
@@ -75,8 +78,9 @@ def test_oldest_responses_are_evicted_and_oversized_ones_are_skipped(
 
 def test_unreadable_body_is_a_cache_miss() -> None:
     """The regular handler then serves the request and reports the error."""
+    # The first read of the body succeeds, and the second fails.
     data: list[bytes | None] = [b"one", None]
-    cache = ResponseCache(lambda: 0, lambda: 0)
+    cache = ResponseCache(get_catalog_version=lambda: 0, now_us=lambda: 0)
     cache.add(
         b"head", RESPONSE.removesuffix(b"body"), catalog_version=0, read_body=lambda: data.pop(0)
     )
@@ -161,6 +165,7 @@ async def test_repeated_request_is_served_without_the_catalog(
             client.build_request(route, params, query="?target=x86_64-linux"),
         ]
         assert first.startswith(b"HTTP/1.1 200 OK\r\n")
+        # From now on, any request that reaches the catalog fails with 500.
         monkeypatch.setattr(depot.store.catalog, "read_inline", lambda *_: 1 / 0)
         assert await client.send(request) == first
         for other in others:
@@ -258,12 +263,15 @@ async def test_cached_responses_preserve_request_order(tmp_path: Path) -> None:
         )
         first = await client.send(request)
         empty = await client.send(status)
+        # Pipeline three requests.
         client.writer.write(request + status + request)
         assert [await client.read() for _ in range(3)] == [first, empty, first]
+        # Split a request across two writes.
         client.writer.write(request[:30])
         await asyncio.sleep(0.05)
         client.writer.write(request[30:] + request)
         assert [await client.read() for _ in range(2)] == [first, first]
+        # Queue a request behind a long poll. Only the poll's response includes the manifest.
         waiting = client.build_request(
             routes.CHANNEL_LATEST,
             {**ident_params(package.ident), "channel": "unstable"},
@@ -274,6 +282,7 @@ async def test_cached_responses_preserve_request_order(tmp_path: Path) -> None:
         client.writer.write(request)
         assert b'"manifest":"#' in await client.read()
         assert await client.read() == first
+        # Send a body that looks like the start of another request.
         with_body = client.build_request(
             routes.PACKAGE, ident_params(package.ident), extra_headers="Content-Length: 5\r\n"
         )

@@ -48,6 +48,7 @@ async def test_token_reads_only_what_its_scopes_allow(tmp_path: Path) -> None:
         other_token_id = (await depot.request(routes.TOKEN_DETAILS, token=alice)).json["tokens"][0][
             "id"
         ]
+        # Map each scope to the values that it must hide. All the other values must be visible.
         secrets_by_scope = {
             "promote:tools/stable": ("billing", PRIVATE_VERSION, "maxine", other_token_id),
             "publish:acme": ("maxine", other_token_id),
@@ -122,6 +123,8 @@ async def test_publish_token_can_download_private_packages_of_its_origin(tmp_pat
     async with running_depot(tmp_path / "depot") as depot:
         origins = PrivateOrigins(depot, tmp_path / "w")
         await origins.create()
+        # acme/billing and corp/payroll are private. alice is not a member of corp, so no scope lets
+        # her download corp/payroll.
         for scope, status in (
             ("publish:acme", 200),
             ("promote:acme/rc", 200),

@@ -23,7 +23,9 @@ def parse_request(head: str) -> Any:
     depot: Any = SimpleNamespace(prefix="/v1")
     app: Any = None
     handlers: Any = {route: route for route in FAST_PATH_HANDLERS}
-    router = FastPathRouter(app, depot, ResponseCache(lambda: 0, lambda: 0), handlers)
+    router = FastPathRouter(
+        app, depot, ResponseCache(get_catalog_version=lambda: 0, now_us=lambda: 0), handlers
+    )
     return router._parse_request(head.encode())
 
 
@@ -61,6 +63,7 @@ def test_fast_path_routes_like_the_regular_router(route: routes.Route) -> None:
     [
         f"HEAD {PATH} HTTP/1.1\r\n{HOST}\r\n",
         f"GET {PATH} HTTP/1.0\r\n{HOST}\r\n",
+        # These have no Host header, an incomplete head, trailing data and a duplicate header.
         f"GET {PATH} HTTP/1.1\r\n\r\n",
         f"GET {PATH} HTTP/1.1\r\n{HOST}",
         f"GET {PATH} HTTP/1.1\r\n{HOST}\r\nGET",
@@ -70,6 +73,7 @@ def test_fast_path_routes_like_the_regular_router(route: routes.Route) -> None:
         f"GET {PATH} HTTP/1.1\r\n{HOST}Connection: close\r\n\r\n",
         f"GET {PATH} HTTP/1.1\r\n{HOST}Accept: a\r\n b\r\n\r\n",
         f"GET {PATH} HTTP/1.1\r\n{HOST}Accept: \xff\r\n\r\n",
+        # The `wait` parameter makes a request a long poll.
         f"GET {PATH}?wait=1 HTTP/1.1\r\n{HOST}\r\n",
         f"GET {PATH}?target=x86_64-linux&wait=1 HTTP/1.1\r\n{HOST}\r\n",
         f"GET {PATH}%20 HTTP/1.1\r\n{HOST}\r\n",

@@ -50,7 +50,8 @@ async def test_disabling_an_account_blocks_every_sign_in_method(tmp_path: Path) 
     """
     async with running_depot(tmp_path) as depot, Depot(depot.url) as client:
         account = await depot.store.write(
-            lambda writer: resolve_account(writer, ISSUER, CLAIMS, None), by=access.OPENID_ACCOUNT
+            lambda writer: resolve_account(writer, ISSUER, CLAIMS, linking_token=None),
+            by=access.OPENID_ACCOUNT,
         )
         await run_admin_command(depot, "password", account=account, password=PASSWORD)
         token, cookie, login = (
@@ -61,6 +62,7 @@ async def test_disabling_an_account_blocks_every_sign_in_method(tmp_path: Path) 
         assert (
             await post_form(depot, "/sign-in/confirm", {"code": login.code}, cookie)
         ).status == 200
+        # Disabling revokes two tokens: the API token and the browser session.
         assert (await disable(depot))["tokens"] == 2
 
         assert (await depot.request(routes.PROFILE, token=token)).status == 401
@@ -75,11 +77,12 @@ async def test_disabling_an_account_blocks_every_sign_in_method(tmp_path: Path) 
             await create_session(
                 depot.store,
                 await depot.store.write(
-                    lambda writer: resolve_account(writer, ISSUER, CLAIMS, None),
+                    lambda writer: resolve_account(writer, ISSUER, CLAIMS, linking_token=None),
                     by=access.OPENID_ACCOUNT,
                 ),
-                60,
+                lifetime_s=60,
             )
+        # An error's `next` is the suggested next step.
         assert caught.value.next == "on the depot's host: stead depot account enable carla"
         for attempt in (
             depot.token(account),
@@ -88,6 +91,7 @@ async def test_disabling_an_account_blocks_every_sign_in_method(tmp_path: Path) 
             with pytest.raises(DeniedError, match="is disabled"):
                 await attempt
 
+        # Enabling the account restores neither the old token nor the password.
         await run_admin_command(depot, "enable account", account="carla")
         assert (await depot.request(routes.PROFILE, token=token)).status == 401
         assert (await sign_in_with_password(depot, account, PASSWORD)).status == 401
@@ -126,6 +130,7 @@ async def test_disabling_an_account_cancels_its_approvals_and_invitations(tmp_pa
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **stable
             )
         ).status == 200
+        # 409 means that carla's approval is recorded, but a second one is still needed.
         assert (await depot.promote(package, "stable", carla)).status == 409
         assert (
             await depot.request(
@@ -144,6 +149,7 @@ async def test_disabling_an_account_cancels_its_approvals_and_invitations(tmp_pa
         ).status == 201
         await disable(depot)
         for enabled in (False, True):
+            # ben's approval would be the second one if carla's still counted.
             assert (await depot.promote(package, "stable", ben)).status == 409
             assert (await depot.request(routes.USER_INVITATIONS, token=spare)).json == []
             assert (await depot.request(routes.INVITATIONS, token=other, origin="tools")).json[
@@ -176,6 +182,7 @@ async def test_disabling_an_owner_reports_or_transfers_its_origins(tmp_path: Pat
         with pytest.raises(NotFoundError):
             await disable(depot, new_owner="nobody")
         result = await disable(depot, new_owner="ben")
+        # `owns` lists the origins that carla still owns, and `given` those that were transferred.
         assert (result["owns"], result["given"]) == ([], ["acme"])
         assert (await depot.request(routes.ORIGIN_SHOW, origin="acme")).json[
             "owner_account"
@@ -213,11 +220,13 @@ async def test_operator_can_link_an_openid_identity_to_an_account(tmp_path: Path
 
     async def sign_in(depot: RunningDepot, **claims: object) -> str:
         return await depot.store.write(
-            lambda writer: resolve_account(writer, ISSUER, claims, None), by=access.OPENID_ACCOUNT
+            lambda writer: resolve_account(writer, ISSUER, claims, linking_token=None),
+            by=access.OPENID_ACCOUNT,
         )
 
     async with running_depot(tmp_path) as depot:
         owner = await depot.create_acme_origin("ana")
+        # `person` identifies the user at the provider, by email address or by `sub` claim.
         for account, person in (
             ("ana", "Ana@Example.org"),
             ("eve", "17"),
@@ -236,6 +245,7 @@ async def test_operator_can_link_an_openid_identity_to_an_account(tmp_path: Path
             row["account"]: row["sign_in"]
             for row in (await run_admin_command(depot, "list accounts"))["accounts"]
         }["eve"] == ["openid"]
+        # Neither a subject that looks like ana's address nor an unverified address matches.
         for stranger, person in (
             ({"sub": "ana@example.org"}, "ADDRESS"),
             ({"sub": "1", "email": "ana@example.org"}, "1"),
@@ -243,6 +253,7 @@ async def test_operator_can_link_an_openid_identity_to_an_account(tmp_path: Path
             with pytest.raises(ConflictError, match="already exists") as refused:
                 await sign_in(depot, preferred_username="ana", **stranger)
             assert f"stead depot account connect ana --openid {person}" in refused.value.next
+        # A verified address matches. From then on, the subject alone is enough.
         ana = {
             "sub": "2",
             "email": "ana@example.org",
@@ -254,6 +265,7 @@ async def test_operator_can_link_an_openid_identity_to_an_account(tmp_path: Path
             "an email address links only one identity"
         )
         assert await sign_in(depot, sub="17", preferred_username="evelyn") == "eve"
+        # The operator can move an identity from one account to another.
         await run_admin_command(depot, "connect account", account="ana", person="17")
         assert await sign_in(depot, sub="17") == "ana"
         for invalid in ("", "a\nb", "x" * 400):

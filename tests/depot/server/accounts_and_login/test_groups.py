@@ -24,7 +24,10 @@ async def sign_in(depot: RunningDepot, account: str, *group_names: str) -> str:
 
     def sync_account(writer: SqliteWriter) -> str:
         name = openid_routes.resolve_account(
-            writer, PROVIDER.issuer, {"sub": account, "preferred_username": account}, None
+            writer,
+            PROVIDER.issuer,
+            {"sub": account, "preferred_username": account},
+            linking_token=None,
         )
         groups.sync_memberships(
             writer,
@@ -76,6 +79,7 @@ async def test_group_role_follows_the_groups_of_the_latest_sign_in(tmp_path: Pat
         await run(
             depot.url, owner, "origin invite", "acme", "--group", "platform", "--role", "member"
         )
+        # The group got its role after ana's sign-in, so the role applies only from her next one.
         assert await get_role(depot, token) is None
         await sign_in(depot, "ana", "platform")
         assert await get_role(depot, token) == "member"
@@ -85,6 +89,7 @@ async def test_group_role_follows_the_groups_of_the_latest_sign_in(tmp_path: Pat
         assert [
             row["name"] for row in (await depot.request(routes.USER_ORIGINS, token=token)).json
         ] == ["acme"]
+        # A change to the role of a group that she is known to be in applies immediately.
         await run(
             depot.url,
             owner,
@@ -96,6 +101,7 @@ async def test_group_role_follows_the_groups_of_the_latest_sign_in(tmp_path: Pat
             "maintainer",
         )
         assert await get_role(depot, token) == "maintainer"
+        # She signs in again after leaving the group `platform`.
         await sign_in(depot, "ana", "choir")
         assert await get_role(depot, token) is None
         assert (
@@ -120,9 +126,11 @@ async def test_removing_a_group_immediately_revokes_roles_and_approvals(tmp_path
             depot.url, owner, "origin invite", "acme", "--group", "ops", "--role", "maintainer"
         )
         ana = await sign_in(depot, "ana", "ops")
+        # 409 means that ana's approval is recorded, but a second one is still needed.
         assert (await depot.promote(package, "stable", ana)).status == 409
         await run(depot.url, owner, "origin remove", "acme", "--group", "ops")
         assert await get_role(depot, ana) is None
+        # The owner's approval would be the second one if ana's still counted.
         assert (await depot.promote(package, "stable", owner)).status == 409
 
 
@@ -146,6 +154,7 @@ async def test_higher_of_direct_role_and_group_role_applies(tmp_path: Path) -> N
             )
         ).status == 204
         assert await get_role(depot, ana) == "administrator"
+        # ana leaves the group, so nothing prevents the downgrade any more.
         await sign_in(depot, "ana")
         assert await get_role(depot, ana) == "administrator"
         assert (await depot.request(routes.ROLE_CHANGE, **downgrade)).status == 204
@@ -162,8 +171,10 @@ async def test_removed_user_stays_removed_until_invited_or_rejoining_the_group(
         await run(depot.url, owner, "origin remove", "acme", "ana")
         await sign_in(depot, "ana", "ops")
         assert await get_role(depot, ana) is None
+        # An invitation lifts the removal, so the group's role applies again.
         await depot.member(owner, "ana")
         assert await get_role(depot, ana) == "member"
+        # So does leaving the group and joining it again.
         await run(depot.url, owner, "origin remove", "acme", "ana")
         await sign_in(depot, "ana")
         await sign_in(depot, "ana", "ops")

@@ -60,6 +60,7 @@ async def test_accepting_an_invitation_adds_a_read_only_member(tmp_path: Path) -
         assert (
             await depot.request(routes.INVITE, token=owner, origin="acme", user="bob")
         ).status == 409
+        # alice, the owner, is already a member.
         assert (
             await depot.request(routes.INVITE, token=owner, origin="acme", user="alice")
         ).status == 409
@@ -113,6 +114,7 @@ async def test_only_invitee_and_administrators_can_act_on_an_invitation(
                     route,
                     status,
                 )
+            # Undo the action, so that bob can be invited again in the next iteration.
             if route is routes.INVITATION_ACCEPT:
                 assert (await depot.request(route, token=owner, **params)).status == 404
                 assert (
@@ -167,17 +169,23 @@ async def test_administrators_can_change_any_role_except_the_owners_and_their_ow
             response = await depot.request(routes.ROLE_SHOW, token=token, origin="acme", user=user)
             return response.status, response.data
 
+        # A read-only member may not look up roles.
         assert (await show(bob, "bob"))[0] == 403
         for token, user, role, status in (
+            # The role is invalid or missing.
             (ada, "bob", "boss", 422),
             (ada, "bob", None, 400),
+            # The caller is not an administrator.
             (None, "bob", "member", 401),
             (bob, "bob", "member", 403),
+            # ada cannot grant ownership, or change her own role or that of alice, the owner.
             (ada, "bob", "owner", 403),
             (ada, "ada", "member", 403),
             (ada, "alice", "member", 403),
+            # The user is not a member.
             (ada, "carl", "member", 404),
             (ada, "nobody", "member", 404),
+            # A valid change can be repeated.
             (ada, "bob", "member", 204),
             (ada, "bob", "member", 204),
         ):
@@ -214,6 +222,7 @@ async def test_the_owner_cannot_leave_before_a_transfer(tmp_path: Path) -> None:
             b"Cannot transfer origin ownership to self",
         )
         assert (await send_request(routes.ORIGIN_TRANSFER, owner, "nobody"))[0] == 404
+        # The new owner must be a member.
         assert (await send_request(routes.ORIGIN_TRANSFER, owner, "bob"))[0] == 403
         await depot.member(owner, "bob")
         assert (await send_request(routes.ORIGIN_TRANSFER, bob, "bob"))[0] == 403
@@ -258,6 +267,7 @@ async def test_only_an_empty_origin_can_be_deleted(tmp_path: Path) -> None:
             await depot.request(routes.CHANNEL_CREATE, token=owner, origin="acme", channel="beta")
         ).status == 201
         refused = await depot.request(routes.ORIGIN_DELETE, token=owner, origin="acme")
+        # The count includes the built-in channels `stable` and `unstable`.
         assert refused.data.startswith(b"There are 3 channels remaining")
         assert (
             await depot.request(routes.CHANNEL_DELETE, token=owner, origin="acme", channel="beta")

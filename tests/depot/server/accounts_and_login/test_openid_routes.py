@@ -109,6 +109,8 @@ async def test_groups_are_fetched_only_if_a_group_has_a_role(tmp_path: Path) -> 
         )
         async with running_depot(tmp_path, openid=openid) as depot:
             owner = await depot.create_acme_origin()
+            # ada signs in twice. Her group gets its role at the end of the first iteration, so only
+            # the second sign-in queries UserInfo and makes her a member.
             for extra_members in ({}, {"ada": "member"}):
                 async with aiohttp.ClientSession(cookie_jar=cookie_jar()) as browser:
                     page = (await get(browser, f"{depot.url}/sign-in/openid")).headers["Location"]
@@ -165,11 +167,13 @@ async def test_linking_a_password_account_requires_a_same_origin_form(
                 f"{depot.url}/sign-in", data=entry, headers=same_origin, allow_redirects=False
             ) as response:
                 assert response.status == 303
+            # A plain OpenID sign-in does not link the identity, even though alice is signed in.
             refused = await get(
                 browser,
                 await sign_in_at_provider(depot, browser, "user-4", preferred_username="alice"),
             )
             assert refused.status == 409
+            # The form that links it is accepted only from the depot's own pages.
             async with browser.post(
                 f"{depot.url}/sign-in/openid", headers={"Sec-Fetch-Site": "cross-site"}
             ) as response:
@@ -182,6 +186,7 @@ async def test_linking_a_password_account_requires_a_same_origin_form(
             ) as response:
                 callback_url = str(response.headers["Location"])
             assert (await get(browser, callback_url)).status == 303
+        # The linked identity can now sign in without the password.
         async with aiohttp.ClientSession(cookie_jar=cookie_jar()) as another:
             assert (
                 await get(
@@ -205,6 +210,7 @@ async def test_callback_from_another_browser_session_is_rejected(
                 depot, attacker, "user-3", preferred_username="mallory"
             )
             assert (await get(victim, callback_url)).status == 401
+            # The callback is also rejected after the victim starts a sign-in of their own.
             await get(victim, f"{depot.url}/sign-in/openid")
             assert (await get(victim, callback_url)).status == 401
         assert await list_accounts(depot) == []
@@ -246,6 +252,7 @@ async def test_id_token_and_email_domain_are_validated() -> None:
         client_secret="s",
         email_domain="example.org",
     )
+    # Microsoft Entra ID sends `xms_edov` instead of `email_verified`.
     for name in ("email_verified", "xms_edov"):
         restricted_provider.check_domain({"email": "ada@Example.org", name: True})
     for rejected_claims in (
@@ -276,6 +283,7 @@ async def test_id_token_and_email_domain_are_validated() -> None:
 
 @pytest.mark.parametrize(
     ("issuer_url", "client"),
+    # The cases are plain HTTP, an issuer that is not a URL, and an empty client ID.
     [("http://login.example.org", "stead"), ("login", "stead"), ("https://login.example.org", "")],
 )
 async def test_invalid_provider_settings_are_rejected(issuer_url: str, client: str) -> None:

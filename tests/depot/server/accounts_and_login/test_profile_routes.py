@@ -67,6 +67,7 @@ async def test_token_has_only_the_requested_scopes(tmp_path: Path) -> None:
             json={"scopes": ["publish:acme"], "expires": "1h"},
         )
         ci_token = created.json["token"]
+        # The details route calls a token's ID `number`.
         (details,) = [
             row
             for row in (await depot.request(routes.TOKEN_DETAILS, token=ci_token)).json["tokens"]
@@ -74,6 +75,7 @@ async def test_token_has_only_the_requested_scopes(tmp_path: Path) -> None:
         ]
         assert details["scopes"] == ["publish:acme"]
         assert (await depot.request(routes.TOKEN_CREATE, token=ci_token)).status == 403
+        # `all` is not a valid scope.
         assert (
             await depot.request(
                 routes.TOKEN_CREATE, token=await depot.token(), json={"scopes": ["all"]}

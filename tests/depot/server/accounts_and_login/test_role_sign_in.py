@@ -137,6 +137,7 @@ async def test_proof_signed_for_another_depot_is_rejected(
     """A malicious depot must not be able to replay a proof that it received from a host."""
     async with private_depot(tmp_path) as depot:
         await allow_role(depot)
+        # The rule is for 127.0.0.1, so `localhost` counts as another depot.
         with pytest.raises(
             DeniedError,
             match=(
@@ -145,6 +146,7 @@ async def test_proof_signed_for_another_depot_is_rejected(
             ),
         ):
             await can_see_package(depot, host, depot.url.replace("127.0.0.1", "localhost"))
+        # This proof claims the right address, so it reaches AWS, which rejects the signature.
         response = await depot.request(
             routes.ROLE_SIGN_IN, json=await make_proof(depot, "evil.example.org:443")
         )
@@ -181,6 +183,7 @@ async def test_tampered_proof_is_rejected(aws: AwsProxy, host: RoleTokens, tmp_p
         assert "SignatureDoesNotMatch" in await get_denial_reason(
             depot, valid_proof | {"signature": "0" * 64}
         )
+        # The depot rejects these changes itself, without calling AWS.
         calls_before = aws.calls["sts:GetCallerIdentity"]
         for change, message in {
             ("date", "20200101T000000Z"): "check the clocks",
@@ -217,6 +220,7 @@ def break_import(module: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def remove_aws_library(_aws: AwsProxy, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the AWS library unavailable to the depot, but not to the host, which signs proofs."""
     real = Aws._get_session
 
     async def load(self: Aws) -> Any:
@@ -297,10 +301,12 @@ async def test_token_is_renewed_before_it_expires(
         aws.rules.insert(
             0, lambda call: query_error("Throttling", status=400) if call.service == "sts" else None
         )
+        # Renewal is due after three quarters of the token's lifetime, but AWS is throttling.
         now[0] += 2800
         assert await can_see_package(depot, host)
         assert next(iter(host._tokens.values())).text == first
         del aws.rules[0]
+        # A failed renewal is retried after 60 seconds.
         now[0] += 61
         assert await can_see_package(depot, host)
         assert next(iter(host._tokens.values())).text != first

@@ -205,7 +205,13 @@ async def test_confirmed_login_code_signs_in_the_command_line(tmp_path: Path) ->
         ).status == 200
         with pytest.raises(NotFoundError):
             await team.poll_login(
-                client, team.PendingLogin(login.code, "guessed", login.confirmation_url, 1.0)
+                client,
+                team.PendingLogin(
+                    code=login.code,
+                    secret="guessed",
+                    confirmation_url=login.confirmation_url,
+                    poll_interval_s=1.0,
+                ),
             )
         session = await team.poll_login(client, login)
         assert session is not None
@@ -248,12 +254,14 @@ async def test_confirmed_login_is_exchanged_for_a_habitat_builder_session(tmp_pa
     async with running_depot(tmp_path) as depot:
         await create_account(depot)
         login = (await depot.request(routes.LOGIN_START, json={})).json
+        # The secret does not work until the user confirms the login.
         assert (await depot.request(routes.AUTHENTICATE, code=login["secret"])).status == 401
         assert (
             await post_form(
                 depot, "/sign-in/confirm", {"code": login["code"]}, await start_web_session(depot)
             )
         ).status == 200
+        # The code that the browser sees cannot replace the secret.
         assert (await depot.request(routes.AUTHENTICATE, code=login["code"])).status == 401
         created = await depot.request(routes.AUTHENTICATE, code=login["secret"])
         profile = (await depot.request(routes.PROFILE, token=created.json["token"])).json

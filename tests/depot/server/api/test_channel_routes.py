@@ -166,6 +166,7 @@ async def test_unauthorized_or_invalid_promotion_is_rejected(tmp_path: Path) -> 
                 **ident_params(package.ident),
             )
         ).status == 404
+        # A target that is not a known platform is invalid rather than missing.
         vms = {"target": "vax-vms"}
         assert (
             await depot.request(
@@ -243,13 +244,16 @@ async def test_whole_channels_are_promoted_and_demoted(tmp_path: Path) -> None:
             f"acme/db/1.0/{RELEASE}",
             f"acme/web/1.0/{RELEASE}",
         ]
+        # Demoting undoes the promotion: it removes the releases of `rc` from `stable`.
         assert await move(routes.PROMOTE_ALL, "rc", "stable") == 200
         assert await move(routes.DEMOTE_ALL, "rc", "stable") == 200
         assert await list_heads(depot, "stable") == []
+        # These pairs of source and destination are invalid.
         assert await move(routes.PROMOTE_ALL, "rc", "rc") == 400
         assert await move(routes.PROMOTE_ALL, "rc", "unstable") == 400
         assert await move(routes.DEMOTE_ALL, "unstable", "rc") == 400
         assert await move(routes.PROMOTE_ALL, "nowhere", "stable") == 404
+        # None of these callers may change `stable`.
         others = (
             None,
             await depot.token("bob"),
@@ -260,7 +264,9 @@ async def test_whole_channels_are_promoted_and_demoted(tmp_path: Path) -> None:
             assert await move(routes.PROMOTE_ALL, "rc", "stable", other) == 401
             assert await move(routes.DEMOTE_ALL, "rc", "stable", other) == 401
         assert await list_heads(depot, "stable") == []
+        # The token with the scope promote:acme/rc may still promote to `rc`.
         assert await move(routes.PROMOTE_ALL, "unstable", "rc", others[2]) == 200
+        # The destination parameter is required.
         assert (
             await depot.request(routes.PROMOTE_ALL, token=token, origin="acme", channel="rc")
         ).status == 400

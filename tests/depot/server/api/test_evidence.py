@@ -62,6 +62,7 @@ async def test_attestations_are_append_only(tmp_path: Path) -> None:
         )  # the package is not published yet
         assert (await depot.upload(package, token)).status == 201
         assert (await fetch_attestations(depot, package))[0] == 404
+        # Uploading a duplicate returns 200 and stores nothing.
         assert [
             await upload_attestation(depot, package, data, token) for data in (first, first, second)
         ] == [
@@ -71,6 +72,7 @@ async def test_attestations_are_append_only(tmp_path: Path) -> None:
         ]
         assert await fetch_attestations(depot, package) == (200, first + second)
         report = await check_store(depot.store)
+        # `evidence` counts one attestation file, which holds both statements.
         assert (report.evidence, report.findings) == (1, [])
 
 
@@ -109,6 +111,7 @@ async def test_store_check_reports_a_corrupt_attestation(tmp_path: Path) -> None
         (file,) = (tmp_path / "d/evidence").glob(f"*/*{SUFFIX}")
         file.write_bytes(file.read_bytes().replace(b'"sig":"', b'"sig":"AAAA', 1))
         report = await check_store(depot.store)
+        # A finding's `thing` names the damaged object.
         assert [finding.thing for finding in report.findings] == [
             f"attestations of {package.ident} for {package.target}"
         ]
@@ -132,6 +135,7 @@ async def test_publisher_uploads_the_attestation_file_next_to_the_package(
     keys.store(KEY.public)
     file = tmp_path / package.ident.archive_name(package.target)
     file.write_bytes(package.data)
+    # `beside` returns the path of the attestation file that belongs to a package file.
     beside(file).write_bytes(make_attestation(package))
     async with running_depot(tmp_path / "d") as depot:
         token = await depot.create_acme_origin()
@@ -145,6 +149,7 @@ async def test_publisher_uploads_the_attestation_file_next_to_the_package(
             200,
             make_attestation(package) + make_attestation(package, kind=Kind.TESTS),
         )
+    # An older depot lacks the attestation routes, so the publisher skips the attestations.
     legacy_routes = tuple(
         route for route in routes.ROUTES if route not in (routes.EVIDENCE, routes.EVIDENCE_UPLOAD)
     )
@@ -191,6 +196,7 @@ async def test_attestations_of_an_installed_package_can_be_downloaded(
                     target=str(archive.target),
                 )
             ).package
+            # The function returns the packages for which the depot has no attestations.
             assert await download_attestations(client, tree, package) == [archive.ident]
             assert await upload_attestation(depot, archive, make_attestation(archive), token) == 201
             assert await download_attestations(client, tree, package) == []

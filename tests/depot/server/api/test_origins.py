@@ -45,6 +45,7 @@ async def test_creating_an_origin_requires_an_admin_token_and_a_valid_name(tmp_p
         for caller_token, body, status in (
             (None, {"name": "acme"}, 401),
             (await depot.token("bob", "publish:*", "promote:*"), {"name": "acme"}, 403),
+            # The depot returns 417 for an invalid name or a reserved one, such as `search`.
             (token, {"name": "Acme"}, 417),
             (token, {"name": "a/b"}, 417),
             (token, {"name": "search"}, 417),
@@ -153,5 +154,6 @@ async def test_invalid_or_mismatched_public_key_is_rejected(tmp_path: Path) -> N
                 origin="acme",
                 revision=SECOND_KEY.key.revision,
             )
+            # 413 is for the oversized text.
             assert response.status in (413, 422), text[:20]
         assert len((await depot.request(routes.KEY_LIST, origin="acme")).json) == 1

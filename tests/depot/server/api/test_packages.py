@@ -101,6 +101,8 @@ async def test_upload_requires_membership_and_the_publish_scope(tmp_path: Path) 
 @pytest.mark.parametrize(
     ("query", "status"),
     [
+        # A missing or malformed parameter returns 400. One that does not match the file returns
+        # 422.
         ({"checksum": ""}, 400),
         ({"checksum": "0" * 63}, 400),
         ({"checksum": "0" * 64}, 422),
@@ -122,8 +124,10 @@ async def test_upload_errors_use_builders_error_codes(tmp_path: Path) -> None:
     """Habitat's client displays these codes."""
     async with running_depot(tmp_path) as depot:
         token, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
+        # ds:up:3 is a checksum mismatch. ds:up:6 means that the URL (`at`) names another package.
         assert (await depot.upload(package, token, checksum="0" * 64)).data == b"ds:up:3"
         assert (await depot.upload(package, token, at=ident("other"))).data == b"ds:up:6"
+        # A client that accepts JSON gets an explanation instead of a code.
         explained = await depot.request(
             routes.UPLOAD,
             token=token,
@@ -243,6 +247,7 @@ async def test_yanking_a_release_changes_its_etag(
             b"",
             first.headers["ETag"],
         )
+        # Adding a notice to a release yanks (withdraws) it.
         assert (
             await depot.request(
                 routes.RELEASE_NOTICE,
@@ -418,6 +423,8 @@ async def test_latest_release_of_a_version_skips_yanked_ones_unless_all_are_yank
             await publish(depot, token, artifact(tmp_path / "w", ident(release=release)))
             for release in releases
         ]
+        # Yank (withdraw) the newer release, which makes the older one the latest. Then yank the
+        # older one too, which makes the newer one the latest again.
         for package, newest in zip(reversed(packages), (releases[0], releases[1]), strict=True):
             assert (
                 await depot.request(

@@ -59,7 +59,7 @@ async def test_hostname_binds_all_its_addresses_on_one_port(
 ) -> None:
     """A URL has only one port, so this must also hold when the kernel chooses the port."""
     address_info = [
-        (socket.AF_INET, socket.SOCK_STREAM, 6, "", (address, 0))
+        (socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (address, 0))
         for address in ("127.0.0.1", "127.0.0.2", "127.0.0.1")
     ]
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: address_info)
@@ -71,7 +71,7 @@ async def test_hostname_binds_all_its_addresses_on_one_port(
 async def test_unavailable_address_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     """/etc/hosts maps `localhost` to ::1 even when IPv6 is disabled."""
     address_info = [
-        (socket.AF_INET, socket.SOCK_STREAM, 6, "", (address, 0))
+        (socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (address, 0))
         for address in ("192.0.2.1", "127.0.0.1")
     ]
     # 192.0.2.1 cannot be bound, so it stands in for ::1 on a host without IPv6.
@@ -92,6 +92,7 @@ async def test_missing_ipv6_support_suggests_an_ipv4_address(
         UnavailableError, match=r"\[::\]:9636: cannot listen: address family not supported"
     ) as caught:
         await listen("::", 9636)
+    # An error's `next` is the suggested next step.
     assert "--listen 0.0.0.0" in caught.value.next
 
 

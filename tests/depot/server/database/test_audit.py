@@ -12,6 +12,7 @@ from depot.server.database.audit import AuditEntry
 
 
 def build_log(count: int) -> list[tuple[AuditEntry, bytes]]:
+    """Return a valid log as pairs of an entry and its hash."""
     rows, previous = [], audit.GENESIS
     for seq in range(1, count + 1):
         entry = AuditEntry(
@@ -28,6 +29,7 @@ def build_log(count: int) -> list[tuple[AuditEntry, bytes]]:
 
 
 def get_head(rows: list[tuple[AuditEntry, bytes]]) -> tuple[int, bytes]:
+    """Return the sequence number and hash of the last entry."""
     return (rows[-1][0].seq, rows[-1][1]) if rows else (0, audit.GENESIS)
 
 

@@ -157,6 +157,7 @@ async def test_latest_is_ordered_by_version_then_release(
         chosen = Ident.parse(latest)
         assert chosen.version is not None
         assert all(compare_versions(chosen.version, version) >= 0 for version in versions)
+        # Among equivalent versions, such as 1 and 1.0, the release published last wins.
         equals = [
             number
             for number, version in enumerate(versions)
@@ -206,6 +207,7 @@ async def test_latest_is_one_index_lookup(tmp_path: Path) -> None:
 
         await driver.catalog.read(run_lookups)
         plans = [statement for statement in statements if "sort_key DESC" in statement]
+        # There is one query for each combination of two idents and two channel filters.
         assert len(plans) == 4
         with sqlite3.connect(tmp_path / "depot.sqlite") as connection:
             for statement in plans:
@@ -261,6 +263,7 @@ async def test_whole_channels_move_in_one_transaction(tmp_path: Path) -> None:
 
             return act  # type: ignore[return-value]
 
+        # The result is the number of releases that changed. acme/web is already in `stable`.
         assert await driver.change(move("promote_all")) == 1
         assert await driver.catalog.read(
             lambda reader: [
@@ -470,6 +473,7 @@ async def test_a_token_is_found_by_its_public_id_until_it_is_revoked(tmp_path: P
         revoked = await driver.catalog.read(lambda reader: reader.get_token(presented.public_id))
         assert revoked is not None
         assert revoked.revoked_us is not None
+    # The secret follows the prefix and the 16-character public ID.
     secret = token.removeprefix("stead_")[16:].encode()
     assert secret not in await asyncio.to_thread((tmp_path / "depot.sqlite").read_bytes)
 
@@ -517,6 +521,7 @@ async def test_the_file_is_written_with_full_durability(tmp_path: Path) -> None:
 
         pragmas = ("journal_mode", "synchronous", "foreign_keys", "trusted_schema")
         values = await driver.change(lambda writer: [read_pragma(name, writer) for name in pragmas])
+        # For `synchronous`, 2 means FULL.
         assert values == ["wal", 2, 1, 0]
         assert (
             await driver.catalog.read(lambda reader: read_pragma("wal_autocheckpoint", reader)) == 0
@@ -559,6 +564,7 @@ async def test_a_damaged_catalog_is_refused_after_a_crash(tmp_path: Path) -> Non
                 by="x",
                 at_us=1,
             )
+    # Overwrite the last database page, and leave the header page intact.
     with path.open("r+b") as file:
         offset = file.seek(-4096, os.SEEK_END)
         file.write(b"\xff" * 4096)
@@ -615,6 +621,7 @@ def test_columns_reject_values_of_the_wrong_type(table: str) -> None:
         columns = {row[1]: row[2] for row in connection.execute(f"PRAGMA table_info({table})")}
         insert = f"INSERT INTO {table} VALUES ({', '.join('?' * len(columns))})"
         for invalid in columns:
+            # Give one column a value of the wrong type: text for a BLOB, and bytes otherwise.
             row = [
                 value[kind] if name != invalid else "a" if kind == "BLOB" else b"a"
                 for name, kind in columns.items()
@@ -646,6 +653,7 @@ async def test_unsupported_schema_reports_the_required_sqlite_version(tmp_path: 
         match=rf"requires SQLite 3.37 or newer, but this Python has {sqlite3.sqlite_version}",
     ) as caught:
         await asyncio.to_thread(open_catalog, path)
+    # An error's `next` is the suggested next step.
     assert "Python that has a newer SQLite" in caught.value.next
 
 

@@ -95,6 +95,7 @@ async def test_change_is_rejected_if_access_is_revoked_just_before_the_write(
             if revoked == "membership":
                 await remove_member(depot, "bob")
             else:
+                # Account 2 is bob.
                 await write(
                     lambda writer: writer.execute(
                         "UPDATE tokens SET revoked_us = 1 WHERE account_id = 2"
@@ -108,14 +109,16 @@ async def test_change_is_rejected_if_access_is_revoked_just_before_the_write(
         )
         assert (await CHANGES[change](depot, bob, package)).status in (401, 403)
         monkeypatch.undo()
+        # None of the changes took effect: the rules, the package and bob's tokens are as before.
         assert (await depot.request(routes.CHANNEL_RULES, **STABLE)).json["approvals"] == 1
         response = await depot.request(routes.PACKAGE, **ident_params(package.ident))
-        assert (response.status, response.json["channels"], "yanked" in response.json) == (
-            200,
-            ["unstable"],
-            False,
+        assert response.status == 200
+        assert response.json["channels"] == ["unstable"]
+        assert "yanked" not in response.json
+        assert (
+            len(await depot.store.read(lambda reader: reader.list_account_tokens(account_id=2)))
+            == 1
         )
-        assert len(await depot.store.read(lambda reader: reader.list_account_tokens(2))) == 1
 
 
 async def test_approval_is_discarded_when_the_approver_loses_the_role(tmp_path: Path) -> None:
@@ -141,6 +144,7 @@ async def test_approval_is_discarded_when_the_approver_loses_the_role(tmp_path: 
                 account for channel in release["channels"] for account in channel["approved_by"]
             ]
 
+        # 409 means that bob's approval is recorded, but a second one is still needed.
         assert (await depot.promote(package, "stable", bob)).status == 409
         assert await list_approvers() == ["bob"]
         downgrade = {"origin": "acme", "user": "bob", "query": {"role": "member"}}
@@ -148,6 +152,7 @@ async def test_approval_is_discarded_when_the_approver_loses_the_role(tmp_path: 
         assert await list_approvers() == []
         upgrade = {**downgrade, "query": {"role": "maintainer"}}
         assert (await depot.request(routes.ROLE_CHANGE, token=owner, **upgrade)).status == 204
+        # carl's approval counts as the first, so bob has to approve again.
         assert (await depot.promote(package, "stable", carl)).status == 409
         assert (await depot.promote(package, "stable", bob)).status == 200
 
@@ -163,6 +168,7 @@ async def test_stale_approval_of_a_removed_member_is_ignored(tmp_path: Path) -> 
             )
         ).status == 200
         await depot.member(owner, "bob", "maintainer")
+        # Store an approval by bob, and then remove him as an older version would.
         row = ("acme", "stable", str(package.ident), "x86_64-linux", "bob", 1)
         await depot.store.write(
             lambda writer: writer.execute(
@@ -207,6 +213,7 @@ async def test_promotion_and_demotion_clear_approvals(
             )
         ).status == 200
         await require_approvals(2)
+        # bob's approval would be the second one if the owner's earlier approval still counted.
         assert (await depot.promote(package, "stable", bob)).status == 409
 
 
@@ -286,6 +293,7 @@ async def test_unknown_origin_returns_404_on_every_route(tmp_path: Path) -> None
             *(routes.CHANNEL_CREATE, routes.PROMOTE, routes.PRUNE, routes.SECRET_LIST),
         ):
             params = {
+                # The misspelling is deliberate.
                 "origin": "acne",
                 "user": "bob",
                 "channel": "stable",
@@ -302,6 +310,7 @@ async def test_unknown_origin_returns_404_on_every_route(tmp_path: Path) -> None
             )
             for by, status in ((token, 404), (None, 401)):
                 response = await depot.request(route, token=by, json=body, query=query, **params)
+                # Only the 404 response says that the origin does not exist.
                 assert (response.status, b"origin acne: does not exist" in response.data) == (
                     status,
                     status == 404,

@@ -53,6 +53,7 @@ def parse_tables() -> dict[str, str]:
 def test_every_table_is_deleted_with_its_origin_or_exempt() -> None:
     """Add a new table either to `schema.ORIGIN_TABLES` or, with a reason, to EXEMPT_TABLES."""
     assert set(parse_tables()) == {*schema.ORIGIN_TABLES, *EXEMPT_TABLES}
+    # Likewise, every table with a channel column must be in CHANNEL_TABLES or listed here.
     channel_tables = {
         name for name, columns in parse_tables().items() if re.search(r"\bchannel TEXT", columns)
     }
@@ -123,6 +124,7 @@ async def test_recreated_origin_inherits_nothing(tmp_path: Path) -> None:
                 routes.CHANNEL_RULES_CHANGE, token=alice, json={"approvals": 3}, **STABLE
             )
         ).status == 200
+        # This leaves a pending approval: one of the three that are required.
         assert (await depot.promote(artifact(tmp_path), "stable", alice)).status == 409
         notice = {"reason": "moved", "successor": "alice/web"}
         assert (
@@ -138,7 +140,7 @@ async def test_recreated_origin_inherits_nothing(tmp_path: Path) -> None:
             "deprecated" not in (await depot.request(routes.PACKAGE, **ident_params(ident()))).json
         )
         accounts = await depot.store.read(
-            lambda reader: {entry.account for entry in list_history(reader, "acme", 0)}
+            lambda reader: {entry.account for entry in list_history(reader, "acme", start=0)}
         )
         assert accounts == {"bob"}
 
@@ -146,6 +148,7 @@ async def test_recreated_origin_inherits_nothing(tmp_path: Path) -> None:
 @pytest.mark.asyncio
 async def test_new_origin_ignores_rows_orphaned_by_an_older_version(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "depot") as depot:
+        # The orphaned rule would require three approvals for a promotion to `stable`.
         await depot.store.write(
             lambda writer: writer.execute(
                 "INSERT INTO channel_rules VALUES ('acme', 'stable', 3, 0)"
@@ -181,6 +184,7 @@ async def test_deleting_a_channel_or_release_deletes_its_approvals(
             ).status == 200
         assert (await depot.upload(artifact(tmp_path), alice)).status == 201
         for channel in ("beta", "stable"):
+            # 409 means that the approval is recorded, but a second one is still needed.
             assert (await depot.promote(artifact(tmp_path), channel, alice)).status == 409
         assert await count_approvals() == 2
         assert (await depot.request(routes.CHANNEL_DELETE, token=alice, **beta)).status == 200

@@ -16,6 +16,7 @@ VERSIONS = st.text(st.sampled_from("0019.-ab~v\x00\x01ÿ€\U0001f600\ud800"), m
 
 
 def compare_bytes(a: bytes, b: bytes) -> int:
+    """Return -1, 0 or 1 if `a` sorts before, equal to or after `b`."""
     return (a > b) - (a < b)
 
 
@@ -39,6 +40,7 @@ def test_a_sort_key_orders_by_version_then_release_then_text(
     text_order = compare_bytes(
         a.encode("utf-8", "surrogatepass"), b.encode("utf-8", "surrogatepass")
     )
+    # The first comparison that is not a tie (0) decides.
     assert key_order == (
         compare_versions(a, b)
         or compare_bytes(release_a.encode(), release_b.encode())

@@ -85,6 +85,7 @@ async def test_download_redirects_to_the_object_store(
             assert path.read_bytes() == package.data
             assert client._transport.store_from == 0  # The object store responded.
 
+        # Once the package is private, only a member is redirected.
         private = {"target": "x86_64-linux"}
         hidden = await depot.request(
             routes.VISIBILITY,
@@ -124,12 +125,15 @@ async def test_nginx_serves_package_files(shared_directory: Path, tmp_path: Path
                 async with depot.session.request(method, url + path, headers=headers) as response:
                     return DepotResponse(response.status, response.headers, await response.read())
 
+            # The depot serves the first download itself. The file is still unreadable for nginx.
             from_depot = await download()
             assert (from_depot.status, from_depot.data, stat.S_IMODE(blob_path.stat().st_mode)) == (
                 200,
                 package.data,
                 0o600,
             )
+            # For the second download, the depot makes the file group-readable and hands it to
+            # nginx.
             from_nginx = await download()
             assert (from_nginx.status, from_nginx.data, stat.S_IMODE(blob_path.stat().st_mode)) == (
                 200,

@@ -43,6 +43,7 @@ def get_blob_path(depot: RunningDepot, package: Artifact) -> Path:
 @pytest.mark.parametrize(
     ("header", "expected"),
     [
+        # None selects the whole file, and an empty range is unsatisfiable.
         (None, None),
         ("bytes=0-", range(10)),
         ("bytes=3-5", range(3, 6)),
@@ -63,7 +64,7 @@ def test_range_header_is_parsed_according_to_the_rfc(
     header: str | None, expected: range | None
 ) -> None:
     """Malformed and multipart ranges are ignored. A range past the end is unsatisfiable."""
-    assert parse_range(header, 10) == expected
+    assert parse_range(header, size=10) == expected
 
 
 @given(st.text(max_size=30), st.integers(0, 100))

@@ -84,7 +84,9 @@ async def test_delta_is_cached_and_supports_ranges(tmp_path: Path, monkeypatch) 
     async with depot_with_releases(tmp_path) as depot:
         first = await request_delta(depot)
         assert first.status == 200
+        # The delta is a small fraction of the file's size.
         assert len(first.data) < 5000 < len(TEXT) / 10
+        # Generating the delta a second time would now fail.
         monkeypatch.setattr("depot.server.delivery.patches.generate_patch", None)
         assert (await request_delta(depot)).data == first.data
         rest = await request_delta(depot, Range="bytes=100-")
@@ -101,6 +103,7 @@ async def test_delta_is_cached_and_supports_ranges(tmp_path: Path, monkeypatch) 
         (NEW, "1.0", 400, "is not VERSION/RELEASE"),
         (NEW, "", 400, "is not VERSION/RELEASE"),
         (NEW, "../../1.0", 400, "is not VERSION/RELEASE"),
+        # This package is in Habitat's tar format, and the depot offers no delta for it.
         (ident("habitat"), f"1.0/{RELEASE}", 404, "is not smaller"),
     ],
 )
@@ -119,6 +122,7 @@ async def test_delta_that_saves_little_is_not_offered(tmp_path: Path, monkeypatc
     """The negative result is cached too."""
     async with depot_with_releases(tmp_path, bytes(reversed(TEXT))) as depot:
         assert (await request_delta(depot)).status == 404
+        # Generating the delta a second time would now fail.
         monkeypatch.setattr("depot.server.delivery.patches.generate_patch", None)
         assert (await request_delta(depot)).status == 404
 
@@ -129,6 +133,7 @@ async def test_oldest_deltas_are_evicted(tmp_path: Path, monkeypatch) -> None:
     async with depot_with_releases(tmp_path) as depot:
         assert (await request_delta(depot)).status == 200
         assert (await request_delta(depot, OLD, f"1.1/{NEW.release}")).status == 200
+        # The newest delta is kept even though it exceeds the cache size.
         assert len(list((depot.store.directory / "patches").iterdir())) == 1
 
 
@@ -161,10 +166,13 @@ async def test_host_installs_from_a_delta(tmp_path: Path, changed: bool) -> None
             b"7777", b"8888", 1
         )
         event_types = {type(event) for event in events}
-        assert (artifacts.DeltaDownloaded in event_types, artifacts.Downloaded in event_types) == (
-            not changed,
-            changed,
-        )
+        if changed:
+            assert artifacts.Downloaded in event_types
+            assert artifacts.DeltaDownloaded not in event_types
+        else:
+            assert artifacts.DeltaDownloaded in event_types
+            assert artifacts.Downloaded not in event_types
+        # Installing from a delta leaves no archive of the new release in the host's cache.
         assert {path.name for path in tree.root.artifacts.iterdir()} == {
             release.archive_name(host_target()) for release in ([OLD, NEW] if changed else [OLD])
         }
@@ -177,6 +185,8 @@ async def test_a_build_downloads_the_archive_of_an_updated_dependency(tmp_path: 
     async with depot_with_releases(tmp_path) as depot:
         options = replace(workshop.options, depot_url=depot.url)
         for release in (OLD, NEW):
+            # Resolve the release as a dependency of a build. NEW could be installed from a delta,
+            # but the builder needs its complete archive.
             await asyncio.to_thread(resolve, [], [release], options, host_target(), print)
     assert (workshop.root.artifacts / NEW.archive_name(host_target())).is_file()
 

@@ -17,16 +17,27 @@ STABLE = {"origin": "acme", "channel": "stable"}
 
 
 def test_unmet_rules_are_described() -> None:
+    # The second argument is the set of approvers. An empty description means that the rules are
+    # met.
     assert describe_unmet_rules(ChannelRules(), {"ann"}, tested=False) == ""
-    assert describe_unmet_rules(ChannelRules(2), {"ann", "bob"}, tested=False) == ""
-    assert describe_unmet_rules(ChannelRules(2), {"ann"}, tested=False).startswith(
-        "has 1 of 2 approvals (ann)"
-    )
     assert (
-        describe_unmet_rules(ChannelRules(1, requires_tests=True), {"ann"}, tested=False)
+        describe_unmet_rules(ChannelRules(required_approvals=2), {"ann", "bob"}, tested=False) == ""
+    )
+    assert describe_unmet_rules(
+        ChannelRules(required_approvals=2), {"ann"}, tested=False
+    ).startswith("has 1 of 2 approvals (ann)")
+    assert (
+        describe_unmet_rules(
+            ChannelRules(required_approvals=1, requires_tests=True), {"ann"}, tested=False
+        )
         == "has no passing tests in its attestations"
     )
-    assert describe_unmet_rules(ChannelRules(1, requires_tests=True), {"ann"}, tested=True) == ""
+    assert (
+        describe_unmet_rules(
+            ChannelRules(required_approvals=1, requires_tests=True), {"ann"}, tested=True
+        )
+        == ""
+    )
 
 
 @pytest.mark.asyncio
@@ -43,15 +54,18 @@ async def test_protected_channel_requires_two_distinct_approvers(tmp_path: Path)
                 routes.CHANNEL_RULES_CHANGE, token=owner, json={"approvals": 2}, **STABLE
             )
         ).status == 200
+        # A promotion request counts as an approval, but only once per account.
         for _ in range(2):
             refused = await depot.promote(web, "stable", owner)
             assert (refused.status, b"has 1 of 2 approvals (alice)" in refused.data) == (409, True)
         assert (await depot.promote(web, "stable", bob)).status == 200
         assert (await depot.promote(web, "stable", bob)).status == 200
+        # A bulk promotion also needs two approvers before it adds acme/lib.
         bulk_params = {"query": {"channel": "stable"}, "origin": "acme", "channel": "unstable"}
         assert (await depot.request(routes.PROMOTE_ALL, token=bob, **bulk_params)).status == 409
         assert (await depot.request(routes.CHANNEL_PKGS, **STABLE)).json["total_count"] == 1
         assert (await depot.request(routes.PROMOTE_ALL, token=owner, **bulk_params)).status == 200
+        # After a demotion, bob's approval is the only one.
         params = {
             "query": {"target": "x86_64-linux"},
             "channel": "stable",

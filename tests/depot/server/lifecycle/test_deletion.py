@@ -65,6 +65,7 @@ async def test_stable_releases_and_dependencies_cannot_be_deleted(tmp_path: Path
             assert (await depot.upload(package, token)).status == 201
         response = await depot.request(routes.RDEPS, origin="acme", name="lib")
         assert response.json == {"origin": "acme", "name": "lib", "rdeps": ["acme/web"]}
+        # acme/web depends only on the new release, but by default that protects the old one too.
         refused = await delete(depot, token, old.release or "", "lib")
         assert (
             refused.status,
@@ -160,6 +161,7 @@ async def test_events_list_promotions_and_demotions_of_visible_packages(tmp_path
         assert await list_events(channel="stable") == await list_events(to_date="2026-01-01") == []
         assert (await delete(depot, token, name="db")).status == 204
         assert await list_events(stranger) == ["Demote web rc", "Promote web rc"]
+        # Deleting acme/db also demoted it from `rc`.
         assert await list_events(token) == [
             "Demote db rc",
             "Demote web rc",
@@ -208,7 +210,8 @@ async def test_deleting_a_release_requires_permission_to_demote_it(
             token = await depot.member(owner, role, role)
             assert (await delete(depot, token)).status == status, role
             remaining = (await depot.request(routes.CHANNEL_PKGS, **channel)).json["total_count"]
-            assert remaining == int(status != 204)
+            assert remaining == (0 if status == 204 else 1)
+            # Restore the release for the next role.
             await depot.upload(package, owner)
 
 

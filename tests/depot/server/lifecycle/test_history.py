@@ -19,7 +19,9 @@ def test_earlier_membership_is_derived_from_the_first_change() -> None:
     """A release that was first added was absent before, and one first removed was present."""
 
     def change(ident: str, *, added: bool) -> ChannelChange:
-        return ChannelChange(1, 0, "alice", added, ident, "x86_64-linux")
+        return ChannelChange(
+            step_number=1, at_us=0, account="alice", added=added, ident=ident, target="x86_64-linux"
+        )
 
     later = [
         change("a", added=True),
@@ -58,6 +60,7 @@ async def test_channel_reverts_the_last_change_or_to_a_numbered_change(tmp_path:
         one, _, three = await publish_versions(depot, token, tmp_path / "w", "1", "2", "3")
 
         async def revert(**query: str) -> dict[str, list[str]]:
+            """Revert `stable`, and return the affected versions, grouped by outcome."""
             response = await depot.request(
                 routes.CHANNEL_REVERT, token=token, query=query, **STABLE
             )
@@ -68,6 +71,7 @@ async def test_channel_reverts_the_last_change_or_to_a_numbered_change(tmp_path:
                 if idents
             }
 
+        # There is nothing to revert yet.
         assert (await depot.request(routes.CHANNEL_REVERT, token=token, **STABLE)).status == 404
         await depot.promote(one, "stable", token)
         assert (
@@ -80,6 +84,7 @@ async def test_channel_reverts_the_last_change_or_to_a_numbered_change(tmp_path:
             )
         ).status == 200
         assert await list_stable_versions(depot) == ["1", "2", "3"]
+        # The history is newest first: the bulk promotion added two releases.
         steps = (await depot.request(routes.CHANNEL_HISTORY, **STABLE)).json["data"]
         assert [[len(step["added"]), step["account"]] for step in steps] == [
             [2, "alice"],
@@ -93,6 +98,7 @@ async def test_channel_reverts_the_last_change_or_to_a_numbered_change(tmp_path:
             {"added": ["2", "3"]},
             ["1", "2", "3"],
         )
+        # Delete version 3, and then return to the state after the bulk promotion.
         await depot.request(
             routes.DEMOTE, token=token, query=LINUX, channel="stable", **ident_params(three.ident)
         )
@@ -102,6 +108,7 @@ async def test_channel_reverts_the_last_change_or_to_a_numbered_change(tmp_path:
             )
         ).status == 204
         assert await revert(to=str(steps[0]["number"])) == {"deleted": ["3"]}
+        # Change 0 stands for the empty channel before the first change.
         assert await revert(to="0") == {"removed": ["1", "2"]}
         assert (
             await depot.request(routes.CHANNEL_REVERT, token=token, query={"to": "x"}, **STABLE)
@@ -118,6 +125,7 @@ async def test_yanked_release_is_never_latest_but_is_available_by_full_ident(
         params = {"origin": "acme", "name": "web"}
 
         async def get_latest_versions() -> list[str]:
+            """Return the latest version according to each of three routes."""
             responses = [
                 await depot.request(routes.LATEST, **params),
                 await depot.request(routes.CHANNEL_LATEST, channel="unstable", **params),
@@ -143,6 +151,7 @@ async def test_yanked_release_is_never_latest_but_is_available_by_full_ident(
         assert (await depot.request(routes.PACKAGE, **ident_params(new.ident))).json[
             "yanked"
         ] == "loses data"
+        # The list is newest first, and only version 2 has the flag.
         assert [
             row.get("yanked")
             for row in (await depot.request(routes.LIST_NAME, **params)).json["data"]
@@ -166,6 +175,7 @@ async def test_a_deprecated_package_names_its_successor(tmp_path: Path) -> None:
             await depot.request(routes.PACKAGE_NOTICE, token=token, json=body, **params)
         ).status == 204
         assert (await depot.request(routes.LATEST, **params)).json["deprecated"] == body
+        # A successor must be another package's ORIGIN/NAME, and a reason must be one line.
         for invalid in (
             {"successor": "acme/web"},
             {"successor": "acme/site/1"},

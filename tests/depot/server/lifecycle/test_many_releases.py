@@ -32,7 +32,7 @@ def approve_all(writer: SqliteWriter) -> object:
 
 
 def revert(writer: SqliteWriter) -> object:
-    return history.revert(writer, "acme", "next", None)
+    return history.revert(writer, "acme", "next", to=None)
 
 
 async def measure_cost(directory: Path, count: int, setup: Change, change: Change) -> int:
@@ -76,4 +76,5 @@ async def test_bulk_operation_cost_grows_linearly(
     small_cost, large_cost = [
         await measure_cost(tmp_path, count, setup, change) for count in (100, 400)
     ]
+    # Four times as many packages cost 4 times as much if growth is linear, and 16 if quadratic.
     assert large_cost < 5 * small_cost

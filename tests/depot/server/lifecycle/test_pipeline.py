@@ -32,6 +32,8 @@ def make_event(
 
 def test_approvals_count_until_the_release_leaves_the_channel() -> None:
     events = [make_event(1, APPROVED), make_event(2, ADDED, "bob")]
+    # bob's promotion counts as his approval. The second argument of `compute_channel_statuses`
+    # names the channels that contain the release now.
     in_stable = ChannelStatus(
         channel="stable", promoted=True, at_us=20, account="bob", approved_by=("ann", "bob")
     )
@@ -88,6 +90,7 @@ async def test_pipeline_lists_tests_approvals_and_promotions_of_recent_releases(
                 routes.INVITATION_ACCEPT, token=bob, origin="acme", invitation=invited.json["id"]
             )
         ).status == 204
+        # Version 1 is promoted before the channel has rules.
         assert (await depot.promote(packages[0], "stable", owner)).status == 200
         rules = {"approvals": 2}
         assert (
@@ -99,6 +102,7 @@ async def test_pipeline_lists_tests_approvals_and_promotions_of_recent_releases(
                 channel="stable",
             )
         ).status == 200
+        # Version 2 gets both approvals. Version 3 gets only one, so its promotion is pending (409).
         assert (await depot.promote(packages[1], "stable", owner)).status == 409
         assert (await depot.promote(packages[1], "stable", bob)).status == 200
         assert (await depot.promote(packages[2], "stable", bob)).status == 409
@@ -119,6 +123,7 @@ async def test_pipeline_lists_tests_approvals_and_promotions_of_recent_releases(
         assert [row["tests"] for row in releases] == ["none", "passed", "none"]
         assert {row["account"] for row in releases} == {"alice"}
         stable = [row["channels"][0] for row in releases]
+        # The rows are versions 3, 2 and 1.
         assert [(row["promoted"], row["account"], row["approved_by"]) for row in stable] == [
             (False, "bob", ["bob"]), (True, "bob", ["alice", "bob"]), (True, "alice", []),
         ]  # fmt: skip
@@ -126,6 +131,7 @@ async def test_pipeline_lists_tests_approvals_and_promotions_of_recent_releases(
             routes.PIPELINE, origin="acme", name=packages[0].ident.name, query={"count": "1"}
         )
         assert len(limited.json["releases"]) == 1
+        # The count is out of range or not a number.
         for count in ("0", "21", "x"):
             assert (
                 await depot.request(

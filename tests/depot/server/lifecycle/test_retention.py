@@ -37,6 +37,11 @@ def make_release(
 
 
 def list_prunable(*releases: Candidate, needed: tuple[str, ...] = (), keep: int = 1) -> list[str]:
+    """Return the releases that pruning would delete, without their release timestamps.
+
+    Pruning keeps the `keep` newest releases of each package, those created at time 100 or later,
+    and those in `needed`, on which other origins depend.
+    """
     return [
         package.ident.rsplit("/", 1)[0]
         for package in select_prunable(releases, needed, keep=keep, before_us=100)
@@ -59,6 +64,7 @@ def test_recent_used_and_depended_on_releases_are_kept() -> None:
     lib = [make_release(2, "lib"), make_release(1, "lib")]
     assert list_prunable(*lib) == ["acme/lib/1"]
     assert list_prunable(*lib, needed=(lib[1].ident,)) == []
+    # lib 1 is a transitive dependency (`tdeps`), first of a kept release and then of a pruned one.
     assert list_prunable(*lib, make_release(2, tdeps=(lib[1].ident,))) == []
     assert list_prunable(*lib, make_release(2), make_release(1, tdeps=(lib[1].ident,))) == [
         "acme/lib/1",
@@ -67,15 +73,18 @@ def test_recent_used_and_depended_on_releases_are_kept() -> None:
 
 
 def test_yanked_and_private_releases_do_not_displace_the_latest_public_one() -> None:
+    # Version 3 is yanked (not installable), so version 2 is the one to keep.
     assert list_prunable(
         make_release(3, is_installable=False), make_release(2), make_release(1)
     ) == [
         "acme/web/3",
         "acme/web/1",
     ]
+    # A recent yanked release is kept in addition to version 2.
     assert list_prunable(
         make_release(3, is_installable=False, created_us=100), make_release(2), make_release(1)
     ) == ["acme/web/1"]
+    # Members get version 4 and everyone else gets version 2, so both are kept.
     assert list_prunable(
         make_release(4, is_public=False),
         make_release(3, is_public=False),
@@ -85,6 +94,7 @@ def test_yanked_and_private_releases_do_not_displace_the_latest_public_one() -> 
         "acme/web/3",
         "acme/web/1",
     ]
+    # A private release is not kept if a newer public one exists.
     assert list_prunable(make_release(3), make_release(2, is_public=False), make_release(1)) == [
         "acme/web/2",
         "acme/web/1",
@@ -92,6 +102,7 @@ def test_yanked_and_private_releases_do_not_displace_the_latest_public_one() -> 
 
 
 async def prune(depot: RunningDepot, token: str, **query: str) -> list[str]:
+    """Prune with no minimum age, keeping the latest release. Return the pruned versions."""
     response = await depot.request(
         routes.PRUNE, token=token, origin="acme", query={"keep": "1", "age": "0"} | query
     )
@@ -110,6 +121,7 @@ async def test_files_of_pruned_releases_are_collected_after_a_day(tmp_path: Path
         for package in packages:
             assert (await depot.upload(package, token)).status == 201
         await depot.promote(packages[1], "stable", token)
+        # Version 4 is the latest, and version 2 is in `stable`.
         assert await prune(depot, token, dry_run="true") == ["3", "1"]
         assert await prune(depot, token) == ["3", "1"]
         assert await prune(depot, token) == []
@@ -122,12 +134,14 @@ async def test_files_of_pruned_releases_are_collected_after_a_day(tmp_path: Path
             404,
             200,
         ]
+        # Version 1 is published again, so only the file of version 3 is collected.
         assert (await depot.upload(packages[0], token)).status == 201
         assert await collect(depot.store, now=now_us()) == 0
         assert await collect(depot.store, now=now_us() + 2 * DAY_US) == 1
         assert depot.blobs() == sorted(
             package.checksum for package in packages if package is not packages[2]
         )
+        # A request without the `keep` and `age` parameters is invalid.
         assert (await depot.request(routes.PRUNE, token=token, origin="acme")).status == 400
 
 
@@ -182,12 +196,15 @@ async def test_release_awaiting_approval_is_kept(tmp_path: Path) -> None:
                 routes.CHANNEL_RULES_CHANGE, token=token, json={"approvals": 2}, **params
             )
         ).status == 200
+        # Version 2 gets one of its two approvals.
         await depot.promote(packages[1], "stable", token)
         assert await prune(depot, token, dry_run="true") == ["1"]
+        # Without rules, it no longer awaits approval.
         assert (
             await depot.request(routes.CHANNEL_RULES_CHANGE, token=token, json={}, **params)
         ).status == 200
         assert await prune(depot, token, dry_run="true") == ["2", "1"]
+        # Restoring the rules does not protect it, because `stable` now has version 3.
         await depot.promote(packages[2], "stable", token)
         assert (
             await depot.request(
@@ -217,6 +234,7 @@ async def test_release_signed_with_a_revoked_key_does_not_count_as_latest(tmp_pa
         ).status == 201
         await publish_versions(depot, token, tmp_path, "1", "2")
         assert (await depot.upload(stolen, token)).status == 201
+        # A key is revoked by listing it in a signed channel state.
         state = ChannelState(
             origin="acme", channel="stable", version=1, expires_us=1, lasts_days=1, releases={}
         )
@@ -291,6 +309,7 @@ async def test_interrupted_removal_is_retried_after_a_timeout(
             patched.setattr(depot.store.blobs, "remove", fail_removal)
             with pytest.raises(UnavailableError):
                 await collect(depot.store, now=later)
+        # `collect` returns the number of files that it removed.
         assert await collect(depot.store, now=later) == 0
         assert (
             await collect(depot.store, now=later + int(limits.OBJECT_DELETE_TIMEOUT_S * 1e6) + 1)
@@ -312,6 +331,7 @@ async def test_upload_detects_that_its_file_was_just_removed(
         ).status == 204
         assert await collect(depot.store, now=now_us() + 2 * DAY_US) == 1
         with monkeypatch.context() as patched:
+            # Skip storing the file, as an upload does when the file already exists.
             patched.setattr(depot.store.blobs, "store_staged", lambda _staged, *, repair: None)
             assert (await depot.upload(package, token)).status == 503
         assert (await depot.upload(package, token)).status == 201

@@ -28,6 +28,7 @@ LIB = "core/tls/1.1/20260101000000"
 
 def test_ident_matches_a_release_or_its_dependencies() -> None:
     web = "acme/web/2/20260101000000"
+    # The arguments are the ident to search for, a release and that release's dependencies.
     assert find_matching_idents(Ident.parse("core/tls"), web, [LIB]) == [LIB]
     assert find_matching_idents(Ident.parse("core/tls/1.1"), web, [LIB]) == [LIB]
     assert find_matching_idents(Ident.parse("acme/web/2"), web, [LIB]) == [web]
@@ -41,6 +42,7 @@ def test_ident_matches_a_release_or_its_dependencies() -> None:
 @pytest.mark.parametrize(
     "value",
     [
+        # A valid report has the form {"releases": {FULL_IDENT: {HOST: INTEGER}}}.
         [],
         {},
         {"releases": {"acme/web": {"web-1": 0}}},
@@ -49,6 +51,7 @@ def test_ident_matches_a_release_or_its_dependencies() -> None:
         {"releases": {LIB: {"a\nb": 0}}},
         {"releases": {}, "ring": 7},
         {"releases": {}, "replaces": ["x"]},
+        # This report has too many releases.
         {"releases": {f"acme/web/{number}/20260101000000": {} for number in range(10_001)}},
     ],
 )
@@ -100,6 +103,7 @@ async def test_running_release_is_kept_until_its_report_expires(tmp_path: Path) 
         prune = {"token": token, "origin": "acme", "query": {"keep": "1", "age": "0"}}
         assert (await depot.request(routes.PRUNE, **prune)).json["releases"] == []
 
+        # An empty report says that the release has stopped, but it is still protected.
         await send_report(depot, token)
         assert await find_running(depot, token, old.ident) == []
         assert (await depot.request(routes.PRUNE, **prune)).json["releases"] == [], (
@@ -111,6 +115,7 @@ async def test_running_release_is_kept_until_its_report_expires(tmp_path: Path) 
                 "UPDATE running_releases SET reported_us = reported_us - ?", REPORT_LIFETIME_US + 1
             )
 
+        # Only the expiry of the report allows pruning.
         await send_report(depot, token, old)
         assert await find_running(depot, token, old.ident) == [(str(old.ident), ["web-1"])]
         await depot.store.write(expire_reports, by="test")
@@ -158,8 +163,10 @@ async def test_report_replaces_only_reports_from_the_same_ring(tmp_path: Path) -
             artifact(tmp_path / "w", ident("lib")),
         )
         await send_report(depot, token, web, lib)
+        # OTHER reports for a second ring that is also named "prod".
         await send_report(depot, token, web, member=OTHER, host="far-1")
         assert len(await find_running(depot, token, web.ident)) == 2
+        # A new reporter takes over from MEMBER, and no longer reports acme/lib.
         await send_report(depot, token, web, member="c" * 32, host="web-2", replaces=[MEMBER])
         assert sorted(await find_running(depot, token, web.ident)) == [
             (str(web.ident), ["far-1"]),
@@ -183,6 +190,7 @@ async def test_only_members_of_an_origin_report_and_see_its_hosts(tmp_path: Path
         params = {"query": {"ident": str(web.ident)}}
         assert (await depot.request(routes.RUNNING, **params)).status == 401
         assert (await depot.request(routes.RUNNING, token=eve, **params)).status == 403
+        # Once eve has an origin she may query, but she still sees none of acme's hosts.
         assert (
             await depot.request(routes.ORIGIN_CREATE, token=eve, json={"name": "other"})
         ).status == 201

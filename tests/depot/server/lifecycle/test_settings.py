@@ -16,6 +16,7 @@ FIELDS = {"id", "origin", "name", "visibility", "owner_id", "hidden", "created_a
 
 
 async def list_releases(depot: RunningDepot, token: str | None, path: str) -> list[str]:
+    """Return the release in each row of a list, or the package name if the row has none."""
     response = await depot.request(path, token=token)
     assert response.status == 200
     rows = response.json if isinstance(response.json, list) else response.json["data"]
@@ -68,6 +69,7 @@ async def test_private_responses_are_not_cached(tmp_path: Path) -> None:
     async with running_depot(tmp_path / "depot") as depot:
         owner, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         assert (await depot.upload(package, owner)).status == 201
+        # Fill the response cache while the package is still public.
         for _ in range(2):
             assert (await depot.request(routes.DOWNLOAD, **ident_params(package.ident))).headers[
                 "Cache-Control"

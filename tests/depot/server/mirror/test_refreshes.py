@@ -19,6 +19,7 @@ from tests.support.depot.tcp_relay import TcpRelay
 @pytest.mark.asyncio
 @pytest.mark.parametrize(
     "query",
+    # A long poll blocks for up to `wait` seconds while the latest release equals `known`.
     [{}, {"wait": "50"}, {"wait": "0.01", "known": str(ident())}],
     ids=["lookup", "poll of a new host", "poll of a current host"],
 )
@@ -46,11 +47,13 @@ async def test_mirror_serves_cached_data_and_refreshes_in_the_background(
                     mirror.request(routes.DOWNLOAD, **ident_params(other.ident))
                 )
                 assert await get_latest_version(mirror, **query) == "1.0"
+                # If the next requests waited for the stalled upstream, the test would time out.
                 monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 1000.0)
                 assert (await mirror.request(routes.KEY_LATEST, origin="acme")).status == 200
                 assert (
                     await mirror.request(routes.DOWNLOAD, **ident_params(old.ident))
                 ).data == old.data
+            # The upstream responds again, so the download and the background refresh finish.
             assert (await download).data == other.data
             while not await mirror.store.read(  # noqa: ASYNC110  A request would start a refresh.
                 lambda reader: reader.get_package(new.ident, new.target, channel="stable")
@@ -70,6 +73,7 @@ async def test_a_mirror_does_not_make_hosts_wait_while_it_is_throttled(
     async with upstream_and_mirror(tmp_path) as (source, token, mirror):
         await publish(source, token, artifact(tmp_path / "w"))
         assert await get_latest_version(mirror) == "1.0"
+    # Restart the mirror with the same data and an upstream that throttles every request.
     async with (
         asyncio.timeout(15),
         test_utils.RawTestServer(throttle) as server,

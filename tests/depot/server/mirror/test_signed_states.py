@@ -73,6 +73,7 @@ async def test_refreshing_a_state_prefetches_new_releases_and_their_dependencies
         library = (await acme.publish("1.0", name="library", channel=None)).ident
         await acme.publish("2.0", deps=(library,), tdeps=(library,))
         await acme.publish("1.0", name="other")
+        # Installing an unrelated package refreshes the state, which prefetches web 2.0.
         await mirror.computer("first").run("pkg install", "acme/other")
         monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.05)
         async with relay.stalled():
@@ -88,6 +89,7 @@ async def test_a_hanging_download_delays_a_release_but_not_a_revocation(
         monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.2)
         assert await mirror.computer("new").install_latest() == "1.0"
 
+        # OLD_KEY signed web 1.0 (GOOD_RELEASE). Each request makes the mirror check its upstream.
         await acme.laptop.run("origin key revoke", OLD_KEY.key)
         while not await mirror.depot.store.read(lambda reader: get_revoked_keys(reader, "acme")):
             await mirror.depot.request(routes.KEY_LATEST, origin="acme")
@@ -102,5 +104,6 @@ async def test_a_release_that_cannot_be_downloaded_does_not_freeze_the_channel(
         await acme.publish("2.0")
         await acme.publish("1.0", name="other")
         attempted = break_downloads(monkeypatch, hangs=False)
+        # This succeeds only if the mirror serves the new state, despite failing to fetch web 2.0.
         await mirror.computer("first").run("pkg install", "acme/other")
         assert attempted.is_set()

@@ -46,6 +46,7 @@ async def test_cached_package_is_served_when_the_upstream_is_down(
             assert (
                 await mirror.request(routes.KEY_LATEST, origin="acme")
             ).data.decode() == KEY.public.text()
+    # The upstream has now stopped.
     async with running_depot(tmp_path / "second", upstream=source.url) as offline_mirror:
         assert await get_latest_version(offline_mirror) == "1.0"
         assert (
@@ -131,6 +132,7 @@ async def test_release_stays_yanked_when_the_upstream_makes_it_private(tmp_path:
                 routes.RELEASE_NOTICE, token=token, json={"reason": "loses data"}, **params
             )
         ).status == 204
+        # The first iteration checks the public release, and the second the private one.
         for _ in range(2):
             body = (await mirror.request(routes.NOTICES, origin="acme")).json["data"]
             assert [row["package"] for row in body] == [str(package.ident)]
@@ -180,6 +182,7 @@ async def test_deleting_one_target_does_not_yank_the_other(tmp_path: Path) -> No
             query={"target": Target.AARCH64_LINUX},
             **ident_params(package.ident),
         )
+        # This request makes the mirror notice the deletion.
         await get_latest_version(mirror, "unstable", target=Target.AARCH64_LINUX)
         assert (await mirror.request(routes.PACKAGE, **ident_params(package.ident))).json.get(
             "yanked"
@@ -238,6 +241,7 @@ async def test_mirror_propagates_key_revocations(tmp_path: Path) -> None:
                 revision=SECOND_KEY.key.revision,
             )
         ).status == 201
+        # A key is revoked by listing it in a signed channel state.
         state = ChannelState(
             origin="acme", channel="stable", version=1, expires_us=1, lasts_days=1, releases={}
         )
@@ -268,6 +272,7 @@ async def test_long_poll_returns_an_upstream_change(tmp_path: Path) -> None:
     async with upstream_and_mirror(tmp_path) as (source, token, mirror):
         old = await publish(source, token, artifact(tmp_path / "w", ident(version="1.0")))
         await publish(source, token, artifact(tmp_path / "w", ident(version="2.0")))
+        # A long poll blocks for up to `wait` seconds while the latest release equals `known`.
         assert await get_latest_version(mirror, wait="30", known=str(old.ident)) == "2.0"
         assert (
             await get_latest_version(mirror, wait="0.1", known=f"acme/web/2.0/{RELEASE}") == "2.0"
@@ -323,9 +328,12 @@ async def test_user_cannot_claim_the_account_that_owns_mirrored_origins(tmp_path
     async with upstream_and_mirror(tmp_path) as (source, token, mirror):
         await publish(source, token, artifact(tmp_path / "w"))
         name = await mirror.store.write(
-            lambda writer: resolve_account(writer, "https://login.example.org", claims, None),
+            lambda writer: resolve_account(
+                writer, "https://login.example.org", claims, linking_token=None
+            ),
             by=access.OPENID_ACCOUNT,
         )
+        # The account is named after the `sub` claim instead.
         assert name == "17"
         with pytest.raises(FormatError, match="a name reserved by the depot"):
             await mirror.token("upstream")

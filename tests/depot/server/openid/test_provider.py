@@ -59,6 +59,7 @@ async def test_userinfo_is_skipped_when_the_id_token_is_complete() -> None:
     provider = LoopbackProvider(token_claims=ADA, userinfo_claims={})
     assert (await sign_in(provider, domain="example.org"))["preferred_username"] == "ada"
     assert "userinfo" not in provider.requests
+    # UserInfo is queried if the depot also needs a claim that the token lacks, here `groups`.
     assert (
         await sign_in(
             LoopbackProvider(token_claims=ADA, userinfo_claims={"groups": ["ops"]}), "groups"
@@ -91,12 +92,14 @@ async def test_client_secret_is_sent_with_the_method_that_the_provider_accepts(
     )
     assert (await sign_in(provider))["preferred_username"] == "ada"
     assert provider.requests[-1] == auth_method
-    assert len(provider.requests) == 1 or not advertises_only_it
+    if advertises_only_it:
+        assert len(provider.requests) == 1  # No other method was tried first.
 
 
 async def test_invalid_client_error_includes_a_hint() -> None:
     with pytest.raises(UnavailableError, match="returned HTTP 401 'invalid_client'") as caught:
         await sign_in(LoopbackProvider(token_claims=ADA), secret="wrong")
+    # An error's `next` is the suggested next step.
     assert "client_secret_post" in caught.value.next
 
 
@@ -134,7 +137,9 @@ async def test_id_token_is_rejected_without_a_usable_key() -> None:
             {"email": "b@y.org", "email_verified": True},
             "a@x.org",
         ),
+        # An empty result means that no address is verified.
         ({"email": "a@x.org"}, {"email_verified": True}, ""),
+        # Microsoft Entra ID sends `xms_edov` instead of `email_verified`.
         ({"email": "a@x.org", "xms_edov": "1"}, {}, "a@x.org"),
         ({"email": "a@x.org", "xms_edov": False}, {}, ""),
         ({"email": ["a@x.org"], "email_verified": True}, {}, ""),

@@ -41,6 +41,7 @@ async def test_secret_key_round_trips_and_is_not_stored_in_plaintext(tmp_path: P
         assert (
             await depot.request(routes.SECRET_KEY_UPLOAD, token=owner, data=KEY.text(), **params)
         ).status == 409
+        # Other clients get 201 for a new key.
         assert (
             await depot.request(
                 routes.SECRET_KEY_UPLOAD, token=owner, data=SECOND_KEY.text(), **params
@@ -91,6 +92,7 @@ async def test_secret_must_be_encrypted_with_the_origins_key(tmp_path: Path) -> 
             await depot.request(routes.ENCRYPTION_KEY, token=owner, origin="acme")
         ).data == fetched.data
         value = seal(b"s3cret", key).text()
+        # This value is encrypted with a different key that has the same name.
         other = seal(b"s3cret", generate_box_pair("acme", key.key.revision).public).text()
         for body, status, text in (
             ({"name": "TOKEN"}, 422, "Missing value for field `value`"),

@@ -50,7 +50,7 @@ def test_blob_is_stored_under_its_checksum(tmp_path: Path) -> None:
 def test_identical_content_is_stored_once(tmp_path: Path) -> None:
     store = DirectoryBlobs(tmp_path)
     assert store_blob(store, b"hello") == store_blob(store, b"hello")
-    assert [blob.size for blob in store.list_blobs(0.0)] == [5]
+    assert [blob.size for blob in store.list_blobs(now_s=0.0)] == [5]
 
 
 def test_store_syncs_the_file_then_links_it_then_syncs_the_directory(
@@ -73,6 +73,7 @@ def test_store_syncs_the_file_then_links_it_then_syncs_the_directory(
     monkeypatch.setattr(blobs.os, "link", record_link)
     store_blob(store, b"hello")
     prefix = checksum(b"hello")[:2]
+    # "fsync tmp" is the staged file. `blobs` is synced because it gained a subdirectory.
     assert calls == ["fsync tmp", "fsync blobs", "link", f"fsync {prefix}"]
     calls.clear()
     store_blob(store, b"hello")
@@ -93,6 +94,7 @@ def test_directory_created_by_a_concurrent_upload_is_synced(
 
     monkeypatch.setattr(blobs.os, "fsync", record_fsync)
     store_blob(store, b"hello")
+    # The first fsync is for the staged file.
     assert synced[1:] == ["blobs", checksum(b"hello")[:2]]
 
 
@@ -100,7 +102,7 @@ def test_staged_data_is_invisible_and_can_be_discarded(tmp_path: Path) -> None:
     store = DirectoryBlobs(tmp_path)
     staged = store.stage()
     staged.write(b"hello")
-    assert not list(store.list_blobs(0.0))
+    assert not list(store.list_blobs(now_s=0.0))
     with pytest.raises(NotFoundError):
         store.open(staged.checksum())
     staged.discard()
@@ -165,10 +167,12 @@ def test_listing_reports_age_by_mtime_and_ignores_unrelated_files(tmp_path: Path
     os.utime(tmp_path / "blobs" / name[:2] / name, (1000, 1000))
     (tmp_path / "blobs" / "README").write_text("a stranger")
     (tmp_path / "blobs" / name[:2] / "notes").write_text("a stranger")
-    assert [(blob.checksum, blob.age_s) for blob in store.list_blobs(4600.0)] == [(name, 3600.0)]
+    assert [(blob.checksum, blob.age_s) for blob in store.list_blobs(now_s=4600.0)] == [
+        (name, 3600.0)
+    ]
     store.remove(name)
     store.remove(name)
-    assert not list(store.list_blobs(0.0))
+    assert not list(store.list_blobs(now_s=0.0))
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT, errno.EFBIG])
@@ -215,7 +219,8 @@ def test_inode_exhaustion_is_reported(tmp_path: Path) -> None:
         store = DirectoryBlobs(disk)
         with pytest.raises(StorageError, match="no free inodes") as caught:
             store.stage()
-    assert (caught.value.data, f"df -i {disk}" in caught.value.next) == ({"status": 507}, True)
+    assert caught.value.data == {"status": 507}
+    assert f"df -i {disk}" in caught.value.next  # `next` is the suggested next step.
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT])
@@ -254,7 +259,8 @@ def test_descriptor_and_permission_errors_are_recoverable(
         patched.setattr(blobs.os, "open", fail_open)
         with pytest.raises(StorageError) as caught:
             store.stage()
-    assert (caught.value.data, bool(caught.value.next)) == ({"status": 503}, True)
+    assert caught.value.data == {"status": 503}
+    assert caught.value.next, "the error should suggest a next step"
     store.stage().discard()
 
 
@@ -271,7 +277,7 @@ def test_fsync_io_error_is_a_disk_failure(tmp_path: Path, monkeypatch: pytest.Mo
     with pytest.raises(StorageError) as caught:
         store.store_staged(staged)
     assert caught.value.data["disk_failed"] is True
-    assert not list(store.list_blobs(0.0))
+    assert not list(store.list_blobs(now_s=0.0))
     staged.discard()
 
 

@@ -45,7 +45,11 @@ async def copy(source: Store, target: Store) -> CopyReport:
 
 
 async def populate(uploader: Uploader, tmp_path: Path) -> None:
-    """Publish releases in both package formats, with a promotion and an attestation."""
+    """Publish four files, with a promotion and an attestation.
+
+    There are three releases, and version 1.0 exists in both Habitat's format and Stead's
+    (`blocks`).
+    """
     for number in range(3):
         await uploader.publish(artifact(tmp_path, ident(version=f"1.{number}"), blocks=number == 1))
     package = await uploader.publish(artifact(tmp_path, ident(version="1.0"), blocks=True))
@@ -98,8 +102,10 @@ async def test_interrupted_copy_leaves_the_catalog_empty_and_can_resume(
                 patched.setattr(DirectoryBlobs, "store_staged", fail)
                 with pytest.raises(StorageError):
                     await copy(uploader.store, target)
+            # The target's audit log has no entries.
             assert await target.read(lambda reader: reader.get_audit_head()[0]) == 0
             report = await copy(uploader.store, target)
+            # Two of the four files were already copied before the failure.
             assert (report.files, report.copied) == (4, 2)
             assert await dump_tables(target) == await dump_tables(uploader.store)
         finally:
@@ -125,6 +131,7 @@ async def test_package_published_during_the_copy_is_copied_with_its_file(
         loop = asyncio.get_running_loop()
         monkeypatch.setattr(DirectoryBlobs, "read_document", publish_then_read)
         try:
+            # The four initial files are copied, and so is the late one.
             assert (await copy(uploader.store, target)).files == 5
             with target.blobs.open(late.checksum) as blob:
                 assert blob.read() == late.data
@@ -169,6 +176,7 @@ async def test_depot_migrates_to_postgresql_and_an_object_store_and_back(
         try:
             assert (await copy(uploader.store, shared)).problems == []
             assert await dump_tables(shared) == await dump_tables(uploader.store)
+            # Ignore findings whose subject (`thing`) is the unsigned attestation from `populate`.
             assert [
                 problem.problem
                 for problem in (await check_store(shared)).findings

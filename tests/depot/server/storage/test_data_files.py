@@ -56,6 +56,7 @@ def test_extra_files_are_copied_with_mode_and_mtime(
     (source / "tls/key").chmod(0o640)
     os.utime(source / "tls/key", (1_000_000_000, 1_000_000_000))
     target.mkdir()
+    # The result lists the files that could not be copied.
     assert copy_extra_files(source, target) == []
     assert read_files(target) == {"tls/key": "secret", "notes": "hello"}
     status = (target / "tls/key").stat()
@@ -144,6 +145,7 @@ def test_unreadable_directory_does_not_stop_the_copy(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("owner", "mode", "expected"),
     [
+        # Owners are (UID, GID) pairs. None means that the copy gets the target directory's owner.
         ((7, 7), 0o600, None),  # same owner as the directory
         ((0, 7), 0o640, (0, 8)),  # root's certificate, which the server's group may read
         ((0, 7), 0o600, None),  # the server could not read it

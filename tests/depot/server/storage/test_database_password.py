@@ -94,7 +94,9 @@ async def test_rotated_password_is_fetched_again(
         with pytest.raises(UnavailableError, match="authentication failed"):
             await catalog.read(lambda reader: reader.get_audit_head())
         await write_secret("PutSecretValue", "second", SecretId="prod/db")
+        # Any successful query shows that the catalog has reconnected. Its audit log is empty.
         assert (await catalog.read(lambda reader: reader.get_audit_head()))[0] == 0
+        # A reconnect with a valid password does not call AWS.
         calls_before = aws.calls["secretsmanager:GetSecretValue"]
         postgres.disconnect()
         assert (await catalog.read(lambda reader: reader.get_audit_head()))[0] == 0

@@ -48,6 +48,7 @@ def test_probe_detects_a_file_near_the_size_limit(
     (tmp_path / "large").write_bytes(bytes(100_000))
     monkeypatch.setattr(resource, "getrlimit", lambda _which: (120_000, 120_000))
     assert probe_write(tmp_path) is None
+    # The second argument lists files that must be able to grow. `large` is 20 kB below the limit.
     error = probe_write(tmp_path, [tmp_path / "large", tmp_path / "absent"])
     assert error is not None
     assert error.errno == errno.EFBIG
@@ -128,6 +129,7 @@ def test_opening_a_catalog_on_a_full_disk_reports_no_space(tmp_path: Path) -> No
         fill_disk(disk / "hog")
         with pytest.raises(StorageError, match="no space left on the device") as caught:
             open_catalog(path)
+        # An error's `next` is the suggested next step.
         assert f"df -h {disk}" in caught.value.next
         (disk / "hog").unlink()
         asyncio.run(open_catalog(path).close())

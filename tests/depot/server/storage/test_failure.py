@@ -150,10 +150,12 @@ async def test_startup_check_rejects_a_misconfigured_object_store(
 ) -> None:
     """The error says what to correct. The failure is permanent, so requests are not retried."""
     async with depot_with_object_store(tmp_path, monkeypatch) as (objects, depot, _):
+        # `refusal` selects the fake store's error, and `writes` restricts that error to writes.
         objects.refusal, objects.writes = refusal, refusal == "read only"
         objects.request_counts.clear()
         with pytest.raises(StorageError) as caught:
             await depot.store.check_files()
+        # An error's `next` is the suggested next step.
         assert message in caught.value.next
         assert set(objects.request_counts.values()) == {1}
 
@@ -180,9 +182,11 @@ async def test_object_store_error_is_mapped_to_a_status_and_logged(
 ) -> None:
     """The status tells clients whether to retry. The log has the store's own code and message."""
     async with depot_with_object_store(tmp_path, monkeypatch) as (objects, depot, owner):
+        # A store that is out of space (507) refuses only writes.
         objects.refusal, objects.writes = refusal, status == 507
         new = artifact(tmp_path / "w", ident("new"))
         response = await depot.upload(new, owner)
+        # Only a 503 response has a Retry-After header.
         assert (response.status, "Retry-After" in response.headers) == (status, status == 503)
         assert_no_leaks(await collect_responses(depot, owner, tmp_path / "w"), tmp_path)
     lines = [json.loads(line) for line in capsys.readouterr().err.splitlines() if '"cause"' in line]

@@ -13,15 +13,17 @@ from steadlib.errors import ConflictError, StorageError, UsageError
 
 def test_option_overrides_environment_which_overrides_saved_location(tmp_path: Path) -> None:
     """The location is saved so that admin commands need only the data directory."""
-    assert locations.choose_locations(tmp_path, {}) == StorageLocations()
+    assert locations.choose_locations(tmp_path, environ={}) == StorageLocations()
     locations.save_locations(tmp_path, StorageLocations("postgresql://stead:secret@db/one"))
-    assert locations.choose_locations(tmp_path, {}) == StorageLocations("postgresql://stead@db/one")
+    assert locations.choose_locations(tmp_path, environ={}) == StorageLocations(
+        "postgresql://stead@db/one"
+    )
     environment = {CATALOG_VARIABLE: "postgresql://stead:secret@db/two"}
     assert locations.choose_locations(tmp_path, environment) == StorageLocations(
         "postgresql://stead:secret@db/two"
     )
     assert locations.choose_locations(
-        tmp_path, environment, "postgresql://db/three"
+        tmp_path, environment, catalog="postgresql://db/three"
     ) == StorageLocations("postgresql://db/three")
 
 
@@ -60,7 +62,8 @@ def test_password_is_never_saved_or_accepted_on_the_command_line(
     assert "secret" not in (tmp_path / locations.LOCATIONS_FILE).read_text()
     if url != public:
         with pytest.raises(UsageError, match="every user of this host can see") as caught:
-            locations.choose_locations(tmp_path, {}, url)
+            locations.choose_locations(tmp_path, environ={}, catalog=url)
+        # Neither the message nor the suggested next step may show the password.
         assert "secret" not in f"{caught.value} {caught.value.next}"
 
 

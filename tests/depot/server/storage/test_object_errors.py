@@ -31,6 +31,7 @@ def format_error(status: str, code: str = "", message: str = "") -> str:
 @pytest.mark.parametrize(
     ("text", "status", "cause"),
     [
+        # 507 means that the store is full, 503 a temporary failure, and 500 a misconfiguration.
         (
             format_error("500 Internal Server Error", "InternalError", "No writable volumes"),
             507,
@@ -100,4 +101,5 @@ def test_error_is_translated_to_a_cause_and_status(text: str, status: int, cause
     assert (error.cause, error.data.get("status", 503)) == (cause, status)
     assert isinstance(error, StorageUnavailableError) is (status == 503)
     assert "<?xml" not in str(error.data["detail"])
-    assert not text or "PUT http://127.0.0.1:8333/packages/blobs/7" in str(error.data["detail"])
+    if text:
+        assert "PUT http://127.0.0.1:8333/packages/blobs/7" in str(error.data["detail"])

@@ -77,6 +77,7 @@ def test_metadata_service_is_contacted_only_after_opt_in(
         monkeypatch.delenv(name)
     for name in ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "AWS_METADATA_ENDPOINT"):
         monkeypatch.setenv(name, service.url)
+    # Nothing listens on port 9, so requests to the store itself fail.
     url = "s3://packages?endpoint=http://127.0.0.1:9" + (
         "&credentials=instance" if opted_in else ""
     )
@@ -85,11 +86,14 @@ def test_metadata_service_is_contacted_only_after_opt_in(
         signed = asyncio.run(blobs.signed_url("0" * 64))
         with pytest.raises(UnavailableError):
             blobs.remove("0" * 64)
-    assert (
-        "Credential=of-the-role%2F" in signed,
-        bool(service.request_counts),
-        bool(service.tokens),
-    ) == (opted_in,) * 3
+    if opted_in:
+        assert "Credential=of-the-role%2F" in signed
+        assert service.request_counts
+        assert service.tokens
+    else:
+        assert "Credential=of-the-role%2F" not in signed
+        assert not service.request_counts
+        assert not service.tokens
 
 
 @pytest.mark.parametrize(
@@ -106,6 +110,7 @@ def test_invalid_url_is_rejected_without_being_shown(url: str) -> None:
     """The URL may contain a secret."""
     with pytest.raises(UsageError) as caught:
         build_store_options(url, KEYS)
+    # An error's `next` is the suggested next step.
     assert "secret" not in f"{caught.value} {caught.value.next}"
 
 
@@ -126,6 +131,7 @@ def test_blob_round_trips_and_corruption_is_detected(
         (entry.checksum, entry.size, entry.age_s < 3600) for entry in blobs.list_blobs(0.0)
     ] == [(name, size, True)]
     assert list((tmp_path / "tmp").iterdir()) == []
+    # Overwrite the object with other content.
     blobs.write_document(f"blobs/{name[:2]}/{name}", b"other")
     with pytest.raises(TrustError, match="does not match its checksum"):
         blobs.open(name)
@@ -149,6 +155,7 @@ async def test_downloads_come_from_the_object_store(
         token = await depot.create_acme_origin()
         package = artifact(tmp_path, content=os.urandom(3_000_000))
         assert (await depot.upload(package, token)).status == 201
+        # Nothing is stored on the local disk.
         assert depot.blobs() == []
 
         async def download(method: str = "GET", **headers: str) -> tuple[int, bytes, str | None]:
@@ -173,6 +180,7 @@ async def test_downloads_come_from_the_object_store(
         assert await download(Range=f"bytes={size}-") == (416, b"", f"bytes */{size}")
         report = await check_store(depot.store)
         assert (report.packages, report.findings) == (1, [])
+        # Flip one bit of the stored object.
         name = f"blobs/{package.checksum[:2]}/{package.checksum}"
         depot.store.blobs.write_document(name, package.data[:-1] + bytes([package.data[-1] ^ 1]))
         with pytest.raises(Exception, match=r"payload|disconnected|reset"):

@@ -74,16 +74,19 @@ async def test_concurrent_lookups_each_get_their_own_result(
         cancelled = asyncio.ensure_future(look_up(catalog, 3))
         await asyncio.sleep(0)
         cancelled.cancel()
+        # The last lookup is for a package that does not exist.
         packages = await asyncio.gather(*(look_up(catalog, number) for number in range(COUNT + 1)))
         assert [package and package.ident.version for package in packages] == [
             *(f"1.{number}" for number in range(COUNT)),
             None,
         ]
+        # Package 7 has the large manifest. Compare it with a read that bypasses the pipeline.
         assert packages[7] == await catalog.read(
             lambda reader: reader.get_package(Ident.parse("acme/web/1.7/20260101000000"), LINUX)
         )
         assert not pipeline.closed
 
+        # Drop the connection while lookups are in flight.
         lookups = [asyncio.ensure_future(look_up(catalog, number)) for number in range(COUNT)]
         await asyncio.sleep(0)
         await asyncio.to_thread(postgres.disconnect)
@@ -126,6 +129,7 @@ async def test_lookup_while_connecting_does_not_open_a_second_connection(
         await first
     finally:
         await catalog.close()
+    # Exactly one pipeline was opened, and it was closed with the catalog.
     assert [pipeline.closed for pipeline in pipelines] == [True]
 
 
@@ -165,6 +169,7 @@ async def test_pipelined_http_requests_get_responses_in_order(
             "/depot/pkgs/acme/web/latest",
             "/status",
         ]
+        # A different Accept header in each request bypasses the response cache.
         for number, path in enumerate(paths * 4):
             writer.write(
                 f"GET /v1{path} HTTP/1.1\r\nHost: d\r\nAccept: */*;q={number}\r\n\r\n".encode()
@@ -178,6 +183,7 @@ async def test_pipelined_http_requests_get_responses_in_order(
                 body = await reader.readexactly(length)
                 status = 404 if "none" in path else 200
                 assert head.startswith(f"HTTP/1.1 {status} ".encode()), (path, head)
+                # Only a successful package lookup has a checksum in its body.
                 assert (b'"checksum"' in body) == ("pkgs" in path and status == 200), path
         writer.close()
         await writer.wait_closed()

@@ -64,6 +64,7 @@ async def test_exactly_one_of_several_concurrent_writes_wins(catalog_url: str) -
     async with two_servers(catalog_url) as servers:
         for number in range(20):
             text = f"acme/web/1.{number}/20260101000000"
+            # Each of the two servers tries three uploads, so five of the six must conflict.
             uploads = [
                 server.publish(text, checksum=f"{index:064}")
                 for index, server in enumerate(servers * 3)
@@ -71,6 +72,7 @@ async def test_exactly_one_of_several_concurrent_writes_wins(catalog_url: str) -
             outcomes = await asyncio.gather(*uploads, return_exceptions=True)
             (archive,) = (outcome for outcome in outcomes if isinstance(outcome, Package))
             assert sum(isinstance(outcome, ConflictError) for outcome in outcomes) == 5
+            # A promotion or demotion returns True only if it changed the channel.
             assert sorted(
                 await asyncio.gather(*(server.promote(archive, "rc") for server in servers * 2))
             ) == [False, False, False, True]
@@ -106,6 +108,7 @@ async def test_after_a_failover_the_new_primary_is_used(catalog_url: str) -> Non
             lambda writer: writer.execute("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY")
         )
         await one.publish("acme/web/1.0/20260101000000")
+        # The rejected write made the catalog replace all its connections, including the readers'.
         assert not {await one.catalog.read(get_backend_pid) for _ in range(20)} & set(before)
 
 
@@ -191,6 +194,7 @@ async def test_in_doubt_commit_is_resolved_after_reconnecting(
         monkeypatch.setattr(PostgresConnection, "execute", drop_at_commit)
         monkeypatch.setattr(PostgresConnection, "__init__", refuse_connection)
         assert (await one.publish("acme/web/1.0/20260101000000")).channels == ("unstable",)
+        # The list records the lost commit and three refused reconnects.
         assert len(refused) == 4
         assert await other.latest("acme/web") == "acme/web/1.0/20260101000000"
         assert await is_audit_log_intact(one)
@@ -204,6 +208,7 @@ async def test_server_is_notified_of_changes_by_another_server(
         notifications: asyncio.Queue[Any] = asyncio.Queue()
         other.catalog.watch_changes(notifications.put_nowait)
         async with asyncio.timeout(20):
+            # The first connection also produces None.
             assert await notifications.get() is None
             before = other.catalog.change_count
             assert other.catalog.change_count == before
@@ -227,6 +232,7 @@ async def test_oversized_notification_invalidates_everything(catalog_url: str) -
                 )
 
         async with asyncio.timeout(60):
+            # None means that anything may have changed. The first one is caused by connecting.
             assert await notifications.get() is None
             await one.change(add_many_packages)
             assert await notifications.get() is None

@@ -38,6 +38,7 @@ def list_tables(postgres: Database, catalog_url: str) -> set[str]:
 
 
 def get_schema_name(catalog_url: str) -> str:
+    # The URL ends with the schema name, after a percent-encoded "=".
     return catalog_url.rsplit("%3D", 1)[1]
 
 
@@ -130,6 +131,7 @@ async def test_foreign_or_incompatible_schema_is_rejected_unchanged(
     await asyncio.to_thread(postgres.execute, f"UPDATE {name}.schema_version SET version = 99")
     with pytest.raises(StorageError, match="schema version 99") as caught:
         await asyncio.to_thread(open_postgres, catalog_url)
+    # An error's `next` is the suggested next step.
     assert caught.value.next == "upgrade Stead"
     assert list_tables(postgres, catalog_url) == TABLES - set(ADDED)
 
@@ -170,6 +172,7 @@ async def test_released_data_moves_to_postgresql_completely(
     assert checked.returncode == 0, checked.stdout + checked.stderr
 
     async with running_depot(new) as depot:
+        # Only a PostgreSQL catalog is `shared` between servers.
         assert depot.store.catalog.shared
         for name, expected in before.items():
             migrated = await depot.store.read(

@@ -1,4 +1,8 @@
-"""Tests for the forms in the depot's web UI and for its audit log export."""
+"""Tests for the forms in the depot's web UI and for its audit log export.
+
+`submit_form` returns the HTTP status, followed by the redirect location or the page's text. An
+accepted form usually redirects with 303.
+"""
 
 from __future__ import annotations
 
@@ -133,6 +137,7 @@ async def test_private_packages_are_visible_only_to_members(tmp_path: Path) -> N
                     .partition("<main")[2]
                     .partition("</main>")[0]
                 )
+                # Ignore the requested ident, which an error page repeats.
                 assert "1.0" not in content.replace(f"web/1.0/{RELEASE}", ""), path
 
 
@@ -208,6 +213,7 @@ async def test_members_are_invited_changed_and_removed(tmp_path: Path) -> None:
             "changed the role of <strong>bob</strong> from member to maintainer"
             in await get_page(depot, bob, "/origins/acme/history")
         )
+        # An empty role removes the member. Only the confirmation message may still name him.
         assert (await submit_form(depot, token, "/origins/acme/members/bob", role=""))[0] == 303
         assert "bob" not in (await get_page(depot, token, "/origins/acme/members")).replace(
             "bob is no longer a member of acme", ""
@@ -232,6 +238,7 @@ async def test_maintainer_can_invite_only_read_only_members(tmp_path: Path) -> N
             assert (
                 await submit_form(depot, bob, "/origins/acme/invite", account="eve", role=role)
             )[0] == status, role
+        # Withdrawing an invitation requires an administrator, and the error says how to become one.
         status, text = await submit_form(depot, bob, "/origins/acme/invitations/eve/withdraw")
         assert (status, "stead origin role acme bob administrator" in text) == (403, True)
         assert (await submit_form(depot, token, "/origins/acme/invitations/eve/withdraw"))[0] == 303
@@ -334,6 +341,7 @@ async def test_a_token_is_shown_once_and_revoked_by_its_owner(tmp_path: Path) ->
         new_token = text.partition('data-copy="')[2].partition('"')[0]
         assert (await depot.request("/profile", token=new_token)).status == 200
         assert new_token not in await get_page(depot, token, "/account")
+        # The token's public ID is the 16 characters after the `stead_` prefix.
         path = f"/account/tokens/{new_token[6:22]}/revoke"
         assert (await submit_form(depot, stranger, path))[0] == 404
         assert (await submit_form(depot, token, path))[0] == 303
@@ -392,10 +400,12 @@ def test_csv_export_escapes_spreadsheet_formulas() -> None:
             )
         )
     )
+    # The leading apostrophe makes a spreadsheet treat the cell as text.
     assert row[1:] == ["ada", "granted a role to the group", '\'=HYPERLINK("x")', "as member"]
 
 
 def test_audit_entries_are_described_as_sentences() -> None:
+    # The arguments are the time, the acting account, the action, its subject and its details.
     entry = describe_entry(
         0,
         "ada",
@@ -425,6 +435,7 @@ def test_audit_entries_are_described_as_sentences() -> None:
         "bob",
         "from the group platform",
     )
+    # An unknown action is shown unchanged.
     assert describe_entry(0, "bob", "something.new", "acme", {}).verb == "something.new"
 
 

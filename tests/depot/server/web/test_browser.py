@@ -74,5 +74,6 @@ async def test_package_list_is_filtered_while_typing(tmp_path: Path) -> None:
                 await page.get_by_label("Filter by name").press_sequentially("Queue-")
                 await page.get_by_text("db-00001").first.wait_for(state="detached")
                 await page.wait_for_url("**q=Queue-*")
+                # A quarter of the 60 generated packages are named queue-*.
                 assert await page.get_by_role("link", name="queue-").count() == 15
                 assert await page.get_by_label("Filter by name").input_value() == "Queue-"

@@ -52,6 +52,7 @@ def test_channels_are_compared_by_their_newest_releases() -> None:
     old, new = (Ident("acme", "web", version, "20260102030405") for version in ("1.0", "2.0"))
     api = Ident("acme", "api", "1.0", "20260102030405")
     rows = compare({"stable": [old, api], "unstable": [new, api], "empty": []})
+    # A row has one release per channel. `api` differs only because the third channel lacks it.
     assert [(row.name, row.releases, row.differs) for row in rows] == [
         ("api", (api, api, None), True),
         ("web", (old, new, None), True),

@@ -82,7 +82,9 @@ async def test_page_size_is_bounded(tmp_path: Path) -> None:
         assert extract_names(
             await get_page(depot, f"/origins/acme/channels{last.replace('&amp;', '&')}", owner)
         )[-1] == get_package_name(COUNT - 1)
+        # The bulk promotion of 10,000 releases names only three of them.
         assert "and 9997 more" in await get_page(depot, "/origins/acme/channels", owner)
+        # A negative range requests all rows from the API.
         response = await depot.request(routes.LIST_ORIGIN, origin="acme", query={"range": "-1"})
         assert len(response.json["data"]) == COUNT
 
@@ -92,6 +94,7 @@ async def test_chunked_json_encoding_round_trips() -> None:
 
     for count in (0, 1, ROWS_PER_CHUNK, ROWS_PER_CHUNK + 1, 3 * ROWS_PER_CHUNK):
         data = {
+            # This value resembles the list's JSON, and must not confuse the encoder.
             "channel": '"data":[]',
             "data": [{"n": number} for number in range(count)],
             "total": count,
@@ -106,6 +109,7 @@ async def test_file_list_is_paginated(tmp_path: Path, monkeypatch: pytest.Monkey
         owner, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         assert (await depot.upload(package, owner)).status == 201
         first = await get_page(depot, f"/pkgs/{package.ident}/files", owner)
+        # The metadata file IDENT is on the first page, and the package's content on the second.
         assert ("IDENT" in first, "bin/it" in first) == (True, False)
         (next_url,) = re.findall(r'href="([^"]*)">Next<', first)
         assert "bin/it" in await get_page(depot, next_url.replace("&amp;", "&"), owner)
@@ -134,6 +138,7 @@ async def test_channel_history_page_is_shortened_at_the_row_limit(
 
 async def test_default_comparison_always_includes_stable_and_unstable() -> None:
     assert choose_default_channels(["stable", "unstable"]) == ["stable", "unstable"]
+    # The slice selects the first and the last of the MAX_COMPARED_CHANNELS results.
     assert choose_default_channels(
         ["stable", *(f"feature-{number}" for number in range(9)), "unstable"]
     )[:: MAX_COMPARED_CHANNELS - 1] == [

@@ -77,6 +77,7 @@ async def test_search_matches_descriptions_and_suggests_corrections(tmp_path: Pa
                 manifest=f"# a\n{description}\n\n* __License__: MIT\n",
             )
             assert (await depot.upload(package, token)).status == 201
+            # Only the first release stays public.
             if description != "An in-memory database":
                 assert (
                     await depot.request(
