@@ -1,7 +1,8 @@
 """Tests for plan and application files with unusual encodings, line endings and punctuation.
 
 Each variant (a "form") must either parse like the clean file or be rejected with the file name and
-the cause. To cover a new type of file, add it to FILES.
+the cause. To cover a new type of file, add it to FILES. The samples contain "für alle" so that
+their encoding matters. REFUSED maps each form that may be rejected to the expected cause.
 """
 
 from __future__ import annotations
@@ -241,26 +242,31 @@ def test_variant_parses_like_the_clean_file_or_is_rejected_with_the_cause(
     assert not isinstance(clean, SteadError), clean
     if isinstance(result, SteadError):
         assert form in REFUSED, result
-        assert name.rpartition("/")[2] in result.thing
+        assert name.rpartition("/")[2] in result.thing  # `thing` is the error's subject.
         assert REFUSED[form] in str(result)
     else:
-        assert result[0] == clean[0]
+        assert result[0] == clean[0]  # The values must match, but the warnings may differ.
 
 
 @pytest.mark.parametrize("name", BY_NAME)
 def test_an_empty_file_is_valid_or_refused_as_empty(name: str, tmp_path: Path) -> None:
     file = BY_NAME[name]
     result = file.save_and_parse(tmp_path / "shop", b"")
-    assert isinstance(result, SteadError) != file.may_be_empty, result
-    assert file.may_be_empty or "is empty" in str(result) or "is missing" in str(result)
+    if file.may_be_empty:
+        assert not isinstance(result, SteadError), result
+    else:
+        assert isinstance(result, SteadError), result
+        assert "is empty" in str(result) or "is missing" in str(result)
 
 
 @pytest.mark.parametrize("name", BY_NAME)
 def test_a_file_beyond_the_limit_is_refused(name: str, tmp_path: Path) -> None:
     file = BY_NAME[name]
     result = file.save_and_parse(tmp_path / "shop", file.text.encode() + b" " * PLAN_MAX)
-    is_hint = name in {"Dockerfile", ".env.example"}  # A hint is skipped with a note.
-    assert isinstance(result, SteadError) != is_hint
+    if name in {"Dockerfile", ".env.example"}:  # These optional files are skipped with a note.
+        assert not isinstance(result, SteadError)
+    else:
+        assert isinstance(result, SteadError)
     assert name in str(result)
     assert "is larger than" in str(result)
 

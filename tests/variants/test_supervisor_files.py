@@ -1,7 +1,8 @@
 """Tests for operator-written files with unusual encodings, line endings and punctuation.
 
 Each variant (a "form") must either parse like the clean file or be rejected with the cause. To
-cover a new type of file, add it to FILES.
+cover a new type of file, add it to FILES. The samples contain "für alle" so that their encoding
+matters. REFUSED maps each form that may be rejected to the expected cause.
 """
 
 from __future__ import annotations
@@ -243,9 +244,10 @@ def test_password_is_decoded_exactly_or_rejected(
     result = SavedFile(name="password", text=PASSWORD, read=read).save_and_parse(
         tmp_path, dict(generate_forms(f"{PASSWORD}\n"))[form]
     )
-    assert (
-        "is not UTF-8" in str(result) if isinstance(result, SteadError) else result[0] == PASSWORD
-    )
+    if isinstance(result, SteadError):
+        assert "is not UTF-8" in str(result)
+    else:
+        assert result[0] == PASSWORD
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,8 @@
 
 Stead bundles the conda dependencies of a plan into a separate package, which `build_environment`
 returns. `mirror` is a local conda channel with the packages `tool` and `base`, and `workshop` is a
-temporary build environment.
+temporary build environment. `tool` prints its version and its installation prefix. The arguments
+of `render_plan` are the runtime dependencies and the build dependencies.
 """
 
 import base64
@@ -52,6 +53,7 @@ def test_steps_and_templates_find_the_packages(mirror, workshop):
     text = render_plan(["conda:tool/1"], ["conda:compiler"], install=install)
     plan = workshop.plan(text, hooks__run='#!/bin/sh\nexec {{pkgPathFor "conda:tool"}}/bin/tool\n')
     app = workshop.install(workshop.build(plan))
+    # `tdeps` lists the transitive runtime dependencies, which exclude the compiler.
     (runtime,) = app.metadata.tdeps
     assert (app.path / "tool").read_text().split() == ["1.0", str(workshop.root.package(runtime))]
     assert (app.path / "compiler").read_text().startswith("2.0")
@@ -59,6 +61,7 @@ def test_steps_and_templates_find_the_packages(mirror, workshop):
 
 
 def test_packages_are_solved_for_the_oldest_glibc(mirror, workshop, plan):
+    """The oldest supported glibc is 2.34, which rules out version 3.0."""
     mirror.add("tool", "2.0", depends=["__glibc >=2.34"])
     mirror.add("tool", "3.0", depends=["__glibc >=2.35"])
     workshop.build(plan)
@@ -81,6 +84,7 @@ def test_another_machine_builds_the_same_bytes_from_the_lock(mirror, workshop, p
     other = mirror.create_workshop(tmp_path / "another-machine")
     second = build_environment(other, plan, now_s=1.9e9)
     assert get_artifact(workshop, first).read_bytes() == get_artifact(other, second).read_bytes()
+    # Only package files were requested, and not the channel's index.
     assert set(mirror.requests) <= mirror.files.keys()
 
 
@@ -102,6 +106,7 @@ def test_a_new_dependency_keeps_the_locked_versions_until_pin_updates_them(mirro
     assert locked.versions == {"base": "1.0", "extra": "1.0", "tool": "1.0"}
     assert pin_plan(workshop, plan).conda_lock == plan / "conda.lock"
     assert read_lock(plan / "conda.lock")[0].versions == {"extra": "1.0", "tool": "2.0"}
+    # The lock file is now up to date, so nothing is written.
     assert pin_plan(workshop, plan).conda_lock is None
 
 
@@ -111,11 +116,14 @@ def test_the_package_works_verifies_and_exports_under_any_root(workshop, plan, t
     package = tree.install(artifact, workshop.keys.public)
     assert subprocess.check_output(package.path / "bin/tool", text=True) == f"1.0 {package.path}\n"
     binary = package.path / "lib/base.bin"
+    # The new prefix is padded with NULs to the original 263 bytes, so that offsets stay valid.
     assert binary.read_bytes() == f"\0{package.path}/share".ljust(263, "\0").encode() + b"end"
     assert tree.verify(package, workshop.keys.public) == []
+    # An export uses the standard prefix under /hab.
     entries = select_packages([package], None, tree).iter_entries(package)
     (exported,) = (entry for entry in entries if entry.name.endswith("/bin/tool"))
     assert exported.data.split()[-1] == f"/hab/pkgs/{package.ident}".encode()
+    # Verification still detects a change to a relocated file.
     binary.write_bytes(binary.read_bytes().replace(b"end", b"bad"))
     problems = tree.verify(package, workshop.keys.public)
     assert [problem.path for problem in problems] == ["lib/base.bin"]
@@ -210,6 +218,7 @@ def test_a_deleted_archive_is_built_again(workshop, plan):
 
 
 def test_yanked_package_is_reported(workshop, plan, capsys):
+    """The build names the package only after the depot has withdrawn (yanked) it."""
     package = build_environment(workshop, plan)
     with Simulator() as depot:
         record = depot.add(get_artifact(workshop, package))
@@ -336,6 +345,10 @@ def test_a_missing_header_names_the_conda_package(mirror, workshop):
 
 @pytest.mark.parametrize(("versions", "count"), [("98,1+", 1), ("1,1+", 0), ("2-3,1+", 0)])
 def test_each_build_warns_about_a_replaced_version(mirror, workshop, capsys, versions, count):
+    """`versions` lists alternatives in order of preference, and only 1.0 is available.
+
+    A warning is expected only if a specific version (98), rather than a range, was replaced.
+    """
     plan = workshop.plan(render_plan([f"conda:tool/{versions}"]))
     for release in ("20300101000000", "20300101000001"):
         workshop.build(plan, release=release)

@@ -7,8 +7,18 @@ from builder.conda.lock import read_lock, render_lock
 from hart.target import Target
 from steadlib.errors import PlanError
 
-PACKAGE = LockedPackage("linux-64/x264-1!164.3-h1_2.tar.bz2", "a" * 64, 'GPL "2"')
-LOCKED = [Environment(Target.X86_64_LINUX, "deps", ("conda:x264",), "20260101000000", (PACKAGE,))]
+PACKAGE = LockedPackage(
+    file="linux-64/x264-1!164.3-h1_2.tar.bz2", sha256="a" * 64, license='GPL "2"'
+)
+LOCKED = [
+    Environment(
+        target=Target.X86_64_LINUX,
+        role="deps",
+        requires=("conda:x264",),
+        release="20260101000000",
+        packages=(PACKAGE,),
+    )
+]
 
 
 @pytest.mark.parametrize(("start", "line_end"), [("", "\n"), ("\ufeff", "\r\n")])
@@ -23,11 +33,11 @@ def test_lock_file_round_trip(tmp_path, start, line_end):
         ("format = 1", "format = 2"),
         ("packages = [", "<<<<<<< HEAD\npackages = ["),
         ("linux-64/", "linux-64/../../other/"),
-        ("linux-64/", "linux-aarch64/"),
+        ("linux-64/", "linux-aarch64/"),  # The package does not match the target.
         ("x86_64-linux", "x86_64-darwin"),
-        ("conda:x264", "conda:other"),
-        ("20260101", "20261301"),
-        ("aaaa", ""),
+        ("conda:x264", "conda:other"),  # The required package is not locked.
+        ("20260101", "20261301"),  # There is no month 13.
+        ("aaaa", ""),  # The hash is empty.
     ],
 )
 def test_a_damaged_lock_is_refused(tmp_path, old, new):

@@ -30,13 +30,14 @@ SOURCE = '[[source]]\nlock = "package-lock.json"\n'
 @pytest.mark.parametrize(
     ("files", "version"),
     [
-        ({}, "24.1.0"),
+        ({}, "24.1.0"),  # 24 is the default series.
         ({".nvmrc": "22.0.7"}, "22.1.0"),
         ({"plan.toml": render_plan(["conda:nodejs/26"]) + SOURCE}, "26.1.0"),
         ({"plan.toml": render_plan(["included/node/22"]) + SOURCE}, "22.1.0"),
     ],
 )
 def test_the_runtime_of_the_plan_creates_the_lock(mirror, workshop, files, version) -> None:
+    """Each fake npm writes its own version to the lock file, which shows which one ran."""
     for entry in ("22.1.0", "24.1.0", "26.1.0"):
         mirror.add(
             "nodejs", entry, files={"bin/npm": f"#!/bin/sh\necho {entry} >package-lock.json"}
@@ -47,6 +48,7 @@ def test_the_runtime_of_the_plan_creates_the_lock(mirror, workshop, files, versi
 
 
 def test_pip_accepts_only_wheels_for_the_oldest_glibc(mirror, workshop) -> None:
+    """The oldest supported glibc is 2.34. pip asks `_manylinux` which versions to accept."""
     mirror.add("stdlib", "1", files={"lib/python3.13/os.py": "#"})
     package = build_environment(workshop, workshop.plan(render_plan(["conda:stdlib"])))
     module = runpy.run_path(package.path / "lib/python3.13/_manylinux.py")
@@ -72,19 +74,23 @@ def test_a_project_is_outdated_until_it_runs_the_newest_of_its_series(mirror, wo
         return find_conda_packages(InstalledTree(workshop.root), [release])
 
     def check(packages):
+        # The arguments are the home, the origin, the packages and whether to rebuild them.
         request = CheckPackages("", "acme", packages, False, conda_lock=lock.read_text())
         return check_conda_lock(request, workshop.options)
 
     running = deploy()
+    # A new series is not an update.
     mirror.add("tool", "2.0", depends=["base"])
     mirror.add("go", "1.23.0")
     assert check(running) == []
 
+    # A new version within the locked series is an update.
     mirror.add("base", "1.1")
     mirror.add("go", "1.22.2")
     update, _ = check(running)
     versions = [entry.versions for entry in parse_lock(update.conda_lock)]
     assert versions == [{"go": "1.22.2"}, {"base": "1.1", "tool": "1.0"}]
+    # With the new lock file, the running release stays outdated until the next deployment.
     lock.write_text(update.conda_lock)
     assert [entry.ident for entry in check(running)] == [update.ident]
     assert check(deploy()) == []
@@ -116,6 +122,7 @@ def test_a_makefile_that_ignores_the_flags_builds_for_any_root(workshop, tmp_pat
     ],
 )
 def test_an_included_runtime_keeps_the_series_on_path(mirror, workshop, requirement, version):
+    """The host has Node.js 20. If the requirement prefers another series, that one is used."""
     for entry in ("20.1.0", "20.9.0", "24.1.0"):
         mirror.add("nodejs", entry)
     tools = workshop.plan("#!/bin/sh\necho v20.1.0\n", file="node")

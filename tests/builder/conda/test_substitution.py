@@ -40,6 +40,7 @@ def test_a_habitat_plan_finds_the_replacements_by_their_core_names(mirror, works
     assert (app.path / "paths").read_text().split() == list(map(str, paths))
     assert str(node) in (app.path / "hooks/run").read_text()
     output = capsys.readouterr().err
+    # Each replacement is reported exactly once.
     assert [output.count(f"core/{name} →") for name in ("node18", "glibc", "sed")] == [1, 1, 1]
 
 
@@ -67,6 +68,7 @@ def test_package_in_the_depot_takes_precedence_over_conda(mirror, workshop, tmp_
     with Simulator() as depot:
         workshop.build(plan, depot_url=depot.url)
         assert read_lock(plan / "conda.lock")[0].versions == {"jq": "1.7"}
+        # Once the depot has core/jq, it replaces the conda package.
         depot.add(published.path)
         app = workshop.install(workshop.build(plan, depot_url=depot.url))
     assert app.metadata.deps == (published.ident,)
@@ -93,6 +95,7 @@ def test_an_unknown_name_gets_suggestions(workshop):
 
 
 def test_without_the_depot_only_locked_replacements_are_used(mirror, workshop):
+    """Nothing listens on port 1. jq is in the lock file from the first build, but zip is not."""
     for name in ("jq", "zip"):
         mirror.add(name, "1.0")
     plan = workshop.plan(render_plan(["core/jq"]))

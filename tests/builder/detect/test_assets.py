@@ -36,6 +36,7 @@ DJANGO = {
             },
             {"/static": "app/staticfiles"},
         ),
+        # Serving the project's root directory would expose its source code.
         (DJANGO | {"shop/settings.py": "STATIC_URL = '/static/'\nSTATIC_ROOT = BASE_DIR\n"}, {}),
     ],
 )

@@ -76,6 +76,7 @@ def init(files: dict[str, str], *options: str) -> Plan:
     ],
 )
 def test_the_production_dockerfile_is_preferred(names) -> None:
+    """The first name in each case is the expected choice."""
     image = init(dict.fromkeys(names, DOCKERFILE)).image
     assert (image.dockerfile, image.context, image.ports) == (names[0], ".", {"port": 80})
 
@@ -96,6 +97,7 @@ def test_a_native_plan_stays_native(option) -> None:
 
 
 def test_the_plan_is_native_without_a_builder(monkeypatch, tmp_path) -> None:
+    # Remove the fake Podman that the autouse fixture provides.
     monkeypatch.undo()
     monkeypatch.chdir(tmp_path / "shop")
     assert init({"Dockerfile": DOCKERFILE}).image is None
@@ -114,10 +116,13 @@ def test_compose_supplies_the_settings_but_no_placeholder_secret() -> None:
         ("/uploads",),
         ("/a.db",),
     )
+    # The timeout is Compose's 90 s plus 3 s for entering the container. 30 s is Docker's default.
     assert service.health.numbers == {"interval_s": 30, "timeout_s": 93, "failures": 9}
+    # `worker` becomes a process, and `migrate` becomes the release hook.
     assert list(service.processes) == ["worker"]
     assert service.processes["worker"].run.endswith("QUEUE=mail\nexec run-image --exec work\n")
     assert Path("habitat/hooks/release").read_text().endswith("exec run-image migrate\n")
+    # The database becomes a bind (a service dependency), which sets the connection variables.
     assert list(plan.binds_optional) == ["postgresql"]
     for text in (
         "DB_TYPE=postgres\n",
@@ -131,6 +136,7 @@ def test_compose_supplies_the_settings_but_no_placeholder_secret() -> None:
     assert (defaults["port"], defaults["env"]) == (9001, {"TITLE": "Shop"})
     assert defaults["postgresql"]["server_version"] == 16
     schema = json.loads(Path("habitat/config.schema.json").read_text())
+    # The operator must supply the secrets.
     assert schema["properties"]["env"]["required"] == ["SECRET_KEY", "ADMIN_PASSWORD"]
     assert not any("changeme" in path.read_text() for path in Path("habitat").glob("*.*"))
 
@@ -143,6 +149,7 @@ def test_compose_service_that_uses_the_published_image_supplies_volumes() -> Non
 
 
 def test_a_development_setup_does_not_override_the_image() -> None:
+    """Mounting the source directory (`.:/a`) marks the Compose file as a development setup."""
     compose = "services: {x: {build: ., command: watch, ports: [5173], volumes: ['.:/a', 'd:/d']}}"
     plan = init({"Dockerfile": DOCKERFILE, "compose.yml": compose})
     assert (plan.image.volumes, plan.image.ports) == (("/d",), {"port": 80})
@@ -214,12 +221,14 @@ def test_build_target_is_kept_with_config_mounts_and_reset_for_a_new_image() -> 
     image = init_service(fields, {"config/a.js": "", "up/README.md": ""}).image
     assert (image.target, image.volumes, image.data_files) == ("web", ("/up",), ("/db.json",))
     assert image.ports == {"port": 9000}
+    # Switching to another image resets the build target, but keeps the volumes.
     image = init({"b/Dockerfile": "FROM a\nCOPY x /", "b/x": ""}, "--image=b/Dockerfile").image
     assert (image.target, image.context) == ("", "b")
     assert init({"a.tar": ""}, "--image=a.tar").image.volumes == ("/up",)
 
 
 def test_the_variable_of_a_test_database_is_not_bound() -> None:
+    """CONTEST merely contains the word TEST, so that variable is still set."""
     source = 'import os\nos.getenv("TESTING_DATABASE_URL"), os.getenv("CONTEST_DATABASE_URL")\n'
     init({"Dockerfile": DOCKERFILE, "compose.yml": COMPOSE, "config.py": source})
     text = Path("habitat/plan.toml").read_text()
@@ -228,6 +237,7 @@ def test_the_variable_of_a_test_database_is_not_bound() -> None:
 
 
 def test_volumes_are_read_from_docker_run_examples_in_the_documentation() -> None:
+    """Mounts of source code, read-only mounts and the mounts of other images are ignored."""
     manual = """Run `docker run -v $(pwd):/src -v code:/app shop`, or it's better to use:
     docker run --name shop -v db:/var/lib/postgresql postgres
     docker run -d \\
@@ -284,7 +294,10 @@ def test_a_dockerfile_in_any_directory_without_code_is_used(has_own_code) -> Non
         "extras/tool.js" if has_own_code else "extras/notes": "",
     }
     image = init(files).image
-    assert image is None if has_own_code else (image.context, image.volumes) == (".", ("/shared",))
+    if has_own_code:
+        assert image is None
+    else:
+        assert (image.context, image.volumes) == (".", ("/shared",))
 
 
 def test_nested_settings_are_bound_to_the_database() -> None:
@@ -299,5 +312,6 @@ def test_nested_settings_are_bound_to_the_database() -> None:
 def test_allowed_hosts_get_the_separator_of_the_settings(separator) -> None:
     code = f'hosts = os.environ.get("ALLOWED_HOSTS", "*").split("{separator}")'
     lines = init({"Dockerfile": DOCKERFILE, "settings.py": code}).service.run.splitlines()
+    # Run the body of the generated script on a comma-separated value, and print the result.
     script = "\n".join(["export ALLOWED_HOSTS=a,b", *lines[1:-1], "printenv ALLOWED_HOSTS"])
     assert subprocess.getoutput(script).split(separator) == ["a", "b"]

@@ -108,6 +108,10 @@ def test_a_worker_in_another_language_gets_its_own_plan(generate, kind):
 
 
 def test_a_match_in_source_code_is_a_guess_until_the_trial_run():
+    """The code seems to require KEY, until a trial run shows that it starts without KEY.
+
+    A trial run starts the program in a sandbox during the first build.
+    """
     findings = [finding for finding in generate_plan_for(PYTHON).findings if finding.key]
     assert {finding.label for finding in findings} == {"guessed", "note"}
     assert "KEY" in str(findings)
@@ -121,6 +125,7 @@ def test_a_link_to_itself_does_not_prevent_a_plan(generate, tmp_path):
 
 @pytest.mark.parametrize("variable", ["DB_FILE", "STORE"])
 def test_a_newly_read_volume_does_not_move_existing_data(generate, variable):
+    """A new plan uses the volume's path, but an update of an existing plan does not."""
     code = f"{EXPRESS}new Database(process.env.{variable} || 'a.db')"
     old = read_plan(generate(NODE | {"server.js": code}).files["plan.toml"], thing="")
     files = {"docker/Dockerfile": f"VOLUME /v\nENV {variable}=/v/a.db"}

@@ -58,6 +58,7 @@ def summarize_plan(files: dict[str, str]) -> tuple[str, int | None, str]:
     return command, port, service.get("ready", {}).get("http", "").rpartition("}}")[2]
 
 
+# Each case has the files and the expected (start command, port, readiness path).
 CASES = {
     "FastAPI, in a package below src": (
         {
@@ -635,6 +636,7 @@ def test_unsupported_layout_is_rejected_with_a_reason_and_a_next_step(name: str)
     files, message = REFUSED[name]
     with pytest.raises(InputError, match=message) as error:
         detect(make_application(files))
+    # `next` is the suggested next step. A JSON syntax error needs none.
     assert error.value.next or name == "a broken manifest"
 
 
@@ -730,6 +732,7 @@ def test_variables_that_differ_in_letter_case_are_two_keys() -> None:
         "variable_site": "b",
         "variable_port": "c",
     }
+    # Line 4 is the question mark.
     assert "lines that are not variable assignments: 4" in str(generated.findings)
 
 
@@ -1193,6 +1196,12 @@ def test_node_modules_bin_is_on_path_only_if_the_start_command_needs_it() -> Non
 def test_overlap_is_enabled_only_if_the_trial_ran_two_instances_safely(
     server: str, concurrency_problem: str | None, expected: tuple[list[str], bool]
 ) -> None:
+    """With `overlap`, an update starts the new instance while the old one still runs.
+
+    `beside` is the problem that the trial found with two instances: "" for none, and None for
+    unknown. `expected` is (listen, overlap). `listen` lists the sockets that the supervisor opens
+    for the server, which the plan uses for gunicorn but not for waitress.
+    """
     files = {"requirements.txt": f"flask\n{server}\n", "app.py": FLASK}
     service = loads(
         generate_plan_for(
@@ -1214,6 +1223,7 @@ def test_overlap_requires_both_instances_to_share_their_data(
     )
     generated = generate_plan_for(
         {"package.json": '{"name": "notes"}', "server.js": code},
+        # Two instances ran without a problem. `shares` is whether they used the same data.
         TrialResult(listens=True, health="/", beside="", shares=shares),
     )
     assert "DATA_FILE" in generated.files["plan.toml"]

@@ -33,6 +33,7 @@ def test_packages_need_not_have_scripts(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("folder", ["/home/ann", "/home/Ann Lee", "/home/" + "long" * 40])
 def test_build_path_is_removed_from_shebangs(tmp_path: Path, folder: str) -> None:
+    """For a long path or one with spaces, pip's ScriptMaker writes a multi-line shell shebang."""
     (scripts := tmp_path / ".packages/bin").mkdir(parents=True)
     maker = ScriptMaker(None, str(scripts))
     maker.executable, maker.variants = f"{folder}/bin/python3", {""}
@@ -45,6 +46,7 @@ def test_build_path_is_removed_from_shebangs(tmp_path: Path, folder: str) -> Non
     shebang = PYTHON_SHEBANG.match(original)
     assert shebang is not None
     assert (scripts / "tool").read_bytes() == b"#!/usr/bin/env python3" + original[shebang.end() :]
+    # The pattern matched the whole shebang, including the quoted lines of the shell form.
     assert folder.encode() in shebang[0]
     assert not original[shebang.end() :].startswith(b"\n'")
     assert (scripts / "other").read_text() == other
@@ -92,6 +94,7 @@ def test_files_generated_by_the_wheel_build_are_added_to_the_project(tmp_path: P
 @pytest.mark.slow
 def test_a_failed_wheel_is_reported_without_verbose(tmp_path, capsys) -> None:
     workshop = Workshop(tmp_path)
+    # python3 fails, and 500 lines of output and an unrelated warning follow.
     script = f"python3() {{ return 1; }}; {python.BUILD_PROJECT}; seq 500; echo warning: other"
     plan = workshop.plan(
         f"[package]\nname = 'shop'\nversion = '1'\n[steps]\nbuild = '{script}'\n",

@@ -35,8 +35,10 @@ def test_processes_that_have_a_plan_are_known(tmp_path: Path) -> None:
         "web: python a.py\nworker: python b.py\nclock: python c.py\n"
     )
     application = read_snapshot(tmp_path)
+    # habitat/plan.toml is the plan of the web process.
     assert application.planned_processes == {"web", "worker"}
     assert [
+        # Each message starts with "process NAME".
         finding.what.split()[1]
         for finding in report_omitted_processes(replace(application, process="worker"))
     ] == ["clock"]

@@ -48,8 +48,9 @@ def test_npm_python_and_composer_constraints_are_converted(constraint: str, expe
 @pytest.mark.parametrize(
     ("files", "constraint", "expected"),
     [
-        ({}, None, "conda:nodejs/24"),
+        ({}, None, "conda:nodejs/24"),  # 24 is Stead's default.
         ({"_dot_nvmrc": "v20.11.0\n"}, ">=18", "conda:nodejs/20.11.0,20,18+"),
+        # Iron is the code name of Node.js 20.
         ({"_dot_nvmrc": "lts/iron\n"}, None, "conda:nodejs/20"),
         ({"_dot_nvmrc": "lts/*\n"}, ">=18", "conda:nodejs/24"),
         ({"_dot_tool-versions": "python 3.12.1\nnodejs 22.1.0\n"}, None, "conda:nodejs/22.1.0,22"),
@@ -65,6 +66,7 @@ def test_pinned_version_takes_precedence_over_the_accepted_range(
 
 
 def test_members_inherit_the_version_file_of_the_workspace() -> None:
+    """The list starts with the member and ends with the workspace root."""
     assert (
         build_runtime_dependency(
             "node", [make_application(), None, make_application(_dot_nvmrc="22")]
@@ -143,5 +145,8 @@ def test_python_and_java_patch_versions_are_ignored() -> None:
 def test_python_version_is_inferred_from_locked_wheels(
     packages: list[dict[str, Any]], version: str
 ) -> None:
-    """pip locks wheels only for the running Python version, whereas uv locks them for all."""
+    """pip locks wheels only for the running Python version, whereas uv locks them for all.
+
+    The result is empty if the wheels support several versions, as abi3 wheels do.
+    """
     assert read_pylock_version(packages) == version

@@ -24,11 +24,14 @@ COMPILER = "gxx make pkg-config"
         (PYTHON | {"requirements.txt": "psycopg2\n"}, "python libpq", COMPILER),
         (PYTHON | {"pylock.toml": PYLOCK % "py3-none-any"}, "python", ""),
         (PYTHON | {"pylock.toml": PYLOCK % "cp39-abi3-manylinux_2_17_x86_64"}, "python", ""),
+        # The next two wheels do not fit the platform or the Python, so the sdist is compiled.
         (PYTHON | {"pylock.toml": PYLOCK % "cp39-abi3-win32"}, "python", COMPILER),
         (PYTHON | {"pylock.toml": PYLOCK % "cp39-cp39-manylinux1_x86_64"}, "python", COMPILER),
         (NODE | {"package-lock.json": '{"node_modules/nanoid": {}}'}, "nodejs", ""),
+        # nan is used by native add-ons, which node-gyp compiles.
         (NODE | {"package-lock.json": '{"node_modules/nan": {}}'}, "nodejs", "gxx make python"),
         (NODE | {"pnpm-lock.yaml": "lockfileVersion: '9.0'\n"}, "nodejs", "nodejs pnpm"),
+        # Node.js builds the static site, and a Python script serves it.
         (VITE, "python", "nodejs"),
         (GO, "", "go-nocgo"),
         (GO | {"c.go": 'package main\nimport "C"\n'}, "", "go-cgo"),
@@ -51,6 +54,7 @@ def test_plan_declares_the_required_runtime_and_build_dependencies(
         ]
 
     assert list_names() == [deps, build_deps]
+    # A plan that uses the host's runtime declares no dependencies.
     assert list_names(own_runtime=False) == ["", ""]
 
 
@@ -67,4 +71,9 @@ def test_plan_declares_the_required_runtime_and_build_dependencies(
     ],
 )
 def test_the_default_series_is_used_if_it_is_accepted(name, requirement, expected) -> None:
+    """Python's default is 3.13, and ffmpeg has none.
+
+    `3.9+` is a minimum, `3.9-3.11` is a range, and commas separate alternatives in order of
+    preference. If the default is too old, the oldest accepted series is preferred.
+    """
     assert choose_versions(name, requirement) == expected

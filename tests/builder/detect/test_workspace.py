@@ -1,4 +1,8 @@
-"""Tests for generating plans for members of monorepo workspaces (npm, uv, Go, Cargo and Java)."""
+"""Tests for generating plans for members of monorepo workspaces (npm, uv, Go, Cargo and Java).
+
+`relative_root` is the path from the member to the workspace root, and is empty for an application
+that is built alone. An error's `next` is the suggested next step.
+"""
 
 from __future__ import annotations
 
@@ -219,6 +223,7 @@ def test_compiled_program_is_built_with_its_sibling_directories(
 ) -> None:
     generated = generate_in(tmp_path, files, "api")
     assert generated.relative_root == ".."
+    # The build step and the install step both enter the member's directory.
     assert generated.files["plan.toml"].count("\ncd api\n") == 2
 
 
@@ -327,7 +332,8 @@ def test_application_outside_the_workspace_is_built_alone(reason: str, tmp_path:
         files["package.json"] = json.dumps(
             {"workspaces": {"packages": ["packages/*", "!packages/api"]}}
         )
-    (tmp_path / "packages/api/.git").mkdir(parents=True) if reason == "own repository" else None
+    if reason == "own repository":
+        (tmp_path / "packages/api/.git").mkdir(parents=True)
     assert generate_in(tmp_path, files, "packages/api").relative_root == ""
 
 

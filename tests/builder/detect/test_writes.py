@@ -307,7 +307,9 @@ def test_observed_writes_are_generalized_to_data_directories() -> None:
         "../datastore/",
         "data/pages/b.txt",
     ]
-    assert merge_observed_paths(make_application(texts), (), observed_paths) == (
+    assert merge_observed_paths(
+        make_application(texts), detected=(), observed_paths=observed_paths
+    ) == (
         DataPath("uploads", is_directory=True, has_initial_content=True),
         DataPath("conf", is_directory=True, has_initial_content=True),
         DataPath("src/state.json"),
@@ -320,6 +322,6 @@ def test_compiled_translations_are_data_but_their_sources_are_not() -> None:
     """Each release ships its own .po files and compiles them at startup."""
     texts = {"app/translations/es/LC_MESSAGES/messages.po": "", "app/main.py": ""}
     observed_paths = ["app/translations/es/LC_MESSAGES/messages.mo"]
-    assert merge_observed_paths(make_application(texts), (), observed_paths) == (
-        DataPath(observed_paths[0]),
-    )
+    assert merge_observed_paths(
+        make_application(texts), detected=(), observed_paths=observed_paths
+    ) == (DataPath(observed_paths[0]),)

@@ -14,9 +14,13 @@ PLAN = '[package]\nname = "a"\nversion = "1"\n[exports]\nport = "port"\n[image]\
 
 
 def configure(text="", **fields):
+    """Return the settings and the service for extra plan `text` and the image's config `fields`.
+
+    In the image, /data is a symlink to /srv/data, and /app/db is a regular file.
+    """
     plan, config = read_plan(PLAN + text, thing="plan"), RunConfig(**fields)
     image = merge_layers([symlink("data", "srv/data"), file("app/db")])
-    settings = build_settings(plan, config, image.tree, image.read_text, "0")
+    settings = build_settings(plan, config, image.tree, image.read_text, root_digest="0")
     return settings, add_probes(plan.service, (), config, settings)
 
 
@@ -31,17 +35,21 @@ def configure(text="", **fields):
     ],
 )
 def test_users_are_resolved_in_the_image(user, expected) -> None:
-    assert resolve_user(user, "www:x:33:34::/www:/bin/sh\n", "staff:x:50:a,www\n") == expected
+    """The result is (UID, GID, supplementary groups, home directory)."""
+    assert (
+        resolve_user(user, passwd="www:x:33:34::/www:/bin/sh\n", group="staff:x:50:a,www\n")
+        == expected
+    )
 
 
 @pytest.mark.parametrize(
     "text",
     [
-        'reference = "a"',
-        'target = "a"',
+        'reference = "a"',  # The plan already names an archive.
+        'target = "a"',  # A build target needs a Dockerfile.
         'user = "missing"',
-        'user = "70000"',
-        'volumes = ["data"]',
+        'user = "70000"',  # The ID is outside the container's range.
+        'volumes = ["data"]',  # The path is not absolute.
         'volumes = ["/run/docker.sock"]',
         "ports = { a = 80, b = 0 }",
         '[steps]\nbuild = "make"',
@@ -57,6 +65,7 @@ def test_settings_that_cannot_work_are_refused(text) -> None:
 
 
 def test_volumes_are_resolved_merged_and_cancelled() -> None:
+    """/data/uploads merges into /data, `disposable` cancels /cache, and /sys is ignored."""
     text = 'volumes = ["/data/uploads", "/app/db"]\ndisposable = ["/cache"]'
     settings, _ = configure(text, volumes=dict.fromkeys(["/data/", "/cache", "/sys/fs/cgroup"]))
     assert (settings.volumes, settings.data_files) == (("/srv/data",), ("/app/db",))
@@ -70,11 +79,20 @@ def test_the_plain_http_port_is_preferred(ports, expected) -> None:
 
 
 def test_a_healthcheck_keeps_its_limits_but_not_a_long_interval() -> None:
-    check = Healthcheck(("CMD", "ok", "{{a}}"), 300 * 10**9, 7 * 10**9, 600 * 10**9, retries=5)
+    # Docker stores durations in nanoseconds.
+    check = Healthcheck(
+        ("CMD", "ok", "{{a}}"),
+        interval=300 * 10**9,
+        timeout=7 * 10**9,
+        start_period=600 * 10**9,
+        retries=5,
+    )
     _, service = configure(healthcheck=check)
+    # The interval is capped at 30 s, and the timeout gains 3 s for entering the container.
     assert service.health.numbers == {"interval_s": 30, "timeout_s": 10, "failures": 5}
     assert service.ready.numbers["deadline_s"] > 600
     assert "{{" not in service.health.target
+    # A health check in the plan overrides the image's.
     _, service = configure('[service.health]\nhttp = "http://localhost/"', healthcheck=check)
     assert (service.ready.kind, service.health.kind) == ("tcp", "http")
 

@@ -37,6 +37,7 @@ def list_members(image: FlatImage) -> dict[str, tarfile.TarInfo]:
 
 
 def read(path, platform=PLATFORM) -> str:
+    """Return the content of /a in the image archive at `path`."""
     with open_image(path, platform, path.parent, "image") as stored, ExitStack() as stack:
         return FlatImage(stored.open_layers(path.parent, stack)).read_text("/a")
 
@@ -87,6 +88,7 @@ def test_an_invalid_layer_is_refused(members, error) -> None:
 
 
 def test_a_layer_may_lack_its_padding_but_no_content() -> None:
+    """LAYER has a 512-byte header and 3 bytes of content, padded to 1024 bytes."""
     assert FlatImage([io.BytesIO(LAYER[:515]), io.BytesIO()]).read_text("a") == "one"
     for damaged in (LAYER[:514], LAYER[:1024] + b"x" * 1024):
         with pytest.raises(FormatError):
@@ -96,6 +98,7 @@ def test_a_layer_may_lack_its_padding_but_no_content() -> None:
 def test_devices_attributes_and_large_ids_are_left_out() -> None:
     program = file("p", mode=0o4755, uid=70000, gid=33, pax_headers={"SCHILY.xattr.user.a": "b"})
     (member,) = list_members(merge_layers([program, file("null", type=tarfile.CHRTYPE)])).values()
+    # UID 70000 becomes 65534 (nobody).
     assert (member.mode, member.uid, member.gid, member.pax_headers) == (0o4755, 65534, 33, {})
 
 
@@ -134,6 +137,7 @@ def test_the_platform_selects_the_image_of_an_index(tmp_path) -> None:
     path = layout.write(tmp_path / "i", layout.add_document("index", manifests=images))
     assert read(path, "linux/amd64") == "linux/amd64"
     assert read(path, "linux/arm64") == "linux/arm64/v8"
+    # An ARM image is refused, even if its index entry claims amd64.
     for entry in (images[2], images[2] | {"platform": images[3]["platform"]}):
         with pytest.raises(FormatError) as caught:
             read(layout.write(path, entry), "linux/amd64")
@@ -164,6 +168,7 @@ def test_other_files_are_not_images(tmp_path, data) -> None:
 
 
 def test_the_inventory_lists_installed_packages(tmp_path) -> None:
+    # Build an RPM header with the string tags 1000 to 1002: name "r", version 4 and release 5.
     index = b"".join(struct.pack(">4I", 1000 + number, 6, 2 * number, 1) for number in range(3))
     with closing(sqlite3.connect(":memory:")) as database:
         header = struct.pack(">2I", 3, 6) + index + b"r\x004\x005\x00"
@@ -188,4 +193,5 @@ def test_the_inventory_lists_installed_packages(tmp_path) -> None:
         "pkg:rpm/os/r@4-5",
         "pkg:npm/ms@6",
     }
+    # The warning is about the unreadable Berkeley DB file.
     assert len(warnings) == 1

@@ -62,6 +62,10 @@ def repository(tmp_path: Path) -> Repository:
 def test_a_file_outside_the_plan_is_an_input(
     repository: Repository, head: str, script: str, is_exact: bool
 ) -> None:
+    """Each script reads lib/x.
+
+    `is_exact` means that Stead can resolve the path, so that a change to other/x has no effect.
+    """
     write_plan(repository, head, script.replace("TOP", str(repository.top)))
     repository.write("indirect/x.sh", "source $PLAN_CONTEXT/../../lib/x\n")
     repository.write("make/Makefile", "CFLAGS = -I../lib\n")
@@ -108,6 +112,7 @@ def test_options_variables_and_the_signing_key_are_inputs(repository: Repository
         keys += [compute_key(repository, environ=HOST_ENV | {name: value}) for value in "12"]
     repository.keys.store_pair(generate_signing_pair("acme", "20260202000000"))
     keys.append(compute_key(repository))
+    # Every variation produced a different key.
     assert len(set(keys)) == len(keys)
 
 
@@ -173,9 +178,11 @@ def test_a_sparse_checkout_is_never_packaged_silently(repository: Repository) ->
     repository.commit()
     repository.git("sparse-checkout", "set", "app")
     assert compute_key(repository)
+    # A file that is missing from a folder source is an error.
     repository.git("sparse-checkout", "set", "app/habitat", "app/src/none")
     with pytest.raises(NotFoundError, match="public/index"):
         repository.build(app)
+    # If only a step refers to the directory, the missing file causes a warning.
     write_plan(repository, TOML_PLAN, "cp -R $context_dir/src $out/")
     with collect_warnings() as warnings:
         repository.build(app)

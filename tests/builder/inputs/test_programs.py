@@ -17,6 +17,7 @@ from tests.support.builder.input_keys import (
 )
 from tests.support.builder.repository import Repository
 
+# A plan without network access gets a strict sandbox, which hides the rest of the repository.
 STRICT = f"{FOLDER_PLAN}[build]\nnetwork = false\n"
 
 
@@ -67,6 +68,8 @@ def test_the_project_is_an_input_of_a_program_that_runs_in_it(
     second = compute_key(repository)
     repository.git("tag", "v2")
     assert first is not None
+    # If the project is an input, the new file and the tag each change the key. Otherwise neither
+    # does.
     assert len({first, second, compute_key(repository)}) == (3 if is_input else 1)
     assert bool(repository.select("HEAD")) == is_input
 

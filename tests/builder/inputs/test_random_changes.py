@@ -84,6 +84,7 @@ class History(Repository):
         self.git("checkout", "-qb", "one")
 
     def read_sources(self, plan: str) -> object:
+        # Of the mode bits, Git tracks only the owner's executable bit.
         return [read_tree(self.top / directory, 0o100) for directory in READS[plan]]
 
     def change_file(self, change: str, plan: str) -> None:
@@ -150,6 +151,7 @@ class History(Repository):
         return cached
 
     def check_selection(self, *, rebase: bool) -> None:
+        """Check that `--changed-since main` selects every plan whose sources have changed."""
         sources = {plan: self.read_sources(plan) for plan in READS}
         changed = {plan for plan in READS if sources[plan] != self.committed[plan]}
         assert self.select("main") >= changed
@@ -181,6 +183,7 @@ def test_a_cached_build_equals_a_clean_build(tmp_path: Path, seed: int, steps: i
         had_release = history.options.release is not None
         history.change(change, plan, step)
         built = history.check_build(plan)
+        # Dropping an explicit release also changes the cache key.
         if change == "unrelated" and not had_release:
             assert built.reused
         history.check_selection(rebase=step % 8 == 7)

@@ -75,6 +75,7 @@ def clone(tmp_path: Path) -> Path:
 def test_a_missing_submodule_is_an_error_whose_command_repairs_it(clone: Path, path: str) -> None:
     with pytest.raises(NotFoundError, match=r"submodule .*public/theme") as caught:
         select_files(FolderSource(path=path), clone)
+    # Run the Git command that the error suggests as the next step.
     git(clone, *caught.value.next.split()[1:])
     assert (
         clone / "public/theme/fonts/font.txt" in select_files(FolderSource(path=path), clone).files
@@ -125,6 +126,7 @@ def test_a_build_warns_about_an_incomplete_export(
         line for line in capsys.readouterr().err.splitlines() if "warning" in line
     )
     assert "public/theme" in submodules
+    # notes.md only quotes a pointer, so the warning does not name it.
     assert ("logo.png" in pointers, "notes.md" in pointers, "git lfs pull" in pointers) == (
         True,
         False,
@@ -159,5 +161,6 @@ def test_accidentally_committed_nested_repository_gets_a_specific_fix(
     git(clone, "rm", ".gitmodules")
     with pytest.raises(NotFoundError, match=r"public/theme.*not listed in \.gitmodules") as caught:
         select_files(FolderSource(path=path), clone)
+    # Run the Git command that the error's suggestion quotes in backticks.
     git(clone, *caught.value.next.partition("`git ")[2].partition("`")[0].split())
     assert clone / "index.html" in select_files(WHOLE_DIRECTORY, clone).files

@@ -87,7 +87,10 @@ def test_data_and_configuration_files_are_kept(tmp_path: Path) -> None:
 
 
 def test_current_and_legacy_archive_checksums_are_reproduced(tmp_path: Path) -> None:
-    """The literal checksum was computed by Stead 0.2."""
+    """The archive is written in whichever layout matches the pinned checksum.
+
+    The literal checksum was computed by Stead 0.2, which archived fewer files.
+    """
     tree, archive = write_tree(tmp_path), tmp_path / "a.tar"
     write_pinned_archive(tree, archive, None)
     for sha256 in (

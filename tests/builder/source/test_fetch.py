@@ -1,7 +1,8 @@
 """Tests for fetching sources and verifying their checksums.
 
 A pin is a location with its expected SHA-256 hash. Any further pins of a source are alternates,
-such as mirrors.
+such as mirrors. `[].append` discards progress messages, and a fetcher with no content (`{}`) proves
+that nothing is downloaded. An error's `next` is the suggested next step.
 """
 
 from __future__ import annotations
@@ -143,7 +144,7 @@ def test_hash_is_suggested_even_if_the_fetcher_returns_no_file(tmp_path: Path) -
     """pip discards a file that it cannot verify, but still reports its hash."""
 
     def fetch_hash_only(_pin: Pin, _into: Path, _context: FetchContext, /) -> FetchedFile:
-        return FetchedFile(None, "x.whl", GOOD_HASH)
+        return FetchedFile(path=None, filename="x.whl", sha256=GOOD_HASH)
 
     with pytest.raises(PlanError, match=r"has no sha256") as caught:
         fetch_source(
@@ -247,6 +248,7 @@ def test_a_new_location_with_the_old_checksum_is_refused(tmp_path, scheme, chang
 
 
 def test_a_cached_alternate_does_not_replace_a_first_location_with_other_content(tmp_path):
+    """The cached alternate is used only while the first location is unreachable."""
     fetch_from(tmp_path, {"old": b"evil"}, pin("old", EVIL_HASH))
     pins = (pin("new", GOOD_HASH), pin("old", EVIL_HASH))
     assert (
@@ -267,5 +269,6 @@ def test_the_error_for_a_dead_location_shows_how_to_use_the_cached_file(tmp_path
     fetch_from(tmp_path, {"one": b"good"}, pin("one", GOOD_HASH))
     with pytest.raises(NotFoundError) as caught:
         fetch_from(tmp_path, {"two": NotFoundError("two", "is gone")}, pin("two", GOOD_HASH))
+    # Perform the copy command that the error suggests.
     shutil.copyfile(*shlex.split(caught.value.next)[-2:])
     assert fetch_from(tmp_path, {}, pin("two", GOOD_HASH)).sha256 == GOOD_HASH

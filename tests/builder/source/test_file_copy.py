@@ -22,6 +22,8 @@ def source(tmp_path: Path) -> Path:
 
 
 def test_a_reflink_is_not_followed_by_a_copy(source: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The fake reflink writes only three bytes, so a full copy afterwards would be noticed."""
+
     def clone(copy, request: int, original: int) -> None:
         assert request == FICLONE
         copy.write(os.read(original, 3))

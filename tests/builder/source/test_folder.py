@@ -119,6 +119,7 @@ def test_credentials_and_databases_are_left_out_by_name(
         "new.py",
     }
     selection = select_files(WHOLE_DIRECTORY, application)
+    # Files that .gitignore lists are not reported as excluded.
     expected = SECRETS | {".ssh", "db.sqlite3", "dev.db", "node_modules", "python-env"} - set(
         ignore.split()
     )
@@ -235,7 +236,7 @@ def test_the_digest_changes_with_content_mode_and_name(application: Path) -> Non
     ):
         change()
         digests.add(compute_digest([WHOLE_DIRECTORY], application))
-    assert len(digests) == 4
+    assert len(digests) == 4  # The original digest and one for each change.
 
 
 def test_changed_lock_file_changes_the_cache_key(tmp_path: Path) -> None:
@@ -258,7 +259,7 @@ def test_changed_lock_file_changes_the_cache_key(tmp_path: Path) -> None:
                 Target.X86_64_LINUX,
             )
         )
-    assert len(keys) == 2
+    assert len(keys) == 2  # Writing "a==2" again does not change the key.
 
 
 def test_folder_source_is_relative_to_the_parent_of_the_habitat_directory(tmp_path: Path) -> None:

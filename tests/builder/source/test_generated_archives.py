@@ -32,6 +32,7 @@ def generate_members(random: Random, outside: Path, *, is_zip: bool) -> list[tar
     members: list[tarfile.TarInfo] = []
     for _ in range(random.randint(1, 4)):
         earlier = random.choice(members).name if members else f"{top}a"
+        # The weights keep plainly invalid paths rare, so that many archives are accepted.
         (prefix,) = random.choices([top, f"{earlier}/", "../", f"{outside}/"], [40, 10, 1, 1])
         upwards = "../" * random.randint(0, 3)
         targets = [upwards + generate_path(random), f"{upwards}.", earlier, "a/..", str(outside)]
@@ -100,8 +101,10 @@ def test_nothing_outside_the_destination_changes(tmp_path: Path, seed: int, coun
         for link in filter(os.DirEntry.is_symlink, existing.values()):
             assert Path(os.path.realpath(link)).is_relative_to(src), number
         if exit_code:
+            # The error must quote the offending path. Exit code 3 means invalid input.
             named = message.split("'")[1].rstrip("/")
             is_member = named in {info.name for info in members}
             # Only a name that another source has taken is a build error instead of invalid input.
             assert named in existing or (exit_code == 3 and (is_member or named == into)), number
+    # The test is meaningful only if both accepted (0) and invalid (3) archives are common.
     assert min(outcomes[0], outcomes[3]) > count / 4, outcomes

@@ -203,5 +203,5 @@ def test_a_repository_is_fetched_through_the_proxy(tmp_path: Path) -> None:
         with pytest.raises(UnavailableError, match="could not be fetched") as caught:
             fetch_source(Source(pins=(pin,)), context, [].append)
     assert set(proxy.asked) == {"CONNECT git.invalid:443"}
-    assert "Basic YW5uOnNlY3JldA==" in proxy.logins
+    assert "Basic YW5uOnNlY3JldA==" in proxy.logins  # "ann:secret" in Base64.
     assert "secret" not in str(caught.value)

@@ -39,11 +39,13 @@ from builder.source.guard import find_denial_reason
         "::ffff:10.0.0.1",
         "::ffff:169.254.169.254",
         "::127.0.0.1",
+        # NAT64 (64:ff9b::) and 6to4 (2002::) forms of private IPv4 addresses.
         "64:ff9b::7f00:1",
         "64:ff9b::a9fe:a9fe",
         "2002:7f00:1::",
         "2002:a9fe:a9fe::1",
         "64:ff9b::a00:1",
+        # Local-use NAT64, Teredo and IPv4-compatible forms are refused even for 8.8.8.8.
         "64:ff9b:1::808:808",
         "2001:0:808:808::1",
         "::8.8.8.8",

@@ -196,6 +196,7 @@ def test_download_restarts_if_the_etag_is_changed_or_missing(
     server: str, tmp_path: Path, path: str
 ) -> None:
     """Resuming could otherwise join parts of two different files."""
+    # Each attempt starts at byte 0, and the server sends 50 bytes on the fifth and last one.
     with pytest.raises(UnavailableError, match=r"after 50 of 60 bytes \(after 5 attempts\)"):
         get(server + path, tmp_path)
 
@@ -204,6 +205,7 @@ def test_retry_after_is_honored_if_it_exceeds_the_backoff(
     server: str, tmp_path: Path, retry_delays: list[float]
 ) -> None:
     assert get(f"{server}/busy-for-a-while", tmp_path) == b"at last"
+    # Retry-After replaces the first delay of 2 s. The second delay is the regular backoff.
     assert retry_delays == [7.0, 4.0]
 
 
@@ -228,6 +230,7 @@ def test_redirect_to_a_private_address_is_rejected_before_connecting(
 ) -> None:
     from builder.source import https
 
+    # Treat the first server as public, so that only the redirect's target is refused.
     real = https.find_denial_reason
     monkeypatch.setattr(
         https,

@@ -187,6 +187,7 @@ def test_failed_index_update_is_retried(tmp_path: Path) -> None:
     for _ in range(2):
         with pytest.raises(UnavailableError, match="Temporary failure"):
             debian.prepare_apt(state, etc, work, offline)
+    # After a successful update, the second call does not update again.
     online = fake_apt(tmp_path, f"touch {state}/lists/deb_Sources; echo update >>{tmp_path}/calls")
     debian.prepare_apt(state, etc, work, online)
     debian.prepare_apt(state, etc, work, online)

@@ -75,14 +75,16 @@ def pip_without_multidict(monkeypatch, lock):
     def run_tool(argv, **_options):
         wanted = lock.lock_file.read_text() if "--requirement" in argv else argv[-1]
         output = PIP_OUTPUT.format(wanted="multidict==6.0")
-        return int("multidict" in wanted), output if "django" in wanted else output.partition("\n")[
-            2
-        ]
+        if "django" not in wanted:
+            output = output.partition("\n")[2]  # Drop the line about Django's ignored releases.
+        exit_code = 1 if "multidict" in wanted else 0
+        return exit_code, output
 
     monkeypatch.setattr(python, "run_tool", run_tool)
 
 
 def test_a_fetch_ignores_the_releases_of_other_packages(pip_without_multidict, lock, monkeypatch):
+    """Django 6.0 needs a newer Python, but multidict 6.0 only lacks a wheel and gets its sdist."""
     sources = []
     monkeypatch.setattr(python, "fetch_sdist", lambda package, _lock: sources.append(package.name))
     packages = [
@@ -103,6 +105,7 @@ def test_locking_ignores_the_releases_of_other_packages(pip_without_multidict, l
 
 @pytest.mark.slow
 def test_a_python_that_is_too_old_for_our_pip_uses_its_own(lock, tmp_path):
+    """The fake Python exits with 0 only if it is called with `-m pip`."""
     program = tmp_path / "python3.9"
     program.write_text('#!/bin/sh\ncase "$*" in *"-m pip "*) exit 0;; esac\nexit 1\n')
     program.chmod(0o755)

@@ -36,7 +36,7 @@ def test_tar_archives_are_unpacked_without_their_top_directory(
         ],
         mode,
     )
-    assert unpack(path, tmp_path / "src", name=name) == 5
+    assert unpack(path, tmp_path / "src", name=name) == 5  # The number of members.
     assert (tmp_path / "src/run").stat().st_mode & 0o7777 == 0o755
     assert (tmp_path / "src/lib/a.txt").read_text() == "text"
     assert (tmp_path / "src/hard").read_text() == "text"
@@ -246,6 +246,7 @@ def test_modification_times_are_preserved(tmp_path: Path) -> None:
         "configure.ac": 1_000, "configure": 2_000, "old": 0, "far": 0,
     }  # fmt: skip
     with zipfile.ZipFile(tmp_path / "a.zip", "w") as archive:
+        # The first date is Unix time 1,000,000,000. The second has an invalid month and day.
         archive.writestr(zipfile.ZipInfo("a", (2001, 9, 9, 1, 46, 40)), "x")
         archive.writestr(zipfile.ZipInfo("b", (1980, 0, 0, 0, 0, 0)), "x")
     unpack(tmp_path / "a.zip", tmp_path / "zip", name="a.zip")
@@ -283,6 +284,7 @@ def test_a_header_that_would_fill_the_memory_is_refused(tmp_path: Path, kind: by
     try:
         with pytest.raises(LimitError, match="header is larger than"):
             unpack(tmp_path / "a.tgz", tmp_path / "src", name="a.tgz")
+        # The peak memory use stays far below the header's 64 MiB.
         assert tracemalloc.get_traced_memory()[1] < 16 * 2**20
     finally:
         tracemalloc.stop()
@@ -315,7 +317,8 @@ def test_an_absolute_link_is_skipped_with_a_warning(tmp_path: Path, is_zip: bool
     warnings: list[str] = []
     unpack(path, tmp_path / "src", name="archive", warn=warnings.append)
     assert [entry.name for entry in (tmp_path / "src").iterdir()] == ["a"]
-    assert ["top/INSTALL" in warning for warning in warnings] == [True]
+    (warning,) = warnings
+    assert "top/INSTALL" in warning
 
 
 def test_a_damaged_header_does_not_end_the_archive_silently(tmp_path: Path) -> None:
@@ -329,6 +332,10 @@ def test_a_damaged_header_does_not_end_the_archive_silently(tmp_path: Path) -> N
 def test_a_link_may_point_to_a_neighboring_source(tmp_path: Path, strip: int | None) -> None:
     link = member("top/LICENSE", kind=tarfile.SYMTYPE, link="../LICENSE")
     unpack(
-        write_tar(tmp_path / "a.tgz", [(link, b"")]), tmp_path / "src", "lib", name="a", strip=strip
+        write_tar(tmp_path / "a.tgz", [(link, b"")]),
+        tmp_path / "src",
+        into="lib",
+        name="a",
+        strip=strip,
     )
     assert (tmp_path / "src/lib/LICENSE").resolve() == tmp_path / "src/LICENSE"

@@ -31,8 +31,11 @@ def test_other_syntax_is_refused(text):
 
 
 def test_a_cxx_compiler_adds_its_library_to_the_runtime_dependencies():
+    """In a cross-build, the compiler runs on x86, and its library runs on the ARM target."""
     arm, x86 = Target.AARCH64_LINUX, Target.X86_64_LINUX
-    requests = list_requests([], [CondaDependency("gxx")], target=arm, build_target=x86)
+    requests = list_requests(
+        deps=[], build_deps=[CondaDependency("gxx")], target=arm, build_target=x86
+    )
     assert [(request.target, request.requires) for request in requests] == [
         (arm, ("conda:libstdcxx",)),
         (x86, ("conda:gxx",)),
@@ -46,6 +49,7 @@ def test_a_cxx_compiler_adds_its_library_to_the_runtime_dependencies():
         ("core/ruby3_1", "ruby/3.1"),
         ("core/jre8", "openjdk/8"),
         ("core/go22", "go/1.22"),
+        # The exact version is preferred, and any 8.x is the fallback.
         ("core/node/8.9.0/20171108183302", "nodejs/8.9.0,8"),
         ("core/cacerts/2021.10.26", "ca-certificates"),
     ],
@@ -61,10 +65,13 @@ def test_only_the_core_origin_is_mapped():
 
 
 def test_virtualenv_is_solved_together_with_the_runtime_python():
+    """A virtual environment links to the Python that created it, so hosts need that Python."""
     python, virtualenv, target = (
         CondaDependency("python"),
         CondaDependency("virtualenv"),
         Target.X86_64_LINUX,
     )
-    (request,) = list_requests([python], [virtualenv], target=target, build_target=target)
+    (request,) = list_requests(
+        deps=[python], build_deps=[virtualenv], target=target, build_target=target
+    )
     assert request.dependencies == [python, virtualenv]

@@ -129,7 +129,9 @@ def test_refused_connection_identifies_an_otherwise_undetected_service() -> None
         "db.js": "connect(process.env.REDIS_URL)",
     }
     assert detect_required_services(make_application(files), (".js",)) == ()
-    (requirement,) = detect_required_services(make_application(files), (".js",), "redis")
+    (requirement,) = detect_required_services(
+        make_application(files), (".js",), unreachable_bind="redis"
+    )
     assert (requirement.service.name, requirement.variables) == (
         "redis",
         {"REDIS_URL": "redis://:{password}@{host}:{port}"},
@@ -182,9 +184,11 @@ def test_plan_declares_optional_binds_for_required_services() -> None:
     plan = read_plan(generated.files["plan.toml"], thing="plan.toml")
     assert dict(plan.binds_optional) == {"postgresql": ("port",), "redis": ("port",)}
     run = loads(generated.files["plan.toml"], thing="plan.toml")["service"]["run"]
+    # In the run script's template, `{{sh VALUE}}` inserts a shell-quoted value.
     login = "{{sh cfg.postgresql.account}}:{{sh cfg.postgresql.password}}"
     url = f"postgresql+asyncpg://{login}@$postgresql:{{{{sh bind.postgresql.first.cfg.port}}}}"
     assert f"export DATABASE_URL={url}/{{{{sh cfg.postgresql.account}}}}'?ssl=0'\n" in run
+    # The operator's variables (`cfg.env`) are exported last, so they take precedence.
     assert run.index("{{#if bind.redis}}") < run.index("{{#each cfg.env}}")
     default = loads(generated.files["default.toml"], thing="default.toml")
     assert (default["postgresql"], default["redis"]) == (

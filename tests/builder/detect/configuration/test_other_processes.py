@@ -52,6 +52,7 @@ def test_a_procfile_becomes_one_plan(tmp_path: Path) -> None:
     assert "export QUEUE=" in processes["worker"]["run"]
     assert "PORT" not in processes["worker"]["run"]
     assert processes["nightly"]["cron"] == "0 3 * * *"
+    # A process with zero instances is not started automatically.
     assert processes["console"]["instances"] == 0
     assert files["hooks/release"].endswith("exec python3 jobs.py migrate\n")
     assert "separate plan" not in findings
@@ -80,10 +81,10 @@ def test_a_procfile_without_a_web_process(tmp_path: Path) -> None:
     """The first process is the main one, unless another process has a typical server name."""
     procfile = "clock: python jobs.py clock\nworker: python jobs.py\n"
     plan, _, _ = generate(tmp_path, {**APPLICATION, "Procfile": procfile})
-    assert (plan["service"]["run"].strip().endswith("jobs.py clock"), list(plan["process"])) == (
-        True,
-        ["worker"],
-    )
+    assert plan["service"]["run"].strip().endswith("jobs.py clock")
+    assert list(plan["process"]) == ["worker"]
+
+    # `api` is a server name, so it becomes the main process instead of `clock`.
     plan, _, _ = generate(
         tmp_path, {**APPLICATION, "Procfile": f"{procfile}api: gunicorn app:app\n"}
     )
@@ -211,7 +212,8 @@ def test_one_off_compose_service_is_not_started(tmp_path: Path, name: str, setti
     """Such a service is neither a worker nor a scheduled job, whatever its name suggests."""
     compose = f"{WEB}  {name}:\n    build: .\n    command: python jobs.py reset\n    {setting}\n"
     plan, files, findings = generate(tmp_path, {**APPLICATION, "compose.yaml": compose})
-    assert (plan["process"][name].get("instances"), plan["process"][name].get("cron")) == (0, None)
+    assert plan["process"][name].get("instances") == 0
+    assert plan["process"][name].get("cron") is None
     assert "hooks/release" not in files
     assert f"does not start {name} automatically" in findings
 
@@ -265,7 +267,7 @@ def test_awaited_compose_services_become_the_release_hook(tmp_path: Path) -> Non
         "\npython3 jobs.py schema && exec python3 jobs.py fixtures\n"
     )
     assert {name: table.get("instances") for name, table in plan["process"].items()} == {
-        "worker": None,
+        "worker": None,  # The default applies, so the worker is started.
         "wipe": 0,
         "sample": 0,
     }
@@ -289,7 +291,10 @@ AWAITS_INIT = (
 
 
 def run_release_hook(directory: Path, compose: str) -> tuple[int, list[str]]:
-    """Run the commands of the hook with a `step` that prints its arguments, and fails for `bad`."""
+    """Run the commands of the release hook, and return the exit code and the output lines.
+
+    The fake program `step` prints its arguments, and fails if the first one is `bad`.
+    """
     hook = generate(directory, {**APPLICATION, "compose.yaml": compose})[1]["hooks/release"]
     (directory / "step").write_text('#!/bin/sh\necho "$*"\n[ "$1" != bad ]\n')
     (directory / "step").chmod(0o755)

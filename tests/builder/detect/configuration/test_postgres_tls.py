@@ -76,6 +76,10 @@ GO = {"go.mod": "module shop\n\nrequire github.com/lib/pq v1.10.9\n"}
 def test_connection_settings_do_not_require_tls(
     suffix: str, files: dict[str, str], variables: dict[str, str]
 ) -> None:
+    """Options that require TLS are removed.
+
+    Go applications also get `sslmode=disable`, because lib/pq requires TLS by default.
+    """
     (requirement,) = detect_required_services(make_application(files), [suffix])
     assert requirement.variables == variables
 

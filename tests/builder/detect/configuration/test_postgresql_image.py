@@ -24,6 +24,7 @@ from tests.support.builder.sample_projects import COMPOSE, FILES
     ],
 )
 def test_version_and_extensions_are_read_from_the_image_name(image, expected):
+    """The plan name has the form `postgresql[@MAJOR_VERSION][+EXTENSION...]`."""
     plan = generate_plan_for(FILES | {"compose.yaml": COMPOSE.replace("postgres:16-alpine", image)})
     defaults = loads(plan.files["default.toml"], thing="default.toml")
     assert read_declared_variant(defaults).plan_name == f"postgresql{expected}"

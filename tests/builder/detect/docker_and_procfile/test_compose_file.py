@@ -1,4 +1,4 @@
-"""Tests of the Compose parser."""
+"""Tests of the Compose parser. `unread` lists the parts that it could not interpret."""
 
 import pytest
 
@@ -11,6 +11,7 @@ from builder.detect.docker_and_procfile.compose_file import (
 
 
 def parse_service(definition, **texts):
+    """Parse one service with the variables SET=1 and EMPTY="". `texts` holds additional files."""
     texts["c.yml"] = f"services:\n  web: {{{definition}}}\n---\n"
     return parse_compose("c.yml", texts, {"SET": "1", "EMPTY": ""}).services["web"]
 
@@ -20,16 +21,25 @@ def parse_service(definition, **texts):
     [
         ("build", "./", Build()),
         ("build", "{target: t, args: [A=$SET, B]}", Build(target="t", args={"A": "1"})),
-        ("ports", "['[::1]:${P:-81}:80']", [PublishedPort(80, "81")]),
-        ("ports", "!override [{target: 53, protocol: udp}]", [PublishedPort(53, "", "udp")]),
+        ("ports", "['[::1]:${P:-81}:80']", [PublishedPort(target=80, published="81")]),
+        (
+            "ports",
+            "!override [{target: 53, protocol: udp}]",
+            [PublishedPort(target=53, published="", protocol="udp")],
+        ),
         ("ports", "!reset []", []),
-        ("volumes", "['s:/a/', /b]", [Mount("/a", "s"), Mount("/b")]),
-        ("volumes", "['${D:?}:/a:z,ro']", [Mount("/a", "${D:?}", "bind", is_read_only=True)]),
+        ("volumes", "['s:/a/', /b]", [Mount("/a", source="s"), Mount("/b")]),
+        (
+            "volumes",
+            "['${D:?}:/a:z,ro']",
+            [Mount("/a", source="${D:?}", kind="bind", is_read_only=True)],
+        ),
         ("volumes", "[{type: tmpfs, target: /a}]", [Mount("/a", kind="tmpfs")]),
         ("command", "sh -c 'echo $$SET'", ("sh", "-c", "echo $SET")),
         ("entrypoint", "''", ()),
         ("healthcheck", "{test: a b}", ("/bin/sh", "-c", "a b")),
         ("healthcheck", "{test: [NONE]}", ()),
+        # `:-` replaces an empty value, `-` only an unset one, and `:+` a non-empty one.
         ("image", "'${EMPTY:-${NO-a}}${EMPTY-b}${SET:+c}'", "ac"),
         ("restart", "no", "no"),
         ("privileged", "true", True),
@@ -41,6 +51,7 @@ def test_a_key_is_read_in_each_form(key, text, value):
 
 
 def test_variables_are_merged_from_files_and_extended_services():
+    """The service's own values override the extended service's, which override the env file."""
     service = parse_service(
         "environment: {A: own, D: , E: $NO}, extends: {file: base, service: b}, env_file: vars",
         base="services: {b: {environment: [A, B=base]}}",

@@ -1,4 +1,4 @@
-"""Tests of the Dockerfile parser."""
+"""Tests of the Dockerfile parser. `unread` lists the lines that it could not interpret."""
 
 import pytest
 
@@ -34,8 +34,10 @@ def test_the_last_stage_inherits_only_from_its_base():
     dockerfile = parse_dockerfile(STAGES)
     stage = dockerfile.find_stage()
     assert dockerfile.unread == ()
+    # `USER nobody` is inside a here-document, so it sets no user.
     assert (stage.image, stage.workdir, stage.user) == ("node:18-slim", "/srv/app", "")
     assert (stage.ports, stage.volumes) == ([3000], ["/data", "/v18"])
+    # As in Docker, ENTRYPOINT resets the inherited CMD.
     assert (stage.entrypoint, stage.command) == (("node", "a.js"), ())
     assert stage.healthcheck == ("/bin/sh", "-c", "node check.js")
     assert stage.environment == {
@@ -61,4 +63,5 @@ def test_an_invalid_instruction_is_reported(line):
 
 
 def test_a_value_cannot_grow_without_limit():
+    """Doubling the value 25 times would produce 32 MiB."""
     assert parse_dockerfile("FROM a\nENV A=a\n" + "ENV A=$A$A\n" * 25).unread

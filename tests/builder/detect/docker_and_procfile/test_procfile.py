@@ -1,4 +1,4 @@
-"""Tests of the Procfile parser."""
+"""Tests of the Procfile parser. `unread` lists the lines that it could not interpret."""
 
 import pytest
 

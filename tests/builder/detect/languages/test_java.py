@@ -46,7 +46,11 @@ PROFILE = (
     ],
 )
 def test_in_memory_database_is_reported(files: dict[str, str], expected: str) -> None:
-    """Spring Boot uses an in-memory database unless another database is configured."""
+    """Spring Boot uses an in-memory database unless another database is configured.
+
+    `expected` is the end of the warning's text (`what`). It is empty if no warning is due, because
+    H2 uses a file, is only a test dependency, or is absent.
+    """
     suggestions = [
         finding.what.partition("to use a persistent database, set ")[2]
         for finding in generate_plan_for(files).findings

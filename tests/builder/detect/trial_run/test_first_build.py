@@ -1,7 +1,8 @@
 """Tests for the trial run during the first build of a generated plan.
 
 The build starts the program in a sandbox, corrects the plan's guesses, and records its observations
-as `# seen:` comments.
+as `# seen:` comments. A comment in the plan, the trial marker, requests this run. SERVER reads its
+port from SHOP_PORT. Its default of 80 requires root, so Stead moves it to 8080.
 """
 
 from __future__ import annotations
@@ -196,6 +197,7 @@ exec sleep 600
 '''
 """
     workshop.build(workshop.plan(plan, server_dot_py=SERVER), environ=os.environ)
+    # The program runs in both cases. `base_problem` says why it failed on the base system alone.
     assert [(result.problem, bool(result.base_problem)) for result in results] == [("", needs_perl)]
 
 

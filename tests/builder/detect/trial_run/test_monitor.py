@@ -49,6 +49,7 @@ def test_timeout_is_extended_on_a_busy_machine(
     )
     monkeypatch.setattr(inside, "read_cpu_waits", lambda: {7: next(cpu_waits)})
     timeout = inside.LoadAwareTimeout(2.0)
+    # Each poll takes 1 s, of which 0.25 s counts, so the eighth poll reaches the 2 s limit.
     assert sum(1 for _ in iter(timeout.poll, False)) == 7
     assert (timeout.used_s, timeout.slowdown) == (2.0, 4.0)
 
@@ -81,7 +82,11 @@ def test_file_counts_as_overwritten_only_if_existing_content_changes(tmp_path: P
 def test_caches_are_ignored_when_checking_for_shared_data(
     first: list[str], second: list[str], shared: bool
 ) -> None:
-    """Python writes bytecode to any writable source directory."""
+    """Data is shared if the second instance also wrote some, or if all of it is in SQLite.
+
+    `first` and `second` list the files that each instance wrote. Bytecode is not data.
+    """
+    # A snapshot maps each path to (size, hash, is_database).
     before, after = (
         {f"/tmp/data/{name}": (1, b"", name.endswith(".db")) for name in names}
         for names in (first, first + second)

@@ -55,22 +55,27 @@ def test_only_guessed_start_commands_have_alternatives(
     starts = [
         detect(replace(make_application(files), guess_index=index)).start for index in range(3)
     ]
+    # An index beyond the available guesses selects the last one.
     assert [start.command for start in starts] == [commands[0], commands[-1], commands[-1]]
 
 
 @pytest.mark.parametrize(
     ("exit_code", "output", "for_same_file", "for_other_file"),
     [
-        (0, "", True, True),
+        (0, "", True, True),  # A clean exit suggests a tool rather than a server.
         (0, "Error: no license", True, False),
         (1, "No module named 'models'", True, False),
-        (0, "connect ECONNREFUSED 127.0.0.1:27017", False, False),
-        (None, "", False, False),
+        (0, "connect ECONNREFUSED 127.0.0.1:27017", False, False),  # A database is missing.
+        (None, "", False, False),  # The program is still running.
     ],
 )
 def test_failing_program_is_not_replaced_by_a_different_file(
     exit_code: int | None, output: str, for_same_file: bool, for_other_file: bool
 ) -> None:
+    """A program that crashes may be the real server, so another file must not replace it.
+
+    The flags say whether another command may be tried for the same file, and for another file.
+    """
     result = diagnose_failure(Facts(exit_code=exit_code, output=output))
     assert may_try_other_start(result, is_same_file=True) == for_same_file
     assert may_try_other_start(result, is_same_file=False) == for_other_file
@@ -102,4 +107,5 @@ def test_the_first_guess_that_serves_is_packaged(
     plan = (directory / "habitat/plan.toml").read_text()
     assert f"exec python3 {script}" in plan
     assert f"exec python3 {script}" in (workshop.install(built).path / "hooks/run").read_text()
+    # The file that server.py writes is recorded as data only if server.py was chosen.
     assert ('"app/orders1"' in plan) == (script == "server.py")

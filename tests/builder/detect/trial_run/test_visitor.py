@@ -65,6 +65,7 @@ def test_links_are_followed_and_forms_are_sent_once() -> None:
     assert visited_paths == ["/", "/about", "/own"]
     (register, values), (upload, text) = submissions
     assert (register, upload) == ("/register", "/own")
+    # The hidden field keeps its value, and the others get the crawler's built-in sample values.
     assert parse_qs(values) == {
         "token": ["t1"],
         "email": ["ann@example.com"],

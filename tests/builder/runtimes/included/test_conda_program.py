@@ -58,6 +58,7 @@ def workshop(tmp_path):
 
 @pytest.mark.parametrize(("wanted", "version"), [("node", "24.1.0"), ("node/22.0.7", "22.1.0")])
 def test_a_runtime_keeps_its_paths_under_another_root(workshop, tmp_path, wanted, version) -> None:
+    """Node.js 24 is the default. The unavailable 22.0.7 falls back to the newest 22.x."""
     plan = render_plan([f"included/{wanted}"], install='"$(pkg_path_for node)/bin/node"')
     workshop.build(workshop.plan(plan))
     tree = InstalledTree(Root(tmp_path / "other"))
@@ -114,5 +115,6 @@ def test_the_programs_of_a_ready_made_database_can_be_linked(tmp_path, name, pro
 
 
 def test_a_replaced_runtime_version_is_reported(workshop, capsys) -> None:
+    """`98,22` prefers version 98, which does not exist, and falls back to 22."""
     workshop.build(workshop.plan(render_plan(["included/node/98,22"])))
     assert "warning: using node 22.1.0" in capsys.readouterr().err

@@ -1,4 +1,7 @@
-"""Tests that a database update keeps the package source, major version and ICU version."""
+"""Tests that a database update keeps the package source, major version and ICU version.
+
+ICU defines the sort order of text, so another major version can invalidate PostgreSQL's indexes.
+"""
 
 import pytest
 from msgspec.structs import replace
@@ -41,6 +44,7 @@ def test_an_update_that_needs_another_icu_is_reported_but_not_built(tmp_path):
         program = find_update(release, options).program
         assert program.environment.versions == {"icu": "78.1", "postgresql": "18.2"}
         with pytest.raises(ConflictError):
+            # After 18.2, the only update is 18.3, which needs ICU 80.
             find_update(make_release(program, options), options)
 
 
@@ -66,6 +70,7 @@ def test_an_update_keeps_the_chosen_version_and_extension(tmp_path):
         mirror.add("pgvector", "0.8.0", depends=["postgresql 17.*"])
         options = mirror.create_workshop(tmp_path).options
         with pytest.raises(NotFoundError):
+            # pgvector is available only for PostgreSQL 17.
             provide.solve_postgresql(Variant(18, vector), options, print)
         release = make_release(
             provide.solve_postgresql(Variant(17, vector), options, print), options

@@ -62,7 +62,7 @@ def test_update_stays_within_the_release_series_and_the_requirement(
 
 def test_a_database_never_moves_to_another_major_version(check) -> None:
     with pytest.raises(NotFoundError):
-        check("postgresql", "15", ["17"])
+        check("postgresql", "15", available=["17"])
 
 
 def test_newer_bundled_debian_package_triggers_an_update(check, monkeypatch) -> None:
@@ -70,12 +70,15 @@ def test_newer_bundled_debian_package_triggers_an_update(check, monkeypatch) -> 
     archive = [BinaryPackage("postgresql-15", "15.8-0"), BinaryPackage("libssl3", "3.0.14-1")]
     monkeypatch.setattr(deb, "list_packages", lambda *_: archive)
     manifest = provide.render_plan("postgresql", Program(version="15"), check.options)
-    assert check("postgresql", "15", ["15"], manifest=manifest) is None
+    assert check("postgresql", "15", available=["15"], manifest=manifest) is None
     archive[1] = BinaryPackage("libssl3", "3.0.9-1")  # The mirror lags behind.
-    assert check("postgresql", "15", ["15"], manifest=manifest) is None
+    assert check("postgresql", "15", available=["15"], manifest=manifest) is None
     archive[1] = BinaryPackage("libssl3", "3.0.15-1")
-    assert check("postgresql", "15", ["15"], manifest=manifest) is not None
-    assert check("postgresql", "15", ["15"], manifest="# Built by an older Stead") is not None
+    assert check("postgresql", "15", available=["15"], manifest=manifest) is not None
+    assert (
+        check("postgresql", "15", available=["15"], manifest="# Built by an older Stead")
+        is not None
+    )
 
 
 @pytest.mark.parametrize("replaced", ["php", "libssl.so.3"])
@@ -87,5 +90,6 @@ def test_host_file_replaced_after_the_build_triggers_an_update(
     (tmp_path / replaced).touch()
     os.utime(tmp_path / replaced, (0, 0))
     fields = {"executable": str(tmp_path / "php"), "libraries": ["libssl.so.3"]}
-    assert check("php", "8.2.2", ["8.2.2"], built_at=1000.0, **fields) is not None
-    assert check("php", "8.2.2", ["8.2.2"], **fields) is None
+    # The file's ctime is now: after a build in 1970, but before the default build time of 2100.
+    assert check("php", "8.2.2", available=["8.2.2"], built_at=1000.0, **fields) is not None
+    assert check("php", "8.2.2", available=["8.2.2"], **fields) is None

@@ -66,6 +66,7 @@ def test_a_package_without_pip_is_replaced(tmp_path: Path) -> None:
     )
     assert workshop.install(without_pip).metadata.deps == (old_python.ident,)
 
+    # An application that calls pip gets a new Python package.
     plan = workshop.plan(APPLICATION.format(name="shop", step="python3 -mpip --version"))
     package = workshop.install(workshop.build(plan, environ=environ))
     (python,) = package.metadata.deps
@@ -74,5 +75,6 @@ def test_a_package_without_pip_is_replaced(tmp_path: Path) -> None:
         in (package.path / "output").read_text()
     )
 
+    # The next such application reuses the new package.
     plan = workshop.plan(APPLICATION.format(name="wiki", step="python3 -mpip --version"))
     assert workshop.install(workshop.build(plan, environ=environ)).metadata.deps == (python,)

@@ -257,6 +257,7 @@ def test_php_finds_the_ca_bundle_of_each_distribution(tmp_path: Path) -> None:
         ).stdout
 
     with serving(server):
+        # The script prints the two responses with a comma between them. Here both requests fail.
         assert fetch() == ","
         assert {
             bundle: fetch("--ro-bind", certificate, bundle) for bundle in CERTIFICATES

@@ -15,6 +15,9 @@ PLAN = "[package]\nname = '{}'\nversion = '1'\ndeps = {}\n"
 
 
 def replace_key(workshop: Workshop) -> None:
+    """Revoke the signing key, add a new one, and advance the clock so that new releases are
+    later.
+    """
     workshop.keys.revoke(workshop.keys.latest_secret("acme").key)
     workshop.keys.store_pair(generate_signing_pair("acme", "20990101000000"))
     workshop.options = replace(workshop.options, release=None, now_s=4e9)
@@ -24,6 +27,7 @@ def replace_key(workshop: Workshop) -> None:
 def test_an_included_package_is_rebuilt_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_installed: bool
 ) -> None:
+    """Stead builds `included/NAME` dependencies itself, so it can sign a new release."""
     workshop = Workshop(tmp_path)
     plan = workshop.plan(PLAN.format("tool", []), name="included/tool")
     monkeypatch.setattr(provide, "PLANS", plan.parent)

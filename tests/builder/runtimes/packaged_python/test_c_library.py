@@ -54,6 +54,7 @@ def test_too_new_glibc_requirement_fails_the_build(
         "#include <string.h>\nvoid *copy(void *a, void *b, int n) { return memcpy(a, b, n); }\n",
     )
     (library.parent / "link.so").symlink_to(library.name)
+    # `main` takes the oldest supported version, and prints the version that is required.
     main(library.parent, "2.34")
     assert capsys.readouterr().out.strip() in ("2.14", "2.17")
     with pytest.raises(
@@ -69,4 +70,5 @@ def test_too_new_glibc_requirement_fails_the_build(
 def test_non_elf_files_are_ignored(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("\x7fELF is how a program begins\n")
     (tmp_path / "cut").write_bytes(Path(sys.executable).resolve().read_bytes()[:3])
+    # Version 2.0 is the result when no file requires glibc.
     assert find_required_glibc(tmp_path)[0] == (2, 0)

@@ -37,7 +37,7 @@ def test_only_libraries_missing_from_packages_and_the_base_system_are_copied() -
     """The rule also applies to the dependencies of each copied library."""
 
     def make_binary(*names: str) -> Binary:
-        return Binary(machine=62, needed=names, search_dirs=())
+        return Binary(machine=62, needed=names, search_dirs=())  # 62 is EM_X86_64.
 
     host = {
         "libvips.so.42": make_binary("libglib-2.0.so.0", "libc.so.6", "libz.so.1"),
@@ -47,13 +47,14 @@ def test_only_libraries_missing_from_packages_and_the_base_system_are_copied() -
     packaged = {"libown.so": "/p/lib", "libz.so.1": "/dependency/lib"}
     result = collect_missing_libraries(
         [
-            Link("/p/image.node", name, "")
+            Link(dependent="/p/image.node", name=name, path="")
             for name in ("libvips.so.42", "libstdc++.so.6", "libown.so")
         ],
-        "/p/copies",
-        lambda name, _user: packaged.get(name, ""),
-        lambda name, _user: (f"/lib/{name}", host[name]) if name in host else None,
+        copies_dir="/p/copies",
+        find_packaged_dir=lambda name, _user: packaged.get(name, ""),
+        locate=lambda name, _user: (f"/lib/{name}", host[name]) if name in host else None,
     )
+    # libc and libstdc++ belong to the base system, and libown and libz are already packaged.
     assert result.to_copy == {
         "libvips.so.42": "/lib/libvips.so.42",
         "libglib-2.0.so.0": "/lib/libglib-2.0.so.0",

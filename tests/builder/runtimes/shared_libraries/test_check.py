@@ -87,7 +87,11 @@ def run_app(workshop: Workshop, built: Built) -> int:
     ],
 )
 def test_the_check_agrees_with_the_loader(workshop, warnings, steps: str, missing: str) -> None:
-    """A command other than the package's own causes only a warning."""
+    """The check warns exactly if the dynamic loader fails, which gives exit code 127.
+
+    RPATH also applies to indirect dependencies, but RUNPATH does not. The build succeeds because
+    the package's main command is `tools`, and not the broken `app`.
+    """
     plan = write_plan(workshop, f"{steps}; script tools '#!/bin/sh'", name="tools")
     assert run_app(workshop, workshop.build(plan)) == (127 if missing else 0)
     assert [missing in text for text in warnings] == ([True] if missing else [])
@@ -132,6 +136,7 @@ def test_a_plan_may_set_the_library_path(workshop, warnings, extra_toml: str) ->
 
 
 def test_files_for_other_systems_are_ignored(workshop, warnings) -> None:
+    """arm.node has its ELF machine type patched to AArch64, and alpine.node needs musl."""
     steps = r"""
     libraries; cp lib/libouter.so arm.node
     printf '\267' | dd of=arm.node bs=1 seek=18 conv=notrunc
@@ -183,6 +188,7 @@ def test_a_library_of_a_dependency_is_neither_copied_nor_searched_for(
     monkeypatch.setattr(os, "scandir", lambda path: listed.append(str(path)) or scandir(path))
     built = workshop.build(plan, environ=dict(os.environ))
     assert not [path for path in listed if path.startswith(f"{library.path}/")]
+    # The program exits with the value that the dependency's library returns.
     assert run_app(workshop, built) == 7
     assert not (workshop.root.package(built.ident) / "host-libraries").exists()
 
@@ -200,4 +206,5 @@ def test_a_copied_library_is_a_build_input(workshop, tmp_path) -> None:
         built = workshop.build(plan, environ=environ, if_changed=True, release=None)
         (tools / "libouter.so").unlink()
         outcomes.append((built.reused, run_app(workshop, built)))
+    # Each pair is (reused, exit code). The package is reused only while the library is unchanged.
     assert outcomes == [(False, 1), (True, 1), (False, 2)]

@@ -1,4 +1,7 @@
-"""Tests for extracting the interpreter from a shebang and the command from a run hook."""
+"""Tests for extracting the interpreter from a shebang and the command from a run hook.
+
+An empty result means that the program cannot be determined with certainty.
+"""
 
 import pytest
 
@@ -35,8 +38,8 @@ def test_the_interpreter_is_read_as_the_kernel_reads_it(script: str, program: st
     ],
 )
 def test_a_command_is_reported_only_if_it_is_certain(hook: str, program: str) -> None:
-    assert parse_command(hook, "/p") == program
+    assert parse_command(hook, prefix="/p") == program
 
 
 def test_a_quoted_path_with_a_space_is_not_cut_short():
-    assert parse_command('exec "{{pkg.path}}/My App/run"', "/p") == ""
+    assert parse_command('exec "{{pkg.path}}/My App/run"', prefix="/p") == ""

@@ -1,4 +1,8 @@
-"""Tests for the error handling and file copying that all package manager integrations share."""
+"""Tests for the error handling and file copying that all package manager integrations share.
+
+`sh` stands in for the package manager, so messages name it. An error's `next` is the suggested next
+step.
+"""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ def test_a_lock_file_that_cannot_be_read_is_an_error(
     context = FetchContext(plan_dir=tmp_path, cache=tmp_path / "cache", environ={})
     with pytest.raises(FormatError, match=cause) as caught:
         fetch_locked_packages(LockSource(path=name), tmp_path, context, [].append)
-    assert name in caught.value.thing
+    assert name in caught.value.thing  # `thing` is the subject of the error.
 
 
 @pytest.fixture
@@ -76,6 +76,7 @@ def test_a_step_without_a_sandbox_cannot_change_the_cached_packages(tmp_path):
         composer_dot_lock="{}",
         local_dot_tgz="code",
     )
+    # If the first build changed the cache, the second would produce "code+patch+patch".
     for _ in range(2):
         package = workshop.install(workshop.build(plan, sandbox=False, release=None))
         assert (package.path / "package").read_text() == "code+patch"

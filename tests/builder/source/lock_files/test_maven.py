@@ -1,4 +1,7 @@
-"""Tests for maven.lock, the file in which Stead records the checksums of Maven artifacts."""
+"""Tests for maven.lock, the file in which Stead records the checksums of Maven artifacts.
+
+`inputs` returns the lock file's cache inputs, and raises PlanError if the file is out of date.
+"""
 
 from __future__ import annotations
 
@@ -71,6 +74,7 @@ def test_maven_builds_with_the_recorded_artifacts_without_a_network(tmp_path: Pa
         **{test: TEST.format(test_marker)},
     )
     context = FetchContext(plan_dir=folder, cache=workshop.root.sources, environ=environ)
+    # The lock file also lists Maven's plugins and their many dependencies.
     assert len(read_lock_file(pin(folder / "pom.xml", context))) > 100
     assert not (folder / "target").exists(), "Maven must build in a copy of the project"
     assert not test_marker.exists(), "locking must not run the project's tests"
@@ -136,6 +140,7 @@ def test_an_outdated_lock_file_is_refused(tmp_path: Path, monkeypatch: pytest.Mo
         inputs(lock, context)
     assert raised.value.next == "rm maven.lock && stead plan pin"
     (tmp_path / "api").mkdir()
+    # The suggested command (`next`) must also work from a subdirectory.
     monkeypatch.chdir(tmp_path / "api")
     with pytest.raises(PlanError) as raised:
         inputs(lock, replace(FETCH_CONTEXT, plan_dir=tmp_path / "habitat/api"))
@@ -196,6 +201,6 @@ def test_wrapper_version_is_used_if_the_installed_maven_is_older(
     (tmp_path / "mvn").chmod(0o755)
     (module := tmp_path / "api").mkdir()
     context = replace(FETCH_CONTEXT, environ={"PATH": f"{tmp_path}:/bin"})
-    assert maven_wrapper.find_required_distribution(module, context, "") == (
+    assert maven_wrapper.find_required_distribution(module, context, install_hint="") == (
         path if uses_wrapper else ""
     )

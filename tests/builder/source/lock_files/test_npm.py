@@ -94,6 +94,7 @@ def test_workspace_manifests_are_inputs_of_the_lock_file(tmp_path: Path) -> None
 
 
 def test_all_packages_without_a_hash_are_reported_together(tmp_path: Path) -> None:
+    """A workspace member (`web`) and a bundled package (`d`) need no hash."""
     file = write_lock_file(
         tmp_path,
         HASHLESS
@@ -149,6 +150,7 @@ def test_invalid_lock_file_is_rejected(tmp_path: Path, text: str) -> None:
 
 
 def test_integrity_hashes_map_to_npm_cache_paths() -> None:
+    """The path is the digest in hexadecimal. The malformed second hash is skipped."""
     assert list(iter_content_paths("sha1-2jmj7l5rSw0yVb/vlWAYkK/YBwk= sha512-_")) == [
         "sha1/da/39/a3ee5e6b4b0d3255bfef95601890afd80709"
     ]
@@ -172,8 +174,8 @@ def test_packages_of_an_earlier_fetch_are_not_fetched_again(tmp_path: Path) -> N
     copy_cached_packages(
         lock,
         [
-            Entry("ms", "node_modules/ms", "", SHA512),
-            Entry("new", "node_modules/new", "", "sha512-AAAA"),
+            Entry("ms", location="node_modules/ms", resolved="", integrity=SHA512),
+            Entry("new", location="node_modules/new", resolved="", integrity="sha512-AAAA"),
         ],
     )
     assert [

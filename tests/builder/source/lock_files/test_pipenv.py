@@ -14,4 +14,5 @@ def test_only_the_default_packages_of_this_platform_are_selected():
     selector = PackageSelector(environment={"sys_platform": "linux"})
     six, fork = pipenv.read({"default": default, "develop": {"pytest": {}}}, selector)
     assert six.requirement == "six==1.16.0 --hash=sha256:00"
+    # Only a package from a source other than an index or a URL, here Git, has a description.
     assert fork.source_description

@@ -152,5 +152,9 @@ ALLOW_ESBUILD = {"pnpm_config_allow_builds": '{"esbuild": true}'}
 def test_install_script_policy_follows_the_projects_pnpm_version(
     manifest: dict[str, Any], workspace_yaml: str, expected: dict[str, str]
 ) -> None:
-    """pnpm 11 and later run only scripts allowed by a setting that older versions lack."""
+    """pnpm 9 runs all install scripts by default, and pnpm 10 runs none.
+
+    pnpm 11 and later read `allowBuilds`, so Stead translates an older project's policy into
+    environment variables. A project that already sets `allowBuilds` needs none.
+    """
     assert build_script_variables(Fields(manifest, "package.json"), workspace_yaml) == expected

@@ -73,9 +73,9 @@ def test_all_missing_hashes_are_reported_at_once(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_another_python_can_be_chosen(tmp_path: Path) -> None:
-    """A version that is not installed is described using the local interpreter.
+    """Packages can be selected for a Python version that is not installed, such as 3.99.
 
-    A version without a patch number means patch 0.
+    A version without a patch number means patch 0, and None selects the Python on PATH.
     """
     missing = interpreter.find_interpreter("3.99", os.environ["PATH"], tmp_path)
     assert missing.program is None

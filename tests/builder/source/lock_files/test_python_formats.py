@@ -308,6 +308,7 @@ def test_a_pylock_for_other_systems_or_without_a_chosen_package_is_refused() -> 
     with pytest.raises(PlanError, match="none of its 3 packages is selected") as caught:
         pylock.read(PDM | {"default-groups": []}, make_selector())
     assert 'groups = ["default"]' in caught.value.next
+    # An empty result is valid if the only package is for another platform.
     assert (
         pylock.read(
             PDM | {"packages": [PDM["packages"][0] | {"marker": 'sys_platform == "win32"'}]},

@@ -1,6 +1,7 @@
 """Tests for interpreting a trial run, in which the first build starts the program in a sandbox.
 
-`Facts` holds the observations: the exit code, output, open ports and HTTP statuses.
+`Facts` holds the observations: the exit code, output, open ports and HTTP statuses. The exit code
+is None if the program kept running, and a status of 0 means that there was no HTTP response.
 """
 
 from __future__ import annotations
@@ -125,8 +126,8 @@ def test_failure_is_diagnosed_from_the_output(name: str) -> None:
     ],
 )
 def test_missing_variable_is_identified(output: str, name: str) -> None:
-    assert find_missing_variable(Facts(exit_code=1, output=output), ["TOKEN"]) == name
-    assert find_missing_variable(Facts(exit_code=None, output=output), ["TOKEN"]) == ""
+    assert find_missing_variable(Facts(exit_code=1, output=output), variables=["TOKEN"]) == name
+    assert find_missing_variable(Facts(exit_code=None, output=output), variables=["TOKEN"]) == ""
 
 
 def test_advice_points_to_the_error_if_the_program_printed_one() -> None:
@@ -146,14 +147,14 @@ def test_missing_port_is_diagnosed_from_the_output() -> None:
     """Many programs retry forever until their database responds."""
     retry_message = "redis is not there yet: connect ECONNREFUSED 127.0.0.1:6379\n"
     assert (
-        diagnose_missing_port(Facts(output=retry_message * 3), 45).problem
+        diagnose_missing_port(Facts(output=retry_message * 3), waited_s=45).problem
         == "needs Redis at startup"
     )
     assert (
-        diagnose_missing_port(Facts(output="loading\n"), 45).problem
+        diagnose_missing_port(Facts(output="loading\n"), waited_s=45).problem
         == "did not open a port within 45 s; last output: loading"
     )
-    assert diagnose_missing_port(Facts(), 45).problem == "did not open a port within 45 s"
+    assert diagnose_missing_port(Facts(), waited_s=45).problem == "did not open a port within 45 s"
 
 
 def test_daemonizing_program_is_reported() -> None:
@@ -164,15 +165,13 @@ def test_daemonizing_program_is_reported() -> None:
 def test_main_port_is_the_configured_port_or_an_http_port() -> None:
     """Other open ports usually serve metrics or a debugger."""
     facts = Facts(
-        ports={9000: 0.1, 8081: 0.2, 9001: 0.2},
-        answers={9000: {"/": 0}, 8081: {"/": 0}, 9001: {"/": 404}},
+        ports={9000: 0.1, 8081: 0.2, 9001: 0.2},  # The seconds until each port opened.
+        answers={9000: {"/": 0}, 8081: {"/": 0}, 9001: {"/": 404}},  # Only 9001 speaks HTTP.
     )
-    assert [choose_main_port(facts, preferred) for preferred in ([9000], [], [1])] == [
-        9000,
-        9001,
-        9001,
-    ]
-    assert choose_main_port(Facts(), [1]) is None
+    assert choose_main_port(facts, preferred=[9000]) == 9000
+    assert choose_main_port(facts, preferred=[]) == 9001
+    assert choose_main_port(facts, preferred=[1]) == 9001
+    assert choose_main_port(Facts(), preferred=[1]) is None
 
 
 @pytest.mark.parametrize(
@@ -229,8 +228,10 @@ def test_other_port_settings_are_tried_only_after_a_port_error() -> None:
 
 HEALTHY_SECOND_INSTANCE = {
     "listens": True,
+    # The exit codes of the second and the first instance.
     "code": None,
     "first_code": None,
+    # The HTTP statuses of the first instance alone, the second instance, and the first again.
     "answers": [200, 200, 200],
     "rewritten": [],
     "shared": True,
@@ -307,5 +308,10 @@ def test_the_trial_verifies_a_path_that_the_code_mentions(status: int, path: str
     ("on_host", "expected"), [("2: no settings", "1: no git"), ("2: no git", "")]
 )
 def test_a_later_failure_does_not_hide_missing_software(on_host: str, expected: str) -> None:
+    """The program runs on the base system first, and then with the build host's software.
+
+    The first problem is kept as `base_problem` only if the second run fails differently. Numbers,
+    such as PIDs, are ignored in the comparison.
+    """
     results = (TrialResult(problem=text, depends_on_code=True) for text in ("1: no git", on_host))
     assert compare_with_host(*results).base_problem == expected

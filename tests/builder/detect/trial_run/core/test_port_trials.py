@@ -29,15 +29,15 @@ def test_each_candidate_variable_gets_a_unique_port() -> None:
 
 def test_open_port_identifies_the_variable() -> None:
     variables = build_port_variables([CODE])
-    assert identify_port_variable(variables, int(variables["SHOP_PORT"]), 80) == Port(
+    assert identify_port_variable(variables, int(variables["SHOP_PORT"]), default_port=80) == Port(
         number=80, variable="SHOP_PORT"
     )
     address = int(variables["LISTEN_ADDR"].rpartition(":")[2])
-    assert identify_port_variable(variables, address, 3000) == Port(
+    assert identify_port_variable(variables, address, default_port=3000) == Port(
         number=3000, variable="LISTEN_ADDR", value="0.0.0.0:{port}"
     )
-    assert identify_port_variable(variables, 3000, 3000) is None
-    assert identify_port_variable(variables, None, 3000) is None
+    assert identify_port_variable(variables, port=3000, default_port=3000) is None
+    assert identify_port_variable(variables, port=None, default_port=3000) is None
 
 
 COBRA_HELP = """Usage:
