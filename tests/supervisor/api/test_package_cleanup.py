@@ -1,4 +1,8 @@
-"""Tests of the automatic removal of unused package releases, on a simulated fleet."""
+"""Tests of the automatic removal of unused package releases, on a simulated fleet.
+
+By default, the three newest releases are kept. With the rolling strategy, ten are kept for
+restores. Release n of `web` depends on release n of `lib`.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -53,6 +57,7 @@ def list_versions(host: FleetHost, name: str = "web") -> list[int]:
 
 
 def test_why_does_not_mistake_the_cleanup_for_an_unloaded_service(fleet: Fleet) -> None:
+    """`stead why` prints a `now:` line with the current state only for services."""
     host = launch(fleet)
     update(fleet, 2, 5)
     assert "removed" in host.stead("why", "cleanup").stdout
@@ -97,6 +102,7 @@ def test_only_keep_latest_packages_removes_manually_installed_releases(
     fleet: Fleet, settings: dict[str, Any], versions: list[int]
 ) -> None:
     host = launch(fleet, **settings)
+    # Release 0 is installed manually, and releases 1 to 5 are downloaded.
     manual_release = install_package(host.root, f"t/web/0/{TIMESTAMP}", files=PACKAGE)
     (host.root.package(manual_release) / "IDENT").touch()
     update(fleet, 2, 5)
@@ -142,6 +148,7 @@ def test_a_release_that_becomes_needed_during_a_cleanup_stays(
         disk_state, plan = make_plan(cleaner, demand)
         if FIRST in plan.remove:
             if event == "rollout":
+                # `coming` is the release that a rollout is about to start.
                 host.internals.services["web"].records.save(coming=FIRST)
             elif event == "dependent":
                 install_package(host.root, f"t/tool/1/{TIMESTAMP}", files={"TDEPS": str(FIRST)})

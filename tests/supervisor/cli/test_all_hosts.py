@@ -36,7 +36,7 @@ def test_queries_run_in_parallel_without_interleaving_output(
         show_lines([f"{args[0]} begins"])
         barrier.wait()
         show_lines([f"{args[0]} ends"])
-        return 12 * (args[0] == "h007")
+        return 12 if args[0] == "h007" else 0  # One host's failure becomes the exit code.
 
     assert all_hosts.run_on_all(["sup", "status", "--wait=60"], run, COMMANDS) == 12
     assert sorted(capsys.readouterr().out.split("== ")[1:]) == [
@@ -66,6 +66,7 @@ def test_hanging_host_times_out_and_results_keep_their_order(
         return 0
 
     try:
+        # The highest exit code wins: 8 (denied) from b over 7 (unavailable) from a.
         assert all_hosts.run_on_all(["sup", "status", "--json"], run, COMMANDS) == 8
     finally:
         test_finished.set()

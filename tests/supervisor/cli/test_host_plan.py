@@ -68,7 +68,7 @@ def list_actions(plan: HostPlan) -> list[tuple[str, str]]:
 def test_plan_applies_configuration_first_and_loads_dependencies_before_dependents() -> None:
     plan = build_plan(parse_host_file(DOCUMENT), make_host())
     assert list_actions(plan) == [("configure", "web.default"), ("load", "redis"), ("load", "web")]
-    assert plan.steps[0].expected_version == 0
+    assert plan.steps[0].expected_version == 0  # No configuration exists yet.
     assert plan.steps[2].spec == WEB_SPEC
 
 
@@ -205,6 +205,9 @@ def test_secrets_are_never_shown_in_a_plan() -> None:
 
 
 def test_kept_keys_stay_and_missing_ones_are_reported() -> None:
+    """`[keep]` lists keys, usually secrets, that keep their current value if the file omits
+    them.
+    """
     host_toml = (
         '[config."web.default"]\nport = 8080\ndb.host = "h"\n[keep]\n'
         '"web.default" = ["db.password"]\n'

@@ -1,4 +1,9 @@
-"""Tests of installing the supervisor's systemd unit and user, with fake system commands."""
+"""Tests of installing the supervisor's systemd unit and user, with fake system commands.
+
+`set_up_host` returns whether the unit changed. The fake `systemctl` reads unit properties from
+files in `system.prefix`. Under SELinux, starting through `env` works whatever the program's label
+is.
+"""
 
 import grp
 import re
@@ -86,6 +91,7 @@ def test_under_selinux_the_unit_starts_through_env(system: SystemPaths, mode: st
     assert set_up_host(UNIT, system)
     assert not set_up_host(system.unit.read_text(), system)
     assert set_up_host(replace_program(system.unit.read_text(), "/hab/bin/stead"), system)
+    # The first line starts the supervisor. The second is the one that older versions rewrite.
     assert re.findall(r"(?m)^ExecStart.*", system.unit.read_text()) == [
         "ExecStart = /usr/bin/env /hab/bin/stead sup run --no-mdns",
         "ExecStart=/hab/bin/stead",
@@ -97,6 +103,7 @@ def test_the_adaptation_to_selinux_can_be_undone() -> None:
 
 
 def test_an_older_agent_does_not_break_the_unit_for_selinux() -> None:
+    """Older versions rewrite `ExecStart=` lines, but miss the real one, spelled `ExecStart = `."""
     rewritten = re.sub(r"(?m)^ExecStart=\S+", "ExecStart=/hab/bin/stead", adapt_to_selinux(UNIT))
     assert "/usr/bin/env /opt/a/stead sup run --no-mdns\n" in rewritten
     assert find_unit_program(rewritten) == "/opt/a/stead"

@@ -36,7 +36,7 @@ def test_the_help_of_load_begins_with_the_common_options() -> None:
     first_screen = "\n".join(text.splitlines()[:40])
     for option in ("--wait", "--force", "--bind", "--strategy", "--channel", "--name"):
         assert option in first_screen
-    assert "x>=" not in text
+    assert "x>=" not in text  # Click's notation for a numeric range.
 
 
 @pytest.mark.parametrize("command", ["svc load", "sup run"])
@@ -82,4 +82,4 @@ def test_sup_run_help_refers_to_svc_load_for_service_options() -> None:
 def test_a_duration_out_of_range_names_its_option(option: str, value: str) -> None:
     with pytest.raises(FormatError) as caught:
         stead.load("svc load").make_context("load", ["acme/web", f"{option}={value}"])
-    assert caught.value.thing == option
+    assert caught.value.thing == option  # `thing` is the subject of the error message.

@@ -1,4 +1,7 @@
-"""Tests of `stead svc logs`, which reads log files directly."""
+"""Tests of `stead svc logs`, which reads log files directly.
+
+Exit code 2 means a usage error, and 5 means "not found".
+"""
 
 from __future__ import annotations
 
@@ -114,6 +117,7 @@ def test_since_has_no_line_limit(tmp_path: Path) -> None:
         str(line_count - 1),
     )
     assert len(stead(root, "svc", "logs", "web", "-n", "101000").stdout.splitlines()) == 101_000
+    # Without options, the last 50 lines are shown.
     assert len(stead(root, "svc", "logs", "web").stdout.splitlines()) == 50
     assert (
         stead(root, "svc", "logs", "web", "--since", "2026-01-31", "-n", "2").stdout.splitlines()

@@ -36,8 +36,8 @@ def test_imported_key_has_the_same_fingerprint_and_private_permissions(tmp_path:
 
 def test_a_missing_key_and_an_invalid_name_are_errors(tmp_path: Path) -> None:
     missing = stead(tmp_path, "ring", "key", "export", "prod")
-    assert (missing.returncode, missing.stdout) == (5, "")
+    assert (missing.returncode, missing.stdout) == (5, "")  # Not found.
     assert "stead ring key generate prod" in missing.stderr
     invalid = stead(tmp_path, "ring", "key", "generate", "../x")
-    assert invalid.returncode == 3
+    assert invalid.returncode == 3  # Invalid input.
     assert "Traceback" not in invalid.stderr

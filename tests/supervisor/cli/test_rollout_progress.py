@@ -9,6 +9,7 @@ from supervisor.cli.rollout_progress import format_bar, show_progress
 
 
 def make_progress(host, finished, updating, **fields):
+    """Build an event of a three-host rollout. `updating` maps hosts to their positions in it."""
     event = RolloutEvent(
         state="rolling",
         host=host,
@@ -25,10 +26,10 @@ def test_each_host_gets_one_line(capsys):
     with show_progress(console.say) as show:
         show("an ordinary message")
         show(Progress("paused: this text is misleading", RolloutEvent(state="preparing")))
-        show(make_progress("web1", 0, {"web1": 1}, reason="draining"))
-        show(make_progress("web1", 0, {"web1": 1}, in_health_check=True))
-        show(make_progress("web2", 1, {"web2": 2, "web3": 3}))
-        show(make_progress("web3", 2, {"web3": 3}))
+        show(make_progress("web1", finished=0, updating={"web1": 1}, reason="draining"))
+        show(make_progress("web1", finished=0, updating={"web1": 1}, in_health_check=True))
+        show(make_progress("web2", finished=1, updating={"web2": 2, "web3": 3}))
+        show(make_progress("web3", finished=2, updating={"web3": 3}))
     assert capsys.readouterr().err.splitlines() == [
         "an ordinary message",
         "web1: updating (1/3)",
@@ -82,7 +83,10 @@ def test_the_bar_shows_the_share_of_finished_hosts():
     event = RolloutEvent(
         state="rolling", host="web2", step="switching", in_health_check=True, finished=1, total=4
     )
-    assert format_bar(event, 12) == "[=====               ] 1/4 hosts, 12 s, web2: health checks"
+    assert (
+        format_bar(event, elapsed_s=12)
+        == "[=====               ] 1/4 hosts, 12 s, web2: health checks"
+    )
 
 
 def test_a_terminal_gets_a_bar_that_is_erased_at_the_end(monkeypatch):
@@ -90,7 +94,7 @@ def test_a_terminal_gets_a_bar_that_is_erased_at_the_end(monkeypatch):
     monkeypatch.setattr(console, "supports_color", lambda _: True)
     monkeypatch.setattr(live_line, "write", lambda text: (written.append(text), has_drawn.set()))
     with show_progress() as show:
-        show(make_progress("web2", 1, {"web2": 2}))
+        show(make_progress("web2", finished=1, updating={"web2": 2}))
         assert has_drawn.wait(30)
     assert "] 1/3 hosts" in written[0]
     assert (written[-1], console.erase_sequence) == (live_line.ERASE, "")

@@ -21,6 +21,7 @@ from supervisor.cli.status_format import (
     summarize_service,
 )
 
+# `because` is the reason for the current state, and `why` lists recent state changes.
 HEALTHY: dict[str, Any] = {
     "service": "web",
     "desired": "up",
@@ -52,7 +53,9 @@ def test_each_load_balancer_gets_one_line() -> None:
     row = {**HEALTHY, "since": "", "load_balancers": balancers, "hooks": {}}
     lines = [
         line.strip()
-        for line in format_service_detail(parse_row(row), 100, 0.0, lambda word, _: word)
+        for line in format_service_detail(
+            parse_row(row), width=100, now=0.0, paint=lambda word, _: word
+        )
     ]
     assert [line for line in lines if "load balancers" in line] == [
         "load balancers  b: i-1:80 is healthy"
@@ -84,7 +87,7 @@ def make_job_run(outcome: str, *, ended: bool = True) -> dict[str, Any]:
         ({"state": "backoff", "health": "unknown"}, StatusLevel.FAILED),
         ({"state": "crash-looping", "health": "unknown"}, StatusLevel.FAILED),
         ({"state": "starting", "health": "unknown", "failures": 3}, StatusLevel.FAILED),
-        ({"failures": 3}, StatusLevel.WELL),
+        ({"failures": 3}, StatusLevel.WELL),  # It has recovered.
         ({"quarantined": "me/web/1.1/20260101000000"}, StatusLevel.FAILED),
         ({"spec_error": "web.spec: is not TOML"}, StatusLevel.FAILED),
         (
@@ -196,7 +199,7 @@ def no_color(word: str, _: str) -> str:
 
 def test_the_table_shows_problems_first() -> None:
     """The order is: failed, starting, with a notice, healthy, stopped."""
-    lines = format_status_table(ROWS, 80, NOW, no_color)
+    lines = format_status_table(ROWS, width=80, now=NOW, paint=no_color)
     assert lines == [
         "service              state          since  pid    release",
         "gosite               crash-looping  5m     -      1.0.0/20261218150409",
@@ -243,7 +246,7 @@ def test_extra_processes_are_listed_below_their_service() -> None:
             },
         ],
     )
-    lines = format_status_table([row("web"), shop], 120, 0.0, no_color)
+    lines = format_status_table([row("web"), shop], width=120, now=0.0, paint=no_color)
     assert [line[:11].rstrip() for line in lines if "next:" not in line] == [
         "service",
         "shop",
@@ -263,7 +266,7 @@ def test_releases_of_one_version_are_distinguishable_in_80_columns() -> None:
             row(name, release=f"me/{name}/0.1.0/{release}")
             for release in ("20261221065834", "20261221071118")
         ]
-        lines = format_status_table(rows, 80, NOW, no_color)
+        lines = format_status_table(rows, width=80, now=NOW, paint=no_color)
         assert all(display_width(line) <= 80 for line in lines)
         assert len({line.split()[-1] for line in lines if "0.1.0" in line}) == 2
 
@@ -274,7 +277,7 @@ def test_services_of_several_hosts_have_a_column_for_the_host() -> None:
         row("web", host="web-1"),
         row("db", host="db-1", state="crash-looping", because="exit code 1", pid=None),
     ]
-    assert format_status_table(rows, 80, NOW, no_color) == [
+    assert format_status_table(rows, width=80, now=NOW, paint=no_color) == [
         "service  state          host   since  pid    release",
         "db       crash-looping  db-1   5m     -      me/db/1.0.0/20261218150409",
         "    exit code 1",
@@ -293,16 +296,19 @@ def test_a_notice_of_many_services_is_shown_once() -> None:
             *(row(name, notice=notice) for name in names),
             row("idle", desired="down", state="down", notice=notice),
         ],
-        80,
-        NOW,
-        no_color,
+        width=80,
+        now=NOW,
+        paint=no_color,
     )
+    # The notice follows the header and the four services, and omits the stopped one.
     assert lines[5:] == [
         "notice: runs as root: user hab does not exist on this host: mail, shop, web"
     ]
     assert [
         line
-        for line in format_status_table([row("web", notice=notice)], 80, NOW, no_color)
+        for line in format_status_table(
+            [row("web", notice=notice)], width=80, now=NOW, paint=no_color
+        )
         if "notice" in line
     ] == [f"    notice: {notice}"]
 
@@ -313,13 +319,13 @@ def test_a_release_that_is_held_back_from_the_group_is_shown() -> None:
     """
     held = "me/web/2 is quarantined until channel stable has a different release: it failed on h1"
     rolled_back = row("web", held_back=held, available="me/web/2", update=held)
-    assert format_status_table([rolled_back], 120, NOW, no_color)[2:] == [
+    assert format_status_table([rolled_back], width=120, now=NOW, paint=no_color)[2:] == [
         f"    update held back: {held}"
     ]
     assert (
         sum(
             "is quarantined" in line
-            for line in format_service_detail(rolled_back, 100, NOW, no_color)
+            for line in format_service_detail(rolled_back, width=100, now=NOW, paint=no_color)
         )
         == 1
     )
@@ -337,9 +343,9 @@ def test_a_release_that_failed_on_this_host_is_shown_in_the_table() -> None:
                 update=f"{bad} is quarantined until channel stable has a different release",
             )
         ],
-        120,
-        NOW,
-        no_color,
+        width=120,
+        now=NOW,
+        paint=no_color,
     )
     assert lines[2:3] == [
         f"    quarantine: {bad} is quarantined until channel stable has a different release"
@@ -383,14 +389,18 @@ def test_columns_are_the_same_at_every_terminal_width(width: int) -> None:
 
 def test_very_long_name_gets_its_own_line() -> None:
     name = "a-service-with-a-name-that-nobody-wants-to-type-at-three-in-the-morning"
-    header, first, second, *_ = format_status_table([row(name), row("web")], 80, NOW, no_color)
+    header, first, second, *_ = format_status_table(
+        [row(name), row("web")], width=80, now=NOW, paint=no_color
+    )
     assert first == name
     assert second.split() == ["ready", "5m", "31603", "1.0.0/…18150409"]
     assert second.index("ready") == header.index("state")
 
 
 def test_failures_are_red_and_healthy_services_have_no_colour() -> None:
-    lines = format_status_table(ROWS, 80, NOW, lambda word, colour: f"<{colour}>{word}</>")
+    lines = format_status_table(
+        ROWS, width=80, now=NOW, paint=lambda word, colour: f"<{colour}>{word}</>"
+    )
     assert f"<{RED}>crash-looping</>" in lines[1]
     assert not any("<" in line for line in lines if line.startswith("fastshop"))
 
@@ -432,9 +442,9 @@ def test_detail_view_starts_with_the_state_and_collapses_repeated_events() -> No
                 "hooks": {"init": "exited with code 0"},
             }
         ),
-        80,
-        NOW,
-        no_color,
+        width=80,
+        now=NOW,
+        paint=no_color,
     )
     assert lines[:2] == ["gosite: crash-looping, 5m", f"    {CRASH_REASON}"]
     assert "channel    stable" in lines
@@ -446,9 +456,9 @@ def test_detail_view_starts_with_the_state_and_collapses_repeated_events() -> No
 
 
 def test_detail_view_shows_why_a_service_is_ready() -> None:
-    assert format_service_detail(row("web", because="the ready probe passed"), 80, NOW, no_color)[
-        :2
-    ] == [
+    assert format_service_detail(
+        row("web", because="the ready probe passed"), width=80, now=NOW, paint=no_color
+    )[:2] == [
         "web: ready, 5m",
         "    the ready probe passed",
     ]
@@ -472,7 +482,7 @@ def test_restarting_service_shows_its_last_failure() -> None:
         why=why,
     )
     assert "the previous start failed: exited with code 1, 5 times" in " ".join(
-        " ".join(format_status_table([restarting], 80, NOW, no_color)).split()
+        " ".join(format_status_table([restarting], width=80, now=NOW, paint=no_color)).split()
     )
 
 
@@ -517,6 +527,6 @@ def test_the_summary_replaces_the_full_reason_whatever_its_wording() -> None:
 
 def test_suggested_command_uses_the_host_name_instead_of_its_label() -> None:
     failing = row("web", state="backoff", host="web-1 (0a1b2c3d)", host_name="web-1")
-    assert format_status_table([failing], 100, NOW, no_color)[-1].startswith(
+    assert format_status_table([failing], width=100, now=NOW, paint=no_color)[-1].startswith(
         "next: stead --on web-1 why web"
     )

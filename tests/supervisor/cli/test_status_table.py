@@ -12,6 +12,7 @@ from supervisor.cli.status_format import TableRow
 
 
 def print_rows(*rows: dict[str, object], code: int = 0) -> int:
+    """Imitate one host's command: print its rows as JSON and return its exit code."""
     print(json.dumps(rows))
     return code
 
@@ -91,6 +92,7 @@ def test_service_is_reported_missing_only_if_no_host_has_it(
     responses: list[HostResponse], error_subjects: list[str]
 ) -> None:
     errors: list[SteadError] = collect_errors(responses)
+    # `thing` is the subject of an error message.
     assert [error.thing for error in errors] == error_subjects
 
 

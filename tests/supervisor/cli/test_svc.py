@@ -43,8 +43,12 @@ def test_data_notice_is_printed_as_a_warning(
         stead.load("svc load"), ["me/web", *options], catch_exceptions=False
     )
     assert result.exit_code == 0
-    assert (f"web {notice}" in result.stderr) == (not options)
-    assert (notice in result.stdout) == bool(options)
+    if options:
+        assert f"web {notice}" not in result.stderr
+        assert notice in result.stdout
+    else:
+        assert f"web {notice}" in result.stderr
+        assert notice not in result.stdout
 
 
 @pytest.mark.parametrize(

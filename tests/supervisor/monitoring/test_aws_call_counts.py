@@ -65,7 +65,9 @@ def test_alarms_are_read_every_30_seconds_by_one_member(virtual_clock: VirtualCl
 
 
 @pytest.mark.parametrize(
-    ("text", "calls"), [("", 60), ("a line\n", 60 + 720), (f"{'x' * 1000}\n" * 600, 60 + 2 * 720)]
+    # An hour has 60 calls for metrics and 720 log polls, one every 5 s.
+    ("text", "calls"),
+    [("", 60), ("a line\n", 60 + 720), (f"{'x' * 1000}\n" * 600, 60 + 2 * 720)],
 )
 def test_cloudwatch_call_count_depends_on_log_volume(
     virtual_clock: VirtualClock, tmp_path: Path, text: str, calls: int

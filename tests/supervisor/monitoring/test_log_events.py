@@ -1,4 +1,7 @@
-"""Tests of building CloudWatch Logs batches within the limits of PutLogEvents."""
+"""Tests of building CloudWatch Logs batches within the limits of PutLogEvents.
+
+`build_batch` returns the events and the number of lines that it consumed.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ TIMESTAMP_MS = 1769860800001
 def test_line_without_a_timestamp_inherits_the_previous_one() -> None:
     """An empty line becomes a space, because AWS rejects empty messages."""
     events, count = build_batch(
-        [b"rest\n", TIMESTAMP + b"one\n", b"two\n", TIMESTAMP + b"\n"], TIMESTAMP_MS - 7
+        [b"rest\n", TIMESTAMP + b"one\n", b"two\n", TIMESTAMP + b"\n"], default_ms=TIMESTAMP_MS - 7
     )
     assert [(event["timestamp"] - TIMESTAMP_MS, event["message"]) for event in events] == [
         (-7, "rest"),
@@ -41,21 +44,24 @@ def test_timestamp_is_parsed_from_json_journal_lines() -> None:
 def test_events_are_sorted_by_timestamp() -> None:
     """Lines can be out of order after the clock was set back."""
     later = TIMESTAMP.replace(b"12:00:00", b"12:00:05")
-    events, count = build_batch([later + b"a\n", TIMESTAMP + b"b\n", b"c\n"], 0)
+    events, count = build_batch([later + b"a\n", TIMESTAMP + b"b\n", b"c\n"], default_ms=0)
     assert ([event["message"] for event in events], count) == (["b", "c", "a"], 3)
 
 
 def test_batch_respects_the_count_size_and_24_hour_limits() -> None:
-    assert build_batch([TIMESTAMP + b"x\n"] * (BATCH_EVENTS_MAX + 5), 0)[1] == BATCH_EVENTS_MAX
-    events, count = build_batch([TIMESTAMP + "é".encode() * 5000 + b"\n"] * 200, 0)
+    assert (
+        build_batch([TIMESTAMP + b"x\n"] * (BATCH_EVENTS_MAX + 5), default_ms=0)[1]
+        == BATCH_EVENTS_MAX
+    )
+    events, count = build_batch([TIMESTAMP + "é".encode() * 5000 + b"\n"] * 200, default_ms=0)
     assert count == len(events) == BATCH_BYTES_MAX // (10_000 + EVENT_OVERHEAD)
     next_day = TIMESTAMP.replace(b"-01-31T", b"-02-01T")
-    assert build_batch([TIMESTAMP + b"a\n", next_day + b"b\n"], 0)[1] == 1
+    assert build_batch([TIMESTAMP + b"a\n", next_day + b"b\n"], default_ms=0)[1] == 1
 
 
 def test_oversized_line_is_truncated_without_blocking_later_lines() -> None:
     events, count = build_batch(
-        [TIMESTAMP + b"x" * (2 * BATCH_BYTES_MAX) + b"\n", TIMESTAMP + b"next\n"], 0
+        [TIMESTAMP + b"x" * (2 * BATCH_BYTES_MAX) + b"\n", TIMESTAMP + b"next\n"], default_ms=0
     )
     assert ([len(event["message"]) for event in events], count) == ([CLOUDWATCH_LINE_MAX, 4], 2)
 
@@ -77,13 +83,13 @@ def test_a_metric_line_names_its_metrics_and_dimensions() -> None:
 
 def test_lines_that_aws_drops_from_an_accepted_call_are_counted() -> None:
     """AWS reports the rejected ranges as indexes into the sorted batch."""
-    assert describe_rejected_events({"nextSequenceToken": "1"}, 9) == ""
+    assert describe_rejected_events({"nextSequenceToken": "1"}, count=9) == ""
     rejections = {
         "tooOldLogEventEndIndex": 2,
         "expiredLogEventEndIndex": 3,
         "tooNewLogEventStartIndex": 7,
     }
-    assert describe_rejected_events({"rejectedLogEventsInfo": rejections}, 9) == (
+    assert describe_rejected_events({"rejectedLogEventsInfo": rejections}, count=9) == (
         "5 of 9 lines were rejected: 3 too old for CloudWatch, 2 with timestamps in the future "
         "(check this host's clock)"
     )

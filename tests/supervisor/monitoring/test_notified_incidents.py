@@ -114,6 +114,7 @@ def test_each_incident_is_sent_once_with_its_reason_last_change_and_remedy(
         def run_backup() -> None:
             forked.stead("svc", "run-once", "backup", "--root", str(last_host.root.path))
 
+        # Normal operations send only the rollout's two notifications.
         policy = {"min_healthy_time": "0.5s"}
         for host in hosts:
             host.load("t/web", strategy="rolling", policy=policy)
@@ -131,6 +132,7 @@ def test_each_incident_is_sent_once_with_its_reason_last_change_and_remedy(
             ),
         )
 
+        # One member becomes unhealthy.
         set_marker("web", "sick", on=hosts[:1])
         unhealthy = (
             "unhealthy",
@@ -139,12 +141,14 @@ def test_each_incident_is_sent_once_with_its_reason_last_change_and_remedy(
         (message,) = expect_messages(unhealthy)
         assert message["data"]["changed"] == f"release {NEW} (was {OLD})"
         assert "the probe command exited with code 1" in message["text"]
+        # The other members fail too, so the group is down.
         set_marker("web", "sick", on=hosts[1:])
         down = (
             "group down",
             {"group": "web.default", "next": "stead rollout rollback web.default"},
         )
         expect_messages(unhealthy, down)
+        # All members recover.
         set_marker("web", "sick", on=hosts, exists=False)
         resolutions = [
             ("resolved", {"event": "unhealthy", "host": "h0"}),
@@ -152,6 +156,7 @@ def test_each_incident_is_sent_once_with_its_reason_last_change_and_remedy(
         ]
         expect_messages(unhealthy, down, *resolutions)
 
+        # A job fails, and its next run succeeds.
         set_marker("backup", "full", on=[last_host])
         run_backup()
         failed = (

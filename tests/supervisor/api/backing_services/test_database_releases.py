@@ -15,11 +15,16 @@ from tests.support.supervisor.simulated_programs import Program
 from tests.support.supervisor.simulated_supervisor import simulated
 
 RELEASE = "20260101000000"
+# The header of a dump file that Redis 7.0.15 wrote.
 SNAPSHOT = "REDIS0010?\tredis-ver\x067.0.15"
 
 
 def install(root, name, version, collation=None):
-    """Install a server, which is from conda-forge unless `collation` is None."""
+    """Install a database server and return its release.
+
+    `collation` identifies its collation library, such as "libc" or version "78". A server with a
+    collation also gets the conda-forge dependency that marks Stead's own database packages.
+    """
     files = {}
     if collation is not None:
         dependency = f"{install_package(root, f'me/conda-{name}/1/{RELEASE}')}\n"
@@ -36,29 +41,38 @@ def write_data(root, files):
 @pytest.mark.parametrize(
     ("ident", "files", "expected"),
     [
+        # Without data, the newest release is chosen.
         ("postgresql", {}, "18.7"),
+        # Both the major version and the collation must match, which rules out 15.18 and 18.7.
         ("postgresql", {"pgdata/PG_VERSION": 15}, "15"),
         ("postgresql", {"pgdata/PG_VERSION": 18, "pgdata/STEAD_COLLATION": "78"}, "18.6"),
+        # If no candidate can open the data, the newest candidate is chosen.
         ("postgresql", {"pgdata/PG_VERSION": 14}, "18.7"),
         ("postgresql/18.4", {"pgdata/PG_VERSION": 15}, "18.4"),
         ("redis", {}, "8.8.0"),
         ("redis", {"dump.rdb": SNAPSHOT}, "7.0.15"),
+        # This marker file is the user's consent to an upgrade.
         ("redis", {"dump.rdb": SNAPSHOT, "convert-to-8": ""}, "8.8.0"),
+        # This package is not installed.
         ("web", {}, None),
     ],
 )
 def test_the_newest_release_that_opens_the_data_is_chosen(tmp_path, ident, files, expected):
     root = Root(tmp_path)
-    for entry in {"15": None, "15.18": "libc", "18.4": "78", "18.6": "78", "18.7": "80"}.items():
-        install(root, "postgresql", *entry)
+    collations = {"15": None, "15.18": "libc", "18.4": "78", "18.6": "78", "18.7": "80"}
+    for version, collation in collations.items():
+        install(root, "postgresql", version, collation)
     install(root, "redis", "7.0.15")
-    install(root, "redis", "8.8.0", "")
+    install(root, "redis", "8.8.0", collation="")
     write_data(root, files)
     package = find_release_for_data(InstalledTree(root), Ident.parse(f"me/{ident}"), "db")
     assert (package and package.ident.version) == expected
 
 
 def test_other_packages_of_the_same_name_get_their_newest_release(tmp_path):
+    """Without a conda-forge dependency, a package is not Stead's own, so its data is not
+    checked.
+    """
     root = Root(tmp_path)
     install(root, "redis", "7.0.15")
     newest = install(root, "redis", "8.0.2")
@@ -69,7 +83,10 @@ def test_other_packages_of_the_same_name_get_their_newest_release(tmp_path):
 
 def test_svc_commands_keep_a_database_on_its_version_when_a_newer_one_is_loaded(tmp_path):
     root = Root(tmp_path)
-    old, new = install(root, "postgresql", "15"), install(root, "postgresql", "18.6", "78")
+    old, new = (
+        install(root, "postgresql", "15"),
+        install(root, "postgresql", "18.6", collation="78"),
+    )
     write_data(root, {"pgdata/PG_VERSION": 15})
     load = "load me/postgresql --wait 60 --name"
     with simulated(root) as host:
@@ -102,6 +119,7 @@ def test_switch_release_starts_the_given_release_and_reverts_a_broken_one(tmp_pa
                 },
             ),
         )
+        # Only the broken release has an init hook.
         supervisor.stub_hook("mariadb", "init", Program(code=1))
         with pytest.raises(ServiceError):
             switch_release(host, "mariadb", broken)
@@ -115,7 +133,7 @@ def test_switch_release_starts_the_given_release_and_reverts_a_broken_one(tmp_pa
 def test_cleanup_keeps_releases_needed_by_the_data_of_an_unloaded_database(tmp_path):
     root = Root(tmp_path)
     needed = {install(root, "postgresql", "15"), install(root, "redis", "7.0.15")}
-    install(root, "postgresql", "18.6", "78")
+    install(root, "postgresql", "18.6", collation="78")
     install(root, "redis", "7.0.9")
     for path in root.pkgs.glob("*/*/*/*/IDENT"):
         path.touch()  # Newer files would count as added, which also keeps a release.
@@ -123,6 +141,7 @@ def test_cleanup_keeps_releases_needed_by_the_data_of_an_unloaded_database(tmp_p
     tree = InstalledTree(root)
     tree.remove_unused(tree.list_directories())
     assert set(map(str, tree.list_directories())) == needed
+    # Once the data is gone, no release is needed.
     root.service("db").rename(tmp_path / "purged")
     tree.remove_unused(tree.list_directories())
     assert not tree.list_directories()
@@ -130,7 +149,9 @@ def test_cleanup_keeps_releases_needed_by_the_data_of_an_unloaded_database(tmp_p
 
 def test_newer_release_without_a_required_extension_is_not_chosen(tmp_path):
     root = Root(tmp_path)
-    current, _ = (Ident.parse(install(root, "postgresql", v, "78")) for v in ("18.4", "18.6"))
+    current, _ = (
+        Ident.parse(install(root, "postgresql", v, collation="78")) for v in ("18.4", "18.6")
+    )
     (root.package(current) / "STEAD_EXTENSIONS").write_text("postgis vector\n")
     files = {"PG_VERSION": 18, "STEAD_COLLATION": 78, "STEAD_EXTENSIONS": "vector"}
     write_data(root, {f"pgdata/{name}": text for name, text in files.items()})

@@ -59,6 +59,7 @@ def test_share_with_gives_a_second_host_access_to_redis(tmp_path: Path, shares_l
         load_shop(first, *(() if shares_later else share_option))
         if shares_later:
             second.until("the second host discovers Redis", lambda: can_use_redis(second) is None)
+            # The load fails with a conflict (exit code 6), because Redis is still private.
             output = load_shop(second, code=6)
             assert (
                 f"stead svc load me/shop --with-needs --share-with {share_option[1][:8]}" in output

@@ -58,7 +58,7 @@ def test_each_application_gets_a_dedicated_redis_with_a_generated_password(
     password = read_rendered_config(host, "shop-redis")["password"]
     assert len(password) == 64
     port = read_rendered_config(host, "shop")["url"].removeprefix(f"{password}@")
-    assert int(port) >= 6379
+    assert int(port) >= 6379  # The search for a free port starts at Redis's default.
     assert password not in result.stdout + result.stderr + host.log()
     assert (
         host.stead(
@@ -84,7 +84,7 @@ def test_missing_required_settings_are_reported_before_the_first_start(
     """The error suggests a command that sets the value or generates the secret."""
     install_package(host.root, SHOP, files=SHOP_FILES | {"config.schema.json": REQUIRED_ENV_SCHEMA})
     result = host.stead("svc", "load", "me/shop")
-    assert result.returncode == 3
+    assert result.returncode == 3  # Invalid input.
     assert (
         "env.JWT_SECRET: is required but missing; env.SITE: is required but missing"
         in result.stderr
@@ -128,6 +128,7 @@ def test_publicly_known_default_secret_is_replaced_by_a_generated_one(
     for _ in range(2):
         assert host.stead("svc", "load", "me/shop", "--with-needs", "--wait", "60").returncode == 0
         values = dict(read_rendered_config(host, "shop")["env"])
+        # Only SECRET_KEY is generated (64 characters). API_TOKEN stays unset.
         assert (values.keys(), values["JWT_SECRET"], len(values["SECRET_KEY"])) == (
             {"JWT_SECRET", "SECRET_KEY"},
             "own",
@@ -184,4 +185,4 @@ async def test_private_backing_service_of_another_host_is_not_reused(tmp_path: P
 
 
 def test_find_free_port_skips_reserved_and_busy_ports() -> None:
-    assert find_free_port(6379, {6380}, lambda port: port != 6379) == 6381
+    assert find_free_port(6379, taken={6380}, is_free=lambda port: port != 6379) == 6381

@@ -38,6 +38,7 @@ def test_restart_threshold_and_hook_timeouts_can_be_set_and_cleared() -> None:
         {"restart_after": 1.5},
         {"restart_after": True},
         {"restart_after": "3"},
+        # The run hook is the service process itself, so it has no hook timeout.
         {"hook_timeouts": ["run=5"]},
     ],
 )
@@ -60,12 +61,7 @@ def test_channel_change_is_detected_only_for_a_newly_chosen_channel() -> None:
         ServiceSpec(ident=WEB.ident),
         ServiceSpec(ident=WEB.ident, channel="production"),
     )
-    assert [
-        follows_other_channel(*specs)
-        for specs in ((default, None), (chosen, None), (chosen, chosen), (default, chosen))
-    ] == [
-        False,
-        True,
-        False,
-        True,
-    ]
+    assert follows_other_channel(default, existing_spec=None) is False
+    assert follows_other_channel(chosen, existing_spec=None) is True
+    assert follows_other_channel(chosen, existing_spec=chosen) is False
+    assert follows_other_channel(default, existing_spec=chosen) is True

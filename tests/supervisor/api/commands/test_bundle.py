@@ -51,7 +51,7 @@ def get_states(host: SimulatedSupervisor) -> dict[str, str]:
 def test_a_bundle_is_loaded_stopped_started_and_unloaded_as_one(root: Root) -> None:
     for name in ("web", "db"):
         install_package(root, f"t/{name}/1.0/20260101000000")
-    install_bundle(root, 1, SHOP_BUNDLE)
+    install_bundle(root, release=1, text=SHOP_BUNDLE)
     running_states = {"shop-db": "ready", "shop-sweep": "scheduled", "shop-web": "ready"}
     with simulated(root) as host:
         row = host.load("t/shop")
@@ -60,6 +60,7 @@ def test_a_bundle_is_loaded_stopped_started_and_unloaded_as_one(root: Root) -> N
             {name: service["state"] for name, service in row["services"].items()},
         ) == ("shop", running_states)
         assert get_states(host) == running_states
+        # A second load and per-service options are rejected.
         with pytest.raises(ConflictError, match="bundle t/shop: is already loaded"):
             host.load("t/shop")
         with pytest.raises(ServiceError, match="is a bundle, not a service"):
@@ -67,23 +68,24 @@ def test_a_bundle_is_loaded_stopped_started_and_unloaded_as_one(root: Root) -> N
         with pytest.raises(UsageError, match="does not accept binds"):
             host.load("t/shop", force=True, binds=["a:b.c"])
         result = host.stead("svc", "status", "shop")
-        assert (result.returncode, all(name in result.stdout for name in running_states)) == (
-            0,
-            True,
-        )
+        assert result.returncode == 0
+        assert all(name in result.stdout for name in running_states)
         assert host.send_command("stop", name="shop")["state"] == "down"
         assert set(get_states(host).values()) == {"down"}
         assert host.send_command("start", name="t/shop")["services"]["shop-web"]["state"] == "ready"
+        # Release 2 replaces shop-sweep with extra.
         install_bundle(
             root,
-            2,
-            SHOP_BUNDLE.partition("[service.shop-sweep]")[0] + '[service.extra]\nident = "t/db"\n',
+            release=2,
+            text=SHOP_BUNDLE.partition("[service.shop-sweep]")[0]
+            + '[service.extra]\nident = "t/db"\n',
         )
         host.load("t/shop", force=True)
         host.until(
             "the dropped service is unloaded",
             lambda: get_states(host) == {"extra": "ready", "shop-db": "ready", "shop-web": "ready"},
         )
+        # These events come from the first load and from the stop and start above.
         assert host.recorded_events("shop-web") == ["start first", "term", "start first"], (
             "an unchanged service must not restart"
         )
@@ -115,7 +117,7 @@ def test_bundle_with_one_invalid_service_loads_nothing(
 ) -> None:
     for name in ("web", "db"):
         install_package(root, f"t/{name}/1.0/20260101000000")
-    install_bundle(root, 1, SHOP_BUNDLE + invalid_entry)
+    install_bundle(root, release=1, text=SHOP_BUNDLE + invalid_entry)
     with simulated(root) as host:
         host.load("t/web")
         with pytest.raises(error, match=message):

@@ -22,12 +22,13 @@ from supervisor.api.commands.configuration.config_view import list_layer_values
 from supervisor.model.groups.config import ConfigDocument
 from tests.support.ring.records import WEB
 
-STORED = ConfigDocument(4, 'port = 1 # ours\n[http]\nhost = "a"\n')
+STORED = ConfigDocument(version=4, text='port = 1 # ours\n[http]\nhost = "a"\n')
 
 
 def apply_edit(
     raw: str, before: ConfigDocument | None = STORED, current: int = 4, **options: Any
 ) -> ConfigDocument:
+    """Apply the TOML text `raw` to the document `before`, whose version is `current`."""
     return compose_document(
         ConfigEdit(group=WEB, body=raw.encode(), by="ann", reason="so", **options), before, current
     )
@@ -37,7 +38,9 @@ def test_edit_is_merged_into_the_stored_configuration() -> None:
     document = apply_edit("[http]\nproxy = true\n")
     assert document.parse_table(WEB) == {"port": 1, "http": {"host": "a", "proxy": True}}
     assert (document.version, document.author, document.reason) == (5, "ann", "so")
-    assert apply_edit("x = 1", None, 0).text == "x = 1", "the first version is stored verbatim"
+    assert apply_edit("x = 1", before=None, current=0).text == "x = 1", (
+        "the first version is stored verbatim"
+    )
 
 
 def test_replace_discards_the_stored_configuration() -> None:
@@ -59,7 +62,7 @@ def test_unsetting_a_missing_key_fails() -> None:
         with pytest.raises(NotFoundError):
             apply_edit("", unset_keys=(key,))
     with pytest.raises(NotFoundError):
-        apply_edit("", None, 0, unset_keys=("port",))
+        apply_edit("", before=None, current=0, unset_keys=("port",))
 
 
 @pytest.mark.parametrize("raw", ["", "port = 1", '[http]\nhost = "a"\n'])
@@ -86,7 +89,10 @@ def test_empty_input_produces_a_warning(raw: str, options: dict[str, Any], expec
     warning = describe_empty_input(
         ConfigEdit(group=WEB, body=raw.encode(), by="ann", reason="", **options), STORED
     )
-    assert expected in warning if expected else not warning
+    if expected:
+        assert expected in warning
+    else:
+        assert not warning
 
 
 @pytest.mark.parametrize("raw", ["port = 1.0", "port = true", 'port = "1"'])
@@ -110,7 +116,7 @@ def test_wrong_expected_version_is_rejected_and_reports_the_current_one() -> Non
 
 
 def test_unreadable_configuration_can_be_replaced_but_not_merged() -> None:
-    broken = ConfigDocument(4, "", read_error="cannot be read: it has no text")
+    broken = ConfigDocument(version=4, text="", read_error="cannot be read: it has no text")
     with pytest.raises(FormatError) as caught:
         apply_edit("port = 2", broken)
     assert "--replace" in caught.value.next
@@ -149,7 +155,8 @@ def test_deeply_nested_key_can_be_removed() -> None:
 
 
 WITH_REFERENCES = ConfigDocument(
-    4, 'password = { secret = "env:A" }\nword = "a"\n[db]\ntokens = [{ secret = "env:B" }]\n'
+    version=4,
+    text='password = { secret = "env:A" }\nword = "a"\n[db]\ntokens = [{ secret = "env:B" }]\n',
 )
 
 
@@ -172,7 +179,7 @@ def test_only_administrators_can_add_or_move_a_secret_reference(
     with pytest.raises(DeniedError, match="requires the administer role"):
         apply_edit(raw, WITH_REFERENCES, **options)
     with pytest.raises(DeniedError):
-        apply_edit(raw, None, 0)
+        apply_edit(raw, before=None, current=0)
 
 
 def test_any_operator_can_keep_or_remove_a_secret_reference() -> None:
@@ -190,7 +197,7 @@ def test_any_operator_can_keep_or_remove_a_secret_reference() -> None:
 
 def test_unset_cannot_turn_a_table_into_a_secret_reference() -> None:
     """A table is only a reference if `secret` is its sole key."""
-    before = apply_edit('word = { secret = "env:A", x = 1 }', None, 0)
+    before = apply_edit('word = { secret = "env:A", x = 1 }', before=None, current=0)
     with pytest.raises(DeniedError):
         apply_edit("", before, before.version, unset_keys=("word.x",))
 
@@ -205,7 +212,7 @@ MERGED_CONFIG = {"port": 3, "http": {"host": "a", "token": "y"}}
 
 
 def test_why_lists_the_value_of_each_layer_and_marks_the_winner() -> None:
-    rows = list_layer_values("port", LAYERS, MERGED_CONFIG, dict)
+    rows = list_layer_values("port", LAYERS, MERGED_CONFIG, redact=dict)
     assert [(row.layer, row.value, row.wins) for row in rows] == [
         ("version 3 of web.default", 3, True),
         ("user.toml", 2, False),
@@ -232,7 +239,9 @@ def test_why_redacts_secrets_in_every_layer() -> None:
 
 def test_why_marks_every_layer_that_contributes_to_a_table() -> None:
     assert [
-        row.layer for row in list_layer_values("http", LAYERS, MERGED_CONFIG, dict) if row.wins
+        row.layer
+        for row in list_layer_values("http", LAYERS, MERGED_CONFIG, redact=dict)
+        if row.wins
     ] == [
         "user.toml",
         "package",
@@ -241,5 +250,5 @@ def test_why_marks_every_layer_that_contributes_to_a_table() -> None:
 
 def test_why_suggests_a_correction_for_a_misspelled_key() -> None:
     with pytest.raises(NotFoundError) as caught:
-        list_layer_values("http.hots", LAYERS, MERGED_CONFIG, dict)
+        list_layer_values("http.hots", LAYERS, MERGED_CONFIG, redact=dict)
     assert "http.host" in caught.value.next

@@ -22,11 +22,9 @@ def test_rollout_options_are_rejected_if_the_change_starts_no_rollout(tmp_path: 
             ["--secret", "word", "--generate", "--min-healthy-time", "5s"],
         ):
             result = host.stead("config", "apply", "web.default", *args)
-            assert (result.returncode, "does not start a rollout" in result.stderr) == (
-                6,
-                True,
-            ), result.stderr
-        assert not host.internals.records.keys("group/")
+            assert result.returncode == 6, result.stderr  # A conflict.
+            assert "does not start a rollout" in result.stderr
+        assert not host.internals.records.keys("group/")  # Nothing was stored.
         assert (
             "have no effect"
             in host.stead(

@@ -19,6 +19,7 @@ import_handlers()
 
 @pytest.mark.parametrize("name", sorted(HANDLERS))
 def test_a_handler_returns_the_reply_that_its_request_declares(name):
+    """A request subclasses `Request[Reply]`. If its handler streams, the reply type is None."""
     for handler in HANDLERS[name]:
         (declared,) = get_args(handler.request_type.__orig_bases__[0])
         returned = get_type_hints(handler.function)["return"]

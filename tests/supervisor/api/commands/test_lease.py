@@ -60,6 +60,7 @@ async def test_the_first_electorate_sets_the_duration_of_leases(
         monkeypatch.setattr(ring, "put", put_document)
         ring.add_member(2, "h2")
         assert await set_electorate(host, first_preset, "h1") == lease_s
+        # The host acknowledges the first electorate before it is changed.
         electorate = host.leases.electorate(GROUP)
         assert electorate is not None
         ring.node.publish(
@@ -81,6 +82,7 @@ async def test_host_at_risk_of_termination_is_not_promoted(tmp_path: Path) -> No
             documents.electorate_key(GROUP),
             documents.encode_electorate((host.ring.members.me.id,)),
         )
+        # The host announces that it may be terminated soon.
         host.ring.node.publish({at_risk.FACT_NAME: encode_risk_fact("it may end")}, clock.now())
         with pytest.raises(
             ConflictError, match="would immediately give up leadership: it may end"

@@ -84,6 +84,7 @@ async def test_status_shows_a_cause_and_a_next_command_for_each_problem(host: Fa
         DiscoveryStatus(source="dns:ring.example", error="no such name", addresses=[]),
         DiscoveryStatus(source="--peer h3", error="", addresses=["192.0.2.3:9638"]),
     ]
+    # Two packets are refused for each of five reasons.
     for reason in ("magic", "tag", "key", "plain", "ring"):
         ring.receive_invalid_packets(reason, 2)
     ring.drop_counts["send ENETUNREACH"] = 1
@@ -93,10 +94,12 @@ async def test_status_shows_a_cause_and_a_next_command_for_each_problem(host: Fa
     assert all(
         problem["cause"] and problem["next"] for problem in [*status["refused"], *status["network"]]
     )
+    # Add a poor health score, a departure and 5 minutes of uptime to the real status.
     output = render({**status, "score": 3, "departed": "stead ring depart", "up_s": 300})
     assert output["members"] == "1 alive, 1 dead, 1 departed, when this host left"
     dead, departed = output["not alive"]
     assert dead.startswith("h3 (")
+    # `add_member` backdates a change of health by 125 s.
     assert "dead for 2 min 5 s: suspected for 4.1 s" in dead
     assert departed.startswith("h2 (")
     assert output["discovery"] == ["dns:ring.example: no such name", "--peer h3: 1 address"]
@@ -148,11 +151,14 @@ async def test_suspect_member_is_listed_with_its_accusers(host: FakeHost) -> Non
     states = ring.node._states
     for accuser in (first, second):
         states.receive_claim(
-            MemberClaim(MemberHealth.SUSPECT, suspect.id, 1, 0, accuser.id),
+            MemberClaim(
+                MemberHealth.SUSPECT, suspect.id, generation=1, incarnation=0, accuser=accuser.id
+            ),
             clock.now(),
             accuser.display_name,
         )
     status, _ = await run_ring_command(host, "status")
+    # `away` lists the members that are not alive.
     (away,) = status["away"]
     assert away["accused_by"] == sorted([first.display_name, second.display_name])
     states.accuse(suspect, clock.now(), "no answer")
@@ -174,6 +180,7 @@ async def test_list_of_dead_members_is_truncated(host: FakeHost) -> None:
         host.ring.add_member(number, f"h{number}", health=MemberHealth.DEAD)
     status, _ = await run_ring_command(host, "status")
     lines = render(status)["not alive"]
+    # 20 of the 58 dead members are listed, followed by a summary line.
     assert (len(lines), lines[-1]) == (21, "and 38 more: stead ring members")
 
 
@@ -229,7 +236,7 @@ async def test_truncated_member_list_omits_dead_members_first(
     host: FakeHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """`--on all` sends its command to the members in this list."""
-    add_fake_members(host, 10, 0)
+    add_fake_members(host, count=10, services=0)  # Only web-7 is dead.
     monkeypatch.setattr("supervisor.ring.status.MAX_ROWS", len(host.ring.members) - 1)
     result, _ = await run_ring_command(host, "members")
     assert {"web-7", "web-9"} & {row["name"] for row in result["rows"]} == {"web-9"}
@@ -243,7 +250,7 @@ async def test_cli_lists_dead_members_even_if_the_member_list_is_truncated(
     """Error messages refer users to `stead ring members`, and `--on all` must fail for
     unreachable hosts.
     """
-    add_fake_members(host, 10, 0)
+    add_fake_members(host, count=10, services=0)  # Only web-7 is dead.
     monkeypatch.setattr("supervisor.ring.status.MAX_ROWS", len(host.ring.members) - 1)
     responses = {
         f"ring {command}": (await run_ring_command(host, command))[0]
@@ -306,12 +313,12 @@ async def test_refuted_suspicion_does_not_count_as_a_join_response(
     """Suspicions are common on a busy host and must not make a failed join look successful."""
     ring = host.ring
     old = ring.add_member(3, "h3")
-    ring.node.members.set_health(old, MemberHealth.SUSPECT, 0, clock.now())
+    ring.node.members.set_health(old, MemberHealth.SUSPECT, incarnation=0, now=clock.now())
     real_join = ring.join
 
     def join_and_clear(addresses: Any) -> None:
         real_join(addresses)
-        ring.node.members.set_health(old, MemberHealth.ALIVE, 1, clock.now())
+        ring.node.members.set_health(old, MemberHealth.ALIVE, incarnation=1, now=clock.now())
 
     ring.join = join_and_clear  # type: ignore[method-assign]
     with pytest.raises(UnavailableError, match="no member responded"):
@@ -324,7 +331,7 @@ async def test_refuted_suspicion_does_not_count_as_a_join_response(
     [
         (["a b"], UsageError),
         (["h:99999"], UsageError),
-        ([H1], UsageError),
+        ([H1], UsageError),  # The host's own address.
         (["x.invalid"], UnavailableError),
         (["192.0.2.2"] * 65, LimitError),
     ],

@@ -82,7 +82,7 @@ def add_member(
     member = host.ring.add_member(number, name, health=health)
     key = MemberKey(bytes([number]) * 31 + b"\0")
     if keyring is not None:
-        publish_keys(host, key, keyring, 1)
+        publish_keys(host, key, keyring, counter=1)
     assert member.id == key.id
 
 
@@ -102,7 +102,7 @@ def publish_keys(host: FakeHost, key: MemberKey, keyring: Keyring, counter: int)
 async def test_list_shows_the_local_keys_before_any_rotation(
     host: FakeHost,
 ) -> None:
-    add_member(host, 2, "h2", None)
+    add_member(host, 2, "h2", keyring=None)
     listing, _ = await run_key_command(host, "list")
     assert (listing["ring"], listing["members"], listing["removed"]) == (RING, 2, [])
     rows = {row["id"]: row for row in listing["keys"]}
@@ -141,7 +141,7 @@ async def mirror_key_change(host: FakeHost, before: Keyring, key: MemberKey) -> 
     """
     while host.ring.keyring is before:
         await host.changed.wait()
-    publish_keys(host, key, host.ring.keyring, 2)
+    publish_keys(host, key, host.ring.keyring, counter=2)
 
 
 @pytest.mark.asyncio
@@ -155,9 +155,9 @@ async def test_add_accepts_only_a_cached_key_of_the_same_ring(host: FakeHost) ->
         IMPORTED_KEY.key.revision,
     )
     for name, error in (
-        ("test-20990101000000", ConflictError),
-        ("prod-20980101000000", NotFoundError),
-        ("prod", FormatError),
+        ("test-20990101000000", ConflictError),  # Another ring's key.
+        ("prod-20980101000000", NotFoundError),  # Not in the cache.
+        ("prod", FormatError),  # No revision.
     ):
         with pytest.raises(error):
             await run_key_command(host, "add", key=name)
@@ -177,6 +177,7 @@ async def test_locking_out_a_live_member_requires_force(host: FakeHost) -> None:
     _, messages = await run_key_command(host, "use", key=OTHER_ID.hex(), force=True)
     assert messages[0].startswith("unreachable members without this key: h3 (")
     assert host.ring.keyring.primary_id == OTHER_ID
+    # Removing the old key, which h2 still uses, requires force too.
     with pytest.raises(ConflictError, match=r"may still be in use by h2 \("):
         await run_key_command(host, "remove", key=FIRST_ID.hex())
     result, messages = await run_key_command(host, "remove", key=FIRST_ID.hex(), force=True)
@@ -192,7 +193,10 @@ async def test_warning_lists_shut_down_members_but_not_removed_ones(
 ) -> None:
     """A host that was shut down will start again with its old keys."""
     removed = host.ring.add_member(2, "h2")
-    host.ring.node.members.set_health(removed, MemberHealth.DEPARTED, 0, clock.now())
+    host.ring.node.members.set_health(
+        removed, MemberHealth.DEPARTED, incarnation=0, now=clock.now()
+    )
+    # h2 was removed by another host, whereas h3 announces its own departure.
     key = MemberKey(bytes([3]) * 31 + b"\0")
     announcement = announce(
         key,
@@ -244,7 +248,7 @@ async def test_removing_the_primary_key_or_using_an_unknown_key_fails(host: Fake
 
 @pytest.mark.asyncio
 async def test_ring_holds_at_most_five_keys(host: FakeHost) -> None:
-    for _ in range(3):
+    for _ in range(3):  # The ring starts with two keys.
         await run_key_command(host, "add")
     with pytest.raises(LimitError, match="the limit of 5") as caught:
         await run_key_command(host, "add")
@@ -262,7 +266,7 @@ async def test_unreadable_key_document_is_replaced_with_a_warning(
     )
     _, messages = await run_key_command(host, "add")
     assert "replacing the ring's unreadable key document" in messages[0]
-    assert len(ring.keyring.keys) == 3
+    assert len(ring.keyring.keys) == 3  # The two initial keys and the new one.
 
 
 @pytest.mark.asyncio

@@ -52,6 +52,7 @@ def run_dry_run(root: Root, applied: str, *, loaded: bool, **fields: Any) -> Any
 def test_correct_and_incorrect_guesses_get_the_same_response(
     tmp_path: Path, applied: str, guess: dict[str, Any], loaded: bool
 ) -> None:
+    """Each edit sets the PIN to 0000, either explicitly or by reverting it to the default."""
     right, wrong = (
         run_dry_run(Root(tmp_path / pin), applied.format(pin), loaded=loaded, **guess)
         for pin in ("0000", "4711")

@@ -71,7 +71,8 @@ def test_waiting_for_a_crash_looping_service_fails_with_the_reason(
 ) -> None:
     for arguments in (["crash"], []):
         result = crashing_host.stead("svc", "status", *arguments, "--wait", "30")
-        assert (result.returncode, "bug" in result.stderr) == (11, False), result.stderr
+        assert result.returncode == 11, result.stderr
+        assert "bug" not in result.stderr  # It is not reported as an internal error.
         assert "exited with code 3" in result.stderr
         assert "next: stead svc logs crash" in result.stderr
     result = crashing_host.stead("svc", "status", "good", "--wait", "30")
@@ -104,7 +105,8 @@ def test_check_exits_with_12_if_a_running_service_is_unhealthy(host: SimulatedSu
         "the service is unhealthy", lambda: host.service_status("sick")["health"] == "unhealthy"
     )
     result = host.stead("svc", "status", "--check")
-    assert (result.returncode, result.stdout.count("\n")) == (12, 2)
+    assert result.returncode == 12
+    assert result.stdout.count("\n") == 2  # One line per service.
     assert "sick: unhealthy: " in result.stderr, "monitoring systems display stderr"
     assert host.stead("svc", "status", "good", "--check").returncode == 0
     result = host.stead("svc", "status", "sick", "--check", "--json")
@@ -162,11 +164,8 @@ def test_restart_starts_a_new_process_of_the_same_release(host: SimulatedSupervi
     install_package(host.root, "t/good/1.1/20260102000000")
     result = host.stead("svc", "restart", "good")
     after = host.service_status("good")
-    assert (result.returncode, result.stdout, result.stderr.startswith("good: ready: ")) == (
-        0,
-        "",
-        True,
-    ), result.stderr
+    assert (result.returncode, result.stdout) == (0, ""), result.stderr
+    assert result.stderr.startswith("good: ready: ")
     assert (after["state"], after["release"]) == ("ready", before["release"])
     assert after["pid"] != before["pid"]
     assert host.recorded_events("good")[-2:] == ["term", "start first"]
@@ -180,7 +179,7 @@ def test_restart_of_a_crashing_service_fails_with_the_reason(
     failures = crashing_host.service_status("crash")["failures"]
     result = crashing_host.stead("svc", "restart", "crash")
     assert (result.returncode, "exited with code 3" in result.stderr) == (11, True), result.stderr
-    assert failures >= 3
+    assert failures >= 3  # A backoff had built up before the restart.
 
 
 def test_restart_of_a_job_or_stopped_service_suggests_the_right_command(
@@ -209,11 +208,9 @@ def test_restart_is_refused_if_the_configuration_is_invalid(host: SimulatedSuper
     user_toml.parent.mkdir(parents=True, exist_ok=True)
     user_toml.write_text("port = = 1\n")
     result = host.stead("svc", "restart", "good")
-    assert (result.returncode, str(user_toml) in result.stderr, "next: " in result.stderr) == (
-        3,
-        True,
-        True,
-    ), result.stderr
+    assert result.returncode == 3, result.stderr
+    assert str(user_toml) in result.stderr
+    assert "next: " in result.stderr
     user_toml.unlink()
     assert (host.service_status("good")["pid"], host.service_status("good")["state"]) == (
         pid,
@@ -231,11 +228,13 @@ def test_all_named_services_are_processed_and_the_worst_exit_code_is_returned(
         line.split(":")[0] for line in result.stderr.splitlines() if not line.startswith(" ")
     ] == ["good", "error", "other"]
     assert {host.service_status(name)["state"] for name in ("good", "other")} == {"down"}
+    # A repeated name is processed once.
     result = host.stead("svc", "start", "good", "other", "good", "--json")
     assert [(row["service"], row["state"]) for row in json.loads(result.stdout)] == [
         ("good", "ready"),
         ("other", "ready"),
     ]
+    # With --json, an unknown name gets an error row.
     result = host.stead("svc", "restart", "good", "nobody", "--json")
     first, second = json.loads(result.stdout)
     assert (result.returncode, first["state"], second["service"], second["exit_code"]) == (
@@ -286,12 +285,9 @@ def test_why_prints_the_current_state_last(crashing_host: SimulatedSupervisor) -
     for name in ("crash", "crash.default", "t/crash"):
         result = crashing_host.stead("why", name)
         *before, last = result.stdout.splitlines()
-        assert (
-            result.returncode,
-            result.stderr,
-            last.startswith("now: "),
-            "exited with code 3" in last,
-        ) == (0, "", True, True), last
+        assert (result.returncode, result.stderr) == (0, "")
+        assert last.startswith("now: ")
+        assert "exited with code 3" in last
         assert "no route to the database" in " ".join(before)
     result = crashing_host.stead("why", "crsh")
     assert (result.returncode, "did you mean crash?" in result.stderr) == (5, True)
@@ -315,6 +311,7 @@ def test_status_accepts_several_names_and_the_habitat_format(host: SimulatedSupe
     host.load("t/good", name="third")
     rows = json.loads(host.stead("svc", "status", "third", "good", "--json").stdout)
     assert [row["service"] for row in rows] == ["third", "good"]
+    # A misspelled name does not hide the other services.
     result = host.stead("svc", "status", "third", "god", "good")
     assert (result.returncode, [line.split("\t")[0] for line in result.stdout.splitlines()]) == (
         5,
@@ -434,6 +431,7 @@ def test_waiting_command_reports_what_blocks_the_service(host: SimulatedSupervis
     """The command keeps waiting, because the operator may fix the cause in the meantime."""
     file = host.root.user_config("good")
     host.send_command("stop", name="good")
+    # A directory in place of user.toml blocks the start.
     file.mkdir(parents=True)
     try:
         result = host.stead("svc", "start", "good", "--wait", "5")

@@ -108,17 +108,22 @@ def get_stored_config(host: RealSupervisor, name: str) -> dict[str, Any]:
 
 
 def test_change_is_previewed_applied_once_and_preserves_secrets(host: RealSupervisor) -> None:
+    # A viewer cannot open the form.
     assert Form(host, "app.default", "view").status == 403
     form, before = Form(host, "app.default"), get_stored_config(host, "app")
     assert form.preview() == 200
     assert "There are no changes" in form.text
+    # An invalid value is rejected but stays in the form.
     assert form.preview(word="much too long") == 400
     assert form.fields("Preview changes")["value:word"] == "much too long"
+    # A change at the end of a long value is visible in the preview.
     form.preview(word="", long=f"{LONG}-the-end")
     assert "-the-end" in form.text.partition('id="changes"')[2].partition("</table>")[0]
+    # The preview lists only the changed key and stores nothing.
     form.preview(word="second", long=LONG)
     assert re.findall(r'<td class="wide"><code>(\w+)', form.text) == ["word"]
     assert get_stored_config(host, "app") == before
+    # Submitting twice adds only one version, by ann, to the fixture's initial version.
     apply_fields = form.fields("Apply")
     for _ in range(2):
         assert "Done: the new configuration of app.default is saved" in form.send(apply_fields)[1]
@@ -128,6 +133,7 @@ def test_change_is_previewed_applied_once_and_preserves_secrets(host: RealSuperv
         for row in host.send_command("config history", group="app.default")["rows"]
     ][:-1] == ["ann"]
 
+    # Without a schema, the form is a single TOML field whose key is the empty string.
     toml_form = Form(host, "plain.default")
     toml_form.preview(
         **{"": 'added = "\\u202e"\r\n' + toml_form.fields("Preview changes")["value:"]}
@@ -160,6 +166,7 @@ def test_editing_a_list_preserves_date_values(host: RealSupervisor) -> None:
         body=b'days = [2026-12-24, "2026-12-25", 12:30:00]',
         wait_s=0,
     )
+    # Insert a 1 into the list twice: through its own field, then through the TOML editor.
     for address, field in (("", "days"), ("?as=toml", "")):
         form = Form(host, "app.default", "administer")
         form.address += address

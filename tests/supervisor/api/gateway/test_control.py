@@ -77,12 +77,13 @@ async def test_only_an_administrator_sees_values_that_no_schema_declares(
         for role in OperatorRole:
             token = create_operator_token(host, role)
             for command, fields in requests:
+                # The token's role decides, even though the request claims to be privileged.
                 response = await send_command(gateway, token, command, **fields, unprivileged=False)
                 assert "log" in str(response)
                 assert ("second" in str(response)) is (role is OperatorRole.ADMINISTER), response
-                assert "why" in fields or ("administer" in (response["notice"] or "")) is (
-                    role is not OperatorRole.ADMINISTER
-                )
+                if "why" not in fields:
+                    names_required_role = "administer" in (response["notice"] or "")
+                    assert names_required_role is (role is not OperatorRole.ADMINISTER)
 
 
 @pytest.mark.asyncio

@@ -189,6 +189,7 @@ async def test_the_census_has_groups_with_their_population_and_leader(tmp_path: 
         host.load(WEB, secret=SECRET, exports="word=word")
         host.add_remote_member("web.default", "ab" * 16, word="there")
         host.ring.put(
+            # The group has voters, but they have not elected a leader yet.
             documents.electorate_key(ServiceGroup("web", "default")),
             documents.encode_electorate((host.ring.key.id,)),
         )
@@ -329,11 +330,13 @@ async def test_remote_host_decides_which_of_its_exports_are_public(
             "db.default", "ab" * 16, password=SECRET, port=5432, word="harmless-word"
         )
         assert SECRET not in (body := str(await get(gateway, path)))
-        assert (": 5432" in body, "harmless-word" in body) == (True, False)
+        assert ": 5432" in body
+        assert "harmless-word" not in body
         (member,) = host.remote_members
         host.remote_members = [replace(member, public_exports=frozenset({"word"}))]
         assert SECRET not in (body := str(await get(gateway, path)))
-        assert (": 5432" in body, "harmless-word" in body) == (False, True)
+        assert ": 5432" not in body
+        assert "harmless-word" in body
 
 
 async def test_duration_is_serialized_as_seconds_and_nanoseconds() -> None:

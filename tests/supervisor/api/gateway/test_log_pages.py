@@ -46,11 +46,9 @@ async def test_lines_are_filtered_by_text_and_time(tmp_path: Path) -> None:
             == LOG.splitlines(keepends=True)[1]
         )
         html = await read("?text=Error&since=2026-01-01T10:30")
-        assert ("2 lines" in html, "&lt;b&gt;early" in html, "started" in html) == (
-            True,
-            True,
-            False,
-        )
+        assert "2 lines" in html
+        assert "&lt;b&gt;early" in html
+        assert "started" not in html
         assert "since yesterday: is not a valid time" in await read("?since=yesterday")
 
 
@@ -74,7 +72,9 @@ async def test_page_reports_truncated_results(
         )
         assert "Download the log to get all lines" in await read("")
         assert "Showing the last 1 lines" in await read("?text=error")
+        # An invalid time is an error, not an empty result.
         assert "No matching lines" not in await read("?since=yesterday")
+        # The limits do not apply to downloads.
         assert "started" in await read("/download?text=started")
 
 

@@ -81,13 +81,14 @@ async def test_group_page_queries_a_limited_number_of_hosts_once_and_lists_failu
     monkeypatch.setattr(control, "run_on_member", run_on_member)
     async with serve_gateway(tmp_path) as (host, gateway):
         host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
-        add_fake_members(host, 20, 1)
+        add_fake_members(host, count=20, services=1)  # One of them is unreachable.
         token = create_operator_token(host)
         await fetch_page(gateway, token, "/")
         assert queried_hosts == [], "the home page must not query other hosts"
         for _ in range(2):
             text = await fetch_page(gateway, token, "/groups/app-0.default")
         assert len(queried_hosts) == QUERIED_HOSTS_MAX
+        # Two of the 16 queried hosts fail, and each of the others reports 1 KiB.
         assert "Sum of 14 of 19 reachable members" in text
         assert find_graph_labels(text)[0].startswith("Memory over the last hour: 14 KiB")
         assert f"from {queried_hosts[0]}: this version of Stead does not record metrics" in text

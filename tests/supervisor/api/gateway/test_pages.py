@@ -56,9 +56,12 @@ async def test_page_of_a_dead_host_suggests_next_steps(
             "stead ring depart",
         ):
             assert suggestion in text
+        # With most hosts unreachable, this host may be the isolated one, so no removal is
+        # suggested.
         host.ring.add_member(3, "h3", health=MemberHealth.SUSPECT)
         text = await fetch_page(gateway, create_operator_token(host), f"/hosts/{lost.id.hex()}")
-        assert ("can reach only 1 of 3 hosts" in text, "stead ring depart" in text) == (True, False)
+        assert "can reach only 1 of 3 hosts" in text
+        assert "stead ring depart" not in text
 
 
 @pytest.mark.asyncio
@@ -99,6 +102,7 @@ async def test_the_page_of_a_group_without_rollouts_shows_its_update(
 def test_text_helpers_escape_and_truncate() -> None:
     assert sanitize_text("web-1") == "web-1"
     assert sanitize_text("a\x1b[0m\nb") == "a\\x1b[0m\nb"
+    # Each NUL is escaped as four characters, and a log is cut to 200,000 characters.
     assert len(sanitize_text("\x00" * 1_000_000)) < 5 * TEXT_MAX
     assert escape_log("a" * 1_000_000 + MARKUP).endswith("&lt;img src=x onerror=alert(1)&gt;")
     assert len(escape_log("a" * 1_000_000)) < 250_000
@@ -108,6 +112,7 @@ def test_text_helpers_escape_and_truncate() -> None:
 @pytest.mark.asyncio
 async def test_a_thousand_hosts_fit_on_pages_of_less_than_a_megabyte(tmp_path: Path) -> None:
     async with serve_gateway(tmp_path) as (host, gateway):
+        # Add 1,000 hosts with two services each. One host in 50 is unreachable.
         add_fake_members(host, 1000, 2)
         token = create_operator_token(host)
         home_page = await fetch_page(gateway, token, "/")

@@ -38,6 +38,7 @@ async def test_the_page_shows_the_commit_the_log_and_the_backups(tmp_path):
         assert ">not serving<" in await fetch_page(gateway, token, "/projects/app")
         become_ready(host.load(RELEASE))
         text = await fetch_page(gateway, token, "/projects/app")
+        # `write_project` records the deployed commit 1111111 and the failed commit fffffff.
         for expected in (">healthy<", "1111111", "ann@example.org", "/var/backups", "data-log="):
             assert expected in text
         assert "fffffff" in text, "the failed deployment is listed"
@@ -67,10 +68,10 @@ async def test_stead_open_gets_a_session_and_a_page_that_exists(
     [
         ({}, True),
         ({"command": "rollback"}, False),
-        ({"rollout_id": "earlier"}, False),
+        ({"rollout_id": "earlier"}, False),  # The last command started no rollout.
         ({"hosts": ("web1", "web2")}, False),
         ({"settings": {"domains": '["new.test"]'}}, False),
-        ({"generation": 2}, False),
+        ({"generation": 2}, False),  # The data has changed.
     ],
 )
 def test_rollback_button_is_offered_only_after_a_change_of_code_or_variables(change, expected):
@@ -97,13 +98,15 @@ async def test_root_cause_remedy_and_backup_appear_at_the_top(tmp_path, monkeypa
         top = (await fetch_page(gateway, create_operator_token(host), "/projects/app")).partition(
             "<h2>"
         )[0]
+        # The full disk explains the crash loop, so only the disk is shown.
         assert top.count("data-check=") == 1
         for expected in ('data-check="disk"', "du -a", "/var/backups"):
             assert expected in top
 
 
 def test_only_rollouts_within_a_graph_are_marked():
-    assert locate_times(HOUR, 6000, [5000, 6000, 7830, 9630, 20_000]) == [0, 30.5, 60]
+    """Positions are minutes after `begin`. A time just past the right edge (9630) is clamped."""
+    assert locate_times(HOUR, begin=6000, times=[5000, 6000, 7830, 9630, 20_000]) == [0, 30.5, 60]
 
 
 @pytest.mark.asyncio

@@ -67,6 +67,7 @@ async def test_missing_or_wrong_token_returns_401_for_every_path(
         response = await send_raw(gateway, "\r\n".join(lines).encode("latin-1"))
         assert response.startswith(b"HTTP/1.1 401 ")
         assert b'WWW-Authenticate: Bearer realm="stead"' in response
+        # The response does not reveal whether the path exists.
         assert b"see /" not in response
 
 
@@ -125,6 +126,7 @@ async def test_non_loopback_address_requires_a_token_tls_or_http_open(
     with pytest.raises(UsageError):
         access.check_gateway_settings(HttpSettings(listen=address, listen_fixed=True), {})
     assert (
+        # Habitat's variable is used if Stead's is empty.
         access.get_gateway_token(
             {"HAB_SUP_GATEWAY_AUTH_TOKEN": "b", "STEAD_GATEWAY_AUTH_TOKEN": ""}
         )
@@ -276,7 +278,7 @@ async def test_health_maps_to_status_codes_for_load_balancers(tmp_path: Path) ->
 
 async def get_health(gateway: Gateway, name: str) -> tuple[int, str | None]:
     status, body = await get(gateway, f"/v1/services/{name}/health")
-    assert (status == 200) == (body.get("serving", False) and status == 200)
+    assert (status == 200) == (body.get("serving", False) and status == 200), "200 implies serving"
     return status, body["status"] if status != 404 else None
 
 
@@ -309,19 +311,21 @@ async def test_ring_endpoint_shows_unreachable_members_but_no_record_bodies(tmp_
             "h1",
         )
         assert body["counts"] == {"alive": 2, "suspect": 0, "dead": 1, "departed": 0}
+        # `away` lists the members that are not alive.
         (away,) = body["away"]
         assert (away["member"], away["health"], away["because"]) == (
             dead_member.id.hex(),
             "dead",
             ring.health_change_reasons[dead_member.id],
         )
-        assert away["for_s"] == pytest.approx(125, abs=5)
+        assert away["for_s"] == pytest.approx(125, abs=5)  # `add_member` backdates by 125 s.
         assert [row["name"] for row in body["members"]] == ["h1", "h2", "h3"]
         assert {row["reason"]: row["count"] for row in body["refused"]} == {"tag": 3, "budget": 7}
         (row,) = body["records"]["rows"]
         assert (row["key"], row["version"], row["size"]) == ("group/web.default/config", "1", 24)
         assert "in the body" not in json.dumps(body)
         assert body["key"] == ring.keyring.primary_id.hex()
+        # The ring key itself must not appear.
         assert b"k" * 32 not in json.dumps(body).encode()
         assert body["discovery"][0]["trouble"] == "no such name"
 
@@ -330,6 +334,7 @@ async def test_ring_endpoint_shows_unreachable_members_but_no_record_bodies(tmp_
 async def test_census_redacts_secret_exports(
     tmp_path: Path,
 ) -> None:
+    """The census lists each group's members and the settings that they export to other services."""
     async with serve_gateway(tmp_path) as (host, gateway):
         web = host.load(WEB, secret=SECRET, exports="word=word\nlogin=password\n")
         become_ready(web)
@@ -586,6 +591,7 @@ async def test_a_renewed_certificate_is_served_to_the_next_connection(tmp_path: 
     """Renewing a certificate must not require a supervisor restart."""
     tls, new = self_signed(tmp_path, "server"), self_signed(tmp_path, "renewed")
     async with serve_gateway(tmp_path, tls=tls) as (host, gateway):
+        # The key is replaced first, so for one connection it does not match the certificate.
         for old, renewed in ((tls.key, new.key), (tls.certificate, new.certificate)):
             renewed.replace(old)
             served_certificate = await asyncio.to_thread(

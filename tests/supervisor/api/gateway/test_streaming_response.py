@@ -67,7 +67,7 @@ async def test_command_is_cancelled_when_the_client_disconnects(
     """This must work even while there is nothing to send, as with the log of an idle service."""
     monkeypatch.setattr("supervisor.base.control.conversation.KEEPALIVE_S", 10 * DEADLINE_S)
     async with serve_gateway(tmp_path) as (host, gateway):
-        started, ended = patch_stream(host, monkeypatch, b"")
+        started, ended = patch_stream(host, monkeypatch, part=b"")
         _, writer = await asyncio.open_connection(*gateway.address)
         writer.write(build_request(host))
         async with asyncio.timeout(DEADLINE_S):
@@ -106,7 +106,7 @@ async def test_stream_limit_leaves_connections_free_for_health_checks(
 ) -> None:
     monkeypatch.setattr(connection, "LONG_LIVED_MAX", 2)
     async with serve_gateway(tmp_path) as (host, gateway):
-        started, ended = patch_stream(host, monkeypatch, b"")
+        started, ended = patch_stream(host, monkeypatch, part=b"")
         readers = []
         for _ in range(2):
             started.clear()
@@ -119,6 +119,7 @@ async def test_stream_limit_leaves_connections_free_for_health_checks(
         assert refused.startswith(b"HTTP/1.1 503 ")
         assert b"the limit of 2" in refused
         assert (await get(gateway, "/"))[0] == 200
+        # Closing one stream makes room for another.
         readers[0].close()
         async with asyncio.timeout(DEADLINE_S):
             await ended.wait()

@@ -50,6 +50,7 @@ def test_services_keep_the_release_configuration_and_files_from_habitat(tmp_path
             "greeting": "applied"
         }
         assert '"greeting": "applied"' in (root.service("web") / "config/service.json").read_text()
+        # The service started once per supervisor run, so the import caused no extra restart.
         assert host.recorded_events("web").count("start first") == 2
         assert (root.service("web") / "files/tls.crt").read_text() == "cert text\n"
         assert not (root.service("web") / "config/conf.d/old.conf").exists()

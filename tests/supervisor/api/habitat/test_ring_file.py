@@ -23,11 +23,14 @@ def test_releases_configurations_and_files_are_read() -> None:
         HabitatDocument(group="web.default", version=1, data=b'greeting = "applied"\n'),
         HabitatDocument(group="web.default", version=1, data=b"cert text\n", name="tls.crt"),
     )
-    assert parse_ring_file(RING_FILE, "another", thing="it").releases == {}
+    # Only the given host's releases are returned. `thing` names the file in error messages.
+    assert parse_ring_file(RING_FILE, member_id="another", thing="it").releases == {}
 
 
 def test_format_version_1_is_parsed() -> None:
     """Version 1 has no header size field and no final section of departures."""
+    # Skip the version byte and the 8-byte header size, keep six 8-byte section lengths, and drop
+    # the seventh (bytes 57 to 64).
     version_1 = b"\x01" + RING_FILE[9 : 9 + 48] + RING_FILE[65:]
     assert parse_ring_file(version_1, MEMBER, thing="it") == parse_ring_file(
         RING_FILE, MEMBER, thing="it"

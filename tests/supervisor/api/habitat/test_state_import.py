@@ -18,6 +18,7 @@ def test_habitat_state_is_imported_only_if_newer_than_stead_records(tmp_path: Pa
     for directory in (records, data):
         directory.mkdir()
     file = data / "3ba330a0d52b4f1f8a755a2cf48b6190.rst"
+    # Habitat has run, and Stead has no records yet.
     shutil.copy(FILE, file)
     state = load_state(tmp_path, records)
     assert state is not None
@@ -31,6 +32,7 @@ def test_habitat_state_is_imported_only_if_newer_than_stead_records(tmp_path: Pa
     (tmp_path / MARKER_FILE).write_text("damaged")
     assert load_state(tmp_path, records) is None
 
+    # Habitat runs again. The import starts, is interrupted, and resumes.
     os.utime(file)
     state = load_state(tmp_path, records)
     assert state is not None
@@ -38,9 +40,11 @@ def test_habitat_state_is_imported_only_if_newer_than_stead_records(tmp_path: Pa
     resumed_state = load_state(tmp_path, records)
     assert resumed_state is not None
     assert resumed_state.has_adopted_services
+    # The import finishes. `taken` holds the imported configuration version of each group.
     resumed_state.write_marker(taken={"web.default": 3}, finished=resumed_state.mtime)
     assert load_state(tmp_path, records) is None
 
+    # Any other modification time, even an earlier one, starts a new import.
     os.utime(file, (2, 2))
     newer_state = load_state(tmp_path, records)
     assert newer_state is not None

@@ -56,6 +56,7 @@ def upgrade_both_groups(env: RestoreHarness) -> str:
 
 
 def get_releases(env: RestoreHarness) -> tuple[int, int]:
+    """Return the release numbers that `api` and `admin` are running."""
     return env.running("api").release, env.running("admin").release
 
 
@@ -72,7 +73,8 @@ def test_restore_can_be_previewed_applied_and_undone(env: RestoreHarness) -> Non
         "service data, group files and secret values are not restored",
     ]
     unconfirmed = stead("deploy", "restore", "--at", past_time)
-    assert (unconfirmed.returncode, env.running("api")) == (6, new)
+    assert unconfirmed.returncode == 6  # A conflict.
+    assert env.running("api") == new
     assert "--yes" in unconfirmed.stderr
     assert (
         json.loads(
@@ -182,13 +184,16 @@ def test_repeated_command_attaches_to_the_running_restore(env: RestoreHarness) -
 @pytest.mark.simulation
 def test_concurrent_changes_are_not_overwritten(env: RestoreHarness) -> None:
     past_time = upgrade_both_groups(env)
+    # A change between the preview and the restore.
     digest = env.host.send_command("deploy restore difference", at=past_time)["digest"]
     env.configure("admin", 'word = "new"\n')
     with pytest.raises(ConflictError, match="has changed since the preview"):
         env.restore(past_time, digest=digest)
     env.restore(past_time, wait_s=0)
+    # A second restore while the first is running.
     with pytest.raises(ConflictError, match=r"has not reached admin\.default"):
         env.restore(past_time, groups="api")
+    # A rollout of a group that the restore has not reached yet.
     env.deploy("admin", 3, binds="api", wait_s=0, by="bob")
     with pytest.raises(ServiceError, match=r"bob@.* started a rollout"):
         env.host.send_command("deploy restore status", wait_s=60)
@@ -282,6 +287,7 @@ def test_unprivileged_roles_can_neither_see_nor_restore_secrets(
                 if not row["key"].startswith("key")
             ]
 
+        # The values belong to `other` (undeclared), `pin` (secret in release 1) and `word`.
         viewer, operator = RemoteOperator(env.host, "view"), RemoteOperator(env.host, "operate")
         assert list_past_values(viewer.send_command("deploy restore difference", at=past_time)) == [
             "***",
@@ -313,6 +319,7 @@ def test_unprivileged_roles_can_neither_see_nor_restore_secrets(
             match="restoring the secret reference in key requires the administer role",
         ):
             operator.send_command("deploy restore", at=past_time)
+        # Without the old release's schema, every value is hidden.
         shutil.rmtree(env.host.root.package(Ident.parse(make_release_ident("api", 1))))
         assert list_past_values(
             env.host.send_command("deploy restore difference", at=past_time)
@@ -343,7 +350,9 @@ def test_deleted_secret_blocks_the_restore(tmp_path: Path) -> None:
             group=group, history=read_history(env.host.internals, group), members=[]
         )
         plan = GroupPlan(
-            current=present, verdict=Verdict.ROLLOUT, past_state=RolloutTarget(None, 1)
+            current=present,
+            verdict=Verdict.ROLLOUT,
+            past_state=RolloutTarget(release=None, config=1),
         )
         assert (
             "key refers to ring:api.default/key, which no longer exists in the ring"
@@ -362,6 +371,7 @@ def test_past_releases_stay_installed_and_the_preview_reports_missing_ones(
     for number in (2, 3):
         env.deploy("api", number)
     env.mark_restore_point()
+    # A bulk uninstall spares the releases in the history, but an explicit one does not.
     assert not tree.uninstall(first.family, keep_latest=1, delete_added=True).packages
     assert not env.difference(past_time)["api"]["notes"]
     assert tree.uninstall(first, delete_added=True).packages == (first,)
@@ -389,6 +399,7 @@ def test_restore_reaches_further_back_than_the_configuration_history(env: Restor
 @pytest.mark.simulation
 def test_random_moments_are_restored_exactly(tmp_path: Path) -> None:
     """benchmarks/restore/simulated.py runs the same check a thousand times."""
+    # The helper asserts that each restore is exact. At least one must have had something to change.
     assert run_random_restores(tmp_path, 1, changes=5, moments=3)["differed"]
 
 
@@ -449,6 +460,7 @@ def test_failure_to_store_one_history_does_not_block_other_groups(env: RestoreHa
 
 @pytest.mark.simulation
 def test_step_that_is_not_started_in_time_fails_the_restore(env: RestoreHarness) -> None:
+    """While `_is_driver` returns False, no host advances the restore."""
     past_time = upgrade_both_groups(env)
     with patch.object(RestoreDriver, "_is_driver", return_value=False):
         env.restore(past_time, wait_s=0)
@@ -479,6 +491,10 @@ def test_restore_stops_if_a_restored_group_is_changed_again(env: RestoreHarness)
 
 
 def test_another_host_takes_over_the_restore_from_a_downgraded_host(env: RestoreHarness) -> None:
+    """The driver is the host that advances a restore, normally the record's author.
+
+    Here, the author is alive but does not announce support for restores.
+    """
     host, record = env.host.internals, Record(RESTORE_KEY, RecordVersion(1, 0), bytes(32), b"", b"")
     with patch.object(host.ring, "get_member_health", return_value=MemberHealth.ALIVE):
         assert RestoreDriver(host)._is_driver(record)

@@ -1,4 +1,8 @@
-"""Tests of a service group's restore history when some timestamps come from a wrong clock."""
+"""Tests of a service group's restore history when some timestamps come from a wrong clock.
+
+With a correct clock, the rollout to release n starts at START + 100 * n and takes 10 s.
+`make_target(n, c)` is release n with configuration version c.
+"""
 
 from __future__ import annotations
 
@@ -110,4 +114,5 @@ def test_an_entry_from_the_future_expires_with_its_neighbours() -> None:
     history = INITIAL_HISTORY.with_entries(
         [*make_shifted_rollout(1, AHEAD), *make_shifted_rollout(2), *make_shifted_rollout(3)], []
     ).trim_to_limits(NOW + 2 * HISTORY_RETENTION_S)
+    # The last rollout is kept, because it defines the current state.
     assert [past.id for past in history.rollouts] == ["r3"]

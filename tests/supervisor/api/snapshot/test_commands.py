@@ -2,6 +2,10 @@
 
 A snapshot is an encrypted backup of the state of a ring (a cluster of supervisors). Restoring it
 never overwrites newer state.
+
+`read_web` returns the service's release, `word` setting and password, which `set_up_web` sets to
+WEB, "saved" and "first-value". `code` is the expected exit code: 3 (invalid input), 4 (untrusted),
+5 (not found) or 6 (conflict).
 """
 
 from unittest.mock import AsyncMock
@@ -107,7 +111,8 @@ def test_restore_from_a_missing_or_empty_s3_snapshot_fails(tmp_path, monkeypatch
         host = fleet.add_host()
         fleet.until("a first boot saves the snapshot", lambda: fleet.aws.snapshot)
         assert "contains no service groups" in run(host, "ring", "snapshot", "restore", code=5)
-        with monkeypatch.context() as patches:  # The lineage record counts as restored.
+        # Restoring only the record that identifies the ring is not a success either.
+        with monkeypatch.context() as patches:
             patches.setattr(transfer, "restore_records", AsyncMock(return_value=1))
             run(host, "ring", "snapshot", "restore", code=5)
         run(host, "rollout", "freeze", "--until", "2h")  # This record belongs to no group.

@@ -1,6 +1,8 @@
 """Tests of `SnapshotKeeper`, which saves a cluster's state to S3 and restores it on new hosts.
 
 The tests run in virtual time. Reusing the directory `old` restarts the original host.
+`read_web` returns the service's release, `word` setting and password, which are WEB, "saved" and
+"first-value" in the snapshot. Exit code 7 means "unavailable".
 """
 
 import asyncio
@@ -91,6 +93,7 @@ def test_replaced_hosts_lose_secret_access_and_an_idle_ring_writes_nothing(store
             writes = store.writes
             host.wait(100)
             assert store.writes == writes
+            # A replaced host that could still read the secret would be listed as unknown.
             assert "unknown" not in run(host, "config", "secret-readers", "web.default")
 
 
@@ -135,6 +138,7 @@ def test_a_host_with_old_state_converges_in_an_empty_fleet(store, tmp_path, monk
             run(host, "deploy", "pause", "web.default")
             host.wait(4)
         depots = type(host.internals.depots)
+    # The original host returns while S3 is down, so it runs its old state until S3 is back.
     store.is_down, parts = True, [*PARTS]
     if case == "newer release in the channel":
         monkeypatch.setattr(depots, "poll_latest", read_head)
@@ -228,6 +232,10 @@ def test_interrupted_restore_keeps_services_from_starting(store, tmp_path, monke
 
 
 def test_hosts_that_cannot_reach_each_other_stop_rewriting_secrets(store, tmp_path):
+    """Another host rewrites the snapshot with the secret encrypted only for itself.
+
+    This host must keep both as readers. Otherwise, each would keep removing the other.
+    """
     with new_host(tmp_path / "new", parts=PARTS) as host:
         host.wait(10)
         stored = decrypt(store.data, host.internals.ring.keyring, thing="snapshot")

@@ -23,6 +23,7 @@ from supervisor.cluster.rollout.core.handover import vacate_if_orphaned
 from supervisor.gossip.messages import Record, RecordVersion
 from tests.support.rollouts.sample_rollback import BAD, GOOD, ROLLBACK
 
+# A ring is related to this snapshot if it shares the lineage record or contains its author.
 SNAPSHOT = Snapshot(
     records=frozenset({Record(LINEAGE_KEY, RecordVersion(1, 0), b"author", b"", b"1")})
 )
@@ -44,18 +45,23 @@ FULL_RESTORE = RestorePlan(
     ("ring", "progress", "expected"),
     [
         (EMPTY_RING, {"is_new": True}, FULL_RESTORE),
+        # While host b is missing, an empty or new host waits.
         (replace(EMPTY_RING, incomplete_reason="b"), {}, RestorePlan(Verdict.WAIT)),
         (replace(RELATED_RING, incomplete_reason="b"), {"is_new": True}, RestorePlan(Verdict.WAIT)),
+        # A host with existing state merges records, and secrets too if it is already serving.
         (replace(RELATED_RING, incomplete_reason="b"), {}, RestorePlan(Verdict.MERGE)),
         (
             replace(RELATED_RING, incomplete_reason="b", is_serving=True),
             {},
             RestorePlan(Verdict.MERGE, restores_secrets=True),
         ),
+        # A ring with its own services or records ignores an unrelated snapshot.
         (replace(EMPTY_RING, is_serving=True), {}, RestorePlan(Verdict.UNRELATED)),
         (replace(EMPTY_RING, records={CONFIG}), {}, RestorePlan(Verdict.UNRELATED)),
+        # The snapshot's author is a member, so the ring is related.
         (replace(EMPTY_RING, is_serving=True, members={b"me", b"author"}), {}, FULL_RESTORE),
         (replace(EMPTY_RING, records={CONFIG}, members={b"author"}), {}, FULL_RESTORE),
+        # A stopping host only merges records, and one-time steps are not repeated.
         (RELATED_RING, {"is_stopping": True}, RestorePlan(Verdict.MERGE)),
         (
             RELATED_RING,
@@ -85,16 +91,19 @@ def test_host_waits_for_the_store_only_during_an_outage_while_no_other_host_serv
 
 
 def test_a_rollout_with_a_known_host_continues():
-    assert vacate_if_orphaned(ROLLBACK, {b"a"}, 0) is None
+    assert vacate_if_orphaned(ROLLBACK, ring_members={b"a"}, now_s=0) is None
 
 
 def test_an_unfinished_rollback_quarantines_its_release():
-    aborted = vacate_if_orphaned(ROLLBACK, {b"b"}, 0)
+    aborted = vacate_if_orphaned(ROLLBACK, ring_members={b"b"}, now_s=0)
     assert (aborted.open, aborted.desired) == (False, GOOD)
     assert aborted.find_quarantine_entry(BAD.release)
 
 
 def test_an_unfinished_rollout_waits_for_the_next_members():
-    vacated = vacate_if_orphaned(dataclasses.replace(ROLLBACK, mode=Mode.FORWARD), {b"b"}, 0)
+    vacated = vacate_if_orphaned(
+        dataclasses.replace(ROLLBACK, mode=Mode.FORWARD), ring_members={b"b"}, now_s=0
+    )
+    # The rollout stays open with the same target, but its list of hosts (the roster) is emptied.
     assert (vacated.open, vacated.roster, vacated.target) == (True, (), BAD)
-    assert vacate_if_orphaned(vacated, {b"b"}, 0) is None
+    assert vacate_if_orphaned(vacated, ring_members={b"b"}, now_s=0) is None

@@ -28,15 +28,18 @@ def test_restored_account_keeps_its_uid_and_gid_if_they_are_free() -> None:
         "shell": "/bin/false",
     }
     options = ["--home-dir", "/srv/redis", "--shell", "/bin/false", "--", "redis"]
-    assert build_account_commands("redis", table, {"ssl": 5}, {0}) == [
+    # `groups` and `uids` already exist on the host. Here, both original IDs are free.
+    assert build_account_commands("redis", table, groups={"ssl": 5}, uids={0}) == [
         ["groupadd", "--system", "--gid", "991", "--", "redis"],
         ["useradd", "--system", "--gid", "redis", "--uid", "990", "--groups", "ssl", *options],
     ]
-    assert build_account_commands("redis", table, {"other": 991}, {990}) == [
+    # Both IDs are taken.
+    assert build_account_commands("redis", table, groups={"other": 991}, uids={990}) == [
         ["groupadd", "--system", "--", "redis"],
         ["useradd", "--system", "--gid", "redis", *options],
     ]
-    assert build_account_commands("redis", {}, {"redis": 7}, ()) == [
+    # The group already exists.
+    assert build_account_commands("redis", table={}, groups={"redis": 7}, uids=()) == [
         ["useradd", "--system", "--gid", "redis", "--", "redis"]
     ]
 
@@ -68,6 +71,7 @@ def test_keys_and_user_toml_are_restored_into_another_root(
         "signed/depot.example.org/acme.stable.json",
         "followed/acme.stable.json",
     ]
+    # The key pair, the revoked public key and its revocation.
     assert len([entry_id for entry_id in entries if entry_id.kind is EntryKind.KEY]) == 4
     for entry_id, value in entries.items():
         restore(new, Restoration(entry_id, value, "is missing"))

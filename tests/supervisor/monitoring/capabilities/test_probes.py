@@ -14,6 +14,7 @@ UNIT = {"etc/systemd/system/stead.service": "[Service]\nExecStart=/hab/bin/stead
 
 
 def probe(root, files):
+    """Add `files` to the tree under `root`, keeping those of earlier calls, and probe it."""
     for name, text in files.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)
@@ -43,6 +44,7 @@ def test_red_hat_capabilities_are_detected(tmp_path, monkeypatch) -> None:
     labels = {"/hab/bin/stead": b"unconfined_u:object_r:default_t:s0\0"}
     monkeypatch.setattr(os, "getxattr", lambda path, _: labels[path])
     files = {**UNIT, "sys/fs/selinux/enforce": "1", "boot/vmlinuz-5.14.0": ""}
+    # A reboot is due if a kernel file is newer than the boot time (`btime`).
     host = probe(tmp_path, {**files, "proc/stat": "btime 99999999999\n"})
     assert (host.selinux, host.program_label) == ("enforcing", "default_t")
     assert (host.needrestart_applies, host.is_reboot_due) == (None, False)
@@ -71,14 +73,17 @@ def test_only_a_replaced_system_library_makes_a_restart_due(monkeypatch, mapping
 
 
 @pytest.mark.parametrize(
-    ("stale_pid", "is_due"), [(os.getpid, True), (lambda: 7, True), (int, False)]
+    ("stale_pid", "is_due"), [(os.getpid, True), (lambda: 7, True), (lambda: 0, False)]
 )
 def test_a_replaced_library_in_the_supervisor_or_holder_makes_a_reboot_due(
     monkeypatch, stale_pid, is_due
 ) -> None:
+    """The holder (PID 7) is the parent process of the services. PID 0 matches neither process."""
     monkeypatch.setattr(capabilities, "probe_host", HostCapabilities)
     monkeypatch.setattr(
-        capabilities, "find_replaced_library", lambda pids: "libc.so.6" * (stale_pid() in pids)
+        capabilities,
+        "find_replaced_library",
+        lambda pids: "libc.so.6" if stale_pid() in pids else "",
     )
     host = SimpleNamespace(
         services={},

@@ -9,6 +9,7 @@ from supervisor.model.messages.service_status import ServiceRow
 from supervisor.monitoring.capabilities.rules import Requirements, compare
 
 WEB = ServiceRow(service="web", state="ready")
+# `less` lists the requested restrictions that the host could not apply.
 LIMITED = ServiceRow(service="web", state="ready", less=["no memory limit: no cgroups"])
 NO_CGROUPS = dict.fromkeys(("pids", "memory", "cpu"), "no cgroups")
 
@@ -18,13 +19,17 @@ NO_CGROUPS = dict.fromkeys(("pids", "memory", "cpu"), "no cgroups")
     [
         ({}, {}, []),
         ({"missing_limits": {}}, {"services": [WEB]}, []),
+        # By default, a host reserves memory for itself, which requires cgroups.
         ({"missing_limits": NO_CGROUPS}, {}, ["limits"]),
         ({"missing_limits": NO_CGROUPS, "reserves_memory": False}, {}, []),
+        # One finding is for the reservation, and one for the service's limit.
         ({"missing_limits": NO_CGROUPS}, {"services": [LIMITED]}, ["limits", "limits"]),
         ({}, {"services": [LIMITED]}, ["limits"]),  # The host is too old to report anything.
+        # A missing process limit alone is not reported.
         ({}, {"services": [replace(WEB, less=["no pids limit: no cgroups"])]}, []),
         ({"services_outside_reserve": ["web"]}, {"services": [WEB]}, ["limits"]),
         ({"services_outside_reserve": ["web"], "reserves_memory": False}, {"services": [WEB]}, []),
+        # Under SELinux, systemd cannot start a program labeled default_t.
         ({"selinux": "enforcing", "program_label": "default_t"}, {}, ["SELinux"]),
         ({"selinux": "enforcing", "program_label": "bin_t"}, {}, []),
         ({"selinux": "permissive", "program_label": "default_t"}, {}, []),
@@ -36,6 +41,7 @@ NO_CGROUPS = dict.fromkeys(("pids", "memory", "cpu"), "no cgroups")
         ({"address": "1.2.3.4"}, {"needs_private_network": True}, ["network"]),
         ({"address": "1.2.3.4"}, {}, []),
         ({"address": "10.0.0.4"}, {"needs_private_network": True}, []),
+        # The shared address space 100.64.0.0/10 counts as private.
         ({"address": "100.64.0.4"}, {"needs_private_network": True}, []),
     ],
 )

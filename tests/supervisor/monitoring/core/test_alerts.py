@@ -2,6 +2,14 @@
 
 A symptom that persists becomes an incident, and incidents produce alert events. In these tests,
 `[symptom] * (now < 200)` means that the symptom is present until second 200.
+
+The expected times follow from these defaults. Polling starts at second 100. An alert is sent after
+the symptom's delay (30 s for `make_symptom`), but no sooner than 10 s. Updates to an alert are at
+least 300 s apart, and it is repeated every 4 hours. A disk or memory shortage inhibits the failures
+that begin within 300 s of it, but inhibits a group outage only for those 300 s.
+
+`assign_events(events, own_id, reports, now)` decides which events the host `own_id` sends. The host
+that has been monitoring the longest is normally the sender.
 """
 
 from __future__ import annotations
@@ -54,6 +62,7 @@ def make_symptom(host="h2", kind=IncidentKind.UNHEALTHY, group="web.default"):
 
 
 def make_lost_host(name, *down):
+    """Return the symptom of a lost host. `down` names the groups that are down without it."""
     return build_lost_host_symptom(name, since=90, down=down, waiting=())
 
 
@@ -99,7 +108,10 @@ def test_incident_is_alerted_after_a_delay_and_again_when_resolved():
 def test_two_hundred_hosts_produce_one_alert_and_one_resolution():
     symptoms = [make_symptom(f"h{number:03}") for number in range(200)]
     alert, resolution = collect_alerts(
-        lambda now: symptoms[: (now - 99) * 10] if now < 200 else [], until=300, step=10
+        # The hosts fail in three waves, at seconds 100, 110 and 120.
+        lambda now: symptoms[: (now - 99) * 10] if now < 200 else [],
+        until=300,
+        step=10,
     )
     assert (alert.at, alert.detail["host_count"], resolution.detail["host_count"]) == (
         130,
@@ -273,6 +285,7 @@ def test_new_monitor_does_not_repeat_alerts_but_sends_their_resolution():
         make_symptom(),
         replace(make_lost_host("a"), failure=ServiceFailure(reason="", since=200)),
     ]
+    # A previous state of None means that the host has just started monitoring.
     incidents = update_incidents(None, symptoms, (), 200)
     alerts, events = update_alerts(None, incidents, DEFAULT_RULES, 200)
     assert (
@@ -323,6 +336,7 @@ def test_invalid_matcher_is_rejected(matcher):
     "matchers", [["web", "db"], ["web", "30m"], ["h1"], ["wbe"], ["host=h1", "host=h2"]]
 )
 def test_silence_that_cannot_match_is_rejected(matchers):
+    """All matchers must match at once, and a bare word must name a known group."""
     known = {"group": ["web", "db"], "host": ["h1", "h2"]}
     validate_silence(["group=web", "host=new-*", "host!=h1", "event=disk full"], known)
     with pytest.raises((UsageError, NotFoundError)):
@@ -340,6 +354,9 @@ def test_a_silence_with_a_misspelt_exception_is_refused(matcher, suggestion):
 
 
 def test_each_side_of_a_partition_resolves_its_own_alerts():
+    """Host 2 is not the sender, but it sent the alert while cut off, so it sends the resolution
+    too.
+    """
     alert, resolution = collect_alerts(lambda now: [make_lost_host("a")] * (now < 200), until=210)
     first, cut_off = (
         SenderReport(monitoring_since=1).with_sent([alert, resolution]),
@@ -389,6 +406,7 @@ def test_full_disk_inhibits_related_alerts_on_its_host():
     )
     assert list_timeline(collect_alerts(lambda now: [full, make_symptom(), job] * (now < 700))) == [
         ("disk full", 110),
+        # This is 30 s after the last poll that saw the symptom (698).
         ("resolved", 728),
     ]
     assert list_timeline(collect_alerts(lambda _: [full, make_symptom("h3")])) == [
@@ -399,6 +417,7 @@ def test_full_disk_inhibits_related_alerts_on_its_host():
         ("disk full", 110),
         ("unhealthy", 530),
     ]
+    # A failure that outlasts the full disk is alerted once the disk is resolved.
     assert list_timeline(collect_alerts(lambda now: [*[full] * (now < 200), make_symptom()]))[
         1:
     ] == [
@@ -414,12 +433,14 @@ def test_memory_leak_sends_one_alert_unless_the_outage_persists():
     )
     down = make_immediate_symptom(IncidentKind.GROUP_DOWN, "web.default", "")
     assert list_timeline(
+        # A later crash loop and a brief outage are consequences of the shortage.
         collect_alerts(lambda now: [killed, *[loop] * (now >= 250), *[down] * (270 <= now < 310)])
     ) == [("out of memory", 110)]
     assert list_timeline(collect_alerts(lambda now: [killed, *[down] * (now >= 270)])) == [
         ("out of memory", 110),
         ("group down", 400),
     ]
+    # A crash loop that starts at the same time takes precedence.
     assert list_timeline(collect_alerts(lambda _: [killed, loop])) == [("crash loop", 110)]
     lasting = collect_alerts(lambda now: [killed, *[loop] * (now >= 250)], until=15_000, step=10)
     assert list_timeline(lasting) == [("out of memory", 110), ("out of memory", 110 + 4 * 3600)]
@@ -497,11 +518,14 @@ def test_ongoing_memory_leak_alerts_again_only_for_a_long_or_unrelated_outage():
     other = make_immediate_symptom(IncidentKind.GROUP_DOWN, "web.default", "")
     down = replace(other, failure=replace(FAILURE, reason="h2: killed", out_of_memory=True))
     assert list_timeline(
+        # Repeated brief outages caused by OOM kills raise no new alert.
         collect_alerts(lambda now: [killed, *[down] * (now > 200 and now % 70 < 30)])
     ) == [("out of memory", 110)]
+    # A lasting one is alerted after 300 s.
     assert list_timeline(collect_alerts(lambda now: [killed, *[down] * (now >= 500)]))[1:] == [
         ("group down", 800)
     ]
+    # An outage with another cause is alerted after the usual 10 s.
     assert list_timeline(collect_alerts(lambda now: [killed, *[other] * (now >= 500)]))[1:] == [
         ("group down", 510)
     ]

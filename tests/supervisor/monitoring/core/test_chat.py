@@ -163,6 +163,8 @@ def test_an_unknown_format_is_refused_without_quoting_the_address() -> None:
 @pytest.mark.asyncio
 @pytest.mark.parametrize("padding", [0, 140, 4040, 1 << 20])
 async def test_error_quotes_the_response_but_redacts_the_webhook_url(padding: int) -> None:
+    """The padding moves the echoed URL, so that truncation cannot expose a part of it unnoticed."""
+
     async def handle(request: web.BaseRequest) -> web.Response:
         echo = (
             f"{request.raw_path} {request.raw_path.replace('/', '%2F').upper()} "

@@ -2,6 +2,10 @@
 
 Each host publishes a `SenderReport` with its status and the events that it has sent. `A`, `B` and
 `C` are host IDs.
+
+`assign_events(events, own_id, reports, now, lost_reports)` decides what the host `own_id` does with
+each event. The sample events occur at time 1000. After 300 s, the sender is assumed to have missed
+an event, and after 3600 s the event expires. Equal incidents within 120 s are duplicates.
 """
 
 from __future__ import annotations
@@ -205,12 +209,14 @@ def test_each_event_is_sent_once_despite_host_churn(seed: int) -> None:
     sent: list[tuple[Host, float, str]] = []
     for step in range(1, 2500):
         now = step * 0.5
+        # Occasionally, one host joins, one becomes unable to send for a while, and one is lost.
         if rng.random() < 0.01 and now < 900:
             hosts.append(Host(len(hosts), now, rng))
             rng.choice(hosts).unable_until = now + rng.uniform(10, 100)
             lost = rng.choice(hosts[1:])
             lost.lost_at = min(lost.lost_at, now)
         for number, host in enumerate(hosts):
+            # Each live host polls on every fourth step (every 2 s).
             if now >= host.lost_at or (step + number) % 4:
                 continue
             sent += [(host, now, event.subject) for event in host.poll(hosts, event_times, now)]

@@ -18,7 +18,7 @@ ROLLOUT = RolloutSnapshot(
 
 
 def detect_kinds(before: RingState, now: RingState) -> list[str]:
-    return [str(event.kind) for event in detect_events(before, now, 100.0)]
+    return [str(event.kind) for event in detect_events(before, now, at=100.0)]
 
 
 def make_state(status: str, rollout_id: str = "x") -> RingState:
@@ -37,7 +37,7 @@ def test_each_rollout_transition_produces_its_event_once() -> None:
     assert detect_kinds(make_state("turning back"), make_state("rolled back")) == [
         "rollout rolled back"
     ]
-    assert detect_kinds(make_state("done", "w"), make_state("done")) == [
+    assert detect_kinds(make_state("done", rollout_id="w"), make_state("done")) == [
         "rollout started",
         "rollout done",
     ]
@@ -45,7 +45,9 @@ def test_each_rollout_transition_produces_its_event_once() -> None:
 
 def test_rollback_event_names_the_release_being_rolled_back() -> None:
     (event,) = detect_events(
-        RingState(), RingState(rollouts={"web.default": replace(ROLLOUT, is_rollback=True)}), 100.0
+        RingState(),
+        RingState(rollouts={"web.default": replace(ROLLOUT, is_rollback=True)}),
+        at=100.0,
     )
     assert describe_event(event) == "The rollback of web.default from t/web/2 was started by ann."
 
@@ -54,7 +56,7 @@ def test_configuration_rollback_is_reported_once_with_a_link_to_its_group() -> N
     rolled_back = RingState(
         config_rollbacks={"web.default": (3, "version 2 failed on h1: exit code 1")}
     )
-    (event,) = detect_events(RingState(), rolled_back, 100.0)
+    (event,) = detect_events(RingState(), rolled_back, at=100.0)
     assert detect_kinds(rolled_back, rolled_back) == detect_kinds(rolled_back, RingState()) == []
     assert describe_event(add_page_link(event, "https://h1:9631")).splitlines() == [
         (

@@ -21,6 +21,7 @@ def test_warnings_are_issued_once_at_14_and_2_days_before_expiry() -> None:
 
 def test_renewed_or_short_lived_credential_produces_no_event() -> None:
     before = RingState(expiry_times={"token": EXPIRES_AT}, at=EXPIRES_AT - 15 * DAY_S)
+    # An unchanged token crosses the 14-day threshold and produces an event.
     now = EXPIRES_AT - 14 * DAY_S
     assert [
         event.detail["until"]
@@ -29,9 +30,11 @@ def test_renewed_or_short_lived_credential_produces_no_event() -> None:
         )
     ] == ["2027-01-15"]
     assert (
+        # A renewed token has a different expiry time.
         detect_events(before, RingState(expiry_times={"token": EXPIRES_AT + 1}, at=now), now) == []
     )
     assert (
+        # A token issued for one day never crosses a threshold.
         detect_events(RingState(at=now), RingState(expiry_times={"new": now + DAY_S}, at=now), now)
         == []
     )

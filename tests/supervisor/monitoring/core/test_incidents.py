@@ -1,6 +1,8 @@
 """Tests of detecting incidents from the states of a service group's members.
 
-A symptom is reported as an incident once it has persisted for its delay.
+A symptom is reported as an incident once it has persisted for its delay: 30 s for an unhealthy
+member and 5 s for a group that is down. Symptom keys have the form `kind: group@host`. `census`
+builds the group's member list on hosts h1, h2 and so on.
 """
 
 from __future__ import annotations
@@ -39,7 +41,9 @@ DEPARTED = {**HEALTHY, "host_health": MemberHealth.DEPARTED}
 
 def detect_delays(*members: Mapping[str, Any], rollout: str = "") -> dict[str, float]:
     """Return the reporting delay in seconds of each detected symptom."""
-    symptoms, _ = detect_symptoms(census(*members), [], {"web.default": rollout}, 1000.0)
+    symptoms, _ = detect_symptoms(
+        census(*members), jobs=[], rollout_statuses={"web.default": rollout}, now=1000.0
+    )
     return {symptom.key: symptom.report_after_s for symptom in symptoms}
 
 
@@ -92,13 +96,18 @@ def test_suggested_command_depends_on_the_cause(
     rollout: str, member: Mapping[str, Any], command: str
 ) -> None:
     """A rollback is only suggested if the rollout was the last change before the failure."""
-    (symptom, *_), _ = detect_symptoms(census(member, member), [], {"web.default": rollout}, 1000.0)
+    (symptom, *_), _ = detect_symptoms(
+        census(member, member), jobs=[], rollout_statuses={"web.default": rollout}, now=1000.0
+    )
     assert (str(symptom.kind), symptom.next_step) == ("group down", command)
 
 
 def test_members_with_the_same_failure_reason_are_grouped() -> None:
     (symptom,), _ = detect_symptoms(
-        census(UNHEALTHY, UNREACHABLE, UNHEALTHY, CRASHED, UNREACHABLE), [], {}, 1000.0
+        census(UNHEALTHY, UNREACHABLE, UNHEALTHY, CRASHED, UNREACHABLE),
+        jobs=[],
+        rollout_statuses={},
+        now=1000.0,
     )
     assert (
         symptom.failure.reason == "h1, h3: HTTP 500; h4: exited with code 3; h2, h5 are unreachable"
@@ -120,7 +129,9 @@ def test_failed_job_is_reported_immediately_until_a_run_succeeds() -> None:
         incidents = update_incidents(
             incidents, *detect_symptoms(Census(), [("h1", report)], {}, now), now
         )
-        assert [incident.is_reported for incident in incidents.values()] == [True] * is_reported
+        assert [incident.is_reported for incident in incidents.values()] == (
+            [True] if is_reported else []
+        )
 
 
 def replay(

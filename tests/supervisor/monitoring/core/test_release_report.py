@@ -26,6 +26,7 @@ def test_running_releases_are_listed_with_their_hosts() -> None:
     departed = replace(member(PEER, "db", hostname="b"), host_health=MemberHealth.DEPARTED)
     assert collect_running_releases(
         build_census([replace(member(ME, hostname="a"), state_changed_at=7), dead, departed])
+        # Each host maps to the time of its service's last state change.
     ) == {WEB: {"a": 7, "b": 0}}
     with_duplicate_names = collect_running_releases(
         build_census([member(ME, hostname="a"), member(PEER, hostname="a")])
@@ -39,10 +40,12 @@ def test_report_is_due_daily_and_after_a_change_with_a_minimum_interval() -> Non
     """The last report of any host counts. A service restart is not a change."""
     before, after = hash_releases({WEB: {"a": 1}}), hash_releases({WEB: {"a": 1}, DB: {"a": 1}})
     assert before == hash_releases({WEB: {"a": 9}})
-    assert is_due(before, [SenderReport(monitoring_since=0.0)], 1.0)
+    assert is_due(
+        before, [SenderReport(monitoring_since=0.0)], now=1.0
+    )  # Nothing was reported yet.
     reports = [
         SenderReport(monitoring_since=0.0),
-        mark_reported(SenderReport(monitoring_since=5.0), before, 100.0),
+        mark_reported(SenderReport(monitoring_since=5.0), before, now=100.0),
     ]
     assert not is_due(before, reports, 99.0 + REPORT_RESEND_S)
     assert is_due(before, reports, 100.0 + REPORT_RESEND_S)

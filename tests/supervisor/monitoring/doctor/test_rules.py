@@ -202,6 +202,7 @@ def test_healthy_host_passes_all_checks() -> None:
             "no permission to create child cgroups",
         ),
         ({"socket_path": "/" + "a" * 120}, "socket", FindingLevel.WARN, "121 bytes"),
+        # Port 9631 is the HTTP gateway's. Port 9638 is for gossip, which a cluster (ring) requires.
         (with_busy_port(9631, "tcp"), "port", FindingLevel.WARN, "9631/tcp is in use: nginx (9)"),
         (with_busy_port(9638, "udp"), "port", FindingLevel.BAD, "9638/udp is in use"),
         (
@@ -340,7 +341,9 @@ def test_probes_collect_facts_without_modifying_the_root(
     assert sorted(root.path.rglob("*")) == before
     assert facts.nofile is not None
     assert facts.nofile > 0
-    assert (facts.has_pidfd, facts.has_subreaper, facts.running_version) == (True, True, "")
+    assert facts.has_pidfd is True
+    assert facts.has_subreaper is True
+    assert facts.running_version == ""  # No supervisor is running.
     assert facts.kernel >= (4, 0)
     assert facts.disks
     assert facts.disks[0].free_bytes > 0
@@ -400,7 +403,7 @@ def test_description_is_wrapped_but_the_fix_command_is_not() -> None:
     lines = format_finding(root, 60)
     assert max(map(len, lines[:-1])) <= 60
     assert lines[-1].strip() == f"fix: {root.fix}"
-    assert len(format_finding(root, None)) == 3
+    assert len(format_finding(root, None)) == 3  # Unwrapped: description, impact and fix.
 
 
 def test_directories_that_services_cannot_enter_are_found(tmp_path: Path) -> None:

@@ -50,7 +50,9 @@ def test_file_modified_again_after_a_repair_is_not_reinstalled() -> None:
     """The `.changed` copy from the first repair shows that a program keeps rewriting the file."""
     saved_copy = Problem("bin/a.changed", EXTRA_FILE_MESSAGE)
     assert classify_problems([CHANGED, saved_copy]) == DriftVerdict(
-        (), (saved_copy,), (Problem("bin/a", REWRITTEN_REASON),)
+        needs_reinstall=(),
+        report_only=(saved_copy,),
+        self_written=(Problem("bin/a", REWRITTEN_REASON),),
     )
 
 
@@ -67,10 +69,13 @@ def test_repairs_stop_after_the_consecutive_limit() -> None:
             "config/a",
             "config/b",
         }
-        counter.record_repairs("web", ["config/a", "config/b"], ["config/a", "config/b"])
+        counter.record_repairs(
+            "web", restored=["config/a", "config/b"], differing=["config/a", "config/b"]
+        )
     assert counter.filter_repairable("web", ["config/a"]) == set()
     assert counter.filter_repairable("db", ["config/a"]) == {"config/a"}
-    counter.record_repairs("web", [], ["config/b"])
+    # A check finds config/a unchanged, which resets only that file's count.
+    counter.record_repairs("web", restored=[], differing=["config/b"])
     assert counter.filter_repairable("web", ["config/a", "config/b"]) == {"config/a"}
     counter.forget("web")
     assert counter.filter_repairable("web", ["config/b"]) == {"config/b"}
@@ -81,7 +86,7 @@ def test_repairs_stop_after_the_consecutive_limit() -> None:
     [
         ([], 0),
         ([RepairOutcome.REPAIRED, RepairOutcome.NOTED], 0),
-        ([RepairOutcome.REPAIRED, RepairOutcome.NOT_REPAIRED], 12),
+        ([RepairOutcome.REPAIRED, RepairOutcome.NOT_REPAIRED], 12),  # "Check failed".
     ],
 )
 def test_only_unrepaired_drift_causes_a_nonzero_exit_code(
@@ -101,15 +106,19 @@ def test_only_unrepaired_drift_causes_a_nonzero_exit_code(
 
 
 def test_hashing_budget_can_be_exhausted_or_cancelled() -> None:
+    """The budget is 100 bytes.
+
+    `share` is the fraction of time spent hashing, so 1.0 never sleeps.
+    """
     budget = HashingBudget(100, share=1.0)
-    budget.throttle(60)
+    budget.throttle(size=60)
     assert not budget.is_exhausted
-    budget.throttle(60)
+    budget.throttle(size=60)
     assert budget.is_exhausted
     assert not HashingBudget(None, share=1.0).is_exhausted
     budget.is_cancelled = True
     with pytest.raises(CalledOffError):
-        budget.throttle(1)
+        budget.throttle(size=1)
 
 
 def test_run_in_thread_returns_the_result_or_raises_the_error() -> None:
@@ -125,4 +134,5 @@ def test_run_in_thread_returns_the_result_or_raises_the_error() -> None:
         return ran_in_thread, ""
 
     ran_in_thread, message = asyncio.run(run_both())
-    assert (ran_in_thread, "division" in message) == (True, True)
+    assert ran_in_thread is True
+    assert "division" in message

@@ -56,6 +56,7 @@ REDACTED_CONFIG: dict[str, Any] = {
 FIELDS = build_form_fields(
     Schema.load(json.dumps({"properties": PROPERTIES}), thing="schema").document, REDACTED_CONFIG
 )
+# The keys that the group sets itself. Only these can be unset; the others are package defaults.
 APPLIED_KEYS = ["port", "db.url", "db.password"]
 
 
@@ -85,13 +86,13 @@ def test_input_is_converted_to_the_field_type_and_unknown_fields_are_ignored() -
         "cache": "true",
         "db.password": "new",
         '"odd.key"': "7",
-        "port": " ",
+        "port": " ",  # A blank field unsets the key.
         "unknown": "1",
     }
     values = {"word": "11", "cache": True, "db": {"password": "new"}, "odd.key": 7}
-    assert build_edit_from_fields(FIELDS, inputs, ["db.url"], APPLIED_KEYS) == ConfigEdit(
-        values=values, unset=["db.url", "port"]
-    )
+    assert build_edit_from_fields(
+        FIELDS, inputs, unset=["db.url"], group_keys=APPLIED_KEYS
+    ) == ConfigEdit(values=values, unset=["db.url", "port"])
 
 
 @pytest.mark.parametrize(
@@ -107,7 +108,7 @@ def test_input_is_converted_to_the_field_type_and_unknown_fields_are_ignored() -
 )
 def test_invalid_input_is_rejected_with_the_field_name(key: str, text: str, cause: str) -> None:
     with pytest.raises(FormatError, match=f"{key}: .*{cause}"):
-        build_edit_from_fields(FIELDS, {key: text}, [], APPLIED_KEYS)
+        build_edit_from_fields(FIELDS, {key: text}, unset=[], group_keys=APPLIED_KEYS)
 
 
 def test_toml_editor_sends_only_changed_keys() -> None:

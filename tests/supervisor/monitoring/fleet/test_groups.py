@@ -31,18 +31,20 @@ AWAITING_APPROVAL = replace(
 
 
 def test_a_release_waits_for_approval_until_it_runs_or_fails() -> None:
-    pending = find_pending_release([member(ME), AWAITING_APPROVAL], None)
+    pending = find_pending_release([member(ME), AWAITING_APPROVAL], rollout=None)
     assert pending is not None
     assert (pending.release, pending.channel, pending.member_id) == (
         LATEST_RELEASE,
         "stable",
         PEER.id.hex(),
     )
-    assert find_pending_release([replace(AWAITING_APPROVAL, policy=Policy())], None) is None, (
-        "the policy requires no approval"
-    )
     assert (
-        find_pending_release([replace(AWAITING_APPROVAL, host_health=MemberHealth.DEAD)], None)
+        find_pending_release([replace(AWAITING_APPROVAL, policy=Policy())], rollout=None) is None
+    ), "the policy requires no approval"
+    assert (
+        find_pending_release(
+            [replace(AWAITING_APPROVAL, host_health=MemberHealth.DEAD)], rollout=None
+        )
         is None
     )
     assert find_pending_release([AWAITING_APPROVAL], ROLLOUT) is None, "a rollout is under way"
@@ -59,19 +61,20 @@ def test_group_level_is_the_worst_of_its_members_and_rollout() -> None:
     status = RolloutSummary(
         group="web.default", members=1, serving=1, result="done", to="", blocked_by=None, reason=""
     )
-    assert build_group_line(status, [healthy], None).level is StatusLevel.WELL
+    assert build_group_line(status, [healthy], rollout=None).level is StatusLevel.WELL
     assert (
         build_group_line(
-            status, [healthy, replace(healthy, state="starting", failing=True)], None
+            status, [healthy, replace(healthy, state="starting", failing=True)], rollout=None
         ).level
         is StatusLevel.FAILED
     )
-    assert build_group_line(status, [AWAITING_APPROVAL], None).level is StatusLevel.PENDING
+    assert build_group_line(status, [AWAITING_APPROVAL], rollout=None).level is StatusLevel.PENDING
     assert (
-        build_group_line(structs.replace(status, result="halted"), [healthy], None).level
+        build_group_line(structs.replace(status, result="halted"), [healthy], rollout=None).level
         is StatusLevel.FAILED
     )
-    assert build_group_line(status, [healthy, AWAITING_APPROVAL], None).releases == [
+    # Each release is listed with the number of members that run it.
+    assert build_group_line(status, [healthy, AWAITING_APPROVAL], rollout=None).releases == [
         (shorten_release(str(healthy.pkg), "web.default"), 2)
     ]
 

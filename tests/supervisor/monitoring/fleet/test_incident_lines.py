@@ -15,6 +15,7 @@ from tests.support.ring.records import ME, PEER, THIRD, member
 
 def test_incidents_are_sorted_by_severity_and_link_to_their_pages() -> None:
     crashes = {"serving": False, "state": "crash-looping", "failing": True}
+    # Two of the three `web` members are crashing, and the only `db` member is on a dead host.
     census = build_census(
         [
             member(ME, hostname="a", failure=ServiceFailure(reason="later", since=200), **crashes),
@@ -34,7 +35,7 @@ def test_incidents_are_sorted_by_severity_and_link_to_their_pages() -> None:
     )
     assert [
         (line.label, line.hosts, line.failure.since, line.page_path)
-        for line in build_incident_lines(census, [(host, job)], {}, 999.0)
+        for line in build_incident_lines(census, jobs=[(host, job)], rollouts={}, now=999.0)
     ] == [
         ("no member is serving", [], 0, "/groups/db.default"),
         ("crash-looping", ["a", "b"], 100, "/groups/web.default"),

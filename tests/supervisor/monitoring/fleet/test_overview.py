@@ -68,14 +68,10 @@ def test_failing_hosts_are_listed_first_and_counted() -> None:
         ("web-1", StatusLevel.WELL, 1),
     ]
     totals = compute_totals(summaries, census)
-    assert (
-        totals.hosts,
-        totals.unreachable,
-        totals.services,
-        totals.failing,
-        totals.groups,
-    ) == (3, 1, 2, 1, 1)
-    assert count_services(census) == (1, 1)
+    assert (totals.hosts, totals.unreachable) == (3, 1)
+    assert (totals.services, totals.failing) == (2, 1)
+    assert totals.groups == 1
+    assert count_services(census) == (1, 1)  # One is serving, and one is failing.
     assert summarize_hosts([make_host(ME, MemberHealth.DEPARTED)], census, get_system_info) == []
 
 
@@ -111,8 +107,8 @@ def test_collapsing_healthy_members_does_not_change_incidents() -> None:
     for members in product(*states):
         census = build_census(members)
         assert build_incident_lines(
-            collapse_healthy_members(census), [], {}, 9
-        ) == build_incident_lines(census, [], {}, 9)
+            collapse_healthy_members(census), jobs=[], rollouts={}, now=9
+        ) == build_incident_lines(census, jobs=[], rollouts={}, now=9)
 
 
 def test_hosts_are_filtered_by_text_zone_and_attention_flag() -> None:

@@ -1,4 +1,8 @@
-"""Tests of notifications about certificate, backup and project problems, in virtual time."""
+"""Tests of notifications about certificate, backup and project problems, in virtual time.
+
+A project is an application deployed by `stead up`. Its `record.json` describes the deployment, and
+`backup.json` holds the times of the last backup and restore test. Exit code 7 means "unavailable".
+"""
 
 from __future__ import annotations
 
@@ -118,6 +122,7 @@ def test_unreachable_ca_is_reported_only_if_the_outage_persists(monitor: Monitor
     run_certificate_cli(
         monitor.host, "authority", "web", "https://ca.example.com/dir", "--agree-tos"
     )
+    # "away" means that the CA is unreachable. The fixture tolerates that for 200 s.
     monitor.authority.errors = [{**DNS_ERROR, "type": "away"}] * 9
     run_certificate_cli(monitor.host, "add", "web", NAME, code=7)
     assert monitor.collect_messages(150) == []
@@ -293,6 +298,7 @@ def test_missing_isolation_is_a_failure_only_if_it_voids_a_restriction(
     address: str,
     expected: object,
 ) -> None:
+    """A service that listens on a public address lets clients bypass the proxy's password."""
     monitor.load("web-server")
     monitor.host.stead("config", "apply", "web", "web.domains=shop.example.org")
     table = "[sites.web]\n{} = '{}'\n".format(*rule.split("="))
@@ -308,6 +314,10 @@ def test_missing_isolation_is_a_failure_only_if_it_voids_a_restriction(
 def test_an_archive_that_does_not_advance_is_reported_within_five_minutes(
     monitor: MonitoredHost, fault: str
 ) -> None:
+    """The archiver copies the database's log, and `until` is the time that the archive reaches.
+
+    A "frozen" archiver updates nothing. A "silent" one has a heartbeat but makes no progress.
+    """
     member_id = json.loads(monitor.host.stead("ring", "status", "--json").stdout)["member"]
     monitor.load("web-backup", cron="0 0 1 1 *", wait_s=0)
     if fault != "not loaded":

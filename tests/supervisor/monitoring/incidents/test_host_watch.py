@@ -33,12 +33,12 @@ def test_low_resource_thresholds_have_hysteresis():
     def is_full(free, size, *, was_low=False, inodes=None):
         return bool(describe_low_disk("/", free=free, size=size, inodes=inodes, was_low=was_low))
 
-    assert [
-        is_full(200 * MIB, 10 * GIB),
-        is_full(400 * MIB, 10 * GIB),
-        is_full(400 * MIB, 10 * GIB, was_low=True),
-    ] == [True, False, True]
-    assert [is_full(2 * GIB, 1000 * GIB), is_full(5 * GIB, 10 * GIB, inodes=3)] == [False, True]
+    assert is_full(free=200 * MIB, size=10 * GIB)
+    assert not is_full(free=400 * MIB, size=10 * GIB)
+    assert is_full(free=400 * MIB, size=10 * GIB, was_low=True)
+    # The threshold is a share of the disk's size, but at most 1 GiB.
+    assert not is_full(free=2 * GIB, size=1000 * GIB)
+    assert is_full(free=5 * GIB, size=10 * GIB, inodes=3)
     assert (
         describe_low_memory(available=20 * MIB, size=GIB, was_low=False)
         == "20 MiB of 1 GiB are available"
@@ -70,12 +70,14 @@ def test_host_problem_sends_one_message_within_a_minute_and_can_be_silenced(tmp_
         monkeypatch.context() as patch,
     ):
         assert collect_for_a_minute() == []
+        # The disk fills up and recovers.
         disk.f_bavail = MIB
         (message,) = collect_for_a_minute()
         assert "has 1 MiB of 20 GiB free. Next: stead --on " in message
         assert "disk full" in host.stead("incident", "list").stdout
         disk.f_bavail = 10 * GIB
         assert ["no longer reported as full" in text for text in collect_for_a_minute()] == [True]
+        # A clock jump is only alerted once its silence is removed.
         silence_output = host.stead("incident", "silence", "event=clock changed", "--for=1d").stderr
         patch.setattr(clock, "wall", lambda wall=clock.wall: wall() - 600)
         assert collect_for_a_minute() == []
@@ -84,6 +86,7 @@ def test_host_problem_sends_one_message_within_a_minute_and_can_be_silenced(tmp_
         assert ["jumped back by 10 min" in text for text in collect_for_a_minute()] == [True]
         patch.setattr(host_watch, "is_clock_synchronized", lambda: True)
         assert ["no longer reported as wrong" in text for text in collect_for_a_minute()] == [True]
+        # Such a short interval is a usage error (exit code 2).
         assert host.stead("incident", "rules", "--repeat-interval=1m").returncode == 2
 
 

@@ -1,7 +1,7 @@
 """Tests that a blocked restore, service or rollout becomes an incident and can be unblocked.
 
 The tests use a simulated AWS fleet, whose new hosts restore the cluster's state from a snapshot
-before they start services.
+before they start services. A service or rollout counts as blocked after about ten minutes.
 """
 
 import pytest
@@ -72,7 +72,7 @@ def test_a_restore_waits_for_an_instance_in_service_until_it_is_forced(fleet):
     fleet.wait(150)
     assert all(map(is_awaiting_restore, hosts))
     assert any(SILENT in incident["because"] for incident in list_incidents(hosts[0]))
-    assert hosts[0].stead("ring", "snapshot", "restore").returncode == 7
+    assert hosts[0].stead("ring", "snapshot", "restore").returncode == 7  # Unavailable.
     assert hosts[0].stead("ring", "snapshot", "restore", "--force").returncode == 0
     assert_restored(fleet, within_s=60)
 
@@ -80,6 +80,7 @@ def test_a_restore_waits_for_an_instance_in_service_until_it_is_forced(fleet):
 @pytest.mark.parametrize(
     ("options", "outage", "unblocking_options"),
     [
+        # The service waits for a missing dependency, a leader election, or the load balancer API.
         ({"requires_ready": ["db"]}, "", ("--requires-ready", "")),
         ({"topology": "leader"}, "", ("--topology", "standalone")),
         ({"load_balancers": [BALANCER]}, "elbv2", ("--load-balancer", "")),

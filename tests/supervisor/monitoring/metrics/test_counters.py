@@ -13,6 +13,7 @@ import pytest
 from steadlib.limits import MIB
 from supervisor.monitoring.metrics.counters import UsageReader, read_host_usage, read_request_counts
 
+# The first child uses 0.1 s of CPU time and exits. The second holds 30 MiB until stdin closes.
 FORKING_SCRIPT = """
 import os, sys, time
 if not os.fork():
@@ -53,7 +54,7 @@ def test_malformed_request_counter_files_are_ignored(tmp_path: Path) -> None:
     counts = {"requests": 3, "errors": 1, "waited_us": 500_000}
     groups = {
         "shop.default": counts,
-        "host": counts,
+        "host": counts,  # Not a service group name.
         "a.b": {**counts, "errors": 10**400},
         "c.d": [],
     }

@@ -66,9 +66,9 @@ def test_proxy_request_counts_are_attributed_to_the_backend_group(
         host.wait(125)
         metrics = host.send_command("figures", name="shop.default")["figures"]
         assert {name: max(filter(None, values)) for name, values in metrics.items()} == {
-            "requests": 2,
+            "requests": 2,  # Per second: 120 in one minute.
             "errors": 3,
-            "latency": 0.05,
+            "latency": 0.05,  # 6 s of waiting / 120 requests
         }
 
 

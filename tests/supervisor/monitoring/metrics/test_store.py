@@ -61,12 +61,16 @@ def test_file_size_is_constant_and_old_samples_expire(tmp_path: Path) -> None:
         )
         assert path.stat().st_size == FILE_SIZE
     assert path.stat().st_blocks * 512 >= FILE_SIZE, "the file must be preallocated"
+    # The last sample is from hour 214. The week holds 84 two-hour steps, so it starts at hour 48.
     assert read_memory(path, WEEK, NOON + 3600 * 214) == list(range(48, 216, 2))
     assert read_memory(path, HOUR, NOON + 3600 * 215) == [None] * 60
 
 
 @pytest.mark.parametrize("jump_s", [10 * 365 * 86_400, -86_400, -NOON - 5])
 def test_temporary_clock_jump_loses_only_one_step(tmp_path: Path, jump_s: float) -> None:
+    """The misdated sample overwrites one row of the circular buffer, which held the first
+    minute.
+    """
     path = tmp_path / "figures"
     for minute in range(3):
         add_sample(path, NOON + 60 * minute, {WEB: {"memory": 1}})
@@ -79,6 +83,7 @@ def test_corruption_loses_only_the_affected_rows(tmp_path: Path) -> None:
     path = tmp_path / "figures"
     for minute in range(3):
         add_sample(path, NOON + 60 * minute, {WEB: {"memory": 1}})
+    # Corrupt a byte in the second row, and cut the file off just after the third.
     with path.open("r+b") as file:
         file.seek(METRICS_ROW_MAX + 31)
         file.write(b"\x42")
@@ -104,10 +109,14 @@ def test_file_is_not_allocated_on_a_nearly_full_disk(
 
 
 def test_row_fits_the_service_limit_and_drops_excess_entries() -> None:
-    row = merge_sample(b"", 7, {f"s{number}.default": {"memory": number} for number in range(1000)})
+    row = merge_sample(
+        b"", step=7, sample={f"s{number}.default": {"memory": number} for number in range(1000)}
+    )
     assert len(row) <= METRICS_ROW_MAX
-    assert find_cell(row, 7, f"s{SERVICES_MAX + 2}.default") == {"memory": SERVICES_MAX + 2}
-    assert find_cell(row, 7, f"s{CELLS_MAX}.default") == {}
+    assert find_cell(row, step=7, subject=f"s{SERVICES_MAX + 2}.default") == {
+        "memory": SERVICES_MAX + 2
+    }
+    assert find_cell(row, step=7, subject=f"s{CELLS_MAX}.default") == {}
 
 
 def test_span_lengths_match_their_names_and_sampling_aligns_to_the_minute() -> None:
@@ -116,4 +125,5 @@ def test_span_lengths_match_their_names_and_sampling_aligns_to_the_minute() -> N
         "day": 86_400,
         "week": 604_800,
     }
+    # A sample is taken 0.5 s after the next full minute.
     assert [seconds_until_sample(NOON + second) for second in (0.5, 0.25, 45)] == [60, 60.25, 15.5]

@@ -13,6 +13,7 @@ RECORDS = {"shop-staging": Record(deployments=(OLD, NEW))}
 
 
 def annotate(kind, records=RECORDS, **detail):
+    """Return an event with its project details added, while the release `OLD` is running."""
     event = Event(kind=kind, subject="subject", at=0, detail=detail)
     return add_project_details(event, records, {OLD.release})
 
@@ -41,7 +42,7 @@ def test_the_command_targets_the_environment(command, expected):
 
 def test_events_of_other_services_and_fleets_are_unchanged():
     detail = {"group": "other.default", "next": "stead --on web1 why other"}
-    assert annotate(EventKind.CRASH_LOOP, {}, **detail).detail == detail
+    assert annotate(EventKind.CRASH_LOOP, records={}, **detail).detail == detail
     assert annotate(EventKind.CRASH_LOOP, **detail).detail == detail
 
 

@@ -1,4 +1,8 @@
-"""Tests of delivering events to signed webhooks and to command hooks."""
+"""Tests of delivering events to signed webhooks and to command hooks.
+
+`send_each` stops at the first failure and returns the accepted events and the error. `SECRET`
+encodes the key `b"k" * 24`.
+"""
 
 from __future__ import annotations
 
@@ -126,7 +130,7 @@ def test_a_problem_of_a_whole_group_is_described_without_a_host(kind: EventKind)
         (SECRET.removeprefix("whsec_"), [SECRET.removeprefix("whsec_").encode(), b"k" * 24]),
         ("whsec_" + base64.b64encode(b"k" * 25).decode().rstrip("="), [b"k" * 25]),
         ("plain text", [b"plain text"]),
-        ("password", [b"password"]),
+        ("password", [b"password"]),  # Valid base64, but too short for a key.
         ("whsec_plain text", [b"whsec_plain text"]),
         ("gr\u00fc\u00dfe", ["gr\u00fc\u00dfe".encode()]),
     ],
@@ -191,6 +195,7 @@ async def test_background_process_of_a_command_hook_keeps_running(tmp_path: Path
     hook.chmod(0o755)
     for event in (EVENTS[0], HOST_LOST):
         accepted, _ = await send_each(CommandHook(str(hook), ring="prod"), [event])
+        # Only the first event is accepted, because the hook fails for HOST_LOST.
         assert accepted == [event][: event is EVENTS[0]]
         trigger.touch()
         await until_async("the hook has run", (tmp_path / "sent").exists)

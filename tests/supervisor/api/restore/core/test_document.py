@@ -64,6 +64,7 @@ def test_no_step_begins_before_its_stage_or_after_a_failure() -> None:
         "stopped",
         "stopped",
     ]
+    # The document also round-trips through its stored form.
     document = replace(
         make_restore(done, failed, waiting),
         previous_states={GROUP: make_target(1)},
@@ -74,6 +75,7 @@ def test_no_step_begins_before_its_stage_or_after_a_failure() -> None:
 
 
 def test_a_step_has_the_state_of_its_rollout() -> None:
+    """`STEP` owns rollout 2. Each rollout has two revisions: [0] started and [1] finished."""
     before, step_rollout = make_rollout_revisions(1), make_rollout_revisions(2)
     assert derive_step_state(STEP, before)[0] is StepState.WAITING
     assert derive_step_state(STEP, [*before, step_rollout[0]])[0] is StepState.RUNNING
@@ -86,6 +88,7 @@ def test_a_step_has_the_state_of_its_rollout() -> None:
         is StepState.FAILED
     )
     assert (
+        # Rollout 3 replaced the step's rollout before it finished.
         derive_step_state(STEP, [*before, step_rollout[0], *make_rollout_revisions(3)])[0]
         is StepState.FAILED
     )
@@ -95,6 +98,8 @@ def test_step_waits_again_if_its_rollout_lost_a_race_with_the_previous_one() -> 
     revisions = [
         make_rollout_revisions(1)[0],
         make_rollout_revisions(2)[0],
+        # Rollout 1 finishes with the same revision number (3) that started rollout 2, and wins the
+        # tie.
         dataclasses.replace(make_rollout_revisions(1)[1], revision_id=RevisionId(3, b"greater")),
     ]
     assert derive_step_state(STEP, revisions)[0] is StepState.WAITING

@@ -1,7 +1,8 @@
 """Tests of `GroupHistory`, which reconstructs a service group's state at a past time.
 
-`rollout(n)` runs from time 100 * n to 100 * n + 10. `state(n, c)` is release n with configuration
-version c.
+`make_rollout_revisions(n)` returns the start and the end of a rollout to release n, at the times
+100 * n and 100 * n + 10. `make_target(n, c)` is release n with configuration version c. An
+`UnknownState` has a reason, a start time and an end time.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from tests.support.rollouts.history_records import (
     make_target,
 )
 
+# The group was first seen at time 50, running release 0.
 INITIAL_HISTORY = GroupHistory(sightings=(Sighting(50, make_target(0).release),))
 
 
@@ -79,6 +81,7 @@ def test_state_is_unknown_where_rollouts_are_missing() -> None:
 
 
 def test_state_is_unknown_where_configurations_are_missing() -> None:
+    """The oldest remaining configuration is version 5, which was applied at time 500."""
     documents = [
         ConfigDocument(number, "", applied_at=100.0 * number)
         for number in range(RING_CONFIG_KEPT + 4, 4, -1)
@@ -92,6 +95,7 @@ def test_state_is_unknown_where_configurations_are_missing() -> None:
 
 def test_configuration_counts_only_while_it_was_in_effect() -> None:
     documents = [
+        # Version 5 reverts version 4, which therefore never counts as a settled state.
         ConfigDocument(5, "", applied_at=310, reverted_version=4),
         ConfigDocument(4, "", applied_at=300),
         ConfigDocument(3, "", applied_at=150, uses_rollout=True),  # Never rolled out.
@@ -116,7 +120,7 @@ def test_oldest_entries_are_trimmed_and_not_added_again() -> None:
         for number in range(1, HISTORY_ENTRIES + 4)
         for revision in make_rollout_revisions(number)
     ]
-    history = INITIAL_HISTORY.with_entries(revisions, []).trim_to_limits(20_000)
+    history = INITIAL_HISTORY.with_entries(revisions, []).trim_to_limits(now_s=20_000)
     assert len(history.rollouts) == HISTORY_ENTRIES
     assert (history.state_at(150), history.state_at(550)) == (
         UnknownState(UnknownReason.NOT_KEPT, ends_at=500),
@@ -135,7 +139,7 @@ def test_oldest_entries_are_trimmed_and_not_added_again() -> None:
 def test_trimming_keeps_the_state_at_the_start_of_the_retention_period() -> None:
     history = INITIAL_HISTORY.with_entries(
         [*make_rollout_revisions(1), *make_rollout_revisions(2), *make_rollout_revisions(3)], []
-    ).trim_to_limits(HISTORY_RETENTION_S + 250)
+    ).trim_to_limits(now_s=HISTORY_RETENTION_S + 250)
     assert (history.state_at(249), history.state_at(250)) == (
         UnknownState(UnknownReason.NOT_KEPT, ends_at=250),
         make_target(2),
@@ -151,7 +155,7 @@ def test_large_configurations_shorten_the_history() -> None:
         ConfigDocument(number, Random(number).randbytes(15_000).hex(), applied_at=100.0 * number)
         for number in (3, 2, 1)
     ]
-    history = INITIAL_HISTORY.with_entries([], documents).trim_to_limits(1000)
+    history = INITIAL_HISTORY.with_entries([], documents).trim_to_limits(now_s=1000)
     assert len(history.body()) <= RING_CONFIG_MAX
     assert (history.state_at(150), history.state_at(250)) == (
         UnknownState(UnknownReason.NOT_KEPT, ends_at=200),
@@ -194,7 +198,7 @@ def test_large_rollout_configurations_stay_within_the_record_size_limit() -> Non
     ]
     history = INITIAL_HISTORY.with_entries(
         [*make_rollout_revisions(1, config=1), *make_rollout_revisions(2, config=2)], documents
-    ).trim_to_limits(1000)
+    ).trim_to_limits(now_s=1000)
     assert len(history.body()) <= RING_CONFIG_MAX
     assert history.state_at(210) == make_target(2, 2)
 

@@ -12,19 +12,21 @@ from supervisor.model.spec.format import read_spec
 from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.core import network_problems
 
+# The project has hosts 1 to 3, and the check runs on host 1.
 RECORD = Record(hosts={n: Member(login=f"deploy@web{n}", member_id=n) for n in "123"})
 CHECK = network_problems.NetworkCheck(
     service="shop", record=RECORD, member_id="1", hostname="one", now=0
 )
+# The link to host 2 works, but not through its preferred address.
 FALLBACK = LinkFault("2", Link("10.0.0.2", "up", preferred="192.0.2.2"))
 SHOP = read_spec('ident = "shop/shop"\nisolate = true', subject="spec")
 
 
 @pytest.mark.parametrize("link", [None, Link(state="unreachable"), Link(state="mtu")])
 def test_both_ends_of_a_broken_link_report_one_failure(link: Link | None) -> None:
-    (near,) = CHECK.check_links([FALLBACK, LinkFault("3", link)], 9639)
+    (near,) = CHECK.check_links([FALLBACK, LinkFault("3", link)], port=9639)
     (far,) = replace(CHECK, member_id="3", hostname="three").check_links(
-        [LinkFault("1", link)], 9639
+        [LinkFault("1", link)], port=9639
     )
     assert (near.topic, near.level) == (network_problems.BROKEN_TUNNEL_TOPIC, Level.FAILED)
     assert near.key == far.key
@@ -32,7 +34,7 @@ def test_both_ends_of_a_broken_link_report_one_failure(link: Link | None) -> Non
 
 
 def test_a_fallback_is_a_risk_and_a_link_of_another_project_is_ignored() -> None:
-    (symptom,) = CHECK.check_links([LinkFault("9", None), FALLBACK], 9639)
+    (symptom,) = CHECK.check_links([LinkFault(member_id="9", link=None), FALLBACK], port=9639)
     assert (symptom.topic, symptom.level) == (network_problems.TUNNEL_FALLBACK_TOPIC, Level.AT_RISK)
 
 

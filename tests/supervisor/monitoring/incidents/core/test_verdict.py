@@ -22,6 +22,7 @@ from supervisor.monitoring.incidents.core.verdict import ProjectView, link_cause
 from supervisor.monitoring.notifications.core.alerts import update_alerts
 from supervisor.monitoring.notifications.core.incident_rules import DEFAULT_RULES, Silence
 
+START = 1e6  # The Unix time at which `list_alerts` starts polling.
 HOSTS = {n: Member(login=f"me@web{n}", member_id=n, departed=n == "4") for n in "1234"}
 PROJECT = ProjectView(
     service="shop",
@@ -30,7 +31,7 @@ PROJECT = ProjectView(
     serving_groups=["shop.default"],
     hostnames={n: f"web{n}" for n in HOSTS},
     uses_tunnel=True,
-    running_ids="24",
+    running_ids="24",  # Hosts 2 and 4.
     firewalls={"2": "ufw"},
 )
 
@@ -123,9 +124,9 @@ def list_alerts(periods, rules=DEFAULT_RULES, get_project=lambda now: PROJECT):
     for now in range(0, 1000, 5):
         symptoms = [symptom for symptom, (start, end) in periods.items() if start <= now < end]
         incidents = update_incidents(
-            incidents, link_causes(symptoms, [get_project(now)]), (), now + 1e6
+            incidents, link_causes(symptoms, [get_project(now)]), (), now + START
         )
-        alerts, events = update_alerts(alerts, incidents, rules, now + 1e6)
+        alerts, events = update_alerts(alerts, incidents, rules, now + START)
         sent += [event for event in events if event.kind != "resolved"]
     return sent
 
@@ -141,7 +142,7 @@ def test_an_outage_has_one_cause_and_one_alert(kind, command, cause, effects):
     periods = {item: (random.uniform(0, 60), random.uniform(700, 800)) for item in effects}
     (alert,) = list_alerts({**periods, cause: (30, 700)})
     assert alert.detail["command"] == check.command
-    assert alert.at - 1e6 <= 120
+    assert alert.at - START <= 120
 
 
 def test_symptom_is_not_alerted_again_after_its_host_leaves():
@@ -171,7 +172,8 @@ def test_a_second_cause_does_not_wait_for_the_alert_of_the_first():
     port = make_symptom(Kind.DEGRADED, "shop", "web2", topic="closed port")
     returned = make_symptom(Kind.DEGRADED, "shop", "web4", topic="returned host")
     _, second = list_alerts({port: (0, 900), returned: (50, 900)})
-    assert (second.detail["command"], second.at - 1e6) == ("stead up", 60)
+    # The second cause starts at 50 s and waits only the usual 10 s for grouping.
+    assert (second.detail["command"], second.at - START) == ("stead up", 60)
 
 
 def test_all_symptoms_on_a_returned_host_suggest_stead_up():
@@ -245,4 +247,6 @@ def test_only_the_symptoms_of_the_project_and_its_hosts_count(symptom, count):
 def test_a_database_that_is_down_mentions_a_restore_if_it_has_backups(schedule):
     project = replace(PROJECT, record=structs.replace(PROJECT.record, backup_at=schedule))
     (check,) = list_causes([DATABASE_DOWN], project)
-    assert (check.command, "restore --at latest" in check.advice) == ("stead why", bool(schedule))
+    assert check.command == "stead why"
+    has_backups = bool(schedule)
+    assert ("restore --at latest" in check.advice) == has_backups

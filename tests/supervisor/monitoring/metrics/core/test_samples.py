@@ -22,10 +22,17 @@ def make_counters(
 
 
 def test_cpu_time_counts_from_zero_only_for_newly_started_instances() -> None:
-    before = Reading(at=100, services=make_counters(1, same=(0, 50), shrunk=(0, 50), ended=(0, 50)))
-    after = Reading(
-        at=160, services=make_counters(3, same=(0, 53), shrunk=(0, 20), new=(130, 4), late=(0, 900))
+    before = Reading(
+        at=100, services=make_counters(restarts=1, same=(0, 50), shrunk=(0, 50), ended=(0, 50))
     )
+    after = Reading(
+        at=160,
+        services=make_counters(
+            restarts=3, same=(0, 53), shrunk=(0, 20), new=(130, 4), late=(0, 900)
+        ),
+    )
+    # CPU time is 3 s from `same` plus 4 s from `new`. The counter of `shrunk` went backwards, and
+    # `late` is an old instance without an earlier reading. Each of the four uses 10 bytes.
     assert compute_sample(before, after) == {
         "web.default": {"processor_s": 7, "memory": 40, "restarts": 2, "seconds": 60}
     }
@@ -33,9 +40,9 @@ def test_cpu_time_counts_from_zero_only_for_newly_started_instances() -> None:
 
 def test_restarts_from_before_a_service_was_seen_are_not_counted() -> None:
     assert (
-        compute_sample(Reading(at=0), Reading(at=60, services=make_counters(9)))["web.default"][
-            "restarts"
-        ]
+        compute_sample(Reading(at=0), Reading(at=60, services=make_counters(restarts=9)))[
+            "web.default"
+        ]["restarts"]
         == 0
     )
 
@@ -49,11 +56,13 @@ def test_requests_of_all_proxy_instances_count_for_the_group_proxy_and_host() ->
             services={"web-server.default": ServiceCounters(requests=counts)},
         )
 
+    # `old` serves 10 more requests, and `new` serves 5.
     sample = compute_sample(make_reading(0, old=100, removed=50), make_reading(60, old=110, new=5))
     assert {name: cell["requests"] for name, cell in sample.items()} == dict.fromkeys(
         ("host", "web-server.default", "shop.default"), 15
     )
     assert sample["host"]["processor_s"] == 30
+    # Without an earlier reading of the proxy, its totals are not counted as new requests.
     assert "shop.default" not in compute_sample(
         Reading(at=0), make_reading(60, from_last_week=10_000)
     )
