@@ -11,6 +11,7 @@ from steadlib.errors import UsageError
 @pytest.mark.parametrize(
     ("listen", "port", "expected"),
     [
+        # 9636 is the depot's default port.
         ("127.0.0.1", None, ("127.0.0.1", 9636)),
         ("127.0.0.1:80", None, ("127.0.0.1", 80)),
         ("127.0.0.1:80", 0, ("127.0.0.1", 0)),
@@ -51,7 +52,7 @@ def test_listen_address_is_a_host_with_an_optional_port(
 )
 def test_invalid_listen_address_is_rejected(listen: str) -> None:
     with pytest.raises(UsageError):
-        parse_listen_address(listen, None)
+        parse_listen_address(listen, port=None)
 
 
 @pytest.mark.parametrize(

@@ -76,6 +76,7 @@ async def test_bad_requests_are_rejected_while_valid_ones_succeed(tmp_path: Path
         )
         await publish_package(depot, secret, tmp_path / "w")
         expected = {name: status for name, (_, status) in (MALFORMED | TRUNCATED).items()}
+        # The two tables share no case name, and together have more than 60 cases.
         assert len(expected) == len(MALFORMED) + len(TRUNCATED) > 60
         tasks = {
             name: asyncio.ensure_future(
@@ -92,6 +93,7 @@ async def test_bad_requests_are_rejected_while_valid_ones_succeed(tmp_path: Path
         await until_async(
             "the temporary files are removed", lambda: not list((data / "tmp").iterdir())
         )
+        # The server logs this event for an unhandled exception.
         assert '"request.bug"' not in depot.log.read_text()
 
 
@@ -187,6 +189,7 @@ async def test_oversized_body_is_rejected_early_and_memory_stays_bounded(tmp_pat
         await publish_package(depot, secret, tmp_path / "w")
 
         async def send_body(method: bytes, path: bytes, length: int, body: bytes = b"") -> int:
+            """Send a request that declares `length` bytes, or is chunked if `length` is 0."""
             header = b"Content-Length: %d" % length if length else b"Transfer-Encoding: chunked"
             return await send_raw(
                 port, build_request(method, path, body, header).replace(b"TOKEN", secret.encode())
@@ -198,6 +201,7 @@ async def test_oversized_body_is_rejected_early_and_memory_stays_bounded(tmp_pat
         assert await send_body(b"POST", ORIGINS, limits.REQUEST_TEXT_MAX + 1) == 413
         assert await send_body(b"POST", WEB + b"/evidence", limits.ATTESTATIONS_MAX + 1) == 413
         assert await send_body(b"PUT", state, limits.CHANNEL_STATE_MAX + 1) == 413
+        # Ten bodies of the maximum size are read and rejected as invalid, using less than 300 MiB.
         zeros = bytes(limits.ATTESTATIONS_MAX)
         async with asyncio.TaskGroup() as group:
             tasks = [

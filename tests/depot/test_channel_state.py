@@ -47,7 +47,9 @@ def test_change_increments_the_version_and_renews_the_expiry() -> None:
 
 
 def test_sign_and_read_round_trip() -> None:
+    # `following` returns a state's successor, with the given fields changed.
     state = STATE.following(NOW, revoked=frozenset({SECOND_KEY.key}))
+    # A state that was read also records the key that signed it.
     assert read(sign(state, KEY), "acme", "stable", get_public_key).following(
         NOW
     ) == state.following(NOW, key=KEY.key)
@@ -90,4 +92,5 @@ def test_check_rejects_missing_older_and_expired_states(
         return
     with pytest.raises(TrustError, match=cause) as caught:
         check(received, last_accepted, now_us, "the depot")
+    # An error's `next` is its advice to the user.
     assert "running services are not affected" in caught.value.next

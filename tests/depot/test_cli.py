@@ -1,8 +1,6 @@
 """Tests for the output and exit codes of the `stead pkg` and `stead origin` commands.
 
-The commands run in-process against a simulated depot. The exit codes are 2 (usage), 3 (invalid
-input), 4 (untrusted), 5 (not found), 6 (conflict), 7 (unavailable), 8 (denied) and 11 (hook
-failed).
+The commands run in-process against a simulated depot.
 """
 
 import json
@@ -30,6 +28,15 @@ from tests.support.depot.simulator import (
 
 APP, LIB, BASE = ident("acme/app"), ident("acme/lib"), ident("base/libc")
 TOKEN = "stead-token"
+
+EXIT_USAGE = 2
+EXIT_INVALID_INPUT = 3
+EXIT_UNTRUSTED = 4
+EXIT_NOT_FOUND = 5
+EXIT_CONFLICT = 6
+EXIT_UNAVAILABLE = 7
+EXIT_DENIED = 8
+EXIT_HOOK_FAILED = 11
 
 
 @dataclass
@@ -108,6 +115,7 @@ def shell(
 def test_info_is_the_same_for_a_remote_package_and_its_local_file(
     shell: Shell, blocks: bool
 ) -> None:
+    """`blocks` selects Stead's package format instead of Habitat's."""
     large = random.Random(1).randbytes(3_000_000)
     artifact = shell.publish(
         "acme/app", "stable", blocks=blocks, files={"bin/run": b"#!/bin/sh\n", "large": large}
@@ -151,6 +159,7 @@ def test_install_reports_progress_on_stderr_and_is_idempotent(shell: Shell) -> N
 def test_install_json_has_one_row_per_requested_package(shell: Shell) -> None:
     shell.publish_app()
     result = shell.stead("pkg", "install", "base/libc", "acme/app", "--json")
+    # `new` lists the releases that each request newly installed.
     assert [(row["package"], row["new"]) for row in result.data] == [
         (str(BASE), [str(BASE)]),
         (str(APP), [str(LIB), str(APP)]),
@@ -175,6 +184,7 @@ def test_channel_option_overrides_the_environment_variable(
         shell.stead("pkg", "install", "acme/app", "--json").data[0]["package"]
         == f"acme/app/2.0/{RELEASE}"
     )
+    # Without --ignore-local, the newer installed release would be chosen.
     result = shell.stead("pkg", "install", "acme/app", "-c", "stable", "--ignore-local", "--json")
     assert result.data[0]["package"] == f"acme/app/1.0/{RELEASE}"
 
@@ -182,8 +192,9 @@ def test_channel_option_overrides_the_environment_variable(
 def test_package_in_another_channel_suggests_a_working_command(shell: Shell) -> None:
     shell.publish("acme/app", "next")
     result = shell.stead("pkg", "install", "acme/app")
-    assert result.code == 5
+    assert result.code == EXIT_NOT_FOUND
     assert "stead pkg install acme/app --channel next" in result.err
+    # Run the command that the error suggests.
     assert shell.stead(*result.err.split("next: stead ")[1].split()).code == 0
 
 
@@ -197,7 +208,8 @@ def test_unknown_package_suggests_the_closest_match(
 ) -> None:
     shell.publish("acme/app")
     result = shell.stead("pkg", "install", typed)
-    assert (result.code, suggestion in result.err) == (5, True), result.err
+    assert (result.code, suggestion in result.err) == (EXIT_NOT_FOUND, True), result.err
+    # Run the command that the error suggests.
     assert shell.stead(*result.err.split("next: stead ")[1].split()).code == 0
 
 
@@ -206,7 +218,7 @@ def test_missing_key_fails_and_the_suggested_download_fixes_it(shell: Shell) -> 
     shell.simulator.add_key(key_of("acme"))
     empty_key_cache = shell.home / "keys"
     result = shell.stead("pkg", "install", "acme/app", "--cache-key-path", empty_key_cache)
-    assert result.code == 4
+    assert result.code == EXIT_UNTRUSTED
     assert (
         "stead origin key download acme, and verify the fingerprint with the origin's owner; "
         "or use --fetch-keys" in result.err
@@ -251,12 +263,12 @@ def test_a_file_is_installed_offline(shell: Shell) -> None:
 def test_missing_hart_file_is_not_parsed_as_an_ident(shell: Shell) -> None:
     """This matches Habitat's behavior."""
     result = shell.stead("pkg", "install", "acme/app.hart")
-    assert (result.code, "no such file" in result.err) == (5, True)
+    assert (result.code, "no such file" in result.err) == (EXIT_NOT_FOUND, True)
 
 
 @pytest.mark.parametrize("name", ["app", "a/b/c/d/e", "Acme/app", "../x", ""])
 def test_invalid_ident_is_rejected_before_any_request(shell: Shell, name: str) -> None:
-    assert shell.stead("pkg", "install", name).code == 3
+    assert shell.stead("pkg", "install", name).code == EXIT_INVALID_INPUT
     assert shell.simulator.requests == []
 
 
@@ -277,18 +289,20 @@ def test_an_install_hook_runs_once_with_its_configuration(shell: Shell) -> None:
 def test_failed_install_hook_reports_its_log_and_is_retried_by_the_next_install(
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # The hook exits with 99 if it can see the token, and with 7 until `works` is true.
     hook = (
         b'#!/bin/sh\necho trouble >&2\n[ -z "$STEAD_TOKEN" ] || exit 99\n'
         b'[ "{{cfg.works}}" = true ] || exit 7\n'
     )
     shell.publish("acme/app", files={"hooks/install": hook}, default_config="works = false\n")
     result = shell.stead("pkg", "install", "acme/app")
-    assert result.code == 11
+    assert result.code == EXIT_HOOK_FAILED
     assert "exit code 7" in result.err
     log = shell.root / "svc/app/logs/install.stderr.log"
     assert str(log) in result.err
     assert log.read_text() == "trouble\n"
     assert (shell.path(APP) / "INSTALL_HOOK_STATUS").read_text().strip() == "7"
+    # HAB_APP overrides the configuration of the package `app`.
     monkeypatch.setenv("HAB_APP", "works = true")
     assert shell.stead("pkg", "install", "acme/app", "--json").data[0]["hooks_run"] == [str(APP)]
 
@@ -353,9 +367,10 @@ def test_upload_in_an_unsupported_format_suggests_converting(shell: Shell) -> No
     artifact = shell.make("acme/app")
     other = artifact.parent / "stead" / artifact.name
     make_package(other.parent, "acme/app", blocks=True)
+    # The first iteration publishes the release, so the second finds it already published.
     for _ in range(2):
         result = shell.stead("pkg", "upload", other)
-        assert result.code == 3
+        assert result.code == EXIT_INVALID_INPUT
         assert "supports only Habitat's package format" in result.err
         assert f"stead pkg convert {other} DIR --format habitat" in result.err
         result = shell.stead("pkg", "upload", artifact, "-c", "stable", "--json")
@@ -383,19 +398,19 @@ def test_upload_finds_dependencies_in_the_artifact_cache(shell: Shell) -> None:
 def test_upload_with_a_missing_dependency_sends_nothing(shell: Shell) -> None:
     shell.simulator.channels |= {"acme": set()}
     result = shell.stead("pkg", "upload", shell.make("acme/app", needs=(LIB,)))
-    assert (result.code, str(LIB) in result.err) == (5, True)
+    assert (result.code, str(LIB) in result.err) == (EXIT_NOT_FOUND, True)
     assert shell.simulator.packages == {}
 
 
 def test_upload_of_different_content_for_a_release_is_a_conflict(shell: Shell) -> None:
     shell.simulator.add_bytes(b"other", APP, ())
-    assert shell.stead("pkg", "upload", shell.make("acme/app")).code == 6
+    assert shell.stead("pkg", "upload", shell.make("acme/app")).code == EXIT_CONFLICT
 
 
 def test_upload_to_a_missing_origin_suggests_creating_it(shell: Shell) -> None:
     path = shell.make("acme/app")
     result = shell.stead("pkg", "upload", path)
-    assert (result.code, "stead origin create acme" in result.err) == (5, True)
+    assert (result.code, "stead origin create acme" in result.err) == (EXIT_NOT_FOUND, True)
     assert shell.stead("origin", "create", "acme").code == 0
     assert shell.stead("pkg", "upload", path).code == 0
 
@@ -407,7 +422,7 @@ def test_upload_without_a_valid_token_mentions_the_token_variable(
     monkeypatch.setenv("STEAD_TOKEN", token)
     shell.simulator.channels |= {"acme": set()}
     result = shell.stead("pkg", "upload", shell.make("acme/app"))
-    assert (result.code, "STEAD_TOKEN" in result.err) == (8, True)
+    assert (result.code, "STEAD_TOKEN" in result.err) == (EXIT_DENIED, True)
     assert shell.simulator.packages == {}
 
 
@@ -416,7 +431,7 @@ def test_a_damaged_artifact_is_not_uploaded(shell: Shell) -> None:
     data = bytearray(path.read_bytes())
     data[-1] ^= 1
     path.write_bytes(data)
-    assert shell.stead("pkg", "upload", path).code == 4
+    assert shell.stead("pkg", "upload", path).code == EXIT_UNTRUSTED
     assert shell.simulator.requests == []
 
 
@@ -429,13 +444,13 @@ def test_promote_demote_and_channels(shell: Shell) -> None:
     }
     assert shell.stead("pkg", "demote", APP, "stable", "--json").data["promoted"] is False
     missing = shell.stead("pkg", "promote", APP, "nowhere")
-    assert (missing.code, "--create-channel" in missing.err) == (5, True)
+    assert (missing.code, "--create-channel" in missing.err) == (EXIT_NOT_FOUND, True)
     assert shell.stead("pkg", "promote", APP, "nowhere", "--create-channel").code == 0
     absent = shell.stead("pkg", "demote", APP, "stable")
-    assert (absent.code, "it is in unstable, nowhere" in absent.err) == (5, True)
-    assert shell.stead("pkg", "demote", APP, "unstable").code == 8
-    assert shell.stead("pkg", "promote", LIB, "stable").code == 5
-    assert shell.stead("pkg", "channels", LIB).code == 5
+    assert (absent.code, "it is in unstable, nowhere" in absent.err) == (EXIT_NOT_FOUND, True)
+    assert shell.stead("pkg", "demote", APP, "unstable").code == EXIT_DENIED
+    assert shell.stead("pkg", "promote", LIB, "stable").code == EXIT_NOT_FOUND
+    assert shell.stead("pkg", "channels", LIB).code == EXIT_NOT_FOUND
 
 
 @pytest.mark.parametrize(
@@ -450,11 +465,12 @@ def test_partial_ident_is_rejected_and_the_newest_release_is_suggested(
     shell.publish("acme/app", "next")
     result = shell.stead("pkg", command[0], "acme/app", *command[1:])
     assert (result.code, result.err.splitlines()[1]) == (
-        3,
+        EXIT_INVALID_INPUT,
         f"  next: stead pkg {' '.join([command[0], str(APP), *command[1:]])}",
     )
+    # Run the command that the error suggests.
     assert shell.stead(*result.err.split("next: stead ")[1].split()).code == 0
-    assert shell.stead("pkg", command[0], "acme/nothing", *command[1:]).code == 3
+    assert shell.stead("pkg", command[0], "acme/nothing", *command[1:]).code == EXIT_INVALID_INPUT
 
 
 def test_search_lists_each_package_once_and_reports_truncation(shell: Shell) -> None:
@@ -477,13 +493,13 @@ def test_search_lists_each_package_once_and_reports_truncation(shell: Shell) -> 
 
 def test_origin_create_key_upload_and_info(shell: Shell) -> None:
     assert shell.stead("origin", "create", "acme", "--json").data["name"] == "acme"
-    assert shell.stead("origin", "create", "acme").code == 6
-    assert shell.stead("origin", "create", "Not An Origin").code == 2
+    assert shell.stead("origin", "create", "acme").code == EXIT_CONFLICT
+    assert shell.stead("origin", "create", "Not An Origin").code == EXIT_USAGE
     assert shell.stead("origin", "key", "upload", "acme", "--json").data["new"] is True
     assert shell.stead("origin", "key", "upload", "acme", "--json").data["new"] is False
     info = shell.stead("origin", "info", "acme", "--json").data
     assert (info["owner"], info["keys"]) == ("ada", [f"acme-{RELEASE}"])
-    assert shell.stead("origin", "info", "nobody").code == 5
+    assert shell.stead("origin", "info", "nobody").code == EXIT_NOT_FOUND
 
 
 def test_pubfile_accepts_only_a_public_key(shell: Shell) -> None:
@@ -491,16 +507,20 @@ def test_pubfile_accepts_only_a_public_key(shell: Shell) -> None:
     public, secret = shell.home / "a.pub", shell.home / "a.sig.key"
     public.write_text(key_of("acme").public.text())
     secret.write_text(key_of("acme").text())
-    assert shell.stead("origin", "key", "upload", "--pubfile", secret).code == 2
+    assert shell.stead("origin", "key", "upload", "--pubfile", secret).code == EXIT_USAGE
     assert shell.simulator.requests == []
     assert shell.stead("origin", "key", "upload", "--pubfile", public).code == 0
-    assert shell.stead("origin", "key", "upload", "--pubfile", shell.home / "none").code == 5
+    assert (
+        shell.stead("origin", "key", "upload", "--pubfile", shell.home / "none").code
+        == EXIT_NOT_FOUND
+    )
 
 
 def test_downloaded_key_cannot_replace_a_different_local_key(shell: Shell) -> None:
+    # Another seed gives a different key with the same name.
     shell.simulator.add_key(key_of("acme", seed=1))
     result = shell.stead("origin", "key", "download", "acme")
-    assert result.code == 4
+    assert result.code == EXIT_UNTRUSTED
     assert (
         KeyCache(shell.root / "cache/keys").latest_public("acme").raw == key_of("acme").public.raw
     )
@@ -536,8 +556,9 @@ def test_every_command_reports_an_unreachable_depot(
         path = shell.make("acme/app")
         for arguments in list_depot_commands(path):
             result = shell.stead(*arguments, "--url", url, "--json")
-            assert result.code == 7, (arguments, result.err)
+            assert result.code == EXIT_UNAVAILABLE, (arguments, result.err)
             error = json.loads(result.err.splitlines()[-1])
+            # `thing` is the error's subject, and `next` is the suggested next step.
             assert url in error["thing"]
             assert "stead depot serve" in error["next"]
             assert result.out == ""
@@ -546,7 +567,7 @@ def test_every_command_reports_an_unreachable_depot(
 @pytest.mark.parametrize("url", ["nonsense", "ftp://x", "http://a:b@c/"])
 def test_every_command_rejects_an_invalid_url(shell: Shell, url: str) -> None:
     for arguments in list_depot_commands(shell.make("acme/app")):
-        assert shell.stead(*arguments, "--url", url).code == 2, arguments
+        assert shell.stead(*arguments, "--url", url).code == EXIT_USAGE, arguments
 
 
 def test_html_response_suggests_checking_the_depot_url(shell: Shell) -> None:
@@ -558,7 +579,9 @@ def test_html_response_suggests_checking_the_depot_url(shell: Shell) -> None:
         ("origin", "info", "acme"),
     ):
         result = shell.stead(*arguments)
-        assert (result.code, "points to a depot" in result.err) == (3, True), result.err
+        assert (result.code, "points to a depot" in result.err) == (EXIT_INVALID_INPUT, True), (
+            result.err
+        )
 
 
 def test_sending_a_token_over_remote_http_prints_a_warning(
@@ -568,8 +591,9 @@ def test_sending_a_token_over_remote_http_prints_a_warning(
 
     warnings: list[str] = []
     monkeypatch.setattr("depot.cli.options.warn", warnings.append)
-    create_depot_client("http://depot.example", None)
-    create_depot_client("https://depot.example", None)
-    create_depot_client("http://127.0.0.1:1", None)
+    # The token comes from STEAD_TOKEN. Only the first URL is both remote and unencrypted.
+    create_depot_client("http://depot.example", auth=None)
+    create_depot_client("https://depot.example", auth=None)
+    create_depot_client("http://127.0.0.1:1", auth=None)
     assert len(warnings) == 1
     assert "unencrypted" in warnings[0]

@@ -187,6 +187,8 @@ async def test_one_upload_publishes_both_formats(workspace: Workspace) -> None:
     blocks = make_package(tar.parent / "stead", str(workspace.app.family), blocks=True)
     for new, first in ((True, tar), (False, tar), (False, blocks)):
         (published,) = await workspace.publish(first)
+        # Given the tar file, the publisher also finds the file in `stead/` and reports both
+        # formats. Given the block file, it reports only Stead's, so the slice drops Habitat's.
         assert (published.uploaded.new, published.formats) == (
             new,
             tuple(PackageFormat)[first is blocks :],
@@ -284,6 +286,7 @@ async def test_partial_download_is_resumed(workspace: Workspace) -> None:
             progress=lambda result, _total, /: offsets.append(result),
         )
     assert path.read_bytes() == content
+    # Progress starts at the 200 bytes that were already on disk.
     assert offsets[0] == 200
 
 
@@ -332,6 +335,7 @@ async def test_promote_and_demote_work_once_the_channel_exists(workspace: Worksp
     async with workspace.client() as depot:
         with pytest.raises(NotFoundError):
             await depot.promote(workspace.app, "next", TARGET)
+        # The result says whether the channel was newly created.
         assert await depot.create_channel(workspace.origin, "next")
         assert not await depot.create_channel(workspace.origin, "next")
         await depot.promote(workspace.app, "next", TARGET)
@@ -349,6 +353,7 @@ async def test_public_keys_are_stored_and_cannot_be_replaced(workspace: Workspac
         assert await depot.public_key(key.key) == key.public.text()
         assert not await depot.upload_public_key(key.public.text())
         with pytest.raises(ConflictError):
+            # Another seed gives a different key with the same name.
             await depot.upload_public_key(key_of(workspace.origin, seed=1).public.text())
 
 
@@ -359,6 +364,7 @@ async def test_publishing_to_a_missing_origin_suggests_creating_it(
     """A plain "access denied" would hide the real cause."""
     with pytest.raises(NotFoundError) as caught:
         await workspace.publish(workspace.build(workspace.app))
+    # An error's `next` is the suggested next step.
     assert f"stead origin create {workspace.origin}" in caught.value.next
 
 

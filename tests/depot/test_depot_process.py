@@ -45,6 +45,7 @@ async def test_server_reports_readiness_and_exits_cleanly_on_sigterm(tmp_path: P
             "depot.sqlite",
             "tmp",
         ]
+    # A new depot tells the operator how to create a token.
     assert "stead depot token create" in (tmp_path / "depot.log").read_text()
 
 
@@ -109,6 +110,7 @@ async def test_a_second_server_on_the_same_data_is_refused(tmp_path: Path) -> No
         result = await asyncio.to_thread(
             subprocess.run, command, capture_output=True, timeout=START_S, check=False
         )
+        # Exit code 6 means "conflict".
         assert result.returncode == 6
         assert b"in use by another process" in result.stderr
         assert server.process.poll() is None
@@ -167,6 +169,7 @@ async def test_catalog_recovers_without_a_restart_when_the_file_size_limit_is_ra
         async with session(await asyncio.to_thread(create_depot_token, data)) as http:
             client = Client(http, server.url)
             await client.create_acme_origin()
+            # Channels are created (201) until the database reaches the limit (507).
             statuses = {
                 await client.status(routes.CHANNEL_CREATE, origin="acme", channel=f"c{number}")
                 for number in range(60)

@@ -3,6 +3,9 @@
 Each test maps section headings to shell checks that run after that section. Addresses, system
 directories and key names are replaced. Shell functions stand in for systemd and for the user who
 types a password or confirms a code in a browser.
+
+`exits_with CODE COMMAND` expects an exit code: 4 (untrusted), 5 (not found) or 8 (denied).
+`new_host_installs VERSION` installs acme/web into an empty root and checks the version.
 """
 
 import socket
@@ -60,6 +63,7 @@ def run_with_depot(script: str, home: Path) -> None:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{probe.getsockname()[1]}"
+    # `kill %%` stops the depot, which runs as the shell's background job.
     script = SHELL_PRELUDE + script + "\nkill %%\nwait\n"
     for documented, local in {
         "https://depot.example.org": f"http://{address}",

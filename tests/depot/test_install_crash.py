@@ -138,6 +138,9 @@ def list_stages(root: Path) -> list[Callable[[], bool]]:
         return release.exists() or any(count >= files for count in file_counts)
 
     return [
+        # The stages are the start, then the partial and complete download of each package, then the
+        # unpacking of each package. A `.part` file disappears, so its predicate also accepts the
+        # next stage.
         lambda: True,
         lambda: any(cache.glob(f".{APP.archive_name(TARGET)}.part")) or list_stages(root)[2](),
         (cache / APP.archive_name(TARGET)).exists,
@@ -154,6 +157,7 @@ def list_stages(root: Path) -> list[Callable[[], bool]]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+# There are 11 stages, so 11 kills hit each one once.
 @pytest.mark.parametrize("kills", [11, 50])
 def test_killed_install_leaves_only_complete_packages(
     tmp_path: Path, simulator: Simulator, kills: int
@@ -200,6 +204,8 @@ def test_killed_install_leaves_only_complete_packages(
         installed = check_store(root, expected)
         check_cache(root, checksums)
         outcomes.add(frozenset(installed))
+        # After every second kill, or once both packages are installed, finish the installation and
+        # start over. Otherwise the next kill interrupts a recovery.
         if number % 2 == 0 or len(installed) == 2:
             assert start(root).wait(DEADLINE_S) == 0, log_path.read_text()
             assert check_store(root, expected) == {str(LIB), str(APP)}
@@ -212,6 +218,7 @@ def test_killed_install_leaves_only_complete_packages(
             shutil.rmtree(root)
             root = tmp_path / f"root-{number}"
             create_trusted_keys(root / "cache/keys", "acme")
+    # Some kills must have left nothing installed, and some only the dependency.
     assert {frozenset(), frozenset({str(LIB)})} <= outcomes, (
         f"kills came too late to matter: {outcomes}"
     )

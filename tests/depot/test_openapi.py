@@ -59,6 +59,7 @@ def test_generated_requests_cause_no_server_errors(tmp_path: Path) -> None:
                     headers={"Authorization": f"Bearer {access_token}"},
                     timeout=20,
                 )
+                # 501 is a deliberate "not supported" response rather than a crash.
                 assert response.status_code < 500 or response.status_code == 501, (
                     case,
                     response.status_code,
@@ -67,4 +68,5 @@ def test_generated_requests_cause_no_server_errors(tmp_path: Path) -> None:
             send()
         with urllib.request.urlopen(f"{depot.url}/v1/status") as response:
             assert response.status == 200
+        # The server logs this event for an unhandled exception.
         assert '"request.bug"' not in depot.log.read_text()

@@ -51,6 +51,8 @@ def test_origin_names_that_collide_with_routes_are_reserved() -> None:
             matches = (
                 len(segments) == earlier.pattern.count("/") + 1 and earlier.method == route.method
             )
+            # If both routes can match the same path, collect each literal segment of the earlier
+            # route that stands where the later route has its origin.
             if matches and all("{" in first + second or first == second for first, second in pairs):
                 reserved |= {
                     first
@@ -164,10 +166,12 @@ def test_problem_document_includes_subject_cause_and_suggestion() -> None:
 
 def test_denial_suggests_a_token_command_built_from_validated_fields() -> None:
     """The client builds the command itself, so that a depot cannot inject shell code."""
+    # The error describes the account and scope that a sufficient token would have.
     error = access_error({"account": "alice", "scope": "promote:acme/rc.1"})
     assert routes.needed_token(routes.problem(error)).endswith(
         "stead depot token create --account alice --scope promote:acme/rc.1"
     )
+    # Incomplete, unsafe or malformed fields produce no suggestion.
     for needs in (
         {},
         {"account": "a"},
@@ -180,6 +184,7 @@ def test_denial_suggests_a_token_command_built_from_validated_fields() -> None:
 
 
 def test_suggestion_for_an_existing_member_is_a_role_change() -> None:
+    # The account ci needs the maintainer role in alice's origin. As a non-member, it is invited.
     needs = {
         "account": "alice",
         "scope": "admin",
@@ -190,6 +195,7 @@ def test_suggestion_for_an_existing_member_is_a_role_change() -> None:
     assert "stead origin invite acme ci --role maintainer --join" in routes.needed_token(
         routes.problem(access_error(needs))
     )
+    # `has` is the role that the account already has.
     needs["has"] = "member"
     assert "stead origin role acme ci maintainer" in routes.needed_token(
         routes.problem(access_error(needs))

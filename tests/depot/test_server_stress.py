@@ -138,6 +138,7 @@ class Race:
 
 async def race_two_demotions(race: Race) -> bool:
     assert await race.run(routes.PROMOTE, routes.PROMOTE) == [200, 200]
+    # The loser gets 400 because the release is no longer in the channel.
     assert sorted(await race.run(routes.DEMOTE, routes.DEMOTE)) == [200, 400]
     return True
 
@@ -151,6 +152,7 @@ async def race_delete_and_promote(race: Race) -> bool:
     """Race a deletion against a promotion to `stable`, which forbids deletion."""
     race.channel = "stable"
     outcome = await race.run(routes.PACKAGE_DELETE, routes.PROMOTE)
+    # Either the deletion wins and the promotion finds nothing, or the deletion is refused (422).
     assert outcome in ([204, 404], [422, 200])
     return outcome[0] == 422
 
@@ -177,6 +179,7 @@ async def race_delete_and_revert(race: Race) -> bool:
 
 
 async def race_delete_and_yank(race: Race) -> bool:
+    # The deletion always succeeds. The yank (withdrawal) gets 404 if it comes second.
     assert await race.run(routes.PACKAGE_DELETE, routes.RELEASE_NOTICE) in ([204, 204], [204, 404])
     return False
 
@@ -294,6 +297,7 @@ async def test_sigkill_loses_no_acknowledged_change_with_sqlite(
 
     await kill_repeatedly([data], forks, ledger, seed, backdate)
     await verify_depot(data, ledger)
+    # This log event shows that garbage collection ran.
     assert '"files.removed"' in (tmp_path / "depot.log").read_text()
 
 
@@ -351,6 +355,7 @@ async def test_servers_recover_from_database_and_object_store_outages(
         assert await clients[0].upload(package) == 201
         workers = [asyncio.ensure_future(ledger.run_workload(client)) for client in clients * 2]
         await ledger.wait_for_changes(8)
+        # The database goes down. A server that starts meanwhile waits for it.
         with postgres.outage():
             await ledger.wait_for_503()
             third_start = asyncio.ensure_future(asyncio.to_thread(forks.start, third))
@@ -358,6 +363,7 @@ async def test_servers_recover_from_database_and_object_store_outages(
         async with open_clients(secret, (await third_start).url) as (third_client,):
             assert await third_client.promote(package) == 200
         await ledger.wait_for_changes(8)
+        # The object store becomes unreachable.
         await relay.cut()
         await ledger.wait_for_503()
         assert (
@@ -366,6 +372,7 @@ async def test_servers_recover_from_database_and_object_store_outages(
         ), "a demotion must not need the object store"
         await relay.connect()
         await ledger.wait_for_changes(8)
+        # The object store hangs.
         async with relay.stalled():
             await ledger.wait_for_503()
             assert await clients[0].promote(package) == 200

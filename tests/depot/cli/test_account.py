@@ -54,6 +54,7 @@ def test_disabling_an_account_revokes_all_access_and_can_transfer_its_origins(
         "revoked",
     ]
     assert [row["state"] for row in run(token_list, "--account", "ben", *data_option)] == ["valid"]
+    # `--heir` names the new owner, and `given` lists the origins that were transferred.
     assert run(account.disable, "carla", "--heir", "ben", *data_option)["given"] == ["acme"]
     states = {
         row["account"]: (row["state"], row["origins"]) for row in run(account.list_, *data_option)
@@ -74,6 +75,7 @@ def test_connect_links_an_openid_identity_to_a_new_or_existing_account(
         catch_exceptions=False,
     )
     assert "eve@example.org can now sign in as eve" in result.stdout + result.stderr
+    # `person` identifies the user at the provider, here by the subject ID 17.
     assert run(account.connect, "ben", "--openid", "17", *data_option) == {
         "account": "ben",
         "person": "17",

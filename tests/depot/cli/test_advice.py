@@ -49,6 +49,7 @@ async def test_channel_release_and_member_errors_suggest_a_command(tmp_path: Pat
             f"stead pkg demote {release} CHANNEL"
             in (await run_failing(depot.url, alice, "pkg delete", release)).next
         )
+        # Add ci as a member. Inviting it again then suggests changing its role.
         assert not (
             await asyncio.to_thread(
                 CliRunner().invoke,

@@ -59,6 +59,8 @@ async def test_release_is_promoted_after_two_different_accounts_approve(tmp_path
             in await run(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
         )
         assert await fetch_stable_version(depot) == "1.0"
+        # A second request from the same account does not count. The error's `next` suggests what to
+        # do.
         with pytest.raises(ConflictError, match=r"has 1 of 2 approvals \(ann\)") as caught:
             await run(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
         assert (
@@ -105,6 +107,7 @@ async def test_pending_promotion_is_listed_and_can_be_rejected_by_demoting(tmp_p
         )
         await run(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
         (row,) = await run_json(depot.url, ben, "channel approvals", "acme")
+        # `approvals` is the required number.
         assert (row["package"], row["channel"], row["approved_by"], row["approvals"]) == (
             NEW_RELEASE,
             "stable",
@@ -117,6 +120,7 @@ async def test_pending_promotion_is_listed_and_can_be_rejected_by_demoting(tmp_p
         assert "no releases of acme are waiting" in await run(
             depot.url, ben, "channel approvals", "acme", "beta"
         )
+        # Demoting discards Ann's approval, so Ben's is the first again.
         await run(depot.url, ben, "pkg demote", NEW_RELEASE, "stable")
         assert await run_json(depot.url, ben, "channel approvals", "acme") == []
         assert "approval recorded (1 of 2)" in await run(
@@ -162,6 +166,7 @@ async def test_restoring_a_demoted_or_yanked_release_requires_approvals(
     async with protected_depot(tmp_path) as (depot, ann, ben):
         for token in (ann, ben):
             await run(depot.url, token, "pkg promote", NEW_RELEASE, "stable")
+        # Reverting a demotion counts as Ben's approval, and Ann adds the second.
         await run(depot.url, ben, "pkg demote", NEW_RELEASE, "stable")
         assert (
             f"another account must also promote them or run the same revert: {NEW_RELEASE}"
@@ -171,6 +176,7 @@ async def test_restoring_a_demoted_or_yanked_release_requires_approvals(
         await run(depot.url, ann, "pkg promote", NEW_RELEASE, "stable")
         assert await fetch_stable_version(depot) == "2.0"
 
+        # Undoing a yank (a withdrawal) also takes both accounts.
         await run(depot.url, ben, "pkg yank", NEW_RELEASE)
         assert "approval recorded (1 of 2)" in await run(
             depot.url, ben, "pkg yank", NEW_RELEASE, "--undo"
@@ -223,6 +229,7 @@ async def test_new_base_channel_inherits_the_rules_of_stable(tmp_path: Path, how
             assert "approval recorded (1 of 2)" in await run(
                 depot.url, ben, "channel promote", "acme", "unstable", "base"
             )
+        # `base` now exists, but stays empty until the second approval.
         assert (await depot.request(routes.CHANNEL_LATEST, **base)).status == 404
         await run(depot.url, ann, "pkg promote", NEW_RELEASE, "base")
         assert (await depot.request(routes.CHANNEL_LATEST, **base)).json["ident"][

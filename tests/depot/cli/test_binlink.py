@@ -85,4 +85,5 @@ def test_permission_error_suggests_the_dest_option(
     monkeypatch.setattr("depot.client.binlink.os.symlink", deny_symlink)
     error = run("acme/web", "--dest", link_dir).exception
     assert isinstance(error, StorageError)
+    # An error's `next` is the suggested next step.
     assert "--dest DIR" in error.next

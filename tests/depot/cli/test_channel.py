@@ -24,11 +24,10 @@ async def test_deleting_a_channel_unlists_it_but_keeps_its_releases(
         assert (await depot.upload(package, token)).status == 201
         await run(depot.url, token, "channel promote", "acme", "unstable", "rc")
         assert (await run(depot.url, token, "channel list", "acme")).split() == [
-            "name",
             "rc",
             "stable",
             "unstable",
-        ][1:]
+        ]
         assert "deleted channel rc of acme" in await run(
             depot.url, token, "channel delete", "acme", "rc"
         )
@@ -44,6 +43,7 @@ async def test_errors_suggest_the_next_command(tmp_path: Path) -> None:
         token = await depot.create_acme_origin()
         with pytest.raises(NotFoundError) as unknown_channel:
             await run(depot.url, token, "channel delete", "acme", "nosuch")
+        # An error's `next` is the suggested command.
         assert unknown_channel.value.next == "stead channel list acme"
         with pytest.raises(
             DeniedError, match="is a built-in channel and cannot be deleted"

@@ -50,6 +50,7 @@ def test_transfer_file_is_synced_before_and_after_its_rename(
         Transfer(releases=[], channel="stable", target="x86_64-linux"),
         KEY,
     )
+    # Each entry is the synced path and whether the final file existed at that moment.
     assert fsync_calls == [("acme.stead.part", False), (tmp_path.name, True)]
     assert [path.name for path in tmp_path.iterdir() if path.is_file()] == ["acme.stead"]
 
@@ -174,6 +175,7 @@ async def test_yanks_and_deprecations_are_copied(tmp_path: Path, *, by_file: boo
             == await depots.fetch_copied_version("unstable")
             == "1.0"
         )
+        # Copy version 3.0 before it is yanked.
         bad = await depots.publish("3.0")
         await depots.copy("acme")
         assert await depots.fetch_copied_version() == "3.0"
@@ -185,6 +187,7 @@ async def test_yanks_and_deprecations_are_copied(tmp_path: Path, *, by_file: boo
                 routes.PACKAGE_NOTICE, token=depots.token, json=notice, origin="acme", name="web"
             )
         ).status == 204
+        # The three notices are two yanks and one deprecation.
         assert json.loads((await depots.copy("acme/web")).stdout)["notices"] == 3
         assert await depots.fetch_copied_version() == "1.0"
         assert await depots.fetch_copied_version("unstable", name="lib") is None
@@ -194,6 +197,7 @@ async def test_yanks_and_deprecations_are_copied(tmp_path: Path, *, by_file: boo
             )
         ).json
         assert (record["yanked"], record["deprecated"]["successor"]) == ("loses data", "acme/site")
+        # A repeated copy finds no new notices.
         assert json.loads((await depots.copy("acme/web")).stdout)["notices"] == 0
 
 
@@ -213,10 +217,12 @@ async def test_private_package_stays_private_unless_the_destination_overrides_it
             )
         ).status == 200
         await depots.copy("acme")
+        # Anonymous users of the destination see nothing, but the origin's owner sees the release.
         assert (
             await depots.fetch_copied_version(),
             await depots.fetch_copied_version(token=depots.destination_token),
         ) == (None, "1.0")
+        # Once the destination makes the package public, that applies to later copies.
         public = {"visibility": "public"}
         assert (
             await depots.destination.request(
@@ -285,11 +291,13 @@ async def test_copied_state_does_not_bypass_approvals_at_the_destination(
         ).status == 200
         await depots.publish("2.0", relocatable=True)
         await depots.run("origin sign", "acme", "stable", url=depots.source.url)
+        # This copy counts as the first approval, so hosts stay on 1.0.
         await depots.copy("acme")
         assert (await depots.fetch_copied_version(), await host.install_latest()) == (
             "1.0",
             "1.0",
         )
+        # A copy by a second account completes the approvals.
         depots.env["STEAD_TOKEN"] = eve
         await depots.copy("acme")
         assert (await depots.fetch_copied_version(), await host.install_latest()) == (
@@ -354,6 +362,7 @@ async def test_token_without_yank_permission_copies_packages_and_then_fails(tmp_
         )
         with pytest.raises(DeniedError, match="the token lacks the scope admin"):
             await depots.copy("acme")
+        # The yank of 1.0 was not copied, but the new release 0.9 was.
         assert await depots.fetch_copied_version() == "1.0"
         assert (
             await depots.destination.request(

@@ -70,6 +70,7 @@ def test_downloaded_packages_install_offline(
         [str(file), "--offline", "--cache-key-path", str(download_dir / "keys"), "--json"],
         catch_exceptions=False,
     )
+    # `new` lists the newly installed releases.
     assert json.loads(result.stdout)[0]["new"] == [str(BASE), str(LIB), str(APP)]
 
 
@@ -118,6 +119,7 @@ def test_depot_cannot_substitute_a_key_that_the_host_already_has(
 ) -> None:
     """Otherwise the offline host would end up trusting the substituted key."""
     key_cache = KeyCache(tmp_path / "root/cache/keys")
+    # Another seed gives a different key with the same name.
     key_cache.store(key_of("base", seed=1).public)
     with pytest.raises(TrustError):
         run("acme/app", "--download-directory", tmp_path / "air")
@@ -140,6 +142,7 @@ def test_package_list_is_read_from_a_text_or_toml_file(
     """Text files may have a BOM, CRLF and comments. The TOML format is Habitat's."""
     depot.packages[str(BASE)].channels.add("next")
     (tmp_path / name).write_bytes(PACKAGE_LISTS[name].encode())
+    # The download includes the two listed packages and the dependency acme/lib.
     assert len(run("--file", tmp_path / name, "--download-directory", tmp_path / "air")) == 3
 
 
@@ -166,8 +169,10 @@ def test_invalid_package_list_fails_before_any_request(
 ) -> None:
     files, error_type = INVALID_LISTS[name]
     args: list[Any] = []
+    # A `.toml` key is a file to write and pass. Otherwise the value names a missing file.
     for key, text in files.items():
-        (tmp_path / key).write_text(text) if key.endswith(".toml") else None
+        if key.endswith(".toml"):
+            (tmp_path / key).write_text(text)
         args += ["--file", tmp_path / (key if key.endswith(".toml") else text)]
     with pytest.raises(error_type):
         run(*args, "--download-directory", tmp_path / "air")
@@ -180,7 +185,9 @@ def test_package_missing_from_the_channel_fails_unless_ignored(
     depot.packages[str(APP)].channels = {"unstable"}
     with pytest.raises(NotFoundError) as caught:
         run("acme/app", "base/libc", "--download-directory", tmp_path / "air")
+    # An error's `next` is the suggested next step.
     assert caught.value.next == "stead pkg download acme/app --channel unstable"
+    # "Seeds" are the requested packages, as opposed to their dependencies.
     rows = run(
         "acme/app", "base/libc", "--ignore-missing-seeds", "--download-directory", tmp_path / "air"
     )

@@ -31,6 +31,7 @@ async def test_membership_lifecycle_from_invitation_to_origin_deletion(tmp_path:
         await depot.token("ci")
 
         async def fetch_roles() -> dict[str, tuple[str, str]]:
+            """Return each account's role and its state, which is "invited" or "member"."""
             rows = json.loads(await run(depot.url, alice, "members", "acme", "--json"))
             return {row["account"]: (row["role"], row["state"]) for row in rows}
 
@@ -39,12 +40,14 @@ async def test_membership_lifecycle_from_invitation_to_origin_deletion(tmp_path:
         assert (await fetch_roles())["bob"] == ("maintainer", "invited")
         assert "maintainer" in await run(depot.url, bob, "invitations")
         assert "joined acme" in await run(depot.url, bob, "accept", "acme")
+        # `--join` adds the account without waiting for it to accept.
         await run(depot.url, alice, "invite", "acme", "ci", "--role", "member", "--join")
         assert await fetch_roles() == {
             "alice": ("owner", "member"),
             "bob": ("maintainer", "member"),
             "ci": ("member", "member"),
         }
+        # The text output explains the roles: a maintainer can "also promote".
         assert "also promote" in await run(depot.url, bob, "members", "acme")
         await run(depot.url, alice, "role", "acme", "bob", "administrator")
         with pytest.raises(ConflictError, match="3 members") as caught:
@@ -52,7 +55,9 @@ async def test_membership_lifecycle_from_invitation_to_origin_deletion(tmp_path:
         assert "stead origin members acme" in caught.value.next
         with pytest.raises(DeniedError, match="cannot change its own role") as refused:
             await run(depot.url, alice, "role", "acme", "alice", "member")
+        # Another token would not help, so the suggested next step must not propose one.
         assert "token create" not in refused.value.next
+        # The origin can be deleted once its owner is the only member.
         await run(depot.url, alice, "transfer", "acme", "bob")
         await run(depot.url, alice, "leave", "acme")
         await run(depot.url, bob, "remove", "acme", "ci")

@@ -48,6 +48,10 @@ def test_releases_are_listed_yanked_deprecated_hidden_and_deleted(tmp_path: Path
         }
 
         def run(*args: str, code: int = 0, anonymous: bool = False) -> Any:
+            """Run `stead`, expecting the exit code `code`.
+
+            Return its parsed JSON output or stderr.
+            """
             result = forked.stead(*args, env=env | ({"STEAD_TOKEN": ""} if anonymous else {}))
             assert result.returncode == code, result.stderr
             return json.loads(result.stdout) if "--json" in args and not code else result.stderr
@@ -66,6 +70,7 @@ def test_releases_are_listed_yanked_deprecated_hidden_and_deleted(tmp_path: Path
         assert run("pkg", "search", "web", "--json") == [
             {"package": "acme/web", "newest": f"1.10/{RELEASE}"}
         ]
+        # Deprecation and yanking (withdrawing a release) cause warnings during installation.
         assert "in favor of acme/site" in run(
             "pkg", "deprecate", "acme/web", "acme/site", "--reason", "renamed"
         )
@@ -76,6 +81,7 @@ def test_releases_are_listed_yanked_deprecated_hidden_and_deleted(tmp_path: Path
         assert f"{new} was yanked: loses data" in run("pkg", "install", new)
         run("pkg", "yank", new, "--undo")
 
+        # Anonymous users cannot see a private package. Exit code 5 means "not found".
         run("pkg", "visibility", "acme/web", "private")
         assert "you do not have access to it" in run(
             "pkg", "releases", "acme/web", code=5, anonymous=True
@@ -87,11 +93,13 @@ def test_releases_are_listed_yanked_deprecated_hidden_and_deleted(tmp_path: Path
             run("pkg", "visibility", "acme", "private", "--json")["default_package_visibility"]
             == "private"
         )
+        # The bulk promotion adds the new release, which blocks its deletion until the revert.
         run("channel", "promote", "acme", "unstable", "stable")
         assert [row["added"] for row in run("channel", "history", "acme", "stable", "--json")] == [
             [new],
             [old],
         ]
+        # Exit code 3 means "invalid input".
         assert "is in channel stable" in run("pkg", "delete", new, code=3)
         assert run("channel", "revert", "acme", "stable", "--json")["removed"] == [new]
         run("pkg", "delete", new)

@@ -70,6 +70,10 @@ async def plant_state(acme: AcmeOrigin, state: ChannelState) -> None:
 
 
 async def assert_revoked(acme: AcmeOrigin) -> None:
+    """Assert that every channel revokes the old key and that the owner can still sign it.
+
+    The only release is signed with the old key, so new hosts must refuse to install it.
+    """
     for channel in CHANNELS:
         state = await fetch_state(acme, channel)
         assert (state.key, state.revoked, state.idents) == (
@@ -111,8 +115,11 @@ async def test_interrupted_revocation_completes_when_run_again(tmp_path: Path) -
             except KilledError:
                 await acme.laptop.run("origin key revoke", OLD_KEY.key)
             await assert_revoked(acme)
+        # The command finished before this step, so every interruption point has been tried.
         if steps_left > 0:
             break
+    # Each channel takes at least two requests, each with two interruption points. The upper bound
+    # shows that the loop did not simply run out.
     assert 4 * len(CHANNELS) < step < 99
 
 
@@ -135,6 +142,7 @@ async def test_forged_state_is_not_signed_with_the_new_key(tmp_path: Path, copie
     async with signed_with_old_key(tmp_path) as acme:
         known = await fetch_state(acme, "next")
         forged = known.with_release(PLANTED_RELEASE, str(host_target()), wall_us())
+        # With `copies_id`, the forgery has the ID and version of the state that the owner knows.
         await plant_state(acme, replace(known, releases=forged.releases) if copies_id else forged)
         forged = await fetch_state(acme, "next")
         for _ in range(2):
@@ -145,8 +153,10 @@ async def test_forged_state_is_not_signed_with_the_new_key(tmp_path: Path, copie
         assert await fetch_state(acme, "next") == forged
         assert (await fetch_state(acme)).revoked == {OLD_KEY.key}
 
+        # `--discard-unknown` signs the releases that the owner's machine last saw.
         await acme.laptop.run("origin key revoke", OLD_KEY.key, "--discard-unknown")
         await assert_revoked(acme)
+        # Hosts accept the result, whether they last saw the real state or the forged one.
         for seen_by_host in (known, forged):
             channel_state.check(await fetch_state(acme, "next"), seen_by_host, wall_us(), "")
 
@@ -157,6 +167,8 @@ async def test_a_new_machine_signs_only_the_states_that_were_reviewed(tmp_path: 
         acme.laptop = acme.computer("replacement")
         acme.laptop.env["STEAD_TOKEN"] = acme.token
         acme.laptop.keys.store_pair(NEW_KEY)
+        # Start with a wrong digest. Each failure reports the digest of one unreviewed channel
+        # state, which the next run accepts.
         options = ["--accept", "0" * 32]
         for _ in CHANNELS:
             with pytest.raises(TrustError) as caught:
@@ -168,6 +180,7 @@ async def test_a_new_machine_signs_only_the_states_that_were_reviewed(tmp_path: 
 
 async def test_a_renewal_by_another_machine_needs_no_review(tmp_path: Path) -> None:
     async with signed_with_old_key(tmp_path) as acme:
+        # `following` returns the next version of a state, here with the same releases.
         await plant_state(acme, (await fetch_state(acme)).following(wall_us()))
         await acme.laptop.run("origin key revoke", OLD_KEY.key)
         await assert_revoked(acme)
@@ -177,6 +190,7 @@ async def test_a_mistyped_key_or_an_unpublished_successor_changes_nothing(tmp_pa
     async with signed_with_old_key(tmp_path) as acme:
         with pytest.raises(NotFoundError):
             await acme.laptop.run("origin key revoke", "acme-19990101000000")
+        # This key would sign the revocation, but the depot does not have it.
         acme.laptop.keys.store_pair(generate_signing_pair("acme", "20990101000000"))
         with pytest.raises(TrustError):
             await acme.laptop.run("origin key revoke", OLD_KEY.key)
@@ -209,6 +223,7 @@ async def test_the_owner_recovers_after_a_thief_has_revoked_all_other_keys(tmp_p
         assert await host.install_latest() == "1.0"
         with pytest.raises(TrustError) as caught:
             await acme.laptop.run("origin key revoke", OLD_KEY.key, "--discard-unknown")
+        # The owner has no valid key left, so the suggested next step is to generate one.
         assert "stead origin key generate acme" in caught.value.next
 
         acme.laptop.keys.store_pair(FRESH_KEY)
@@ -243,6 +258,7 @@ async def test_a_release_that_a_thief_demoted_needs_its_approvals_again(tmp_path
     async with signed_with_old_key(tmp_path) as acme:
         await acme.laptop.run("channel protect", "acme", "stable")
         await copy_old_key(acme).run("pkg demote", GOOD_RELEASE, "stable")
+        # Discarding the thief's change would put the release back without its two approvals.
         with pytest.raises(TrustError) as caught:
             await acme.laptop.run("origin key revoke", OLD_KEY.key, "--discard-unknown")
         assert "stead channel history acme stable" in caught.value.next
@@ -258,6 +274,7 @@ async def test_a_release_that_a_thief_demoted_needs_its_approvals_again(tmp_path
 
 async def test_a_state_cannot_use_up_the_version_numbers(tmp_path: Path) -> None:
     async with signed_with_old_key(tmp_path) as acme:
+        # If the depot accepted the largest 64-bit version, no later state could revoke the key.
         last = (await fetch_state(acme)).following(wall_us(), version=2**63 - 1)
         data = channel_state.sign(last, OLD_KEY)
         response = await acme.depot.request(
@@ -279,6 +296,7 @@ async def test_a_state_cannot_be_filled_with_revocations_of_invented_keys(tmp_pa
                 routes.CHANNEL_SIGN, token=acme.token, data=data, origin="acme", channel=channel
             )
             statuses.append(response.status)
+        # The depot accepts at most 100 revocations of unpublished keys, across all channels.
         assert statuses == [201, 422]
         await acme.laptop.run("origin key revoke", OLD_KEY.key, "--discard-unknown")
         for channel in CHANNELS:

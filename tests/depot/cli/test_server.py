@@ -46,9 +46,9 @@ def data_option(tmp_path: Path) -> Iterator[tuple[str, str]]:
 
 def test_data_directory_defaults_to_depot_under_the_root(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STEAD_ROOT", "/r")
-    assert server.resolve_data_directory(None, None) == Path("/r/depot")
-    assert server.resolve_data_directory("/other", None) == Path("/other/depot")
-    assert server.resolve_data_directory("/other", "/data") == Path("/data")
+    assert server.resolve_data_directory(root=None, data=None) == Path("/r/depot")
+    assert server.resolve_data_directory(root="/other", data=None) == Path("/other/depot")
+    assert server.resolve_data_directory(root="/other", data="/data") == Path("/data")
 
 
 def test_token_is_created_listed_and_revoked_without_a_server(data_option: tuple[str, str]) -> None:
@@ -151,6 +151,7 @@ def test_token_creation_warns_when_it_creates_a_depot_in_the_default_root(
     assert (
         "STEAD_ROOT is not set" in runner.invoke(token_create, args, catch_exceptions=False).stderr
     )
+    # The depot exists now, so there is no second warning.
     assert "STEAD_ROOT" not in runner.invoke(token_create, args, catch_exceptions=False).stderr
 
 
@@ -182,7 +183,7 @@ async def test_tokens_are_managed_through_the_admin_socket_of_a_running_server(
 ) -> None:
     """The server holds the lock on the data directory. Changes take effect immediately."""
     async with running_depot(tmp_path / "depot") as depot, serve_admin_socket(depot.store):
-        request = CreateToken("bob", ["read"], 60)
+        request = CreateToken("bob", scopes=["read"], expires_s=60)
         created = await asyncio.to_thread(run_admin_request, tmp_path / "depot", request)
         profile = await depot.request(routes.PROFILE, token=created.token)
         assert profile.json["name"] == "bob"
@@ -301,6 +302,7 @@ def test_verify_passes_for_an_intact_depot(tmp_path: Path, data_option: tuple[st
     asyncio.run(populate_depot(Path(data_option[1]), tmp_path))
     report = run(verify, *data_option)
     assert (report["packages"], report["problems"]) == (2, [])
+    # The head is the hash of the last audit entry, in hexadecimal.
     assert len(report["audit_head"]) == 64
 
 
@@ -370,5 +372,6 @@ async def test_only_the_digest_of_a_token_is_on_disk(tmp_path: Path) -> None:
     await store.close()
     database_bytes = (tmp_path / "depot.sqlite").read_bytes()
     assert created.id.encode() in database_bytes
+    # The secret follows the prefix and the 16-character public ID.
     assert created.token.removeprefix("stead_")[16:].encode() not in database_bytes
     assert (tmp_path / "blobs").stat().st_mode & 0o077 == 0

@@ -18,9 +18,12 @@ from tests.support.depot.artifacts import artifact
 from tests.support.depot.running_depot import running_depot
 
 DEPOT_UID = 65534  # The UID and GID that the depot runs as.
+EXIT_USAGE = 2
+EXIT_NOT_FOUND = 5
 
 
 def stead(*args: str) -> tuple[int, str, str]:
+    """Run `stead` and return its exit code, stdout and stderr."""
     result = forked.stead(*args)
     return result.returncode, result.stdout, result.stderr
 
@@ -38,6 +41,7 @@ def test_data_survives_backup_restore_and_migration(tmp_path: Path) -> None:
     data, backup, new = (str(tmp_path / name) for name in ("data", "saved", "new"))
     assert stead("depot", "token", "create", "--data", data, "--account", "alice")[0] == 0
     code, out, err = stead("depot", "backup", backup, "--data", data, "--json")
+    # The two audit entries record the creation of the account and of its token.
     assert (code, json.loads(out)["audit_entries"]) == (0, 2), err
     assert stead("depot", "verify", "--data", backup)[0] == 0
     assert stead("depot", "restore", backup, "--data", new)[0] == 0
@@ -54,7 +58,7 @@ def test_missing_source_fails_without_creating_anything(tmp_path: Path, verb: st
         "restore": [missing, "--data", other],
     }[verb]
     code, _, err = stead("depot", verb, *arguments)
-    assert code == 5
+    assert code == EXIT_NOT_FOUND
     assert "does not exist" in err
     assert list(tmp_path.iterdir()) == []
 
@@ -63,7 +67,7 @@ def test_migration_to_the_same_directory_is_rejected(tmp_path: Path) -> None:
     data = str(tmp_path / "data")
     assert stead("depot", "token", "create", "--data", data, "--account", "alice")[0] == 0
     code, _, err = stead("depot", "migrate", data, f"{data}/../data")
-    assert code == 2
+    assert code == EXIT_USAGE
     assert "are the same" in err
 
 
@@ -73,11 +77,9 @@ def test_backup_inside_the_data_directory_is_rejected(tmp_path: Path) -> None:
     assert stead("depot", "token", "create", "--data", str(data), "--account", "alice")[0] == 0
     before = sorted(data.rglob("*"))
     code, _, err = stead("depot", "backup", str(data / "backup" / "today"), "--data", str(data))
-    assert (
-        code,
-        "is inside the depot's data directory" in err,
-        "next: specify a directory outside" in err,
-    ) == (2, True, True), err
+    assert code == EXIT_USAGE, err
+    assert "is inside the depot's data directory" in err
+    assert "next: specify a directory outside" in err
     assert not [path for path in data.rglob("*") if path not in before and "backup" in path.parts]
 
 
@@ -127,6 +129,7 @@ def test_commands_fail_and_name_the_file_if_the_encryption_key_is_missing(tmp_pa
         ["migrate", data, tmp_path / "c"],
     ):
         code, out, _ = stead("depot", *map(str, arguments))
+        # Exit code 4 means that a verification failed.
         assert (
             code,
             f"secrets/{key.name}: is missing: 1 stored secrets cannot be read" in out,
@@ -141,6 +144,7 @@ def test_restore_reports_valid_credentials_and_the_original_catalog_location(
     data, backup, new = tmp_path / "data", tmp_path / "saved", tmp_path / "new"
     asyncio.run(populate_depot(data, tmp_path / "w"))
     assert stead("depot", "backup", str(backup), "--data", str(data))[0] == 0
+    # Pretend that the backup came from a depot that used PostgreSQL.
     record = json.loads((backup / "backup.json").read_text())
     (backup / "backup.json").write_text(
         json.dumps(record | {"catalog": "postgresql://stead@db/stead"})
@@ -190,11 +194,13 @@ def test_files_created_by_root_are_owned_by_the_depot_user(tmp_path: Path) -> No
         # A newly created directory also gets this owner.
         assert (tmp_path / "saved").stat().st_uid == DEPOT_UID
         assert stead("depot", "restore", str(tmp_path / "saved"), "--data", str(restored))[0] == 0
+        # Remove files, so that any that the next commands recreate are created by root.
         shutil.rmtree(restored / "secrets")
         (restored / "LOCK").unlink()
         assert (
             stead("depot", "token", "create", "--account", "ops", "--data", str(restored))[0] == 0
         )
+        # Verification fails (exit code 4) because the encryption key is gone.
         assert stead("depot", "verify", "--data", str(restored))[0] == 4
         # The destination has changed since the restore, so a second restore is a conflict.
         assert stead("depot", "restore", str(tmp_path / "saved"), "--data", str(restored))[0] == 6

@@ -44,6 +44,7 @@ async def find_stable_targets(acme: AcmeOrigin) -> set[str]:
 
 
 async def find_signed_targets(acme: AcmeOrigin) -> set[str]:
+    """Return the targets in the signed list of the releases in `stable`."""
     return {target for target, idents in (await fetch_state(acme)).releases.items() if idents}
 
 
@@ -75,6 +76,7 @@ async def test_skipped_target_is_reported_and_not_signed(tmp_path: Path) -> None
             "stable": [FOREIGN],
             "unstable": [NATIVE, FOREIGN],
         }
+        # Each of these commands acts only on NATIVE, so its output must mention FOREIGN.
         assert FOREIGN in await acme.laptop.run("pkg promote", WEB, "stable", NATIVE)
         copy = (acme.depot.url, tmp_path / "copy.stead", "acme", "--origin", "acme")
         assert FOREIGN in await acme.laptop.run("depot copy", *copy)
@@ -88,6 +90,7 @@ async def test_a_promotion_is_approved_and_reverted_as_a_whole(tmp_path: Path) -
         bob.env["STEAD_TOKEN"] = await acme.depot.token("bob")
         await acme.laptop.run("origin invite", "acme", "bob", "--role", "maintainer", "--join")
         await acme.laptop.run("channel protect", "acme", "stable")
+        # A protected channel requires two accounts to promote the release.
         for computer, expected in ((acme.laptop, set()), (bob, {NATIVE, FOREIGN})):
             await computer.run("pkg promote", WEB, "stable")
             assert await find_stable_targets(acme) == expected
@@ -107,6 +110,7 @@ async def test_an_older_depot_gets_an_approval_for_each_target(
         await acme.laptop.run("origin invite", "acme", "bob", "--role", "maintainer", "--join")
         await acme.laptop.run("channel protect", "acme", "stable")
         await acme.laptop.run("origin sign", "acme", "stable")
+        # Simulate an older depot, which ignores the parameter `all_targets`.
         monkeypatch.setattr(RequestContext, "query_flag", lambda *_: False)
         await bob.run("pkg promote", WEB, "stable", *arguments)
         pending = await bob.run("channel approvals", "acme")

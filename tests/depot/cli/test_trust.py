@@ -106,6 +106,7 @@ async def test_offline_host_learns_of_a_revocation_from_the_download_directory(
         await offline.run(
             "origin key import", stdin=(download_dir / f"keys/{NEW_KEY.key}.pub").read_text()
         )
+        # These are web 1.0, signed with the revoked key, and web 2.0.
         first, second = find_files(download_dir, "artifacts/*.hart")
         with pytest.raises(TrustError, match="was revoked by acme"):
             await offline.run("pkg install", "--offline", first)
@@ -170,6 +171,7 @@ async def test_signed_state_lists_private_releases_only_for_members(tmp_path: Pa
         await acme.laptop.run("origin sign", "acme", "stable")
         await acme.publish("3.0")
         await acme.laptop.run("pkg visibility", ident(version="3.0"), "private")
+        # Only web 1.0 is public. Members also see web 2.0, web 3.0 and billing.
         for token, count in ((None, 1), (acme.token, 4)):
             response = await acme.depot.request(routes.CHANNEL_STATE, token=token, **channel_params)
             assert (
@@ -217,6 +219,7 @@ async def test_rolled_back_state_is_signed_only_with_after_restore(tmp_path: Pat
         )
         with pytest.raises(TrustError, match="returned an older state") as caught:
             await laptop.run("origin sign", "acme", "stable")
+        # An error's `next` is the suggested next step.
         assert "stead origin sign acme stable --after-restore" in caught.value.next
         await laptop.run("origin sign", "acme", "stable", "--after-restore")
         assert await acme.computer("another").install_latest() == "1.0"
@@ -232,6 +235,7 @@ async def test_renew_does_not_add_releases_to_the_state(tmp_path: Path) -> None:
         await acme.publish("1.0")
         await acme.laptop.run("origin sign", "acme", "stable")
         package = await acme.publish("2.0", channel=None)
+        # A promotion through the API does not update the signed state.
         assert (await acme.depot.promote(package, "stable", acme.token)).status == 200
         assert "with 1 release" in await acme.laptop.run("origin sign", "acme", "stable", "--renew")
         assert await acme.computer("host").install_latest() == "1.0"
@@ -288,6 +292,7 @@ async def test_depot_rejects_a_state_that_adds_a_release_to_a_protected_channel(
             "stable",
             {OLD_KEY.key: OLD_KEY.public, NEW_KEY.key: NEW_KEY.public}.__getitem__,
         )
+        # Adding the release is rejected, but a plain renewal (`following`) is accepted.
         for state, status in (
             (old_state.with_release(new.ident, str(new.target), wall_us()), 409),
             (old_state.following(wall_us()), 201),

@@ -73,9 +73,12 @@ def run_failing(*arguments: str) -> SteadError:
 
 def test_dry_run_keep_latest_and_removal_of_unused_dependencies(root: Path) -> None:
     tree = install_packages(root)
+    # `-d` is a dry run. By default, only the newest release is removed.
     assert run("acme/web", "-d").stdout.splitlines() == [f"would be removed\t{WEB}"]
     assert run("acme/web", "--keep-latest", "1").stdout.splitlines() == [f"removed\t{OLD_WEB}"]
+    # Nothing is left to remove, so the command suggests listing the packages.
     assert "stead pkg list" in run("acme/web", "--keep-latest", "1").stderr
+    # acme/web still depends on acme/lib.
     assert isinstance(run_failing("acme/lib"), ConflictError)
     rows = json.loads(run("acme/web", "--json").stdout)
     assert rows == [
@@ -147,6 +150,7 @@ def test_failed_hook_keeps_the_package_and_suggests_a_fix(root: Path) -> None:
         run("acme/web")
     log = root / "svc/lib/logs/uninstall.stderr.log"
     assert log.read_text() == "no\n"
+    # An error's `next` is the suggested next step.
     assert caught.value.next is not None
     assert str(log) in caught.value.next
     assert "--ignore-uninstall-hook" in caught.value.next
@@ -180,6 +184,7 @@ def test_hook_with_a_missing_interpreter_or_invalid_template_keeps_the_package(r
 def test_hook_runs_as_the_service_user_by_default(root: Path) -> None:
     make_world_accessible(root.parent)
     tree = InstalledTree(Root(root))
+    # The hook fails on purpose, so that the package stays installed for the second run.
     text = b"#!/bin/sh\nid -un\nexit 3\n"
     tree.install(
         make_artifact(
@@ -216,10 +221,11 @@ def test_release_with_added_files_is_kept_unless_delete_added_is_given(root: Pat
         (tree.root.package(release) / "orders.db").write_text("orders")
     assert "orders.db" in run_failing("acme/web").cause
     result = run("acme/web", "--keep-latest", "1")
+    assert result.stdout == ""
     assert (
-        result.stdout,
         f"kept {OLD_WEB}: contains files that were added after installation: orders.db"
-        in result.stderr,
-    ) == ("", True)
+        in result.stderr
+    )
     assert (list_installed(tree), read_hook_log(root)) == ([LIB, OLD_WEB, WEB], [])
+    # Both releases of acme/web are removed, and so is their dependency.
     assert len(run("acme/web", "--keep-latest", "0", "--delete-added").stdout.splitlines()) == 3

@@ -20,15 +20,26 @@ def test_suggestion_covers_only_the_unmet_promotion_requirements(
 ) -> None:
     """The suggestion is unaffected by the message's wording or by an account named `tests`."""
     unmet = UnmetRequirements(
-        rules=ChannelRules(2, requires_tests=True), approvers=approvers, are_tests_met=tested
+        rules=ChannelRules(required_approvals=2, requires_tests=True),
+        approvers=approvers,
+        are_tests_met=tested,
     )
     with pytest.raises(ConflictError) as sent:
         raise_if_unapproved("waits", {Ident("acme", "web"): unmet})
     code = read_error_code(409, routes.problem(sent.value) | {"detail": "reworded"})
+    # "PROMOTE" stands for the command that a second approver would run.
     with pytest.raises(ConflictError) as received, suggest_approval_steps("PROMOTE"):
         raise ConflictError("promotion", "reworded", error_code=code or "")
-    assert ("PROMOTE" in received.value.next) == (len(approvers) < 2)
-    assert ("--junit" in received.value.next) != tested
+    suggestion = received.value.next
+    if len(approvers) < 2:
+        assert "PROMOTE" in suggestion
+    else:
+        assert "PROMOTE" not in suggestion
+    # `--junit` is part of the command that attaches test results.
+    if tested:
+        assert "--junit" not in suggestion
+    else:
+        assert "--junit" in suggestion
 
 
 @pytest.mark.parametrize(
@@ -56,6 +67,7 @@ def test_text_is_read_only_if_the_depot_sends_no_code(
 ) -> None:
     """Old depots send only text."""
     assert read_error_code(status, {"detail": detail}) == code
+    # Any code, even one that the client does not use, stops it from parsing the text.
     assert read_error_code(status, {"detail": detail, "error_code": "failed"}) is None
 
 

@@ -1,6 +1,8 @@
 """Tests for the depot client, using a simulated depot with fault injection.
 
-A "record" is a release's JSON metadata. A `.part` file holds an incomplete download.
+A "record" is a release's JSON metadata. A `.part` file holds an incomplete download. An error's
+`thing` is its subject, and its `next` is the suggested next step. The simulator records each
+request as (method, path, headers).
 """
 
 import asyncio
@@ -102,9 +104,9 @@ def test_attempts_are_limited_with_a_lower_limit_for_refused_connections() -> No
 
 def test_transfer_rate_is_checked_only_after_a_full_window() -> None:
     """A brief stall must not abort a download."""
-    assert not is_too_slow(0, 59.0, rate_min=1000, window_s=60)
-    assert is_too_slow(59_999, 60.0, rate_min=1000, window_s=60)
-    assert not is_too_slow(60_000, 60.0, rate_min=1000, window_s=60)
+    assert not is_too_slow(size=0, elapsed_s=59.0, rate_min=1000, window_s=60)
+    assert is_too_slow(size=59_999, elapsed_s=60.0, rate_min=1000, window_s=60)
+    assert not is_too_slow(size=60_000, elapsed_s=60.0, rate_min=1000, window_s=60)
 
 
 # --- Response parsing
@@ -120,6 +122,7 @@ def test_arbitrary_bytes_raise_format_error(raw: bytes) -> None:
         responses.revisions,
     ):
         with pytest.raises(FormatError):
+            # The second argument names the response in error messages.
             parse(raw, "answer")
 
 
@@ -263,6 +266,7 @@ STATUSES = [
 async def test_permanent_error_status_raises_the_matching_exception_without_retry(
     simulator: Simulator, status: int, error_type: type[SteadError], advice: str
 ) -> None:
+    # Queue more failures than the client has attempts.
     simulator.faults.statuses = [status] * 9
     factory = ClientFactory(simulator)
     async with factory.client() as depot:
@@ -279,6 +283,7 @@ async def test_server_errors_are_retried(simulator: Simulator) -> None:
     simulator.faults.statuses = [503, 500]
     factory = ClientFactory(simulator)
     async with factory.client() as depot:
+        # ada owns every origin of the simulator.
         assert (await depot.origin("acme")).owner == "ada"
     assert len(factory.retry_delays) == 2
 
@@ -326,6 +331,7 @@ async def test_refused_connection_reports_the_url_and_how_to_start_a_depot(
             await depot.create_origin("acme")
     assert url in caught.value.thing
     assert "stead depot serve" in caught.value.next
+    # A refused connection is tried twice (`connect_tries`), with one delay in between.
     assert len(factory.retry_delays) == 1
 
 
@@ -450,9 +456,10 @@ async def test_wrong_url_prefix_is_reported_as_no_depot(simulator: Simulator) ->
 @pytest.mark.asyncio
 async def test_search_reads_every_page(simulator: Simulator) -> None:
     for number in range(120):
-        simulator.add_bytes(b"x", ident(f"acme/tool{number:03}/1.0"), ())
+        simulator.add_bytes(b"x", ident(f"acme/tool{number:03}/1.0"), needs=())
     async with ClientFactory(simulator).client() as depot:
         assert len(await depot.search("tool")) == 120
+        # A page has 50 rows.
         assert len(simulator.find_requests("/search/")) == 3
         assert len(await depot.search("tool", limit=10)) == 10
 
@@ -473,7 +480,7 @@ async def test_invalid_search_term_is_rejected_before_any_request(
 @pytest.mark.asyncio
 async def test_pagination_that_does_not_advance_is_an_error(simulator: Simulator) -> None:
     for number in range(120):
-        simulator.add_bytes(b"x", ident(f"acme/tool{number:03}/1.0"), ())
+        simulator.add_bytes(b"x", ident(f"acme/tool{number:03}/1.0"), needs=())
     simulator.faults.circular_pages = True
     async with ClientFactory(simulator).client() as depot:
         with pytest.raises(FormatError, match="does not advance"):
@@ -537,6 +544,7 @@ async def test_interrupted_download_resumes_with_range_requests(
     simulator: Simulator, tmp_path: Path
 ) -> None:
     stored = simulator.add(build_artifact(tmp_path / "made"))
+    # Abort the first two responses after 100 bytes each.
     simulator.faults.cut_at, simulator.faults.cut_times = 100, 2
     async with ClientFactory(simulator).client() as depot:
         path = await fetch(depot, tmp_path / "cache")
@@ -553,6 +561,7 @@ async def test_later_download_resumes_from_the_part_file(
 ) -> None:
     stored = simulator.add(build_artifact(tmp_path / "made"))
     cache_dir = tmp_path / "cache"
+    # All three attempts are aborted after 50 bytes, which leaves 150 bytes in the part file.
     simulator.faults.cut_at, simulator.faults.cut_times = 50, 3
     async with ClientFactory(simulator).client() as depot:
         with pytest.raises(UnavailableError, match=r"closed the connection|cut"):
@@ -650,6 +659,7 @@ async def test_content_length_that_differs_from_the_record_is_rejected(
     simulator: Simulator, tmp_path: Path
 ) -> None:
     simulator.add(build_artifact(tmp_path / "made"))
+    # The record claims this size, but the response has the file's real length.
     simulator.faults.size = 10**6
     async with ClientFactory(simulator).client() as depot:
         with pytest.raises(TrustError, match="1000000"):
@@ -761,7 +771,7 @@ async def test_concurrent_downloads_of_a_file_share_one_request(
 async def test_cancelled_download_can_be_resumed(simulator: Simulator, tmp_path: Path) -> None:
     """Cancellation keeps the part file and releases its lock."""
     data = random.Random(2).randbytes(500_000)
-    simulator.add_bytes(data, APP, ())
+    simulator.add_bytes(data, APP, needs=())
     simulator.faults.cut_at, simulator.faults.cut_times = 300_000, 1
     started = asyncio.Event()
 
@@ -801,6 +811,7 @@ async def test_missing_record_or_file_raises_not_found_error(
         with pytest.raises(NotFoundError, match="no such release"):
             await fetch(depot, tmp_path / "cache")
         simulator.add(build_artifact(tmp_path / "made"))
+        # The release now has a record, but its download returns 404.
         simulator.faults.lost = {str(APP)}
         with pytest.raises(NotFoundError):
             await fetch(depot, tmp_path / "cache")
@@ -849,7 +860,7 @@ async def test_upload_is_idempotent(simulator: Simulator, tmp_path: Path) -> Non
 async def test_upload_of_different_content_for_a_release_is_a_conflict(
     simulator: Simulator, tmp_path: Path
 ) -> None:
-    simulator.add_bytes(b"other", APP, ())
+    simulator.add_bytes(b"other", APP, needs=())
     async with ClientFactory(simulator).client() as depot:
         with pytest.raises(ConflictError, match="releases are immutable"):
             await depot.upload(build_artifact(tmp_path))
@@ -886,6 +897,7 @@ async def test_public_key_round_trip(simulator: Simulator) -> None:
     key = key_of("acme")
     simulator.channels["acme"] = set()
     async with ClientFactory(simulator).client() as depot:
+        # The result says whether the key was new to the depot.
         assert await depot.upload_public_key(key.public.text())
         assert not await depot.upload_public_key(key.public.text())
         assert await depot.public_keys("acme") == [KeyName("acme", RELEASE)]

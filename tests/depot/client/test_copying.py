@@ -35,6 +35,7 @@ async def test_an_origin_is_copied_with_dependencies_in_both_formats_and_only_on
     ):
         token, target_token = await first.create_acme_origin(), await second.token("bob")
         lib = artifact(tmp_path / "w", LIB)
+        # `blocks` selects Stead's package format instead of Habitat's.
         web_formats = [
             artifact(tmp_path / "w", WEB, deps=(LIB,), tdeps=(LIB,), blocks=blocks)
             for blocks in (False, True)
@@ -79,6 +80,7 @@ def populate_directory(folder: Path) -> Path:
 
 def build_transfer_file(tmp_path: Path) -> bytes:
     out = io.BytesIO()
+    # `write` returns the number of files that it packed.
     assert (
         transfer_file.write(
             populate_directory(tmp_path / "folder"),
@@ -98,6 +100,7 @@ def get_trusted_key(name: object) -> object:
 
 
 def test_transfer_file_round_trip(tmp_path: Path) -> None:
+    # `thing` names the file in error messages.
     transfer = transfer_file.read(
         io.BytesIO(build_transfer_file(tmp_path)), tmp_path / "again", get_trusted_key, thing="it"
     )
@@ -122,6 +125,8 @@ def test_modified_transfer_file_is_rejected(
     tmp_path: Path, old: bytes, new: bytes, error: type[Exception]
 ) -> None:
     data = build_transfer_file(tmp_path)
+    # The signed header comes first and the file contents last, so replace the first match for a
+    # header field and the last match otherwise.
     changed = (
         data.replace(old, new, 1)
         if old.startswith((b'"', b"pay"))

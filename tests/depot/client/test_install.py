@@ -1,6 +1,8 @@
 """Tests for installing a package and its transitive dependencies from a simulated depot.
 
 They cover release selection, installation order, signature checks and the artifact cache.
+`publish_app` publishes three packages: APP and its dependencies LIB and BASE. A report's `new`
+lists the newly installed releases, and an error's `next` is the suggested next step.
 """
 
 import asyncio
@@ -46,6 +48,7 @@ __all__ = ["simulator"]  # Fixtures.
 
 @pytest.fixture
 def host(tmp_path: Path, simulator: Simulator) -> Host:
+    # The host trusts the keys of these two origins.
     return Host(tmp_path, simulator, "acme", "base")
 
 
@@ -84,6 +87,7 @@ def test_dependencies_are_sorted_before_their_dependents(
     order: list[int], data: st.DataObject
 ) -> None:
     idents = [ident(f"acme/p{number}") for number in order]
+    # Each package depends only on earlier ones, so the graph has no cycle.
     dependencies = {
         release: data.draw(st.lists(st.sampled_from(idents[:index]), unique=True)) if index else []
         for index, release in enumerate(idents)
@@ -141,6 +145,7 @@ async def test_installed_dependency_is_not_downloaded_again(host: Host) -> None:
     await host.install("acme/lib")
     report = await host.install("acme/app")
     assert report.new == [APP]
+    # Each of the three packages was downloaded once.
     assert len(host.simulator.find_requests("/download")) == 3
 
 
@@ -225,6 +230,7 @@ async def test_missing_dependency_prevents_installation(host: Host) -> None:
 @pytest.mark.asyncio
 async def test_retry_after_a_failure_reuses_cached_downloads(host: Host) -> None:
     host.publish_app()
+    # Downloading BASE returns 404.
     host.simulator.faults.lost = {str(BASE)}
     with pytest.raises(NotFoundError):
         await host.install("acme/app")
@@ -287,6 +293,7 @@ async def test_fetched_key_is_not_stored_if_the_signature_is_invalid(
 ) -> None:
     host = Host(tmp_path, simulator)
     host.publish("acme/app")
+    # Another seed gives a different key with the same name.
     simulator.add_key(key_of("acme", seed=1))
     with pytest.raises(TrustError):
         await host.install("acme/app", trust_depot_keys=True)
@@ -310,7 +317,7 @@ def test_open_artifact_rejects_a_signature_from_another_origin(tmp_path: Path) -
     """The check also applies when no particular package is expected, as before an upload."""
     path = make_package(tmp_path, "acme/app", key=key_of("evil"))
     with pytest.raises(TrustError, match="evil"):
-        open_artifact(path, None, key_of("evil").public, None)
+        open_artifact(path, expected=None, key=key_of("evil").public, target=None)
 
 
 @pytest.mark.asyncio
@@ -387,6 +394,7 @@ async def test_signature_is_verified_before_decompression(
     monkeypatch.setattr(hart.archive.extract, "read_metafiles", read)
     payload, out = host.build_dir / "bomb", host.build_dir / "bomb.hart"
     host.build_dir.mkdir(parents=True)
+    # The payload starts with the xz magic number, and is signed with an untrusted key.
     payload.write_bytes(b"\xfd7zXZ\0" + bytes(100))
     sign_payload(payload, out, key_of("acme", seed=1))
     host.simulator.add_bytes(out.read_bytes(), APP, (), "stable")
@@ -493,6 +501,7 @@ async def test_file_that_is_not_an_artifact_raises_input_error(
 async def test_unreachable_depot_leaves_installed_packages_unchanged(host: Host) -> None:
     host.publish_app()
     await host.install("acme/app")
+    # No attempt gets a response.
     host.simulator.faults.hang_times = 9
     with pytest.raises(UnavailableError):
         await host.install("acme/app")
@@ -502,6 +511,7 @@ async def test_unreachable_depot_leaves_installed_packages_unchanged(host: Host)
 @pytest.mark.asyncio
 async def test_install_resumes_an_interrupted_download(host: Host) -> None:
     host.publish_app()
+    # Abort one download after 80 bytes.
     host.simulator.faults.cut_at, host.simulator.faults.cut_times = 80, 1
     assert (await host.install("acme/app")).new == [BASE, LIB, APP]
 
@@ -551,6 +561,7 @@ async def test_a_missing_key_is_reported_before_a_large_download(
 ) -> None:
     host = Host(tmp_path, simulator)
     host.publish("acme/app")
+    # The depot reports a size at which the client checks the key first.
     simulator.faults.size = KEY_PRECHECK_MIN_SIZE
     with pytest.raises(artifacts.KeyMissingError, match="public key acme-") as caught:
         await host.install("acme/app")

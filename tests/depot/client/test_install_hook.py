@@ -55,6 +55,7 @@ def test_template_context_has_only_pkg_and_cfg(host: Host) -> None:
         default_config="a = 1\n",
     )
     run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
+    # The undefined `sys`, `svc` and `bind` values render as empty strings.
     assert host.read_log("stdout") == f"1  {APP}\n".encode()
 
 
@@ -84,6 +85,7 @@ def test_rendering_does_not_follow_symlinks(host: Host) -> None:
     with pytest.raises(StorageError):
         run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
     assert canary.read_text() == "untouched"
+    # The symlink itself was replaced by a regular file.
     assert (config_dir / "a.conf").read_bytes() == b"evil\n"
 
 
@@ -135,6 +137,7 @@ def test_a_hook_that_hangs_is_killed_with_its_children(
     with pytest.raises(ServiceError, match=r"timed out after .* and was killed"):
         run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV, timeout_s=50)
     monkeypatch.undo()
+    # 137 is 128 + SIGKILL.
     assert host.read_hook_status(package) == "137"
     child = int((host.directory / "child").read_text())
     until("the hook's child process exits", lambda: not procfs.is_alive(child))
@@ -144,11 +147,13 @@ def test_package_can_set_the_hook_timeout(host: Host) -> None:
     package = host.install("#!/bin/sh\nsleep 1000\n", service="[timeouts]\ninstall = 0.5\n")
     with pytest.raises(ServiceError, match=r"timed out after 0.5 s and was killed") as caught:
         run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
+    # An error's `next` is the suggested next step.
     assert "[service.timeouts] install = SECONDS" in caught.value.next
 
 
 def test_timeout_of_zero_means_no_limit(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     package = host.install("#!/bin/sh\necho done\n", service="[timeouts]\ninstall = 0\n")
+    # If the package's 0 were treated as unset, this default would apply instead.
     monkeypatch.setattr("hart.runtime.hook_timeouts.HOOK_TIMEOUTS_S", {"install": 0.0})
     assert run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV).code == 0
 
@@ -175,6 +180,7 @@ def test_hook_files_are_not_world_readable_under_any_umask(host: Host, umask: in
     ]
     assert {path.name for path in files_with_secret} == {"install", "secret", "install.stdout.log"}
     assert [oct(path.stat().st_mode & 0o007) for path in files_with_secret] == ["0o0"] * 3
+    # Files that the hook creates do not depend on the installer's umask either.
     assert (service / "data/made").stat().st_mode & 0o777 == 0o644
 
 

@@ -38,7 +38,10 @@ PRESIGNED_PATH = "/packages/blobs/aa?X-Amz-Credential=key%2F20260102%2Fs3&X-Amz-
 def test_only_safe_redirects_are_followed(base: str, location: str, followed: bool) -> None:
     """A redirect must not downgrade to HTTP. The URL is signed, so it must be used unchanged."""
     url = store_url(base, location)
-    assert (url and str(url)) == (location if followed else None)
+    if followed:
+        assert str(url) == location
+    else:
+        assert url is None
 
 
 @asynccontextmanager
@@ -100,6 +103,8 @@ async def test_token_is_not_sent_to_the_object_store(tmp_path: Path) -> None:
             serve_object(bytes(stored.data)) as (url, store_requests),
             create_client(simulator.url) as depot,
         ):
+            # The depot redirects to the store. It would send wrong bytes if it served the file
+            # itself.
             simulator.faults.store = url
             simulator.faults.download_body = b"not from here"
             record = await depot.package(stored.ident, target=TARGET)
@@ -145,6 +150,7 @@ async def test_download_falls_back_to_the_depot_if_the_object_store_fails(
                 assert path.read_bytes() == stored.data
         assert len(store_requests) == (0 if fault == "unreachable" else 1)
         allowed_redirect = ["redirect" in line for line in simulator.find_requests("/download")]
+        # The requests are the first attempt, its fallback and the second download.
         assert allowed_redirect == [True, False, False]
 
 

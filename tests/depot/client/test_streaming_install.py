@@ -26,11 +26,13 @@ def test_reader_blocks_until_more_data_arrives(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"first\nsecond\n")
     growing = GrowingFile(path)
+    # `grow` announces how many bytes have arrived in total: here, just the first line.
     growing.grow(6)
     reader = io.BufferedReader(growing)
     assert reader.readline() == b"first\n"
     with ThreadPoolExecutor(1) as thread:
         second = thread.submit(reader.read, 7)
+        # Only three of the seven requested bytes have arrived.
         growing.grow(9)
         assert not second.done()
         growing.grow(13)
@@ -58,7 +60,9 @@ async def test_package_is_installed_while_downloading_despite_an_interruption(
 ) -> None:
     """`open_artifact` is disabled to prove that the cached file is not read a second time."""
     host = Host(tmp_path, simulator, "acme")
+    # `blocks` selects Stead's package format instead of Habitat's.
     host.publish("acme/app", blocks=blocks, files={"data": bytes(5_000_000)})
+    # Abort the download once, after 300 bytes.
     simulator.faults.cut_at, simulator.faults.cut_times = 300, 1
     monkeypatch.setattr(artifacts, "open_artifact", None)
     report = await host.install("acme/app")

@@ -42,6 +42,7 @@ def test_certificate_is_trusted_only_if_it_is_in_ssl_cert_file(
     with_ca = stead("pkg", "search", "x", url=url, ca_file=certificate, home=tmp_path)
     assert "there is no depot at" in with_ca.stderr
     without_ca = stead("pkg", "search", "x", url=url, ca_file=str(tmp_path / "none"), home=tmp_path)
+    # Exit code 4 means that a verification failed.
     assert (without_ca.returncode, "its TLS certificate is not trusted" in without_ca.stderr) == (
         4,
         True,
@@ -60,8 +61,10 @@ def test_doctor_uses_the_same_trust_store_as_other_commands(
 @pytest.mark.parametrize(
     ("trusted", "host", "cause"),
     [
+        # The handshake succeeds, and the client then finds a web server instead of a depot.
         (True, "127.0.0.1", "a web server"),
         (False, "127.0.0.1", "not trusted"),
+        # The certificate is not valid for this name.
         (True, "localhost", "not trusted"),
     ],
 )

@@ -65,7 +65,7 @@ async def test_dns_lookup_runs_in_a_dedicated_thread(
 
     def fake_getaddrinfo(host: str, *_: object, **__: object) -> list[Any]:
         threads.append((host, threading.current_thread().name))
-        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", 0))]
+        return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", ("127.0.0.1", 0))]
 
     monkeypatch.setattr(socket, "getaddrinfo", fake_getaddrinfo)
     async with ClientFactory().client(simulator.url.replace("127.0.0.1", "depot.example")) as depot:
@@ -103,7 +103,8 @@ async def test_retry_after_is_honored_with_jitter(simulator: Simulator, status: 
     factory = ClientFactory()
     async with factory.client(simulator.url) as depot:
         assert (await depot.origin("acme")).name == "acme"
-    assert [20 < wait_s < 21 for wait_s in factory.retry_delays] == [True]
+    (wait_s,) = factory.retry_delays
+    assert 20 < wait_s < 21
 
 
 async def test_non_idempotent_request_is_retried_if_retry_after_is_set(
@@ -139,6 +140,7 @@ async def test_a_download_that_never_begins_is_tried_twice(
     async with ClientFactory().client(
         simulator.url, pace=replace(FAST_SETTINGS, request_s=0.2)
     ) as depot:
+        # The timeout for the first byte is 2.5 times `request_s`.
         with pytest.raises(UnavailableError, match=r"did not respond within 0.5 s"):
             await depot.download(stored.ident, target=TARGET, into=tmp_path / "cache")
     assert len(simulator.find_requests("/download")) == 2
@@ -221,12 +223,14 @@ async def test_proxy_errors_are_attributed_to_the_proxy(
     advice: str,
 ) -> None:
     """The client ignores the proxy's error page and suggests the relevant setting."""
+    # Queue more failures than the client has attempts.
     simulator.faults.statuses = [status] * 9
     simulator.faults.headers = {"Server": "nginx/1.27", "Content-Encoding": "gzip"}
     async with ClientFactory().client(simulator.url) as depot:
         with pytest.raises(error_type) as caught:
             await depot.upload(make_package(tmp_path, "acme/app/1.0"))
     assert cause in caught.value.cause
+    # An error's `next` is the suggested next step.
     assert advice in caught.value.next
 
 
@@ -284,6 +288,7 @@ async def test_denied_upload_reports_the_cause_and_suggests_a_fix(tmp_path: Path
             in promote_error.next
         )
         async with ClientFactory().client(depot.url, token=publish_token) as client:
+            # Only the promotion was denied, so the package is already published.
             assert not (await client.upload(file)).new
 
 
@@ -325,4 +330,5 @@ async def test_refused_tunnel_error_names_the_proxy_without_its_password(
             with pytest.raises(error_type, match="the proxy in STEAD_PROXY") as caught:
                 await depot.origin("acme")
     assert "secret" not in f"{caught.value} {caught.value.next}"
+    # `asked` lists the requests that the proxy received.
     assert len(proxy.asked) == attempts

@@ -51,6 +51,7 @@ def test_every_route_has_a_row() -> None:
 
 def find_route(row: Row) -> routes.Route | None:
     method, path = row.request.partition("?")[0].split(" ")
+    # The table uses this pseudo-method for a package upload.
     if method == "UPLOAD":
         return routes.UPLOAD
     return next(

@@ -60,6 +60,10 @@ class Host:
         return package.ident
 
     async def sign(self) -> None:
+        """Sign the channel's first state: version 1, valid for 30 days.
+
+        `following` returns a state's successor, with the next version and a new expiry time.
+        """
         first = ChannelState(
             origin="acme",
             channel="stable",
@@ -137,9 +141,11 @@ async def test_polling_host_detects_an_expired_state(tmp_path: Path) -> None:
         release = await host.publish("1.0")
         await host.sign()
         assert await host.fetch_latest_version() == "1.0"
+        # A polling host passes its current release as `known`.
         assert (
             await host.depot.latest(WEB, channel="stable", target=TARGET, known=release) is not None
         )
+        # Advance the host's clock by 40 days. The state was valid for 30.
         host.depot.trust = ChannelTrust(
             tmp_path / "channels", host.keys, lambda: wall_us() + 40 * DAY_US
         )
@@ -157,6 +163,7 @@ async def test_response_overtaken_by_a_promotion_is_not_treated_as_a_rollback(
         fetch_state = host.depot.channel_state
 
         async def fetch_stale_state(origin: str, channel: str) -> bytes | None:
+            """Return a state only after the host has accepted a newer one."""
             monkeypatch.setattr(host.depot, "channel_state", fetch_state)
             stale_state = await fetch_state(origin, channel)
             await host.publish("2.0")
@@ -179,6 +186,7 @@ async def test_concurrent_promotions_are_both_signed(tmp_path: Path) -> None:
         )
         assert state is not None
         assert {entry.version for entry in state.releases[TARGET]} == {"1.0", "2.0", "3.0"}
+        # The versions are the first state, the two promotions and the renewal.
         assert state.version == 4
 
 

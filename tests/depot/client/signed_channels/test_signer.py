@@ -90,11 +90,13 @@ async def test_host_rejects_states_that_descend_from_an_outdated_state(tmp_path:
     newest = state(9, releases={TARGET: frozenset({GOOD})})
     host.state_store.save(newest, channel_state.sign(newest, KEY))
     depot = FakeDepot(state(8))
+    # These promotions produce versions 9 to 11, which catch up with the host's and overtake it.
     for name in ("one", "two", "three"):
         await promote(depot, create_key_cache(tmp_path / "new"), name)
         accepted = await host.fetch_state(depot, "acme", "stable")  # type: ignore[arg-type]
         assert accepted is not None
         assert accepted.newest(WEB, TARGET) == GOOD
+        # An update check by a host that runs GOOD reports the fork.
         with pytest.raises(TrustError, match="does not descend from the last accepted state"):
             await host.confirmed(
                 depot, None, WEB, channel="stable", target=TARGET, known=GOOD, wait_s=0
@@ -112,10 +114,12 @@ async def test_two_signers_can_alternate_and_detect_a_forked_history(tmp_path: P
     old_data = depot.data
     new_state = await promote(depot, ada, "three")
     assert {release.name for release in new_state.idents} == {"web", "one", "two", "three"}
+    # The depot hides Ada's last state. Ben never saw it, so he forks the history unknowingly.
     depot.data = old_data
     await promote(depot, ben, "four")
     with pytest.raises(TrustError, match="does not descend from the last accepted state") as caught:
         await promote(depot, ada, "five")
+    # An error's `next` is the suggested next step.
     assert "--after-restore" in caught.value.next
 
 
@@ -147,6 +151,7 @@ async def test_expired_state_is_extended_only_by_a_machine_that_has_accepted_it(
     with pytest.raises(TrustError, match="expired") as caught:
         await promote(depot, new_keys, "one")
     assert caught.value.next == "stead origin sign acme stable"
+    # Fetching with `allow_expired` makes a machine accept the state, so it can then extend it.
     assert (
         await ChannelSigner(depot, new_keys, "acme", "stable").fetch_verified_state(
             allow_expired=True
