@@ -91,7 +91,7 @@ def assert_becomes_healthy(
                 *[404] * 3,
                 200,
             ]
-        # The counter starts from the packaged value, and is updated in the data directory.
+        # The counter starts from the packaged value, 7, and is updated in the data directory.
         if name == "php":
             assert (
                 json.loads((root.service(service) / "data/data/visits.json").read_text())["count"]

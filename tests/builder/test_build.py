@@ -1,6 +1,8 @@
 """Tests for complete builds from plan.toml with real tools.
 
 A `Workshop` builds and installs packages in a temporary Stead root directory.
+
+An error's `thing` is its subject, and `next` is its suggested next step.
 """
 
 from __future__ import annotations
@@ -94,6 +96,7 @@ def test_build_is_reproducible_across_directories_and_times(tmp_path: Path) -> N
 
 @pytest.mark.slow
 def test_a_failing_step_keeps_its_log_and_leaves_no_artifact(workshop: Workshop) -> None:
+    """Steps run with `pipefail`, so `false | cat` fails the build."""
     plan_dir = workshop.plan("""
         [package]
         name = "tiny"
@@ -112,6 +115,7 @@ def test_a_failing_step_keeps_its_log_and_leaves_no_artifact(workshop: Workshop)
     log = Path(str(caught.value.data["log"]))
     assert log.name == "01-build.log"
     assert log.read_text().splitlines() == [str(number) for number in range(1, 101)]
+    # The error includes the last 20 lines of the log.
     assert caught.value.data["tail"] == [str(number) for number in range(81, 101)]
     assert workshop.leftovers() == []
 
@@ -285,6 +289,7 @@ def test_dependencies_are_found_and_their_flags_reach_the_steps(workshop: Worksh
     built = workshop.build(top)
     files = {name: data.decode() for name, data in workshop.metafiles(built).items()}
     assert files["DEPS"] == f"acme/middle/1/{RELEASE}\n"
+    # TDEPS lists the transitive runtime dependencies.
     assert files["TDEPS"] == f"acme/middle/1/{RELEASE}\nacme/base/1/{RELEASE}\n"
     assert files["BUILD_DEPS"] == f"acme/base/1/{RELEASE}\n"
     assert files["RUNTIME_ENVIRONMENT"] == "BASE_SAYS=hi\n"
@@ -366,6 +371,7 @@ def test_invalid_defaults_and_templates_fail_before_the_build_starts(workshop: W
 @pytest.mark.parametrize(
     ("release", "epoch", "expected"),
     [
+        # The workshop's clock is fixed at this time.
         (None, None, "20270115080000"),
         (None, "0", "19700101000000"),
         ("20260101000000", "0", "20260101000000"),
@@ -463,14 +469,17 @@ def test_stead_format_artifact_is_written_to_a_results_subdirectory(workshop: Wo
     built = workshop.build(plan_dir, if_changed=True, release=None)
     results = workshop.options.results
     assert [path.name for path in results.glob("*.hart")] == [built.result.name]
+    # Habitat's format starts with HART-1, and Stead's with HART-2.
     assert built.result.read_bytes().startswith(b"HART-1\n")
     (other,) = built.artifact.extra_artifacts
     assert other.result == results / "stead" / built.result.name
     assert other.result.read_bytes().startswith(b"HART-2\n")
     assert f"pkg_blake2bsum={checksum(built.result)}\n" in (results / "last_build.env").read_text()
+    # A deleted result is restored from the artifact cache without a rebuild.
     other.result.unlink()
     rebuilt = workshop.build(plan_dir, if_changed=True, release=None)
     assert (rebuilt.reused, rebuilt.artifact) == (True, built.artifact)
     assert other.result.is_file()
+    # A damaged artifact in the cache forces a rebuild.
     (workshop.root.artifacts / "stead" / built.result.name).write_bytes(b"damaged")
     assert not workshop.build(plan_dir, if_changed=True, release=None).reused

@@ -1,4 +1,8 @@
-"""Tests for the commands `stead plan init`, `plan check`, `plan render` and `pkg build`."""
+"""Tests for the commands `stead plan init`, `plan check`, `plan render` and `pkg build`.
+
+For `plan render`, -p prints the result, -n writes no file, -u names the user's configuration and -m
+names the mock data. For `plan init`, -m creates a minimal plan.
+"""
 
 from __future__ import annotations
 
@@ -127,6 +131,7 @@ def test_static_site_builds_with_or_without_a_plan(
         "seen": False,
     }
     assert json.loads(run("plan_check", "--json").stdout)["findings"] == []
+    # A change in an ignored directory does not trigger a rebuild.
     run("build", "--origin", "acme", "--if-changed")
     (home / "shop/node_modules").mkdir()
     (home / "shop/node_modules/a.js").touch()
@@ -164,8 +169,9 @@ def test_check_shows_all_problems_and_exits_3(home: Path) -> None:
     (home / "p/default.toml").write_text("a = \n")
     (home / "p/config/x").write_text("{{#if}}\n")
     result = run("plan_check", "p")
-    assert result.return_value == 3
+    assert result.return_value == 3  # The exit code for invalid input.
     locations = [line.split(": ")[1] for line in result.stdout.splitlines()]
+    # The misspelled `name` is reported as both a missing key and an unknown key.
     assert locations == ["plan.toml:1", "plan.toml:2", "default.toml:1", "config/x:1"]
     assert json.loads(run("plan_check", "p", "--json").stdout)["ok"] is False
 
@@ -186,6 +192,7 @@ def test_render_uses_the_plans_own_defaults(home: Path) -> None:
     )
     assert result.stdout == "a:2 web\n"
     assert (home / "results/web.conf").read_text() == "a:2 web\n"
+    # The plan is empty, so without mock data pkg.name is undefined.
     with pytest.raises(TemplateError, match=r"pkg\.name is not defined"):
         run("plan_render", "p/config/web.conf", "-n")
     assert run("plan_render", "p/config/web.conf", "-n", "-p", "--lenient").stdout == "a:1 \n"
@@ -209,6 +216,7 @@ def test_render_knows_the_variables_of_a_plan_sh(home: Path) -> None:
     (home / "p").mkdir()
     (home / "p/plan.sh").write_text("pkg_name=web\npkg_version=1.2\npkg_origin=acme\n")
     (home / "p/x").write_text("{{pkg.name}} {{pkg.version}} {{sys.hostname}} {{cfg.none}}\n")
+    # For a plan.sh, the undefined cfg.none renders as an empty string.
     assert run("plan_render", "p/x", "-n", "-p").stdout == "web 1.2 localhost \n"
 
 
@@ -216,9 +224,10 @@ def test_check_reads_the_build_settings_of_a_plan_sh(home: Path) -> None:
     """Otherwise the error would not surface until the build."""
     (home / "p").mkdir()
     (home / "p/plan.sh").write_text("pkg_name=web\npkg_version=1.2\npkg_origin=acme\n")
+    # In build.toml, the keys belong at the top level.
     (home / "p/build.toml").write_text("[build]\nnetwork = true\n")
     result = run("plan_check", "p")
-    assert result.return_value == 3
+    assert result.return_value == 3  # The exit code for invalid input.
     assert "build.toml:1: unknown key 'build'" in result.stdout
 
 
@@ -251,6 +260,7 @@ def test_higher_compression_level_rebuilds_a_smaller_artifact(
     run("plan_init", "hello", "-m")
     (home / "hello" / "config").mkdir(exist_ok=True)
     (home / "hello" / "config" / "large.txt").write_text(
+        # The numbers repeat after 10,007 lines, which leaves room for better compression.
         "".join(f"{number * 7919 % 10007}\n" for number in range(20_000))
     )
     default_build = json.loads(

@@ -1,4 +1,8 @@
-"""Run the commands in the manual's guides to building and testing plans, and check the results."""
+"""Run the commands in the manual's guides to building and testing plans, and check the results.
+
+Code blocks are looked up by section heading. `checks` maps a heading to shell commands that run
+after that section's commands. Exit code 12 means that a check failed.
+"""
 
 import socket
 from pathlib import Path
@@ -146,6 +150,7 @@ def test_multi_plan_commands_build_the_documented_packages(tmp_path: Path) -> No
         echo new > plans/lib/src/text; git commit -qam second
     """
     commands = read_blocks("reference/building.md", "sh")["Building multiple plans"].splitlines()
+    # These are the packages that each of the three documented commands must build.
     expected = ("app lib other", "app lib", "app lib other")
     for number, (command, names) in enumerate(zip(commands, expected, strict=True)):
         script += f"""

@@ -32,6 +32,7 @@ def test_each_build_replaces_the_running_release(
     monkeypatch.setenv("STEAD_ROOT", str(root.path))
     monkeypatch.setenv("STEAD_KEYS", str(workshop.keys.path))
     with run_supervisor(root, "--own-user") as host:
+        # The sleep duration only serves to make each build different.
         for seconds in (1000, 1001):
             plan_dir = workshop.plan(PLAN.format(version=2, seconds=seconds))
             assert stead.run(["pkg", "build", str(plan_dir), "--load", "--json"]) == 0
@@ -56,10 +57,12 @@ def test_each_build_replaces_the_running_release(
             "the new release is running",
             lambda: host.service_status("tiny")["release"] == built["ident"],
         )
+        # A lower version does not replace the running release.
         older = workshop.plan(PLAN.format(version=1, seconds=1))
         with pytest.raises(ConflictError, match="newer"):
             stead.run(["pkg", "build", str(older), "--load"])
         assert host.service_status("tiny")["release"] == built["ident"]
+        # A service that is managed by rolling updates is not replaced either.
         host.load("acme/tiny", force=True, strategy="rolling")
         with pytest.raises(ConflictError, match="its update strategy is rolling"):
             stead.run(

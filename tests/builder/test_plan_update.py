@@ -1,4 +1,7 @@
-"""Tests for `stead plan init --update`, which regenerates a plan written by an earlier version."""
+"""Tests for `stead plan init --update`, which regenerates a plan written by an earlier version.
+
+`thing=` names the input in error messages.
+"""
 
 from __future__ import annotations
 
@@ -51,11 +54,13 @@ def test_updated_plan_keeps_the_service_name_and_data_paths(
     (application / "habitat/hooks/init").write_text(
         "#!/bin/sh\nset -e\ncd {{sh pkg.path}}/app\nexec python3 old.py\n"
     )
+    # Build the old plan, and store data as its service would.
     packages = [workshop.install(workshop.build(application, release=RELEASES[0]))]
     data = workshop.root.service("books") / "data"
     (data / "reports").mkdir(parents=True)
     for name in ("notes.db", "reports/may"):
         (data / name).write_text(f"stored in {name}")
+    # Regenerate the plan. It must keep the name "books", although the directory is "notes".
     monkeypatch.chdir(application)
     CliRunner().invoke(
         plan_init,

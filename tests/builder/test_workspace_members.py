@@ -161,6 +161,7 @@ def test_member_is_built_with_its_sibling_dependencies(
     installed = InstalledTree(root).install(
         Path(json.loads(run("build", "--json"))["artifact"]), keys.public
     )
+    # Given any argument, the program prints a constant from its sibling package.
     result = subprocess.run(
         [*PROGRAMS[tool], "name"], cwd=installed.path, check=True, capture_output=True, text=True
     )

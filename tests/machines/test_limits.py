@@ -2,6 +2,8 @@
 
 Debian 13 has systemd 257. Debian 12 has an older version and Debian 14 a newer one, and both need a
 second unit for the services.
+
+The holder is the unit's main process. It is the parent of the supervisor and of the services.
 """
 
 import json
@@ -52,9 +54,11 @@ def count_throttled_periods(guest: Guest, pid: int) -> int:
 
 def assert_limits_hold(guest: Guest, pid: int) -> None:
     """Exceed both limits. A child process takes the memory, so that the service survives."""
+    # /child/N allocates N MiB in a child and returns its wait status. The limit is 64 MiB.
     assert fetch(f"{URL}/child/32") == 0
     assert fetch(f"{URL}/child/96") == signal.SIGKILL
     throttled_before = count_throttled_periods(guest, pid)
+    # /spin returns the CPU share of a busy loop. The bound is the 0.25 limit plus a tolerance.
     assert fetch(f"{URL}/spin") < 0.35
     assert count_throttled_periods(guest, pid) > throttled_before
     assert fetch(URL)["pid"] == pid
@@ -116,6 +120,7 @@ def test_limits_hold_through_the_life_of_the_unit(
         guest.run(f"systemctl {command}")
         assert_limits_hold(guest, pid)
     status = read_service_status(guest)
+    # `less` lists the limits that cannot be enforced.
     assert (status["pid"], status["ready"], status["less"]) == (pid, True, [])
 
     # An instance that the new holder starts gets the limits too.
@@ -124,12 +129,14 @@ def test_limits_hold_through_the_life_of_the_unit(
     assert guest.list_oom_kills()[-1] == leaking_pid
     assert_limits_hold(guest, pid)
 
+    # A reboot stops the service gracefully, and the limits apply again afterwards.
     guest.reboot()
     assert_stopped_by_stead(guest, pid)
     pid = await_new_instance(0)
     assert_limits_hold(guest, pid)
 
     assert list_remains(guest)
+    # Stopping the unit leaves nothing behind.
     guest.run("rm /hab/svc/web/data/stopped; systemctl stop stead")
     assert_stopped_by_stead(guest, pid)
     assert list_remains(guest) == []

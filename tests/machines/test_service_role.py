@@ -53,6 +53,7 @@ def test_a_service_gets_only_its_own_role(
     guest.boot()
     bundle = guest.run("cat /hab/pkgs/stead/stead/*/*/IDENT")  # It has the guest's only Python.
     guest.run("tar -xC /hab", stdin=pack_services(Root(tmp_path / "root"), bundle))
+    # Give the supervisor the host's credentials, and load two services with separate roles.
     variables = host_env | {"AWS_ENDPOINT_URL": aws.url, "AWS_REGION": "eu-west-1"}
     drop_in = "".join(f"Environment={name}={value}\n" for name, value in variables.items())
     guest.run(
@@ -65,6 +66,8 @@ def test_a_service_gets_only_its_own_role(
         options = f"--isolate --aws-role {get_role_arn(name)} --wait 300"
         guest.run(f"{STEAD} svc load t/{name} {options}", server_port=port)
 
+    # These files hold the other service's and the host's credentials. The holder is Stead's main
+    # process. Root can read both files, but the web service must not.
     holder = guest.run("systemctl show --value --property MainPID stead")
     secrets = f"/hab/svc/other/aws-role/credentials.json /proc/{holder}/environ"
     assert guest.run(f"grep -li secret {secrets}").split() == secrets.split()
@@ -72,6 +75,7 @@ def test_a_service_gets_only_its_own_role(
     environment = guest.run(f"tr '\\0' '\\n' < /proc/{service['pid']}/environ")
     assert "AWS_CONFIG_FILE=" in environment
     assert host_env["AWS_SECRET_ACCESS_KEY"] not in environment
+    # Run the probe application as the web service, against the other role and those files.
     command = (
         f"env AWS_ENDPOINT_URL={aws.url} /hab/pkgs/{bundle}/python/bin/python3 "
         f"/hab/pkgs/t/web/{RELEASE}/app.py {get_role_arn('other')} {secrets}"

@@ -1,4 +1,7 @@
-"""Tests for deploying projects with `stead up` to a QEMU guest, behind Stead's reverse proxy."""
+"""Tests for deploying projects with `stead up` to a QEMU guest, behind Stead's reverse proxy.
+
+A `Platform` is a Debian version and a CPU architecture.
+"""
 
 import json
 import os

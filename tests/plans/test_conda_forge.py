@@ -40,6 +40,7 @@ class OldHost:
 
     def deploy(self, name, text, *, file="plan.toml", **files):
         text = (HEADER.format(name) if file == "plan.toml" else "") + dedent(text).strip()
+        # Each use case must be possible with a short plan.
         assert len(text.splitlines()) <= 15
         workshop = self.workshop
         built = workshop.build(workshop.plan(text, name=name, file=file, **files))
@@ -82,7 +83,7 @@ def test_imagemagick_draws_text(host):
     )
     kind, colors = host.run(package, script).split()
     assert kind == "JPEG"
-    assert int(colors) > 1
+    assert int(colors) > 1  # A blank image would have only one color.
 
 
 def test_ffmpeg_encodes_a_video(host):
@@ -110,6 +111,7 @@ def test_rabbitmq_queues_a_message(host):
             rabbit_queue_type:publish_at_most_once(Exchange, Message).' >&2
         rabbitmqctl list_queues --silent name messages
     """
+    # The queue q holds one message.
     assert host.run(package, script).split() == ["q", "1"]
 
 
@@ -145,4 +147,4 @@ def test_a_habitat_plan_compiles_against_the_replacements_of_core_packages(host)
         '#include <stdio.h>\n#include <zlib.h>\nint main() { printf("%lx", crc32(0, "a", 1)); }'
     )
     package = host.deploy("crc", plan, file="plan.sh", crc_dot_c=source)
-    assert host.run(package, "crc") == "e8b7be43"
+    assert host.run(package, "crc") == "e8b7be43"  # The CRC-32 of "a".

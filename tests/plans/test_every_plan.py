@@ -138,6 +138,7 @@ def test_same_bytes(name: str, builder: Builder, tmp_path: Path) -> None:
         ignore=shutil.ignore_patterns(".*", "__pycache__", "results"),
     )
     subprocess.run(["git", "init", "-q", checkout], check=True)  # steps see the whole working copy
+    # A package that embeds its root's path is identical only if it is built in the same root.
     home = tmp_path if first["relocatable"] else builder.home
     other = Builder(home, checkout, builder.keys, jobs=CPU_COUNT + 1, umask=0o077)
     (tmp_path / "root/cache").mkdir(parents=True)
@@ -192,6 +193,7 @@ def test_upgrade(name: str, builder: Builder) -> None:
     suite = next(suite.name for suite in read_suites(plan, strict=True) if suite.needs_service)
     builder.build(name)
     report = builder.stead("plan", "test", str(plan), f"--suite={suite}", "--keep")
+    # `kept` is the root directory of the supervisor that --keep left running.
     first, root = report["ident"], report["kept"]
     if root is None:
         pytest.skip("is not a service")

@@ -119,6 +119,7 @@ def test_data_reaches_another_major_version_only_through_a_restore(tmp_path, mon
             return run_svc(root, "load", str(ident), f"--name={name}", "--wait=120")
 
         def assert_refused(name):
+            """Check that the conda-forge server rejects a service's data without modifying it."""
             run_svc(root, "unload", name)
             before = read_data(root, name)
             run_svc(root, "load", str(conda.ident), f"--name={name}")
@@ -129,12 +130,14 @@ def test_data_reaches_another_major_version_only_through_a_restore(tmp_path, mon
             run_svc(root, "unload", name)
             assert read_data(root, name) == before
 
+        # Store 1,000 orders with Debian's server.
         source = create_runner(root, "old", debian)
         load("old", debian.ident)
         fill(source, kind)
         if is_upgrade:
             assert_refused("old")
             load("old")
+        # Dump and restore twice: from Debian to conda-forge, and then between conda-forge servers.
         for name, changes_version in (("upgraded", is_upgrade), ("restored", False)):
             (dump := tmp_path / name).mkdir()
             assert server.dump(source, dump) == []
@@ -144,6 +147,7 @@ def test_data_reaches_another_major_version_only_through_a_restore(tmp_path, mon
             load(name)
             assert host.service_status(name)["release"] == str(conda.ident)
             assert query(source, *QUERIES[kind]) == "1000"
+        # A new database can be restarted, but is rejected if its collation library has changed.
         create_runner(root, "new", conda)
         load("new")
         run_svc(root, "restart", "new")

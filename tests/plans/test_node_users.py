@@ -48,6 +48,7 @@ def find_differences(config, accounts=None, groups=None):
         ({"ssh_keys": [f"{KEY}\r", " ", " # her laptop"]}, make_account(keys=(KEY,)), None),
         (
             {"ssh_keys": [KEY]},
+            # None means that the key file cannot be read safely.
             make_account(keys=None),
             "/home/alice/.ssh/authorized_keys is not a file of this user: links are not followed",
         ),
@@ -81,9 +82,10 @@ def test_unlisted_account_is_ignored():
 
 
 def test_a_group_of_the_system_is_not_changed():
-    assert find_differences({"groups": {"sudo": {"gid": 2000}}}, groups={"sudo": 27})[0][
-        1
-    ].startswith("belongs to the system")
+    # The existing GID, 27, is in the system range.
+    differences = find_differences({"groups": {"sudo": {"gid": 2000}}}, groups={"sudo": 27})
+    _, message = differences[0]
+    assert message.startswith("belongs to the system")
 
 
 @pytest.fixture
@@ -106,6 +108,7 @@ def host(tmp_path):
 
 
 def apply(host, config):
+    """Repair the accounts, and return the number of remaining differences and the log messages."""
     messages = []
     remaining = users.check(
         {"groups": {}, "users": {}, **config}, host, repair=True, say=messages.append

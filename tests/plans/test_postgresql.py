@@ -1,6 +1,8 @@
 """Tests for replication and failover in plans/postgresql, using this host's PostgreSQL binaries.
 
 Three supervisors elect a leader. The plan's hooks make it the primary, and the followers standbys.
+Hosts are numbered 0 to 2, and `lease pin` requests a particular leader. The tests insert numbers
+into the table `t`, and use their sum to tell which writes a server has.
 """
 
 from __future__ import annotations
@@ -104,6 +106,7 @@ class Cluster:
 
     def crash(self, number: int) -> None:
         """Kill a host's supervisor and server, as if the machine had failed."""
+        # The holder is the supervisor's parent process.
         service, holder = (
             self.hosts[number].service_status("postgresql")["pid"],
             self.hosts[number].send_command("sup status")["holder_pid"],
@@ -158,6 +161,7 @@ class Cluster:
 
 @contextmanager
 def start_cluster(base: Path, *, is_pinned: bool = True) -> Iterator[Cluster]:
+    """Yield a cluster in which host 0 leads, and the table `t` contains the single value 1."""
     if os.geteuid() == 0 and not get_unprivileged_prefix():
         pytest.skip("PostgreSQL does not run as root")
     with ExitStack() as stack:
@@ -192,17 +196,20 @@ def test_followers_replicate_and_take_over_from_the_leader(tmp_path: Path) -> No
     with start_cluster(tmp_path, is_pinned=False) as group:
         leader = group.leader()
         assert leader == 0  # the only one that had data
+        # The leader steps down voluntarily.
         group.hosts[0].send_command("lease step-down", group=GROUP, wait_s=60)
         leader = group.wait_for_new_leader(leader)
         group.sql(leader, "INSERT INTO t VALUES (2)")
         group.wait_for_sum(3)
 
+        # The next leader crashes, and rejoins after it has missed a write.
         group.crash(leader)
         lost, leader = leader, group.wait_for_new_leader(leader)
         group.sql(leader, "INSERT INTO t VALUES (4)")
         group.hosts[lost] = group.boot(lost)
         group.wait_for_sum(7)
 
+        # All hosts restart, and the last leader has lost its data.
         for host in group.hosts:
             host.stop()
         shutil.rmtree(group.data(leader))
@@ -221,6 +228,7 @@ def test_a_step_down_loses_no_acknowledged_write(tmp_path: Path) -> None:
 
         writes = pool.submit(write_until_refused)
         group.hosts[0].send_command("lease step-down", group=GROUP, wait_s=60)
+        # Add the row that the table started with.
         acknowledged = 1 + writes.result()
         stored = int(group.sql(group.wait_for_new_leader(0), "SELECT sum(n) FROM t"))
         assert stored >= acknowledged > 1
@@ -235,6 +243,7 @@ def test_diverged_former_leader_keeps_its_data_and_is_not_ready(
     with start_cluster(tmp_path) as group:
         group.crash(0)
         group.wait_for_new_leader(0)
+        # Make the former leader diverge by starting it manually and writing to it.
         control = [*get_unprivileged_prefix(), PROGRAMS / "pg_ctl", "-w", "-s", "-D", group.data(0)]
         subprocess.run(
             [*control, "-l", tmp_path / "log", "-o", f"-p {group.ports[0]} -k .", "start"],
@@ -281,7 +290,10 @@ def enable_synchronous_replication(group: Cluster) -> None:
 @needs_postgresql
 @pytest.mark.long
 def test_a_lagging_follower_is_promoted_only_with_the_confirmed_commits(tmp_path: Path) -> None:
-    """The lost leader still counts after it has departed."""
+    """Host 2 misses a commit that host 1 confirmed, and must not lead until it has that commit.
+
+    This holds even after the crashed leader has been removed with `ring depart`.
+    """
     with start_cluster(tmp_path) as group:
         enable_synchronous_replication(group)
         _, confirming, lagging = group.hosts
@@ -304,6 +316,7 @@ def test_a_lagging_follower_is_promoted_only_with_the_confirmed_commits(tmp_path
             "the pinned member has accepted or declined promotion",
             lambda: group.leader() == 2 or "accept-data-loss" in group.read_log(2, "reconfigure"),
         )
+        # Host 2 has declined: there is no leader, and it still has only the first row.
         assert (group.leader(), group.sql(2, "SELECT sum(n) FROM t")) == (None, "1")
 
         confirming.send_command("start", name="postgresql", wait_s=0)
@@ -314,6 +327,10 @@ def test_a_lagging_follower_is_promoted_only_with_the_confirmed_commits(tmp_path
 @needs_postgresql
 @pytest.mark.long
 def test_a_former_leader_with_more_wal_does_not_replace_its_successor(tmp_path: Path) -> None:
+    """Host 0 has many unreplicated writes, but lacks its successor's confirmed commit.
+
+    It must decline promotion even when it is pinned.
+    """
     with start_cluster(tmp_path) as group:
         enable_synchronous_replication(group)
         for host in group.hosts[1:]:

@@ -120,6 +120,7 @@ def test_stead_upgrades_itself_from_its_own_package_while_services_run(
     host.run_installed("sup", "upgrade")
     after = get_service_status()
     assert (after["pid"], after["state"]) == (before["pid"], "ready")
+    # The supervisor has re-executed itself from the second release, keeping its PID.
     assert SECOND in Path(f"/proc/{supervisor.pid}/cmdline").read_text()
 
 

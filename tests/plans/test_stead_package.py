@@ -37,6 +37,7 @@ def test_plan_keeps_botocore_models_for_every_aws_service_in_use() -> None:
     )
     called = set(re.findall(r"""\b(?:call|pages|iter_pages|client)\(\s*"([a-z0-9-]+)",""", code))
     assert {"ec2", "ssm", "s3"} <= called
+    # Extract the service names that the plan's `find` command exempts from removal.
     kept = re.search(r"'! -name %s ' \\\n(.*?)\)", (PLAN / "plan.toml").read_text(), re.DOTALL)
     assert kept
     assert called <= set(kept[1].split())
@@ -45,6 +46,7 @@ def test_plan_keeps_botocore_models_for_every_aws_service_in_use() -> None:
 def test_launcher_reports_an_outdated_glibc(tmp_path: Path) -> None:
     """The dynamic loader's own error would only name a missing symbol."""
     program = tmp_path / "stead"
+    # Require a glibc version that no host has.
     program.write_text((PLAN / "stead").read_text().replace("@c_library@", "2.999"))
     result = subprocess.run(["sh", program], capture_output=True, text=True, check=False)
     assert result.returncode == 1

@@ -14,6 +14,10 @@ from steadlib.backoff import compute_backoff_s
 def test_delay_doubles_up_to_the_maximum_and_jitter_removes_up_to_half(
     failures: int, full_delay: float
 ) -> None:
-    assert compute_backoff_s(failures, 1, 60) == full_delay
-    assert compute_backoff_s(failures, 1, 60, 0.5) == full_delay * 0.75
-    assert full_delay / 2 < compute_backoff_s(failures, 1, 60, 0.999) < full_delay
+    assert compute_backoff_s(failures, initial_s=1, max_s=60) == full_delay
+    assert compute_backoff_s(failures, initial_s=1, max_s=60, jitter=0.5) == full_delay * 0.75
+    assert (
+        full_delay / 2
+        < compute_backoff_s(failures, initial_s=1, max_s=60, jitter=0.999)
+        < full_delay
+    )

@@ -1,4 +1,7 @@
-"""Tests for collapsing an `ExceptionGroup` into a single error."""
+"""Tests for collapsing an `ExceptionGroup` into a single error with `one_of`.
+
+An error takes a subject and a cause. `next` is its advice, and other keywords become its `data`.
+"""
 
 from __future__ import annotations
 

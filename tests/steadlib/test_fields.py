@@ -32,7 +32,7 @@ TABLE = Fields(
 
 
 def test_accessors_return_the_value_or_the_default() -> None:
-    """A field that is null counts as missing."""
+    """A field that is null counts as missing. The optional last argument is the default."""
     assert (
         TABLE.text("word"),
         TABLE.texts("words"),

@@ -1,4 +1,7 @@
-"""Tests for atomic file writes, directory creation and the translation of OS errors."""
+"""Tests for atomic file writes, directory creation and the translation of OS errors.
+
+An error's `thing` is its subject, and `next` is its suggested next step.
+"""
 
 from __future__ import annotations
 
@@ -89,7 +92,8 @@ def test_data_is_synced_before_the_rename(
     write_atomic(path, b"old")
     monkeypatch.setattr(os, "fsync", fsync)
     write_atomic(path, b"new", durable=durable)
-    assert synced == ["old", "directory"][: 1 + durable]
+    # The path still has the old content when the new file is synced.
+    assert synced == (["old", "directory"] if durable else ["old"])
 
 
 def test_the_longest_name_can_be_written(tmp_path: Path) -> None:
@@ -168,6 +172,7 @@ def test_make_world_readable_stops_at_the_top_directory(tmp_path: Path) -> None:
     if os.geteuid() == 0:
         os.chown(path.parent.parent, -1, 12345)
     make_world_readable(path, tmp_path / "root" / "pkgs")
+    # The modes are those of web, acme, pkgs and root. Only the root user could reassign pkgs.
     pkgs = 0o700 if os.geteuid() == 0 else 0o755
     assert [get_mode(directory) for directory in (path, *path.parents[:3])] == [
         0o755,
@@ -256,12 +261,14 @@ def test_full_disk_advice_names_the_mount_point(tmp_path: Path) -> None:
 def test_a_disk_without_inodes_is_reported_as_such(tmp_path: Path) -> None:
     """`df -h` would show free space, so the advice is to run `df -i`."""
     with small_disk(tmp_path / "disk", "1m,nr_inodes=8") as disk:
+        # The root directory uses the eighth inode.
         for number in range(7):
             write_atomic(disk / f"file{number}", b"")
         with pytest.raises(StorageError) as caught:
             write_atomic(disk / "one-more", b"")
         assert "no free inodes" in caught.value.cause
         assert f"df -i {disk}" in caught.value.next
+        # With a free inode, a 2 MiB file on the 1 MiB disk gets the usual error.
         (disk / "file0").unlink()
         with pytest.raises(StorageError, match="no space left on the device"):
             write_atomic(disk / "large", bytes(2 << 20))

@@ -48,6 +48,7 @@ def test_submodules_of_a_moved_package_are_aliased():
             assert importlib.import_module(former + suffix) is importlib.import_module(
                 current + suffix
             )
+    # This name merely starts like the moved package supervisor.aws.
     assert resolve_moved_module("supervisor.awsome") == ""
 
 

@@ -67,4 +67,5 @@ def test_hint_is_a_message_suffix_and_empty_for_an_exact_match() -> None:
 def test_packages_and_groups_are_compared_by_their_parts(
     typed: str, known: set[str], suggestion: str | None
 ) -> None:
+    """Packages are named ORIGIN/NAME, and service groups SERVICE.GROUP."""
     assert did_you_mean(typed, known) == (f"; did you mean {suggestion}?" if suggestion else "")

@@ -1,4 +1,7 @@
-"""Tests for decoding user-written text files and normalizing their line endings."""
+"""Tests for decoding user-written text files and normalizing their line endings.
+
+An error's `next` is its suggested next step.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Tests for the MessagePack wire format and its limits on untrusted input."""
+"""Tests for the MessagePack wire format and its limits on untrusted input.
+
+`thing=` names the input in error messages.
+"""
 
 from __future__ import annotations
 
@@ -71,19 +74,22 @@ def test_truncated_message_is_rejected(value: object, data: st.DataObject) -> No
     [
         (b"", "incomplete"),
         (b"\x01\x02", "extra data"),
-        (b"\xc1", "not a valid message"),
-        (b"\xa1\xff", "not a valid message"),
+        (b"\xc1", "not a valid message"),  # A reserved type byte.
+        (b"\xa1\xff", "not a valid message"),  # A string with invalid UTF-8.
+        # Extension types, including timestamps, are rejected even if they are empty.
         (msgpack.packb(msgpack.ExtType(5, b"x")), "max_ext_len"),
         (b"\xc7\x00\x05", "extension type 5"),
         (msgpack.packb(datetime(2024, 1, 2, tzinfo=UTC), datetime=True), "max_ext_len"),
         (b"\xc7\x00\xff", "not a valid message"),
         (b"\x82\xa1a\x01\xa1a\x02", "contains a duplicate key"),
         (b"\x91\x82\xc4\x01a\x01\xc4\x01a\x01", "contains a duplicate key"),
+        # Integers and nil are not allowed as map keys.
         (b"\x81\x01\x02", "map key"),
         (b"\x81\xc0\x02", "map key"),
         (b"\xcb" + struct.pack(">d", math.nan), "NaN value"),
         (b"\xca\x7f\xc0\x00\x00", "NaN value"),
         (b"\x81\xa1a\x91\x81\xa1b\xcb\xff\xf8\x00\x00\x00\x00\x00\x01", "NaN value"),
+        # An array, a map, a string and a binary value that each claim a length of 2**32 - 1.
         (b"\xdd\xff\xff\xff\xff", "max_array_len"),
         (b"\xdf\xff\xff\xff\xff", "max_map_len"),
         (b"\xdb\xff\xff\xff\xff", "incomplete"),
@@ -114,6 +120,7 @@ def test_unsupported_value_is_rejected_by_the_encoder(value: object) -> None:
 
 def test_a_deep_message_is_refused() -> None:
     for levels in (100_000, 600, WIRE_DEPTH_MAX + 1):
+        # Nest one-item arrays, one-key maps and two-item arrays.
         for data in (
             b"\x91" * levels + b"\x01",
             b"\x81\xa1a" * levels + b"\x01",
@@ -137,7 +144,9 @@ def test_a_large_message_is_refused() -> None:
     with pytest.raises(LimitError):
         wire.decode(bytes(WIRE_MAX + 1), thing="message")
     with pytest.raises(LimitError):
+        # Five strings of 1 MiB exceed the message limit of 4 MiB.
         wire.encode(["x" * WIRE_TEXT_MAX] * 5)
+    # The encoded string has one header byte and five characters.
     assert wire.decode(wire.encode("12345"), thing="message", limit=6) == "12345"
     with pytest.raises(LimitError):
         wire.decode(wire.encode("12345"), thing="message", limit=5)
@@ -169,6 +178,7 @@ def test_claimed_lengths_cost_no_memory() -> None:
     try:
         with pytest.raises(InputError):
             wire.decode(data, thing="message")
+        # The peak stays far below the 13 GB that allocating all the claimed arrays would take.
         assert tracemalloc.get_traced_memory()[1] < 72 * 1024 * 1024
     finally:
         tracemalloc.stop()

@@ -115,9 +115,11 @@ def test_steps_of_a_killed_build_never_write_into_the_next_one(workshop: Worksho
     first.kill()
     first.wait()
     step = int((plan_dir / "pid").read_text())
+    # The orphaned step keeps writing `old` until it is killed.
     with pytest.raises(ConflictError, match="steps of a killed build"):
         workshop.build(plan_dir, sandbox=False)
     os.kill(step, signal.SIGKILL)
+    # With this file, the next build's step skips the loop that writes `old`.
     (plan_dir / "go").touch()
     built = until(
         "the build directory is unlocked",

@@ -67,6 +67,7 @@ def test_a_newer_release_in_the_channel_replaces_the_installed_one(machine: Mach
 def test_a_withdrawn_release_is_not_used(
     machine: Machine, channel: str, yanked: str | None
 ) -> None:
+    """The installed release was either yanked (with a reason) or is not in the stable channel."""
     machine.install(NEW)
     machine.depot.add(machine.files[NEW], channel).yanked = yanked
     with pytest.raises(NotFoundError):
@@ -83,6 +84,7 @@ def test_unpublished_release_is_used_and_reported(machine: Machine) -> None:
 
 
 def test_local_build_is_used_for_an_empty_channel_until_it_is_yanked(machine: Machine) -> None:
+    # Claiming a build directory marks the release as built on this host.
     with claimed(machine.options.root, NEW):
         machine.install(NEW)
     stored = machine.depot.add(machine.files[NEW], "unstable")
@@ -94,6 +96,7 @@ def test_local_build_is_used_for_an_empty_channel_until_it_is_yanked(machine: Ma
 
 
 def test_a_release_from_the_same_run_causes_no_request(machine: Machine) -> None:
+    """`built` lists the releases that the same multi-plan build has already produced."""
     machine.install(OLD)
     machine.depot.add(machine.files[NEW])
     assert machine.resolve(built=(OLD,)) == OLD
@@ -105,6 +108,7 @@ def test_offline_build_uses_and_reports_the_installed_release(
     machine: Machine, has_depot: bool
 ) -> None:
     machine.install(OLD)
+    # Obtain the URL of a depot that is no longer running.
     with Simulator() as stopped:
         url = stopped.url
     assert machine.resolve(depot_url=url if has_depot else None) == OLD

@@ -29,13 +29,14 @@ def test_conflicting_releases_are_rejected_in_runtime_dependencies_only(tmp_path
         )
         workshop.install(workshop.build(workshop.plan(plan, name=name), release=release))
 
+    # Packages a and b are built against different releases of lib.
     build_and_install("lib", "20260101000001")
-    build_and_install("a", "20260101000002", "'acme/lib'")
+    build_and_install("a", "20260101000002", deps="'acme/lib'")
     build_and_install("lib", "20260101000003")
-    build_and_install("b", "20260101000004", "'acme/lib'")
+    build_and_install("b", "20260101000004", deps="'acme/lib'")
     with pytest.raises(ConflictError, match="acme/lib: conflicting releases are required"):
-        build_and_install("top", "20260101000005", "'acme/a', 'acme/b'")
-    build_and_install("top", "20260101000006", "'acme/a'", "'acme/b'")
+        build_and_install("top", "20260101000005", deps="'acme/a', 'acme/b'")
+    build_and_install("top", "20260101000006", deps="'acme/a'", build_deps="'acme/b'")
 
 
 def test_self_dependency_is_rejected_when_the_origin_comes_from_an_option(

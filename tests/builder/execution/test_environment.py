@@ -64,10 +64,13 @@ WEB = Ident("me", "web", "1", "20260101000000")
 
 
 def test_search_path_order() -> None:
-    """Duplicates keep their first position, and relative host entries are dropped."""
+    """The package's own directories come first, then its dependencies', then the host's.
+
+    Duplicates keep their first position, and relative host entries are dropped.
+    """
     deps = make_dependencies(build=(GCC,), run=(SH,), build_closure=(GCC, ZLIB), run_closure=(SH,))
     assert (
-        build_search_path([Path("/own/bin")], deps, "/usr/bin::.:/b/bin")
+        build_search_path([Path("/own/bin")], deps, host="/usr/bin::.:/b/bin")
         == "/own/bin:/g/bin:/b/bin:/usr/bin"
     )
 
@@ -79,6 +82,7 @@ def test_environment_has_build_variables_but_no_caller_variables() -> None:
     )
     assert environ["out"] == "/w/out/hab/pkgs/me/web/1/20260101000000"
     assert environ["destdir"] + environ["prefix"] == environ["out"]
+    # This is WEB's release timestamp, 2026-01-01, in epoch seconds.
     assert environ["SOURCE_DATE_EPOCH"] == "1767225600"
     assert environ["CFLAGS"] == "-I/z/include"
     assert environ["LD_RUN_PATH"] == "/z/lib"
@@ -107,6 +111,7 @@ def test_pkg_path_for_finds_direct_dependencies_by_any_part_of_the_ident() -> No
     for name in ("zlib", "core/zlib", "zlib/1.3", "core/zlib/1.3/20260101000000"):
         assert run_pkg_path_for(name) == (0, str(ZLIB.path))
     assert run_pkg_path_for("gcc") == (0, str(GCC.path))
+    # The helper exits with 1 for a partial name and for a package that is not a dependency.
     assert run_pkg_path_for("lib")[0] == 1
     assert run_pkg_path_for("bash")[0] == 1
 
@@ -129,6 +134,7 @@ APPLY_PATCH = 'echo faulty >code; git apply "$plan_dir/fix.patch"; mkdir -p "$ou
     ids=["toml", "shell"],
 )
 def test_git_applies_a_patch_when_the_root_is_inside_a_checkout(tmp_path, file, text):
+    """If Git found the enclosing repository, `git apply` would silently skip the patch."""
     subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
     workshop = Workshop(tmp_path)
     patch = "diff --git a/code b/code\n--- a/code\n+++ b/code\n@@ -1 +1 @@\n-faulty\n+fixed\n"

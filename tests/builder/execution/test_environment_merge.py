@@ -11,9 +11,9 @@ from builder.execution.environment_merge import get_separator, merge_environment
 def test_last_primitive_wins_and_aggregates_are_concatenated() -> None:
     """Dependencies are applied in plan order, followed by the package, and each one prepends."""
     merged = merge_environments(
-        [{"A": "1", "GOPATH": "/x"}, {"A": "2", "GOPATH": "/y"}],
-        {"B": "own"},
-        {"GOPATH": "/own:/x", "C": "c"},
+        dependencies=[{"A": "1", "GOPATH": "/x"}, {"A": "2", "GOPATH": "/y"}],
+        own={"B": "own"},
+        push={"GOPATH": "/own:/x", "C": "c"},  # The package prepends these values.
         settings={},
     )
     assert merged == {"A": "2", "GOPATH": "/own:/x:/y", "B": "own", "C": "c"}
@@ -27,8 +27,11 @@ def test_settings_override_variable_type_and_separator() -> None:
     }
     assert get_separator("A", settings) == ";"
     assert get_separator("GOPATH", settings) is None
+    # CLASSPATH is an aggregate by default.
     assert get_separator("CLASSPATH", {}) == ";"
-    assert merge_environments([{"A": "1"}, {"A": "2"}], {}, {}, settings) == {"A": "2;1"}
+    assert merge_environments([{"A": "1"}, {"A": "2"}], own={}, push={}, settings=settings) == {
+        "A": "2;1"
+    }
 
 
 def test_prepend_drops_duplicates_and_empty_entries() -> None:

@@ -69,6 +69,7 @@ def test_log_is_truncated_and_reports_dropped_bytes(tmp_path: Path) -> None:
     )
     assert status == ExitStatus(0)
     assert output.startswith("x" * 1000)
+    # The command printed 500,000 bytes and "\nend\n", of which 1,000 were kept.
     assert "499005 more bytes were dropped" in output
 
 
@@ -92,6 +93,7 @@ def test_timeout_kills_a_process_group_that_ignores_sigterm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(process, "STEP_KILL_S", 0.5)
+    # Trigger the timeout as soon as the script has written its child's PID.
     deadlines.expire_timeouts_when(monkeypatch, deadlines.has_complete_line(tmp_path / "pid"))
     status, _ = run(tmp_path, "trap '' TERM; sleep 300 & echo $! >pid; wait; wait")
     monkeypatch.undo()
@@ -173,4 +175,5 @@ def test_missing_working_directory_is_reported(tmp_path: Path) -> None:
 
 def test_exited_process_has_no_children() -> None:
     """A step's processes can exit while they are being counted."""
+    # No process can have this PID, because Linux's limit is 2**22.
     assert list_children(2**22 + 1) == set()

@@ -1,4 +1,7 @@
-"""Steps can create Unix sockets in TMPDIR, however long the path of the build directory is."""
+"""Steps can create Unix sockets in TMPDIR, however long the path of the build directory is.
+
+A socket path is limited to 108 bytes, so a long TMPDIR is reached through a short symlink.
+"""
 
 import io
 import sys
@@ -31,11 +34,13 @@ def test_steps_without_a_sandbox_share_one_short_tmpdir(tmp_path):
 def test_a_directory_that_other_users_can_change_is_not_used(tmp_path, monkeypatch):
     monkeypatch.setattr(short_tmpdir, "LINKS_PARENT", tmp_path)
     environ = {"TMPDIR": "/long" * 30}
+    # Make the directory that holds the symlinks world-writable.
     Path(short_tmpdir.shorten_tmpdir(environ)["TMPDIR"]).parents[1].chmod(0o777)
     assert short_tmpdir.shorten_tmpdir(environ) == environ
 
 
 def test_links_to_deleted_directories_are_pruned(tmp_path, monkeypatch):
+    """Neither directory exists, so the second call removes the first call's link."""
     monkeypatch.setattr(short_tmpdir, "LINKS_PARENT", tmp_path)
     for name in ("/first", "/second"):
         short_tmpdir.shorten_tmpdir({"TMPDIR": name * 30})

@@ -43,6 +43,7 @@ def test_round_trip_conversion_is_byte_identical(tmp_path):
     assert converted.read_bytes().startswith(b"HART-2\n")
     tree = InstalledTree(Root(tmp_path / "other"))
     assert tree.verify(tree.install(converted, workshop.keys.public), workshop.keys.public) == []
+    # The conversions leave no temporary files.
     assert {path.name for path in tmp_path.iterdir()} == {
         "root",
         "keys",
@@ -69,7 +70,10 @@ def test_direct_build_matches_converted_artifact(tmp_path, file_with_root_path):
     built.path.unlink()
     rebuilt = workshop.build(plan, compression=1, formats=(PackageFormat.STEAD,))
     assert rebuilt.path.read_bytes() == (tmp_path / "converted").read_bytes()
-    assert rebuilt.artifact.relocatable is built.artifact.relocatable is (not file_with_root_path)
+    # A package that contains its root's path cannot be installed under another root.
+    is_relocatable = not file_with_root_path
+    assert built.artifact.relocatable is is_relocatable
+    assert rebuilt.artifact.relocatable is is_relocatable
 
 
 def test_conversion_requires_new_format_secret_key_and_existing_directory(tmp_path):
@@ -116,6 +120,8 @@ def test_bytecode_that_would_become_invalid_is_refused(tmp_path, keys, time, is_
 
     Python would recompile stale bytecode, and a service that runs as root would overwrite it.
     """
+    # A .pyc header holds a magic number, flags and the source's mtime. `make_artifact` gives every
+    # file the mtime 1_700_000_000, so only that value is valid.
     bytecode = b"\xa7\r\r\n" + bytes(4) + time.to_bytes(4, "little")
     artifact = make_artifact(
         tmp_path, metadata(ident()), {"lib/a.py": b"", "lib/__pycache__/a.pyc": bytecode}

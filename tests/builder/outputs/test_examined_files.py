@@ -19,34 +19,42 @@ from hart.file_list import hash_file, regular_files
 from steadlib.linux.elf import ELF64_PREFIX, SHT_GNU_VERNEED
 from tests.support.packages.building import ident
 
-PATH = b"/r/pkgs/"
-MACHINE = 62
+BUILD_PATH = b"/r/pkgs/"
+# Values of the ELF header's `e_machine` field.
+EM_X86_64 = 62
+EM_AARCH64 = 183
+SHT_STRTAB = 3
 
 
-def make_elf(version: bytes, machine: int = MACHINE) -> bytes:
+def make_elf(version: bytes, machine: int = EM_X86_64) -> bytes:
     """Return an ELF file that requires one symbol version and ends with its section table."""
+    # The header is followed by the version requirement at offset 64, the string table at 96, and
+    # two 64-byte section headers at 128.
     head = ELF64_PREFIX.ljust(18, b"\0") + struct.pack("<H20xQ10xHH2x", machine, 128, 64, 2)
     needs = struct.pack("<HHIII", 1, 1, 0, 16, 0) + struct.pack("<IHHII", 0, 0, 2, 0, 0)
     sections = (
         struct.pack("<IIQQQQII16x", 0, kind, 0, 0, offset, 32, 1, 0)
-        for kind, offset in ((SHT_GNU_VERNEED, 64), (3, 96))
+        for kind, offset in ((SHT_GNU_VERNEED, 64), (SHT_STRTAB, 96))
     )
     return head + needs + version.ljust(32, b"\0") + b"".join(sections)
 
 
 @pytest.fixture
 def tree(tmp_path: Path) -> Path:
+    """Return a package directory. Its GLIBC_2.3x versions must be found, and GLIBC_2.9x ignored."""
     files = {
-        "PATH": PATH,
-        "bin/PATH": PATH,
-        "bin/tool": make_elf(b"GLIBC_2.30") + PATH,
-        "bin-clean": PATH[:-1],
+        # The top-level PATH is a metadata file, whereas bin/PATH is ordinary content.
+        "PATH": BUILD_PATH,
+        "bin/PATH": BUILD_PATH,
+        "bin/tool": make_elf(b"GLIBC_2.30") + BUILD_PATH,
+        "bin-clean": BUILD_PATH[:-1],
         "empty": b"",
         "lib/a.so": make_elf(b"GLIBC_2.31"),
         "lib/damaged.so": make_elf(b"GLIBC_2.90")[:150],
         "lib/data": make_elf(b"GLIBC_2.91"),
+        # This file counts because of its hard link, lib/second.so.
         "lib/first": make_elf(b"GLIBC_2.32"),
-        "lib/foreign.so": make_elf(b"GLIBC_2.92", machine=183),
+        "lib/foreign.so": make_elf(b"GLIBC_2.92", machine=EM_AARCH64),
     }
     for name, data in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
@@ -63,7 +71,7 @@ def scan_tree(
     tree: Path, *, packed: bool, before_finish=lambda: None
 ) -> tuple[Findings, dict[str, str]]:
     """Return the findings and file digests. With `packed`, scan while packing the tree."""
-    files, findings = FileScanner(tree, ident(), [PATH, b"/r/svc/"], MACHINE), []
+    files, findings = FileScanner(tree, ident(), [BUILD_PATH, b"/r/svc/"], EM_X86_64), []
 
     def complete() -> None:
         before_finish()
@@ -95,6 +103,8 @@ def test_checksums_paths_and_c_libraries_are_found(
     """
     monkeypatch.setattr(block_writer, "BLOCK", block_size)
     findings, digests = scan_tree(tree, packed=block_size > 0)
+    # There is one list for /r/pkgs/ and one for /r/svc/. The second is empty because a symlink into
+    # the package's own service directory is allowed.
     assert findings.files_by_build_path == [["bin/PATH", "bin/tool", "bin/twin", "link"], []]
     assert findings.libc_versions == {"GLIBC_2.30", "GLIBC_2.31", "GLIBC_2.32"}
     assert digests == {

@@ -1,4 +1,7 @@
-"""Tests for generating a package's run hook (its start script), service.toml and manifest."""
+"""Tests for generating a package's run hook (its start script), service.toml and manifest.
+
+`thing=` names the input in error messages.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +42,7 @@ ENVIRON = {"CFLAGS": "-I/x", "CPPFLAGS": "", "CXXFLAGS": "", "LDFLAGS": "", "LD_
             "exec web {{#each cfg.a as |a|}}{{sh a}} {{/each}}",
         ),
         ("{{#if cfg.a}}strace {{/if}}web", "exec {{#if cfg.a}}strace {{/if}}web"),
+        # A conditional assignment leaves no safe position for `exec`.
         ("{{#if cfg.a}}A=1 {{/if}}web", "{{#if cfg.a}}A=1 {{/if}}web"),
         ("{{pkg.path}}/bin/web \\\n  --a", "exec {{pkg.path}}/bin/web \\\n  --a"),
         ("A=$(date) web", "A=$(date) web"),

@@ -40,4 +40,5 @@ def test_version_satisfies_requirement_if_any_alternative_matches(
     ],
 )
 def test_requirement_is_described_in_words(requirement: str | None, description: str) -> None:
+    """Commas separate alternatives in order of preference. `3.14-3` means 3.14 to the last 3.x."""
     assert describe_requirement(requirement) == description

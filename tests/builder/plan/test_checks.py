@@ -66,6 +66,7 @@ def test_default_toml_must_parse_and_fit_the_schema() -> None:
         )
     )
     assert error.startswith("default.toml: port")
+    # A misspelled key gets a suggestion.
     (unknown,) = filter_messages(
         check_plan_directory(
             PLAN, make_plan_files(default="prot = 1\n", schema=schema), strict=True
@@ -226,6 +227,7 @@ def test_unguarded_leader_reference_is_a_warning() -> None:
         ("web &", 2),
         ("# don't wait\nweb & \n\necho $! >pid\nexit 0\n", 3),
         ("redis-server --daemonize yes", 2),
+        # The next word could be the option's value, so this case is not obvious.
         ("gunicorn --daemon app", None),
         ("gunicorn app --daemon", 2),
         ("redis-server --daemonize no", None),
@@ -272,7 +274,11 @@ def test_hard_coded_probe_port_is_a_warning(target: str, message: str | None) ->
         ),
         Severity.WARNING,
     )
-    assert [message in entry for entry in findings] == ([True] if message else [])
+    if message:
+        (warning,) = findings
+        assert message in warning
+    else:
+        assert findings == []
 
 
 def test_undefined_template_variable_is_a_warning() -> None:
@@ -312,12 +318,11 @@ def test_invalid_checks_file_is_reported_with_line_number() -> None:
 def test_packaged_check_that_sends_data_is_a_warning() -> None:
     """Packaged checks also run on production hosts."""
     text = '[http]\n"/" = 200\n"signs" = { http = "/", send = "name=Ada" }\n'
-    (findings,) = check_tests(text, strict=True)
-    assert (findings.severity, findings.line, "default.checks.toml" in findings.message) == (
-        Severity.WARNING,
-        3,
-        True,
-    )
+    (finding,) = check_tests(text, strict=True)
+    assert finding.severity == Severity.WARNING
+    assert finding.line == 3
+    # The warning suggests a file that is not packaged.
+    assert "default.checks.toml" in finding.message
     assert check_tests(text, strict=True, file="tests/default.checks.toml") == []
 
 
@@ -381,9 +386,11 @@ def test_templates_must_work_without_several_optional_binds(text: str, message: 
         ),
         Severity.WARNING,
     )
-    assert [message is not None and message in entry for entry in findings] == (
-        [True] if message else []
-    )
+    if message:
+        (warning,) = findings
+        assert message in warning
+    else:
+        assert findings == []
 
 
 def test_leader_warning_names_the_referenced_bind() -> None:
@@ -465,6 +472,7 @@ def test_a_time_zone_that_this_host_does_not_know_is_a_warning(
     ],
 )
 def test_a_habitat_plan_gets_a_warning_where_a_tilde_joins_lines(text, lines) -> None:
+    """In Handlebars, `~` strips adjacent whitespace. `lines` lists the lines that get a warning."""
     findings = check_plan_directory(PLAN, make_plan_files(config={"a.conf": text}), strict=False)
     assert [(finding.file, finding.line) for finding in findings] == [
         ("config/a.conf", line) for line in lines

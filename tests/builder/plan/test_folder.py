@@ -1,4 +1,7 @@
-"""Tests for locating, reading and hashing a plan's directory."""
+"""Tests for locating, reading and hashing a plan's directory.
+
+An error's `next` is its suggested next step.
+"""
 
 from __future__ import annotations
 
@@ -149,6 +152,7 @@ def test_digest_depends_only_on_build_inputs(tmp_path: Path) -> None:
         (plan / name).mkdir()
         (plan / name / "x").write_text("x")
     assert not has_digest_changed()
+    # Only the top-level results directory is ignored.
     (plan / "tests/results").mkdir(parents=True)
     (plan / "tests/results/expected").write_text("x")
     assert has_digest_changed()

@@ -20,6 +20,7 @@ PLAN = Plan(origin="acme", name="web", version="1", service=Service(run="web {{s
 NO_FILES = Folder(
     default_toml=None, schema=None, hooks={}, hook_files={}, config={}, config_install={}
 )
+# Habitat has no template variable `svc.leader_term`.
 STEAD_ONLY_LINE = 'echo {{svc.leader_term}} >"$1"\n'
 
 
@@ -27,6 +28,7 @@ def test_run_command_becomes_a_habitat_compatible_hook() -> None:
     """Habitat lacks the `sh` helper, so it is rewritten. Stead restores the original text."""
     plan_files = prepare_for_packaging(PLAN, NO_FILES)
     text = plan_files.hooks["run"].decode()
+    # The rewritten form is a comment with the original text, followed by standard helpers.
     assert "}}{{#if" in text
     assert restore(text) == "#!/bin/sh\nexec 2>&1\nexec web {{sh cfg.port}}\n"
     assert plan_files.stead_only == ()
@@ -57,6 +59,7 @@ def test_starter_plan_is_compatible_with_habitat(tmp_path: Path, minimal: bool) 
     )
     assert "STEAD_ONLY" not in workshop.metafiles(built)
     run = (workshop.install(built).path / "hooks" / "run").read_text()
+    # The `sh` helper may appear only in the comments that preserve the original text.
     assert "{{sh" not in run.replace("{{!-- stead: {{sh", "")
 
 

@@ -1,4 +1,8 @@
-"""Tests for seeding a service's data directory with the initial data from its package."""
+"""Tests for seeding a service's data directory with the initial data from its package.
+
+At build time, `link_data` moves each declared data path to INITIAL_DATA_DIR and replaces it with a
+symlink into the service's data directory.
+"""
 
 from __future__ import annotations
 
@@ -15,11 +19,11 @@ from steadlib.errors import BuildError, PlanError
 DATA = ("app/data/", "app/notes.db", "app/src/state.json", "app/empty/", "lib/cache/new/")
 
 
-def start_service(write_package: Path, service: Path, data: Collection[str] = DATA) -> None:
-    """Run the hook as a supervisor does."""
+def start_service(package: Path, service: Path, data: Collection[str] = DATA) -> None:
+    """Run the package's start script as a supervisor does, which seeds the data directory."""
     text = prepend_data_setup("run", "#!/bin/sh\nexec 2>&1\necho started\n", data)
     text = text.replace("{{sh pkg.svc_data_path}}", str(service / "data")).replace(
-        "{{sh pkg.path}}", str(write_package)
+        "{{sh pkg.path}}", str(package)
     )
     result = subprocess.run(["/bin/sh", "-c", text], capture_output=True, text=True, check=False)
     assert (result.returncode, result.stdout, result.stderr) == (0, "started\n", "")
@@ -38,6 +42,7 @@ def test_data_survives_upgrade_and_rollback(tmp_path: Path) -> None:
     (service / "data").mkdir(parents=True)
     first, second = write_package(tmp_path / "1", "one"), write_package(tmp_path / "2", "two")
     for release in (first, second):
+        # A build may link some of the paths before it links all of them.
         link_data(release, DATA[:2], service)
         link_data(release, DATA, service)
     start_service(first, service)
@@ -65,10 +70,12 @@ def test_widening_data_from_file_to_directory_seeds_the_other_files_once(tmp_pat
     for release, data in ((first, narrow), (second, wide)):
         link_data(release, data, service)
         start_service(release, service, data)
+    # The existing file keeps the first release's content, and the second release adds the other.
     assert [(second / "app/src" / name).read_text() for name in ("state.json", "program.py")] == [
         "one",
         "two",
     ]
+    # A file that the service deletes is not seeded again.
     (second / "app/src/program.py").unlink()
     start_service(second, service, wide)
     assert [path.name for path in (second / "app/src").iterdir()] == ["state.json"]
@@ -114,4 +121,5 @@ def test_run_hook_must_be_a_shell_script_if_data_paths_are_declared() -> None:
     ],
 )
 def test_overlapping_data_paths_are_detected(data: list[str], inner: str | None) -> None:
+    """Paths are compared without their `app/` prefix. `inner` is the nested or repeated path."""
     assert find_overlapping_path(data) == inner

@@ -30,10 +30,12 @@ install = "true"
 def test_checksum_is_inserted_below_each_source_with_matching_indentation(newline: str) -> None:
     text = PLAN.replace("\n", newline)
     unpinned_sources = dict(unpinned(tomllib.loads(text)))
+    # Each key is a source's path in the TOML document. The local file needs no checksum.
     assert unpinned_sources == {
         ("source", 1): Scheme.URL,
         ("source", 1, "alternate", 0): Scheme.PYPI,
     }
+    # Use "0" and "1" as the checksums.
     changed = add_hashes(
         text,
         {
@@ -57,10 +59,12 @@ def test_inline_table_is_not_edited() -> None:
 
 
 def test_lock_source_is_added_or_replaced() -> None:
-    changed = use_lock(PLAN, None, "pylock.toml")
+    changed = use_lock(PLAN, old=None, new="pylock.toml")
     assert changed == PLAN.replace("[steps]", '[[source]]\nlock = "pylock.toml"\n\n[steps]')
-    assert use_lock(changed, "pylock.toml", "uv.lock") == changed.replace("pylock.toml", "uv.lock")
+    assert use_lock(changed, old="pylock.toml", new="uv.lock") == changed.replace(
+        "pylock.toml", "uv.lock"
+    )
     assert (
-        use_lock('[package]\nname = "a"', None, "uv.lock")
+        use_lock('[package]\nname = "a"', old=None, new="uv.lock")
         == '[package]\nname = "a"\n\n[[source]]\nlock = "uv.lock"\n'
     )

@@ -1,4 +1,7 @@
-"""Tests for converting the Bash variables of a Habitat plan.sh into a `Plan`."""
+"""Tests for converting the Bash variables of a Habitat plan.sh into a `Plan`.
+
+`thing=` names the input in error messages.
+"""
 
 from __future__ import annotations
 
@@ -44,6 +47,7 @@ def test_variable_dump_is_parsed() -> None:
     ]
     variables = parse_variables([*fields, "function", "do_check", "0"])
     assert variables.scalars == {"pkg_name": "web\nx"}
+    # Empty array items are dropped, and map keys are sorted.
     assert variables.words("pkg_deps") == ("a/b",)
     assert list(variables.map("pkg_exports")) == ["a", "k"]
     assert "do_check" in variables.functions
@@ -72,6 +76,7 @@ def test_habitats_variables_become_a_plan() -> None:
             {
                 "pkg_exports": {"http": "port"},
                 "pkg_binds": {"db": "port host"},
+                # This internal map holds the values from the plan's `set_runtime_env` calls.
                 "_stead_runtime": {"A": "1"},
             },
         )
@@ -114,6 +119,7 @@ def test_scaffolding_is_a_build_dependency_and_may_add_exports() -> None:
         (Ident("core", "scaffolding-node"), Ident("core", "git")),
         (),
     )
+    # This internal variable records that the scaffolding has been loaded.
     loaded = scalars | {"_stead_scaffolded": "yes"}
     assert make_plan(Variables(loaded, arrays, {"pkg_exports": {"port": "app.port"}})).exposes == (
         "port",
@@ -180,6 +186,7 @@ def test_values_that_would_corrupt_metadata_files_are_rejected(
     assert make_plan(
         Variables(
             REQUIRED_VARIABLES,
+            # These similar values are harmless, and are accepted.
             {"pkg_bin_dirs": ("/bin", "lib/..a")},
             {"pkg_binds": {"db": "port\thost"}},
         )
@@ -200,6 +207,7 @@ def test_service_toml_adds_probes_and_timeouts() -> None:
     """The file is validated like plan.toml, and may not override the settings of plan.sh."""
     variables = Variables(scalars={"pkg_name": "web", "pkg_version": "1", "pkg_svc_user": "www"})
     service_toml = '[ready]\ntcp = "127.0.0.1:80"\n[timeouts]\ninit = 0\n'
+    # `beside` is the text of the service.toml file next to plan.sh.
     service = plan_of(variables, has_run_hook=True, thing="plan.sh", beside=service_toml).service
     assert service is not None
     assert service.ready is not None

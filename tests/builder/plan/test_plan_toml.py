@@ -1,4 +1,7 @@
-"""Tests for parsing and validating plan.toml, a package's build recipe."""
+"""Tests for parsing and validating plan.toml, a package's build recipe.
+
+An error's `thing` is its subject.
+"""
 
 from __future__ import annotations
 
@@ -247,6 +250,7 @@ def test_alternate_source_inherits_unpack_setting() -> None:
         (
             MINIMAL + '[service]\nlisten = ["80", "81"]\n[service.ready]\nfd = 4\n',
             "plan.toml:6",
+            # The two listening sockets occupy file descriptors 3 and 4.
             "use fd = 5",
         ),
         (MINIMAL + "[service.limits]\nmemory = 512\n", "plan.toml:5", "memory 512 is not between"),
@@ -471,6 +475,7 @@ def test_arbitrary_values_yield_a_plan_or_an_input_error(
         name_or_file = read(text).name
     except InputError as error:
         name_or_file = error.thing.partition(":")[0]
+    # Either the plan was parsed, or the error's subject is the plan file.
     assert name_or_file in ("web", "plan.toml")
 
 

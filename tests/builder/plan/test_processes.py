@@ -1,4 +1,7 @@
-"""Tests for the `[process.NAME]` tables of plan.toml, which define workers and scheduled jobs."""
+"""Tests for the `[process.NAME]` tables of plan.toml, which define workers and scheduled jobs.
+
+`thing=` names the input in error messages.
+"""
 
 from __future__ import annotations
 
@@ -67,6 +70,7 @@ def test_each_process_gets_a_hook_without_making_the_package_stead_only() -> Non
 
 
 def test_release_hook_makes_the_package_stead_only() -> None:
+    """The release hook runs tasks such as migrations, so it also sets up the data paths."""
     folder = prepare_for_packaging(
         read_plan(PLAN, thing="plan.toml"),
         replace(NO_FILES, hooks={"release": b"#!/bin/sh\nmigrate\n"}),

@@ -41,6 +41,7 @@ def extract_keys(value: Any) -> Any:
 def test_example_context_has_the_same_keys_as_a_real_context() -> None:
     """A template that renders with the example must also render on a host."""
     me, redis = make_group_member("h1", "web"), make_group_member("h1", "redis", port=6379)
+    # The census is the supervisor's view of all service instances in the cluster.
     real = build_template_context(
         make_package_view(), {}, build_census([me, redis]), me, {"redis": [redis]}
     )
@@ -63,7 +64,7 @@ def test_dependencies_and_exports_have_values() -> None:
     )
     assert rendered == [
         "/hab/pkgs/core/openssl/0/20000101000000",
-        "port",
+        "port",  # The example value of a bound service's setting is the setting's name.
         "/hab/pkgs/t/web/1.0/20000101000000/share",
         "127.0.0.1",
     ]

@@ -1,6 +1,6 @@
 """Tests for `stead plan test`, which builds a plan, starts its service and runs its checks.
 
-A bind is a named dependency on another service.
+A bind is a named dependency on another service. Exit code 12 means that a check failed.
 """
 
 from __future__ import annotations
@@ -107,6 +107,7 @@ site = "../site"
             "http /nothing": "failed",
             "tcp {{cfg.port}}": "passed",
             "exec cat config/site.txt": "passed",
+            # The script expects port 80, but the test run assigns a free port.
             "program smoke.sh": "failed",
         }
     }
@@ -134,6 +135,7 @@ def test_startup_failure_fails_only_its_own_suite(plans: PlanDirectory) -> None:
         "taken": {"service ready": "failed", "http /": "skipped"},
     }
     assert "building" in result.err
+    # Without the failing suite, the command succeeds and reuses the build.
     (plans.home / "site/tests/taken.checks.toml").unlink()
     rerun = plans.test("site")
     assert (rerun.code, "building" in rerun.err) == (0, False), rerun.err

@@ -1,6 +1,8 @@
 """Tests for reading the test suites of `stead plan test`.
 
 tests/checks.toml holds the common checks, and each tests/NAME.checks.toml defines a suite.
+
+An error's `next` is its suggested next step.
 """
 
 from __future__ import annotations
@@ -69,6 +71,7 @@ def test_suite_that_checks_only_rendered_files_does_not_start_the_service(plan: 
     assert {name: suite.needs_service for name, suite in suites.items()} == {
         "default": True,
         "users": False,
+        # A file's mode cannot be checked by rendering alone.
         "modes": True,
     }
     assert [check.title for check in suites["users"].checks] == [
@@ -116,11 +119,13 @@ def test_free_ports_are_assigned_unless_the_suite_sets_them() -> None:
         "support": 5,
         "port_name": "x",
     }
-    assert set(find_port_keys(default, ["http.listen"])) == {
+    # A key is a port if it is exposed or named like one. "report" and "support" are not.
+    assert set(find_port_keys(default, exposed=["http.listen"])) == {
         ("port",),
         ("http", "listen"),
         ("http", "tls-port"),
     }
+    # The second argument is the suite's own configuration.
     config = assign_free_ports(default, {"port": 8080, "word": "a"}, ["http.listen"])
     assert (config["port"], config["word"], config["http"].keys()) == (
         8080,

@@ -198,6 +198,7 @@ def test_only_the_result_of_node_gyp_is_packaged(tmp_path: Path) -> None:
     assert {str(path.relative_to(module)) for path in module.rglob("*") if path.is_file()} == kept
     assert not (module / "build/deps").exists()
     assert not (module / "node-addon-api").exists()
+    # Files outside node_modules are kept.
     assert len(list(other.iterdir())) == 2
 
 
@@ -223,6 +224,7 @@ def test_gems_are_packaged_without_their_object_files(tmp_path: Path) -> None:
 
 
 def test_generated_default_toml_is_validated(workshop: Workshop) -> None:
+    # The first file is invalid UTF-8, and the second is invalid TOML.
     for number, content in enumerate(("\\\\377", "a =")):
         with pytest.raises((BuildError, FormatError), match=r"default\.toml"):
             workshop.build(
@@ -231,6 +233,7 @@ def test_generated_default_toml_is_validated(workshop: Workshop) -> None:
                     name=f"plan{number}",
                 )
             )
+    # This plan overwrites default.toml, so that the exposed port is no longer defined.
     plan = """
         pkg_name=tiny
         pkg_version=1.0
@@ -256,10 +259,12 @@ def test_package_over_the_install_limits_is_rejected_before_packing(
         raise AssertionError("it was packed")
 
     monkeypatch.setattr("builder.steps.assemble.write_package", fail_if_called)
+    # A 9 GiB file exceeds the default size limit.
     with pytest.raises(LimitError, match="9663676416 bytes"):
         workshop.build(
             workshop.plan(PLAN.format(install='mkdir -p "$out"; truncate -s 9G "$out/zeros"'))
         )
+    # Two hard links to a 60 KiB file fit within 100 kB, so the build proceeds to packing.
     monkeypatch.setattr("builder.steps.assemble.INSTALL_LIMITS", ArchiveCaps(output=100_000))
     with pytest.raises(AssertionError, match="packed"):
         workshop.build(
@@ -269,6 +274,7 @@ def test_package_over_the_install_limits_is_rejected_before_packing(
                 )
             )
         )
+    # The number of files is limited too.
     monkeypatch.setattr("builder.steps.assemble.INSTALL_LIMITS", ArchiveCaps(members=20))
     with pytest.raises(LimitError, match="more than 20 files and directories"):
         workshop.build(
@@ -325,6 +331,7 @@ def test_build_tree_is_kept_only_if_it_conflicts_with_a_cached_release(
         built = workshop.build(workshop.plan(plan, name="sh", file="plan.sh"), sandbox=False)
         assert not workshop.root.package(built.ident).exists()
         assert not list((workshop.root.path / "cache" / "build").rglob("text"))
+    # Different content under the same release is a conflict, and its files are kept.
     with pytest.raises(ConflictError, match="releases are immutable"):
         workshop.build(workshop.plan(PLAN.format(install='echo other > "$out/text"')))
     assert [
@@ -349,6 +356,7 @@ def test_copy_to_a_full_disk_leaves_no_partial_file(tmp_path: Path) -> None:
 def test_concurrent_builds_can_publish_the_same_result(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, can_hard_link: bool
 ) -> None:
+    """A second build publishes the artifact just after the first has linked or copied it."""
     (artifact := tmp_path / "same.hart").write_bytes(b"whole")
     results, link, copy, others = (
         tmp_path / "results",

@@ -1,5 +1,7 @@
 """Tests for reusing builds with `--if-changed`, and for the immutability of releases.
 
+A release is a build's timestamp. The tests use a fixed one unless they pass `release=None`.
+
 A `Workshop` builds and installs packages in a temporary Stead root directory.
 """
 
@@ -91,9 +93,11 @@ def test_builds_in_the_same_second_get_distinct_releases(workshop: Workshop) -> 
         (plan_dir / "default.toml").write_text(f"a = {number}\n")
         built = workshop.build(plan_dir, release=None)
         releases.append(built.ident.release)
+        # An installed release stays taken even without its artifact.
         if number == 0:
             workshop.install(built)
             built.path.unlink()
+    # The workshop's clock is fixed at 2027-01-15 08:00:00.
     assert releases == ["20270115080000", "20270115080001", "20270115080002"]
 
 

@@ -1,6 +1,8 @@
 """Tests for `stead plan pin`, which adds checksums and lock files to a plan.
 
 A temporary directory serves as the Python package index.
+
+An error's `next` is its suggested next step.
 """
 
 from __future__ import annotations
@@ -84,6 +86,7 @@ def test_pin_fails_in_an_empty_directory_and_keeps_an_existing_lock_file(tmp_pat
     with pytest.raises(NotFoundError, match="has no plan"):
         pin(tmp_path / "shop", **arguments)
     (tmp_path / "shop/uv.lock").write_text("version = 1\n")
+    # `lock` is the newly created lock file, so None means that the existing one was kept.
     assert pin(tmp_path / "shop", **arguments).lock is None
 
 
@@ -92,7 +95,8 @@ def test_pin_fails_in_an_empty_directory_and_keeps_an_existing_lock_file(tmp_pat
 def test_lock_file_is_created_with_the_packaged_python_version(
     tmp_path: Path, requested: str, version: str
 ) -> None:
-    """The host has no Python on its PATH."""
+    """The host has no Python on its PATH. Without a requested version, Stead uses 3.13."""
+    # This fake Python writes its own version to the lock file.
     script = """#!/bin/sh\ncase $* in *' lock '*) echo %s >pylock.toml;; *) echo '{"a": 1}'; esac"""
     (tmp_path / "shop").mkdir()
     files = {".python-version": requested, "requirements.txt": "flask\n", "app.py": "app.run()\n"}

@@ -1,6 +1,8 @@
 """Tests for building from a plan.sh, Habitat's Bash plan format with `do_*` callbacks.
 
 A `Workshop` builds and installs packages in a temporary Stead root directory.
+
+An error's `thing` is its subject.
 """
 
 from __future__ import annotations
@@ -222,6 +224,7 @@ def test_dependencies_are_available_through_path_and_helper_functions(workshop: 
     package = workshop.install(built)
     assert (package.path / "path").read_text().splitlines() == [str(installed.path)] * 2
     assert (package.path / "script").read_text() == f"#!{installed.path}/bin/fancy\n"
+    # TDEPS lists the transitive runtime dependencies.
     assert workshop.metafiles(built)["TDEPS"].decode() == f"{installed.ident}\n"
     assert not built.artifact.relocatable
 
@@ -267,6 +270,7 @@ def test_scaffolding_supplies_callbacks_dependencies_and_exports(workshop: Works
     (plan_dir.parent / "main").write_text("main")
     built = workshop.build(plan_dir.parent)
     package = workshop.install(built)
+    # The words come from the application's source, the tool package and the plan's variable.
     assert (package.path / "file").read_text() == "main small here\n"
     files = {name: data.decode() for name, data in workshop.metafiles(built).items()}
     assert files["DEPS"].startswith("acme/other/1.0/")
@@ -278,7 +282,7 @@ def test_scaffolding_supplies_callbacks_dependencies_and_exports(workshop: Works
 
 
 def test_programs_of_the_host_are_not_replaced_by_links(workshop: Workshop) -> None:
-    """Habitat's scaffolding for Node links /usr/bin/env to a package, since its studio has none."""
+    """Habitat's build library for Node creates /usr/bin/env, which Habitat's chroot lacks."""
     text = (
         SMALL
         + """do_build() {
@@ -396,6 +400,7 @@ def test_a_failed_callback_shows_its_own_log(workshop: Workshop) -> None:
                 + "do_prepare() { echo early; }\n    do_build() { echo broken >&2; false; }\n",
             )
         )
+    # `tail` holds the last lines of the failed callback's log.
     assert caught.value.data["tail"] == ["broken"]
 
 
@@ -445,8 +450,10 @@ def test_an_interrupted_build_cleans_up_and_leaves_no_prefix(
     finally:
         child.send_signal(signal.SIGTERM)
     _, stderr = child.communicate(timeout=60)
+    # 130 is the conventional exit code of an interrupted command.
     assert (child.returncode, b"  interrupted\n" in stderr) == (130, True)
     assert (plan_dir / "started").exists()
+    # The do_after_failure callback creates this file.
     assert (plan_dir / "told").exists()
     assert workshop.leftovers() == []
     assert not (workshop.root.pkgs / "acme").exists()

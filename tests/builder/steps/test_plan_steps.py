@@ -38,6 +38,7 @@ def test_a_source_that_changed_in_the_cache_since_it_was_fetched_is_refused(tmp_
 def test_steps_do_not_inherit_tokens_from_the_environment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The build step fails if it finds either token in its environment."""
     workshop = Workshop(tmp_path)
     monkeypatch.setenv("STEAD_TOKEN", "of-the-process")
     plan_dir = workshop.plan(

@@ -54,11 +54,15 @@ def project(request, tmp_path):
 
 
 def compile_once(project, command):
+    """Write a plan that runs the command only if its output is not in the cached `work`
+    directory.
+    """
     build = f"test -e work/program || {{ echo compiling; {command}; }}"
     project.write_plan(["work"], build, 'cp work/program "$out/"')
 
 
 def test_cached_output_is_kept_only_while_the_inputs_are_unchanged(project):
+    """An edited source, a deleted source and an edited plan each invalidate the cache."""
     compile_once(project, "cat *.txt >work/program")
     project.write({"a.txt": "1", "b.txt": "b"})
     assert (project.build() / "program").read_text() == "1b"
@@ -74,11 +78,13 @@ def test_cached_output_is_kept_only_while_the_inputs_are_unchanged(project):
 
 @pytest.mark.parametrize("variable", ["prefix", "SOURCE_DATE_EPOCH"])
 def test_output_that_contains_its_release_is_not_reused(project, variable):
+    """Both variables have a different value in every release."""
     compile_once(project, f'echo "${variable}" >work/program')
     assert (project.build() / "program").read_text() != (project.build() / "program").read_text()
 
 
 def test_the_partial_output_of_a_failed_build_is_not_reused(project):
+    """If the partial file were reused, the second build would skip the command and succeed."""
     compile_once(project, "echo half >work/program; false")
     for _ in range(2):
         with pytest.raises(BuildError):
@@ -94,6 +100,9 @@ def test_a_cache_without_recorded_inputs_is_not_trusted(project):
 
 
 def test_maven_keeps_its_downloads_but_not_the_modules_of_other_sources(project):
+    """The step lists Maven's local repository, and then adds two modules to it.
+    maven-metadata-local.xml marks a module as locally built, so a source change must evict it.
+    """
     build = """cd "${MAVEN_OPTS#*=}"; ls; mkdir -p downloaded/1 installed/1
     touch downloaded/1/a.jar installed/1/a.jar installed/maven-metadata-local.xml"""
     project.write_plan(["maven"], build, "true")
@@ -138,6 +147,7 @@ def switch_sources(project, file, text, run, *, compile_message=None):
         project.write({file: text.replace("WORD", word)})
         assert run(project.build()) == word
     log = project.log
+    # Building the same sources again must not recompile them.
     assert run(project.build(release=None)) == "other"
     if compile_message:
         assert compile_message in log
@@ -176,6 +186,7 @@ def test_cmake_follows_its_sources_and_the_defaults_of_its_options(real_project)
     project.write({"CMakeLists.txt": lists.replace("END .", 'END ""')})
     main = '#include <stdio.h>\nint main(void) { puts("WORD" END); }'
     switch_sources(project, "main.c", main, run_app, compile_message="Building C object")
+    # Change the default of END from "" to ".". A stale CMake cache would keep the old value.
     project.write({"CMakeLists.txt": lists})
     assert run_app(project.build()) == "other."
 

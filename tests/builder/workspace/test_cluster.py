@@ -31,6 +31,7 @@ if __name__ == "__main__":
         sys.stdin.read()
 """  # noqa: E501
 UNSHARE = ["unshare", "--mount"]
+# Maps each one-letter plan to its dependencies, so i depends on a and g.
 LAYERS = {"a": "", "g": "", "i": "ag", "j": "i"}
 
 
@@ -113,14 +114,19 @@ def test_cluster_build_matches_local_build_without_sharing_the_signing_key(
     worker_root.mkdir()
     with start_cluster(workspace, worker_root) as options:
         workspace.plan("g", install="echo reason; exit 3")
+        # Exit code 10 means that a build failed.
         results = workspace.build(*options, *release, code=10)
         assert Path(results["g"]["error"]["log"]).read_text().strip() == "reason"
+        # Repair g, and kill the command while it builds j, which depends on i.
         workspace.plan("g")
         workspace.kill_during("j", "i", *options, *release)
         remote_results = workspace.build(*options, *release)
     assert {name for name, entry in remote_results.items() if entry["state"] == "built"} == {"j"}
     assert [
-        path for path in worker_root.rglob("*") if path.suffix == ".key" or "cluster/" in str(path)
+        # The worker keeps neither a secret key nor any of the cluster's working files.
+        path
+        for path in worker_root.rglob("*")
+        if path.suffix == ".key" or "cluster/" in str(path)
     ] == []
     subprocess.run(
         [STEAD, "pkg", "evidence", "verify", remote_results["j"]["result"]],

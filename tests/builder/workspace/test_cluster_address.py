@@ -28,11 +28,13 @@ def test_tls_is_used_when_there_is_a_certificate(
 @pytest.mark.parametrize(
     ("argument", "has_certificate"),
     [
+        # A remote scheduler requires TLS, and TLS requires a certificate.
         ("10.0.0.1:8786", False),
         ("tcp://10.0.0.1:8786", True),
         ("tls://10.0.0.1:8786", False),
         ("tls://127.0.0.1:8786", False),
         ("localhost.example:8786", False),
+        # These addresses have an unsupported scheme or no valid port.
         ("inproc://127.0.0.1:1", True),
         ("build.example", True),
         ("tls://build.example:x", True),

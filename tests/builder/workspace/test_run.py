@@ -1,6 +1,10 @@
 """Tests for `stead pkg build --all` with real builds.
 
-The workspace has ten interdependent plans, named a to j.
+The workspace has ten plans, named a to j. In one group, c depends on a and b, d on b, e on c and d,
+and f on e. In the other, h depends on g, i on g and h, and j on i.
+
+`states()` runs a build and returns each plan's outcome. `code` is the expected exit code: 10 for a
+failed build, and 2 for a usage error.
 """
 
 from __future__ import annotations
@@ -29,6 +33,7 @@ def test_only_changed_plan_and_its_dependents_are_rebuilt(workspace: Workspace) 
     second = workspace.build()
     assert "".join(name for name, entry in second.items() if entry["state"] == "built") == "cef"
     assert workspace.installed() == dict.fromkeys("abcdeghi", 1)
+    # The rebuilt e depends on the new release of c.
     release = second["c"]["ident"]
     assert (workspace.root / "pkgs" / second["e"]["ident"] / "DEPS").read_text().splitlines()[
         0
@@ -51,6 +56,7 @@ def test_failure_blocks_dependents_and_suggests_a_command(workspace: Workspace) 
 
 
 def test_after_a_kill_finished_plans_are_not_built_again(workspace: Workspace) -> None:
+    # Kill the command while it builds f, which depends on e.
     workspace.kill_during("f", "e")
     results = workspace.states()
     assert {results[name] for name in "abcde"} == {"unchanged"}
@@ -58,6 +64,7 @@ def test_after_a_kill_finished_plans_are_not_built_again(workspace: Workspace) -
 
 
 def test_changes_since_a_revision_are_built_with_their_dependents(tmp_path: Path) -> None:
+    # Here, j depends on i, which depends on a.
     workspace = Workspace(tmp_path, layers={"a": "", "i": "a", "j": "i"})
     git = ["git", "-c", "user.name=x", "-c", "user.email=x", "-C", str(workspace.plans_dir)]
     for command in (["init", "-q", "-b", "main"], ["add", "."], ["commit", "-q", "-m", "first"]):
@@ -65,5 +72,6 @@ def test_changes_since_a_revision_are_built_with_their_dependents(tmp_path: Path
     workspace.build()
     (workspace.plans_dir / "i/new").write_text("new")
     assert workspace.states("--changed-since", "main") == {"i": "built", "j": "built"}
+    # An unknown revision is reported as the error's subject (`thing`).
     workspace.build("--changed-since", "nothing", code=2)
     assert json.loads(workspace.stderr)["thing"] == "revision 'nothing'"

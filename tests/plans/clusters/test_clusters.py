@@ -28,6 +28,7 @@ def roll_out(lab, release, code=0):
 
 
 def update(lab):
+    """Roll out a release dated 2030, and check that at most one member is down at a time."""
     release = lab.install_release(2030)
     with ThreadPoolExecutor() as pool:
         rollout = pool.submit(roll_out, lab, release)
@@ -38,6 +39,7 @@ def update(lab):
 
 
 def roll_out_crashing_release(lab):
+    """Check that the rollout fails (exit code 11) and rolls back after touching only one member."""
     before = {number: lab.service_status(number) for number in lab.hosts}
     roll_out(lab, lab.install_release(2031, "#!/bin/sh\nexit 1\n"), code=11)
     assert all(
@@ -89,6 +91,7 @@ def cut_off_leader(lab):
 
 
 def replace_host(lab):
+    """Permanently remove host 0 from the cluster, and add host 3."""
     lab.crash(0)
     lab.run("ring", "depart", "h0")
     lab.add_host(3)
@@ -126,11 +129,13 @@ def test_a_cluster_keeps_its_writes(program, tmp_path):
             return sorted(total - before.get(n, 0) for n, total in lab.count_starts().items())
 
         assert count_starts(update) == [1, 1, 1]
+        # One member starts the bad release, and then the old release again.
         assert count_starts(roll_out_crashing_release) in (
             [0, 0, 2],
             [0, 0, 3],
         )  # It may be retried once.
         assert count_starts(change_secrets) == [0, 0, 0]
+        # When one member fails, the other two are never restarted.
         assert count_starts(lose_leader)[:2] == [0, 0]
         assert count_starts(cut_off_leader)[:2] == [0, 0]
         assert count_starts(replace_host)[:2] == [0, 0]

@@ -104,6 +104,7 @@ def test_columns_variable_enables_table_layout_in_a_pipe(
         empty_message="nothing",
     )
     assert capsys.readouterr().out == "name  exit code\nweb   1\n"
+    # Invalid widths, including a non-ASCII digit, are ignored.
     for nonsense in ("", "0", "wide", "-1", "\u0663"):
         monkeypatch.setenv("COLUMNS", nonsense)
         console.show_rows(
@@ -200,6 +201,7 @@ def test_json_escapes_only_unencodable_and_control_characters(
     monkeypatch.setenv("LC_ALL", locale)
     monkeypatch.delenv("LANG", raising=False)
     monkeypatch.delenv("LC_CTYPE", raising=False)
+    # The value holds a control character, a lone surrogate and a right-to-left override.
     data = {"ü😀": "\x9b\udcff\u202e"}
     assert console.format_json(data, stream=stream) == output
     assert json.loads(output) == data

@@ -51,6 +51,7 @@ def test_status_line_is_erased_before_a_message_is_printed(monkeypatch: pytest.M
 def test_only_the_outermost_slow_program_is_shown(monkeypatch: pytest.MonkeyPatch) -> None:
     terminal = use_terminal(monkeypatch)
     monkeypatch.setattr(console, "last_message_s", time.monotonic())
+    # A program that exits within the quiet period (the delay before the line appears) is not shown.
     with show_still_running("npm"):
         pass
     assert "npm" not in terminal.getvalue()

@@ -24,6 +24,7 @@ def test_lines_are_broken_between_words_only(words: list[str], width: int) -> No
     lines = wrap(" ".join(words), width, indent="  ", hang="    ")
     assert " ".join(line.strip() for line in lines).split() == words
     assert all(
+        # A word is overlong if it does not fit after the four-column hanging indent.
         display_width(line) <= width or max(map(display_width, line.split())) + 4 > width
         for line in lines
     )
@@ -61,8 +62,13 @@ def test_headers_and_labels_are_styled_but_values_are_not() -> None:
     """Styling does not count toward the width."""
     rows = [{"name": "web", "because": "one two three four"}]
     lines = format_table(
-        rows, ["name", "because"], 20, style_header=str.upper, style_label=lambda word: f"<{word}>"
+        rows,
+        ["name", "because"],
+        width=20,
+        style_header=str.upper,
+        style_label=lambda word: f"<{word}>",
     )
+    # At this width, the second column moves below the row and gets a label.
     assert lines == ["NAME", "web", "    <because> one two", "      three four"]
 
 
@@ -74,6 +80,7 @@ def test_decoder_output_is_independent_of_chunk_boundaries(sizes: list[int]) -> 
     for size in [*sizes, len(data)]:
         output += decoder.feed(data[offset : offset + size])
         offset += size
+    # Color codes are removed. Other escape sequences and invalid bytes are escaped.
     assert output == "grün rot 日本 \\x1b[2J\nnext\\x1b\n\\xff\n"
 
 
@@ -81,13 +88,14 @@ def test_timestamp_cell_is_formatted_to_the_second_in_utc() -> None:
     timestamp = "2026-12-21T02:26:40.123456"
     assert format_cell("created_at", timestamp) == "2026-12-21T02:26:40Z"
     assert format_cell("created_at", None) == "-"
+    # The column name, not the value, determines whether a cell is a timestamp.
     assert format_cell("because", timestamp) == timestamp
 
 
 def test_text_continues_on_the_same_line_after_an_overlong_path() -> None:
     """The terminal wraps the path itself, so the path can still be copied."""
     path = f'"/{"x" * 50}.py",'
-    assert wrap(f"File {path} line 3, in main", 40, hang="  ") == [
+    assert wrap(f"File {path} line 3, in main", width=40, hang="  ") == [
         "File",
         f"  {path} line 3, in main",
     ]

@@ -37,6 +37,7 @@ def shelf(tmp_path, monkeypatch):
 def test_database_password_is_read_from_the_provider(shelf):
     (shelf / "secrets").mkdir()
     (shelf / "secrets" / "catalog").write_text('{"password": "Geheim1"}')
+    # `dict` stands in for the driver's connect function, and returns the arguments it receives.
     assert DatabasePassword("aws-sm:catalog").connect(dict, {"user": "depot"}) == {
         "user": "depot",
         "password": "Geheim1",
@@ -44,6 +45,7 @@ def test_database_password_is_read_from_the_provider(shelf):
 
 
 def test_host_identity_is_verified_by_the_provider(shelf):
+    """The fake provider calls every host "one". A proof is valid only for the value it signed."""
     host = open_cloud(Feature.IDENTITY, "aws-sts", {"SHELF": str(shelf)})
     proof = asyncio.run(host.sign(b"this depot"))
     assert asyncio.run(RoleVerifier().identify_caller(proof, b"this depot")).arn == "one"

@@ -12,7 +12,7 @@ from steadlib.http.certificate import (
     explain_rejection,
 )
 
-SELF_SIGNED = 19
+SELF_SIGNED = 19  # OpenSSL's X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN.
 
 
 @pytest.mark.parametrize(

@@ -24,6 +24,8 @@ MAKE_CERTIFICATE = (
 
 
 class EchoHandler(BaseHTTPRequestHandler):
+    """A handler that echoes the path and the Host and Proxy-Authorization headers (or None)."""
+
     def do_GET(self):
         body = f"{self.path} {self.headers['Host']} {self.headers['Proxy-Authorization']}".encode()
         self.send_response(200)
@@ -71,7 +73,7 @@ def test_http_request_works_directly_and_through_a_proxy():
         )
     assert (proxy.asked, proxy.logins) == (
         [f"GET http://{HOSTNAME}/x?y"],
-        ["Basic YW5uOnNlY3JldA=="],
+        ["Basic YW5uOnNlY3JldA=="],  # ann:secret
     )
 
 
@@ -108,7 +110,7 @@ def test_an_https_server_is_reached_through_a_tunnel(tmp_path):
         )
         assert (proxy.asked, proxy.logins) == (
             [f"CONNECT {HOSTNAME}:443"],
-            ["Basic YW5uOnNlY3JldA=="],
+            ["Basic YW5uOnNlY3JldA=="],  # ann:secret
         )
         with pytest.raises(ssl.SSLCertVerificationError):
             fetch("https://other.invalid/", proxy=with_credentials(proxy), context=client_context)

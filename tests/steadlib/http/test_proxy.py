@@ -91,13 +91,13 @@ def test_loopback_and_instance_metadata_bypass_the_proxy(host):
 )
 def test_no_proxy_lists_names_addresses_and_networks(host, no_proxy, direct):
     """The matching rules follow curl."""
-    assert is_direct(host, 443, no_proxy) is direct
+    assert is_direct(host, port=443, no_proxy=no_proxy) is direct
 
 
 def test_password_is_sent_to_the_proxy_but_hidden_in_str_and_repr():
     """These strings end up in logs."""
     proxy = choose_proxy("https://e.org", {"HTTPS_PROXY": "http://ann:s%40cret@proxy.example:3128"})
-    assert proxy.headers == {"Proxy-Authorization": "Basic YW5uOnNAY3JldA=="}
+    assert proxy.headers == {"Proxy-Authorization": "Basic YW5uOnNAY3JldA=="}  # ann:s@cret
     assert proxy.url == "http://ann:s%40cret@proxy.example:3128"
     assert "cret" not in f"{proxy} {proxy!r}"
 

@@ -26,7 +26,10 @@ def fake_dns(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[str], list[
 
 
 def make_addrinfo(*addresses: tuple[Any, ...]) -> list[Any]:
-    return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", address) for address in addresses]
+    return [
+        (socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", address)
+        for address in addresses
+    ]
 
 
 @pytest.fixture

@@ -16,6 +16,10 @@ HOSTNAME = "server.invalid"  # Only the proxy can resolve this name.
 
 
 class Handler(BaseHTTPRequestHandler):
+    """A handler that sets a cookie, and echoes the Cookie header or else the User-Agent,
+    "stead".
+    """
+
     def do_GET(self):
         body = self.headers.get("Cookie", "").encode() or self.headers["User-Agent"].encode()
         self.send_response(302 if self.path == "/moved" else 200)
@@ -51,7 +55,7 @@ async def test_remote_host_uses_the_proxy_and_loopback_does_not(server):
             direct = await client.request("GET", f"http://127.0.0.1:{server[1]}/x", limit=100)
     assert (proxied.body, direct.body) == (b"stead", b"stead")
     assert proxy.asked == [f"GET http://{HOSTNAME}/x"]
-    assert proxy.logins == ["Basic YW5uOnNlY3JldA=="]
+    assert proxy.logins == ["Basic YW5uOnNlY3JldA=="]  # ann:secret
 
 
 async def test_cookies_are_not_kept_and_redirects_not_followed(server):

@@ -1,4 +1,7 @@
-"""Tests for choosing a service's Unix account (`hab` by default) and inherited environment."""
+"""Tests for choosing a service's Unix account (`hab` by default) and inherited environment.
+
+An error's `next` is its suggested next step.
+"""
 
 import grp
 import os
@@ -21,7 +24,7 @@ MISSING = "no-such-user-here"
 def test_current_user_is_used_if_switching_is_disabled() -> None:
     """Without the capabilities, or with --own-user, everything runs as the current user."""
     assert resolve_account("nobody", "nogroup", can_switch=False) == get_current_account()
-    assert resolve_account(MISSING, None, can_switch=False) == get_current_account()
+    assert resolve_account(MISSING, svc_group=None, can_switch=False) == get_current_account()
 
 
 def test_a_package_runs_as_the_user_it_names() -> None:
@@ -35,7 +38,7 @@ def test_a_package_runs_as_the_user_it_names() -> None:
 def test_missing_user_is_an_error() -> None:
     """Falling back to the current user would silently give the service more privileges."""
     with pytest.raises(ServiceError, match=MISSING) as caught:
-        resolve_account(MISSING, None, can_switch=True)
+        resolve_account(MISSING, svc_group=None, can_switch=True)
     assert f"useradd --system --user-group {MISSING}" in caught.value.next
 
 
@@ -61,7 +64,7 @@ def test_without_the_default_user_a_service_runs_as_the_supervisors_user(
     """Many hosts have no user hab, and must keep working."""
     set_accounts(set(), set())
     account = resolve_account("hab", "hab", can_switch=True)
-    assert account.uid is None
+    assert account.uid is None  # The user is not switched.
     command = "create it: useradd --system --user-group hab"
     assert (
         account.notice
@@ -73,7 +76,7 @@ def test_package_without_a_user_runs_as_current_user_with_a_notice(
     set_accounts: Callable[[set[str], set[str]], None],
 ) -> None:
     set_accounts(set(), set())
-    account = resolve_account(None, None, can_switch=True)
+    account = resolve_account(svc_user=None, svc_group=None, can_switch=True)
     assert account.notice.startswith(f"runs as {get_current_account().user}: ")
 
 
@@ -110,14 +113,11 @@ def test_a_missing_default_user_is_reported_when_the_supervisor_starts(
     """The warning precedes any service running as root, and applies only if users are switched."""
     set_accounts(existing, existing)
     warning = describe_missing_default_user(can_switch=can_switch)
-    assert (
-        (
-            f"run as {get_current_account().user}; create it: useradd --system --user-group hab"
-            in warning
-        )
-        is is_reported
-        is bool(warning)
-    )
+    if is_reported:
+        user = get_current_account().user
+        assert f"run as {user}; create it: useradd --system --user-group hab" in warning
+    else:
+        assert warning == ""
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="others never run anything as root")

@@ -37,7 +37,7 @@ def test_each_pipe_has_its_own_output_and_limit() -> None:
     )
     assert status == ExitStatus(3)
     assert (get_content(stdout), stdout.dropped) == (b"out\n", 0)
-    assert (get_content(stderr), stderr.dropped) == (b"a long", 9)
+    assert (get_content(stderr), stderr.dropped) == (b"a long", len(" message\n"))
 
 
 def test_background_process_holding_the_pipes_does_not_delay_the_result() -> None:
@@ -49,5 +49,5 @@ def test_background_process_holding_the_pipes_does_not_delay_the_result() -> Non
 def test_deadline_kills_the_process_group() -> None:
     status, (stdout, _) = run("(sleep 60; echo survived); echo survived", deadline=time.monotonic())
     assert status.timed_out
-    assert status.code < 0
+    assert status.code < 0  # A signal killed the process.
     assert get_content(stdout) == b""

@@ -17,15 +17,16 @@ def row(local: str, state: str, inode: int) -> str:
 
 
 def test_connections_and_truncated_rows_are_skipped() -> None:
+    """State 0A is LISTEN and 01 is ESTABLISHED. Ports are hexadecimal, so 22C4 is 8900."""
     rows = [
-        row("00000000:22C4", "0A", 1),
+        row("00000000:22C4", "0A", inode=1),
         "cut off: 01",
-        row("00000000:22C5", "0A", 2),
-        row("00000000:22C4", "01", 3),
+        row("00000000:22C5", "0A", inode=2),
+        row("00000000:22C4", "01", inode=3),
     ]
     assert list(parse_listeners(rows, "tcp")) == [
-        Listener("0.0.0.0", 8900, 1),
-        Listener("0.0.0.0", 8901, 2),
+        Listener("0.0.0.0", port=8900, inode=1),
+        Listener("0.0.0.0", port=8901, inode=2),
     ]
 
 

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from steadlib.linux import procfs
 from steadlib.linux.procfs import Stat, parse_stat
 
+# The fields that follow the process name in /proc/PID/stat.
 TAIL = b" S 2 3 4 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 987654 1000 20"
 
 
@@ -47,8 +48,8 @@ def test_stat_of_current_process_matches_os_values() -> None:
         os.getpgid(0),
         os.getsid(0),
     )
-    assert procfs.read_stat(2**22 + 1) is None
-    assert len(procfs.read_boot_id()) == 36
+    assert procfs.read_stat(2**22 + 1) is None  # This exceeds Linux's PID limit.
+    assert len(procfs.read_boot_id()) == 36  # The boot ID is a UUID.
 
 
 def test_live_processes_exclude_the_current_process() -> None:
@@ -58,4 +59,7 @@ def test_live_processes_exclude_the_current_process() -> None:
 
 def test_process_that_fails_the_recheck_is_not_signalled() -> None:
     """The PID may have been reused since the process was listed."""
-    assert not procfs.send_signal(os.getppid(), 9, lambda stat: stat.start_time == -1)
+    # No process has this start time, so SIGKILL is never sent.
+    assert not procfs.send_signal(
+        os.getppid(), signum=9, predicate=lambda stat: stat.start_time == -1
+    )

@@ -19,6 +19,7 @@ def test_a_program_has_an_exit_code_and_output() -> None:
         b"err\n",
         "err",
     )
+    # The failure reason comes from stderr, or from the exit code if stderr is empty.
     assert run_program(["false"]).reason == "exit code 1"
     assert run_program(["pwd"], cwd=Path("/"), environ={"PATH": "/usr/bin:/bin"}).text == "/\n"
 
@@ -26,7 +27,9 @@ def test_a_program_has_an_exit_code_and_output() -> None:
 @pytest.mark.parametrize(("argv", "missing"), [("no-such-program", True), ("/etc/passwd", False)])
 def test_start_failure_is_reported_with_a_reason(argv: str, missing: bool) -> None:
     result = run_program([argv])
-    assert (result.code, result.ok, result.is_missing) == (None, False, missing)
+    assert result.code is None
+    assert result.ok is False
+    assert result.is_missing == missing
     assert result.reason in ("No such file or directory", "Permission denied")
 
 
@@ -34,6 +37,7 @@ def test_timeout_returns_the_partial_output(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A background process that holds the output pipe open is not waited for."""
+    # Trigger the timeout as soon as the script has written the file `there`.
     deadlines.expire_timeouts_when(monkeypatch, deadlines.has_complete_line(tmp_path / "there"))
     script = "echo begun; echo >there; sleep 1000 & while sleep 0.02; do echo; done"
     result = run_program(["sh", "-c", script], cwd=tmp_path, timeout_s=50)

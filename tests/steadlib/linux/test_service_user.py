@@ -7,6 +7,7 @@ from steadlib.linux.service_user import NOBODY, derive_user_name, resolve_servic
 
 
 def test_every_service_gets_a_distinct_and_valid_user_name() -> None:
+    """User names are lowercase and have at most 32 characters, including the prefix "hab-"."""
     services = ["shop", "Shop", "SHOP", "123", "x" * 28, "x" * 29, "x" * 30]
     names = set(map(derive_user_name, services))
     assert len(names) == len(services)
@@ -16,5 +17,8 @@ def test_every_service_gets_a_distinct_and_valid_user_name() -> None:
 
 def test_a_service_whose_user_is_missing_has_no_privileges() -> None:
     directory = Path("/hab/svc/never-loaded")
-    account = resolve_service_account(directory, None, None, isolate=True, can_switch=True)
+    account = resolve_service_account(
+        directory, user=None, group=None, isolate=True, can_switch=True
+    )
+    # `owner` holds the UID and the GID.
     assert (account.user, account.owner) == ("hab-never-loaded", [NOBODY, NOBODY])

@@ -1,4 +1,9 @@
-"""Tests for job schedules: cron expressions, intervals and time zones."""
+"""Tests for job schedules: cron expressions, intervals and time zones.
+
+The argument "it" is a placeholder for the name that error messages use.
+
+An error's `next` is its suggested next step.
+"""
 
 from __future__ import annotations
 
@@ -68,8 +73,11 @@ def test_job_runs_once_when_daylight_saving_time_repeats_an_hour() -> None:
     [(100, 100), (159.9, 100), (160, 160), (1000, 1000)],
 )
 def test_missed_runs_are_coalesced(now: float, anchor: float) -> None:
-    """A delay of less than one interval keeps the cadence. A longer delay restarts it."""
-    assert advance_anchor(Schedule(every_s=60), 100, now) == anchor
+    """A delay of less than one interval keeps the cadence.
+
+    A longer delay restarts it. The anchor is the time from which the next run is computed.
+    """
+    assert advance_anchor(Schedule(every_s=60), due=100, now=now) == anchor
 
 
 @pytest.mark.parametrize(
@@ -145,7 +153,7 @@ def test_utc_works_without_tzdata(zone: str) -> None:
         check=True,
         timeout=60,
     )
-    assert result.stdout == "10800.0\n"
+    assert result.stdout == "10800.0\n"  # 03:00 on the first day of the epoch.
 
 
 def test_unknown_time_zone_is_reported_when_evaluated_and_when_parsed() -> None:

@@ -24,7 +24,8 @@ def acquire_all(slots: ConnectionSlots, address: str) -> list[ConnectionSlot]:
 
 
 def test_one_client_cannot_take_all_slots() -> None:
-    slots = ConnectionSlots(8)
+    """A client may hold at most three quarters of the slots."""
+    slots = ConnectionSlots(capacity=8)
     assert len(acquire_all(slots, "192.0.2.1")) == 6
     assert slots.acquire("192.0.2.1") is Refusal.FULL_FOR_CLIENT
     assert len(acquire_all(slots, "192.0.2.2")) == 2
@@ -34,11 +35,11 @@ def test_one_client_cannot_take_all_slots() -> None:
 def test_loopback_client_can_take_all_slots() -> None:
     """A local reverse proxy connects on behalf of many clients."""
     for address in ("127.0.0.1", "::1", "::ffff:127.0.0.1"):
-        assert len(acquire_all(ConnectionSlots(8), address)) == 8
+        assert len(acquire_all(ConnectionSlots(capacity=8), address)) == 8
 
 
 def test_double_release_frees_only_one_slot() -> None:
-    slots = ConnectionSlots(4)
+    slots = ConnectionSlots(capacity=4)
     first, *_ = acquire_all(slots, "192.0.2.1")
     first.release()
     first.release()
@@ -63,6 +64,7 @@ def test_client_is_identified_by_ipv4_address_or_ipv6_prefix(
 
 
 def test_random_acquire_and_release_matches_a_reference_model() -> None:
+    """The pool has 20 slots, of which one client may hold 15."""
     random, slots, opened = Random(1), ConnectionSlots(20), list[tuple[str, ConnectionSlot]]()
     for _ in range(5000):
         if opened and random.random() < 0.5:

@@ -26,8 +26,8 @@ def test_keepalive_outlasts_load_balancer_timeouts() -> None:
     assert (
         select_connections_to_close(
             [FakeConnection(idle_since=0.0) for _ in range(IDLE_CONNECTIONS_MAX)],
-            KEEPALIVE_S,
-            SLOTS,
+            now=KEEPALIVE_S,
+            max_connections=SLOTS,
         )
         == []
     )
@@ -43,8 +43,8 @@ def test_oldest_idle_connections_over_the_limit_are_closed() -> None:
     assert (
         select_connections_to_close(
             [FakeConnection(idle_since=1.0) for _ in range(IDLE_CONNECTIONS_MAX * 3)],
-            IDLE_GUARANTEED_S,
-            SLOTS,
+            now=IDLE_GUARANTEED_S,
+            max_connections=SLOTS,
         )
         == []
     )
@@ -53,7 +53,10 @@ def test_oldest_idle_connections_over_the_limit_are_closed() -> None:
 def test_idle_connections_may_use_only_half_of_the_slots() -> None:
     """Otherwise a small server would refuse new clients for minutes after a burst."""
     connections = [FakeConnection(idle_since=float(number)) for number in range(10)]
-    assert select_connections_to_close(connections, 1000.0, 12) == connections[:4]
+    # Six of the ten idle connections may stay, so the four oldest are closed.
+    assert (
+        select_connections_to_close(connections, now=1000.0, max_connections=12) == connections[:4]
+    )
 
 
 def test_only_connections_past_the_header_timeout_are_closed() -> None:

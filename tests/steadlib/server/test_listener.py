@@ -79,7 +79,7 @@ async def start_server(
 
 
 async def test_a_connection_beyond_the_limit_is_closed_until_another_one_ends() -> None:
-    async with start_server(2) as server:
+    async with start_server(max_connections=2) as server:
         assert [await server.read_greeting() for _ in range(3)] == [b"hello", b"hello", b""]
         assert server.refused == [Refusal.FULL]
         server.clients[0].close()
@@ -90,7 +90,7 @@ async def test_a_connection_beyond_the_limit_is_closed_until_another_one_ends() 
 
 async def test_a_connection_that_is_accepted_while_the_server_closes_is_closed() -> None:
     """Its task is cancelled before the first step, so nothing in that task can close it."""
-    async with start_server(2) as server:
+    async with start_server(max_connections=2) as server:
         with socket.create_connection(server.address) as client:
             client.settimeout(DEADLINE_S)
             server.listener._accept(server.listener._sockets[0])
@@ -103,8 +103,9 @@ async def test_a_connection_that_is_accepted_while_the_server_closes_is_closed()
 async def test_stalled_tls_handshake_releases_its_slot(
     tmp_path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The clients never start TLS. If the first kept its slot, the second refusal would be FULL."""
     monkeypatch.setattr(limits, "TLS_HANDSHAKE_TIMEOUT_S", 0.1)
-    async with start_server(1, self_signed(tmp_path, "server")) as server:
+    async with start_server(max_connections=1, tls=self_signed(tmp_path, "server")) as server:
         for _ in range(2):
             assert await server.read_greeting() == b""
         assert server.refused == [Refusal.HANDSHAKE] * 2
@@ -130,7 +131,7 @@ async def test_accept_pauses_and_retries_when_out_of_file_descriptors(
                 raise OSError(errno.EMFILE, "too many open files")
             return self._real.accept()
 
-    async with start_server(2) as server:
+    async with start_server(max_connections=2) as server:
         server.listener._pause()
         server.listener._sockets = [ExhaustedSocket(server.listener._sockets[0])]
         server.listener._resume()

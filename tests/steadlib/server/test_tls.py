@@ -1,4 +1,9 @@
-"""Tests for loading and reloading a server's TLS certificate, using in-memory handshakes."""
+"""Tests for loading and reloading a server's TLS certificate, using in-memory handshakes.
+
+`ReloadingTls` reports each reload to a callback: an error on failure, and None on success.
+
+An error's `next` is its suggested next step.
+"""
 
 from __future__ import annotations
 
@@ -79,6 +84,7 @@ def test_expiry_is_updated_without_a_new_connection(tmp_path: Path) -> None:
     files = self_signed(tmp_path, "first")
     tls = ReloadingTls(files, lambda _error: None)
     first = tls.expires_at
+    # An invalid file leaves the previous expiry time in place.
     files.certificate.write_text("")
     assert tls.expires_at == first > 0
     files.certificate.unlink()
@@ -98,6 +104,7 @@ def test_expiry_is_updated_without_a_new_connection(tmp_path: Path) -> None:
         ],
         check=True,
     )
+    # The new nine-day certificate expires more than a day after the first one.
     assert tls.expires_at > first + 86_400
 
 
@@ -146,6 +153,7 @@ def test_unusable_files_are_rejected_by_name(tmp_path: Path) -> None:
         with pytest.raises(error, match=cause) as caught:
             files.create_context()
         assert file_name in str(caught.value)
+        # Every error except the one for an empty file suggests a next step.
         assert caught.value.next or cause == "is empty"
 
 

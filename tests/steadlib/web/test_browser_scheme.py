@@ -18,6 +18,7 @@ from steadlib.web.browser_scheme import get_browser_scheme
         (" HTTPS ,http", "http", "https"),
         ("http,https", "http", "http"),
         ("http", "https", "http"),
+        # If the first value is empty or unknown, the connection's own scheme applies.
         ("", "https", "https"),
         ("wss", "http", "http"),
         (",https", "http", "http"),

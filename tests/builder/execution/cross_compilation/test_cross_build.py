@@ -1,6 +1,8 @@
 """Tests for building packages for another CPU architecture.
 
 A `Workshop` builds and installs packages in a temporary Stead root directory.
+
+An error's `next` is its suggested next step.
 """
 
 from __future__ import annotations
@@ -43,6 +45,7 @@ def workshop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Workshop:
 def test_cross_build_records_target_and_warns_about_host_binaries(
     workshop: Workshop, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    """The plan wrongly packages the host's /bin/true, and its check step would fail if it ran."""
     built = workshop.build(workshop.plan(PLAN))
     assert built.path.name == f"acme-tool-1-{RELEASE}-{FOREIGN_TARGET}.hart"
     assert workshop.metafiles(built)["TARGET"].decode().strip() == FOREIGN_TARGET
@@ -68,6 +71,7 @@ def test_cross_build_records_target_and_warns_about_host_binaries(
 
 
 def test_one_release_can_be_built_for_both_targets(workshop: Workshop) -> None:
+    # A native build runs the check step and does not define GOARCH.
     plan_dir = workshop.plan(PLAN.replace('"false"', '"true"').replace("$GOARCH", ""))
     paths = {
         workshop.build(plan_dir, target=target).path.name
@@ -114,6 +118,7 @@ def test_cargo_output_is_available_at_the_native_build_path(workshop: Workshop) 
 
 
 def test_plan_sh_gets_the_same_variables(workshop: Workshop) -> None:
+    """Habitat's Bash plan format also gets the shell function that wraps `cargo`."""
     text = """
         pkg_name=tool
         pkg_version=1

@@ -1,6 +1,8 @@
 """Tests that a cross build installs the Python and npm packages of the target architecture.
 
 A `Workshop` builds and installs packages in a temporary Stead root directory.
+
+`thing=` names the input in error messages.
 """
 
 from __future__ import annotations

@@ -24,7 +24,8 @@ PACKAGES_BY_ERROR = {
 def test_advice_names_the_missing_development_package(line: str) -> None:
     diagnosis = diagnose_missing_library(["gcc -c src/x.c", line, "error: command failed"])
     assert diagnosis is not None
-    assert diagnosis[1].endswith(f" {PACKAGES_BY_ERROR[line]}")
+    advice = diagnosis[1]
+    assert advice.endswith(f" {PACKAGES_BY_ERROR[line]}")
 
 
 def test_unrelated_errors_get_no_diagnosis() -> None:

@@ -35,10 +35,14 @@ def test_library_is_detected_by_header_or_pkg_config_file() -> None:
         ("core/gcc", "", True),
         ("core/gcc/12.2.0", "12.2.0-14+deb12u1", True),
         ("core/gcc/12", "12.2.0-14", True),
+        # Only whole version components match, so 1 does not match 12.
         ("core/gcc/1", "12.2.0-14", False),
+        # Debian's epoch prefix "1:" is ignored.
         ("core/git/2.39.5", "1:2.39.5-0+deb12u3", True),
         ("core/gcc/9.1.0", "12.2.0-14", False),
+        # The host's version is unknown.
         ("core/gcc/9.1.0", "", False),
+        # The requirement names a release (a build timestamp), which host tools do not have.
         ("core/gcc/12.2.0/20260101000000", "12.2.0", False),
     ],
 )

@@ -1,6 +1,8 @@
 """Tests for using the host's tools in place of build dependencies that are not installed.
 
 A `Workshop` builds and installs packages in a temporary Stead root directory.
+
+An error's `thing` is its subject, and `next` is its suggested next step.
 """
 
 from __future__ import annotations
@@ -80,6 +82,7 @@ def test_host_tools_satisfy_build_dependencies(
     assert line.startswith("using host-provided dependencies: core/gcc (gcc")
     assert "host/make (make 4" in line
     package = workshop.install(built)
+    # The plan compiles a program that exits with 7.
     assert subprocess.run([package.path / "bin/tool"], check=False).returncode == 7
     assert (package.metadata.deps, package.metadata.build_deps) == ((), ())
     statements = read_statements(beside(built.path))
@@ -88,6 +91,7 @@ def test_host_tools_satisfy_build_dependencies(
     assert tools["host/make"].startswith("make 4")
     assert tools["core/gcc"] in line
     components = statements["https://cyclonedx.org/bom"]["predicate"]["components"]
+    # In CycloneDX, the scope "excluded" marks components that are not shipped.
     assert {component["scope"] for component in components} == {"excluded"}
     assert any(
         component["name"].endswith("make") and component["version"].startswith("4")
@@ -96,6 +100,7 @@ def test_host_tools_satisfy_build_dependencies(
 
 
 def test_runtime_dependency_is_never_taken_from_the_host(workshop: Workshop) -> None:
+    """`resolve` takes the build dependencies first, and the runtime dependencies second."""
     with pytest.raises(NotFoundError, match=r"^dependency core/glibc: is not installed") as caught:
         resolve(
             [Ident.parse("core/gcc")],
@@ -134,6 +139,7 @@ def test_packages_of_other_origins_are_not_replaced(workshop: Workshop) -> None:
 def test_cross_build_uses_host_programs_but_not_host_libraries() -> None:
     dependencies, path = [Ident.parse("core/make"), Ident.parse("core/glibc")], HOST_ENV["PATH"]
     assert [*find_host_packages(dependencies, path, os.uname().machine)] == dependencies
+    # For a different architecture, only core/make is provided.
     assert [*find_host_packages(dependencies, path, "no-such-machine")] == dependencies[:1]
 
 

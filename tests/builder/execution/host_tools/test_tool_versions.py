@@ -31,11 +31,13 @@ def test_version_is_cached_until_the_tool_changes(tmp_path: Path) -> None:
     )
     tool.write_text(script)
     tool.chmod(0o755)
+    # The tool runs only once for two queries. Host paths are removed from its version.
     for _ in range(2):
         assert read_tool_versions("make", str(tool.parent), root) == {"make": "version 4.3 (x)"}
     assert log.read_text() == "run\n"
     tool.write_text(script.replace("4.3", "4.4.1"))
     assert read_tool_versions("make", str(tool.parent), root) == {"make": "version 4.4.1 (x)"}
+    # This copy of the tool belongs to an installed package.
     package_bin = root.pkgs / "core/make/1/2/bin"
     package_bin.mkdir(parents=True)
     (package_bin / "make").write_text(script)

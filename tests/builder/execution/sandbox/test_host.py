@@ -25,6 +25,7 @@ from builder.execution.sandbox.host import suggest_namespace_fix
                 "kernel.apparmor_restrict_unprivileged_userns": "0",
                 "user.max_user_namespaces": "31000",
             },
+            # No setting blocks namespaces, so a container runtime is the likely cause.
             "container",
         ),
     ],

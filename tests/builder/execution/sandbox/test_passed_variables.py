@@ -10,7 +10,10 @@ from builder.execution.sandbox.passed_variables import (
 
 
 def test_only_named_variables_and_studio_secrets_are_passed() -> None:
-    """A plan can neither request the publishing token nor override the build's own variables."""
+    """As in Habitat's studio (its build environment), HAB_STUDIO_SECRET_X is passed as X.
+
+    The publishing token STEAD_TOKEN is never passed, and the build's own PATH cannot be overridden.
+    """
     environ = {
         "HTTPS_PROXY": "http://proxy",
         "HAB_STUDIO_SECRET_PATH": "/x",
@@ -22,6 +25,7 @@ def test_only_named_variables_and_studio_secrets_are_passed() -> None:
         "HTTPS_PROXY": "http://proxy",
         "KEY": "k",
     }
+    # Only absolute paths in certificate variables count as certificate files.
     assert get_certificate_paths(
         {"SSL_CERT_FILE": "/ca.pem", "PIP_CERT": "relative", "HTTPS_PROXY": "/x"}
     ) == ["/ca.pem"]
@@ -37,6 +41,7 @@ def test_secret_split_across_writes_is_redacted() -> None:
             self.text += data
 
     sink = Sink()
+    # The value of SHORT is too short to be redacted.
     output = RedactingWriter(sink, {"TOKEN": "secret-value", "SHORT": "a"})
     for piece in (b"a secr", b"et-val", b"ue and sec", b"ond secret"):
         output.write(piece)

@@ -15,12 +15,14 @@ def test_project_root_is_found_with_and_without_git(tmp_path: Path) -> None:
     project = tmp_path / "project"
     plan = project / "plans" / "web"
     plan.mkdir(parents=True)
-    assert find_project_root(plan, []) == plan
+    assert find_project_root(plan, homes=[]) == plan
     (project / "pyproject.toml").touch()
-    assert find_project_root(plan, []) == project
-    assert find_project_root(plan, [str(project)]) == plan, "a home directory is not a project root"
+    assert find_project_root(plan, homes=[]) == project
+    assert find_project_root(plan, homes=[str(project)]) == plan, (
+        "a home directory is not a project root"
+    )
     (tmp_path / ".git").mkdir()
-    assert find_project_root(plan, []) == tmp_path
+    assert find_project_root(plan, homes=[]) == tmp_path
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root runs a command as somebody else")
@@ -29,7 +31,7 @@ def test_inaccessible_path_entries_are_skipped(tmp_path: Path) -> None:
     (tmp_path / "closed" / "bin").mkdir(parents=True)
     (tmp_path / "closed").chmod(0o700)
     path = f"{tmp_path}/closed/bin:/usr/bin"
-    os.seteuid(65534)
+    os.seteuid(65534)  # The user nobody.
     try:
         assert not any("closed" in program for program in read_host(path).program_dirs)
     finally:

@@ -4,6 +4,8 @@ A plan that sets `network` under `[build]` is strictly confined. A legacy plan l
 is retried with fewer restrictions if the sandbox blocks it.
 
 A `Workshop` builds and installs packages in a temporary Stead root directory.
+
+An error's `next` is its suggested next step.
 """
 
 from __future__ import annotations
@@ -90,7 +92,10 @@ def test_network_access_is_blocked_and_reported(
 def test_legacy_plan_is_retried_with_network_access(
     workshop: Workshop, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The retry starts in fresh directories. Later builds have network access from the start."""
+    """The retry starts in fresh directories. Later builds have network access from the start.
+
+    The step tries to connect only if its routing table is empty, that is, while it is offline.
+    """
     plan_dir = write_build_plan(
         workshop,
         'echo x >>"$plan_dir/runs"; test ! -e y; touch y; test "$(wc -l </proc/net/route)" -gt 1 '
@@ -99,6 +104,7 @@ def test_legacy_plan_is_retried_with_network_access(
     )
     workshop.build(plan_dir)
     assert "set network = true under [build]" in capsys.readouterr().err
+    # Each attempt appends a line: two for the first build, and one for the second.
     assert (plan_dir / "runs").read_text() == "x\nx\n"
     workshop.build(plan_dir, release="20260102030406")
     assert (plan_dir / "runs").read_text() == "x\nx\nx\n"
@@ -156,7 +162,9 @@ def test_only_legacy_plan_may_read_host_files(
         assert capsys.readouterr().err.count("without the sandbox for backward compatibility") == 1
         built = workshop.build(write_install_plan(workshop, text, ""), release="20260102030406")
         assert built.logs is not None
+        # A single attempt leaves two logs, for the install and package steps.
         assert len(list(built.logs.iterdir())) == 2
+        # A strict plan fails, unless its step tolerates the missing file.
         if " else " not in text:
             with pytest.raises(BuildError):
                 workshop.build(write_install_plan(workshop, text), release="20260102030407")
@@ -357,6 +365,7 @@ def test_a_studio_keeps_its_files_until_it_is_removed(workshop: Workshop) -> Non
         == 0
     )
     assert run(plan_dir, ["test", "-f", "built"], workshop.options, Reporter()) == 0
+    # `clear` removes the studio, and returns whether there was one.
     assert clear(plan_dir, workshop.options)
     assert not clear(plan_dir, workshop.options)
     assert run(plan_dir, ["test", "-f", "built"], workshop.options, Reporter()) == 1

@@ -1,4 +1,7 @@
-"""Tests for `attach`, which opens a debugging shell in the middle of a plan.sh build."""
+"""Tests for `attach`, which opens a debugging shell in the middle of a plan.sh build.
+
+An error's `next` is its suggested next step.
+"""
 
 from __future__ import annotations
 
@@ -88,14 +91,16 @@ def test_attach_opens_a_shell_with_the_plans_variables_and_functions(tmp_path: P
     """Ctrl-C interrupts only the current command. The build resumes with any changed variables."""
     workshop = Workshop(tmp_path)
     terminal = TerminalSession(workshop, workshop.plan(PLAN, file="plan.sh"))
+    # Prompts are numbered [1], [2] and so on. The shell first shows the plan's current line.
     assert "=>   7:   attach" in terminal.wait_for("[1] ")
     terminal.enter("greet")
     terminal.wait_for("hello from red")
+    # This shows one indented line of context on each side of the current line.
     terminal.enter("whereami 1")
     assert terminal.wait_for("[3] ").count("\r\n    ") == 2
     terminal.enter("bash -c 'echo begun; exec sleep 300'")
     terminal.wait_for("begun\r\n")
-    os.write(terminal.fd, b"\x03")
+    os.write(terminal.fd, b"\x03")  # Ctrl-C
     terminal.enter("colour=blue; false")
     terminal.enter("quit")
     terminal.wait_for("results/acme-small")

@@ -28,6 +28,7 @@ from builder.execution.sandbox.view import (
 )
 
 HOST = Host(
+    # Each value is a symlink's target, or "" for a real directory.
     system_dirs={"/usr": "", "/bin": "usr/bin"},
     etc_entries=(
         "group",
@@ -83,15 +84,18 @@ def test_secrets_inside_the_project_are_masked() -> None:
     """This includes the signing keys if Stead's root directory is inside the project."""
     request = MountRequest(
         writable={"/w": "/w", "/w/root/pkgs": "/staged"},
+        # Each value says whether the path is a directory.
         hidden={"/w/root": True, "/w/.env": False, "/elsewhere": True},
         strict=False,
     )
     mounts = {mount.target: mount.access for mount in compute_mounts(HOST, request)}
+    # A directory is masked with an empty one, and a file with an empty read-only file.
     assert (mounts["/w/root"], mounts["/w/.env"], mounts["/w/root/pkgs"]) == (
         Access.EMPTY,
         Access.READ,
         Access.WRITE,
     )
+    # A path that is not mounted needs no mask.
     assert "/elsewhere" not in mounts
     assert list(mounts).index("/w/root") < list(mounts).index("/w/root/pkgs")
 
@@ -134,7 +138,7 @@ def test_unroutable_ipv4_and_ipv6_packets_are_counted() -> None:
             "Ip: Forwarding OutNoRoutes\nIp: 2 3\nIcmp: x\nIcmp: 1\n",
             "Ip6InReceives 9\nIp6OutNoRoutes 4\n",
         )
-        == 7
+        == 3 + 4  # OutNoRoutes and Ip6OutNoRoutes.
     )
     assert count_unroutable_packets("", "") == 0
     assert (parse_child_pid(b'{ "child-pid": 41, "x": 1 }'), parse_child_pid(b"")) == (41, None)
@@ -193,15 +197,18 @@ def test_hidden_paths_are_found_in_the_plan_text() -> None:
     assert (
         find_hidden_path("curl unix:///run/db/socket", mounts, exists_on_host) == "/run/db/socket"
     )
+    # The sandbox's /tmp is the host's /hab/work/tmp, which has `made` but not `x`.
     assert find_hidden_path("cat /tmp/made /tmp/x", mounts, exists_on_host) == "/tmp/x"
     assert (
         find_hidden_path(
+            # Comments, nonexistent paths, mounted paths and paths under $out do not count.
             "# as /opt/tool\n./configure --prefix=/nowhere /usr/x $out/opt/tool",
             mounts,
             exists_on_host,
         )
         == ""
     )
+    # `find_tested_hidden_path` considers only the paths in shell file tests.
     for text in (
         "[ -x /opt/tool ] && :",
         "if test -e '/opt/tool'; then",

@@ -16,7 +16,7 @@ from steadlib.errors import FormatError, NotFoundError
 from tests.support import forked
 from tests.support.builder.workshop import Workshop
 
-HIGH = "CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:H/I:N/A:N"  # 7.5
+HIGH = "CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:H/I:N/A:N"  # This vector has a CVSS score of 7.5.
 
 
 def make_advisory(
@@ -204,7 +204,7 @@ def test_withdrawn_advisories_and_other_distribution_releases_are_ignored(tmp_pa
             {"Ubuntu:22.04:LTS": "3.0.2-0ubuntu1.10", "Ubuntu:24.04:LTS": "3.1"},
         ),
         (
-            # its service packs have the same number
+            # openEuler's service packs share the release number.
             "pkg:rpm/openEuler/zlib@1.2.11-r5?distro=openEuler-22.03",
             {"openEuler:22.03-LTS-SP1": "0:1.2.11-r5", "openEuler:24.03-LTS": "0:1.3"},
         ),
@@ -222,7 +222,9 @@ def test_only_advisories_for_the_same_distribution_release_match(
     for advisory in advisories if has_purl else ():
         advisory["affected"][0]["package"]["purl"] = f"{plain}?arch=source"
     database = write_database(tmp_path, *advisories)
+    # The package has the fix for its own distribution release, which is the first entry.
     assert find_vulnerabilities(purl, database) == []
+    # One version earlier, it is affected only by that release's advisory.
     older = (
         purl.replace("deb12u10", "deb12u9").replace("-r5", "-r4").replace("ubuntu1.10", "ubuntu1.9")
     )
@@ -319,6 +321,7 @@ def test_vulnerabilities_are_deduplicated_and_sorted_by_severity(
         (finding.id, str(finding.severity), finding.score, finding.fixed)
         for finding in report.vulnerabilities
     ]
+    # GHSA-1 and PYSEC-1 both describe CVE-1, so only the more severe one is listed.
     assert summary == [("PYSEC-2", "critical", None, ""), ("PYSEC-1", "high", 7.5, "9")]
     assert report.advisories == 3
 
@@ -376,6 +379,7 @@ def test_audit_command_finds_vulnerability_in_artifact_and_installed_package(
     command = ("pkg", "audit", "--database", str(tmp_path / "all.zip"))
 
     result = forked.stead(*command, str(built.result), "--json", env=env)
+    # Exit code 12 means that the audit found vulnerabilities.
     assert result.returncode == 12, result.stderr
     (row,) = json.loads(result.stdout)["vulnerabilities"]
     assert (row["id"], row["severity"], row["version"], row["fixed"]) == (
@@ -386,6 +390,7 @@ def test_audit_command_finds_vulnerability_in_artifact_and_installed_package(
     )
     assert row["packages"] == [str(built.ident)]
     workshop.install(built)
+    # Delete the attestation file.
     beside(built.path).unlink()
     for options, code in (
         ((), 12),

@@ -55,15 +55,18 @@ def test_junit_results_are_added_and_tampering_is_detected(tmp_path: Path) -> No
     result = forked.stead("pkg", "evidence", "show", file, "--document", "sbom", env=env)
     assert json.loads(result.stdout)["bomFormat"] == "CycloneDX"
 
+    # A modified file fails verification with exit code 4 (a trust error).
     (workshop.root.package(built.ident) / "bin/web").write_text("2\n")
     result = forked.stead("pkg", "evidence", "verify", "acme/web", env=env)
     assert (result.returncode, "bin/web" in result.stderr) == (4, True), result.stderr
+    # Attestations copied from another package fail in the same way.
     other = workshop.build(
         workshop.plan(PLAN.replace("echo 1", "echo 3"), name="other"), release="20260102030406"
     )
     beside(other.result).write_bytes(beside(built.result).read_bytes())
     result = forked.stead("pkg", "evidence", "verify", str(other.result), env=env)
     assert (result.returncode, "a different package" in result.stderr) == (4, True), result.stderr
+    # Without attestations, the command exits with 5 (not found) and suggests a next step.
     beside(other.result).unlink()
     beside(other.path).unlink()
     result = forked.stead("pkg", "evidence", "show", str(other.result), env=env)

@@ -16,6 +16,7 @@ from hart.file_list import hash_file
 def test_only_files_with_the_same_name_and_content_are_copies(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """Only `make` is identical to the host's file, and it is reported once."""
     host, tree = tmp_path / "host", tmp_path / "tree"
     for folder in (host, tree / "bin", tree / "share"):
         folder.mkdir(parents=True)

@@ -161,4 +161,5 @@ def test_a_workspace_may_list_its_own_directory_as_a_member(tmp_path: Path) -> N
     (tmp_path / "lib").mkdir()
     (tmp_path / "Cargo.toml").write_text("root")
     (tmp_path / "lib/Cargo.toml").write_text("lib")
+    # The callback returns the member list. The root manifest must not be read twice.
     assert read_manifests(tmp_path, "Cargo.toml", lambda _: [".", "./lib/"]) == ["root", "lib"]

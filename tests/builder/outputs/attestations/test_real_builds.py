@@ -108,4 +108,5 @@ def test_sbom_lists_packaged_libraries_and_marks_build_tools_as_excluded(tmp_pat
         for entry in sbom["components"]
         if entry.get("purl", "").startswith(("pkg:npm", "pkg:pypi", "pkg:cargo"))
     }
+    # Packaged libraries have no scope. In CycloneDX, "excluded" means not shipped.
     assert scopes == dict.fromkeys(IN_PACKAGE) | dict.fromkeys(TOOLS, "excluded")

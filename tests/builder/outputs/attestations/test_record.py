@@ -3,6 +3,8 @@
 `beside(artifact)` is the path of the artifact's attestation file.
 
 A `Workshop` builds and installs packages in a temporary Stead root directory.
+
+`thing=` names the input in error messages.
 """
 
 from __future__ import annotations
@@ -66,7 +68,8 @@ def test_attestations_conform_to_their_schemas(workshop: Workshop) -> None:
     built = workshop.build(write_plan(workshop))
     statements = read_statements(beside(built.path))
     assert_valid_statements(statements)
-    assert len(statements) == 3
+    assert len(statements) == 3  # The SBOM, the provenance and the test results.
+    # `result` is the copy in the results directory, and `path` the one in the cache.
     assert beside(built.result).read_bytes() == beside(built.path).read_bytes()
     sbom = statements["https://cyclonedx.org/bom"]["predicate"]
     assert {entry["name"]: entry.get("version") for entry in sbom["components"]} == {
@@ -138,6 +141,7 @@ def test_provenance_has_the_commit_and_the_content_of_the_application(workshop: 
             check=True,
         )
     applications = []
+    # Build twice, with an uncommitted edit in between.
     for release in ("20260102030405", "20260102030406"):
         statement = read_statements(beside(workshop.build(repository, release=release).path))[
             "https://slsa.dev/provenance/v1"
@@ -145,6 +149,7 @@ def test_provenance_has_the_commit_and_the_content_of_the_application(workshop: 
         dependencies = statement["predicate"]["buildDefinition"]["resolvedDependencies"]
         applications.append(next(entry for entry in dependencies if entry["name"] == "application"))
         (repository / "main.py").write_text("print(2)\n")
+    # The annotations identify the commit, and the digest identifies the content.
     assert applications[0]["annotations"] == applications[1]["annotations"]
     assert applications[0]["annotations"]["repository"] == "https://example.org/a/app.git"
     assert applications[0]["digest"] != applications[1]["digest"]

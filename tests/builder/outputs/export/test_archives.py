@@ -25,6 +25,7 @@ def test_a_tar_archive_has_the_packages_and_links_to_their_programs(tmp_path: Pa
             archive.extractfile("hab/pkgs/acme/web/1.0.0/20260102030405/site/index.html").read()
             == b"hello\n"
         )  # type: ignore[union-attr]
+    # Files added after installation are not exported, and --no-hab-sup omits Stead itself.
     site = workshop.root.package(Ident("acme", "web", "1.0.0", "20260102030405")) / "site"
     (site / "orders.db").write_text("the data of a service that ran here")
     export(tar, workshop, tmp_path / "alone.tar.gz", "--no-hab-sup")
@@ -47,15 +48,18 @@ def test_export_uses_the_most_recently_built_release(tmp_path: Path) -> None:
 def test_debian_packages_install_a_service_with_its_configuration(tmp_path: Path) -> None:
     workshop = create_export_workshop(tmp_path)
     files = [Path(file) for file in export(deb, workshop, tmp_path / "deb")["files"]]
+    # Two packages hold the releases' files. The other two set up the supervisor and the service.
     assert [file.name.split("_")[0] for file in files] == [
         "acme-stead-0.1.0-20260102030405",
         "acme-web-1.0.0-20260102030405",
         "stead",
         "acme-web",
     ]
+    # The export is reproducible.
     before = [file.read_bytes() for file in files]
     export(deb, workshop, tmp_path / "deb")
     assert [file.read_bytes() for file in files] == before
+    # Unpack the packages to check their configuration files, systemd unit and dependencies.
     (tmp_path / "control").mkdir()
     for file in files:
         subprocess.run(["dpkg-deb", "--extract", file, tmp_path / "host"], check=True)

@@ -74,7 +74,7 @@ def test_a_control_file_has_no_empty_fields_and_folds_its_description() -> None:
         "Version: 1-2",
         "Architecture: amd64",
         "Maintainer: Unknown <root@localhost>",
-        "Installed-Size: 2",
+        "Installed-Size: 2",  # 1,025 bytes, rounded up to KiB.
         "Depends: stead",
     ]
     assert "Description: service acme/web" in lines
@@ -100,6 +100,7 @@ def test_maintainer_scripts_have_valid_shell_syntax() -> None:
     for scripts in (
         render_supervisor_scripts(),
         render_release_scripts("/hab", IDENT),
+        # The apostrophe tests shell quoting.
         render_service_scripts("/hab", IDENT, ["we'b"]),
     ):
         for text in scripts.values():

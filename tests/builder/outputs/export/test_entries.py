@@ -33,7 +33,7 @@ def test_missing_parent_directories_are_inserted_before_their_contents() -> None
         members = {member.name: member for member in archive}
     assert [*members] == ["a", "a/b", "a/b/c", "a.d"]
     assert members["a"].isdir()
-    assert members["a"].mtime == 7
+    assert members["a"].mtime == 7  # The default that make_tar passes.
 
 
 def test_identical_entries_are_merged_and_conflicting_entries_are_rejected() -> None:

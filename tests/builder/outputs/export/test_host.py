@@ -31,6 +31,7 @@ from hart.installed.tree import InstalledPackage
     ],
 )
 def test_programs_that_a_script_calls_are_found(script: bytes, programs: set[str]) -> None:
+    """Paths from a template or a variable are not host programs, and binaries are skipped."""
     assert find_called_programs(script) == programs
 
 
@@ -57,6 +58,7 @@ def test_programs_of_probes_are_found(command: str, programs: set[str]) -> None:
 def test_first_non_root_service_user_gets_uid_42() -> None:
     passwd, group = build_account_entries(["root", "redis", "redis", "web"])
     assert passwd.data is not None
+    # Compare names and UIDs. The default service user `hab` is always added.
     assert [line.split(":")[0:3:2] for line in passwd.data.decode().split()] == [
         ["root", "0"],
         ["redis", "42"],

@@ -40,7 +40,11 @@ def test_image_config_describes_platform_layers_and_process() -> None:
 def test_oci_and_docker_indexes_list_all_tags() -> None:
     index = json.loads(
         image.render_index(
-            "c" * 64, 9, name="acme/web", tags=["1", "latest"], target=Target.X86_64_LINUX
+            manifest_digest="c" * 64,
+            size=9,
+            name="acme/web",
+            tags=["1", "latest"],
+            target=Target.X86_64_LINUX,
         )
     )
     names = [manifest["annotations"]["io.containerd.image.name"] for manifest in index["manifests"]]

@@ -38,6 +38,7 @@ def test_package_name_is_sanitized_but_invalid_template_is_rejected() -> None:
     ],
 )
 def test_each_tag_can_be_left_out(overrides: dict[str, object], tags: tuple[str, ...]) -> None:
+    """A tag cannot contain "+", so the version 1.2+3 becomes 1.2-3."""
     options = {"version_release": True, "version": True, "latest": True, "custom": None}
     assert image_tags(VARIABLES, **(options | overrides)) == tags  # type: ignore[arg-type]
 

@@ -82,6 +82,7 @@ def test_development_database_is_not_used_as_initial_data(tmp_path: Path) -> Non
         text + service, data__dev_dot_db="customers", data__seed_dot_csv="a,b", dev_dot_db="rows"
     )
     package = workshop.install(workshop.build(plan_dir)).path
+    # The package's first_data directory holds the service's initial data.
     assert [path.name for path in (package / "first_data").rglob("*") if path.is_file()] == [
         "seed.csv"
     ]
@@ -128,6 +129,7 @@ def test_secrets_in_a_tracked_env_file_are_removed_from_logs_and_package(
     built = workshop.build(plan_dir)
     assert built.logs is not None
     logs = "".join(path.read_text() for path in built.logs.rglob("*.log"))
+    # In logs, a secret value is replaced with its variable's name in brackets.
     assert "DB_PASSWORD=[DB_PASSWORD]" in logs
     assert "never-publish" not in logs + capsys.readouterr().err
     assert (workshop.install(built).path / "app/.env").read_text() == "GREETING=hello\n"

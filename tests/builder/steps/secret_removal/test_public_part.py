@@ -16,6 +16,7 @@ FILES = {
     ): "A=hi\nTOKEN_TTL=60\n",
     (
         ".env",
+        # Empty values, public browser variables and placeholders are not secrets.
         "# settings\nGREETING=hi\nAPI_KEY=\nVITE_MAP_KEY=pk.123\nURL=https://${TOKEN}@example.org\n",
     ): UNCHANGED,
     (
@@ -74,7 +75,7 @@ FILES = {
     ("password.txt", "word\n"): None,
     ("password.txt", "@USER@\npassword: word\n"): None,
     ("k8s/db.yaml", "apiVersion: v1\nkind: Secret\nstringData:\n  a: b\n"): None,
-    # the application's own default
+    # A password among the application's own defaults is kept.
     ("config/default.json", '{"greeting": "hi", "password": "postgres"}'): UNCHANGED,
 }
 
@@ -83,6 +84,9 @@ FILES = {
 def test_only_public_content_is_packaged(file: str, text: str) -> None:
     expected = FILES[file, text]
     content = extract_public_content(file.split("/"), text.encode())
-    assert content == (
-        None if expected is None else (text if expected == UNCHANGED else expected).encode()
-    )
+    if expected is None:
+        assert content is None
+    elif expected == UNCHANGED:
+        assert content == text.encode()
+    else:
+        assert content == expected.encode()

@@ -107,7 +107,7 @@ def test_all_cycles_are_found_at_once() -> None:
 
 
 def test_changed_file_affects_its_plan_and_all_dependents() -> None:
-    """A changed submodule is reported as its directory."""
+    """A changed file affects the plan whose directory contains it."""
     plans = [make_plan("a"), make_plan("b", "acme/a"), make_plan("c", "acme/b"), make_plan("d")]
     changed = find_affected_plans(plans, {Path("/w/a/src/x.c"), Path("/w/README")})
     assert {ident.name for ident in changed} == {"a"}
@@ -116,4 +116,5 @@ def test_changed_file_affects_its_plan_and_all_dependents() -> None:
         "b",
         "c",
     }
+    # Git reports a changed submodule as a directory, which affects all four plans inside it.
     assert len(find_affected_plans(plans, {Path("/w")})) == 4

@@ -57,13 +57,14 @@ def test_stop_lets_running_builds_finish_but_starts_no_more() -> None:
 
 
 def test_cpus_are_divided_among_runnable_plans() -> None:
+    """Plans a and b share the CPUs if they can run concurrently. Plan c then runs alone."""
     schedule = Schedule(make_graph(a="", b="", c="ab"))
-    assert schedule.allocate_cpus(8, 8) == 4
-    assert schedule.allocate_cpus(8, 1) == 8
+    assert schedule.allocate_cpus(cpus=8, workers=8) == 4
+    assert schedule.allocate_cpus(cpus=8, workers=1) == 8
     for name in "ab":
         schedule.start_next()
         schedule.finish(ident(name), reused=False)
-    assert schedule.allocate_cpus(8, 8) == 8
+    assert schedule.allocate_cpus(cpus=8, workers=8) == 8
 
 
 @given(
@@ -76,6 +77,7 @@ def test_every_plan_starts_after_its_dependencies(
     links: list[set[int]], workers: int, failing: set[int], random: object
 ) -> None:
     """For any graph and completion order, only the dependents of failed plans remain unbuilt."""
+    # Plan N depends on the lower numbers in links[N], so the graph has no cycle.
     needs = {
         ident(number): tuple(ident(need) for need in dependencies if need < number)
         for number, dependencies in enumerate(links)

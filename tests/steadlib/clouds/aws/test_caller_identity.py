@@ -42,6 +42,7 @@ def test_verify_returns_the_signers_identity(aws):
         return await verify(connection, await sign(connection, BINDING), BINDING)
 
     caller = run(scenario)
+    # These credentials do not come from a role, so the role is empty.
     assert (caller.account, caller.role, caller.region) == (ACCOUNT, "", "eu-west-1")
 
 

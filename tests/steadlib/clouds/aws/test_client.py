@@ -1,4 +1,7 @@
-"""Tests for the AWS client against a fake AWS: pagination, regions, roles, retries and errors."""
+"""Tests for the AWS client against a fake AWS: pagination, regions, roles, retries and errors.
+
+An error's `next` is its suggested next step.
+"""
 
 import asyncio
 
@@ -85,6 +88,7 @@ def test_throttled_call_is_retried(aws):
     )
     result, calls = run(lambda connection: connection.call("ec2", "DescribeInstances"))
     assert result["Reservations"] == []
+    # The client and the server both count two throttled calls and one success.
     assert calls["ec2:DescribeInstances"] == aws.calls["ec2:DescribeInstances"] == 3
 
 

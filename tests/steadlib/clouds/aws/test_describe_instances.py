@@ -60,7 +60,7 @@ def make_response(instances=INSTANCE, extra_xml=""):
 @pytest.fixture
 def ec2(monkeypatch):
     """Yield a fake EC2 endpoint that lists one instance, with instance metadata disabled."""
-    front = AwsProxy(0)
+    front = AwsProxy(moto_port=0)
     front.stub_response("DescribeInstances", (200, {"Content-Type": "text/xml"}, make_response()))
     for name, value in {
         **BASIC_ENV,
@@ -101,6 +101,7 @@ def test_response_is_parsed_into_botocore_fields():
     assert [get_address(instance, kind) for kind in AddressKind] == [
         "10.0.0.1",
         "192.0.2.1",
+        # The IPv6 address comes from the interface with the lowest device index.
         "2001:db8::2",
     ]
     assert parse_response(make_response("")) == []
@@ -171,10 +172,13 @@ def test_error_and_assumed_role_fall_back_to_botocore(ec2, monkeypatch):
 
 @pytest.mark.parametrize(("status", "calls"), [(503, 3), (429, 3), (501, 1), (403, 1)])
 def test_only_transient_statuses_are_retried(ec2, status, calls, monkeypatch):
+    """There are up to two retries. The result None tells the caller to fall back to botocore."""
     monkeypatch.setattr("steadlib.clouds.aws.describe_instances.RETRY_DELAYS_S", (0.0, 0.0))
     ec2.rules.clear()
     ec2.stub_response("DescribeInstances", (status, {}, b""))
-    assert asyncio.run(describe_instances(os.environ, Metadata(os.environ), "", FILTERS)) == (
+    assert asyncio.run(
+        describe_instances(os.environ, Metadata(os.environ), region="", filters=FILTERS)
+    ) == (
         None,
         calls,
     )
@@ -184,6 +188,8 @@ def test_request_uses_the_http_proxy(ec2):
     with forward_proxy() as proxy:
         proxy.names["ec2.invalid"] = ("127.0.0.1", int(ec2.url.rpartition(":")[2]))
         environ = {**os.environ, "AWS_ENDPOINT_URL": "http://ec2.invalid", "HTTP_PROXY": proxy.url}
-        instances, _ = asyncio.run(describe_instances(environ, Metadata(environ), "", FILTERS))
+        instances, _ = asyncio.run(
+            describe_instances(environ, Metadata(environ), region="", filters=FILTERS)
+        )
     assert [instance["InstanceId"] for instance in instances] == ["i-1"]
     assert proxy.asked == ["POST http://ec2.invalid/"]

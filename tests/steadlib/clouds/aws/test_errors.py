@@ -1,4 +1,7 @@
-"""Tests for translating AWS errors into Stead's errors, and for deciding whether to retry."""
+"""Tests for translating AWS errors into Stead's errors, and for deciding whether to retry.
+
+An error's `next` is its suggested next step.
+"""
 
 import errno
 import socket

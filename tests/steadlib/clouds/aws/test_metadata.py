@@ -1,4 +1,7 @@
-"""Tests for the EC2 instance metadata (IMDSv2) client, against the fake `imds` server."""
+"""Tests for the EC2 instance metadata (IMDSv2) client, against the fake `imds` server.
+
+An error's `next` is its suggested next step.
+"""
 
 import asyncio
 import socket
@@ -47,6 +50,7 @@ def test_expired_token_is_renewed(imds):
     async def main():
         service = Metadata()
         first = await service.get("meta-data/instance-id")
+        # Set every token's expiry time to the past.
         imds.tokens.update(dict.fromkeys(imds.tokens, 0.0))
         return first, await service.get("meta-data/instance-id")
 
@@ -90,6 +94,7 @@ def test_unreachable_service_is_reported_with_advice(monkeypatch, uid):
         )
         with pytest.raises(UnavailableError, match="cannot be reached") as caught:
             fetch_metadata("meta-data/instance-id")
+    # Only users other than root are advised to retry as root.
     assert ("as root" in caught.value.next) == (uid != 0)
     assert "check that this is an EC2 instance" in caught.value.next
 

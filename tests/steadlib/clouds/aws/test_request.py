@@ -20,6 +20,7 @@ def test_endpoint_certificate_must_be_trusted(url, certificate):
         )
 
     status, body = send_request(certificate)
+    # Any response proves that the handshake succeeded. The body is truncated to `limit`.
     assert (status, len(body)) == (404, 10)
     with pytest.raises(ssl.SSLCertVerificationError):
-        send_request("")
+        send_request(ca_file="")

@@ -13,25 +13,28 @@ X86, ARM = Target.X86_64_LINUX, Target.AARCH64_LINUX
 
 
 def test_each_toolchain_gets_its_own_name_for_the_target_architecture() -> None:
-    arm_env = build_cross_variables(ARM, X86, has_compiler=True, steps="/build/steps")
+    arm_env = build_cross_variables(target=ARM, host=X86, has_compiler=True, steps="/build/steps")
     assert (arm_env["GOARCH"], arm_env["CGO_ENABLED"], arm_env["CC"]) == (
         "arm64",
         "1",
         "aarch64-linux-gnu-gcc",
     )
+    # Autoconf calls the building machine "build" and the target machine "host".
     assert (arm_env["build_alias"], arm_env["host_alias"]) == (
         "x86_64-linux-gnu",
         "aarch64-linux-gnu",
     )
     assert arm_env["CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER"] == "aarch64-linux-gnu-gcc"
     assert "manylinux2014_aarch64" in arm_env["PIP_PLATFORM"].split()
-    x86_env = build_cross_variables(X86, ARM, has_compiler=False, steps="/build/steps")
+    x86_env = build_cross_variables(target=X86, host=ARM, has_compiler=False, steps="/build/steps")
     assert (x86_env["GOARCH"], x86_env["CGO_ENABLED"], x86_env["npm_config_cpu"]) == (
         "amd64",
         "0",
         "x64",
     )
-    assert build_cross_variables(ARM, ARM, has_compiler=True, steps="/build/steps") == {}
+    assert (
+        build_cross_variables(target=ARM, host=ARM, has_compiler=True, steps="/build/steps") == {}
+    )
 
 
 def test_target_option_offers_every_architecture() -> None:
@@ -48,6 +51,7 @@ def test_target_option_offers_every_architecture() -> None:
             "no C compiler",
             "apt-get install gcc-aarch64-linux-gnu",
         ),
+        # The compiler exists, so this is an ordinary error and gets no diagnosis.
         ("make: aarch64-linux-gnu-gcc: error 1", True, None, ""),
         (
             "note: the `aarch64-unknown-linux-gnu` target may not be installed",
@@ -74,7 +78,9 @@ def test_toolchain_error_is_diagnosed_with_cause_and_advice(
     line: str, has_compiler: bool, cause: str | None, advice: str
 ) -> None:
     diagnosis = explain(["before", line], ARM, has_compiler=has_compiler)
-    assert (diagnosis is None) == (cause is None)
-    if diagnosis is not None and cause is not None:
+    if cause is None:
+        assert diagnosis is None
+    else:
+        assert diagnosis is not None
         assert cause in diagnosis[0]
         assert advice in diagnosis[1]

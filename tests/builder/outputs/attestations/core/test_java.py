@@ -29,11 +29,16 @@ def make_jar(**files: bytes) -> bytes:
 
 
 def test_libraries_without_pom_properties_are_detected(tmp_path: Path) -> None:
-    """Spring, Tomcat and Hibernate are built by Gradle and Ant."""
+    """Spring, Tomcat and Hibernate are built by Gradle and Ant, so they lack that file.
+
+    Spring is identified from Maven's cache, Tomcat from Gradle's cache, and Hibernate from the
+    embedded SBOM. The damaged JAR is skipped.
+    """
     spring, tomcat = make_jar(a=b"spring"), make_jar(a=b"tomcat")
     repositories = tmp_path / "maven", tmp_path / "gradle"
     for repository, jar_path, data in (
         (repositories[0], "org/springframework/spring-core/6.2.1/spring-core-6.2.1.jar", spring),
+        # This decoy has the same file name but different content.
         (repositories[0], "org/other/spring-core/6.2.1/spring-core-6.2.1.jar", spring + b"other"),
         (
             repositories[1],

@@ -15,7 +15,7 @@ from builder.outputs.attestations.core.component import (
 from builder.outputs.attestations.core.lock_files import parse_lock_file
 
 SHA512 = "sha512-" + "A" * 86 + "=="
-HEX = "0" * 128
+HEX = "0" * 128  # The same digest as SHA512, in hex instead of Base64.
 NPM = {
     "lockfileVersion": 3,
     "packages": {
@@ -121,6 +121,7 @@ PYTHON = f"six==1.17.0 --hash=sha256:{'a' * 64}\n"
         ("yarn.lock", YARN, ["pkg:npm/%40a/b@1.2.3", "pkg:npm/c@4.0.0"]),
         ("yarn.lock", BERRY, ["pkg:npm/%40a/b@1.2.3"]),
         ("Cargo.lock", CARGO, ["pkg:cargo/time@0.3.1"]),
+        # These two formats do not say which entries are needed at runtime.
         ("go.sum", GO, ["dev pkg:golang/github.com/Masterminds/sprig/v3@v3.2.3"]),
         ("maven.lock", MAVEN, ["dev pkg:maven/org.x/lib@1.2"]),
         ("gradle.lockfile", GRADLE, ["pkg:maven/org.x/lib@1.2", "dev pkg:maven/org.y/test@1"]),
@@ -131,10 +132,12 @@ PYTHON = f"six==1.17.0 --hash=sha256:{'a' * 64}\n"
         ),
         ("composer.lock", json.dumps(PHP), ["pkg:composer/a/b@1.2", "dev pkg:composer/c/d@2.0"]),
         ("uv.lock", PYTHON, ["pkg:pypi/six@1.17.0"]),
+        # A malformed file yields no components.
         ("package-lock.json", "{", []),
     ],
 )
 def test_lock_file_is_parsed_into_components(name: str, text: str, expected: list[str]) -> None:
+    """The prefix "dev " marks a component that is not known to be part of the package."""
     components = parse_lock_file(name, text)
     assert [
         f"{'dev ' if component.development else ''}{component.purl}" for component in components

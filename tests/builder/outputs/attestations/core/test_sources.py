@@ -1,4 +1,7 @@
-"""Tests for how a plan's sources are identified in the SBOM and provenance."""
+"""Tests for how a plan's sources are identified in the SBOM and provenance.
+
+A `Pin` is one location of a source with its checksum. A source can have alternate pins.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,9 @@ COMMIT = "b" * 40
 def test_source_maps_to_a_package_url_without_credentials(
     scheme: Scheme, locator: str, purl: str
 ) -> None:
-    assert build_component(Pin(scheme=scheme, locator=locator, sha256=SHA), None).purl == purl
+    assert (
+        build_component(Pin(scheme=scheme, locator=locator, sha256=SHA), filename=None).purl == purl
+    )
 
 
 def test_git_source_is_identified_by_commit() -> None:
@@ -42,12 +47,12 @@ def test_git_source_is_identified_by_commit() -> None:
         Pin(scheme=Scheme.GIT, locator=url, sha256=None, commit=COMMIT)
         for url in ("https://github.com/a/b.git", "https://x@example.org/c/d.git")
     )
-    assert build_component(github, None).purl == f"pkg:github/a/b@{COMMIT}"
+    assert build_component(github, filename=None).purl == f"pkg:github/a/b@{COMMIT}"
     assert (
-        build_component(other, None).purl
+        build_component(other, filename=None).purl
         == f"pkg:generic/d@{COMMIT}?vcs_url=git%2Bhttps://example.org/c/d.git%40{COMMIT}"
     )
-    assert build_resource(other, None).digests == {"gitCommit": COMMIT}
+    assert build_resource(other, filename=None).digests == {"gitCommit": COMMIT}
 
 
 def test_fetched_alternate_is_selected_by_checksum() -> None:
@@ -55,6 +60,8 @@ def test_fetched_alternate_is_selected_by_checksum() -> None:
         Pin(scheme=Scheme.URL, locator=f"https://{digit}.org/x-1.tar", sha256=digit * 64)
         for digit in "12"
     )
+    # The callback returns the checksums of the downloaded files. It is not called if all pins have
+    # the same checksum.
     assert find_used_pin(Source(pins=(first, second)), lambda: {"2" * 64}) is second
     assert (
         find_used_pin(Source(pins=(first, first)), lambda: pytest.fail("nothing to compare"))
