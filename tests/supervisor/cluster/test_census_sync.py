@@ -68,7 +68,8 @@ def test_simultaneous_changes_are_published_and_notified_once(
     harness = SyncHarness(services=200)
     for harness.state in range(1, 201):
         harness.sync.service_changed(immediately=False)
-    loop.run(1)
+    loop.run(until=1)
+    # Only the final state, 200, is published, and each service is notified of it once.
     assert (harness.published, harness.notifications) == ([200], [200] * 200)
 
 
@@ -76,9 +77,10 @@ def test_a_service_that_no_longer_serves_is_published_at_once(loop: ManualLoop) 
     harness = SyncHarness(services=1)
     harness.sync.service_changed(immediately=True)
     harness.sync.service_changed(immediately=True)
-    loop.run(0)
+    loop.run(until=0)
+    # The initial state, 0, is published once. Local services are notified later.
     assert (harness.published, harness.notifications) == ([0], [])
-    loop.run(1)
+    loop.run(until=1)
     assert (harness.published, harness.notifications) == ([0], [0])
 
 
@@ -88,11 +90,11 @@ def test_failed_publication_is_retried_with_the_next_change(loop: ManualLoop) ->
     harness.should_fail = True
     harness.sync.service_changed(immediately=False)
     with pytest.raises(ZeroDivisionError):
-        loop.run(1)
+        loop.run(until=1)
     assert (harness.published, harness.notifications) == ([], [0])
     harness.should_fail = False
     harness.sync.notify_services_soon()
-    loop.run(2)
+    loop.run(until=2)
     assert (harness.published, harness.notifications) == ([0], [0, 0])
 
 
@@ -109,8 +111,10 @@ def test_files_are_never_rendered_from_an_older_census_than_before(loop: ManualL
             if harness.state == 5
             else harness.sync.render_census
         ).groups
+    # The census stays at state 2 while the notification is pending. The explicit refresh advances
+    # it to 5, and it does not return to 2 afterwards.
     assert rendered_groups == ["1", "2", "2", "2", "5", "5"]
-    loop.run(1)
+    loop.run(until=1)
     assert [*harness.sync.render_census.groups] == ["6"]
 
 

@@ -49,9 +49,9 @@ def test_suspicion_timeout_grows_logarithmically_with_ring_size(
 def test_each_confirmation_shortens_a_suspicion_less_than_the_one_before(
     confirmations: int, expected_count: int, timeout_s: float
 ) -> None:
-    assert suspicion_timeout_s(confirmations, expected_count, 4.0, 24.0) == pytest.approx(
-        timeout_s, abs=0.01
-    )
+    assert suspicion_timeout_s(
+        confirmations, expected_count, min_s=4.0, max_s=24.0
+    ) == pytest.approx(timeout_s, abs=0.01)
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def test_each_confirmation_shortens_a_suspicion_less_than_the_one_before(
 )
 def test_expected_confirmations_are_limited_by_ring_size(ring_size: int, expected: int) -> None:
     """The suspect and its first accuser do not count."""
-    assert expected_confirmations(ring_size, 3) == expected
+    assert expected_confirmations(ring_size, maximum=3) == expected
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,8 @@ def test_expected_confirmations_are_limited_by_ring_size(ring_size: int, expecte
     [(1, 4), (9, 4), (10, 8), (99, 8), (100, 12), (1000, 16), (1024, 16), (10_000, 20)],
 )
 def test_retransmit_limit_grows_logarithmically_with_ring_size(ring_size: int, sends: int) -> None:
-    assert retransmit_limit(ring_size, 4) == sends
+    """The limit is the multiplier times the number of decimal digits in the ring size."""
+    assert retransmit_limit(ring_size, multiplier=4) == sends
 
 
 @pytest.mark.parametrize(
@@ -82,6 +83,7 @@ def test_push_pull_interval_grows_with_each_doubling_of_the_ring(
 
 @pytest.mark.parametrize("ring_size", [2, 3, 5, 64, 1024])
 def test_each_member_is_probed_once_per_epoch_and_never_by_itself(ring_size: int) -> None:
+    """In each epoch (probe period), every member probes the one that is a stride ahead of it."""
     for epoch in range(1, 200):
         step = probe_stride(epoch, ring_size)
         assert 1 <= step < ring_size

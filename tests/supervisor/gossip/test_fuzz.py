@@ -27,6 +27,7 @@ def _freeze_existing_objects() -> None:
 @pytest.mark.parametrize("seed", [1, 2])
 def test_fuzzed_input_is_refused_or_accepted_without_raising(seed: int) -> None:
     """Some inputs use the ring key and are accepted. Otherwise only decryption would be tested."""
+    # The fuzzer sends `count` inputs and replaces the node after every `life` of them.
     results = ring_fuzz.measure(argparse.Namespace(count=3000, seed=seed, life=1000))
     outcomes, counters = results["outcomes"], results["node counters"]
     assert outcomes["datagrams without the key: refused"] > 1000

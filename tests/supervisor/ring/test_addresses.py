@@ -23,7 +23,11 @@ from supervisor.ring.addresses import (
 )
 from supervisor.ring.netlink import read_network
 
+# A loopback, a private IPv4, a unique local IPv6 and a link-local address.
 LO, LAN, ULA, LINK = "127.0.0.1", "10.9.8.7", "fd00::7", "fe80::1"
+# The IP versions that a host may advertise, in order of preference.
+IPV4_THEN_IPV6 = 4, 6
+IPV4_ONLY = (4,)
 
 
 def make_network(*hosts: str, routed: tuple[str, ...] = ()) -> Network:
@@ -56,6 +60,7 @@ def test_only_addresses_that_other_hosts_can_reach_are_usable(host: str, expecte
         (get_ip_versions("0.0.0.0"), make_network(LO, LAN, ULA), LAN),
         (get_ip_versions("0.0.0.0"), make_network(LO, ULA), None),
         (get_ip_versions("::"), make_network(LO, LAN), LAN),
+        # Listening on "::" prefers IPv6 only if the user chose that address explicitly.
         (get_ip_versions("::"), make_network(LAN, ULA), ULA),
         (get_ip_versions("::", is_explicit=False), make_network(LAN, ULA), LAN),
         (get_ip_versions("::", is_explicit=False), make_network(LO, "::1", LINK, ULA), ULA),
@@ -94,15 +99,15 @@ def test_temporary_ipv6_address_is_the_last_choice() -> None:
     )
     other = InterfaceAddress("fd00::9", interface=3)
     assert choose_address(
-        Network((other, temporary, stable), (temporary,)), (4, 6)
+        Network((other, temporary, stable), (temporary,)), IPV4_THEN_IPV6
     ) == AddressChoice("2001:db8::7", is_on_default_route=True)
-    assert choose_address(Network((temporary,), (temporary,)), (4, 6)) == AddressChoice(
+    assert choose_address(Network((temporary,), (temporary,)), IPV4_THEN_IPV6) == AddressChoice(
         "2001:db8::aaaa", is_on_default_route=True
     )
 
 
 def test_first_usable_address_is_adopted_immediately() -> None:
-    tracker = AddressTracker((4, 6), make_network(LO))
+    tracker = AddressTracker(IPV4_THEN_IPV6, make_network(LO))
     assert tracker.host == ""
     assert not tracker.refresh(make_network(LO, "::1", LINK), 1.0)
     assert tracker.refresh(make_network(LO, LAN, routed=(LAN,)), 2.0)
@@ -111,7 +116,7 @@ def test_first_usable_address_is_adopted_immediately() -> None:
 
 def test_bridge_address_is_replaced_when_a_routed_address_appears() -> None:
     """Until its DHCP lease arrives, a host may only have the address of its container bridge."""
-    tracker = AddressTracker((4, 6), make_network(LO, "172.17.0.1"))
+    tracker = AddressTracker(IPV4_THEN_IPV6, make_network(LO, "172.17.0.1"))
     assert tracker.host == "172.17.0.1"
     assert tracker.refresh(make_network(LO, "172.17.0.1", LAN, routed=(LAN,)), 2.0)
     assert tracker.host == LAN
@@ -119,7 +124,7 @@ def test_bridge_address_is_replaced_when_a_routed_address_appears() -> None:
 
 def test_current_address_is_kept_while_the_host_has_it() -> None:
     """A tunnel that takes over the default route must not affect the ring."""
-    tracker = AddressTracker((4, 6), make_network(LAN, routed=(LAN,)))
+    tracker = AddressTracker(IPV4_THEN_IPV6, make_network(LAN, routed=(LAN,)))
     assert not any(
         tracker.refresh(make_network(LAN, "10.0.0.9", routed=("10.0.0.9",)), float(now))
         for now in range(0, 10_000, 2)
@@ -127,7 +132,7 @@ def test_current_address_is_kept_while_the_host_has_it() -> None:
 
 
 def test_lost_address_is_replaced_after_the_settle_delay() -> None:
-    tracker = AddressTracker((4, 6), make_network(LAN, routed=(LAN,)))
+    tracker = AddressTracker(IPV4_THEN_IPV6, make_network(LAN, routed=(LAN,)))
     new = make_network("10.9.8.9", routed=("10.9.8.9",))
     # The address is kept while there is no alternative.
     assert not any(tracker.refresh(make_network(LO), float(now)) for now in range(0, 10_000, 2))
@@ -147,12 +152,13 @@ def test_changes_of_a_flapping_address_are_rate_limited(period_s: int) -> None:
         Random(period_s),
         [make_network(host, routed=(host,)) for host in (LAN, "10.9.8.9", "10.9.8.10")],
     )
-    tracker, changes = AddressTracker((4,), networks[0]), 0
+    tracker, changes = AddressTracker(IPV4_ONLY, networks[0]), 0
     current = networks[0]
     for second in range(0, 86_400, 5):
         if second % period_s < 5:
             current = rng.choice(networks)
         changes += tracker.refresh(current, float(second))
+    # The delay doubles up to an hour, which allows roughly one change per hour of the day.
     assert changes <= 30
 
 
@@ -174,17 +180,20 @@ def test_restarted_supervisor_keeps_its_previous_address() -> None:
     """
     tunnel = "10.0.0.9"
     both = make_network(LAN, tunnel, routed=(tunnel,))
-    assert AddressTracker((4, 6), both).host == tunnel
+    assert AddressTracker(IPV4_THEN_IPV6, both).host == tunnel
     assert (
-        AddressTracker((4, 6), both, last=AddressChoice(LAN, is_on_default_route=True)).host == LAN
+        AddressTracker(IPV4_THEN_IPV6, both, last=AddressChoice(LAN, is_on_default_route=True)).host
+        == LAN
     )
     assert (
-        AddressTracker((4, 6), both, last=AddressChoice(LAN, is_on_default_route=False)).host
+        AddressTracker(
+            IPV4_THEN_IPV6, both, last=AddressChoice(LAN, is_on_default_route=False)
+        ).host
         == tunnel
     )
     assert (
         AddressTracker(
-            (4, 6),
+            IPV4_THEN_IPV6,
             make_network(tunnel, routed=(tunnel,)),
             last=AddressChoice(LAN, is_on_default_route=True),
         ).host
@@ -194,14 +203,16 @@ def test_restarted_supervisor_keeps_its_previous_address() -> None:
 
 def test_a_preferred_address_is_used_whenever_the_host_has_it() -> None:
     public = "198.51.100.1"
-    tracker = AddressTracker((4,), make_network(public, LAN, routed=(public,)))
+    tracker = AddressTracker(IPV4_ONLY, make_network(public, LAN, routed=(public,)))
     present = replace(make_network(public, LAN, routed=(public,)), preferred=LAN)
     missing = replace(make_network(public, routed=(public,)), preferred=LAN)
-    assert AddressTracker((4,), present, tracker.choice).host == LAN
-    assert AddressTracker((4,), replace(missing, is_behind_nat=True)).host == LAN
+    assert AddressTracker(IPV4_ONLY, present, tracker.choice).host == LAN
+    # Behind NAT, the preferred address need not be on an interface.
+    assert AddressTracker(IPV4_ONLY, replace(missing, is_behind_nat=True)).host == LAN
+    # The first request applies at once. Each later change takes a second refresh, after a delay.
     steps = [(present, LAN), (missing, LAN), (missing, public), (present, public), (present, LAN)]
     for number, (state, expected) in enumerate(steps):
         tracker.refresh(state, number * SETTLE_MAX_S)
         assert tracker.host == expected
-    tracker = AddressTracker((4,), missing)
+    tracker = AddressTracker(IPV4_ONLY, missing)
     assert tracker.refresh(replace(present, preferred_at=1), 0)  # A repeated request has no delay.

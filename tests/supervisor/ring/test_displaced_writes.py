@@ -123,11 +123,9 @@ def test_undo_of_a_restore_survives_a_concurrent_write(
         harness.host.wait(3)
         with displace_next_write(harness.host, document.RESTORE_KEY):
             result = harness.restore(undo=True)
-        assert (result["undo"], result["result"], harness.running("api").release) == (
-            True,
-            "done",
-            2,
-        )
+        assert result["undo"] is True
+        assert result["result"] == "done"
+        assert harness.running("api").release == 2  # The release from before the restore.
 
 
 def make_apply_request(*lines: str, **fields):
@@ -153,6 +151,7 @@ def test_concurrent_configuration_with_the_same_version_is_a_conflict(
             harness.host.internals.group_configs.documents,
         )
         with (
+            # As soon as this host has stored its version 1, it sees Bob's version 1 instead.
             patch.object(groups, "documents", lambda group: [theirs] if documents(group) else []),
             patch.object(
                 harness.host.internals.proposer,

@@ -77,12 +77,17 @@ async def test_unwritable_cache_is_reported_and_an_unsaved_key_is_not_advertised
     (tmp_path / "keys").write_text("no directory")
     member = KeychainHarness(tmp_path / "keys")
     record = member.receive_document(BOTH)
+    # `update_cache` returns whether the advertised keys have changed.
     assert await member.keychain.update_cache(record, stored=stored) == stored
-    assert (member.advertised_ids, member.keychain.unsaved_document) == (
-        ((OLD.id, NEW.id), None) if stored else ((OLD.id,), record)
-    )
+    if stored:
+        assert member.advertised_ids == (OLD.id, NEW.id)
+        assert member.keychain.unsaved_document is None
+    else:
+        assert member.advertised_ids == (OLD.id,)
+        assert member.keychain.unsaved_document == record
     assert "cannot store keys in" in member.messages[-1]
     (tmp_path / "keys").unlink()
+    # The cache is writable now. This is a change only if the key was not advertised before.
     assert await member.keychain.update_cache(record, stored=False) != stored
     assert (member.advertised_ids, member.keychain.unsaved_document) == ((OLD.id, NEW.id), None)
 
@@ -116,6 +121,7 @@ def test_unknown_key_is_reported_once_until_the_keys_change(
 ) -> None:
     """The message suggests a command and contains key IDs instead of keys."""
     member = KeychainHarness(tmp_path / "keys")
+    # The argument is the running total of packets that used an unknown key.
     for count in (0, 2, 2, 7):
         member.keychain.report_unknown_keys(count)
     (message,) = member.messages
@@ -124,6 +130,7 @@ def test_unknown_key_is_reported_once_until_the_keys_change(
     assert key_id(OLD.raw).hex() in message
     member.receive_document(BOTH)
     member.keychain.report_unknown_keys(7)
+    # The second message is about the key change.
     assert len(member.messages) == 2, "these packets arrived before the keys changed"
     member.keychain.report_unknown_keys(8)
     assert len(member.messages) == 3

@@ -19,7 +19,8 @@ from supervisor.ring.keyfiles import (
 from tests.support.ring.records import make_record_store, put
 
 OLD, NEW = IssuedKey("20260101000000", b"o" * 32), IssuedKey("20260201000000", b"n" * 32)
-BOTH, ROTATED = RingKeys(OLD.id, (NEW, OLD)), RingKeys(NEW.id, (NEW,), (OLD.id,))
+BOTH = RingKeys(primary=OLD.id, keys=(NEW, OLD))
+ROTATED = RingKeys(primary=NEW.id, keys=(NEW,), removed=(OLD.id,))
 
 
 @pytest.fixture
@@ -39,6 +40,7 @@ def test_new_key_is_stored_and_removed_key_is_renamed(
     cache: KeyCache,
 ) -> None:
     """Key files have mode 0400. A removed key is kept for the operator but is never loaded."""
+    # The function returns a list of errors.
     assert update_key_cache(cache, "prod", BOTH) == []
     assert load_cached_keys(cache, "prod") == [NEW, OLD]
     assert (cache.path / f"prod-{NEW.revision}.sym.key").stat().st_mode & 0o777 == 0o400

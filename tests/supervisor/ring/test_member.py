@@ -104,6 +104,7 @@ def test_pending_stop_after_a_restart_waits_until_peers_are_notified(
         b.load("t/db")
         b.until("b has saved its member list", (b.settings.ring_state_dir / "members").exists)
         pid = b.send_command("sup status")["pid"]
+        # Freeze the supervisor, and edit its files as if it had died while stopping the service.
         os.kill(pid, signal.SIGSTOP)
         spec = b.settings.specs_dir / "db.spec"
         spec.write_text(spec.read_text().replace('desired_state = "up"', 'desired_state = "down"'))
@@ -111,6 +112,7 @@ def test_pending_stop_after_a_restart_waits_until_peers_are_notified(
         record.write_text(re.sub(r"(?m)^serving = .*", f"serving = {serving}", record.read_text()))
         b.kill_supervisor(pid)
         b.until_state("db", "down")
+        # The new supervisor must still wait for its peers after it has seen one of them alive.
         log = b.log().rpartition("adopted running process")[2]
         assert "for other hosts to be notified" in log.partition(": alive: ")[2], log
 

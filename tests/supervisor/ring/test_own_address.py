@@ -85,6 +85,7 @@ def test_late_and_changed_addresses_are_advertised_and_rendered(
         def list_addresses() -> set[str]:
             return {row["address"] for row in second.send_command("ring members")["rows"]}
 
+        # `alone` explains why the host has no peers.
         assert "has no address" in first.send_command("ring status")["alone"]
         pid = first.load("t/db")["pid"]
         assert rendered.read_text() == "127.0.0.1\n"

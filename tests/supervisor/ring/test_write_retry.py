@@ -1,6 +1,9 @@
 """Tests for commands that race with another write to the same ring document on the same host.
 
 A command whose compare-and-set fails must reread the document and try again.
+
+`harness.deploy("api", 2)` deploys release 2. The result of `harness.running` starts with the
+running release's number and the value of its `word` setting.
 """
 
 from __future__ import annotations
@@ -106,6 +109,7 @@ def test_a_token_is_revoked_while_a_host_joins_with_it(host: SimulatedSupervisor
 
 def test_keys_that_are_added_at_the_same_time_are_both_kept(host: SimulatedSupervisor) -> None:
     host.send_concurrently(*[{"command": "ring key add", "wait_s": 0}] * 2)
+    # The ring started with one key.
     assert len(host.internals.ring.keyring.key_ids) == 3
 
 
@@ -113,6 +117,7 @@ def test_keys_that_are_added_at_the_same_time_are_both_kept(host: SimulatedSuper
 def test_key_exclusion_preserves_a_concurrent_key_change(
     host: SimulatedSupervisor, verb: str, key_count: int
 ) -> None:
+    """The ring has three keys. One command removes `first` while another runs `verb`."""
     host.send_command("ring token create")
     first, second = (host.send_command("ring key add", wait_s=0)["key"] for _ in range(2))
     other = {"command": f"ring key {verb}", "wait_s": 0} | (
@@ -122,11 +127,12 @@ def test_key_exclusion_preserves_a_concurrent_key_change(
         other, {"command": "ring key remove", "key": first, "exclude": True, "wait_s": 0}
     )
     in_use = {key["id"]: key["in_use"] for key in host.send_command("ring key list")["keys"]}
-    assert (len(in_use), first in in_use, in_use.get(second, False)) == (
-        key_count,
-        False,
-        verb == "use",
-    )
+    assert len(in_use) == key_count
+    assert first not in in_use
+    if verb == "use":
+        assert in_use[second] is True
+    else:
+        assert in_use.get(second, False) is False
 
 
 @pytest.fixture
@@ -152,6 +158,7 @@ def test_rollout_start_is_retried_but_does_not_replace_an_unseen_rollout(
     harness.deploy("api", 2)
     with competing_write(harness.host, ROLLOUT_KEY):
         harness.deploy("api", 3)
+    # This time, the competing write is a different rollout, which the command has not seen.
     other = dataclasses.replace(
         harness.host.internals.rollouts.get_rollout(ServiceGroup.parse(GROUP)),
         id="0123456789abcdef",
@@ -275,6 +282,7 @@ def test_urgent_request_starts_a_new_rollout_after_a_concurrent_abort(harness) -
     group, inside = ServiceGroup.parse(GROUP), harness.host.internals
     aborted = inside.rollouts.get_rollout(group).with_command("aborted by bob", mode=Mode.BACK)
     with competing_write(harness.host, ROLLOUT_KEY, lambda _: aborted.body()):
+        # `now` makes the request urgent, and `despite` overrides the release's quarantine.
         harness.deploy("api", 2, now=True, despite=True, wait_s=0)
     harness.host.wait(30)
     assert harness.running("api").release == 2

@@ -17,14 +17,17 @@ def test_one_member_polls_alarms_periodically_until_the_rollout_ends() -> None:
     host = FakeAlarmHost()
     reading = host.poll()
     assert reading is not None
+    # The rollout watches two alarms. In the fake cloud, one fires and the other does not exist.
     assert [(alarm.name, alarm.state, alarm.since) for alarm in reading.alarms] == [
         ("errors", AlarmState.ALARM, 50.0),
         ("gone", AlarmState.MISSING, 0.0),
     ]
+    # An immediate second poll does not call the cloud again.
     assert host.poll() == reading
     assert host.calls == 1
     host.rollout = replace(WITH_ALARMS, result=Result.DONE)
     assert host.poll() is None
+    # A host does not poll if another member is the designated reader.
     other_host = FakeAlarmHost(reader=IDS[2])
     assert (other_host.poll(), other_host.calls) == (None, 0)
 

@@ -27,6 +27,10 @@ def fleet(tmp_path):
 
 
 def break_hosts(fleet, hosts):
+    """Crash the service on these hosts, and make each restart fail.
+
+    `host.holder.clear_override` repairs a host by restoring its real run hook.
+    """
     for host in hosts:
         host.stub_hook("web", "run", fails(1))
         host.exit("web", code=1)
@@ -78,4 +82,5 @@ def test_members_that_have_recovered_from_a_crash_still_stop_a_bad_release(fleet
     fleet.wait(15)
     fleet.publish("t/web/2", CRASHES)
     assert finish_rollout(fleet).result is Result.ROLLED_BACK
+    # Only one host has ever run the crashing release.
     assert len({process.host for process in fleet.processes if process.config["crash"]}) == 1

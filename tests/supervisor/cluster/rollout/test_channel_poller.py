@@ -22,6 +22,7 @@ from tests.support.supervisor.simulated_supervisor import simulated
 def test_only_a_depot_that_is_in_use_is_reported_as_unreachable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, depot: str
 ) -> None:
+    """`depot` says where the URL is set. The default address is in use once it has responded."""
     responses = [Ident.parse(WEB)] if depot == "at the default address" else []
 
     async def poll_latest(*_: object, **__: object) -> Ident:
@@ -49,7 +50,10 @@ def test_only_a_depot_that_is_in_use_is_reported_as_unreachable(
         )
         host.wait(100)
         for output in (host.log(), host.stead("deploy", "status", "web.default").stdout):
-            assert ("connection refused" in output) == (depot != "none")
+            if depot == "none":
+                assert "connection refused" not in output
+            else:
+                assert "connection refused" in output
 
 
 def test_a_response_about_the_previous_channel_starts_no_rollout(tmp_path, monkeypatch):
@@ -58,6 +62,7 @@ def test_a_response_about_the_previous_channel_starts_no_rollout(tmp_path, monke
     async def poll_latest(*_, channel, **__):
         if channel == "stable":
             return Ident.parse(WEB)
+        # Delay the response until the service has switched to another channel.
         while host.internals.services["web"].spec.channel == channel:
             await host.internals.changed.wait_for_change_since(host.internals.changed.count, 1)
         return Ident.parse(newer)

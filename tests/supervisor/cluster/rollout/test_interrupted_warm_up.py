@@ -43,6 +43,7 @@ def host(tmp_path: Path) -> Iterator[SimulatedSupervisor]:
 
 
 def deploy(host: SimulatedSupervisor) -> None:
+    """Deploy the second release. `[True]` describes one host that can run both instances."""
     command = host.stead(
         "deploy",
         "start",
@@ -70,6 +71,7 @@ def measure_new_instance_uptime(host: SimulatedSupervisor) -> float:
 
 def test_the_warm_up_is_part_of_the_period(host: SimulatedSupervisor) -> None:
     deploy(host)
+    # The project's period is 100 s, and the rollout finishes soon afterwards.
     assert 100 <= measure_new_instance_uptime(host) <= 103
 
 
@@ -87,6 +89,8 @@ def test_an_interruption_does_not_shorten_the_period(
 ) -> None:
     deploy(host)
     host.wait(after_s)
+    # Only the third interruption crashes a process. If the new release already serves, that crash
+    # is a real failure.
     is_serving_instance_killed = (
         interrupt not in (SimulatedSupervisor.cut_power, SimulatedSupervisor.kill_supervisor)
         and get_serving_release(host) == WEB_2
@@ -110,6 +114,8 @@ def test_without_memory_for_two_instances_the_new_one_serves_the_whole_period(
 def test_reboot_during_a_warm_up_never_exposes_a_bad_release(
     host: SimulatedSupervisor, power_cuts: int
 ) -> None:
+    # The starts are, in order: the bad release, the old release after each reboot, the bad release
+    # again, and any later start.
     crashes_late = Program(code=1, after_s=62)
     host.stub_hook(
         "web", "run", crashes_late, *[RUNS_FOREVER] * power_cuts, crashes_late, RUNS_FOREVER
@@ -141,6 +147,8 @@ def test_reboot_during_a_warm_up_starts_the_previous_configuration(
     host.wait(8)
     host.cut_power()
     assert await_result(host) == "done"
+    # The service logs its `word` at each start: the initial start, the warm-up, the start after the
+    # reboot, and the repeated warm-up.
     notes = (host.root.service("web") / "data/notes").read_text().splitlines()
     assert [line.split()[1] for line in notes if line.startswith("start")] == [
         "first",
@@ -153,6 +161,7 @@ def test_reboot_during_a_warm_up_starts_the_previous_configuration(
 def test_the_rollout_continues_if_the_old_release_does_not_start_after_the_boot(
     host: SimulatedSupervisor,
 ) -> None:
+    # The second start, which fails, is the old release after the reboot.
     host.stub_hook("web", "run", RUNS_FOREVER, fails(1), RUNS_FOREVER)
     deploy(host)
     host.wait(8)
@@ -162,6 +171,7 @@ def test_the_rollout_continues_if_the_old_release_does_not_start_after_the_boot(
 
 def test_period_starts_after_the_warm_up_by_default(host: SimulatedSupervisor) -> None:
     host.send_command("deploy start", group="web.default", release=WEB_2)
+    # Without the project's rollout options, the 100 s period follows 70 s of warm-up.
     assert measure_new_instance_uptime(host) >= 170
 
 

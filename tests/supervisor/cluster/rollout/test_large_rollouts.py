@@ -87,6 +87,7 @@ def test_rollout_of_a_thousand_members_round_trips() -> None:
     """Host names are kept in full, in both open and finished rollouts."""
     rollout = make_large_rollout(1000)
     rollout = rollout.with_member_skipped(rollout.roster[5].id, "it is unreachable", absent=True)
+    # After the skip, 999 members remain.
     steps = [("failed", "it crashed"), *[("reverted", "")] * 998]
     ended = rollout.with_result(
         Result.ROLLED_BACK,
@@ -100,6 +101,8 @@ def test_rollout_of_a_thousand_members_round_trips() -> None:
 
 def test_up_to_256_members_use_the_legacy_format() -> None:
     rollout = make_large_rollout(ROLLOUT_LEGACY_MEMBERS_MAX)
+    # A row includes the membership epoch only if it is set. The sample's epochs are 0 or 7. `thing`
+    # only names the data in error messages.
     rows = decode(rollout.body(), thing="it")["roster"]
     assert rows == [
         [entry.id, entry.name, *([7] if entry.membership_epoch else [])] for entry in rollout.roster
@@ -134,6 +137,7 @@ def test_largest_rollout_fits_its_record_with_incompressible_text() -> None:
         )
         for entry in roster
     ]
+    # The first 16 members fail with long reasons, and the quarantine list is full.
     outcomes[:16] = [
         replace(outcome, step="failed", reason=random_text(300)) for outcome in outcomes[:16]
     ]
@@ -170,12 +174,14 @@ def test_largest_rollout_fits_its_record_with_incompressible_text() -> None:
 @pytest.mark.parametrize(
     "damage",
     [
+        # The compressed data has the wrong type, is invalid, is truncated or unpacks too large.
         lambda _: 7,
         lambda _: b"no zlib",
         lambda value: zlib.compress(encode(value))[:-5],
         lambda value: zlib.compress(
             encode({**value, "more": [bytes(UNPACKED_BYTES_MAX // 2)] * 2})
         ),
+        # The content has a truncated ID, duplicate IDs, a missing name or an invalid field.
         lambda value: zlib.compress(encode({**value, "ids": value["ids"][:-1]})),
         lambda value: zlib.compress(encode({**value, "ids": bytes(len(value["ids"]))})),
         lambda value: zlib.compress(encode({**value, "names": value["names"][1:]})),
@@ -209,6 +215,7 @@ def test_only_reachable_members_count_for_the_limit() -> None:
     )
     with pytest.raises(LimitError, match="1,025 reachable members") as caught:
         propose_rollout([*make_candidates(ROLLOUT_MEMBERS_MAX + 1), *lost])
+    # An error's `next` is the step that it suggests to the user.
     assert "stead svc load ORIGIN/web --group NAME --force" in caught.value.next
 
 
@@ -251,6 +258,7 @@ def test_older_member_blocks_a_large_rollout_and_a_large_rollback() -> None:
         ROLLOUT_LEGACY_MEMBERS_MAX, version=HostVersion("0.1.0", frozenset(SUPPORTED_FEATURES))
     )
     assert (
+        # Up to 256 members are accepted, and a departed member does not count.
         len(propose_rollout([old, *others[1:]]).roster)
         == len(propose_rollout([replace(old, health=MemberHealth.DEPARTED), *others]).roster)
         == 256

@@ -50,6 +50,7 @@ def find_leader(fleet):
 def assert_leader_was_last(stops, leader):
     assert sorted(host for host, _ in stops) == ["h1", "h2", "h3"]
     assert stops[-1][0] == leader
+    # Whenever a host stopped, another host was the leader.
     assert all(leader_then not in (None, host) for host, leader_then in stops)
 
 
@@ -83,6 +84,8 @@ def test_an_updated_leader_is_the_last_to_abort(fleet, stops):
     run(fleet, "lease promote", second)
     run(fleet, "rollout abort")
     finish_rollout(fleet)
+    # A rollback normally runs in reverse order, but `second` now leads. It goes last, after handing
+    # over its lease.
     assert [host for host, _ in stops[2:]] == [first, second]
     assert stops[-1][1] not in (None, second)
 
@@ -98,6 +101,7 @@ def test_a_bad_release_never_reaches_the_leader(fleet, stops):
 def test_a_pinned_leader_is_updated_without_a_handover(fleet, stops):
     run(fleet, "lease pin", "h2")
     run(fleet, "config apply", "word=new")
+    # h2 stops last, and is still the leader at that moment.
     assert stops[-1] == ("h2", "h2")
 
 

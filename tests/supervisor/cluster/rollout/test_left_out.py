@@ -22,6 +22,7 @@ def round_trip(rollout):
 
 @pytest.mark.parametrize("size", [1, ROLLOUT_LEGACY_MEMBERS_MAX + 1])
 def test_finished_rollout_stores_a_limited_number_of_left_out_hosts(size):
+    """The two sizes cover the formats for small and large rollouts."""
     ids = [number.to_bytes(16) for number in range(size + 100)]
     left_out = tuple(
         RolloutOutcome(key, "idle", document.LEFT_OUT, "stopped") for key in ids[size:]
@@ -30,7 +31,9 @@ def test_finished_rollout_stores_a_limited_number_of_left_out_hosts(size):
     rollout = Rollout(
         group=GROUP, id="1", target=ANY_STATE, base=ANY_STATE, roster=roster, left_out=left_out
     )
+    # An open rollout does not store the list.
     assert round_trip(rollout).left_out == ()
+    # A finished one names 64 of the 100 hosts and counts the rest, even after a rewrite.
     assert round_trip(round_trip(replace(rollout, result=Result.DONE))).unnamed_count == 36
     assert (
         round_trip(replace(rollout, result=Result.DONE)).left_out

@@ -19,6 +19,7 @@ def test_rollout_is_rolled_back_if_its_configuration_never_arrives(tmp_path: Pat
     """
     with restore_harness(tmp_path) as harness:
         harness.load("api")
+        # Deploy release 2 with configuration version 1, but never store that version.
         with patch(
             "supervisor.api.commands.rollouts.deploy_request.store_for_release", return_value=1
         ):
@@ -27,9 +28,11 @@ def test_rollout_is_rolled_back_if_its_configuration_never_arrives(tmp_path: Pat
         assert harness.host.send_command("deploy status", group="api")["open"], (
             "the configuration may still arrive"
         )
+        # After the timeout, the service still runs release 1 with its original `word` setting.
         harness.host.wait(400)
         status = harness.host.send_command("deploy status", group="api")
         assert (status["result"], harness.running("api")) == ("rolled back", Running(1, "first"))
         assert "configuration 1 was not received" in status["because"]
+        # `despite` deploys the release even if the rollback has quarantined it.
         harness.deploy("api", 2, body=b'word = "new"', despite=True)
         assert harness.running("api") == Running(2, "new")

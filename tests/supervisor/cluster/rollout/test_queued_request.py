@@ -31,7 +31,7 @@ GROUP = ROLLOUT.group
 REQUEST = QueuedRequest(
     group=GROUP,
     id="abc",
-    target=RolloutTarget(None, 7),
+    target=RolloutTarget(release=None, config=7),
     author="ann@h1",
     reason="colour",
     requested_at=5.0,
@@ -61,13 +61,13 @@ def test_second_request_is_merged_into_the_first() -> None:
     merged = replace(
         REQUEST,
         id="def",
-        target=RolloutTarget(NEW.release, None),
+        target=RolloutTarget(NEW.release, config=None),
         despite_quarantine=False,
         urgent=True,
     ).merged_with(REQUEST)
     assert (merged.id, merged.target, merged.urgent, merged.despite_quarantine) == (
         "abc",
-        RolloutTarget(NEW.release, 7),
+        RolloutTarget(NEW.release, config=7),
         True,
         True,
     )
@@ -75,10 +75,17 @@ def test_second_request_is_merged_into_the_first() -> None:
 
 
 def test_author_starts_the_request_first_and_other_hosts_are_fallbacks() -> None:
-    """All hosts compute the same order."""
+    """All hosts compute the same order. Each waits 5 s for every live host ahead of it."""
     first, second, third = IDS
-    assert [start_delay_s(member_id, second, set(IDS)) for member_id in IDS] == [5.0, 0.0, 10.0]
-    assert [start_delay_s(member_id, second, {first, third}) for member_id in (first, third)] == [
+    assert [start_delay_s(member_id, author=second, alive=set(IDS)) for member_id in IDS] == [
+        5.0,
+        0.0,
+        10.0,
+    ]
+    assert [
+        start_delay_s(member_id, author=second, alive={first, third})
+        for member_id in (first, third)
+    ] == [
         0.0,
         5.0,
     ]
@@ -94,6 +101,7 @@ def test_predicted_rollback_result_quarantines_the_failed_release() -> None:
 def test_rollback_cannot_be_cancelled() -> None:
     """A command may still turn the rollback into an abort or skip a member."""
     rollback = dataclasses.replace(ROLLOUT, mode=Mode.BACK)
+    # The arguments are the current and the proposed revision. These two calls must not raise.
     refuse_to_cancel(ROLLOUT, rollback)
     refuse_to_cancel(rollback, rollback.with_member_skipped(IDS[1], "it is lost", absent=True))
     for revision in (
@@ -116,6 +124,9 @@ def test_inherited_failures_are_distinguished_from_own_failures() -> None:
     assert not has_only_inherited_failures(replacing, view(inherited, FAILED, PREPARED))
     assert not has_only_inherited_failures(replacing, view(PREPARED, PREPARED, PREPARED))
     assert not has_only_inherited_failures(
-        dataclasses.replace(replacing, mode=Mode.BACK), view(inherited, PREPARED, PREPARED)
+        # An operator has aborted this rollout.
+        dataclasses.replace(replacing, mode=Mode.BACK),
+        view(inherited, PREPARED, PREPARED),
     )
+    # This rollout has not superseded another one.
     assert not has_only_inherited_failures(ROLLOUT, view(inherited, PREPARED, PREPARED))

@@ -29,7 +29,11 @@ FIRST, SECOND, THIRD, FOURTH = (
     Ident("acme", "web", f"{number}.0", "20260101000000") for number in range(1, 5)
 )
 CONFIG_REQUEST = QueuedRequest(
-    group=GROUP, id="colour", target=RolloutTarget(None, 7), author="ann@h1", reason="colour"
+    group=GROUP,
+    id="colour",
+    target=RolloutTarget(release=None, config=7),
+    author="ann@h1",
+    reason="colour",
 )
 RELEASE_REQUEST = QueuedRequest(
     group=GROUP, id="release", target=RolloutTarget(THIRD), author="ben@h2", reason="a fix"
@@ -90,7 +94,7 @@ def test_concurrent_requests_are_merged(tmp_path: Path) -> None:
         )
         queued = host.proposer.queue.get_request(GROUP)
         assert queued is not None
-        assert queued.target == RolloutTarget(THIRD, 7)
+        assert queued.target == RolloutTarget(THIRD, config=7)
 
     run_during_rollback(tmp_path, test)
 
@@ -188,6 +192,7 @@ def test_overwritten_request_is_queued_again_with_a_new_id(tmp_path: Path) -> No
         await host.proposer.process_requests()
         requeued = host.proposer.queue.get_request(GROUP)
         assert requeued is not None
-        assert (requeued.target, requeued.id != queued.id) == (RolloutTarget(THIRD), True)
+        assert requeued.target == RolloutTarget(THIRD)
+        assert requeued.id != queued.id
 
     run_during_rollback(tmp_path, test)

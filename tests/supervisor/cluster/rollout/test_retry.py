@@ -12,6 +12,7 @@ from supervisor.cluster.rollout.core.steps import RevisionId
 from tests.support.rollouts.decision_inputs import ROLLOUT
 
 NEXT = ROLLOUT.revision_id.revision + 1
+# A revision ID consists of a number and a content hash.
 PROPOSED = replace(ROLLOUT, id="y", revision_id=RevisionId(NEXT, b"b"))
 PAUSED = replace(ROLLOUT, mode=Mode.PAUSED, revision_id=RevisionId(NEXT, b"b"))
 
@@ -49,6 +50,7 @@ def test_command_overwritten_by_a_concurrent_reordering_is_retried() -> None:
     assert not was_overwritten(
         PAUSED, ROLLOUT, replace(reordered, revision_id=RevisionId(NEXT + 1, b"c"))
     )
+    # A finished rollout can no longer be paused.
     assert not was_overwritten(PAUSED, ROLLOUT, replace(reordered, result=Result.DONE))
 
 
@@ -56,6 +58,8 @@ def test_operator_proposal_overwritten_by_a_channel_proposal_is_retried() -> Non
     written = replace(PROPOSED, author="ann@web1")
     winner = replace(ROLLOUT, id="z", author="channel stable", revision_id=RevisionId(NEXT, b"c"))
     assert was_overwritten(written, ROLLOUT, winner)
+    # A winner that supersedes the proposal or builds on its target has seen the proposal.
     assert not was_overwritten(written, ROLLOUT, replace(winner, replaced_ids=(written.id,)))
     assert not was_overwritten(written, ROLLOUT, replace(winner, base=written.target))
+    # This winner comes from another user and not from a channel.
     assert not was_overwritten(written, ROLLOUT, replace(winner, author="stead@web2"))

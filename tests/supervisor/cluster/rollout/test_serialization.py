@@ -58,8 +58,10 @@ def test_rollout_document_round_trips() -> None:
     )
     written = make_rollout_record(rollout.body())
     parsed = document.read(written, ROLLOUT.group)
+    # The revision comes from the enclosing record, which the helper signs as version 5.
     assert parsed.revision_id.revision == 5
     assert document.replace(parsed, revision_id=rollout.revision_id) == rollout
+    # A missing record yields no rollout and no error message.
     assert document.read_or_none(None, ROLLOUT.group) == (None, "")
 
 
@@ -160,6 +162,7 @@ def test_local_state_with_an_unknown_step_survives_a_downgrade(
     )
     member_store.write(tmp_path, ROLLOUT.group, local_state)
     path = tmp_path / str(ROLLOUT.group)
+    # Add a step, a field and a policy value that only a newer Stead version would know.
     value = decode(path.read_bytes(), thing="part")
     value["report"] = encode(
         {**decode(value["report"], thing="report"), "step": "soaking", "weather": "fine"}
@@ -194,7 +197,7 @@ def test_acknowledging_a_revision_keeps_progress_only_within_the_same_attempt() 
 
 def test_unset_base_defaults_to_the_members_state_at_first_acknowledgement() -> None:
     """The base stays the same when another rollout supersedes the first."""
-    first = document.replace(ROLLOUT, base=RolloutTarget(None, 0))
+    first = document.replace(ROLLOUT, base=RolloutTarget(release=None, config=0))
     member = local_member(RolloutStep.PREPARING, at=RunningState.OTHER)
     local_state = acknowledge_revision(
         LocalState(), first, replace(member, local_state=LocalState())

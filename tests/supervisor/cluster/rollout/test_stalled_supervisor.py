@@ -1,6 +1,7 @@
 """Tests for rollouts during which the supervisor process stalls, as in a paused VM.
 
-The supervisor must judge the release by health checks that run after the stall.
+The supervisor must judge the release by health checks that run after the stall. A host's turn (its
+update) has a deadline of 30 s, within which the release must be healthy for 10 s.
 """
 
 from __future__ import annotations
@@ -93,6 +94,7 @@ def test_a_release_that_broke_during_a_stall_does_not_pass(host: SimulatedSuperv
         "the new release serves",
         lambda: str(host.member("web").pkg) == NEW and host.member("web").serving,
     )
+    # The stall begins just before the health-check period would end.
     host.wait(9.2)
     host.stub_hook("web", "probe", Program(code=1, after_s=0.3))
     host.stall(15)
@@ -119,6 +121,7 @@ def test_a_paused_supervisor_and_holder_keep_a_good_release(tmp_path: Path, hook
         assert loaded.returncode == 0, loaded.stderr
         host.until_state("web", "ready")
         install_package(root, NEW, files={f"hooks/{hook}": script, "service.toml": ""})
+        # The holder is the parent process that keeps services running across supervisor restarts.
         pids = [host.send_command("sup status")["pid"], host.process.pid]
         host.send_command("deploy start", group="web.default", release=NEW)
         host.until("the hook runs", began.exists)
@@ -137,6 +140,7 @@ def test_release_that_became_healthy_too_late_is_not_reported_as_down(
     host: SimulatedSupervisor,
 ) -> None:
     deploy(host, fails(1))
+    # Only 7 s of the deadline remain, which is less than the health-check period.
     host.wait(23)
     host.stub_hook("web", "probe", PASSES)
     host.stall(33)

@@ -64,6 +64,7 @@ class Proxy:
             if split.id != self._split_id:
                 self._sides, self._split_id = (Counter(), Counter()), split.id
                 self.shares.append(split.share)
+            # Index 0 counts the new instance's responses, and index 1 the old instance's.
             self._sides[not is_new].add(client, is_error)
 
     def read_files(self, *_):
@@ -129,6 +130,7 @@ def list_topics(host):
 def test_a_good_release_gets_the_requests_in_steps(tmp_path, proxy):
     with running_host(tmp_path, proxy) as host:
         assert deploy(host) == "done"
+        # The new instance gets 10% and then 25% of the requests before it takes over.
         assert (get_serving_release(host), proxy.shares) == (WEB_2, [0.1, 0.25])
         assert host.internals.services["web"].published.last_member.web.split is None
 
@@ -142,6 +144,7 @@ def test_a_failing_update_never_replaces_the_old_instance(tmp_path, proxy, chang
         assert deploy(host, **change) == "rolled back"
         host.wait(30)
         assert host.holder.running() == {"web": old_instance}
+        # The gate needs a few errors to decide, but users must see only a handful.
         assert 3 <= proxy.failed <= 16
 
 
@@ -161,6 +164,7 @@ def test_an_outage_that_hits_both_releases_does_not_roll_back(tmp_path, proxy):
 @pytest.mark.parametrize("overlap", [True, False])
 @pytest.mark.parametrize(("broken", "result"), [({WEB_2}, "rolled back"), ({WEB, WEB_2}, "done")])
 def test_without_traffic_the_home_page_decides(tmp_path, proxy, overlap, broken, result):
+    """A broken page counts against the new release only if it works with the old one."""
     proxy.has_traffic, proxy.broken_pages = False, broken
     with running_host(tmp_path, proxy, overlap=overlap) as host:
         assert deploy(host) == result
@@ -197,6 +201,7 @@ def test_a_restart_during_the_check_is_checked_again(tmp_path, proxy):
         host.until("the split begins", lambda: proxy.shares)
         host.send_command("restart", name="web", wait_s=0)
         assert await_result(host) == "done"
+        # The restart repeats the first step.
         assert (get_serving_release(host), proxy.shares) == (WEB_2, [0.1, 0.1, 0.25])
 
 
@@ -248,6 +253,7 @@ def test_repeated_crashes_are_a_problem_but_a_single_one_is_not(tmp_path, proxy)
     [([0, 40], "rolled back"), ([40, 40], "done"), ([0, None], "rolled back"), ([None], "done")],
 )
 def test_a_prometheus_counter_can_fail_an_update(tmp_path, proxy, monkeypatch, increases, result):
+    """`increases` are the counter's errors before and after the update. None means unreadable."""
     remaining = iter(increases)
 
     async def measure_increase(counter, period_s):

@@ -65,6 +65,7 @@ async def test_a_page_fails_if_users_would_get_an_error(responses, fails):
     ids=["grows", "is reset", "appears", "is absent"],
 )
 async def test_the_increase_of_a_counter_is_measured(first, last, result):
+    """Counter `n` is scraped twice. `result` is its increase and whether it was found."""
     async with serve(f"{OK}\r\n{first}\n", f"{OK}\r\n{last}\n") as port:
         increase = await traffic_probes.measure_increase(ErrorCounter.parse(f"n@{port}", ""), 0)
     assert (increase.errors, increase.has_samples) == result

@@ -1,7 +1,9 @@
 """Tests for judging a release by the HTTP error rate of all hosts, during and after its rollout.
 
-`site` is a simulated fleet that receives `rate` requests per second. `site.error_rates` sets the
-share of failing requests for the releases `site.old` and `site.new`.
+`site` is a simulated fleet that has received `rate` requests per second for `age_s` seconds.
+`site.error_rates` sets the share of failing requests for the releases `site.old` and `site.new`.
+`site.new_since` is the time of the new release's first request, and `site.failed` counts failed
+requests. With `overlap`, both releases run side by side on a host.
 """
 
 import pytest
@@ -16,6 +18,7 @@ pytestmark = pytest.mark.simulation
 
 
 def read_symptoms(site):
+    """Return the first host's problems by topic. The topic "release" blames the new release."""
     host = site.fleet.hosts[0].internals
     states = {name: status.state for name, status in get_rollout_statuses(host.rollouts).items()}
     symptoms, _ = collect_all_symptoms(host, host.rollouts, states)
@@ -31,7 +34,9 @@ def test_a_release_that_fails_a_fifth_of_its_requests_is_caught(tmp_path, rate, 
         seconds = site.fleet.now - site.new_since
         result = site.finish()["result"]
         print(f"{rate=} {hosts=} {overlap=}: {result}, {site.failed} failed, {seconds:.1f} s")
+        # A busy site without overlap must react within 5 s, and any other within 25 errors.
         assert seconds <= 5 if rate == 50 and not overlap else site.failed <= 25
+        # If the rollout finished before the errors were detected, the release is reported.
         assert read_symptoms(site) == ({"release": Level.FAILED} if result == "done" else {})
 
 
@@ -83,6 +88,7 @@ def test_errors_on_a_finished_host_stop_the_rollout(tmp_path):
 
 @pytest.mark.parametrize(("later_rate", "result"), [(0, "rolled back"), (12, "done")])
 def test_a_rollout_does_not_continue_past_an_unconfirmed_outage(tmp_path, later_rate, result):
+    """After a burst of errors, only later successful requests can clear the release."""
     with visited_site(tmp_path, rate=12, hosts=3, age_s=20) as site:
         site.deploy()
         site.until(lambda: site.new_since)
@@ -140,11 +146,13 @@ def test_a_failed_release_does_not_hide_the_next_one(tmp_path):
             site.error_rates = {site.new: error_rate}
             site.deploy()
             status = site.finish()
+            # The errors of earlier attempts are not attributed to the old release.
             assert (status["result"], status["traffic"]["old_errors"]) == ("rolled back", 0)
             site.wait(2)
 
 
 def test_hosts_that_publish_no_counts_take_part(tmp_path, monkeypatch):
+    # h1 never starts monitoring its traffic, so it publishes no request counts.
     open_watch = LocalMember._open_watch
     monkeypatch.setattr(
         LocalMember,

@@ -68,6 +68,7 @@ def test_a_first_deployment_with_two_faults_is_repaired_step_by_step(
         ServiceError, match=r"failed: nothing was rolled back.*the schema is missing"
     ) as failure:
         apply_config(host, 'tls = "fixed"')
+    # The command fails quickly and reports only the remaining fault.
     assert clock.now() - began < 10
     assert "TLS" not in failure.value.cause
     assert get_status(host)["result"] == "failed"
@@ -153,6 +154,7 @@ def test_the_repair_cannot_be_rolled_back_but_later_changes_are(host: SimulatedS
 def test_previously_healthy_state_is_a_rollback_target_even_if_it_fails_now(
     tmp_path: Path, *, is_reloaded: bool
 ) -> None:
+    """With `is_reloaded`, the service is also unloaded and loaded again before it fails."""
     install_package(root := Root(tmp_path), WEB)
     with simulated(root, in_ring=True) as host:
         host.load("t/web", strategy="rolling", policy={"deadline": "15s"})
@@ -195,6 +197,7 @@ def test_failed_change_also_reaches_hosts_that_were_not_updated_yet(tmp_path: Pa
         for host in hosts:
             host.until(
                 "the host has the change",
+                # The failed change is configuration version 1.
                 lambda host=host: host.service_status("web")["config"] == 1,
             )
         hosts[0].send_command(

@@ -41,6 +41,7 @@ class History:
 
     def write_value(self, host, number):
         key = self.rng.choice(VALUES)
+        # A request comes from a user. Other writes are automatic and may be lost.
         is_requested = self.rng.random() < 0.7
         if (current := read_current(host.records, key)) and current.known_lineage is None:
             self.uncertain_keys.add(key)
@@ -77,6 +78,7 @@ class History:
         host.pull(self.rng.choice(self.hosts), self.rng)
 
     def run(self):
+        # The values are relative frequencies.
         actions = {
             self.write_value: 8,
             self.change_tokens: 4,
@@ -102,6 +104,7 @@ class History:
         for key, requests in self.requests.items():
             in_effect = self.get_seen(host.records.get(key))
             shown = [self.get_seen(c.displaced) for c in host.conflicts if c.key == key]
+            # Each request must be in effect, resolved by an operator, or shown as a conflict.
             assert requests <= in_effect.union(self.resolved, *shown), "a write was lost silently"
             if key not in self.uncertain_keys:
                 assert not any(seen <= in_effect for seen in shown), "spurious conflict"

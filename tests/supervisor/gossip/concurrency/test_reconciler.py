@@ -44,6 +44,7 @@ def make_replicas(key, fields, count=2):
 
 
 def assert_laws(merge, a, b, c):
+    """Assert that `merge` is commutative, associative and idempotent."""
     assert merge(a, b) == merge(b, a)
     assert merge(merge(a, b), c) == merge(a, merge(b, c))
     assert merge(merge(a, b), b) == merge(a, b)
@@ -69,7 +70,7 @@ def test_tables_form_a_semilattice(a, b, c):
 @few_examples
 @given(st.tuples(edits, edits, edits))
 def test_sets_form_a_semilattice(all_edits):
-    replicas = make_replicas(TOKENS, {"tokens": {"a": {}, "b": {}}, "setting": 0}, 3)
+    replicas = make_replicas(TOKENS, {"tokens": {"a": {}, "b": {}}, "setting": 0}, count=3)
     for number, (replica, own_edits) in enumerate(zip(replicas, all_edits, strict=True)):
         for name, value in own_edits:
             fields = replica.read(TOKENS)
@@ -90,7 +91,7 @@ def test_sets_form_a_semilattice(all_edits):
 
 
 def test_hosts_that_detect_the_same_conflict_derive_the_same_record():
-    a, b, c = make_replicas(FILE, {"data": 0}, 3)
+    a, b, c = make_replicas(FILE, {"data": 0}, count=3)
     a.write(FILE, {"data": 1})
     b.pull(a)
     c.write(FILE, {"data": 2})
@@ -102,7 +103,7 @@ def test_hosts_that_detect_the_same_conflict_derive_the_same_record():
 
 
 def test_a_resolved_conflict_stays_closed_when_a_host_with_the_displaced_write_returns():
-    a, b, late = make_replicas(FILE, {"data": 0}, 3)
+    a, b, late = make_replicas(FILE, {"data": 0}, count=3)
     a.write(FILE, {"data": 1})
     late.pull(a)
     a.write(FILE, {"data": 2})
@@ -126,7 +127,7 @@ def test_user_requested_write_wins_over_automatic_writes():
 
 
 def test_a_deleted_version_does_not_return_if_the_deletion_has_no_lineage():
-    a, offline, old = make_replicas(FILE, {"data": "deleted"}, 3)
+    a, offline, old = make_replicas(FILE, {"data": "deleted"}, count=3)
     old.write_as_older_version(FILE, None)
     a.pull(old)
     a.write(FILE, {"data": "automatic"}, requested=False)
@@ -146,7 +147,7 @@ def test_many_writers_in_turn_cause_no_conflict():
 
 
 def test_an_older_host_causes_no_conflict_and_does_not_hide_one():
-    a, b, old = make_replicas(FILE, {"data": 0}, 3)
+    a, b, old = make_replicas(FILE, {"data": 0}, count=3)
     old.write_as_older_version(FILE, None)
     old.write_as_older_version(FILE, {"data": 1})
     converge(a, b, old)
@@ -162,6 +163,7 @@ def test_an_older_host_causes_no_conflict_and_does_not_hide_one():
 def test_an_older_host_cannot_bring_back_a_revoked_token_or_its_sessions():
     a, old = make_replicas(TOKENS, {"tokens": {"leaver": {}, "reader": {}}})
     a.revoke(TOKENS, "leaver")
+    # s1 and s2 are sessions. `of` names the token that a session was derived from.
     stale = {"leaver": {}, "reader": {}, "s1": {"of": "leaver"}, "s2": {"of": "reader"}}
     for _ in range(3):
         old.write_as_older_version(TOKENS, {"tokens": stale})
@@ -176,16 +178,19 @@ def test_a_token_that_an_older_host_has_revoked_is_not_restored():
         old.write_as_older_version(TOKENS, {"tokens": {}})
         has_old_won = old.records.is_superseded(a.records.get(TOKENS))
         converge(a, old)
+        # The revocation holds if the older host's write wins. The new token survives either way.
         assert set(a.read(TOKENS)["tokens"]) == ({name} if has_old_won else {"leaver", name})
 
 
 def test_concurrent_uses_of_a_join_token_are_counted_up_to_its_limit():
-    replicas = make_replicas(JOIN, {"tokens": {b"t": {"uses": 3, "used": [b"first"]}}}, 4)
+    replicas = make_replicas(JOIN, {"tokens": {b"t": {"uses": 3, "used": [b"first"]}}}, count=4)
     for number, replica in enumerate(replicas):
         replica.write(JOIN, {"tokens": {b"t": {"uses": 3, "used": [b"first", bytes([number])]}}})
     converge(*replicas)
     used = replicas[0].read(JOIN)["tokens"][b"t"]["used"]
-    assert (used[0], len(set(used)), replicas[0].conflicts) == (b"first", 3, [])
+    assert used[0] == b"first"
+    assert len(set(used)) == 3  # Five hosts used the token, but its limit is three.
+    assert replicas[0].conflicts == []
 
 
 def test_settings_merge_by_field_and_only_the_same_field_conflicts():
@@ -205,6 +210,7 @@ def test_a_union_that_is_too_large_keeps_the_tokens_that_expire_last():
         replica.write(TOKENS, {"tokens": tokens})
     converge(a, b)
     assert len(a.records.get(TOKENS).body) <= RING_CONFIG_MAX
+    # `until` is the expiry time, so these are the last tokens of each replica to expire.
     assert {"t199", "t99"} <= a.read(TOKENS)["tokens"].keys()
 
 
@@ -230,6 +236,7 @@ def make_ring_key(number):
 
 
 def merge_key_changes(*changes):
+    """Apply each list of steps on its own replica, starting with key 1, and merge the results."""
     first = make_ring_key(1)
     keys = RingKeys(first.id, (first,))
     replicas = make_replicas(DOCUMENT_KEY, key_rotation.encode_document(keys), len(changes))
@@ -250,6 +257,7 @@ def use_key(number):
 
 
 def expel(number, member):
+    """Return a step that expels member x, y or z and replaces all keys with key `number`."""
     remaining = {b"x" * 16, b"y" * 16, b"z" * 16} - {member * 16}
     return lambda keys: expulsion.expel(keys, make_ring_key(number), [member * 16], remaining)
 
@@ -267,6 +275,8 @@ def test_a_key_that_the_expelled_member_may_have_seen_does_not_survive():
 
 def test_concurrent_expulsions_exclude_both_members_and_call_for_another_key():
     keys = merge_key_changes([expel(2, b"x")], [expel(3, b"y")])
+    # Each new key may be known to the member that the other side expelled, so the winner is
+    # exposed. The roster stores 12 bytes of each remaining member's ID.
     assert (len(keys.keys), keys.is_exposed, keys.roster) == (1, True, b"z" * 12)
 
 
@@ -284,6 +294,7 @@ def test_a_host_that_is_restored_from_an_image_does_not_overwrite_its_later_writ
 
 
 def write_after_restarts(replica, count):
+    """Write `count` times. After a restart, a write takes a new slot in the lineage."""
     for number in range(count):
         replica.restart()
         replica.write(FILE, {"text": f"{replica.key.id.hex()} {number}"})
@@ -305,7 +316,7 @@ def test_a_conflict_closes_although_the_lineage_is_full(writes_before_resolving)
 
 
 def test_a_full_lineage_causes_no_needless_conflict():
-    a, b, witness = make_replicas(FILE, {"text": "first"}, 3)
+    a, b, witness = make_replicas(FILE, {"text": "first"}, count=3)
     write_after_restarts(a, SLOTS_MAX + 1)
     converge(a, b, witness)
     write_after_restarts(a, 1)
@@ -314,4 +325,5 @@ def test_a_full_lineage_causes_no_needless_conflict():
     witness.pull(b)
     write_after_restarts(a, 2)
     converge(a, b, witness)
+    # Only b's write is displaced. The earlier write of a is covered by its later ones.
     assert [conflict.author for conflict in witness.conflicts] == [b.key.public_key]

@@ -1,7 +1,8 @@
 """Tests for the replicated tables of a locked ring (a ring that only accepts authorized writes).
 
 A table is stored as several records, called shards. A shard may replace another only if no row is
-lost.
+lost. A row maps an ID to (sequence number, data). In a table of permits, a 32-byte ID is a host's
+key, `b"+"` lets that host run the service, and `WITHDRAWN` cancels the permit.
 """
 
 import random
@@ -66,6 +67,7 @@ def test_withdrawn_rows_are_evicted_once_no_shard_has_the_original_rows():
         write(records, *tables.add_rows(records, KEY, {row_id: b"+"}))
     rows = tables.read_rows(records, KEY)
     assert rows.keys() - tables.select_withdrawn(rows) == {b"old", b"one", b"two"}
+    # One shard remains, with the three live rows and the maximum number of withdrawn rows.
     assert (len(records), len(rows)) == (1, tables.WITHDRAWN_MAX + 3)
 
 
@@ -79,6 +81,7 @@ def test_a_full_table_replaces_the_shard_whose_oldest_row_it_has_evicted():
 
 
 def test_a_withdrawal_shard_only_withdraws_hosts():
+    """A row that grants a permit, or whose ID is not a host's key, is ignored."""
     records, withdrawn = create_replica(), (1, tables.WITHDRAWN)
     rows = {b"a" * 32: (1, b"+"), b"b" * 32: withdrawn, b"channel": withdrawn}
     write(records, *tables.build_shard(records, KEY, rows, tables.WITHDRAWAL_PREFIX))
@@ -93,6 +96,7 @@ def test_the_highest_sequence_number_does_not_block_later_rows():
 
 
 def test_a_full_table_of_permits_fits_and_keeps_its_delegation():
+    """The delegation is the `follows_channel` setting. It is the oldest row, but is not evicted."""
     records = create_replica()
     authority = Authority("web.default", {}).change(follows_channel=False)
     authority = authority.change(add=[number.to_bytes(32) for number in range(CAPACITY - 1)])

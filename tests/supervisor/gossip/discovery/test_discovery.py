@@ -51,6 +51,7 @@ async def wait_for_addresses(
     ],
 )
 def test_peer_is_parsed_into_host_and_port(text: str, peer: tuple[str, int]) -> None:
+    """The default gossip port is 9638."""
     assert parse_peer(text) == peer
 
 
@@ -77,6 +78,7 @@ def test_peer_is_parsed_into_host_and_port(text: str, peer: tuple[str, int]) -> 
 )
 def test_invalid_peer_is_rejected(text: str) -> None:
     with pytest.raises(UsageError, match="must have the form HOST"):
+        # A trailing newline would be stripped, so the last case uses another control character.
         parse_peer(text.replace("x\n", "x\x07"))
 
 
@@ -91,6 +93,7 @@ def test_link_local_peer_is_rejected(text: str) -> None:
 def test_unknown_scheme_error_lists_the_supported_schemes(text: str) -> None:
     with pytest.raises(UsageError) as caught:
         parse_source(text, print)
+    # An error's `next` is the step that it suggests to the user.
     assert all(scheme in caught.value.next for scheme in SCHEMES)
 
 
@@ -112,7 +115,9 @@ async def test_a_watched_file_is_read_when_it_appears_and_when_it_changes(
     path.write_text("127.0.0.1:7001\n")
     await wait_for_addresses(source, [("127.0.0.1", 7001)])
     path.write_text("127.0.0.1:7001\n[::1]:7002\nnot a peer\n")
-    await wait_for_addresses(source, [("127.0.0.1", 7001), ("::1", 7002)], messages, 1)
+    await wait_for_addresses(
+        source, [("127.0.0.1", 7001), ("::1", 7002)], messages, message_count=1
+    )
     assert len(messages) == 1
     assert "line 3" in messages[0]
     path.unlink()
@@ -142,7 +147,7 @@ async def test_unusable_peer_file_is_reported_without_blocking(tmp_path: Path, k
         case _:
             path.write_bytes(b"#" * (DISCOVERY_FILE_MAX + 1))
     source = PeerFileSource(path, messages.append)
-    await wait_for_addresses(source.addresses(), [], messages, 1)
+    await wait_for_addresses(source.addresses(), [], messages, message_count=1)
     assert "retrying" in messages[0]
 
 
@@ -150,7 +155,7 @@ async def test_unusable_peer_file_is_reported_without_blocking(tmp_path: Path, k
 async def test_unresolvable_name_is_reported_and_other_peers_are_kept() -> None:
     messages = list[str]()
     source = StaticSource("--peer", ["127.0.0.1:7001", "no-such-host.invalid"], messages.append)
-    await wait_for_addresses(source.addresses(), [("127.0.0.1", 7001)], messages, 1)
+    await wait_for_addresses(source.addresses(), [("127.0.0.1", 7001)], messages, message_count=1)
     assert len(messages) == 1
     assert "no-such-host.invalid" in messages[0] and source.error_reporter.current_error  # noqa: PT018
 
@@ -205,6 +210,7 @@ def test_explain_not_joined_considers_only_join_sources() -> None:
     assert runner.explain_not_joined([own_address]) == "--join dns:ring has not responded yet"
     runner.discovered["--join dns:ring"] = frozenset([own_address, other])
     assert runner.explain_not_joined([own_address]).endswith(": 192.0.2.2")
+    # If the source lists only this host, there is no peer to wait for.
     runner.discovered["--join dns:ring"] = frozenset([own_address])
     assert runner.explain_not_joined([own_address]) == ""
     source.error_reporter = ErrorReporter(print, "", 1.0)
@@ -277,6 +283,7 @@ async def test_mdns_discovers_only_members_of_the_same_ring() -> None:
         task.cancel()
     await asyncio.wait(tasks)
     assert not messages
+    # The first two sources share a ring and find each other. The third finds nothing.
     assert discovered[0] == {("127.0.0.1", 7002)}
     assert discovered[1] == {("127.0.0.1", 7001)}
     assert not discovered.get(2)

@@ -75,6 +75,7 @@ async def test_srv_source_follows_record_changes(
         updates = source.addresses()
         assert await anext(updates) == frozenset()
         assert messages == ["_stead._udp.example.org: no such host; retrying every 0.01 s"]
+        # The fields are priority, weight, port and target. The last two records are unusable.
         server.records = [
             "0 0 7001 127.0.0.1.",
             "0 0 7002 localhost.",

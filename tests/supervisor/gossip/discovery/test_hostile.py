@@ -61,15 +61,20 @@ def test_unusable_peer_file_does_not_leak_file_descriptors(tmp_path: Path, kind:
 
 
 def test_peers_are_kept_when_the_file_becomes_unreadable(tmp_path: Path) -> None:
-    """A wrong encoding or a missing mount must not remove the ring's peers."""
+    """A wrong encoding or a missing mount must not remove the ring's peers.
+
+    `_read` returns the text and an error message. A missing file counts as empty.
+    """
     path, messages = tmp_path / "peers", list[str]()
     source = PeerFileSource(path, messages.append)
     assert source._read() == ("", "")
+    # A UTF-8 byte order mark is accepted.
     path.write_bytes(b"\xef\xbb\xbfdb-1\r\n")
     assert parse_lines(source._read()[0]) == ([("db-1", 9638)], [])
     path.write_bytes("db-2\n".encode("utf-16"))
     text, error = source._read()
-    assert (text, "UTF-16" in error) == ("db-1\r\n", True)
+    assert text == "db-1\r\n"
+    assert "UTF-16" in error
     path.unlink()
     path.symlink_to(tmp_path / "unmounted")
     assert source._read()[0] == text
@@ -253,6 +258,7 @@ async def test_failing_source_is_logged_and_does_not_affect_other_sources(error:
     task.cancel()
     await asyncio.wait([task])
     assert task.cancelled()
+    # The repeated error is logged once, and so is the recovery.
     assert len(messages) == 2
     assert messages[0].startswith(f"broken: {type(error).__name__}")
 
@@ -318,4 +324,5 @@ async def test_flood_of_mdns_entries_does_not_crowd_out_a_new_peer(ring: str) ->
         name=f"ringring-65000.{SERVICE_TYPE}", state_change=SimpleNamespace(name="Added")
     )
     await source._resolve_pending(FakeZeroconf())  # type: ignore[arg-type]
+    # FakeZeroconf derives this address from 65000 = 253 * 256 + 232.
     assert ("10.0.253.232", 9638) in frozenset().union(*source._discovered.values())

@@ -123,6 +123,7 @@ async def test_hanging_lookup_blocks_neither_other_peers_nor_shutdown(
             updates.append((addresses, len(messages)))
             if len(updates) == 4:
                 break
+    # The literal address arrives, with the default port, before any error is logged.
     assert updates[0] == ({(IPV4, 9638)}, 0)
     assert messages == ["db: the DNS servers are not responding; retrying every 0.01 s"]
     assert source.error_reporter.current_error

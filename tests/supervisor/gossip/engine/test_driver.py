@@ -203,6 +203,7 @@ async def test_garbage_datagrams_and_frames_are_counted_and_ignored() -> None:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
             for size in (0, 1, 3, 44, 60, 200, 1400, 1401, 9000):
                 udp.sendto(rng.randbytes(size), target.driver.address)
+        # The frames are missing, too long, truncated, invalid and empty.
         for data in (
             b"",
             b"\xff\xff\xff\xff",
@@ -357,10 +358,12 @@ async def test_closing_a_connecting_stream_cancels_the_connection() -> None:
         with socket.create_connection(full_listener.getsockname()):
             caller.driver.execute_effects(
                 [
+                    # 91 and 92 are arbitrary stream IDs.
                     OpenStream(91, full_listener.getsockname()),
                     OpenStream(92, full_listener.getsockname()),
                 ]
             )
+            # There is one task for each stream and one for the test.
             await until_async("the tasks have started", lambda: len(asyncio.all_tasks()) >= 3)
             caller.driver.execute_effects([CloseStream(91), CloseStream(92)])
             await until_async("the tasks have finished", lambda: len(asyncio.all_tasks()) == 1)
@@ -420,6 +423,7 @@ async def test_stream_claimed_by_the_visit_callback_frees_its_gossip_slot() -> N
                 writer.close()
         assert "refused magic" not in target.node.counters
         reader, writer = await asyncio.open_connection(*target.driver.address)
+        # A stream that the callback does not claim is treated as invalid gossip and closed.
         writer.write(LENGTH_PREFIX.pack(5) + b"other")
         async with asyncio.timeout(WAIT_S):
             assert await reader.read() == b""
@@ -549,10 +553,12 @@ async def test_member_that_advertises_loopback_talks_only_to_its_own_host() -> N
         clock=clock.now,
     )  # type: ignore[arg-type]
     driver.execute_effects([SendDatagram(outside, b""), SendDatagram(("127.0.0.1", 1), b"")])
-    assert (recorder.sent, driver._is_admitted(outside, clock.now())) == ([("127.0.0.1", 1)], False)
+    assert recorder.sent == [("127.0.0.1", 1)]
+    assert driver._is_admitted(outside, clock.now()) is False
     driver.change_address("192.0.2.7")
     driver.execute_effects([SendDatagram(outside, b"")])
-    assert (recorder.sent[-1], driver._is_admitted(outside, clock.now())) == (outside, True)
+    assert recorder.sent[-1] == outside
+    assert driver._is_admitted(outside, clock.now()) is True
 
 
 @pytest.mark.slow
@@ -560,6 +566,7 @@ async def test_member_that_advertises_loopback_talks_only_to_its_own_host() -> N
 async def test_an_answered_probe_leaves_no_timer_for_its_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    """A leftover timer would wake the driver well before the node's next deadline."""
     early_s, tick = [], Driver._tick
 
     def recording_tick(self: Driver) -> None:

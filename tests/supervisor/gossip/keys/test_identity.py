@@ -53,6 +53,7 @@ def test_signature_verifies_only_with_the_matching_key_and_message() -> None:
 def test_each_field_of_an_announcement_is_signed(field: str) -> None:
     announcement = make_announcement()
     value = getattr(announcement, field)
+    # Negate a boolean, increment a number, or rotate a string.
     changed = (
         not value
         if isinstance(value, bool)

@@ -1,7 +1,9 @@
 """Tests for rotating the ring's encryption key in three steps: add, use and remove.
 
-A replicated document lists the ring's keys and names the primary key, which is used to encrypt.
-Each member publishes a fact (a record about itself) with the keys that it holds.
+A replicated document, `RingKeys(primary ID, keys, removed IDs)`, lists the ring's keys. The primary
+key is used to encrypt. Each member has a `Keyring(ring name, primary key, other keys)` and
+publishes a fact (a record about itself) with the keys that it holds. A key's revision is a
+timestamp.
 """
 
 from __future__ import annotations
@@ -95,6 +97,7 @@ def test_key_document_round_trips(numbers: set[int], removed: list[bytes]) -> No
         make_body(revisions=None),
         make_body(removed=None),
         make_body(removed=[b"short"]),
+        # The limits are 64 removed IDs and five keys.
         make_body(removed=[b"12345678"] * 65),
         make_body(keys={key_id(bytes([n]) * 32): bytes([n]) * 32 for n in range(6)}),
     ],
@@ -121,6 +124,7 @@ def test_key_usage_is_collected_from_member_facts() -> None:
     table = key_rotation.collect_key_usage([(A, body), (B, None), (C, invalid_fact)])
     assert table == {A: Uses(OLD.id, (OLD.id, NEW.id))}
     assert key_rotation.find_members_without_key(NEW.id, table, [A, B, C]) == [B, C]
+    # B has published nothing, so it might be using any key.
     assert key_rotation.find_members_using_key(NEW.id, table, [A, B]) == [B]
     assert key_rotation.find_members_using_key(OLD.id, table, [A]) == [A]
     assert key_rotation.build_usage_fact(Keyring("ring")) == {}
@@ -161,7 +165,7 @@ def test_members_one_rotation_step_apart_can_communicate() -> None:
 
 def test_member_can_skip_to_the_latest_document() -> None:
     """Each document contains the complete state."""
-    last = RingKeys(NEW.id, (NEW,), (OLD.id,))
+    last = RingKeys(NEW.id, (NEW,), removed=(OLD.id,))
     assert key_rotation.apply_document(Keyring("ring", OLD.raw), make_record(last)).keys == (
         NEW.raw,
     )
@@ -189,8 +193,12 @@ def test_document_is_ignored_if_it_is_deleted_or_the_ring_is_unencrypted() -> No
         ((OLD, NEW), BOTH, (OLD, NEW)),  # NEW was added but is not yet primary.
         ((OLD,), BOTH, (OLD, NEW)),  # NEW could not be written to the cache.
         # A removed key is ignored even if its file exists.
-        ((OLD, NEW), RingKeys(NEW.id, (NEW,), (OLD.id,)), (NEW,)),
-        ((OLD, NEW), RingKeys(OLD.id, (OLD,), (NEW.id,)), (OLD,)),  # Even if it is the latest key.
+        ((OLD, NEW), RingKeys(NEW.id, (NEW,), removed=(OLD.id,)), (NEW,)),
+        (
+            (OLD, NEW),
+            RingKeys(OLD.id, (OLD,), removed=(NEW.id,)),
+            (OLD,),
+        ),  # Even if it is the latest key.
         # A newer key was imported manually after this host missed a rotation.
         ((OLD, IMPORTED), BOTH, (IMPORTED, OLD, NEW)),
         # An older local key is only used to decrypt.
@@ -227,8 +235,8 @@ def test_startup_keyring_is_bounded_and_contains_the_primary_key(
 
 
 def test_added_key_must_be_unique_newer_and_within_the_limit() -> None:
-    keys = RingKeys(OLD.id, (OLD,), (IMPORTED.id,))
-    assert key_rotation.add(keys, NEW) == RingKeys(OLD.id, (NEW, OLD), (IMPORTED.id,))
+    keys = RingKeys(OLD.id, (OLD,), removed=(IMPORTED.id,))
+    assert key_rotation.add(keys, NEW) == RingKeys(OLD.id, (NEW, OLD), removed=(IMPORTED.id,))
     with pytest.raises(ConflictError, match="already"):
         key_rotation.add(keys, IssuedKey(NEW.revision, OLD.raw))
     with pytest.raises(ConflictError, match="was removed"):
@@ -254,7 +262,9 @@ def test_use_requires_all_live_members_to_hold_the_key_unless_forced() -> None:
 
 def test_remove_refuses_the_primary_key_and_keys_still_in_use() -> None:
     used = RingKeys(NEW.id, BOTH.keys)
-    assert key_rotation.remove(used, OLD.id, still_using=[]) == RingKeys(NEW.id, (NEW,), (OLD.id,))
+    assert key_rotation.remove(used, OLD.id, still_using=[]) == RingKeys(
+        NEW.id, (NEW,), removed=(OLD.id,)
+    )
     with pytest.raises(ConflictError, match="may still be in use by h2"):
         key_rotation.remove(used, OLD.id, still_using=["h2"])
     assert key_rotation.remove(used, OLD.id, still_using=["h2"], force=True).keys == (NEW,)
@@ -276,9 +286,12 @@ def test_key_is_found_by_name_revision_or_id_prefix() -> None:
     for text in (f"prod-{NEW.revision}", NEW.revision, NEW.id.hex(), NEW.id.hex()[:4].upper()):
         assert key_rotation.find(BOTH, text, ring="prod") == NEW
     with pytest.raises(NotFoundError, match="is not a key"):
+        # An ID prefix needs at least four digits.
         key_rotation.find(BOTH, NEW.id.hex()[:3], ring="prod")
     with pytest.raises(NotFoundError, match="was removed"):
-        key_rotation.find(RingKeys(NEW.id, (NEW,), (OLD.id,)), OLD.id.hex()[:8], ring="prod")
+        key_rotation.find(
+            RingKeys(NEW.id, (NEW,), removed=(OLD.id,)), OLD.id.hex()[:8], ring="prod"
+        )
     same_revision = RingKeys(OLD.id, (IssuedKey(NEW.revision, IMPORTED.raw), NEW, OLD))
     with pytest.raises(ConflictError, match="is ambiguous: it matches"):
         key_rotation.find(same_revision, NEW.revision, ring="prod")
@@ -337,6 +350,7 @@ def test_manual_import_is_detected_until_older_keys_are_removed() -> None:
         key_rotation.build_startup_keyring("ring", (OLD, NEW, IMPORTED), BOTH), BOTH
     )
     assert not key_rotation.is_manually_imported(both, BOTH)
+    # Without a document, a second key can only have been imported manually.
     assert key_rotation.is_manually_imported(both, None)
     assert not key_rotation.is_manually_imported(Keyring("ring", NEW.raw), None)
 

@@ -29,7 +29,7 @@ def seal_text(keyring: Keyring, purpose: int = UDP) -> bytes:
 
 def test_sealed_message_round_trips_and_hides_the_plaintext() -> None:
     data = seal_text(Keyring("ring", OLD))
-    assert len(data) == OVERHEAD + 4
+    assert len(data) == OVERHEAD + len(b"text")
     assert b"text" not in data
     assert Keyring("ring", OLD).open(data, purpose=UDP) == b"text"
 
@@ -80,6 +80,7 @@ def test_members_one_rotation_step_apart_can_communicate() -> None:
 
 
 def test_a_keyring_is_bounded() -> None:
+    """A keyring holds at most five keys."""
     keyring = Keyring("ring", OLD, tuple(bytes([number]) * 32 for number in range(4)))
     with pytest.raises(LimitError):
         with_key(keyring, NEW)

@@ -17,7 +17,7 @@ from tests.support.ring.node_cluster import make_announcement
 def make_claim(
     subject: bytes, accuser: bytes = b"a" * 16, health: MemberHealth = MemberHealth.SUSPECT
 ) -> MemberClaim:
-    return MemberClaim(health, subject, 1, 0, accuser)
+    return MemberClaim(health, subject, generation=1, incarnation=0, accuser=accuser)
 
 
 def make_notice(number: int) -> RecordNotice:
@@ -41,7 +41,9 @@ def test_item_is_sent_a_limited_number_of_times() -> None:
     assert queue.idle
     item = enqueue_suspicion(queue, 1)
     assert not queue.idle
-    assert [queue.fill(1000, 4).claims for _ in range(6)] == [(item,)] * 4 + [()] * 2
+    assert [queue.fill(free_bytes=1000, limit=4).claims for _ in range(6)] == [(item,)] * 4 + [
+        ()
+    ] * 2
     assert queue.idle
     assert queue.count == queue.size == 0
 
@@ -50,10 +52,12 @@ def test_least_sent_item_goes_first_and_ties_go_to_the_newest() -> None:
     queue = BroadcastQueue()
     old, new = enqueue_suspicion(queue, 1), enqueue_suspicion(queue, 2)
     room = size_of(old)
-    assert queue.fill(room, 9).claims == (new,)
-    assert queue.fill(room, 9).claims == (old,)
+    assert queue.fill(room, limit=9).claims == (new,)
+    assert queue.fill(room, limit=9).claims == (old,)
     third = enqueue_suspicion(queue, 3)
-    assert [queue.fill(room, 9).claims[0] for _ in range(4)] == [third, third, old, new]
+    # `third` catches up with one send. Among equal counts, the item that reached the count last
+    # goes first.
+    assert [queue.fill(room, limit=9).claims[0] for _ in range(4)] == [third, third, old, new]
 
 
 def test_urgent_classes_go_first() -> None:
@@ -66,8 +70,8 @@ def test_urgent_classes_go_first() -> None:
     queue.enqueue(Urgency.END, death.subject, death, size_of(death))
     refutation = make_announcement("me")
     queue.enqueue(Urgency.REFUTATION, b"me", refutation, size_of(refutation))
-    assert queue.fill(size_of(refutation), 9).announcements == (refutation,)
-    payload = queue.fill(PACKET_ROOM, 9)
+    assert queue.fill(size_of(refutation), limit=9).announcements == (refutation,)
+    payload = queue.fill(PACKET_ROOM, limit=9)
     assert payload.announcements == (refutation, announcement)
     assert payload.claims == (death, suspected)
 
@@ -79,7 +83,7 @@ def test_a_flood_of_suspicions_leaves_records_a_quarter_of_the_packets() -> None
         enqueue_suspicion(queue, number)
     for number in range(200):
         enqueue_notice(queue, number)
-    loads = [queue.fill(PACKET_ROOM, 100) for _ in range(40)]
+    loads = [queue.fill(PACKET_ROOM, limit=100) for _ in range(40)]
     assert sum(bool(payload.notices) for payload in loads) == 10
     assert sum(bool(payload.claims) for payload in loads) >= 30
 
@@ -89,7 +93,8 @@ def test_flood_of_records_does_not_starve_suspicions() -> None:
     for number in range(2000):
         enqueue_notice(queue, number)
     suspected = enqueue_suspicion(queue, 1)
-    assert sum(suspected in queue.fill(PACKET_ROOM, 100).claims for _ in range(8)) >= 6
+    # Records go first in every fourth packet, which leaves six of eight.
+    assert sum(suspected in queue.fill(PACKET_ROOM, limit=100).claims for _ in range(8)) >= 6
 
 
 def test_new_item_replaces_older_items_about_a_member_unless_they_are_kept() -> None:
@@ -103,16 +108,17 @@ def test_new_item_replaces_older_items_about_a_member_unless_they_are_kept() -> 
     announcement = make_announcement("b")
     queue.enqueue(Urgency.ARRIVAL, subject, announcement, size_of(announcement))
     assert queue.count == 1
-    assert queue.fill(PACKET_ROOM, 9) == ((announcement,), (), (), ())
+    # The payload has no claims, records or notices.
+    assert queue.fill(PACKET_ROOM, limit=9) == ((announcement,), (), (), ())
 
 
 def test_item_is_not_sent_to_the_same_receiver_twice_in_a_row() -> None:
     queue = BroadcastQueue()
     enqueue_suspicion(queue, 1)
     receiver = queue.new_receiver_token()
-    assert queue.fill(PACKET_ROOM, 9, receiver).claims
-    assert queue.fill(PACKET_ROOM, 9, receiver) == EMPTY
-    assert queue.fill(PACKET_ROOM, 9, queue.new_receiver_token()).claims
+    assert queue.fill(PACKET_ROOM, limit=9, receiver_token=receiver).claims
+    assert queue.fill(PACKET_ROOM, limit=9, receiver_token=receiver) == EMPTY
+    assert queue.fill(PACKET_ROOM, limit=9, receiver_token=queue.new_receiver_token()).claims
 
 
 def test_full_queue_evicts_the_most_sent_item_of_the_lowest_urgency(
@@ -121,11 +127,11 @@ def test_full_queue_evicts_the_most_sent_item_of_the_lowest_urgency(
     monkeypatch.setattr("supervisor.gossip.membership.broadcast_queue.QUEUE_MAX", 3)
     queue = BroadcastQueue()
     first = enqueue_notice(queue, 1)
-    assert queue.fill(PACKET_ROOM, 9).notices == (first,)
+    assert queue.fill(PACKET_ROOM, limit=9).notices == (first,)
     second = enqueue_notice(queue, 2)
     suspected = [enqueue_suspicion(queue, number) for number in range(2)]
     assert queue.count == 3
-    payload = queue.fill(PACKET_ROOM, 9)
+    payload = queue.fill(PACKET_ROOM, limit=9)
     assert payload.notices == (second,)
     assert set(payload.claims) == set(suspected)
 

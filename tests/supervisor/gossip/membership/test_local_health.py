@@ -7,7 +7,7 @@ from supervisor.gossip.membership.local_health import LocalHealth
 
 
 def test_score_is_clamped_between_zero_and_the_limit() -> None:
-    health = LocalHealth(8)
+    health = LocalHealth(limit=8)
     health.improve()
     assert health.score == 0
     health.worsen(5)
@@ -18,6 +18,6 @@ def test_score_is_clamped_between_zero_and_the_limit() -> None:
 
 
 def test_limit_of_zero_disables_the_score() -> None:
-    health = LocalHealth(0)
+    health = LocalHealth(limit=0)
     health.worsen(4)
     assert health.score == 0

@@ -98,14 +98,15 @@ def test_live_and_dead_lists_follow_health_changes() -> None:
     """Suspects count as live. Dead members are listed for retries, and departed members are not."""
     members = make_table()
     b, c, d = (add_member(members, name) for name in "bcd")
-    members.set_health(b, SUSPECT, 0, 1.0)
+    members.set_health(b, SUSPECT, incarnation=0, now=1.0)
     assert set(members.live_peers) == {b, c, d}
+    # The count includes the local member.
     assert members.live_count == 4
-    members.set_health(b, DEAD, 0, 2.0)
+    members.set_health(b, DEAD, incarnation=0, now=2.0)
     assert set(members.live_peers) == {c, d}
     assert members.dead == [b]
     assert b.health_changed_at == 2.0
-    members.set_health(c, DEPARTED, 0, 3.0)
+    members.set_health(c, DEPARTED, incarnation=0, now=3.0)
     assert members.live_peers == [d]
     assert members.dead == [b]
     assert members.live_count == 2
@@ -127,15 +128,16 @@ def test_equal_tables_have_equal_digests_regardless_of_suspicions() -> None:
     members = one
     member = one.get(key_of("b").id)
     assert member is not None
-    members.set_health(member, SUSPECT, 0, 1.0)
+    members.set_health(member, SUSPECT, incarnation=0, now=1.0)
     assert one.digest == other.digest
-    members.set_health(member, DEAD, 0, 1.0)
+    members.set_health(member, DEAD, incarnation=0, now=1.0)
     assert one.digest != other.digest
     members.replace_announcement(member, make_announcement("b", incarnation=1), ALIVE, 2.0)
     other_member = other.get(key_of("b").id)
     assert other_member is not None
     other.replace_announcement(other_member, make_announcement("b", incarnation=1), ALIVE, 2.0)
     assert one.digest == other.digest
+    # The digest spreads the members over 64 buckets.
     entry_count = sum(len(one.list_bucket_entries(bucket)) for bucket in range(64))
     assert entry_count == len(one) == 3
 
@@ -158,10 +160,11 @@ def test_forgotten_member_is_readmitted_only_with_a_new_generation() -> None:
 
 
 def test_list_of_barred_members_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A barred member is refused up to a generation. The oldest entries are evicted and yield 0."""
     monkeypatch.setattr("supervisor.gossip.membership.members.BARRED_MEMBERS_MAX", 3)
     members = make_table()
     for number in range(5):
-        members.bar(bytes([number]) * 16, 7)
+        members.bar(bytes([number]) * 16, generation=7)
     assert [members.get_barred_generation(bytes([number]) * 16) for number in range(5)] == [
         0,
         0,
@@ -169,7 +172,8 @@ def test_list_of_barred_members_is_bounded(monkeypatch: pytest.MonkeyPatch) -> N
         7,
         7,
     ]
-    members.bar(bytes([4]) * 16, 5)
+    # A bar is never lowered.
+    members.bar(bytes([4]) * 16, generation=5)
     assert members.get_barred_generation(bytes([4]) * 16) == 7
 
 
@@ -183,7 +187,7 @@ def test_full_table_rejects_new_members(monkeypatch: pytest.MonkeyPatch) -> None
 def test_claim_may_have_a_higher_incarnation_than_the_known_announcement() -> None:
     members = make_table()
     b = add_member(members, "b")
-    members.set_health(b, SUSPECT, 4, 1.0)
+    members.set_health(b, SUSPECT, incarnation=4, now=1.0)
     assert b.standing == MemberStanding(1, 4, SUSPECT)
     assert b.incarnation == 0
     members.replace_announcement(b, make_announcement("b", generation=2), ALIVE, 2.0)

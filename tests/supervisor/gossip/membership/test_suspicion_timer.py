@@ -1,8 +1,8 @@
 """Tests for the timeout after which a suspected member is declared dead.
 
-As in Lifeguard, each independent confirmation shortens the timeout toward its minimum. The
-arguments of `Suspicion` are the start time, the minimum and maximum timeouts, the number of
-expected confirmations and the first accuser.
+As in Lifeguard, each independent confirmation shortens the timeout toward its minimum. With ten
+members on a LAN, the minimum is 2.6 s and the maximum is six times that. A `short` suspicion uses
+the minimum from the start.
 """
 
 import pytest
@@ -21,9 +21,12 @@ def make_suspect(name: str = "b") -> RingMember:
 
 
 def test_each_distinct_accuser_shortens_the_timeout_once() -> None:
-    suspicion = Suspicion(100.0, 4.0, 24.0, 3, b"a")
+    suspicion = Suspicion(
+        since=100.0, min_s=4.0, max_s=24.0, expected_confirmations=3, accuser=b"a"
+    )
     assert suspicion.expires_at == 124.0
     assert suspicion.confirm(b"b")
+    # The first of three confirmations halves the distance to the minimum.
     assert suspicion.expires_at == pytest.approx(114.0)
     assert not suspicion.confirm(b"a")
     assert not suspicion.confirm(b"b")
@@ -40,38 +43,42 @@ def test_poor_local_health_extends_the_timeout_up_to_a_limit() -> None:
 
     It must still expire if no member is healthy.
     """
-    suspicion = Suspicion(0.0, 4.0, 24.0, 3, b"a")
-    assert suspicion.postpone(24.0, 1, -1.0)
+    suspicion = Suspicion(since=0.0, min_s=4.0, max_s=24.0, expected_confirmations=3, accuser=b"a")
+    assert suspicion.postpone(now=24.0, local_health_score=1, last_packet_at=-1.0)
+    # The timeout is multiplied by one plus the score.
     assert suspicion.expires_at == 48.0
-    assert suspicion.postpone(48.0, 8, -1.0)
+    assert suspicion.postpone(now=48.0, local_health_score=8, last_packet_at=-1.0)
     assert suspicion.expires_at == MAX_EXTENSION_FACTOR * 24.0
-    assert not suspicion.postpone(MAX_EXTENSION_FACTOR * 24.0, 8, -1.0)
+    assert not suspicion.postpone(
+        now=MAX_EXTENSION_FACTOR * 24.0, local_health_score=8, last_packet_at=-1.0
+    )
 
 
 def test_fully_confirmed_suspicion_ignores_local_health() -> None:
-    suspicion = Suspicion(0.0, 4.0, 24.0, 1, b"a")
+    suspicion = Suspicion(since=0.0, min_s=4.0, max_s=24.0, expected_confirmations=1, accuser=b"a")
     suspicion.confirm(b"b")
-    assert not suspicion.postpone(4.0, 8, -1.0)
+    assert not suspicion.postpone(now=4.0, local_health_score=8, last_packet_at=-1.0)
 
 
 def test_recent_packet_from_the_suspect_extends_the_timeout_up_to_a_limit() -> None:
     """The suspect is alive, but it has not learned of the suspicion or cannot receive packets."""
-    suspicion = Suspicion(0.0, 4.0, 24.0, 1, b"a")
+    suspicion = Suspicion(since=0.0, min_s=4.0, max_s=24.0, expected_confirmations=1, accuser=b"a")
     suspicion.confirm(b"b")
-    assert suspicion.postpone(4.0, 0, 3.0)
+    assert suspicion.postpone(now=4.0, local_health_score=0, last_packet_at=3.0)
+    # The minimum timeout of 4 s restarts at the last packet.
     assert suspicion.expires_at == 7.0
-    assert suspicion.postpone(7.0, 0, 6.9)
-    assert suspicion.postpone(22.0, 0, 21.0)
+    assert suspicion.postpone(now=7.0, local_health_score=0, last_packet_at=6.9)
+    assert suspicion.postpone(now=22.0, local_health_score=0, last_packet_at=21.0)
     assert suspicion.expires_at == 24.0
-    assert not suspicion.postpone(24.0, 0, 23.9)
+    assert not suspicion.postpone(now=24.0, local_health_score=0, last_packet_at=23.9)
 
 
 def test_suspicions_expire_once_in_deadline_order() -> None:
     suspicions = Suspicions(LAN)
     assert suspicions.next_deadline == NEVER
     b, c = make_suspect("b"), make_suspect("c")
-    suspicions.begin(b, b"a", 10, 0.0)
-    suspicion = suspicions.begin(c, b"a", 10, 1.0, short=True)
+    suspicions.begin(b, accuser=b"a", member_count=10, now=0.0)
+    suspicion = suspicions.begin(c, accuser=b"a", member_count=10, now=1.0, short=True)
     assert suspicions.next_deadline == pytest.approx(1.0 + 2.6)
     suspicions.schedule(c, suspicion)  # Schedule the same deadline again.
     assert suspicions.pop_expired(3.7) == [c]
@@ -82,7 +89,7 @@ def test_suspicions_expire_once_in_deadline_order() -> None:
 def test_cleared_suspicion_does_not_expire() -> None:
     suspicions = Suspicions(LAN)
     b = make_suspect()
-    suspicions.begin(b, b"a", 10, 0.0)
+    suspicions.begin(b, accuser=b"a", member_count=10, now=0.0)
     b.suspicion = None
     assert suspicions.pop_expired(100.0) == []
     assert suspicions.next_deadline == NEVER
@@ -91,7 +98,7 @@ def test_cleared_suspicion_does_not_expire() -> None:
 def test_confirmations_bring_the_deadline_forward() -> None:
     suspicions = Suspicions(LAN)
     b = make_suspect()
-    suspicion = suspicions.begin(b, b"a", 10, 0.0)
+    suspicion = suspicions.begin(b, accuser=b"a", member_count=10, now=0.0)
     for accuser in (b"b", b"c", b"d"):
         suspicion.confirm(accuser)
         suspicions.schedule(b, suspicion)
@@ -102,30 +109,31 @@ def test_confirmations_bring_the_deadline_forward() -> None:
 def test_local_suspension_shifts_each_deadline_once() -> None:
     suspicions = Suspicions(LAN)
     b = make_suspect()
-    suspicion = suspicions.begin(b, b"a", 10, 0.0, short=True)
+    suspicion = suspicions.begin(b, accuser=b"a", member_count=10, now=0.0, short=True)
     suspicions.schedule(b, suspicion)
     suspicions.extend_deadlines(50.0, now=51.0)
     assert suspicion.started_at == 50.0
+    # The suspect gets at least the minimum timeout after the suspension: 51 + 2.6.
     assert suspicions.next_deadline == pytest.approx(53.6)
 
 
 def test_suspect_has_time_to_refute_after_a_local_suspension() -> None:
     suspicions = Suspicions(LAN)
-    suspicion = suspicions.begin(make_suspect(), b"a", 10, 0.0, short=True)
+    suspicion = suspicions.begin(make_suspect(), accuser=b"a", member_count=10, now=0.0, short=True)
     suspicions.extend_deadlines(50.0, now=52.5)
     assert suspicion.expires_at == pytest.approx(52.5 + 2.6)
 
 
 def test_timeout_is_fixed_without_lifeguard() -> None:
     suspicions = Suspicions(replace(LAN, lifeguard=False))
-    suspicion = suspicions.begin(make_suspect(), b"a", 10, 0.0)
+    suspicion = suspicions.begin(make_suspect(), accuser=b"a", member_count=10, now=0.0)
     assert suspicion.expires_at == pytest.approx(2.6)
     assert not suspicion.confirm(b"b")
 
 
 def test_ring_of_two_uses_twice_the_minimum_timeout() -> None:
-    """There is no third member that could confirm the suspicion."""
+    """No third member could confirm the suspicion. The minimum for two members is 2.18 s."""
     suspicions = Suspicions(LAN)
-    assert suspicions.begin(make_suspect(), b"a", 2, 0.0).expires_at == pytest.approx(
-        2 * 2.18, abs=0.01
-    )
+    assert suspicions.begin(
+        make_suspect(), accuser=b"a", member_count=2, now=0.0
+    ).expires_at == pytest.approx(2 * 2.18, abs=0.01)

@@ -35,9 +35,9 @@ def test_items_within_the_budget_are_returned_once_and_in_order(
 
 
 def test_chunks_are_filled_greedily() -> None:
-    assert read_chunks(["aa", "bb", "c", "dddddd", "e"], 5, 100) == [
+    assert read_chunks(["aa", "bb", "c", "dddddd", "e"], chunk_size=5, budget=100) == [
         ["aa", "bb", "c"],
         ["dddddd"],
         ["e"],
     ]
-    assert read_chunks([], 5, 100) == []
+    assert read_chunks([], chunk_size=5, budget=100) == []

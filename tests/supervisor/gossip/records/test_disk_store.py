@@ -134,6 +134,7 @@ def test_special_or_oversized_file_is_rejected_without_blocking(tmp_path: Path) 
         with pytest.raises((Damaged, StorageError)):
             checksummed_file.read(tmp_path / name)
     with pytest.raises(Damaged, match="larger"):
+        # `most` is the size limit in bytes.
         checksummed_file.read(tmp_path / "large", most=999)
 
 
@@ -171,10 +172,9 @@ def test_missing_identity_file_is_restored(store: RingStore) -> None:
     before = store.allocate_identity()
     for name in ("member.key", "member.key.copy", "generation", "generation.copy"):
         (store.path / name).unlink()
-        assert (reopen(store).allocate_identity().key.id, (store.path / name).exists()) == (
-            before.key.id,
-            True,
-        )
+        assert reopen(store).allocate_identity().key.id == before.key.id
+        assert (store.path / name).exists()
+    # This is the sixth start.
     assert reopen(store).allocate_identity().generation == 6
 
 
@@ -201,6 +201,7 @@ def test_lost_generation_creates_a_new_identity(store: RingStore, damage_kind: s
     after = reopen(store).allocate_identity()
     assert after.key.id != before.key.id
     assert "joins the ring as a new member" in after.warnings[-1]
+    # The retired key is kept in the directory "aside", together with the reason.
     aside = checksummed_file.read(store.path / "aside" / f"{before.key.id.hex()}.key")
     assert aside == {"seed": before.key.seed, "because": "its generation was lost"}
     assert (
@@ -218,6 +219,7 @@ def test_a_lost_key_makes_a_new_member(store: RingStore) -> None:
     damage(store.path / "member.key.copy", "empty")
     after = reopen(store).allocate_identity()
     assert after.key.id != before.key.id
+    # There is one warning for each file and one about the new identity.
     assert len(after.warnings) == 3
 
 
@@ -262,7 +264,7 @@ def test_a_full_disk_is_a_storage_error_and_nothing_is_lost(
     store.save_members([make_announcement(1)])
 
     def raise_disk_full(fd: int) -> None:
-        raise OSError(28, os.strerror(28))
+        raise OSError(28, os.strerror(28))  # ENOSPC
 
     monkeypatch.setattr(os, "fsync", raise_disk_full)
     operations: list[Callable[[], Any]] = [
@@ -339,7 +341,8 @@ def test_malformed_member_list_is_treated_as_corrupt(store: RingStore) -> None:
         checksummed_file.write(store.path / "members", value)
         saved = store.load()
         assert saved.announcements == []
-        assert len(saved.warnings) == (value is not None)
+        # A stored None reads like a missing file, which causes no warning.
+        assert len(saved.warnings) == (0 if value is None else 1)
 
 
 def test_number_of_saved_members_is_bounded(store: RingStore) -> None:
@@ -358,6 +361,7 @@ def load_records(store: RingStore) -> Records:
 
 
 def test_documents_are_loaded_with_their_history(store: RingStore) -> None:
+    """A configuration keeps 11 versions. A file keeps one, plus a fallback on disk."""
     records = Records(RING)
     for revision in range(1, 15):
         for key in (CONFIG, FILE):
@@ -374,6 +378,7 @@ def test_documents_are_loaded_with_their_history(store: RingStore) -> None:
 
 
 def test_deleted_document_stays_deleted(store: RingStore) -> None:
+    """The disk keeps the tombstone and, as a fallback against corruption, the version before it."""
     for revision, body in ((1, b"a"), (2, b"b"), (3, None)):
         store.write(make_document(CONFIG, revision, body))
     assert [record.body for record in load_records(store).history(CONFIG)] == [None]
@@ -466,6 +471,10 @@ def test_temporary_files_are_removed_and_unknown_files_are_kept(
 def test_obsolete_versions_are_identified(
     names: list[str], versions_kept: int, obsolete: list[str]
 ) -> None:
+    """Versions beyond the limit or older than a tombstone (".gone") are obsolete.
+
+    The newest two are always kept. Temporary and damaged files are ignored.
+    """
     assert find_obsolete_versions(names, versions_kept) == obsolete
 
 
@@ -484,6 +493,7 @@ def test_member_gets_a_new_generation_on_a_full_disk(
         raise StorageError(str(path), "no space left on the device")
 
     first = store.allocate_identity()
+    # In msgpack, 128 is the first number that needs a second byte.
     store.advance_generation(126)
     monkeypatch.setattr(checksummed_file, "write_atomic", refuse)
     identities = [reopen(store).allocate_identity() for _ in range(5)]
@@ -535,6 +545,7 @@ def run_until_killed(path: Path, change_count: int) -> tuple[list[str], bool]:
             )
             remaining -= is_change
             if is_change and remaining < 0:
+                # Exit code 9 stands for the simulated kill.
                 os._exit(9)
 
         sys.addaudithook(count_change)
@@ -583,6 +594,7 @@ def test_kill_at_any_point_loses_no_completed_write_and_reuses_no_generation(
         )
         identity = RingStore(path).allocate_identity()
         assert (identity.key.id.hex(), str(identity.generation)) not in used
+        # If the last report is "members 3", the kill interrupted the retirement of the key.
         if "renewed" in completed or not used or completed[-1] != "members 3":
             assert identity.warnings == (), "an unused identity must not be reported as lost"
         if len(used) == 1 and "renewed" not in completed and completed[-1] != "members 3":
@@ -591,6 +603,7 @@ def test_kill_at_any_point_loses_no_completed_write_and_reuses_no_generation(
         if "renewed" in completed:
             assert identity.key.id.hex() != used[0][0]
         change_count += 1
+    # Make sure that the loop has covered many kill points.
     assert change_count > 60
 
 

@@ -85,6 +85,7 @@ def test_live_fact_is_renewed_before_the_floor_is_raised() -> None:
         before = len(author.written)
         author.publish({"host": b"web-1", f"service/{step}": b""})
     floor = author.written[-1]
+    # These versions of the live fact were written before the step that raised the floor.
     earlier = [
         record.version for record in author.written[:before] if record.key == f"{PREFIX}host"
     ]

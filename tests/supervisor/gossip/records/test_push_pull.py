@@ -124,6 +124,7 @@ class Side:
             self.members.admit(
                 member_id(announcement.public_key), announcement, MemberHealth.ALIVE, 0.0
             )
+        # Compare (generation, incarnation).
         elif announcement[1:3] > member.announcement[1:3]:
             self.members.replace_announcement(member, announcement, MemberHealth.ALIVE, 0.0)
 
@@ -191,6 +192,7 @@ def run_sync(one: Side, two: Side, **purpose: Any) -> WireStats:
 def make_side(
     key: MemberKey, announcements: list[Announcement], records: list[Record], dead: list[MemberKey]
 ) -> Side:
+    """Return a side that knows these members and records, and considers `dead` to be dead."""
     side = Side(key)
     for announcement in announcements:
         side.apply_announcement(announcement)
@@ -229,7 +231,9 @@ def test_after_a_sync_both_hold_the_union(first_state: Any, second_state: Any) -
     assert not one.records.refusal_counts
     assert not two.records.refusal_counts
     stats = run_sync(one, two)
-    assert (stats.frames, one.turns[-1], two.turns[-1].write) == (2, Turn(done=True), ([2],))
+    assert stats.frames == 2
+    assert one.turns[-1] == Turn(done=True)
+    assert two.turns[-1].write == ([2],)  # A serialized `Same` frame.
 
 
 def test_equal_states_cost_two_small_frames() -> None:
@@ -268,6 +272,7 @@ def test_large_state_is_split_into_frames_within_the_size_limit() -> None:
         two.records.merge(record)
     stats = run_sync(one, two)
     assert one.view() == two.view()
+    # The table also holds the two sides themselves. The records are 250 facts and five files.
     assert len(two.members) == 9002
     assert one.records.digest == two.records.digest
     assert len(one.records) == 255
@@ -286,6 +291,7 @@ def test_data_beyond_the_byte_limit_arrives_in_later_syncs(
     while one.records.digest != two.records.digest:
         assert run_sync(one, two).size < 400_000
         counts.append(len(two.records))
+    # The last five records are files of 128 KiB, so two fit in each sync.
     assert counts == [0, 2, 4, 5]
 
 
@@ -340,7 +346,7 @@ def test_deaths_and_departures_are_synced() -> None:
     departure = make_record(KEYS[0], departed_key(KEYS[3].id), (1, 0))
     one = make_side(
         KEYS[0],
-        [make_announcement(KEYS[2], 2, 7), make_announcement(KEYS[3])],
+        [make_announcement(KEYS[2], generation=2, incarnation=7), make_announcement(KEYS[3])],
         [departure],
         [KEYS[2]],
     )
@@ -348,11 +354,16 @@ def test_deaths_and_departures_are_synced() -> None:
     assert departed is not None
     one.members.set_health(departed, MemberHealth.DEPARTED, 0, 0.0)
     two = make_side(
-        KEYS[1], [make_announcement(KEYS[2], 2, 7), make_announcement(KEYS[3])], [departure], []
+        KEYS[1],
+        [make_announcement(KEYS[2], generation=2, incarnation=7), make_announcement(KEYS[3])],
+        [departure],
+        [],
     )
     run_sync(one, two)
     claims = [claim for turn in two.turns for claim in turn.claims]
-    assert claims == [MemberClaim(MemberHealth.DEAD, KEYS[2].id, 2, 7, KEYS[0].id)]
+    assert claims == [
+        MemberClaim(MemberHealth.DEAD, KEYS[2].id, generation=2, incarnation=7, accuser=KEYS[0].id)
+    ]
     assert [record for turn in two.turns for record in turn.records] == [departure]
 
 
@@ -374,6 +385,10 @@ def test_deaths_and_departures_are_synced() -> None:
 def test_member_comparison_sends_newer_entries_and_requests_missing_ones(
     ours: Any, theirs: Any, lacking: int, wanted: int
 ) -> None:
+    """An entry is (ID, generation, incarnation, health), with 0 alive, 2 dead and 3 departed.
+
+    `lacking` counts the entries to send, and `wanted` the entries to request.
+    """
     assert compare_members(ours, theirs) == ([ID] * lacking, [ID] * wanted)
 
 
@@ -425,7 +440,7 @@ def test_ping_response_carries_the_id_of_the_responder() -> None:
 BUCKET = bucket_of(ID)
 MEMBERS = stream_messages.pack_member_entries([(ID, 1, 0, 0)])
 BODIES = stream_messages.pack_record_entries([])
-EMPTY_GIVE = Give((), (), (), b"", b"", False)
+EMPTY_GIVE = Give((), (), (), b"", b"", has_more=False)
 
 
 @cache  # Conversations do not modify a side, so it can be shared.
@@ -437,7 +452,7 @@ def get_side(opener: bool) -> Side:
 
 def make_conversation(opener: bool, state: SyncState) -> SyncConversation:
     """Return a conversation that has been advanced to the given state."""
-    side = get_side(opener)
+    side = get_side(opener=opener)
     sync = SyncConversation(
         side.members, side.records, opener=opener, ping=ID if state is SyncState.PONG else None
     )
@@ -450,9 +465,12 @@ def make_conversation(opener: bool, state: SyncState) -> SyncConversation:
         (False, SyncState.ASK): [stream_messages.Sync(bytes(16), bytes(16))],
         (False, SyncState.GO_GIVE): [
             stream_messages.Sync(bytes(16), bytes(16)),
-            Ask((BucketPart(False, BUCKET, MEMBERS * 16_000, True),), False),
+            Ask((BucketPart(False, BUCKET, MEMBERS * 16_000, True),), has_more=False),
         ],
-        (False, SyncState.GIVE): [stream_messages.Sync(bytes(16), bytes(16)), Ask((), False)],
+        (False, SyncState.GIVE): [
+            stream_messages.Sync(bytes(16), bytes(16)),
+            Ask((), has_more=False),
+        ],
     }
     for frame in frames_to.get((opener, state), []):
         sync.receive_frame(serialize(frame))
@@ -461,7 +479,7 @@ def make_conversation(opener: bool, state: SyncState) -> SyncConversation:
 
 def request_everything() -> Give:
     """Return a frame that requests all members and records."""
-    side = get_side(True)
+    side = get_side(opener=True)
     wanted = [
         stream_messages.RECORD_REQUEST.pack(entry.key_hash, entry.digest)
         for bucket in range(64)
@@ -470,6 +488,7 @@ def request_everything() -> Give:
     return Give((), (), (), b"".join(side.view()), b"".join(wanted), False)
 
 
+# Each pair says whether the side is the opener, and which frame it is waiting for.
 STATES = [
     (True, SyncState.SUMS),
     (True, SyncState.GIVE),
@@ -485,7 +504,7 @@ ALL_FRAMES: list[Frame] = [
     stream_messages.Sync(bytes(16), bytes(16)),
     Same(),
     Sums(bytes(1024), b""),
-    Ask((), False),
+    Ask((), has_more=False),
     EMPTY_GIVE,
     Go(),
     stream_messages.Fetch(()),
@@ -554,6 +573,10 @@ def test_unexpected_frame_aborts_the_conversation(
     ],
 )
 def test_malformed_frame_aborts_the_conversation(value: object) -> None:
+    """A frame is a list that starts with its type, from 1 to 9 in the order of `ALL_FRAMES`.
+
+    Each case has an unknown type, a wrong number of fields, or one invalid field.
+    """
     for opener, state in STATES:
         assert make_conversation(opener, state).receive_frame(value) == Turn(
             done=True, abort_reason=AbortReason.SHAPE
@@ -567,22 +590,25 @@ def test_malformed_frame_aborts_the_conversation(value: object) -> None:
             [
                 Ask(
                     (
-                        BucketPart(False, BUCKET, MEMBERS, True),
-                        BucketPart(False, BUCKET, MEMBERS, True),
+                        BucketPart(False, BUCKET, MEMBERS, is_last=True),
+                        BucketPart(False, BUCKET, MEMBERS, is_last=True),
                     ),
-                    False,
+                    has_more=False,
                 )
             ],
             AbortReason.BUCKET,
         ),
         (
             [
-                Ask((BucketPart(False, BUCKET, MEMBERS, True),), True),
-                Ask((BucketPart(False, BUCKET, MEMBERS, True),), True),
+                Ask((BucketPart(False, BUCKET, MEMBERS, is_last=True),), has_more=True),
+                Ask((BucketPart(False, BUCKET, MEMBERS, is_last=True),), has_more=True),
             ],
             AbortReason.BUCKET,
         ),
-        ([Ask((BucketPart(False, BUCKET + 1, MEMBERS, True),), False)], AbortReason.BUCKET),
+        (
+            [Ask((BucketPart(False, BUCKET + 1, MEMBERS, is_last=True),), has_more=False)],
+            AbortReason.BUCKET,
+        ),
         (
             [
                 Ask(
@@ -591,7 +617,7 @@ def test_malformed_frame_aborts_the_conversation(value: object) -> None:
                             True, 1, stream_messages.RECORD_ENTRY.pack(bytes(16), 1, 0, ID), True
                         ),
                     ),
-                    False,
+                    has_more=False,
                 )
             ],
             AbortReason.BUCKET,
@@ -600,22 +626,31 @@ def test_malformed_frame_aborts_the_conversation(value: object) -> None:
             [
                 Ask(
                     (
-                        BucketPart(False, BUCKET, MEMBERS, False),
+                        BucketPart(False, BUCKET, MEMBERS, is_last=False),
                         BucketPart(False, BUCKET + 1, b"", True),
                     ),
-                    False,
+                    has_more=False,
                 )
             ],
             AbortReason.BUCKET,
         ),
-        ([Ask((BucketPart(False, BUCKET, MEMBERS, False),), False)], AbortReason.BUCKET),
-        ([Ask((BucketPart(False, BUCKET, MEMBERS * 6000, False),), True)] * 3, AbortReason.SIZE),
-        ([Ask((), True)] * RING_SYNC_FRAMES, AbortReason.SIZE),
+        (
+            [Ask((BucketPart(False, BUCKET, MEMBERS, is_last=False),), has_more=False)],
+            AbortReason.BUCKET,
+        ),
+        (
+            [Ask((BucketPart(False, BUCKET, MEMBERS * 6000, False),), has_more=True)] * 3,
+            AbortReason.SIZE,
+        ),
+        ([Ask((), has_more=True)] * RING_SYNC_FRAMES, AbortReason.SIZE),
     ],
 )
 def test_invalid_bucket_parts_abort_the_conversation(asks: list[Ask], fault: AbortReason) -> None:
-    """The cases are duplicate, misplaced, unterminated and endless buckets."""
-    sync = make_conversation(False, SyncState.ASK)
+    """The cases are duplicate, misplaced, unterminated and endless buckets.
+
+    The first field of a `BucketPart` is true for records and false for members.
+    """
+    sync = make_conversation(opener=False, state=SyncState.ASK)
     turn = Turn()
     for ask in asks:
         assert not turn.done
@@ -625,11 +660,12 @@ def test_invalid_bucket_parts_abort_the_conversation(asks: list[Ask], fault: Abo
 
 def test_endless_sender_is_cut_off_at_the_byte_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(push_pull, "RING_SYNC_BYTES", 1_000_000)
-    sync = make_conversation(True, SyncState.GIVE)
-    give_frame = serialize(Give((), (), (RECORDS[-1],), b"", b"", True))
+    sync = make_conversation(opener=True, state=SyncState.GIVE)
+    give_frame = serialize(Give((), (), (RECORDS[-1],), b"", b"", has_more=True))
     turns = 0
     while not (turn := sync.receive_frame(give_frame)).done:
         turns += 1
+    # Seven files of 128 KiB fit within the limit, and the eighth exceeds it.
     assert (turn.abort_reason, turns) == (AbortReason.SIZE, 7)
 
 
@@ -640,6 +676,7 @@ def test_duplicate_requests_get_a_single_response() -> None:
     sync.begin()
     sync.receive_frame(serialize(Sums(bytes(1024), bytes(1024))))
     entry = next(entry for bucket in range(64) for entry in one.records.entries(bucket))
+    # Request one member and one record 1,000 times each, plus an unknown one of each kind.
     want = Give(
         (),
         (),
@@ -651,11 +688,13 @@ def test_duplicate_requests_get_a_single_response() -> None:
     turn = sync.receive_frame(serialize(want))
     give_frame = stream_messages.parse_frame(turn.write[0])
     assert isinstance(give_frame, Give)
-    assert (len(give_frame.announcements), len(give_frame.records), turn.done) == (1, 1, True)
+    assert len(give_frame.announcements) == 1
+    assert len(give_frame.records) == 1
+    assert turn.done is True
 
 
 def test_requests_in_the_final_phase_abort_the_conversation() -> None:
-    sync = make_conversation(False, SyncState.GIVE)
+    sync = make_conversation(opener=False, state=SyncState.GIVE)
     assert (
         sync.receive_frame(serialize(EMPTY_GIVE._replace(member_requests=ID))).abort_reason
         == AbortReason.TURN

@@ -32,11 +32,17 @@ RING = b"the ring"
 KEYS = [MemberKey(bytes([number]) * 32) for number in range(3)]
 CONFIG = "group/redis.default/config"
 FILE = "group/redis.default/file/users.acl"
+PREFIX_LENGTH = 40  # The length of "member/<ID>/", with which each fact's key starts.
+BUCKET_COUNT = 64  # Stores are compared one hash bucket at a time.
 
 
 def fact(
     author: MemberKey, name: str, version: tuple[int, int], body: bytes | None = b"x"
 ) -> Record:
+    """Return a signed fact.
+
+    Its version is (generation, counter), and generations count restarts.
+    """
     return sign_record(
         author,
         ring=RING,
@@ -102,7 +108,7 @@ class ReferenceStore:
             floors = [
                 item.version
                 for item in self.seen
-                if key_info.record_type.is_fact and item.key == f"{key[:40]}floor"
+                if key_info.record_type.is_fact and item.key == f"{key[:PREFIX_LENGTH]}floor"
             ]
             valid = [item for item in self.seen if item.key == key]
             if floors and not key.endswith("/floor"):
@@ -200,13 +206,14 @@ def test_versions_never_go_back(received: list[Record]) -> None:
             )
             best[record.key] = (current.version, content_hash(current))
             assert current.version >= floors.get(
-                record.key[:40], RecordVersion(0, 0)
+                record.key[:PREFIX_LENGTH], RecordVersion(0, 0)
             ) or current.key.endswith("/floor")
         if record.key.endswith("/floor"):
-            floors[record.key[:40]] = max(
-                record.version, floors.get(record.key[:40], RecordVersion(0, 0))
+            floors[record.key[:PREFIX_LENGTH]] = max(
+                record.version, floors.get(record.key[:PREFIX_LENGTH], RecordVersion(0, 0))
             )
-        assert not (is_new and record not in records.history(record.key))
+        if is_new:
+            assert record in records.history(record.key)
 
 
 @given(RECORD_LISTS, st.sets(st.sampled_from(KEYS[:2])))
@@ -225,8 +232,8 @@ def test_digests_and_quota_usage_match_a_rebuilt_store(
     assert {member: bound.fact_usage for member, bound in fresh._member_records.items()} == {
         m: bound.fact_usage for m, bound in records._member_records.items()
     }
-    assert [sorted(fresh.entries(bucket)) for bucket in range(64)] == [
-        sorted(records.entries(bucket)) for bucket in range(64)
+    assert [sorted(fresh.entries(bucket)) for bucket in range(BUCKET_COUNT)] == [
+        sorted(records.entries(bucket)) for bucket in range(BUCKET_COUNT)
     ]
 
 
@@ -236,7 +243,7 @@ def test_exchanging_bucket_differences_makes_two_stores_equal(
 ) -> None:
     one, two = merge_all(first_records), merge_all(second_records)
     together = merge_all(first_records, second_records)
-    for bucket in range(64):
+    for bucket in range(BUCKET_COUNT):
         sending, lacking = two.diff_bucket(bucket, one.entries(bucket))
         wanted = [one.find(entry.key_hash, entry.digest) for entry in lacking]
         assert None not in wanted
@@ -251,13 +258,15 @@ def test_exchanging_bucket_differences_makes_two_stores_equal(
 def test_equal_stores_have_no_bucket_differences() -> None:
     records = merge_all(POOL)
     assert all(
-        records.diff_bucket(bucket, records.entries(bucket)) == ([], []) for bucket in range(64)
+        records.diff_bucket(bucket, records.entries(bucket)) == ([], [])
+        for bucket in range(BUCKET_COUNT)
     )
 
 
 def test_entry_with_an_unknown_key_is_requested() -> None:
+    """`diff_bucket` returns the records to send and the entries to request."""
     entry = RecordEntry(b"k" * 16, RecordVersion(1, 0), b"d" * 16)
-    assert Records(RING).diff_bucket(entry.key_hash[0] % 64, [entry]) == ([], [entry])
+    assert Records(RING).diff_bucket(entry.key_hash[0] % BUCKET_COUNT, [entry]) == ([], [entry])
     assert merge_all(POOL).find(entry.key_hash, entry.digest) is None
 
 
@@ -418,6 +427,7 @@ def test_concurrent_revisions_are_both_kept_with_a_deterministic_winner() -> Non
 def test_a_huge_revision_cannot_wedge_a_document() -> None:
     """A record with the maximum revision would freeze a group's configuration forever."""
     records = merge_all([document(KEYS[0], CONFIG, 7)])
+    # A revision may exceed the current one by at most RING_REVISION_STEP.
     for revision in (limits.RING_GENERATION_MAX, 8 + limits.RING_REVISION_STEP):
         assert not records.merge(document(KEYS[1], CONFIG, revision))
     assert records.refusal_counts == {Refusal.STEP: 2}
@@ -467,10 +477,9 @@ def test_no_member_may_have_more_facts_than_the_cap(monkeypatch: pytest.MonkeyPa
         QuotaUsage(live_keys=3, total_keys=4, size=4000),
     )
     assert records.merge(fact(KEYS[0], "floor", (1, 4), b""))
-    assert [item.key[40:] for item in records.facts_of(KEYS[0].id, include_withdrawn=True)] == [
-        "floor",
-        "c",
-    ][::-1]
+    assert [
+        item.key[PREFIX_LENGTH:] for item in records.facts_of(KEYS[0].id, include_withdrawn=True)
+    ] == ["c", "floor"]
 
 
 def test_all_facts_together_have_a_cap(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -502,6 +511,7 @@ def test_deleting_a_document_frees_quota(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_a_draft_is_the_next_revision_and_stores_nothing() -> None:
+    """`expect` is the required current revision: 0 for a new document, or None for any."""
     records = Records(RING)
     first = records.draft_document(CONFIG, b"a = 1", expect=0, author=KEYS[0])
     assert first.version == RecordVersion(1, 0)

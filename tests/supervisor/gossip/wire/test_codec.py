@@ -169,9 +169,9 @@ def test_mutated_packet_is_parsed_or_refused(packet: Packet, data: st.DataObject
         plaintext[data.draw(st.integers(0, len(plaintext) - 1))] = data.draw(st.integers(0, 255))
     cut = data.draw(st.integers(0, len(plaintext)))
     assert get_refusal(lambda: to_packet(unpack(bytes(plaintext)))) in (None, Reason.SHAPE)
-    assert get_refusal(
-        lambda: to_packet(unpack(bytes(plaintext[:cut])))
-    ) is Reason.SHAPE or cut == len(plaintext)
+    refusal = get_refusal(lambda: to_packet(unpack(bytes(plaintext[:cut]))))
+    if cut < len(plaintext):
+        assert refusal is Reason.SHAPE
 
 
 @pytest.mark.parametrize(
@@ -183,6 +183,7 @@ def test_mutated_packet_is_parsed_or_refused(packet: Packet, data: st.DataObject
         {"generation": 1 << 63},
         {"generation": True},
         {"counter": 1.0},
+        # The message kinds are numbered from 1 to 5.
         {"kind": 0},
         {"kind": 6},
         {"kind": True},
@@ -194,6 +195,7 @@ def test_mutated_packet_is_parsed_or_refused(packet: Packet, data: st.DataObject
         {"address": ("x" * 46, 1)},
         {"announcements": None},
         {"announcements": [[1]]},
+        # A claim's health must be 1 (suspect) or 2 (dead).
         {"claims": [[0, b"t" * 16, 1, 1, b"a" * 16]]},
         {"claims": [[3, b"t" * 16, 1, 1, b"a" * 16]]},
         {"records": [["k", [1], b"a" * 32, b"s" * 64, b""]]},

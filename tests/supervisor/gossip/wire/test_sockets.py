@@ -44,6 +44,7 @@ def test_port_in_use_error_suggests_the_listen_option() -> None:
                 taken.listen()
             with pytest.raises(UnavailableError) as caught:
                 open_sockets(("127.0.0.1", taken.getsockname()[1]), is_encrypted=True)
+            # An error's `next` is the step that it suggests to the user.
             assert "--listen-gossip" in caught.value.next
 
 
@@ -67,13 +68,13 @@ def test_dual_stack_socket_reports_ipv4_sources_as_ipv4() -> None:
 
 
 def test_strangers_cannot_exhaust_the_budget_of_members() -> None:
-    budget = ReceiveBudget(0.0)
+    budget = ReceiveBudget(now=0.0)
     accepted = sum(
-        budget.take((f"10.0.{number // 250}.{number % 250}", 9638), {MEMBER}, 0.0)
+        budget.take((f"10.0.{number // 250}.{number % 250}", 9638), known={MEMBER}, now=0.0)
         for number in range(10_000)
     )
     assert accepted == RING_STRANGER_BURST
-    assert budget.take(MEMBER, {MEMBER}, 0.0)
+    assert budget.take(MEMBER, known={MEMBER}, now=0.0)
 
 
 def test_a_host_that_floods_leaves_room_for_others_to_join() -> None:
@@ -81,20 +82,21 @@ def test_a_host_that_floods_leaves_room_for_others_to_join() -> None:
 
     Only strangers in its bucket are affected.
     """
-    budget = ReceiveBudget(0.0)
+    budget = ReceiveBudget(now=0.0)
     assert (
-        sum(budget.take(("192.0.2.3", port), frozenset(), 0.0) for port in range(10_000))
+        sum(budget.take(("192.0.2.3", port), known=frozenset(), now=0.0) for port in range(10_000))
         == RING_STRANGER_BURST * RING_STRANGER_SHARE
     )
     accepted = sum(
-        budget.take((f"10.0.0.{number}", 9638), frozenset(), 0.0) for number in range(250)
+        budget.take((f"10.0.0.{number}", 9638), known=frozenset(), now=0.0) for number in range(250)
     )
+    # Hosts are hashed into buckets, so a few of the 250 share the flooding host's bucket.
     assert accepted >= 200
 
 
 def test_thousand_simultaneous_joins_are_accepted_within_seconds() -> None:
     """Each host retries with backoff until it is accepted, as peer discovery does."""
-    budget, rng = ReceiveBudget(0.0), random.Random(1)
+    budget, rng = ReceiveBudget(now=0.0), random.Random(1)
     min_backoff_s, max_backoff_s = JOIN_BACKOFF_S
     waiting = [
         (rng.random(), f"10.0.{number // 250}.{number % 250}", min_backoff_s)
@@ -104,7 +106,7 @@ def test_thousand_simultaneous_joins_are_accepted_within_seconds() -> None:
     now = 0.0
     while waiting:
         now, host, wait_s = heapq.heappop(waiting)
-        if not budget.take((host, 9638), frozenset(), now):
+        if not budget.take((host, 9638), known=frozenset(), now=now):
             heapq.heappush(
                 waiting,
                 (now + wait_s * rng.uniform(0.8, 1.2), host, min(wait_s * 2, max_backoff_s)),
@@ -116,18 +118,23 @@ def test_idle_connections_leave_stream_slots_for_members() -> None:
     """Strangers together get half of the slots, as does any single host. Loopback is exempt."""
     slots = StreamSlots(0.0)
     assert (
-        sum(slots.take(f"10.0.0.{number}", 0.0, known=False) for number in range(20))
+        sum(slots.take(f"10.0.0.{number}", now=0.0, known=False) for number in range(20))
         == RING_STREAMS_MAX // 2
     )
-    assert slots.take(MEMBER[0], 0.0, known=True)
+    assert slots.take(MEMBER[0], now=0.0, known=True)
     slots.release("10.0.0.0", known=False)
-    assert slots.take("10.0.0.9", 0.0, known=False)
+    assert slots.take("10.0.0.9", now=0.0, known=False)
+    # One member gets half of the slots, and loopback takes the rest.
     crowded = StreamSlots(0.0)
-    assert sum(crowded.take(MEMBER[0], 0.0, known=True) for _ in range(20)) == RING_STREAMS_MAX // 2
     assert (
-        sum(crowded.take("127.0.0.1", 0.0, known=True) for _ in range(20)) == RING_STREAMS_MAX // 2
+        sum(crowded.take(MEMBER[0], now=0.0, known=True) for _ in range(20))
+        == RING_STREAMS_MAX // 2
     )
-    assert not crowded.take("10.0.0.1", 0.0, known=True)
+    assert (
+        sum(crowded.take("127.0.0.1", now=0.0, known=True) for _ in range(20))
+        == RING_STREAMS_MAX // 2
+    )
+    assert not crowded.take("10.0.0.1", now=0.0, known=True)
 
 
 def test_new_streams_from_strangers_are_rate_limited() -> None:
@@ -146,19 +153,22 @@ def test_new_streams_from_strangers_are_rate_limited() -> None:
 
 
 def test_flooding_member_exhausts_only_its_own_budget() -> None:
-    budget = ReceiveBudget(0.0)
-    assert sum(budget.take(MEMBER, {MEMBER}, 0.0) for _ in range(10_000)) == RING_MEMBER_BURST
-    assert budget.take(STRANGER, {MEMBER, STRANGER}, 0.0)
+    budget = ReceiveBudget(now=0.0)
+    assert (
+        sum(budget.take(MEMBER, known={MEMBER}, now=0.0) for _ in range(10_000))
+        == RING_MEMBER_BURST
+    )
+    assert budget.take(STRANGER, known={MEMBER, STRANGER}, now=0.0)
 
 
 def test_budget_refills_over_time() -> None:
-    budget = ReceiveBudget(0.0)
+    budget = ReceiveBudget(now=0.0)
     for port in range(10_000):
-        budget.take((STRANGER[0], port), frozenset(), 0.0)
+        budget.take((STRANGER[0], port), known=frozenset(), now=0.0)
     share = RING_STRANGER_RATE * RING_STRANGER_SHARE
-    assert sum(budget.take(STRANGER, frozenset(), 0.2) for _ in range(10_000)) == pytest.approx(
-        share * 0.2, abs=1
-    )
+    assert sum(
+        budget.take(STRANGER, known=frozenset(), now=0.2) for _ in range(10_000)
+    ) == pytest.approx(share * 0.2, abs=1)
 
 
 def test_receive_queue_overflows_are_counted() -> None:

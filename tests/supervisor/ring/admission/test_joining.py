@@ -109,6 +109,7 @@ def test_a_host_with_a_token_joins_once(
             not in read_journal_text(host) + stead(host, "ring", "records", "--reveal").stdout
         )
 
+    # A fourth host tries the spent token on the other member.
     command = [
         STEAD,
         "sup",
@@ -186,6 +187,7 @@ def check_concurrent_joins(pair: tuple[RealSupervisor, RealSupervisor]) -> None:
         return await asyncio.gather(*map(request_twice, range(12)))
 
     responses = asyncio.run(main())
+    # Five hosts got the key both times, and seven were denied both times.
     assert [responses.count(expected) for expected in ({KEY.text()}, {""})] == [5, 7]
 
 
@@ -242,6 +244,7 @@ def test_revoking_all_tokens_changes_the_fingerprint_and_rejects_new_hosts(
     token = create_token(pair[0])
     assert stead(pair[0], "ring", "token", "revoke", "--all").returncode == 0
     after = json.loads(stead(pair[0], "ring", "token", "list", "--json").stdout)
+    # No token remains, and the fingerprint has changed.
     assert (after["rows"], after["fingerprint"] == before) == ([], False)
     command = [
         STEAD,
@@ -257,6 +260,7 @@ def test_revoking_all_tokens_changes_the_fingerprint_and_rejects_new_hosts(
 
 
 def test_invalid_join_options_exit_with_an_error(tmp_path: Path) -> None:
+    """Exit code 2 is a usage error, 3 is invalid input, and 5 means that something is missing."""
     (tmp_path / "token").write_text("secret")
     for options, code, message in (
         (["--join-with=magic"], 2, "is not a supported join method"),

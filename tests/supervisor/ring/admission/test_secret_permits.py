@@ -42,13 +42,15 @@ def test_binding_is_unique_to_a_ring_and_a_member() -> None:
 def test_rules_need_a_role() -> None:
     """An instance identity document is not bound to a host's key: every member could copy it."""
     with pytest.raises(FormatError):
-        encode_rules('[[host]]\naccount = "123456789012"\ntags = { ring = "prod" }\n', "ann", 1)
+        encode_rules(
+            '[[host]]\naccount = "123456789012"\ntags = { ring = "prod" }\n', author="ann", at=1
+        )
     record = sign_record(
         ONE,
         ring=RING,
         record_key="group/web.default/secret-rules",
         version=RecordVersion(1, 0),
-        body=encode_rules(RULE, "ann", 1),
+        body=encode_rules(RULE, author="ann", at=1),
     )
     assert read_rules_text(record) == RULE
     assert read_rules_text(None) == ""
@@ -58,6 +60,7 @@ def test_rules_need_a_role() -> None:
 
 def test_host_requests_access_only_to_existing_secrets_that_it_cannot_read() -> None:
     records = Records(RING)
+    # The only existing secret is encrypted for host ONE alone.
     body = seal("web.default", "password", "hunter2", [ONE.public_key]).encode_body()
     records.merge(
         sign_record(

@@ -103,6 +103,8 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
         lock_ring(first, users.write_file("ann"))
         run(first, "--on", "h9", "svc", "load", WEB, "--group", "other")
         token = json.loads(run(first, "sup", "token", "create", "--role=administer", "--json"))
+        # h9, which will be stolen, may read the first password but not the second. It keeps copies
+        # of the old records to replay them later.
         old_records = []
         for word, readers in (("one", "h0,h1,h9"), ("two", "h0,h1")):
             run(first, "config", "apply", GROUP, f"word={word}")
@@ -131,6 +133,7 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
             )
         documents, pid = list_documents(first), first.service_status("web")["pid"]
 
+        # The thief disables the lock on h9 and gossips forged documents.
         users.log_in("thief")
         thief = StolenHost(stolen.settings, "prod")
         victim = bytes.fromhex(get_ring_status(second)["member"])
@@ -150,6 +153,7 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
                 "the forgeries are refused",
                 lambda before=refusals: count_refusals(hosts[:-1]) > before,
             )
+        # The thief runs commands on h9, and then sends unsigned commands to another host.
         run(stolen, "ring", "key", "add", "--wait", "0.1")
         stolen.send_command("ring depart", member="h1")
         stolen.send_command(
@@ -161,6 +165,7 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
             for bearer in ("", token["token"]):
                 assert send_directly(second, command, bearer) == ErrorCode.SIGNATURE_REQUIRED
 
+        # Nothing has changed on the other hosts.
         for host in hosts[:-1]:
             assert list_documents(host) == documents
             assert [row["name"] for row in host.send_command("ring operators")["operators"]] == [
@@ -168,6 +173,7 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
             ]
         assert first.service_status("web")["pid"] == pid
         assert not get_ring_status(second)["departed"]
+        # The stolen key decrypts only the secret that is meant for h9.
         records = StolenHost(first.settings, "prod").records
         assert sealed.read(records, thief.key, "web.other/password") == "its own"
         with pytest.raises(DeniedError):
@@ -198,10 +204,12 @@ def test_a_signed_command_runs_once_and_only_where_the_operator_sent_it(tmp_path
             signature = sign_request(get_challenge(first, challenged, stop), stop, target=target)
             return {**stop, "signature": signature}
 
+        # h2 refuses a request that was signed for h1, and one that was altered after signing.
         for request in (sign("h1", "h2"), {**sign("h2", "h2"), "command": "unload"}):
             with pytest.raises(DeniedError):
                 send_remotely(first, "h2", request)
         assert third.service_status("web")["state"] == "ready"
+        # A valid request works on h1 (`second`), but cannot be replayed.
         signed = sign("h1", "h1")
         assert send_remotely(first, "h1", signed)["state"] == "down"
         second.send_command("start", name="web")
@@ -224,6 +232,7 @@ def test_an_rsa_key_in_an_agent_works_through_a_gateway_without_a_token(tmp_path
         subprocess.run(["ssh-add", "-q", key], env={**os.environ, **variables}, check=True)
         key.unlink()
         lock_ring(first, f"{key}.pub", **variables)
+        # `because` holds the message of a journal entry.
         lines = (entry["because"] for entry in read_journal_entries(first))
         (url,) = (line.split()[-1] for line in lines if line.startswith("listening on http"))
         variables |= {"STEAD_SUP_URL": url, "STEAD_ROOT": str(tmp_path / "laptop")}

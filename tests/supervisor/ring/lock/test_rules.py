@@ -36,6 +36,7 @@ def test_operators_file_supports_roles_groups_and_comments(users):
         ("ci-bot", "operate", ("web.*", "a.b")),
     ]
     assert parsed.open_groups == ("c.d",)
+    # Outside its groups, an operator may only view.
     roles = [parsed.operators[1].get_role(group) for group in ("web.eu", "db.default", "")]
     assert roles == ["operate", "view", "view"]
 
@@ -44,15 +45,19 @@ def test_operators_file_supports_roles_groups_and_comments(users):
     "text",
     [
         "",
+        # The list needs an administrator of all groups.
         "role=operate {ann}",
         "groups=web.* {ann}",
+        # A key is repeated, or a role or group is invalid.
         "{ann}\n{ann}",
         "{ann}\nrole=admin {bob}",
         "{ann}\ngroups=web {bob}",
+        # An option follows the key, or two keys share a line.
         "{ann}\n{bob} role=view",
         "{ann}\n{bob},role=view",
         "{ann}{bob}",
         "{ann} {bob}",
+        # The line is unsupported or incomplete.
         "{ann}\nno-pty {bob}",
         "{ann}\nssh-ed25519 AAAAC3Nz",
         "{ann}\nssh-ed25519",
@@ -75,16 +80,21 @@ def test_new_list_must_be_signed_by_an_administrator_of_the_previous_list(users)
         fields = {"generation": previous.generation + 1, "ancestors": ancestors, **changes}
         return sign_list(replace(wanted, **fields), wanted.list_administrators())
 
+    # The arguments are the signer, the previous list and the operators of the new list.
     first = sign_next("ann", NEVER_LOCKED, "ann", "bob")
     second = sign_next("bob", first, "bob", "eve")
     third = sign_next("eve", second, "eve")
     assert find_latest(first, [third, second]) == third
+    # Eve is not on the first list, so her signature needs the second list as a link.
     assert find_latest(first, [third]) == first
+    # Ann was removed by the second list and can no longer sign.
     assert find_latest(second, [first, sign_next("ann", second, "ann", "bob")]) == second
+    # A list from another branch, or one that was altered after signing, is ignored.
     concurrent = sign_next("bob", sign_next("bob", first, "ann", "bob"), "ann", "bob")
     assert find_latest(second, [concurrent]) == second
     assert find_latest(second, [replace(third, open_groups=("*",))]) == second
     pin = parse_operators(users.get_line("ann"), "file")
+    # A host that only knows Ann's key can follow the whole chain.
     assert find_latest(pin, [third, second, first]) == third
 
 
@@ -106,6 +116,8 @@ def test_a_key_file_that_ssh_keygen_cannot_use_is_reported_with_its_remedy(
     key.with_name("ec2.pem.pub").unlink()
     key.chmod(0o644)
     monkeypatch.setenv("STEAD_OPERATOR_KEY", str(key))
+    # The file is world-readable and has no public key. Each error suggests a command in `next` that
+    # fixes one of the two problems.
     for _ in range(2):
         with pytest.raises(DeniedError) as refusal:
             sign(b"text", [])
@@ -117,6 +129,7 @@ def test_a_host_whose_list_is_damaged_stays_locked(users, tmp_path):
     pin = parse_operators(users.get_line("ann"), "file")
     assert files.read_operators(tmp_path) == NEVER_LOCKED
     files.write_operators(tmp_path, pin)
+    # The list is stored twice. It survives one damaged copy, and is unreadable after two.
     for name, expected in zip(files.LIST_FILES, (pin, files.UNREADABLE), strict=True):
         (tmp_path / name).write_bytes(b"")
         assert files.read_operators(tmp_path) == expected
@@ -129,13 +142,17 @@ def test_scopes_cover_only_existing_commands_that_are_not_read_only():
 
 
 def test_a_projects_host_gets_signatures_only_for_the_running_operation():
+    """A host asks the operator's client to sign requests during an operation on project "shop"."""
     request = {"command": "config apply", "group": "shop.default", "body": b"a = 1"}
+    # A forwarded command is signed only as it was sent, apart from its author (`by`).
     sent = operations.Forward("config apply", {"group": "shop.default", "body": b"a = 1"})
     assert may_sign("shop", sent, {**request, "by": "root"})
     assert not may_sign("shop", sent, {**request, "body": b"a = 2"})
+    # These operations need no signature, except that a lock may finish an interrupted restore.
     assert not may_sign("shop", operations.GetBuild(), request)
     assert not may_sign("shop", operations.Lock("ann"), request)
     assert may_sign("shop", operations.Lock("ann"), request, is_restore=True)
+    # A project-wide operation may change only the project's own groups.
     settle = operations.WithdrawOutcome("id")
     assert may_sign("shop", settle, request)
     assert not may_sign("shop", settle, {**request, "group": "bank.default"})

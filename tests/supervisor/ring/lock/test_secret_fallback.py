@@ -24,7 +24,9 @@ def as_record(secret):
 
 def test_only_an_approved_value_becomes_a_fallback():
     approved = seal("old")
-    intent = Intent(KEY, 1, tuple(progress.list_claims(as_record(approved))))
+    # An intent is what the operator signed. Its claims identify the approved value.
+    intent = Intent(KEY, revision=1, allowed=tuple(progress.list_claims(as_record(approved))))
+    # The claims carry over to the new secret only if its fallback is that value.
     for fallback, claims in ((approved, intent.allowed), (seal("other"), ()), (None, ())):
         record = as_record(seal("new").with_fallback(fallback))
         assert progress.list_secret_fallback(record, intent) == claims

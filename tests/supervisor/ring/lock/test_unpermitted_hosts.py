@@ -46,6 +46,7 @@ def test_a_release_hook_does_not_wait_for_a_host_without_a_permit(fleet, users, 
     a, _ = start_web(fleet, "rolling")
     outsider = fleet.add_host(load=False)
     lock_ring(a, users)
+    # The outsider claims to be running the group's release hook.
     report = {
         release_hooks.RELEASE_HOOKS: release_hooks.write({GROUP: HookReport(HookState.RUNNING)})
     }
@@ -92,6 +93,7 @@ def test_a_new_host_enters_service_only_with_a_permit(fleet, users):
     load_unsigned(late, users, "--strategy", "rolling")
     fleet.wait(120)
     instance = fleet.aws.instances[late.name]
+    # Auto Scaling keeps the instance waiting, and the status reason names the fix.
     assert (late.process(), instance.lifecycle_state) == (None, "Pending:Wait")
     assert f"stead --on h3 ring permit {GROUP}" in late.service_status("web")["because"]
     run(a, "config", "apply", GROUP, "word=new")
@@ -132,6 +134,7 @@ def test_serving_hosts_without_permits_keep_serving_and_never_restart_together(f
         run(host, "ring", "permit", GROUP)
     fleet.until("both restart", lambda: all(host.serves(password="new") for host in hosts))
     first, second = sorted(host.process().started_at for host in hosts)
+    # The second host restarts only after the first has passed its health-check period.
     assert second - first >= hosts[0].internals.services["web"].spec.policy.min_healthy_s
 
 
@@ -191,6 +194,7 @@ def test_restore_distinguishes_a_missing_permit_from_a_missing_secret(fleet, use
     new = fleet.add_host(load=False)
     result = new.stead("ring", "snapshot", "restore", path, "--force", "--json")
     reply = json.loads(result.stdout)
+    # Some secrets are missing, and all of them only for lack of a permit.
     assert reply["unpermitted_secrets"] == reply["missing_secrets"] != []
     assert f"stead ring permit {GROUP}" in result.stderr
     run(new, "ring", "permit", GROUP)

@@ -23,7 +23,7 @@ def make_call(call_id: str, description: str = "restart, by ann") -> Call:
 
 
 class FakeCommand:
-    """A fake command that blocks until `may_finish` is set and counts its completed runs."""
+    """A fake command that blocks until `may_finish` is set and returns how often it has run."""
 
     def __init__(self) -> None:
         self.run_count, self.started, self.may_finish = 0, asyncio.Event(), asyncio.Event()
@@ -108,6 +108,7 @@ async def test_a_failure_is_recorded_with_its_reason(tmp_path: Path) -> None:
         with pytest.raises(ConflictError):
             await calls.run_once(make_call("a"), refuse)
     assert calls.read_outcome("a") == CallOutcome("failed", "restart, by ann: web: is stopping")
+    # An unknown call has no state.
     assert calls.read_outcome("b") == CallOutcome(None)
 
 

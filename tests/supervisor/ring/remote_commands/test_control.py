@@ -60,6 +60,7 @@ async def test_unencrypted_ring_ignores_tokens_written_by_other_members(
             body=body,
         )
         assert fake.records.merge(record)
+        # The token is accepted. The status is empty because no service is loaded.
         if encrypted:
             assert await send_command(fake, text, "status") == []
             return
@@ -78,9 +79,12 @@ async def test_unencrypted_ring_does_not_forward_tokens_to_other_hosts(tmp_path:
         async with await asyncio.start_server(
             lambda _, writer: connections.append(writer), "127.0.0.1", 0
         ) as server:
-            other = fake.ring.add_member(7, "h2", address=server.sockets[0].getsockname())
+            other = fake.ring.add_member(
+                number=7, name="h2", address=server.sockets[0].getsockname()
+            )
             with pytest.raises(ConflictError, match="the ring has no key") as caught:
                 await send_command(fake, text, "status", on=other.id.hex())
+        # An error's `next` is the step that it suggests to the user.
         assert "stead ring key generate" in caught.value.next
         assert not connections
 
@@ -92,6 +96,7 @@ async def test_call_id_does_not_reveal_the_result_to_another_operator(
         ann, body = create_token()
         fake.ring.put(operators.DOCUMENT, body)
         call_id = secrets.token_hex(16)
+        # Ann gets the same result, here an error, when she repeats her call.
         for _ in range(2):
             with pytest.raises(FormatError, match="missing required field `body`"):
                 await send_command(fake, ann, "config apply", group="web.default", call_id=call_id)

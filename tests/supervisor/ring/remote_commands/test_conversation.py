@@ -100,6 +100,7 @@ def test_oversized_message_is_rejected() -> None:
 
 def test_only_a_valid_greeting_starts_a_conversation() -> None:
     assert is_command_frame(make_side(1, is_initiator=True).build_greeting())
+    # Gossip frames and join requests ("SJ") arrive on the same port.
     assert not is_command_frame(KEYS.seal(b"", purpose=TCP, nonce=bytes(24)))
     assert not is_command_frame(b"SJ\x01")
     with pytest.raises(FormatError):

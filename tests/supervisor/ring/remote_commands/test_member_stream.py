@@ -40,7 +40,10 @@ async def serving_member(
         disconnected.set()
 
     async with await asyncio.start_server(accept, "127.0.0.1", 0) as server:
-        yield FakeRing().add_member(7, "h2", address=server.sockets[0].getsockname()), disconnected
+        yield (
+            FakeRing().add_member(number=7, name="h2", address=server.sockets[0].getsockname()),
+            disconnected,
+        )
 
 
 async def stream_forever(_: Mapping[str, Any], __: ProgressCallback) -> AsyncGenerator[int]:
@@ -96,6 +99,7 @@ async def test_response_from_another_ring_closes_the_connection() -> None:
     disconnected = asyncio.Event()
 
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        # Purpose 3 marks a command frame, so only the ring's name is wrong.
         frame = Keyring("other", bytes(32)).seal(b"", purpose=3, nonce=bytes(24))
         writer.write(LENGTH_PREFIX.pack(len(frame)) + frame)
         await reader.read()
@@ -106,7 +110,7 @@ async def test_response_from_another_ring_closes_the_connection() -> None:
         asyncio.timeout(DEADLINE_S),
         await asyncio.start_server(accept, "127.0.0.1", 0) as server,
     ):
-        peer = FakeRing().add_member(7, "h2", address=server.sockets[0].getsockname())
+        peer = FakeRing().add_member(number=7, name="h2", address=server.sockets[0].getsockname())
         with pytest.raises(TrustError) as caught:
             await run_on_member(peer, lambda: KEYS, {}, print)
         await disconnected.wait()

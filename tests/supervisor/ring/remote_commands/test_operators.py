@@ -23,6 +23,7 @@ NOW = 1_800_000_000.0
 
 
 def make_token(number: int = 1, **overrides: object) -> tuple[str, OperatorToken]:
+    """Return the text and the stored entry of a token, which by default expires in 60 s."""
     text = TOKEN_FORMAT.mint(number.to_bytes(10, "big"), bytes(32))
     presented = TOKEN_FORMAT.present(text)
     assert presented is not None
@@ -69,7 +70,8 @@ def test_invalid_token_is_refused_without_being_echoed(text: str) -> None:
     ) as caught:
         operators.authenticate(make_tokens(1), text, NOW)
     assert caught.value.data["status"] == 401
-    assert not text or text not in str(caught.value)
+    if text:
+        assert text not in str(caught.value)
 
 
 def test_session_expires_and_is_revoked_with_its_parent_token() -> None:
@@ -78,7 +80,7 @@ def test_session_expires_and_is_revoked_with_its_parent_token() -> None:
     text, _ = make_token(3)
     presented = TOKEN_FORMAT.present(text)
     assert presented is not None
-    entry = operators.create_session(tokens, parent, presented.digest, NOW, 3600)
+    entry = operators.create_session(tokens, parent, presented.digest, NOW, lifetime_s=3600)
     assert (entry.name, entry.role, entry.expires_at, entry.parent_id) == (
         "ann",
         OperatorRole.OPERATE,
@@ -117,6 +119,7 @@ def test_host_with_a_wrong_clock_does_not_evict_other_tokens() -> None:
     text, entry = make_token(9, expires_at=round(NOW + 10**8))
     presented = TOKEN_FORMAT.present(text)
     assert presented is not None
+    # This host's clock is about four months ahead, so the two tokens look expired to it.
     later = operators.add(make_tokens(1, 2), presented, entry, NOW + 10**7)
     assert len(later) == 3
     with pytest.raises(
@@ -132,7 +135,7 @@ def test_sessions_are_limited_per_token() -> None:
     for number in range(3, 3 + OPERATOR_TOKENS_MAX):
         presented = TOKEN_FORMAT.present(make_token(number)[0])
         assert presented is not None
-        entry = operators.create_session(tokens, first, presented.digest, NOW, number)
+        entry = operators.create_session(tokens, first, presented.digest, NOW, lifetime_s=number)
         tokens = operators.add(tokens, presented, entry, NOW)
     assert {first, second} < set(tokens)
     assert len(tokens) == 2 + OPERATOR_SESSIONS_MAX

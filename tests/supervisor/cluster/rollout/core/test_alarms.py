@@ -1,6 +1,8 @@
 """Tests for cloud alarms as a rollout's health gate.
 
-An alarm can delay a member's turn (its slot to update) or count as a failure of the rollout.
+An alarm can delay a member's turn (its slot to update) or count as a failure of the rollout. `view`
+takes the reports of three members in update order. `number` is the index of the member that
+decides, and defaults to 0.
 """
 
 from __future__ import annotations
@@ -40,6 +42,7 @@ ALARM_NAMES = ("errors",)
 def make_reading(
     state: AlarmState, since: float = 50.0, read_error: str = ""
 ) -> RolloutAlarmReading:
+    """Return a reading in which the alarm entered `state` at time `since`."""
     return RolloutAlarmReading(
         rollout_id="x",
         read_at=60.0,
@@ -72,11 +75,12 @@ def test_turn_is_blocked_by_firing_missing_or_unreadable_alarm(
 
 def test_only_an_alarm_after_the_first_turn_is_a_failure() -> None:
     """An alarm that was already firing, or that cannot be read, is not caused by the rollout."""
-    assert find_alarm_failure(make_reading(AlarmState.ALARM), 40.0)
-    assert not find_alarm_failure(make_reading(AlarmState.ALARM), 55.0)
-    assert not find_alarm_failure(make_reading(AlarmState.ALARM), 0.0)
-    assert not find_alarm_failure(make_reading(AlarmState.MISSING), 40.0)
-    assert not find_alarm_failure(None, 40.0)
+    # The alarm fires at time 50. A `first_turn_at` of 0 means that no turn has begun.
+    assert find_alarm_failure(make_reading(AlarmState.ALARM), first_turn_at=40.0)
+    assert not find_alarm_failure(make_reading(AlarmState.ALARM), first_turn_at=55.0)
+    assert not find_alarm_failure(make_reading(AlarmState.ALARM), first_turn_at=0.0)
+    assert not find_alarm_failure(make_reading(AlarmState.MISSING), first_turn_at=40.0)
+    assert not find_alarm_failure(None, first_turn_at=40.0)
 
 
 def test_alarm_reading_round_trips_and_invalid_data_parses_as_none() -> None:
@@ -92,6 +96,7 @@ def view_with_alarm(*reports: MemberReport, state: AlarmState = AlarmState.ALARM
 
 def test_first_member_records_the_alarm_and_the_group_rolls_back() -> None:
     """An alarm acts like a member failure. Members that have not started stay unchanged."""
+    # The alarm fires at time 50, after the first member has begun its turn.
     done = replace(DONE, turn_began_at=40.0)
     first = local_member(RolloutStep.DONE)
     first = replace(
@@ -117,6 +122,7 @@ def test_first_member_records_the_alarm_and_the_group_rolls_back() -> None:
         is RolloutAction.BEGIN
     )
 
+    # Once the alarm is recorded in the rollout, the waiting members stop.
     alarmed = build_revision(
         ROLLOUT, decision, IDS[0], first.local_state, view(done, PREPARED, PREPARED), wall_s=60.0
     )
@@ -129,6 +135,7 @@ def test_first_member_records_the_alarm_and_the_group_rolls_back() -> None:
         ).action
         is RolloutAction.STOP
     )
+    # The updated member then reverts and closes the rollout.
     stopped = report(RolloutStep.NOT_STARTED)
     revert_decision = decide_for(first, view_with_alarm(done, stopped, stopped), alarmed)
     assert (revert_decision.action, revert_decision.reason) == (
@@ -213,6 +220,6 @@ def test_budget_and_auto_rollback_apply_to_alarms_too() -> None:
     assert halted.action is RolloutAction.WAIT
     assert (
         halted.reason
-        == assess_rollout(without_auto_rollback, reports, 0.0).reason
+        == assess_rollout(without_auto_rollback, reports, stalled_s=0.0).reason
         == "alarm errors is in ALARM; auto-rollback is off"
     )

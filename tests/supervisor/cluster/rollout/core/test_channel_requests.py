@@ -59,6 +59,7 @@ def test_depot_without_long_polling_is_polled_at_an_interval_with_jitter() -> No
     """The first retry is quick, because the depot may only be restarting."""
     first = next_request(LONG_POLL)
     assert first.delay_s == CHANNEL_RETRY_S[0]
+    # Later polls use a sixth of the update period. The lowest jitter shortens that by 20%.
     assert [next_request(first, jitter=jitter).delay_s for jitter in (0.0, 0.5)] == [8.0, 10.0]
     third = next_request(next_request(first))
     assert third.delay_s == 10.0
@@ -91,6 +92,7 @@ def test_retry_delay_backs_off_to_30_seconds() -> None:
 
 def test_retry_after_is_honored() -> None:
     """This also applies when the depot rejects the request after a delay."""
+    # The first backoff delay of 1 s is added to the depot's Retry-After time.
     assert next_request(LONG_POLL, succeeded=False, retry_after_s=60.0, jitter=0.0).delay_s == 61.0
     assert (
         next_request(
@@ -101,6 +103,7 @@ def test_retry_after_is_honored() -> None:
 
 
 def test_the_interval_follows_the_update_period() -> None:
+    """The interval is a sixth of the period, but at least one second."""
     assert [compute_interval_s(period_s) for period_s in (1.0, 5.0, 60.0, 600.0)] == pytest.approx(
         [1.0, 1.0, 10.0, 100.0]
     )

@@ -1,8 +1,14 @@
 """Tests for `decide`, which chooses a member's next action in a rollout.
 
 A rollout moves a group from its base (old) state to its target (new) state. The roster lists the
-members in the order of their turns to update. Each test builds the local member's inputs and the
-reports of a three-member group. The simulations in tests/sim test the rules in combination.
+members in the order of their turns to update. The simulations in tests/sim test the rules in
+combination.
+
+`local_member` builds the member that decides: `number` is its roster index (0 by default), and `at`
+is the state that it runs. `view` takes the reports of h1, h2 and h3, where None is a missing
+report. A dead member has been unreachable for 99 s. Keywords of `decide_for` override the fields of
+the sample rollout, which is at revision 5. A turn succeeds after 3 s of serving (`served_s`) and
+fails if it has lasted 20 s (`active_s`).
 """
 
 from __future__ import annotations
@@ -207,6 +213,7 @@ def test_serving_member_does_not_start_while_another_member_is_down() -> None:
 def test_pause_and_closed_window_block_turns_but_not_rollbacks(
     changes: dict[str, object], expected_reason: str
 ) -> None:
+    """A window is a time range in which deployments are allowed. `Mode.BACK` is an abort."""
     decision = decide_for(
         local_member(
             RolloutStep.PREPARED,
@@ -241,7 +248,8 @@ def test_opted_out_service_is_left_unchanged() -> None:
 def test_rejoined_member_withdraws_from_a_rollout_proposed_before_it_left() -> None:
     """The other members may have continued without it.
 
-    It takes part normally if the roster has its new membership epoch.
+    A member's membership epoch changes when it rejoins the ring. It takes part normally if the
+    roster has its new epoch.
     """
     rejoined = local_member(
         RolloutStep.PREPARED, revision_id=RevisionId(4, b"four"), membership_epoch=7
@@ -263,6 +271,7 @@ def test_rejoined_member_withdraws_from_a_rollout_proposed_before_it_left() -> N
 
 
 def test_turn_started_before_a_departure_is_abandoned() -> None:
+    """The member's epoch differs from the roster's, so it has left the ring and rejoined."""
     for change in (None, ROLLOUT, dataclasses.replace(ROLLOUT, result=Result.DONE)):
         assert decide_for(
             local_member(RolloutStep.SWITCHING, membership_epoch=7), rollout=change
@@ -274,12 +283,14 @@ def test_turn_started_before_a_departure_is_abandoned() -> None:
 
 def test_stale_departure_does_not_apply_to_a_rejoined_roster_member() -> None:
     """A host that has not yet learned of the member's return must still wait for it."""
+    # h3 departed in generation 6 (its restart counter), so h1 does not wait for it.
     departed_view = dataclasses.replace(
         view(PREPARED, PREPARED, None, health={2: MemberHealth.DEPARTED}), generation={IDS[2]: 6}
     )
     assert (
         decide_for(local_member(RolloutStep.PREPARED), departed_view).action is RolloutAction.BEGIN
     )
+    # This roster says that h3 rejoined in generation 7, after that departure.
     roster = (*ROLLOUT.roster[:2], replace(ROLLOUT.roster[2], membership_epoch=7))
     assert (
         decide_for(local_member(RolloutStep.PREPARED), departed_view, roster=roster).action
@@ -374,6 +385,7 @@ def test_failure_stops_pending_members_and_reverts_updated_ones_in_reverse_order
         ).action
         is RolloutAction.STOP
     )
+    # h1 reverts only when h3 has stopped or can no longer begin its turn.
     first = local_member(RolloutStep.DONE)
     assert decide_for(first, view(DONE, failed, PREPARED)).action is RolloutAction.WAIT
     assert (
@@ -391,6 +403,7 @@ def test_failure_stops_pending_members_and_reverts_updated_ones_in_reverse_order
     assert (
         decide_for(without_base, view(DONE, failed, report(RolloutStep.NOT_STARTED))).state == OLD
     ), "the base release is downloaded while the target still serves"
+    # h2 was updated after h1, so it reverts first.
     assert decide_for(first, view(DONE, DONE, failed)).action is RolloutAction.WAIT
     assert (
         decide_for(first, view(DONE, report(RolloutStep.REVERTED), failed)).action
@@ -475,12 +488,14 @@ def test_first_reachable_member_records_the_result() -> None:
         ).action
         is RolloutAction.CLOSE
     )
+    # h1 is about to be terminated, so h2 closes the rollout.
     first_at_risk = dataclasses.replace(done, at_risk=frozenset({IDS[0]}))
     assert decide_for(local_member(RolloutStep.DONE), first_at_risk).action is RolloutAction.WAIT
     assert (
         decide_for(local_member(RolloutStep.DONE, number=1), first_at_risk).action
         is RolloutAction.CLOSE
     )
+    # A failure ends as "rolled back", and an operator's abort ends as "aborted".
     stopped = report(RolloutStep.NOT_STARTED)
     rolled_back = view(report(RolloutStep.FAILED, failed=True), stopped, stopped)
     assert (
@@ -514,13 +529,16 @@ def test_unreachable_member_is_skipped_only_if_the_policy_allows_it() -> None:
     one_dead = view(PREPARED, PREPARED, None, health={2: MemberHealth.DEAD})
     assert decide_for(local_member(RolloutStep.PREPARED), one_dead).action is RolloutAction.WAIT
     policy = dataclasses.replace(
-        ROLLOUT.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True))
+        ROLLOUT.policy, absent=AbsentPolicy(after_s=60.0, share=Amount(50, percent=True))
     )
     decision = decide_for(local_member(RolloutStep.PREPARED), one_dead, policy=policy)
     assert (decision.action, decision.member) == (RolloutAction.SKIP, IDS[2])
     assert (
         decide_for(
-            local_member(RolloutStep.PREPARED, has_just_resumed=True), one_dead, policy=policy
+            # A host that was just suspended cannot trust its view of the others.
+            local_member(RolloutStep.PREPARED, has_just_resumed=True),
+            one_dead,
+            policy=policy,
         ).action
         is RolloutAction.WAIT
     )
@@ -534,7 +552,7 @@ def test_unreachable_member_is_skipped_only_if_the_policy_allows_it() -> None:
 def test_member_that_dies_after_its_turn_is_also_skipped() -> None:
     """Otherwise the other members would wait for capacity that never returns."""
     policy = dataclasses.replace(
-        ROLLOUT.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True))
+        ROLLOUT.policy, absent=AbsentPolicy(after_s=60.0, share=Amount(50, percent=True))
     )
     dead = view(DONE, PREPARED, PREPARED, health={0: MemberHealth.DEAD})
     decision = decide_for(local_member(RolloutStep.PREPARED, number=1), dead, policy=policy)
@@ -564,7 +582,7 @@ def test_halves_of_a_partition_never_skip_each_other() -> None:
         unreachable_s=dict.fromkeys(ids[2:4], 99.0),
     )
     policy = dataclasses.replace(
-        ROLLOUT.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True))
+        ROLLOUT.policy, absent=AbsentPolicy(after_s=60.0, share=Amount(50, percent=True))
     )
     roster = tuple(RosterEntry(member_id, member_id.hex()[:2]) for member_id in ids)
     assert (
@@ -591,6 +609,7 @@ def test_rollback_skips_a_dead_member_after_twice_the_deadline() -> None:
         ).action
         is RolloutAction.SKIP
     )
+    # An update waits for the dead member indefinitely.
     forward = view(DONE, PREPARED, PREPARED, health={1: MemberHealth.DEAD})
     assert (
         decide_for(
@@ -635,6 +654,7 @@ def test_member_that_fails_before_its_turn_reverts_immediately(
     If that state is also the current target, the failure counts against the current rollout.
     """
     peers_dead = view(report(step), None, None, health={1: MemberHealth.DEAD, 2: MemberHealth.DEAD})
+    # The member runs neither the base nor the target. It reports a crash before it reverts.
     stranded = local_member(step, at=RunningState.OTHER, serving=False)
     assert decide_for(stranded, peers_dead).action is RolloutAction.SWITCH_BACK
     assert (
@@ -654,6 +674,7 @@ def test_member_that_fails_before_its_turn_reverts_immediately(
         ).action
         is RolloutAction.SWITCH_BACK
     )
+    # The member already runs the target.
     with_target = local_member(step, at=RunningState.TARGET, serving=False)
     assert (
         decide_for(replace(with_target, failure_reason="it crashed"), peers_dead).action
@@ -663,6 +684,7 @@ def test_member_that_fails_before_its_turn_reverts_immediately(
         RolloutAction.FAIL,
         RolloutAction.SWITCH_BACK,
     ), "the service may still be starting"
+    # A crash in the base state is not caused by the rollout.
     assert decide_for(
         local_member(step, serving=False, failure_reason="it crashed"), peers_dead
     ).action not in (
@@ -720,6 +742,7 @@ def test_superseding_rollout_inherits_a_failure_if_it_contains_the_failed_change
         (str(failed.release), "it crashed") if is_release_reported else None,
     )
     assert MemberReport.parse(new_report.body(), "report") == new_report
+    # A rollout that supersedes a different one inherits nothing.
     unrelated_report = acknowledge_revision(
         member.local_state, dataclasses.replace(newer, replaced_ids=("other",)), member
     ).report
@@ -774,6 +797,7 @@ def test_stopped_member_stays_stopped_when_its_service_is_unloaded() -> None:
 def test_member_withdraws_when_its_service_is_unloaded() -> None:
     for step in (RolloutStep.PREPARED, RolloutStep.SWITCHING, RolloutStep.DONE):
         assert decide_for(local_member(step, should_run=False)).action is RolloutAction.WITHDRAW
+    # The next member does not wait for it. When it is loaded again, it catches up.
     withdrawn = report(RolloutStep.WITHDRAWN)
     assert (
         decide_for(
@@ -798,6 +822,7 @@ def test_host_outside_the_roster_catches_up_to_the_desired_state() -> None:
     outsider = replace(local_member(RolloutStep.PREPARED, at=RunningState.OTHER), id=bytes(16))
     assert decide_for(replace(outsider, serving=False)).action is RolloutAction.CATCH_UP
     assert decide_for(outsider).action is RolloutAction.WAIT
+    # The host was skipped automatically because it was unreachable.
     absent = (RolloutOutcome(bytes(16), "h9", "absent", "silent"),)
     assert decide_for(outsider, skipped=absent).action is RolloutAction.WITHDRAW_AFTER_ABSENCE, (
         "the host first records that it was skipped"
@@ -809,6 +834,7 @@ def test_host_outside_the_roster_catches_up_to_the_desired_state() -> None:
         OLD,
         True,
     )
+    # It catches up only after it has prepared the desired state without an error.
     not_in_rotation = replace(withdrawn, serving=False, out_of_rotation=True)
     assert decide_for(not_in_rotation, skipped=absent).action is RolloutAction.PREPARE
     assert (
@@ -820,6 +846,7 @@ def test_host_outside_the_roster_catches_up_to_the_desired_state() -> None:
         skipped=absent,
     )
     assert (error_decision.action, error_decision.out_of_rotation) == (RolloutAction.WAIT, True)
+    # A host that an operator has skipped stays in rotation.
     skipped = (RolloutOutcome(bytes(16), "h9", "skipped", "by ann"),)
     assert (
         decide_for(outsider, skipped=skipped).action,
@@ -938,6 +965,7 @@ def test_turn_waits_past_its_deadline_while_the_load_balancer_is_unreachable() -
 
 
 def test_service_rejected_by_its_load_balancer_counts_as_unavailable() -> None:
+    """It may begin although h3 is down, because its update costs no capacity."""
     assert not replace(
         local_member(RolloutStep.PREPARED), is_rejected_by_balancer=True
     ).carries_load
@@ -959,13 +987,13 @@ def test_rollback_is_detected_before_members_acknowledge_the_newest_revision() -
     before = view(report(RolloutStep.REVERTED), report(RolloutStep.NOT_STARTED))
     skipped = dataclasses.replace(ROLLOUT, revision_id=RevisionId(6, b"six"))
     progress = RolloutProgress(skipped, b"", LocalState(), before)
-    assert (progress.is_rolling_back, progress.is_attempt_rolling_back) == (False, True)
+    # Only `is_attempt_rolling_back` counts the reports about earlier revisions.
+    assert progress.is_rolling_back is False
+    assert progress.is_attempt_rolling_back is True
     assert not RolloutProgress(
         dataclasses.replace(skipped, attempt=2), b"", LocalState(), before
     ).is_attempt_rolling_back
     # A request that arrives now is queued behind this predicted result.
     ended = predict_rollback_result(skipped, before, wall_s=1.0)
-    assert (ended.result, "reported a rollback" in ended.quarantine[0].reason) == (
-        Result.ROLLED_BACK,
-        True,
-    )
+    assert ended.result == Result.ROLLED_BACK
+    assert "reported a rollback" in ended.quarantine[0].reason

@@ -1,4 +1,8 @@
-"""A service that joins a group is admitted and started with the group's desired state."""
+"""A service that joins a group is admitted and started with the group's desired state.
+
+A state is a release and a configuration version. The sample group has rolled back from BAD to GOOD
+and has quarantined BAD, which needs a bind (a dependency) that is not provided.
+"""
 
 from __future__ import annotations
 
@@ -37,8 +41,8 @@ HOST_FILE = '[service.web]\nident = "t/web"\nupdate_strategy = "rolling"\n'
 ROLLED_BACK = Rollout(
     group=GROUP,
     id="0123456789abcdef",
-    target=RolloutTarget(BAD, 0),
-    base=RolloutTarget(GOOD, 0),
+    target=RolloutTarget(BAD, config=0),
+    base=RolloutTarget(GOOD, config=0),
     roster=(),
     result=Result.ROLLED_BACK,
     quarantine=(QuarantinedRelease(BAD, "it needs a bind", 0.0),),
@@ -69,11 +73,13 @@ def host(tmp_path: Path, depot: SimulatedDepot) -> Iterator[SimulatedSupervisor]
 
 @contextmanager
 def unknown_ring() -> Iterator[None]:
+    """Simulate a host that has not received the ring's state from its peers yet."""
     with patch.object(CensusSync, "waiting_reason", "no peer responds"):
         yield
 
 
 def list_incidents(host: SimulatedSupervisor) -> list[str]:
+    """Return each open incident as "event: reason"."""
     host.wait(20)
     return [
         f"{row['event']}: {row['because']}"
@@ -92,7 +98,7 @@ def list_incidents(host: SimulatedSupervisor) -> list[str]:
 def test_a_service_that_does_not_follow_its_group_chooses_its_own_release(
     spec: ServiceSpec,
 ) -> None:
-    assert choose_first_state(spec, ROLLED_BACK, []) == ANY_STATE
+    assert choose_first_state(spec, ROLLED_BACK, others=[]) == ANY_STATE
 
 
 @pytest.mark.parametrize(
@@ -103,13 +109,14 @@ def test_a_service_that_does_not_follow_its_group_chooses_its_own_release(
     ],
 )
 def test_group_with_mixed_releases_offers_its_newest_verified_release(rollout: Rollout) -> None:
+    """BAD is newer than GOOD, but it is either quarantined or still being rolled out."""
     others = [
         RolloutCandidate(id=b"", name="", running_state=RolloutTarget(release))
         for release in (OLD, GOOD, BAD)
     ]
     assert choose_first_state(
-        SPEC, replace(rollout, base=RolloutTarget(None, 4)), others
-    ) == RolloutTarget(GOOD, 4)
+        SPEC, replace(rollout, base=RolloutTarget(release=None, config=4)), others
+    ) == RolloutTarget(GOOD, config=4)
 
 
 @pytest.mark.parametrize(
@@ -171,14 +178,16 @@ def test_a_refusal_is_an_incident_only_during_a_bootstrap(
     host: SimulatedSupervisor, depot: SimulatedDepot
 ) -> None:
     depot.publish(str(GOOD), files=NEEDS_BIND)
-    assert host.stead("apply", "-", stdin=HOST_FILE).returncode == 3
+    assert host.stead("apply", "-", stdin=HOST_FILE).returncode == InputError.exit_code
     assert list_incidents(host) == []
+    # A bootstrap announces the services that the new host is expected to run.
     announce(host.root.sup, ["web"])
     (incident,) = list_incidents(host)
     assert "needs the bind database" in incident
 
 
 def test_host_file_of_a_new_host_provides_only_initial_values() -> None:
+    """The file does not override a group that is already configured, or an existing file."""
     empty = ServiceGroup.parse("db.default")
     deleted, changed, new = (
         EntryId(EntryKind.FILE, str(group), name)
@@ -208,7 +217,7 @@ def test_a_service_is_loaded_although_the_groups_configuration_has_not_arrived(
 ):
     """The ring's records arrive in any order."""
     stored = host.internals.rollouts.get_rollout(GROUP)
-    rollout = replace(stored, base=RolloutTarget(GOOD, 3))
+    rollout = replace(stored, base=RolloutTarget(GOOD, config=3))
     host.soon(
         lambda: host.internals.tasks.create_task(
             host.internals.proposer.write(rollout, over=stored)

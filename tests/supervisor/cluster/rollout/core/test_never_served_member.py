@@ -56,8 +56,11 @@ def test_failure_counts_once_the_member_has_served_with_the_target():
 @pytest.mark.parametrize(
     ("other", "serving_peers", "action"),
     [
+        # `other` is the report of both other roster members. Here, they have not reported yet.
         (None, {IDS[1]}, RolloutAction.WITHDRAW),
+        # A serving host outside the roster can still verify the target.
         (WITHDRAWN, {b"outside the roster"}, RolloutAction.WITHDRAW),
+        # The only serving peer has withdrawn or has never been healthy either.
         (WITHDRAWN, {IDS[1]}, RolloutAction.FAIL),
         (NEVER_SERVED, {IDS[1]}, RolloutAction.FAIL),
     ],
@@ -70,6 +73,7 @@ def test_member_withdraws_only_if_another_member_can_verify_the_target(
 
 
 def test_next_member_replaces_a_withdrawn_canary():
+    """The second member updates alone, although three may be unavailable at a time."""
     policy = dataclasses.replace(ROLLOUT.policy, canary=1, max_unavailable=Amount.parse("3", "k"))
     group_view = view(WITHDRAWN, PREPARED, PREPARED)
     actions = [
@@ -91,6 +95,7 @@ def test_next_member_replaces_a_withdrawn_canary():
     ],
 )
 def test_the_budget_covers_a_failure_only_if_a_member_succeeds(step, third, action, result):
+    """The first member has failed and the second has withdrawn, so the third member decides."""
     member = local_member(step, failed=True)
     group_view = view(member.local_state.report, WITHDRAWN, third)
     decision = decide_for(

@@ -84,8 +84,10 @@ def test_cached_view_yields_the_same_decisions_as_a_fresh_view() -> None:
             make_inputs(rng.choice(ids), report(rng.choice(weighted_steps))),
         )
         decision = decide(rollout, inputs, view)
+        # A copy of the view has no cache.
         assert decision == decide(rollout, inputs, dataclasses.replace(view))
         actions.add(decision.action)
+    # The random reports must have exercised the main kinds of decision.
     assert actions >= {
         RolloutAction.BEGIN,
         RolloutAction.REVERT,
@@ -118,6 +120,7 @@ def test_decision_rereads_only_the_changed_report() -> None:
             )
             == decision
         )
+        # A full scan would read all 1,000 reports.
         assert reports.reads < 50
 
 
@@ -126,7 +129,9 @@ def test_the_status_of_a_thousand_members_reads_each_report_a_few_times() -> Non
         dict.fromkeys(IDS, replace(PREPARED, serving=False)) | {IDS[0]: PREPARED}
     )
     rows = build_member_rows(LARGE, View(reports=reports, health=ALIVE))
+    # The reason names 10 of the 999 members that are down.
     assert rows[0].reason.endswith("and 989 more are not serving, and at most 1 may be unavailable")
+    # A quadratic algorithm would read each report about 1,000 times.
     assert reports.reads < 30 * len(IDS)
 
 
@@ -134,10 +139,11 @@ def test_members_that_were_lost_together_are_skipped_in_one_revision() -> None:
     """Revisions are expensive, because every member has to acknowledge each one."""
     rollout, lost = (
         dataclasses.replace(
-            LARGE, policy=dataclasses.replace(LARGE.policy, absent=AbsentPolicy(60.0))
+            LARGE, policy=dataclasses.replace(LARGE.policy, absent=AbsentPolicy(after_s=60.0))
         ),
         IDS[100:130],
     )
+    # The last lost member has not been unreachable long enough to be skipped.
     unreachable_s = dict.fromkeys(lost, 61.0) | {lost[-1]: 59.0}
     view = View(
         reports=dict.fromkeys(IDS, PREPARED),

@@ -55,7 +55,7 @@ TRACKING_SPEC = dataclasses.replace(SPEC, condition=Condition.TRACK_CHANNEL)
 def make_candidate(
     number: int,
     *,
-    runs: RolloutTarget = RolloutTarget(ONE, 0),  # noqa: B008
+    runs: RolloutTarget = RolloutTarget(ONE, config=0),  # noqa: B008
     serving: bool = True,
     zone: str = "",
     health: MemberHealth = MemberHealth.ALIVE,
@@ -75,6 +75,11 @@ def propose_rollout(
     target: RolloutTarget = RolloutTarget(TWO),  # noqa: B008
     **options: Any,
 ) -> Rollout:
+    """Propose a rollout for two members that run release ONE. `before` is the previous rollout.
+
+    Among the options, `going` is the target of the rollout in progress, `despite` accepts a
+    quarantined release, and `settled` says that all members already run the target.
+    """
     return propose(
         WEB,
         target,
@@ -97,7 +102,9 @@ def test_rollout_is_refused_if_a_member_does_not_support_an_option() -> None:
         refuse_older_members(
             WEB, policy, [make_candidate(1), replace(older, health=MemberHealth.DEAD)]
         )
+    # An error's `next` is the step that it suggests to the user.
     assert "stead sup upgrade on h3" in caught.value.next
+    # Nothing is refused if the option is unused, the member has departed, or it supports alarms.
     refuse_older_members(WEB, Policy(), [older])
     refuse_older_members(WEB, policy, [replace(older, health=MemberHealth.DEPARTED)])
     refuse_older_members(
@@ -117,6 +124,7 @@ def test_roster_puts_non_serving_members_first_and_groups_by_zone() -> None:
     assert (
         len(
             {
+                # The rollout's ID seeds the order, so nine IDs give several orders.
                 tuple(entry.name for entry in build_roster(str(number), candidates))
                 for number in range(9)
             }
@@ -137,21 +145,21 @@ def test_roster_includes_dead_members_but_not_departed_ones() -> None:
 
 def test_base_is_the_common_running_state_or_the_last_good_state() -> None:
     """Before the first rollout, a value on which the members differ is left unset."""
-    assert choose_base(None, [make_candidate(1), make_candidate(2)]) == RolloutTarget(ONE, 0)
+    assert choose_base(None, [make_candidate(1), make_candidate(2)]) == RolloutTarget(ONE, config=0)
     assert choose_base(
-        None, [make_candidate(1), make_candidate(2, runs=RolloutTarget(TWO, 0))]
-    ) == RolloutTarget(None, 0)
+        None, [make_candidate(1), make_candidate(2, runs=RolloutTarget(TWO, config=0))]
+    ) == RolloutTarget(release=None, config=0)
     assert choose_base(None, []) == ANY_STATE
     in_progress = propose_rollout()
     assert choose_base(
-        in_progress, [make_candidate(1, runs=RolloutTarget(TWO, 0))]
-    ) == RolloutTarget(ONE, 0)
+        in_progress, [make_candidate(1, runs=RolloutTarget(TWO, config=0))]
+    ) == RolloutTarget(ONE, config=0)
     assert choose_base(
         in_progress.with_result(Result.DONE, ()), [make_candidate(1)]
-    ) == RolloutTarget(TWO, 0)
+    ) == RolloutTarget(TWO, config=0)
     assert choose_base(
         in_progress.with_result(Result.ROLLED_BACK, ()), [make_candidate(1)]
-    ) == RolloutTarget(ONE, 0)
+    ) == RolloutTarget(ONE, config=0)
 
 
 def test_invalid_proposals_are_refused() -> None:
@@ -187,7 +195,7 @@ def test_invalid_proposals_are_refused() -> None:
     with pytest.raises(ConflictError, match="already in progress"):
         propose_rollout(propose_rollout())
     failed = propose_rollout().with_result(
-        Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", 1.0)
+        Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", quarantined_at=1.0)
     )
     with pytest.raises(ConflictError, match="quarantine") as caught:
         propose_rollout(failed)
@@ -209,11 +217,12 @@ def test_channel_head_is_rolled_out_only_if_it_is_new_and_not_quarantined(
     head: Ident | None, condition: Condition, target: Ident | None, expected_reason: str
 ) -> None:
     failed = propose_rollout().with_result(
-        Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", 1.0)
+        Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", quarantined_at=1.0)
     )
     verdict = evaluate_channel_head(
         failed, ONE, head, dataclasses.replace(SPEC, condition=condition)
     )
+    # An update counts as held back if the head is quarantined or the channel is empty.
     assert verdict.is_held_back is (expected_reason in ("quarantine", "is not in channel"))
     assert verdict.target == target
     assert expected_reason in verdict.reason
@@ -222,16 +231,16 @@ def test_channel_head_is_rolled_out_only_if_it_is_new_and_not_quarantined(
 def test_a_quarantine_ends_when_the_channel_has_moved_on() -> None:
     """A manually deployed release that was never the channel's head stays quarantined."""
     failed = propose_rollout(head=TWO).with_result(
-        Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", 1.0)
+        Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", quarantined_at=1.0)
     )
     assert failed.with_channel_head(TWO) is failed
     for head in (ONE, None):
         updated = failed.with_channel_head(head)
         assert (updated.quarantine, updated.channel_head) == ((), ONE)
-        assert evaluate_channel_head(updated, ONE, TWO, SPEC).target == TWO
+        assert evaluate_channel_head(updated, base=ONE, head=TWO, spec=SPEC).target == TWO
     assert propose_rollout(failed, RolloutTarget(THREE), head=THREE).quarantine == ()
     manual = propose_rollout(head=ONE).with_result(
-        Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", 1.0)
+        Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", quarantined_at=1.0)
     )
     assert manual.with_channel_head(THREE) is manual
     assert propose_rollout(manual, RolloutTarget(THREE), head=THREE).quarantine == manual.quarantine
@@ -243,11 +252,11 @@ def test_one_member_polls_the_depot_and_the_next_takes_over_on_failure() -> None
         records.member(key, strategy="rolling") for key in (records.ME, records.PEER, records.THIRD)
     )
     ids = [group_member.sys.member_id for group_member in (one, two, three)]
-    assert choose_polling_member([one, two, three], "") == ids[0]
-    assert choose_polling_member([one, two, three], ids[2]) == ids[2]
+    assert choose_polling_member([one, two, three], leader="") == ids[0]
+    assert choose_polling_member([one, two, three], leader=ids[2]) == ids[2]
     assert (
         choose_polling_member(
-            [dataclasses.replace(one, depot_unreachable=True), two, three], ids[0]
+            [dataclasses.replace(one, depot_unreachable=True), two, three], leader=ids[0]
         )
         == ids[1]
     )
@@ -261,17 +270,21 @@ def test_one_member_polls_the_depot_and_the_next_takes_over_on_failure() -> None
         )
         == ids[0]
     )
-    assert choose_polling_member([dataclasses.replace(one, strategy="none"), two], "") == ids[1]
-    assert choose_polling_member([], "") == ""
+    assert (
+        choose_polling_member([dataclasses.replace(one, strategy="none"), two], leader="") == ids[1]
+    )
+    assert choose_polling_member([], leader="") == ""
 
 
 def test_host_at_risk_of_termination_polls_only_as_a_last_resort() -> None:
     one, two = (records.member(key, strategy="rolling") for key in (records.ME, records.PEER))
     ids = [group_member.sys.member_id for group_member in (one, two)]
-    assert choose_polling_member([one, two], "", {ids[0]}) == ids[1]
-    assert choose_polling_member([one, two], "", ids) == ids[0]
+    assert choose_polling_member([one, two], leader="", at_risk={ids[0]}) == ids[1]
+    assert choose_polling_member([one, two], leader="", at_risk=ids) == ids[0]
     assert (
-        choose_polling_member([one, dataclasses.replace(two, depot_unreachable=True)], "", {ids[0]})
+        choose_polling_member(
+            [one, dataclasses.replace(two, depot_unreachable=True)], leader="", at_risk={ids[0]}
+        )
         == ids[0]
     )
 
@@ -283,6 +296,7 @@ def test_a_group_whose_members_follow_different_channels_follows_none() -> None:
         for key, name in ((records.ME, "dev"), (records.PEER, "stable"))
     )
     assert describe_channel_conflict([one, dataclasses.replace(two, followed_channel="dev")]) == ""
+    # The text lists each host with its channel. These hosts are named after their channels.
     assert "dev dev, stable stable" in describe_channel_conflict([one, two])
 
 
@@ -290,8 +304,8 @@ def test_track_channel_follows_a_channel_back_to_an_older_release() -> None:
     """The older release supersedes a rollout in progress."""
     in_progress = propose_rollout(head=TWO)
     latest_verdict, tracking_verdict = (
-        evaluate_channel_head(in_progress, ONE, ONE, SPEC),
-        evaluate_channel_head(in_progress, ONE, ONE, TRACKING_SPEC),
+        evaluate_channel_head(in_progress, base=ONE, head=ONE, spec=SPEC),
+        evaluate_channel_head(in_progress, base=ONE, head=ONE, spec=TRACKING_SPEC),
     )
     assert (latest_verdict.target, latest_verdict.is_held_back) == (None, True), (
         "the status reports the hold"
@@ -299,7 +313,7 @@ def test_track_channel_follows_a_channel_back_to_an_older_release() -> None:
     assert (tracking_verdict.target, tracking_verdict.is_rollback) == (ONE, True), (
         "a rollback ignores windows"
     )
-    assert evaluate_channel_head(None, TWO, ONE, TRACKING_SPEC).target == ONE
+    assert evaluate_channel_head(None, base=TWO, head=ONE, spec=TRACKING_SPEC).target == ONE
     assert in_progress.with_command("x", mode=Mode.PAUSED).open
 
 
@@ -316,24 +330,29 @@ def test_pinned_or_non_rolling_service_opts_out_with_a_reason() -> None:
 def test_approval_policy_holds_back_updates_but_not_rollbacks() -> None:
     """The reason includes the command that approves the update."""
     approval_spec = dataclasses.replace(TRACKING_SPEC, policy=Policy(approve=True))
-    verdict = evaluate_channel_head(None, ONE, TWO, approval_spec)
+    verdict = evaluate_channel_head(None, base=ONE, head=TWO, spec=approval_spec)
     assert (verdict.target, verdict.is_held_back) == (None, True)
     assert "stead rollout start web.default --release t/web/1.0" in verdict.reason
-    assert evaluate_channel_head(propose_rollout(head=TWO), ONE, ONE, approval_spec).target == ONE
+    assert (
+        evaluate_channel_head(
+            propose_rollout(head=TWO), base=ONE, head=ONE, spec=approval_spec
+        ).target
+        == ONE
+    )
 
 
 def test_release_and_configuration_requests_are_merged_in_either_order() -> None:
     """A request for the previous release also restores the previous configuration."""
-    in_progress = propose_rollout(target=RolloutTarget(None, 5))
+    in_progress = propose_rollout(target=RolloutTarget(release=None, config=5))
     assert propose_rollout(
         in_progress, RolloutTarget(TWO), going=in_progress.target
-    ).target == RolloutTarget(TWO, 5)
+    ).target == RolloutTarget(TWO, config=5)
     assert propose_rollout(
-        propose_rollout(), RolloutTarget(None, 5), going=propose_rollout().target
-    ).target == RolloutTarget(TWO, 5)
-    both = propose_rollout(target=RolloutTarget(TWO, 5))
+        propose_rollout(), RolloutTarget(release=None, config=5), going=propose_rollout().target
+    ).target == RolloutTarget(TWO, config=5)
+    both = propose_rollout(target=RolloutTarget(TWO, config=5))
     assert propose_rollout(both, RolloutTarget(ONE), going=both.target).target == RolloutTarget(
-        ONE, 0
+        ONE, config=0
     )
 
 
@@ -342,7 +361,7 @@ def test_channel_does_not_redeploy_a_manually_rolled_back_release() -> None:
     done = propose_rollout().with_result(Result.DONE, ())
     undone = build_undo_rollout(
         done,
-        RolloutTarget(ONE, 0),
+        RolloutTarget(ONE, config=0),
         candidates=[make_candidate(1), make_candidate(2)],
         change_id="y",
         by="ann",
@@ -350,24 +369,23 @@ def test_channel_does_not_redeploy_a_manually_rolled_back_release() -> None:
         proposed_at=0.0,
     )
     assert (undone.target, undone.base, undone.desired) == (
-        RolloutTarget(TWO, 0),
-        RolloutTarget(ONE, 0),
-        RolloutTarget(ONE, 0),
+        RolloutTarget(TWO, config=0),
+        RolloutTarget(ONE, config=0),
+        RolloutTarget(ONE, config=0),
     )
-    assert evaluate_channel_head(undone, ONE, TWO, TRACKING_SPEC).target is None
+    assert evaluate_channel_head(undone, base=ONE, head=TWO, spec=TRACKING_SPEC).target is None
     bad = build_quarantine_entry(
         undone,
         RolloutDecision(RolloutAction.CLOSE, "rollback by ann", result=Result.ROLLED_BACK),
         1.0,
     )
     verdict = evaluate_channel_head(
-        undone.with_result(Result.ROLLED_BACK, (), bad=bad), ONE, TWO, TRACKING_SPEC
+        undone.with_result(Result.ROLLED_BACK, (), bad=bad), base=ONE, head=TWO, spec=TRACKING_SPEC
     )
-    assert (verdict.target, verdict.is_held_back, "rollback by ann" in verdict.reason) == (
-        None,
-        True,
-        True,
-    )
+    assert verdict.target is None
+    assert verdict.is_held_back is True
+    assert "rollback by ann" in verdict.reason
+    # An abort quarantines the release only if an operator requested it (`Mode.BACK`).
     aborted = dataclasses.replace(propose_rollout(), mode=Mode.BACK)
     assert (
         build_quarantine_entry(
@@ -397,24 +415,29 @@ def test_manually_chosen_release_stays_until_the_channel_changes() -> None:
     )
     assert manual.channel_head == TWO
     for rollout in (manual, manual.with_result(Result.DONE, ())):
-        verdict = evaluate_channel_head(rollout, ONE, TWO, TRACKING_SPEC)
+        verdict = evaluate_channel_head(rollout, base=ONE, head=TWO, spec=TRACKING_SPEC)
+        assert verdict.target is None
+        assert verdict.is_held_back is True
+        assert "stead rollout start web.default" in verdict.reason
         assert (
-            verdict.target,
-            verdict.is_held_back,
-            "stead rollout start web.default" in verdict.reason,
-        ) == (None, True, True)
-        assert evaluate_channel_head(rollout, ONE, THREE, TRACKING_SPEC).target == THREE
+            evaluate_channel_head(rollout, base=ONE, head=THREE, spec=TRACKING_SPEC).target == THREE
+        )
         assert (
-            evaluate_channel_head(rollout, ONE, TWO, TRACKING_SPEC, has_moved=True).target == TWO
+            evaluate_channel_head(
+                rollout, base=ONE, head=TWO, spec=TRACKING_SPEC, has_moved=True
+            ).target
+            == TWO
         ), "the head changed and then returned to this release"
 
 
 def test_configuration_merged_into_a_rollout_keeps_its_pause_and_urgency() -> None:
     """A configuration change must not resume a paused release as a side effect."""
     in_progress = propose_rollout().with_command("paused by ann", mode=Mode.PAUSED)
-    joined = propose_rollout(in_progress, RolloutTarget(None, 7), going=in_progress.target)
+    joined = propose_rollout(
+        in_progress, RolloutTarget(release=None, config=7), going=in_progress.target
+    )
     assert (joined.target, joined.mode, joined.command_reason) == (
-        RolloutTarget(TWO, 7),
+        RolloutTarget(TWO, config=7),
         Mode.PAUSED,
         "paused by ann",
     )
@@ -424,7 +447,7 @@ def test_configuration_merged_into_a_rollout_keeps_its_pause_and_urgency() -> No
     ), "a different release does not inherit the pause"
     assert propose_rollout(
         dataclasses.replace(propose_rollout(), urgent=True),
-        RolloutTarget(None, 7),
+        RolloutTarget(release=None, config=7),
         going=RolloutTarget(TWO),
     ).urgent
 
@@ -435,7 +458,9 @@ def test_last_good_state_lookup_ignores_follow_up_rollouts() -> None:
         propose_rollout().with_result(Result.DONE, ()), revision_id=RevisionId(3, b"")
     )
     follow_up = dataclasses.replace(first, revision_id=RevisionId(6, b""), base=first.target)
-    assert find_last_good_state([follow_up, first], follow_up.desired) == RolloutTarget(ONE, 0)
+    assert find_last_good_state([follow_up, first], follow_up.desired) == RolloutTarget(
+        ONE, config=0
+    )
     assert find_last_good_state([follow_up], follow_up.desired) is None
 
 
@@ -444,15 +469,20 @@ def test_state_that_all_members_reached_without_a_rollout_is_adopted() -> None:
     group.
     """
     done = propose_rollout().with_result(Result.DONE, ())
-    newer = [make_candidate(number, runs=RolloutTarget(THREE, 0)) for number in (1, 2)]
-    assert find_common_state(done, newer, []) == RolloutTarget(THREE, 0)
-    assert find_common_state(done, [newer[0], make_candidate(2)], []) is None
-    assert find_common_state(done, newer[:1], []) is None
-    assert find_common_state(done, newer[:1], [newer[1].id]) == RolloutTarget(THREE, 0)
-    assert (
-        find_common_state(done, [newer[0], replace(newer[1], health=MemberHealth.DEAD)], []) is None
+    newer = [make_candidate(number, runs=RolloutTarget(THREE, config=0)) for number in (1, 2)]
+    assert find_common_state(done, newer, departed=[]) == RolloutTarget(THREE, config=0)
+    assert find_common_state(done, [newer[0], make_candidate(2)], departed=[]) is None
+    assert find_common_state(done, newer[:1], departed=[]) is None
+    assert find_common_state(done, newer[:1], departed=[newer[1].id]) == RolloutTarget(
+        THREE, config=0
     )
-    adopted = propose_rollout(done, RolloutTarget(THREE, 0), settled=True)
+    assert (
+        find_common_state(
+            done, [newer[0], replace(newer[1], health=MemberHealth.DEAD)], departed=[]
+        )
+        is None
+    )
+    adopted = propose_rollout(done, RolloutTarget(THREE, config=0), settled=True)
     assert adopted.base == adopted.target
 
 
@@ -481,7 +511,7 @@ def test_host_accepts_only_releases_that_match_its_spec() -> None:
 def test_quarantine_entry_is_found_by_release() -> None:
     """The service status uses this lookup before the polling member has reported the quarantine."""
     failed = propose_rollout().with_result(
-        Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", 1.0)
+        Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", quarantined_at=1.0)
     )
     assert failed.find_quarantine_entry(TWO).reason == "it crashed"
     assert failed.find_quarantine_entry(ONE) is failed.find_quarantine_entry(None) is None

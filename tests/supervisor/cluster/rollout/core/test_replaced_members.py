@@ -1,6 +1,7 @@
 """Tests for rollouts whose original members have all been replaced.
 
-A new member either closes the rollout or takes it over with a new roster (a handover).
+A new member either closes the rollout or takes it over with a new roster, or member list (a
+handover). The base is the state to roll back to. It is proven if it counts as having been healthy.
 """
 
 import dataclasses
@@ -37,6 +38,7 @@ ALL_DEPARTED = dict.fromkeys(range(3), MemberHealth.DEPARTED)
     [
         ({b"a"}, REBOOT_WAIT_S, False, RolloutAction.CLOSE),
         ({b"a"}, REBOOT_WAIT_S - 1, False, RolloutAction.WAIT),
+        # The new host was just suspended, so its view may be stale.
         ({b"a"}, REBOOT_WAIT_S, True, RolloutAction.WAIT),
         # The host may still be running behind a partition.
         (set(), 10 * REBOOT_WAIT_S, False, RolloutAction.WAIT),
@@ -45,6 +47,7 @@ ALL_DEPARTED = dict.fromkeys(range(3), MemberHealth.DEPARTED)
 def test_a_new_host_waits_as_long_as_a_reboot_may_take(
     stopped, unreachable_s, has_just_resumed, action
 ):
+    """The only original member is "a". `stopped` lists the supervisors known to have stopped."""
     inputs = MemberInputs(
         id=b"new",
         local_state=LocalState(),
@@ -105,6 +108,7 @@ def test_a_skipped_host_takes_over_only_if_it_is_reachable():
     ("member", "result"),
     [
         (NEWCOMER, Result.OPEN),
+        # With a new epoch, h2 has rejoined the ring and counts as a new member.
         (RolloutCandidate(id=IDS[1], name="h2", membership_epoch=4), Result.OPEN),
         (RolloutCandidate(id=IDS[1], name="h2"), Result.ABORTED),
         (replace(NEWCOMER, health=MemberHealth.DEAD), Result.ABORTED),
@@ -122,6 +126,7 @@ def test_members_that_all_withdraw_abort_only_if_no_other_can_take_over(member, 
 
 @pytest.mark.parametrize(("mode", "target"), [(Mode.FORWARD, NEW.release), (Mode.BACK, None)])
 def test_the_channel_repeats_an_aborted_rollout_unless_an_operator_aborted_it(mode, target):
+    """`Mode.BACK` marks an operator's abort. A target of None means that no rollout starts."""
     aborted = dataclasses.replace(
         ROLLOUT, mode=mode, result=Result.ABORTED, channel_head=NEW.release
     )
@@ -131,12 +136,14 @@ def test_the_channel_repeats_an_aborted_rollout_unless_an_operator_aborted_it(mo
 
 @pytest.mark.parametrize(("replaced_ids", "target"), [(("x",), NEW.release), ((), None)])
 def test_the_channel_repeats_a_release_that_only_inherited_a_failure(replaced_ids, target):
+    """A rollout can inherit a failure only from one that it superseded (`replaced_ids`)."""
     rollout = dataclasses.replace(
         ROLLOUT, result=Result.ROLLED_BACK, channel_head=NEW.release, replaced_ids=replaced_ids
     )
     spec = ServiceSpec(ident=NEW.release.family)
     assert evaluate_channel_head(rollout, OLD.release, NEW.release, spec).target == target
     options = {"policy": rollout.policy, "change_id": "next", "by": "ann@h1", "why": "", "at": 0}
+    # A later configuration change does not alter the decision.
     config_change = propose(
         rollout.group, RolloutTarget(config=9), before=rollout, candidates=[NEWCOMER], **options
     )

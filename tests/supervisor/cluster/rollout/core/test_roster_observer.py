@@ -46,6 +46,7 @@ def start_rollout(host: SimulatedSupervisor) -> None:
 
 
 def set_first_host_features(host: SimulatedSupervisor, *features: str) -> None:
+    """Set the features that the peer web-0 claims to support."""
     record = host.internals.records.get(f"{fact_prefix(key_of(0).id)}host")
     assert record is not None
     publish_peer_facts(
@@ -56,7 +57,7 @@ def set_first_host_features(host: SimulatedSupervisor, *features: str) -> None:
 def test_incremental_view_matches_a_fresh_observer_after_every_change(
     host: SimulatedSupervisor,
 ) -> None:
-    add_fake_members(host.internals, 4, 1)
+    add_fake_members(host.internals, count=4, services=1)
     host.load("t/app-0", strategy="rolling")
     start_rollout(host)
     rollouts, records, members = (
@@ -77,6 +78,8 @@ def test_incremental_view_matches_a_fresh_observer_after_every_change(
         running_state=RunningState.BASE,
     )
     at_risk_hosts = FactAuthors(at_risk.FACT_NAME)
+    # Peers publish and withdraw (None) reports and termination warnings. Then one peer dies, and
+    # another departs and rejoins.
     for apply_change in (
         lambda: publish_peer_facts(host, f"{REPORT_FACT_PREFIX}{GROUP}", [report.body()] * 3),
         lambda: publish_peer_facts(
@@ -116,7 +119,8 @@ def test_incremental_view_matches_a_fresh_observer_after_every_change(
 def test_older_member_in_a_large_group_causes_a_warning_a_refusal_and_a_pause(
     host: SimulatedSupervisor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    add_fake_members(host.internals, 256, 1)
+    # With this host, the group exceeds the 256 members that older versions support.
+    add_fake_members(host.internals, count=256, services=1)
     set_first_host_features(host, "alarms")
     stderr, upgrade_hint = (
         host.stead("svc", "load", "t/app-0", "--strategy", "rolling").stderr,
@@ -135,10 +139,12 @@ def test_older_member_in_a_large_group_causes_a_warning_a_refusal_and_a_pause(
     with pytest.raises(ConflictError, match=r"web-0 runs Stead 0\.1\.0, which does not support"):
         start_rollout(host)
 
+    # The rollout starts once web-0 is upgraded, and pauses when web-0 is downgraded again.
     set_first_host_features(host, "alarms", "large rollouts")
     start_rollout(host)
     assert len(host.send_command("deploy status", group=str(GROUP))["rows"]) == 257
 
     set_first_host_features(host, "alarms")
     status = host.send_command("deploy status", group=str(GROUP))
-    assert (status["result"], status["because"][:24]) == ("paused", "web-0 runs Stead 0.1.0, ")
+    assert status["result"] == "paused"
+    assert status["because"].startswith("web-0 runs Stead 0.1.0, ")

@@ -28,6 +28,11 @@ SHORT_DEADLINES = Policy(deadline_s=40.0, progress_s=60.0)  # Keeps the simulate
 
 
 def simulate(*faults: str, policy: Policy | None = None, runs: int = 1) -> RehearsalSummary:
+    """Simulate a rollout to five hosts.
+
+    In a fault, `:N` is a time in seconds and `@HOST` selects one host. A release that "sickens"
+    becomes unhealthy after it has started.
+    """
     profiles = [
         MemberProfile(id=name.encode().ljust(16), name=name, running_state=OLD, start_s=2.0)
         for name in NAMES
@@ -51,17 +56,10 @@ def simulate(*faults: str, policy: Policy | None = None, runs: int = 1) -> Rehea
 def test_successful_rollout_takes_the_sum_of_its_member_updates() -> None:
     """Five members are updated one at a time, and each takes about 13 seconds."""
     summary = simulate()
-    assert (
-        summary.results,
-        summary.has_stuck_run,
-        summary.most_unavailable,
-        summary.lowest_serving,
-    ) == (
-        ["done"],
-        False,
-        1,
-        4,
-    )
+    assert summary.results == ["done"]
+    assert summary.has_stuck_run is False
+    assert summary.most_unavailable == 1
+    assert summary.lowest_serving == 4
     shortest, longest = summary.duration_range_s  # type: ignore[misc]
     assert 60 < shortest <= longest < 100
 
@@ -69,6 +67,7 @@ def test_successful_rollout_takes_the_sum_of_its_member_updates() -> None:
 def test_updating_two_members_at_a_time_is_faster_but_reduces_capacity() -> None:
     summary = simulate(policy=Policy(max_unavailable=Amount(2)))
     assert (summary.most_unavailable, summary.lowest_serving) == (2, 3)
+    # One member at a time takes more than 60 s.
     assert summary.duration_range_s[1] < 60  # type: ignore[index]
 
 
@@ -90,7 +89,10 @@ def test_unreachable_member_blocks_the_rollout_unless_the_policy_skips_it(fault:
     assert (summary.has_stuck_run, summary.results) == (True, ["does not end by itself"])
     assert "h2 has been unreachable" in str(summary.reason)
     summary = simulate(
-        fault, policy=replace(SHORT_DEADLINES, absent=AbsentPolicy(60.0, Amount(20, percent=True)))
+        fault,
+        policy=replace(
+            SHORT_DEADLINES, absent=AbsentPolicy(after_s=60.0, share=Amount(20, percent=True))
+        ),
     )
     assert (summary.has_stuck_run, summary.results) == (False, ["done"])
 
@@ -116,6 +118,7 @@ def test_slow_member_fails_only_if_it_misses_the_deadline() -> None:
 def test_an_unknown_fault_is_refused_with_an_example(text: str) -> None:
     with pytest.raises(FormatError, match="not a known fault") as caught:
         Injection.parse(text)
+    # An error's `next` is the step that it suggests to the user.
     assert "fails=crash" in str(caught.value.next)
 
 

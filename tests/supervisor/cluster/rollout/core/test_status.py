@@ -29,16 +29,10 @@ KEY = MemberKey(bytes(32))
 def test_blocking_host_is_the_unavailable_host_and_not_the_waiting_one() -> None:
     """A script may skip the host that the status names."""
     not_serving = replace(DONE, serving=False)
-    status = assess_rollout(ROLLOUT, view(not_serving, PREPARED, PREPARED), 0.0)
-    assert (
-        status.state,
-        status.blocking_host,
-        "h2 is waiting: h1 is not serving" in status.reason,
-    ) == (
-        "rolling",
-        "h1",
-        True,
-    )
+    status = assess_rollout(ROLLOUT, view(not_serving, PREPARED, PREPARED), stalled_s=0.0)
+    assert status.state == "rolling"
+    assert status.blocking_host == "h1"
+    assert "h2 is waiting: h1 is not serving" in status.reason
 
 
 def test_serving_state_is_unknown_for_dead_hosts_and_stale_reports() -> None:
@@ -60,7 +54,7 @@ def test_serving_state_is_unknown_for_dead_hosts_and_stale_reports() -> None:
 def test_rollback_status_shows_the_reason_and_the_unacknowledged_host() -> None:
     """`deploy rollback` prints this status when it does not wait."""
     rollback = dataclasses.replace(ROLLOUT, mode=Mode.UNDO, command_reason="rollback by ann")
-    status = assess_rollout(rollback, view(), 0.0)
+    status = assess_rollout(rollback, view(), stalled_s=0.0)
     assert (status.state, status.reason, status.blocking_host) == (
         "turning back",
         "rollback by ann; waiting for h1 to acknowledge",
@@ -75,7 +69,9 @@ def test_hosts_with_the_same_failure_reason_are_grouped() -> None:
         for entry, reason in zip(ROLLOUT.roster, reasons, strict=True)
     )
     status = assess_rollout(
-        dataclasses.replace(ROLLOUT, result=Result.ROLLED_BACK, outcomes=outcomes), view(), 0.0
+        dataclasses.replace(ROLLOUT, result=Result.ROLLED_BACK, outcomes=outcomes),
+        view(),
+        stalled_s=0.0,
     )
     assert status.reason == "h1, h3: no such table; h2: no space"
 
@@ -92,13 +88,13 @@ def test_freeze_description_names_its_author_and_the_unfreeze_command() -> None:
         }
 
     description = freeze.describe_freeze(
-        make_freeze_records(freeze.key_of(ROLLOUT.group)), ROLLOUT.group, 0.0
+        make_freeze_records(freeze.key_of(ROLLOUT.group)), ROLLOUT.group, wall_s=0.0
     )
     assert description == (
         "web.default is frozen by ann@h1 (a match) until you run stead rollout unfreeze web.default"
     )
     assert freeze.describe_freeze(
-        make_freeze_records(freeze.RING_FREEZE_KEY), ROLLOUT.group, 0.0
+        make_freeze_records(freeze.RING_FREEZE_KEY), ROLLOUT.group, wall_s=0.0
     ).endswith("until you run stead rollout unfreeze")
 
 
@@ -121,7 +117,7 @@ def test_rollout_rejected_by_all_members_reports_the_reason() -> None:
         version=RecordVersion(1, 0),
         body=ended.body(),
     )
-    status = assess_rollout(read(record, ROLLOUT.group), view(), 0.0)
+    status = assess_rollout(read(record, ROLLOUT.group), view(), stalled_s=0.0)
     assert (status.state, status.reason) == (
         "aborted",
         "h1: t/web/2 does not match t/web/1, which is loaded on this host",
@@ -135,9 +131,13 @@ def test_rollout_rejected_by_all_members_reports_the_reason() -> None:
 def test_event_reports_the_health_check_period_of_new_and_old_members(
     reason: str, in_period: bool, expected: bool
 ) -> None:
+    """A current Stead version sets a flag. An older one is recognized by the text of its reason.
+
+    `updating` maps each updating host to its position in the rollout.
+    """
     sent = replace(report(RolloutStep.SWITCHING), reason=reason, in_health_check_period=in_period)
     observed = view(MemberReport.parse(sent.body(), "report"), PREPARED, PREPARED)
-    event = build_event(ROLLOUT, observed, assess_rollout(ROLLOUT, observed, 0.0))
+    event = build_event(ROLLOUT, observed, assess_rollout(ROLLOUT, observed, stalled_s=0.0))
     assert event == RolloutEvent(
         state="rolling",
         host="h1",
@@ -157,9 +157,9 @@ def test_event_advises_skipping_only_a_host_that_stays_unreachable(
         view(report(RolloutStep.SWITCHING), PREPARED, PREPARED),
         unreachable_s={ROLLOUT.roster[0].id: unreachable_s},
     )
-    assert build_event(ROLLOUT, observed, assess_rollout(ROLLOUT, observed, 0.0)) == RolloutEvent(
-        state="rolling", host="h1", can_skip=can_skip, updating={"h1": 1}, total=3
-    )
+    assert build_event(
+        ROLLOUT, observed, assess_rollout(ROLLOUT, observed, stalled_s=0.0)
+    ) == RolloutEvent(state="rolling", host="h1", can_skip=can_skip, updating={"h1": 1}, total=3)
 
 
 @pytest.mark.parametrize(
@@ -173,6 +173,7 @@ def test_event_advises_skipping_only_a_host_that_stays_unreachable(
 def test_quarantine_by_a_restore_is_read_from_new_and_old_documents(
     reason: str, by_restore: bool, expected: bool
 ) -> None:
+    """A new document has a flag. An older one is recognized by the text of its reason."""
     assert ROLLOUT.target.release is not None
     body = dataclasses.replace(
         ROLLOUT, quarantine=(QuarantinedRelease(ROLLOUT.target.release, reason, 1.0, by_restore),)

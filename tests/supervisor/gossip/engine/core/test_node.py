@@ -69,6 +69,11 @@ def make_packet(
     announcements: tuple[object, ...] = (),
     claims: tuple[MemberClaim, ...] = (),
 ) -> Packet:
+    """Build a packet. `to` is None in a join ping, whose sender knows only an address.
+
+    A receiver drops a repeated `counter` as a replay, so later packets use higher values. `seq`
+    identifies a probe, and `target` is the member that a relay is asked to ping.
+    """
     return Packet(
         key_of(sender).id,
         generation,
@@ -164,6 +169,7 @@ def test_restarted_node_pings_previous_peers_without_assuming_they_are_alive() -
     known = [make_announcement(name) for name in "bcdefghijklmn"]
     node = make_node("a", generation=2, known=known)
     join_pings = extract_packets(node.start(0.0))
+    # Previous peers are contacted in batches of eight. Only the node itself counts as live.
     assert len(join_pings) == 8
     assert {packet.kind for packet in join_pings} == {MessageKind.PING}
     assert node.members.live_count == 1
@@ -257,6 +263,7 @@ def test_identity_requests_to_an_unknown_sender_are_rate_limited() -> None:
                 )
             )
         )
+    # The limit is four responses per second, and no time has passed.
     assert request_count == 4
 
 
@@ -359,6 +366,7 @@ def test_crash_is_detected_in_a_ring_of_two() -> None:
 def test_relay_pings_the_known_address_and_sends_a_nack_on_timeout() -> None:
     cluster = make_settled_cluster("a", "b", "c")
     node = cluster["a"]
+    # The request gives a false address for c, which the relay must ignore.
     request = make_packet("b", "a", MessageKind.PING_REQ, seq=77, target="c")._replace(
         address=("10.66.66.66", 666)
     )
@@ -419,6 +427,7 @@ def test_relay_requests_are_rate_limited() -> None:
                 )
             )
         )
+    # The limit is 32 relayed pings per second, and all requests arrive at the same time.
     assert pings == 32
 
 
@@ -435,7 +444,10 @@ def test_unsolicited_ack_is_ignored() -> None:
 
 
 def test_node_does_not_suspect_peers_after_being_suspended() -> None:
-    """The local node caused the delay, so its probes and suspicions resume where they were."""
+    """The local node caused the delay, so its probes and suspicions resume where they were.
+
+    Its local health score, which is 0 for a healthy node, worsens by one.
+    """
     for first_event in ("tick", "receive"):
         cluster = make_settled_cluster("a", "b", "c", "d")
         node = cluster["a"]
@@ -475,7 +487,7 @@ def test_suspicion_does_not_expire_while_the_local_node_is_suspended() -> None:
     cluster = make_settled_cluster("a", "b", "c", "d")
     node = cluster["a"]
     node.receive(
-        make_packet("c", "a", MessageKind.GOSSIP, claims=(make_claim("b", "c"),)),
+        make_packet("c", "a", MessageKind.GOSSIP, claims=(make_claim("b", accuser="c"),)),
         address_of("c"),
         cluster.now,
     )
@@ -523,7 +535,7 @@ def test_ping_tells_a_suspect_about_the_suspicion() -> None:
     cluster = make_settled_cluster("a", "b", "c")
     node = cluster["a"]
     node.receive(
-        make_packet("c", "a", MessageKind.GOSSIP, claims=(make_claim("b", "c"),)),
+        make_packet("c", "a", MessageKind.GOSSIP, claims=(make_claim("b", accuser="c"),)),
         address_of("c"),
         cluster.now,
     )
@@ -534,7 +546,7 @@ def test_ping_tells_a_suspect_about_the_suspicion() -> None:
             for packet in extract_packets(node.tick(node.deadline()))
             if packet.kind == MessageKind.PING and packet.to == key_of("b").id
         ]
-    assert pings[0].claims[0] == make_claim("b", "a")
+    assert pings[0].claims[0] == make_claim("b", accuser="a")
     responses = [
         packet
         for packet in extract_packets(cluster["b"].receive(pings[0], address_of("a"), cluster.now))
@@ -549,7 +561,9 @@ def test_suspect_refutes_with_a_higher_incarnation_and_a_worse_health_score() ->
     cluster = make_settled_cluster("a", "b", "c")
     node = cluster["a"]
     effects = node.receive(
-        make_packet("b", "a", MessageKind.PING, claims=(make_claim("a", "c", incarnation=4),)),
+        make_packet(
+            "b", "a", MessageKind.PING, claims=(make_claim("a", accuser="c", incarnation=4),)
+        ),
         address_of("b"),
         cluster.now,
     )
@@ -560,8 +574,13 @@ def test_suspect_refutes_with_a_higher_incarnation_and_a_worse_health_score() ->
         isinstance(effect, MemberChanged) and "declared this host suspect" in effect.reason
         for effect in effects
     )
+    # Repeating the refuted claim does not raise the incarnation again.
     stale = make_packet(
-        "b", "a", MessageKind.PING, counter=1001, claims=(make_claim("a", "c", incarnation=4),)
+        "b",
+        "a",
+        MessageKind.PING,
+        counter=1001,
+        claims=(make_claim("a", accuser="c", incarnation=4),),
     )
     assert (
         node.own_announcement
@@ -575,7 +594,7 @@ def test_claim_with_a_huge_incarnation_is_ignored() -> None:
     node = cluster["a"]
     node.receive(
         make_packet(
-            "b", "a", MessageKind.PING, claims=(make_claim("a", "b", incarnation=1 << 61),)
+            "b", "a", MessageKind.PING, claims=(make_claim("a", accuser="b", incarnation=1 << 61),)
         ),
         address_of("b"),
         cluster.now,
@@ -587,7 +606,7 @@ def test_claim_with_a_huge_incarnation_is_ignored() -> None:
             "a",
             MessageKind.PING,
             counter=2000,
-            claims=(make_claim("b", "b", incarnation=1 << 61),),
+            claims=(make_claim("b", accuser="b", incarnation=1 << 61),),
         ),
         address_of("b"),
         cluster.now,
@@ -605,7 +624,10 @@ def test_dead_claim_about_a_live_member_is_downgraded_to_suspect() -> None:
         cluster.run(2)
         cluster.is_blocked = lambda *_: True
         gossip = make_packet(
-            "c", "a", MessageKind.GOSSIP, claims=(make_claim("b", "c", health=MemberHealth.DEAD),)
+            "c",
+            "a",
+            MessageKind.GOSSIP,
+            claims=(make_claim("b", accuser="c", health=MemberHealth.DEAD),),
         )
         cluster["a"].receive(gossip, address_of("c"), cluster.now)
         assert get_member(cluster["a"], "b").health is health
@@ -615,9 +637,9 @@ def test_claims_about_unknown_members_or_other_generations_are_ignored() -> None
     cluster = make_settled_cluster("a", "b")
     node = cluster["a"]
     claims = (
-        make_claim("z", "b"),
-        make_claim("b", "b", generation=0),
-        make_claim("b", "b", generation=9),
+        make_claim("z", accuser="b"),
+        make_claim("b", accuser="b", generation=0),
+        make_claim("b", accuser="b", generation=9),
     )
     node.receive(
         make_packet("b", "a", MessageKind.GOSSIP, claims=claims), address_of("b"), cluster.now
@@ -683,6 +705,7 @@ def test_established_member_defends_its_identity_once() -> None:
     assert node.own_announcement.generation == 3
     (fact,) = cluster["b"].records.facts_of(key_of("a").id)
     assert fact.version.major == 3
+    # If the copy overtakes the original a second time, the original gives up.
     copy_announcement = make_announcement("a", generation=4, session=b"thecopy.")
     effects = node.receive(
         make_packet("b", "a", MessageKind.GOSSIP, counter=9001, announcements=(copy_announcement,)),
@@ -766,6 +789,7 @@ def test_departure_propagates_and_is_final_for_its_generation() -> None:
     cluster.run(PERIOD)
     assert cluster.views()["a"] == "b+ cx d+ e+"
     del cluster.nodes["c"]
+    # Gossip from the same generation cannot revive c, even with a higher incarnation.
     stale_gossip = make_packet(
         "b",
         "a",
@@ -776,6 +800,7 @@ def test_departure_propagates_and_is_final_for_its_generation() -> None:
     cluster["a"].receive(stale_gossip, address_of("b"), cluster.now)
     cluster.run(5 * PERIOD)
     assert cluster.views()["a"] == "b+ cx d+ e+"
+    # A restart begins a new generation, which may join again.
     cluster.add("c", make_node("c", generation=2, known=[cluster["a"].own_announcement]))
     cluster.run(5 * PERIOD)
     assert cluster.views()["a"] == "b+ c+ d+ e+"
@@ -866,6 +891,7 @@ def test_new_member_expires_dead_members_at_the_same_time_as_its_peers(returns: 
         cluster.run(2)
         del cluster.nodes["b"]
     cluster.run(70)
+    # b first died more than 150 s ago, but its second death was only 70 s ago.
     assert cluster.views()["c"] == ("a+ b!" if returns else "a+")
 
 
@@ -943,6 +969,7 @@ def test_invalid_facts_are_rejected_without_changing_published_facts() -> None:
         node.publish({"host": b"x" * 10_000}, 0.0)
     with pytest.raises(LimitError):
         node.publish({f"service/{number}": b"" for number in range(RING_FACTS + 1)}, 0.0)
+    # The name "floor" is reserved for the protocol.
     for name in ("../etc/passwd", "floor", ""):
         with pytest.raises(FormatError):
             node.publish({name: b""}, 0.0)
@@ -952,6 +979,8 @@ def test_invalid_facts_are_rejected_without_changing_published_facts() -> None:
 def test_document_larger_than_a_packet_is_fetched_over_a_stream() -> None:
     cluster = make_settled_cluster("a", "b", "c", "d")
     key, body = "group/web.default/config", b"x" * 60_000
+    # `draft` only signs a record, and `adopt` stores it. `expect` is the required current revision,
+    # or 0 for a new document.
     record = cluster["a"].draft(key, body, expect=0, now=cluster.now)
     assert cluster["a"].records.get(key) is None
     cluster.execute(cluster["a"], cluster["a"].adopt(record, cluster.now))
@@ -982,6 +1011,7 @@ def test_excess_streams_are_refused_and_idle_streams_time_out() -> None:
     cluster = make_settled_cluster("a", "b")
     node = cluster["a"]
     numbers = [node.accept_stream(address_of("b"), cluster.now)[0] for _ in range(10)]
+    # Eight streams are allowed, and -1 means refused. They time out after 10 idle seconds.
     assert numbers.count(-1) == 2
     cluster.run(11)
     assert node.accept_stream(address_of("b"), cluster.now)[0] > 0

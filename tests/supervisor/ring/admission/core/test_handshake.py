@@ -64,6 +64,7 @@ def test_request_for_another_ring_or_protocol_is_ignored():
         handshake.parse_request(handshake.build_request("test", PrivateKey.generate()), PROD)
         is None
     )
+    # "SR" starts a gossip message, whereas "SJ" starts a join request.
     assert handshake.parse_request(b"SR\x01" + bytes(40), PROD) is None
 
 

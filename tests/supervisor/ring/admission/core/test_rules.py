@@ -48,6 +48,7 @@ def make_rule(**values):
     ],
 )
 def test_rule_matches_only_if_all_its_conditions_match(values, reason):
+    """An empty reason means a match. The only wildcard is `*`."""
     assert explain_mismatch(make_rule(**values), HOST) == reason
 
 
@@ -169,6 +170,7 @@ def test_unmatchable_rule_is_rejected_only_in_a_new_file(text, message):
 
 
 def test_rule_count_and_file_size_are_limited():
+    """The limits are 100 rules and 60 KiB."""
     with pytest.raises(LimitError):
         read_rules(f"[[host]]\naccount = '{ACCOUNT}'\nrole = 'a'\n" * 101)
     with pytest.raises(LimitError):

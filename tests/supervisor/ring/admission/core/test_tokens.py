@@ -15,11 +15,12 @@ A, B = b"a" * 16, b"b" * 16
 
 
 def make_document(**fields):
+    """Return a document with one token, which by default admits one host until time 100."""
     return tokens.add_token(
         JoinDocument(b"k" * 32),
         TOKEN_ID,
         TokenEntry(**{"expires_at": 100, "max_uses": 1, **fields}),
-        0,
+        now_s=0,
     )
 
 
@@ -60,58 +61,73 @@ def test_document_contains_no_token_secrets():
 
 
 def test_a_token_admits_as_many_hosts_as_it_has_uses():
-    once = tokens.record_use(make_document(), TOKEN_ID, A, 0)
-    assert tokens.record_use(once, TOKEN_ID, A, 1) is once, (
+    once = tokens.record_use(make_document(), TOKEN_ID, host_id=A, now_s=0)
+    assert tokens.record_use(once, TOKEN_ID, host_id=A, now_s=1) is once, (
         "a retry by the same host does not count as another use"
     )
     with pytest.raises(DeniedError, match="was used 1 of 1 times"):
-        tokens.record_use(once, TOKEN_ID, B, 1)
+        tokens.record_use(once, TOKEN_ID, host_id=B, now_s=1)
     twice = tokens.record_use(
-        tokens.record_use(make_document(max_uses=2), TOKEN_ID, A, 0), TOKEN_ID, B, 0
+        tokens.record_use(make_document(max_uses=2), TOKEN_ID, host_id=A, now_s=0),
+        TOKEN_ID,
+        host_id=B,
+        now_s=0,
     )
     assert twice.tokens[TOKEN_ID].admitted_hosts == (A, B)
 
 
 def test_token_expires():
-    spent = tokens.record_use(make_document(), TOKEN_ID, A, 99)
+    spent = tokens.record_use(make_document(), TOKEN_ID, host_id=A, now_s=99)
     for host in (A, B):
         with pytest.raises(DeniedError, match="expired"):
-            tokens.record_use(spent, TOKEN_ID, host, 100)
+            tokens.record_use(spent, TOKEN_ID, host, now_s=100)
     assert spent.has_unexpired_token(99)
     assert not spent.has_unexpired_token(100)
-    assert list(tokens.add_token(spent, A, TokenEntry(200, 1), 100).tokens) == [A], (
-        "expired tokens are dropped"
-    )
+    assert list(
+        tokens.add_token(spent, A, TokenEntry(expires_at=200, max_uses=1), now_s=100).tokens
+    ) == [A], "expired tokens are dropped"
 
 
 def test_a_revoked_token_is_not_known():
-    both = tokens.add_token(make_document(), A, TokenEntry(100, 1), 0)
+    both = tokens.add_token(make_document(), A, TokenEntry(expires_at=100, max_uses=1), now_s=0)
     remaining = tokens.revoke(both, [tokens.find_token_id(both, TOKEN_ID.hex()[:6])])
     assert list(remaining.tokens) == [A], "other tokens are kept"
     with pytest.raises(DeniedError, match="is unknown"):
-        tokens.record_use(remaining, TOKEN_ID, A, 0)
+        tokens.record_use(remaining, TOKEN_ID, host_id=A, now_s=0)
     with pytest.raises(NotFoundError):
         tokens.find_token_id(remaining, TOKEN_ID.hex())
     with pytest.raises(NotFoundError):
         tokens.find_token_id(make_document(), "")
+    # An ID prefix that matches two tokens is ambiguous.
     similar_id = TOKEN_ID[:8] + bytes(8)
     with pytest.raises(ConflictError):
         tokens.find_token_id(
-            tokens.add_token(make_document(), similar_id, TokenEntry(100, 1), 0), TOKEN_ID.hex()[:8]
+            tokens.add_token(
+                make_document(), similar_id, TokenEntry(expires_at=100, max_uses=1), now_s=0
+            ),
+            TOKEN_ID.hex()[:8],
         )
 
 
 def test_token_count_use_count_and_document_size_are_limited():
-    full = JoinDocument(b"k" * 32, {n.to_bytes(16, "big"): TokenEntry(100, 1) for n in range(500)})
+    """The limits are 500 tokens and 1,000 uses each. 5,000 recorded uses do not fit in a record."""
+    full = JoinDocument(
+        b"k" * 32,
+        {n.to_bytes(16, "big"): TokenEntry(expires_at=100, max_uses=1) for n in range(500)},
+    )
     with pytest.raises(LimitError):
-        tokens.add_token(full, TOKEN_ID, TokenEntry(100, 1), 0)
+        tokens.add_token(full, TOKEN_ID, TokenEntry(expires_at=100, max_uses=1), now_s=0)
     with pytest.raises(LimitError):
-        tokens.add_token(make_document(), A, TokenEntry(100, 1001), 0)
+        tokens.add_token(make_document(), A, TokenEntry(expires_at=100, max_uses=1001), now_s=0)
     used = tuple(n.to_bytes(16, "big") for n in range(1000))
     with pytest.raises(LimitError):
         tokens.encode_document(
             JoinDocument(
-                b"k" * 32, {bytes([n]) * 16: TokenEntry(100, 1000, used) for n in range(5)}
+                b"k" * 32,
+                {
+                    bytes([n]) * 16: TokenEntry(expires_at=100, max_uses=1000, admitted_hosts=used)
+                    for n in range(5)
+                },
             )
         )
 
@@ -132,24 +148,33 @@ def test_malformed_document_is_rejected(body):
 
 def test_an_instance_is_admitted_once():
     """An EC2 instance joins without a token, so its first use creates the entry."""
-    once = tokens.record_single_use(make_document(), A, B, 50, "i-1", 0)
-    assert tokens.record_single_use(once, A, B, 50, "i-1", 1) is once
+    once = tokens.record_single_use(
+        make_document(), token_id=A, host_id=B, expires_at=50, note="i-1", now_s=0
+    )
+    assert (
+        tokens.record_single_use(once, token_id=A, host_id=B, expires_at=50, note="i-1", now_s=1)
+        is once
+    )
     with pytest.raises(DeniedError, match="was used"):
-        tokens.record_single_use(once, A, TOKEN_ID, 50, "i-1", 1)
+        tokens.record_single_use(
+            once, token_id=A, host_id=TOKEN_ID, expires_at=50, note="i-1", now_s=1
+        )
 
 
 def test_used_identity_document_stays_used_after_revocation():
     """Otherwise anyone with a copy of the document could join after a revocation."""
-    used = tokens.record_single_use(make_document(), A, b"h" * 16, 100, "i-1", 0)
+    used = tokens.record_single_use(
+        make_document(), token_id=A, host_id=b"h" * 16, expires_at=100, note="i-1", now_s=0
+    )
     for remaining in (tokens.revoke(used, [A, TOKEN_ID]), tokens.revoke_all(used, b"n" * 32)):
         assert list(remaining.tokens) == [A]
         with pytest.raises(DeniedError):
             tokens.record_single_use(
                 tokens.decode_document(tokens.encode_document(remaining)),
-                A,
-                b"o" * 16,
-                100,
-                "i-1",
-                1,
+                token_id=A,
+                host_id=b"o" * 16,
+                expires_at=100,
+                note="i-1",
+                now_s=1,
             )
     assert remaining.seed == b"n" * 32
