@@ -20,6 +20,7 @@ AGENT = """
 from stead.project.agent.main import MODULES, load_handlers
 list(map(load_handlers, MODULES[: MODULES.index("archiver.survey") + 1]))
 """
+# Each value is (script, maximum number of modules, maximum number of dataclasses).
 LIMITS = {
     "svc status": (COMMAND.format("svc status"), 105, 4),
     "config apply": (COMMAND.format("config apply"), 137, 10),

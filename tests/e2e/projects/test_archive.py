@@ -53,6 +53,7 @@ def await_protection(ann, lab, data_host, copy_host):
         await_state(lab, host, "log", lambda log: log["until"] > now_s and not log["problem"])
     status = ann.json("status")
     database, files = status["data_at_risk"]
+    # With streamed WAL, losing the data host would lose at most 2 seconds of writes.
     assert database == {"data": "postgresql", "copy": copy_host, "saved_until": None, "loss_s": 2}
     assert (files["data"], files["copy"]) == ("files", copy_host)
     unpassed_checks = {check["kind"] for check in status["checks"] if check["result"] != "passed"}
@@ -69,6 +70,7 @@ def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
     ann.stead("up", *format_host_options([data_host, copy_host]), "--database=postgresql")
     run_sql(ann, data_host, "CREATE TABLE orders AS SELECT 'tea' AS item")
     await_protection(ann, lab, data_host, copy_host)
+    # The default backup schedule is hourly.
     assert re.fullmatch(r"\d+ \* \* \* \*", read_state(lab, data_host, "record")["backup_at"])
     webhook, messages = lab.start_webhook()
     ann.stead("notify", stdin=webhook)
@@ -84,6 +86,7 @@ def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
     assert (cause["kind"], cause["host"]) == ("archive", copy_host)
     assert [message["data"]["command"] for message in messages] == [cause["command"]]
     assert status["data_at_risk"][0]["loss_s"] > 60
+    # The suggested command must be runnable.
     ann.stead(*cause["command"].split()[1:])
     lab.run_checked(copy_host, f"chmod +x {program}")
     await_protection(ann, lab, data_host, copy_host)
@@ -94,6 +97,7 @@ def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
     stopped_at = read_time(lab, data_host)
     ann.stead("backup")
     assert read_state(lab, copy_host, "copy")["saved"] > stopped_at
+    # Frequent backups rely on the WAL, so the newest copy is newer than the last database dump.
     ann.commit("stead.toml", "healthy-for", 'backup-at = "* * * * *"\nhealthy-for')
     ann.stead("up")
     await_state(lab, copy_host, "copy", lambda state: state["saved"] > state["dumped"])
@@ -104,6 +108,7 @@ def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
     ann.stead("backup")
     assert read_state(lab, copy_host, "copy")["saved"] > moved_at
     await_protection(ann, lab, data_host, copy_host)
+    # The first backup and the two manual ones have a dump, so they do not need the WAL.
     assert [row["needs_log"] for row in ann.json("backup", "--list")].count(False) >= 3
 
     # After the loss of the data host, the status suggests a restore on the copy host.
@@ -128,10 +133,12 @@ def test_upgrade_adds_copy_host_without_restarting_database(ann, lab):
     assert run_sql(ann, first, "SELECT pg_postmaster_start_time()") == started_at
     assert len(list_archivers(ann)) == 2
 
+    # Without a copy host, the possible data loss has no bound.
     ann.stead("host", "remove", second, "--purge", "--yes")
     status = ann.json("status")
     assert ("copy", "at risk") in {(check["kind"], check["result"]) for check in status["checks"]}
     assert {loss["loss_s"] for loss in status["data_at_risk"]} == {None}
+    # Disabling backups removes the archiver.
     ann.commit("stead.toml", "healthy-for", 'backup-at = "never"\nhealthy-for')
     ann.stead("up", "--yes")
     assert list_archivers(ann) == []

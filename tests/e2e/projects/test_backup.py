@@ -27,6 +27,7 @@ def test_django_project_with_postgresql_is_restored_from_local_copy(
 ) -> None:
     old_hosts = lab.boot(2)
     lab.point_dns("shop.test", *old_hosts)
+    # SQLite cannot be shared by two hosts, so the project must switch to PostgreSQL.
     error_output = ann.create("shop", QUICK).stead(
         "up", *format_host_options(old_hosts), "--domain=shop.test", code=Exit.CONFLICT
     )
@@ -45,6 +46,7 @@ def test_django_project_with_postgresql_is_restored_from_local_copy(
         "host", "remove", old_hosts[0], "--yes", code=Exit.CONFLICT
     )
 
+    # A restore needs confirmation, and removes the user who was added after the backup.
     ann.stead("run", "python", "manage.py", "shell", "-c", ADD_USER.format("second"))
     backup = ann.json("backup", "--list")[-1]  # The first backup was automatic.
     assert "replace its data" in ann.stead("restore", backup["id"], code=Exit.CONFLICT)
@@ -62,6 +64,7 @@ def test_django_project_with_postgresql_is_restored_from_local_copy(
     assert ann.run("run", "printenv", "PGSSLMODE").stdout == "disable\n", (
         "Go's lib/pq would require TLS"
     )
+    # The new host has a new repository, so the old local copy is kept next to the new one.
     assert "contained backups that the host does not have" in ann.stead(
         "backup", f"--copy-to={tmp_path / 'copy'}"
     )
@@ -104,6 +107,7 @@ def test_files_and_sqlite_are_restored_from_remote_storage(
                 stdin=(tmp_path / name).read_bytes().hex().upper(),
             )
     ann.stead("run", "sh", "-c", "echo picture > uploads/a.png")
+    # The backup must follow a symlinked data directory.
     lab.run(old_host, "cd /hab/svc/greeter && mv data /srv/disk && ln -s /srv/disk data")
     ann.stead("backup")
     assert "last restore test" in ann.json("status")["backup"]
@@ -164,7 +168,8 @@ def test_failed_backup_is_reported_to_webhook(ann: Laptop, lab: Lab) -> None:
     )
     assert messages[-1]["text"].startswith("Job greeter-backup on web1 failed")
 
-    # The webhook's token must not be stored or logged in plain text.
+    # The webhook's token must not be stored or logged in plain text. The second search is a
+    # control, which must find something.
     search = "grep -rlsa -f - /hab/sup /hab/projects /etc /proc/*/cmdline"
     assert (
         lab.run(host, search, "T0K3N").stdout,
@@ -185,6 +190,7 @@ def test_backups_survive_damaged_upload_wrong_clock_and_full_disk(
     ann.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
     ann.stead("up", f"--host={host}")
     uploads = "/hab/svc/greeter/data/uploads"
+    # An upload that is a truncated SQLite database causes only a warning.
     with closing(sqlite3.connect(tmp_path / "whole.db")) as database:
         database.executescript("CREATE TABLE t AS SELECT zeroblob(100000)")
     lab.run_checked(
@@ -274,6 +280,7 @@ def test_restoring_incomplete_backup_requires_partial_option(
     )
     assert "bad' cannot be read" in ann.stead("backup", code=Exit.SERVICE_FAILED)
     lab.run_checked(host, f"cd {data}; umount bad; rm note")
+    # Only the first of the three backups is complete.
     assert [row["complete"] for row in ann.json("backup", "--list")] == [True, False, False]
     assert "some files could not be read" in ann.stead("restore", "--yes", code=Exit.SERVICE_FAILED)
     ann.stead("restore", "--yes", "--partial")

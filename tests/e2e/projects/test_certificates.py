@@ -62,6 +62,7 @@ def test_ca_is_switched_only_after_new_ca_has_issued_certificates(ann: Laptop, l
         "the failed renewal is notified",
         lambda: any(message.get("type") == "certificate problem" for message in messages),
     )
+    # A stopped backup job is also an incident.
     lab.run(hosts[0], "stead svc stop greeter-backup")
     until(
         "an incident is opened for the stopped job",
@@ -75,6 +76,7 @@ def test_certificates_are_reissued_when_no_remaining_host_can_read_them(
     first, second, third = lab.boot(3)
     lab.point_dns(DOMAIN, first)
     ann.create("greeter", FAST_ROLLOUT).stead("up", f"--host={first}", f"--domain={DOMAIN}")
+    # While the project has no domain, it moves to the second host and then to the third.
     ann.commit("stead.toml", f'domains = ["{DOMAIN}"]', "")
     ann.stead("up", f"--host={second}", "--yes")
     ann.stead("host", "add", third)

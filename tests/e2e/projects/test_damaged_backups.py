@@ -50,16 +50,18 @@ def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intac
     lab.run_checked(old_host, f"head -c 2000000 /dev/urandom > {UPLOADS_DIR}/photo")
     ann.stead("backup", f"--copy-to={copy}")
 
-    # A corrupt pack makes every backup fail until the pack is repaired.
+    # A corrupt pack (one of restic's data files) makes every backup fail until it is repaired.
     lab.run_checked(old_host, f"cp {LARGEST_PACK} /root/pack; {CORRUPT_PACK}")
     ann.stead("backup", "--test", code=Exit.SERVICE_FAILED)
     ann.stead("backup", code=Exit.SERVICE_FAILED)
     ann.stead("status", code=Exit.PROBLEM_FOUND)
     lab.run_checked(old_host, f"cp /root/pack {LARGEST_PACK}")
+    # A corrupt SQLite file among the uploads does not fail the backup.
     upload = f"cat > {UPLOADS_DIR}/contacts.db; chown hab-greeter: {UPLOADS_DIR}/contacts.db"
     lab.run_checked(old_host, upload, b"SQLite format 3\0".ljust(4096, b"x"))
     ann.stead("backup")
     results = [row["test_passed"] for row in ann.json("backup", "--list")]
+    # The two backups in the middle were made while the pack was corrupt.
     assert results == [True, False, False, True]
 
     # A pack that is deleted on the host must remain in the local copy.
@@ -79,6 +81,7 @@ def test_postgresql_restore_keeps_tls_and_partial_restore_skips_broken_parts(
     first, second = lab.boot(2)
     create_stateful_project(ann, "postgresql", has_files=False)
     ann.stead("up", *format_host_options([first, second]))
+    # A host with data files of its own cannot be purged.
     lab.run_checked(second, "touch /hab/svc/greeter/data/jobs.sqlite3")
     ann.stead("host", "remove", second, "--purge", "--yes", code=Exit.CONFLICT)
 
@@ -88,6 +91,7 @@ def test_postgresql_restore_keeps_tls_and_partial_restore_skips_broken_parts(
         path = f"{PGDATA}/server.{name}"
         script = f"umask 077; cat > {path}; chown --reference={PGDATA} {path}"
         lab.run_checked(first, script, (ann.home / name).read_bytes())
+    # The column that is added to the parent table changes its position in the restored child.
     schema = """CREATE TABLE events (id int); CREATE TABLE logins (name text) INHERITS (events);
         INSERT INTO logins VALUES (1, 'a'); ALTER TABLE events ADD COLUMN tenant int DEFAULT 7;
         ALTER SYSTEM SET ssl = on;"""

@@ -85,6 +85,8 @@ def import_and_dump(ann: Laptop) -> None:
         former_database = ann.json(*command, str(ann.home / name))["former_database"]
         query(ann, f"DROP DATABASE {former_database}; {INSERT}")
     for data, error in (
+        # The first two dumps are truncated. The third switches to the superuser, and the fourth
+        # never commits.
         ((ann.home / "app.dump").read_bytes()[:-20], ServiceError),
         (gzip.compress(HOSTED_PROVIDER_DUMP.encode())[:-4], FormatError),
         (f"{HOSTED_PROVIDER_DUMP}DO 'BEGIN SET ROLE postgres; END';".encode(), ServiceError),
@@ -92,6 +94,8 @@ def import_and_dump(ann: Laptop) -> None:
     ):
         (ann.home / "bad").write_bytes(data)
         ann.stead(*command, str(ann.home / "bad"), code=error.exit_code)
+    # One imported row and three inserted ones remain. Renaming the database makes the next dump
+    # fail, which must leave no file behind.
     assert query(ann, f"{COUNT}; \\c postgres\nALTER DATABASE app RENAME TO away", "--admin") == [
         "4"
     ]
@@ -123,6 +127,7 @@ def fail_to_upgrade(ann: Laptop) -> None:
     ann.commit("stead.toml", "version = 17", "version = 99")
     ann.stead("up", "--yes", code=NotFoundError.exit_code)
     ann.commit("stead.toml", "version = 99", "version = 18")
+    # The application fails with this value, so the confirmed upgrade is rolled back.
     ann.commit("habitat/default.toml", "fine", "bad mood")
     ann.stead("up", code=ConflictError.exit_code)
     ann.stead("up", "--yes", code=ServiceError.exit_code)
@@ -171,6 +176,7 @@ def add_staging_with_postgis(ann: Laptop, host: str) -> None:
     ann.stead("backup", "--test", staging)
     ann.stead("database", "dump", staging, str(ann.home / "places.dump"))
     ann.stead("database", "import", staging, "--yes", str(ann.home / "places.dump"))
+    # One degree of longitude at the equator is 111,319 meters.
     assert query(ann, f"{VERSION}; SELECT ST_X(point)::int FROM places", staging) == [
         "16",
         "111319",

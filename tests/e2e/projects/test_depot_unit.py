@@ -90,6 +90,7 @@ def start_depot(lab: Lab, host: str, options: str, *settings: str) -> None:
         host,
         "timeout 60 bash -c 'until : </dev/tcp/127.0.0.1/9636; do sleep 0.2; done' 2>/dev/null",
     )
+    # Mode 2 means that the unit's system call filter is active.
     assert "Seccomp:\t2" in run(
         lab, host, "cat /proc/$(systemctl show --value -p MainPID stead-depot)/status"
     )

@@ -91,6 +91,7 @@ def test_manually_installed_supervisor_keeps_its_service(
     assert read_services(lab, hosts[1])["other"]["ready"]
     ann.stead("host", "remove", hosts[1], "--yes")
     statuses = read_services(lab, hosts[1])
+    # The removed host keeps its unrelated service, and no longer runs the project.
     assert (statuses["other"]["ready"], "greeter" in statuses) == (True, False)
 
 
@@ -109,6 +110,7 @@ def test_hosts_install_packages_from_configured_depot(
     assert "from the depot" in ann.stead("up", f"--host={first}", f"--domain={DOMAIN}")
     ann.commit("server.pl", '"one"', '"two"')
     ann.stead("up")
+    # Bob gets the existing release from the depot, without building it.
     bob = ann.clone("bob").enter_lab_network()
     bob.env["STEAD_TOKEN"] = ann.env["STEAD_TOKEN"]
     assert "building" not in bob.stead("host", "add", second)
@@ -140,4 +142,5 @@ def test_sudo_password_is_prompted_for_and_not_echoed(ann: Laptop, lab: Lab) -> 
     assert lab.get(host, DOMAIN) == "one fine"
     output += ann.run_on_terminal("set", "MOOD=glad", password=password)
     output += ann.run_on_terminal("run", "sh", "-c", 'echo "it is $MOOD"', password=password)
+    # The command has run, and the password appears nowhere in the output.
     assert ("it is glad" in output, password in output) == (True, False)

@@ -54,12 +54,14 @@ def test_failed_first_deployment_is_repairable_and_rollout_continues_after_ctrl_
     ann.stead("up")
     assert lab.get(host, DOMAIN) == "one fine"
 
+    # An interrupted variable change or deployment continues on the host, and can be rolled back.
     assert "\n  to roll it back: stead rollback\n" in interrupt(ann, "set", "MOOD=calm")
     until("the change is live", lambda: lab.get(host, DOMAIN) == "one calm")
     ann.commit("server.pl", '"one"', '"two"')
     assert "continues on the hosts" in interrupt(ann, "up")
     ann.stead("rollback")
     assert lab.get(host, DOMAIN) == "one calm"
+    # The project uses no depot (package server), so no diagnostic may mention one.
     assert (
         "depot"
         not in lab.run(host, "stead why -n 1000; stead deploy status greeter.default").stdout

@@ -47,6 +47,8 @@ def await_first_problem(ann):
 
 def test_a_release_that_fails_requests_is_rolled_back(ann, lab):
     hosts = deploy(ann, 3, 'backup-at = "never"\n')
+    # First every request for /cart fails, and then every fifth. Each host gets 17 requests per
+    # second, and the rollback must limit the damage to 25 requests.
     for condition in ("$request =~ /cart/", "$request =~ /cart/ && ++$::count % 5 == 0"):
         break_server(ann, condition)
         with generate_load(lab, hosts, 17) as codes:
@@ -55,11 +57,13 @@ def test_a_release_that_fails_requests_is_rolled_back(ann, lab):
         assert 0 < len(codes) - codes.count("200") <= 25
         ann.git("revert", "--no-edit", "HEAD")
 
+    # A broken home page is detected even without traffic.
     break_server(ann, r"$request =~ m{^GET / }")
     ann.stead("up", code=Exit.SERVICE_FAILED)
     ann.git("revert", "--no-edit", "HEAD")
     assert fetch_pages(lab, hosts) == {"one fine"}
 
+    # A good release fails no request.
     ann.commit("server.pl", '"one"', '"two"')
     with generate_load(lab, hosts, 17) as codes:
         ann.stead("up")
@@ -70,6 +74,7 @@ def test_a_release_that_fails_requests_is_rolled_back(ann, lab):
 
 def test_status_reports_cause_of_outage(ann, lab):
     first, second = deploy(ann, 2)
+    # The server rejects visitors while /opt/refuse exists, but still passes its health check.
     break_server(ann, '$request !~ /healthz/ && -e "/opt/refuse"', status=400)
     ann.stead("up")
     lab.run(first, "touch /opt/refuse")
@@ -130,12 +135,14 @@ def test_rollback_uses_history_shared_by_two_users(ann, lab):
     ann.stead("up")
     bob.stead("rollback")
     assert fetch_pages(lab, [host]) == {"two fine"}
+    # A second rollback needs an entry number: 1 is the first deployment, and 3 is Bob's `set`.
     ann.stead("rollback", code=Exit.CONFLICT)
     bob.stead("rollback", "1")
     assert fetch_pages(lab, [host]) == {"one fine"}
     ann.stead("rollback", "3")
     assert fetch_pages(lab, [host]) == {"two bad"}
     ann.stead("rollback", "99", code=Exit.NOT_FOUND)
+    # The history lists the three rollbacks, the `set` and the two deployments, newest first.
     assert [(row["by"], row["changed"]) for row in bob.json("releases")] == [
         ("ann", "code, MOOD"),
         ("bob", "code"),
@@ -145,6 +152,7 @@ def test_rollback_uses_history_shared_by_two_users(ann, lab):
         ("ann", ""),
     ]
 
+    # Bob cannot add a host from a checkout that lacks Ann's new setting.
     ann.commit("stead.toml", "", 'memory = "512M"\n')
     ann.stead("up")
     (second,) = lab.boot(1)
@@ -157,6 +165,7 @@ def test_staging_domain_conflict_password_protection_and_maintenance_mode(ann, l
     lab.point_dns(staging, host)
     ann.stead("down", "--yes")
     ann.commit("stead.toml", "", f'[environments.staging]\nhosts = ["{host}"]\npassword = true\n')
+    # Staging cannot take production's domain, even while production is down.
     assert "belongs to greeter" in ann.stead(
         "up", "--env=staging", f"--domain={DOMAIN}", code=Exit.CONFLICT
     )
@@ -176,6 +185,7 @@ def test_staging_domain_conflict_password_protection_and_maintenance_mode(ann, l
     assert response.stdout == "one fine"
     ann.stead("status", "--env=staging")
 
+    # The maintenance page escapes its message.
     ann.stead("maintenance", "on", "--message=Back <soon>")
     assert "Back &lt;soon&gt;" in lab.get(host, DOMAIN)
     assert "maintenance" in ann.json("status")
@@ -228,6 +238,7 @@ def test_monitoring_commands_and_web_ui_work_from_project_directory(ann, lab):
 
 def test_status_follows_redirects_on_password_protected_site(ann, lab):
     (host,) = deploy(ann, 1, f"{DEFAULT_SETTINGS}password = true\n")
+    # This Perl fragment redirects each page to /login, which returns HTTP 500.
     redirect = r'" . ($request =~ /login/ ? 500 : "302 Found\r\nLocation: /login\r\nNote:") . "'
     break_server(ann, '$request !~ /healthz/ && -e "/opt/broken"', status=redirect)
     ann.enter_lab_network().stead("up")

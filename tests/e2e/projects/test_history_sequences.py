@@ -19,6 +19,7 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 OK, NOT_FOUND, CONFLICT = 0, 5, 6
+# The values are weights. "return" is a rollback to a numbered history entry.
 ACTIONS = {"up": 5, "pull": 3, "set": 3, "rollback": 3, "return": 3, "down": 1, "restore": 1}
 STEP_COUNT = 18  # The history keeps 20 states.
 RELEASES_KEPT = 5
@@ -51,6 +52,7 @@ class Model:
     def deploy(self, by, command, code, **changes):
         self.commits[by].add(code)
         current = self.states[-1].code if self.is_running else self.deployed[-1]
+        # A checkout that lacks the deployed commit is refused.
         if current not in self.commits[by]:
             return CONFLICT
         self.is_running = True
@@ -64,6 +66,7 @@ class Model:
         if number is None and (len(self.states) == 1 or head.command == "rollback"):
             return CONFLICT
         target = self.states[-2 if number is None else number - 1]
+        # Each restore starts a new generation, and a rollback cannot cross a restore.
         if target.generation != head.generation:
             return CONFLICT
         if (target.code, target.mood) == (head.code, head.mood):

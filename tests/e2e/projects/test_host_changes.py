@@ -87,6 +87,7 @@ def test_second_clone_cannot_drop_data_host_and_purge_reports_leftovers(
 
     lab.run_checked(first, f"rm {DATA}/guests")
     ann.stead("host", "add", second)
+    # A mount point cannot be deleted, so the purge must not claim success.
     lab.run_checked(second, f"mount -t tmpfs tmpfs {DATA}")
     output = ann.stead("host", "remove", second, "--yes", "--purge")
     assert "could not delete /hab/svc/greeter" in output

@@ -112,6 +112,7 @@ def test_three_hosts_reboot_without_a_failed_request(ann: Laptop, lab: Lab) -> N
             threading.Event().wait(0.2)
         output = command.communicate()[0]
     print(output, Counter(responses))
+    # The first host stores the project's data, so it reboots last.
     assert (command.returncode, rebooted) == (0, [second, third, first])
     assert set(responses) == {"one fine"}
     assert fetch_pages(lab, all_hosts) == {"one fine"}
@@ -158,6 +159,7 @@ def test_sup_install_sets_up_host_and_selinux_variant_of_unit_starts(
     lab.run_checked(host, f"id hab; test -f {NEEDRESTART_PATH}; systemctl is-enabled stead")
     unit = lab.run(host, f"cat {UNIT}").stdout
     assert (
+        # A second installation is refused if its options differ, and otherwise changes nothing.
         lab.run(host, f"{PROGRAM} sup install --url http://depot.test").returncode == Exit.CONFLICT
     )
     lab.run_checked(host, f"{PROGRAM} pkg binlink stead/stead; stead sup install")
@@ -168,5 +170,6 @@ def test_sup_install_sets_up_host_and_selinux_variant_of_unit_starts(
     status = lab.run(host, "stead sup status --wait 60 --json").stdout
     main_pid = lab.run(host, "systemctl show --value -p MainPID stead").stdout
     assert "/usr/bin/env" in lab.run(host, "systemctl show -p ExecStart stead").stdout
+    # The holder, the supervisor's parent process, must remain the unit's main process.
     assert json.loads(status)["holder_pid"] == int(main_pid)
     assert Survey.parse(lab.run(host, SURVEY_SCRIPT).stdout).program == PROGRAM

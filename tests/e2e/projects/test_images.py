@@ -32,12 +32,14 @@ def test_undeclared_data_survives_an_update_and_a_restore(ann: Laptop, lab: Lab)
     with closing(sqlite3.connect(":memory:")) as database:
         database.execute("CREATE TABLE orders (item)")
         template = file("app/empty", database.serialize())
+    # At its first start, the container creates a database that belongs to UID 33 and GID 44.
     setup = ["SETUP=[ -e /data/orders ] || { cat empty >/data/orders; chown 33:44 /data/orders; }"]
     create_project(ann, "", template, Env=setup)
     lab.point_dns(DOMAIN, host)
     ann.stead("up", "--image=image.tar", f"--host={host}", f"--domain={DOMAIN}")
     assert lab.run(host, "test -s /hab/svc/greeter/data/data/orders").returncode == 0
 
+    # Files outside a volume cause a warning, and block backups and updates.
     ann.stead("run", "sh", "-c", "mkdir -m 700 uploads; echo a >uploads/a; chown -R 1000 uploads")
     assert any("/app/uploads" in warning for warning in ann.json("status")["warnings"])
     ann.stead("backup", code=ServiceError.exit_code)
@@ -45,6 +47,7 @@ def test_undeclared_data_survives_an_update_and_a_restore(ann: Laptop, lab: Lab)
     ann.commit()
     assert 'volumes = ["/app/uploads"]' in ann.run("up", code=ServiceError.exit_code).stderr
     assert fetch_pages(lab, [host]) == {"one"}
+    # Once the directory is a volume, the update succeeds without downtime.
     ann.commit("habitat/plan.toml", '\nvolumes = ["/data"', '\nvolumes = ["/app/uploads", "/data"')
     with lab.send_requests(host, DOMAIN) as responses:
         ann.stead("up")
@@ -52,6 +55,7 @@ def test_undeclared_data_survives_an_update_and_a_restore(ann: Laptop, lab: Lab)
 
     ann.stead("backup", f"--copy-to={ann.home / 'copy'}")
     lab.power_off(host)
+    # The files keep their owners inside the container, even if the new host assigns other IDs.
     lab.run(new_host, "useradd --system shifts-the-user-ids")
     lab.point_dns(DOMAIN, new_host)
     ann.stead("restore", f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes")
@@ -79,6 +83,7 @@ def test_container_can_access_only_its_own_database_and_secrets(ann: Laptop, lab
         url = ann.run("run", f"--env={environment}", "printenv", "DATABASE_URL").stdout
         database = url.split("@")[1].split("/")[0]
         for host in own_hosts:
+            # Map each address on which either environment listens to the user who owns it.
             users = listeners[hosts[0]] | listeners[hosts[1]]
             for target, user in listeners[host].items():
                 users[f"host.docker.internal:{target.partition(':')[2]}"] = user
@@ -88,6 +93,7 @@ def test_container_can_access_only_its_own_database_and_secrets(ann: Laptop, lab
                 f"hab-{name}",
                 f"hab-{name}-postgresql",
             }
+            # The supervisor's HTTP port, 9631, must be unreachable.
             assert run_as(
                 lab, host, name, PORT_SCAN_SCRIPT, database, "host.docker.internal:9631"
             ) == [database]

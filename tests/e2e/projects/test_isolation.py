@@ -61,6 +61,7 @@ def test_only_declared_connections_succeed(ann: Laptop, lab: Lab, release: Path)
     listeners = {
         target: user for host in hosts for target, user in list_listeners(lab, host).items()
     }
+    # An isolated service runs as hab-SERVICE, so this maps each address to its service.
     ports = {target: user[4:] for target, user in listeners.items() if user.startswith("hab-")}
     ports = {target: service for target, service in ports.items() if service != "web-server"}
     for name, (_, _, own_hosts) in applications.items():
@@ -94,6 +95,10 @@ def test_only_declared_connections_succeed(ann: Laptop, lab: Lab, release: Path)
 def test_project_from_old_release_can_be_isolated_and_moved_to_new_host(
     ann: Laptop, lab: Lab, old_release: Path
 ) -> None:
+    """Without isolation, all services share the user `hab`.
+
+    `read_data` returns a secret, an uploaded file and a database row.
+    """
     host, new_host = lab.boot(2)
     old = deploy_with_old_release(ann, old_release, [host])
     ann.stead("up", "--yes")
@@ -108,6 +113,7 @@ def test_project_from_old_release_can_be_isolated_and_moved_to_new_host(
         assert run_as(lab, host, service, "id -un") == [f"hab-{service}"]
     assert read_data(ann, host) == ["hunter2", "picture", "tea"]
     ann.commit("stead.toml", "isolate = true\n", "\n")
+    # The old release must refuse to deploy an isolated project.
     old.stead("up", "--yes", code=Exit.CONFLICT)
 
     # The backup from before the conversion restores, and so does a later one on another host.

@@ -79,6 +79,7 @@ def test_guest_isolates_services_and_uses_kernel_wireguard(
         "127.0.0.1:8000": "greeter",
         "127.0.0.1:8001": "greeter-staging",
     }
+    # Port 9638 is for cluster gossip, and 9631 is the supervisor's HTTP port.
     public = {f"{lab.address(second)}:{port}" for port in (22, 80, 443, 9638)}
     closed = {f"{lab.address(second)}:{port}" for port in (8000, 8001, 9631)}
 
@@ -93,12 +94,14 @@ def test_guest_isolates_services_and_uses_kernel_wireguard(
         assert set(scan.stdout.split()) == public
 
     assert_isolated()
+    # Traffic to the application is encrypted, so only the control line is visible on the wire.
     with entered(lab.network), capture(LAB_TAP) as frames:
         response = run_as(lab, second, "greeter", SEND_MARKERS, tunnel, lab.address(first))
     assert response == ["one", "fine"]
     assert b"CONTROL" in b"".join(frames)
     assert b"MARKER" not in b"".join(frames)
 
+    # The isolation survives a flushed firewall and a reboot.
     lab.run(second, "nft flush ruleset")
     until(
         "the firewall rules are restored",
@@ -138,6 +141,7 @@ def test_project_from_old_release_with_database_on_guest_can_be_isolated(
 
     ann.commit("stead.toml", "healthy-for", "isolate = true\nhealthy-for")
     with lab.send_requests(second, DOMAIN) as responses:
+        # While the tunnel's port is blocked, the deployment fails and changes nothing.
         run_ip(lab, second, "rule add ipproto udp dport 9639 blackhole")
         ann.stead("up", "--yes", code=Exit.UNAVAILABLE)
         assert [read_processes(lab, first), list_database_clients(lab, first)] == processes
@@ -146,6 +150,7 @@ def test_project_from_old_release_with_database_on_guest_can_be_isolated(
     assert set(responses) == fetch_pages(lab, [first, second]) == {"one fine"}
     for service in ("greeter", "greeter-postgresql", "web-server"):
         assert run_as(lab, first, service, "id -un") == [f"hab-{service}"]
+    # The secret, the uploaded file and the database row are unchanged.
     assert read_data(ann, first) == ["hunter2", "picture", "tea"]
 
     # The bridge silently drops larger packets, and neither host knows the limit.
@@ -172,6 +177,7 @@ def test_an_image_runs_in_a_guest_that_denies_unprivileged_user_namespaces(
     ann.stead("up", "--image=image.tar", f"--host={host}", f"--domain={DOMAIN}")
     assert fetch_pages(lab, [host]) == {"one"}
     script = "echo a >/data/a; echo b >/app/b.db; cat /sys/fs/cgroup/memory.max /proc/mounts"
+    # The container has its 200 MiB memory limit, and an overlay as its root file system.
     assert run_as(lab, host, "greeter", script)[:3] == [str(200 << 20), "overlay", "/"]
     with entered(lab.network):
         guest.reboot()

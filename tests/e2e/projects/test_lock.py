@@ -49,6 +49,7 @@ def test_locked_project_can_be_managed_only_with_operator_key(ann, lab, tmp_path
     assert fetch_pages(lab, [first, third]) == {"one fine"}
     assert ann.json("status")["problems"] == []
     status = lab.run(third, "stead ring operators --json").stdout
+    # `unpermitted` lists the services that run without an operator's permission.
     assert all(part in status for part in ('"locked": true', '"unpermitted": []'))
 
     # If the key is lost, root can pin a new one on each host.
@@ -59,6 +60,7 @@ def test_locked_project_can_be_managed_only_with_operator_key(ann, lab, tmp_path
         assert lab.run(host, "stead ring lock --pin /tmp/operators").returncode == 0
     ann.commit("stead.toml", public_key, new_public_key)
     ann.stead("up", "--yes")
+    # The deployment has published the new key, so the local pin is no longer needed.
     assert '"pinned": false' in lab.run(third, "stead ring operators --json").stdout
 
     # An empty list unlocks the ring, and an older checkout cannot lock it again.

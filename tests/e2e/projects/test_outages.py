@@ -67,6 +67,9 @@ class MonitoredProject:
 
     @property
     def alerts(self):
+        """Return the messages that open an incident, with a start time and a suggested next
+        step.
+        """
         return [
             item for item in self.messages if "since" in item["data"] and "next" in item["data"]
         ]
@@ -109,6 +112,7 @@ class MonitoredProject:
 
 
 def test_alerts_for_bad_release_and_for_lost_and_returning_database_host(ann, lab):
+    """Each `generate_load` block sends one request per second to the second host."""
     (storage,) = lab.boot(1)
     project = MonitoredProject(ann, f'backup-to = "{storage}:/home/deploy/backups"\n')
     first, second = project.hosts
@@ -123,12 +127,14 @@ def test_alerts_for_bad_release_and_for_lost_and_returning_database_host(ann, la
     ann.stead("backup")
     ann.stead("status")
     with generate_load(lab, [second], 1):
+        # The database host is lost. The remedy restores its data on the second host.
         lab.power_off(first)
         command = project.await_alert("data host")["command"]
         assert storage in project.status["backup"]
         project.run_remedy(f"{command} --yes")
         project.await_recovery([second], ("former host",))
 
+    # The lost host returns with outdated data. The remedy stops Stead on it.
     lab.power_on(first)
     project.run_remedy(f"{project.await_alert('returned host')['command']} --yes")
     project.await_recovery([second])
@@ -139,12 +145,14 @@ def test_alerts_for_closed_port_and_broken_tunnel(ann, lab):
     project = MonitoredProject(ann, 'backup-at = "never"\n')
     _, second = project.hosts
 
+    # The firewall allows everything that Stead needs except HTTPS.
     rules = ("22/tcp", "80/tcp", "9638", "9639/udp", "in on stead0")
     lab.run_checked(second, "".join(f"ufw allow {rule}; " for rule in rules) + "ufw --force enable")
     project.run_remedy(project.await_alert("port")["command"])
     project.await_recovery(project.hosts)
 
     with generate_load(lab, [second], 1):
+        # Block the WireGuard tunnel, and then open the port that the alert names.
         block = "iptables -I INPUT -p udp --dport 9639 -j DROP"
         lab.run_checked(second, block)
         port = re.search(r"UDP port (\d+)", project.await_alert("tunnel")["next"])[1]
@@ -161,6 +169,7 @@ def test_alert_for_full_disk(ann, lab):
     project.await_recovery(project.hosts)
     lab.run(second, f"cat /dev/zero > {DATA}/filler")
     with generate_load(lab, [second], 1):
+        # The suggested command must reveal the file that fills the disk.
         paths = project.run_remedy(project.await_alert("disk")["command"]).split()
         (filler,) = (path for path in paths if path.startswith(f"{DATA}/"))
         lab.run_checked(second, f"rm {filler}")

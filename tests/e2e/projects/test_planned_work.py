@@ -17,6 +17,7 @@ from tests.support.lab.laptop import Exit, Laptop
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+# The job runs until the test creates the file `done`.
 JOB = """
 [process.invoices]
 cron = "0 3 1 1 *"
@@ -34,6 +35,7 @@ def test_down_waits_for_running_job_or_reports_its_interruption(ann: Laptop, lab
     ann.stead("up", f"--host={host}")
 
     def list_runs() -> list[tuple[str, bool]]:
+        """Return the outcome of each run, and whether the run was interrupted."""
         (job,) = read_service_status(lab, host, "greeter")["processes"]
         return [(run["outcome"], run["interrupted"]) for run in job["runs"]]
 
@@ -79,10 +81,12 @@ def test_host_add_records_its_user_and_restarts_database_once(ann: Laptop, lab: 
     bob = ann.clone("bob")
     restarts = read_service_status(lab, first, "greeter-redis")["restarts"]
     output = ann.stead("host", "add", second)
+    # The indented list of planned changes must mention the database.
     assert any(line.startswith("  ") and "greeter-redis" in line for line in output.splitlines())
     assert read_service_status(lab, first, "greeter-redis")["restarts"] == restarts + 1
     history = [(row["command"], row["by"]) for row in ann.json("releases")]
     assert history == [("host add", "ann"), ("up", "ann")]
+    # Bob's checkout does not list the new host, and must not remove it.
     bob.commit()
     bob.stead("up", "--yes", code=Exit.CONFLICT)
     assert lab.get(second, DOMAIN, secure=False) == "fine"

@@ -144,6 +144,7 @@ def test_host_reverted_to_disk_snapshot_is_recovered_from_second_host(
     deploy(ann, lab, [first, second])
     await_archive(lab, second)
     ann.stead("backup")
+    # Snapshot the first host's disk, write a row, and then revert the disk.
     disk, snapshot = lab.folder / "web1/changes", lab.folder / "snapshot"
     lab.power_off(first)
     subprocess.run(["cp", "-a", disk, snapshot], check=True)
@@ -161,6 +162,7 @@ def test_host_reverted_to_disk_snapshot_is_recovered_from_second_host(
         within_s=180,
         interval_s=3,
     )
+    # A deployment is refused, and the command that the status suggests recovers the row.
     ann.stead("up", "--yes", code=Exit.CONFLICT)
     cause = ann.json("status", code=Exit.PROBLEM_FOUND)["checks"][0]
     ann.stead(*cause["command"].split()[1:], "--yes")
@@ -236,11 +238,13 @@ def test_migration_can_be_tested_on_staging_and_undone_in_production(ann: Laptop
     ann.stead("restore", "--env=staging", "--from-env=production", "--yes")
     assert lab.get(staging, "staging.test", secure=False).split() == ["real", "rehearsing"]
     migrations = lab.run(staging, "cat /hab/svc/greeter-staging/var/migrations").stdout
+    # The migration hook ran for the first deployment, and again on production's data.
     assert len(migrations.split()) == 2
     psql = f"{POSTGRESQL.replace('greeter', 'greeter-staging')} psql -XAtq app"
     checks = """
         SELECT count(*) FROM writes; SELECT subenabled FROM pg_subscription;
         SELECT count(*) FROM pg_file_settings WHERE name = 'archive_command';"""
+    # Staging has the row, a disabled subscription, and no archive command.
     assert lab.run(staging, psql, checks).stdout.split() == ["1", "f", "0"]
     assert lab.run(staging, print_secrets).stdout == staging_secrets != ""
     assert ann.json("releases") == history

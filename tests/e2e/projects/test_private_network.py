@@ -103,6 +103,7 @@ def test_private_network_is_enabled_survives_host_changes_and_is_disabled(
         "the rebooted host serves", lambda: fetch_pages(lab, [third]) == HEALTHY_PAGES, within_s=180
     )
 
+    # Hosts that are removed or replaced by a restore leave the tunnel.
     ann.stead("host", "remove", second, "--yes", "--purge")
     assert not has_tunnel_leftovers(lab, second)
     assert lab.run(second, "ls -d /hab").stdout == ""
@@ -129,6 +130,7 @@ def test_configured_addresses_are_verified_and_fall_back_when_broken(ann: Laptop
         {lab.address(first), lab.address(second)},
         {"10.7.0.1", "10.7.0.2"},
     )
+    # The change is refused until both hosts have their configured addresses.
     run_ip(lab, first, "address add 10.7.0.1/24 dev eth0")
     ann.commit("stead.toml", new=f'[addresses]\n"{first}" = "10.7.0.1"\n"{second}" = "10.7.0.2"\n')
     ann.stead("up", "--yes", code=Exit.UNAVAILABLE)
@@ -145,12 +147,14 @@ def test_configured_addresses_are_verified_and_fall_back_when_broken(ann: Laptop
     until("the ring is split", lambda: len(list_live_addresses(lab, first)) == 1)
     ann.stead("up", "--yes")
     assert list_live_addresses(lab, first) == ssh_addresses
+    # An unrelated local user cannot connect. The status reports this and the fallback as risks.
     connect = "setpriv --reuid=54321 bash -c ': </dev/tcp/127.0.0.1/8000'"
     assert lab.run(first, connect).returncode != 0
     checks = ann.json("status")["checks"]
     risks = {check["subject"] for check in checks if check["result"] == Level.AT_RISK}
     assert {ADDRESS_FALLBACK_TOPIC, f"{REJECTED_CLIENT_TOPIC} of greeter"} <= risks
 
+    # If no path works, a deployment fails until the port is open again.
     run_ip(lab, second, "rule add ipproto udp dport 9639 blackhole")
     until("every path is broken", lambda: not list_endpoints(lab, first))
     ann.stead("up", code=Exit.UNAVAILABLE)

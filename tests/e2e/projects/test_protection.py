@@ -31,6 +31,7 @@ def test_password_protection_requires_firewall_and_reports_open_port(ann: Laptop
         request = ["curl", "-sm3", "--noproxy", "*", f"http://{lab.address(host)}:8000/"]
         return subprocess.run([*lab.nsenter, *request], check=False).returncode == 0
 
+    # The package mirror lacks nftables at first.
     lab.run_checked(host, "mv /srv/mirror/nftables.deb /srv")
     ann.stead("up", f"--host={host}", f"--domain={DOMAIN}", code=Exit.CONFLICT)
     assert not is_port_open()
@@ -38,10 +39,12 @@ def test_password_protection_requires_firewall_and_reports_open_port(ann: Laptop
     lab.run_checked(host, "mv /srv/nftables.deb /srv/mirror")
     assert "nftables" in ann.stead("up", f"--host={host}", f"--domain={DOMAIN}")
     assert not is_port_open()
+    # The nftables unit must stay off, because it would flush the rules of other programs.
     unit = lab.run(host, "systemctl is-enabled nftables; systemctl is-active nftables")
     assert unit.stdout.split() == ["disabled", "inactive"]
     assert "foreign" in lab.run_nft(host, "list tables")
 
+    # When nftables is removed, the status reports the open port and a deployment closes it.
     lab.run_checked(host, "dpkg --purge nftables")
     lab.run_nft(host, "flush ruleset")
     assert is_port_open()

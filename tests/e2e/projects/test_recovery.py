@@ -45,6 +45,7 @@ def test_moving_back_to_a_repaired_host_brings_the_current_data(
     write_test_data(lab, second, "after")
     lab.power_on(first)
     until("the old host serves", lambda: read_test_data(lab, first) == "before outdated ['before']")
+    # The abandoned host is reported. Moving back to it must replace its outdated data.
     assert len(ann.json("status", code=Exit.PROBLEM_FOUND)["problems"]) == 1
 
     ann.stead("down", "--yes")
@@ -54,6 +55,7 @@ def test_moving_back_to_a_repaired_host_brings_the_current_data(
     assert read_test_data(lab, first) == "after fine ['after']"
     assert lab.run(second, "systemctl is-active stead").stdout == "inactive\n"
     ann.stead("backup")
+    # Each restore starts a new generation of the data.
     generations = [row["generation"] for row in ann.json("backup", "--list")]
     assert generations[0] == 0 < generations[-1]
     assert ann.json("status")["problems"] == []
@@ -73,16 +75,19 @@ def test_a_stopped_old_host_does_not_restore_its_own_backups_by_default(
     backup = ann.json("restore", f"--host={second}", f"--from={tmp_path / 'copy'}", "--yes")
     lab.power_on(first)
     lab.run(first, "stead sup status --wait 90")
+    # A project file that still lists the abandoned host is refused.
     current_file = (ann.folder / "stead.toml").read_text()
     ann.git("checkout", "stead.toml")
     ann.stead("up", "--yes", code=Exit.CONFLICT)
     (ann.folder / "stead.toml").write_text(current_file)
     ann.stead("up", "--yes")
     bob.stead("up", "--yes", code=Exit.CONFLICT)
+    # The first host has only outdated backups, so a restore needs an explicit ID.
     lab.power_off(second)
     ann.stead("restore", f"--host={first}", "--yes", code=Exit.CONFLICT)
     ann.stead("restore", backup["backup"], f"--host={first}", "--yes")
     assert lab.get(first, DOMAIN, secure=False) == "before fine"
+    # Now the second host is the abandoned one, and a deployment stops it.
     lab.power_on(second)
     lab.run(second, "stead sup status --wait 90")
     ann.stead("up", "--yes")
@@ -105,6 +110,7 @@ def test_an_outdated_clone_does_not_revive_an_abandoned_host(ann: Laptop, lab: L
     lab.power_on(first)
     lab.run(first, "stead sup status --wait 90")
 
+    # Bob's stead.toml still lists the first host.
     bob.stead("restore", "--yes", code=Exit.CONFLICT)
     bob.stead("backup", code=Exit.SERVICE_FAILED)
     bob.stead("up", "--yes", code=Exit.CONFLICT)
@@ -127,6 +133,7 @@ def test_the_newer_release_never_migrates_the_restored_data(ann: Laptop, lab: La
     ann.commit()
     ann.stead("up")
     assert read_note(lab, host) == "migrated"
+    # Restore with the older code, and kill the command before it finishes.
     ann.git("checkout", "HEAD~")
 
     process = ann.start("restore", "--force", "--yes")
@@ -137,6 +144,7 @@ def test_the_newer_release_never_migrates_the_restored_data(ann: Laptop, lab: La
     assert read_note(lab, host) == "intact"
     assert ann.json("restore", "--force", "--yes")["resumed"] is True
     assert ann.json("status")["problems"] == []
+    # A rollback cannot cross the restore.
     ann.stead("rollback", code=Exit.CONFLICT)
     ann.stead("set", "MOOD=glad")
     assert lab.get(host, DOMAIN, secure=False) == "intact glad"
@@ -156,6 +164,7 @@ def test_unfinished_restore_is_not_resumed_when_newer_backup_exists(
         assert "the data is restored" in process.communicate()[0]
     assert process.returncode != 0
     ann.commit("stead.toml", 'backup-to = "/proc/backups"\n', "")
+    # After a newer backup, another restore is refused until `up` has completed the first one.
     write_note(lab, host, "paid")
     ann.stead("backup")
     write_note(lab, host, "deleted")
@@ -176,6 +185,7 @@ def test_a_rolled_back_restore_leaves_the_surviving_host_serving(
     ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
     deployed = ann.json("status")["deployed"].partition(",")[0]
     lab.power_off(first)
+    # The application crashes, so the restore is rolled back.
     ann.commit("server.pl", "$| = 1;", "exit 1; $| = 1;")
     restore = ("restore", f"--host={second}", f"--from={tmp_path / 'copy'}", "--yes")
     ann.stead(*restore, code=Exit.SERVICE_FAILED)
@@ -186,6 +196,7 @@ def test_a_rolled_back_restore_leaves_the_surviving_host_serving(
     assert status["deployed"].startswith(deployed)
     assert "restore" in status
 
+    # With working code, the restore succeeds. The lost host is still reported.
     ann.commit("server.pl", "exit 1; ", "")
     ann.stead(*restore)
     ann.stead("set", "MOOD=glad")

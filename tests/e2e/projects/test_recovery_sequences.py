@@ -24,6 +24,7 @@ from tests.support.scramble import unscramble
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+# A restore is killed at one of these messages, before or after it commits.
 KILL_MESSAGES = {"before": "switching to the restored data", "after": "the data is restored"}
 
 
@@ -53,6 +54,7 @@ class Replay:
         return process.returncode == 0
 
     def apply(self, step: Step) -> bool:
+        """Run a step, and return whether it succeeded. `listed` is the host in stead.toml."""
         assert not step.names_backup, "the model's backup IDs do not exist on real hosts"
         listed = self.model.hosts[self.model.listed]
         login = self.logins[listed.name]

@@ -51,6 +51,7 @@ def test_only_outdated_runtimes_and_databases_are_rebuilt(ann: Laptop, lab: Lab)
     # Pretend that the database was built with an older OpenSSL.
     contents = "/hab/pkgs/greeter/conda-postgresql/*/*/CONDA_PACKAGES"
     lab.run_checked(host, f"sed -i 's,/openssl-,&0.,' {contents}")
+    # An unchanged inode and creation time show that the data directory was not recreated.
     data_id = "stat -c %i.%W /hab/svc/greeter-postgresql/data/pgdata/PG_VERSION"
     data_before = lab.run(host, data_id).stdout
     assert list_outdated(ann) == ["postgresql"]

@@ -41,12 +41,14 @@ def test_installer_rejects_modified_archive_and_changed_signing_key(
     )
     program = (tmp_path / "bin/stead").resolve()
 
+    # A modified archive is rejected with exit code 4, a failed verification.
     modified_release = Path(shutil.copytree(release, tmp_path / "other"))
     with next(modified_release.glob("*.tar.gz")).open("ab") as archive:
         archive.write(b"more")
     result = install(modified_release, modified_release / "install.sh", tmp_path)
     assert (result.returncode, "does not match the signed checksum" in result.stderr) == (4, True)
 
+    # Signing it with another key does not help, because the first installation pinned the key.
     sign = """ssh-keygen -q -t ed25519 -N '' -f key; sha256sum RELEASE *.tar.gz > SHA256SUMS
         ssh-keygen -q -Y sign -n stead-release -f key < SHA256SUMS > SHA256SUMS.sig
         sed -i "s|ssh-ed25519 [^\\"]*|$(cut -d ' ' -f 1,2 key.pub)|" install.sh"""
@@ -121,6 +123,7 @@ def test_tutorial_works_on_debian_with_system_python(
         [*laptop, "sh", shutil.copytree(release, tmp_path / "download") / "install.sh"], check=True
     )
     stead = f'stead() {{ {shlex.join(laptop)} {home}/.local/bin/stead "$@"; }}'
+    # `curl` reaches the first host while stead.toml lists it, and the second one afterwards.
     address = (
         f"$(grep -q web1 stead.toml && echo {lab.address(first)} || echo "
         f"{lab.address('deploy@web2.test')})"
@@ -213,6 +216,7 @@ def test_stead_from_a_git_url_builds_its_own_bundle_and_serves_https(
     address = f"hello.test:443:{lab.address(host)}"
     request = ["curl", "-sk", "--noproxy", "*", "--resolve", address, "https://hello.test/"]
     assert subprocess.check_output([*lab.nsenter, *request], text=True) == "Hello, world\n"
+    # The release number is the time of the commit.
     assert lab.run(host, "cat /hab/projects/.release").stdout == "20260203040506\n"
 
     # The bundled Python trusts the host's CA certificates, in Red Hat's and Debian's locations.

@@ -134,6 +134,7 @@ def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
         MYSQL_PWD={mariadb} stead pkg exec greeter/mariadb mariadb --no-defaults -N -h 127.0.0.1 -u app app -e 'SELECT count(*) FROM notes'
         REDISCLI_AUTH={redis} stead pkg exec greeter/redis redis-cli GET note"""  # noqa: E501
     result = lab.run(new_host, logins)
+    # All four logins work. The sample data has 1,000 orders and 3 notes.
     assert (result.stdout + result.stderr).split() == ["1000", "2", "3", "cached"]
     assert ann.json("status")["problems"] == []
 
@@ -150,6 +151,7 @@ def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
     assert "its restore test failed" in ann.stead("backup", code=Exit.SERVICE_FAILED)
     assert "unloadable is missing" in ann.stead("restore", "--yes", code=Exit.SERVICE_FAILED)
     ann.stead("restore", "--yes", "--partial")
+    # All rows are restored, and the index is absent.
     assert query(lab, new_host, "SELECT count(*), to_regclass('unloadable') FROM orders") == "1000|"
 
 
@@ -214,6 +216,7 @@ def test_failed_restore_leaves_hosts_and_project_file_unchanged(
         )
         assert_unchanged()
 
+    # A restore that fails while the old host is off must not affect that host either.
     lab.power_off(old_host)
     assert "--from DIR" in ann.stead("restore", f"--host={new_host}", "--yes", code=Exit.NOT_FOUND)
     ann.stead(
@@ -235,6 +238,7 @@ def test_failed_restore_leaves_hosts_and_project_file_unchanged(
 def test_the_application_moves_with_its_database_to_its_second_host(
     ann: Laptop, lab: Lab, tmp_path: Path, failure: str
 ) -> None:
+    """The first host stays up ("alive"), returns later ("off"), or never returns ("lost")."""
     first, second = lab.boot(2)
     create_stateful_project(ann, "postgresql", has_files=False)
     ann.commit("stead.toml", "domains =", "separate-data = true\ndomains =")
@@ -253,6 +257,7 @@ def test_the_application_moves_with_its_database_to_its_second_host(
     )
     assert "that are not in any backup: thumbnail" in output
     assert re.search("have had access to these secrets.*STRIPE_KEY", output)
+    # Expelling the old host from the cluster is suggested only if that host is unreachable.
     assert ("stead ring expel" in output) is (failure != "alive")
     assert "web1" not in lab.run(second, "stead config secret-readers greeter.default").stdout
     assert read_test_data(lab, second) == "fine ['saved']"
@@ -274,7 +279,11 @@ def test_the_application_moves_with_its_database_to_its_second_host(
 def test_the_site_survives_an_interruption_after_each_step(
     ann: Laptop, lab: Lab, tmp_path: Path, old_host_state: str
 ) -> None:
-    """Each run is killed shortly after it prints a progress message that no earlier run printed."""
+    """Each run is killed shortly after it prints a progress message that no earlier run printed.
+
+    The old host stays up ("alive"), is also the target ("same"), returns later ("off"), or never
+    returns ("lost").
+    """
     old_host, new_host = lab.boot(1) * 2 if old_host_state == "same" else lab.boot(2)
     is_down = old_host_state in ("off", "lost")
     create_stateful_project(ann, "postgresql")
@@ -302,6 +311,7 @@ def test_the_site_survives_an_interruption_after_each_step(
         assert process.stdout is not None
         for line in process.stdout:
             lines.append(line)
+            # Ignore IDs and numbers, which differ between runs.
             step = re.sub(r"[\W\d]|\b\w*\d\w*\b", "", line)
             if step not in seen and not line.startswith(
                 (" ", "http", "error", "plan", "building", "results", "warning")
@@ -317,6 +327,7 @@ def test_the_site_survives_an_interruption_after_each_step(
         kill_command(process)
         await_idle(lab, [new_host] if is_down else [old_host, new_host])
         if (
+            # The host's record names a backup from the commit until the restore finishes.
             '"restored_backup": ""'
             not in (record := lab.run(new_host, "cat /hab/projects/greeter/record.json").stdout)
             and record
@@ -336,6 +347,7 @@ def test_the_site_survives_an_interruption_after_each_step(
                     "the current data is served",
                     lambda: read_test_data(lab, old_host) == "current glad ['current']",
                 )
+    # The kills must have hit several steps before the commit, and at least one after it.
     assert outcomes.count("rolled back") >= 5
     assert "committed" in outcomes
     assert read_test_data(lab, new_host) == "later fine ['later']", (
@@ -382,12 +394,14 @@ def test_the_old_host_resumes_if_the_new_one_fails_during_the_cutover(
         ann.stead("set", "MOOD=later")
         lab.power_on(new_host)
     await_idle(lab, [old_host, new_host])
+    # MOOD was set only in the case "is lost". It must survive until the next restore reverts it.
     assert ({"key": "MOOD", "value": "later"} in ann.json("set")) is (event == "is lost"), (
         "the returning host reverts nothing"
     )
     assert ("revert the settings MOOD" in ann.stead("restore", f"--host={new_host}", "--yes")) is (
         event == "is lost"
     )
+    # The file comes from the backup, while the database also gets the later commits.
     assert read_test_data(lab, new_host) == "saved fine ['current']"
 
 

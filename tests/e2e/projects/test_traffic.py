@@ -31,17 +31,20 @@ def deploy(ann, count, *, overlap):
 
 def test_failing_release_is_rolled_back_at_four_requests_per_second(ann, lab):
     hosts = deploy(ann, 3, overlap=False)
+    # The rate is in requests per second for each of the three hosts.
     with generate_load(lab, hosts, 4 / 3) as codes:
         log = lab.folder / f"{hosts[0]}.codes"
         until("there is a baseline", lambda: len(log.read_text().split()) >= 40, within_s=90)
         ann.stead("up", code=Exit.SERVICE_FAILED)
     print(f"{codes.count('500')} of {len(codes)} requests failed")
+    # The fault must be detected before more than 25 requests have failed.
     assert 0 < len(codes) - codes.count("200") <= 25
     ann.stead("status")
 
 
 def test_failing_release_on_low_traffic_host_is_reported_after_rollout(ann, lab):
     hosts = deploy(ann, 1, overlap=True)
+    # One request every two seconds is too few for the rollout to judge the release.
     with generate_load(lab, hosts, 0.5) as codes:
         ann.stead("up")
         assert "unverified" in {check["result"] for check in ann.json("status")["checks"]}
@@ -55,6 +58,7 @@ def test_failing_release_on_low_traffic_host_is_reported_after_rollout(ann, lab)
     print(output, f"{codes.count('500')} of {len(codes)} requests failed")
     assert code == Exit.PROBLEM_FOUND
     assert "stead rollback" in output
+    # The fault must be detected before more than 25 requests have failed.
     assert 0 < len(codes) - codes.count("200") <= 25
     ann.stead("rollback")
     ann.stead("status")

@@ -50,6 +50,7 @@ def test_up_resumes_after_being_killed_at_any_step(ann: Laptop, lab: Lab) -> Non
             break
         print(f"killed after: {lines[-1]}", end="", flush=True)
         kill_command(process)
+    # Check that the command was really killed at many different steps.
     assert len(seen) >= 8
     assert fetch_pages(lab, hosts) == {"one fine"}
     assert ann.json("status")["problems"] == []
@@ -59,6 +60,7 @@ def test_up_resumes_after_being_killed_at_any_step(ann: Laptop, lab: Lab) -> Non
             "ls /hab/cache/keys/*.sym.key | wc -l; systemctl is-enabled stead; "
             "find /hab/projects -name '.incoming*'",
         )
+        # The host has one cluster key, an enabled unit, and no partial upload.
         assert host_state.stdout.split() == ["1", "enabled"]
 
 
@@ -102,10 +104,12 @@ def test_updates_roll_out_failures_roll_back_and_secrets_do_not_leak(ann: Laptop
     ann.stead("set", "MOOD=glad")
     assert "2 at a time" in lab.run(hosts[0], "stead deploy status greeter.default --json").stdout
     assert fetch_pages(lab, hosts) == {"two glad"}
+    # This value crashes the application. It is a secret, so the error must not show it.
     assert "bad mood" not in ann.stead("set", "MOOD", stdin="bad mood\n", code=Exit.SERVICE_FAILED)
     assert fetch_pages(lab, hosts) == {"two glad"}, "the secret must be rolled back"
     ann.stead("set", "API_TOKEN", stdin=f"{SECRET}\n")
     assert (
+        # The output is reversed so that the leak check below does not find it.
         ann.run("run", "sh", "-c", 'echo "$(id -un) $(ls) $API_TOKEN" | rev; exit 3', code=3).stdout
         == f"hab-greeter server.pl {SECRET}"[::-1] + "\n"
     )
@@ -211,6 +215,7 @@ def test_redis_dependency_is_added_and_removed_and_invalid_scaling_is_reverted(
     ann.commit("server.pl", '"one"', '"two"')
     ann.stead("up")
     ann.git("tag", before := "without-redis")
+    # The first release that depends on Redis crashes, and is rolled back.
     binds = '[binds]\nredis = ["port"]\n\n[exports]'
     ann.commit("habitat/plan.toml", "[exports]", binds)
     ann.commit("habitat/default.toml", "[env]", '[redis]\npassword = ""\n\n[env]')
@@ -223,6 +228,7 @@ def test_redis_dependency_is_added_and_removed_and_invalid_scaling_is_reverted(
     ann.commit("server.pl", '"two"', '"three"; die "no cache"')
     assert "is still serving on 2 of 2 hosts" in ann.stead("up", code=Exit.SERVICE_FAILED)
     assert (fetch_pages(lab, hosts), ann.json("status")["problems"]) == ({"two fine"}, [])
+    # The fixed release can log in to Redis from the second host.
     ann.commit("server.pl", '; die "no cache"', "")
     ann.stead("up")
     ping = (
@@ -238,6 +244,7 @@ def test_redis_dependency_is_added_and_removed_and_invalid_scaling_is_reverted(
     assert "rolling out" not in ann.stead("up")
     assert fetch_pages(lab, hosts) == {"three fine"}
 
+    # After the dependency is removed, a rollback to the release that needs it is refused.
     ann.git("checkout", before, "--", "habitat")
     ann.commit("server.pl", '"three"', '"four"')
     ann.stead("up")
@@ -267,6 +274,7 @@ def test_hosts_are_added_and_removed_from_laptop_that_did_not_build_release(
         "a new host needs the previous release for rollbacks"
     )
 
+    # A host that is deleted from stead.toml keeps no enabled unit, cluster key or application.
     bob.commit("stead.toml", f'"{first}", ', "")
     assert "web1.test: drain and stop greeter" in bob.stead("up", code=Exit.CONFLICT)
     bob.stead("up", "--yes")
@@ -303,5 +311,6 @@ def test_old_releases_are_removed(ann: Laptop, lab: Lab) -> None:
         "ls /hab/pkgs/greeter/greeter/1.0.0 | wc -l; ls /hab/projects/.packages | wc -l; "
         "ls /hab/cache/artifacts | wc -l"
     )
+    # The host keeps five of the eight releases with their archives, and no cached downloads.
     assert lab.run(host, counts).stdout.split() == ["5", "5", "0"]
     assert len(list((ann.home / "data/stead").rglob("*.hart"))) <= 6

@@ -92,6 +92,7 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
         lab.run(host, "cat /hab/projects/.release").stdout == (old_release / "RELEASE").read_text()
     )
 
+    # The host is upgraded next, without downtime.
     processes = read_processes(lab, host)
     with lab.send_requests(host, DOMAIN) as responses:
         ann.stead("host", "add", host, "--yes")  # This upgrades the host without a build.
@@ -111,6 +112,7 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     deploy_and_roll_back(old_laptop, host)
 
     ann.stead("backup", f"--copy-to={ann.home / 'copy'}")
+    # The old backup restores the secret, the file and the row, here and on a new host.
     ann.stead("restore", old_backup["id"], "--yes")
     assert read_data(ann, host) == ["hunter2", "picture", "tea"]
     assert lab.get(host, DOMAIN) == "one fine"
@@ -171,6 +173,7 @@ def test_old_backups_of_mariadb_and_redis_restore_on_a_new_host(
     ann.stead("restore", f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes")
     assert lab.run(new_host, mariadb, "SELECT note FROM notes").stdout == "saved\n"
     assert lab.run(new_host, REDIS, "GET note\n").stdout == "cached\n"
+    # The project keeps the shared user `hab` until isolation is enabled.
     assert ann.run("run", "id", "-un").stdout == "hab\n"
 
     ann.commit("stead.toml", "healthy-for", "isolate = true\nhealthy-for")

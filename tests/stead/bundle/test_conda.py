@@ -51,6 +51,7 @@ def test_an_unpacked_package_has_its_license_and_no_build_path(tmp_path: Path) -
     (out := tmp_path / "out").mkdir()
     conda.unpack_package(tmp_path / "package", "linux-64/lib-a-1.0-h0_0.conda", out)
     patched = (out / "lib/a.so").read_bytes()
+    # The shorter paths are padded with NUL bytes, so that offsets in the binary stay valid.
     assert len(patched) == len(binary)
     assert patched.replace(b"\0", b" ").split() == [
         b"/usr/ssl",

@@ -54,18 +54,21 @@ def test_a_damaged_bundle_is_built_again(builds: list, damage: str) -> None:
     if damage == "truncated":
         path.write_bytes(b"bun")
     else:
+        # An interrupted build leaves an archive without its checksum file.
         (path if damage == "deleted" else path.with_name("sha256")).unlink()
     assert provide.provide_bundle("x86_64", RELEASE) == (path, checksum)
     assert (len(builds), path.read_bytes()) == (2, b"bundle")
 
 
 def test_concurrent_commands_share_one_build(builds: list, monkeypatch: pytest.MonkeyPatch) -> None:
+    # The test holds the cache's lock until both commands have printed that they are waiting.
     waiting = threading.Semaphore(0)
     monkeypatch.setattr(cache, "say", lambda _: waiting.release())
     with ThreadPoolExecutor() as pool, cache.lock_cache(cache.get_cache_dir()):
         results = [pool.submit(provide.provide_bundle, "x86_64", RELEASE) for _ in range(2)]
         assert all(waiting.acquire(timeout=60) for _ in results)
-    assert (results[0].result(), len(builds)) == (results[1].result(), 1)
+    assert results[0].result() == results[1].result()
+    assert len(builds) == 1
 
 
 @pytest.mark.usefixtures("builds")
@@ -74,6 +77,7 @@ def test_the_least_recently_used_bundle_is_pruned() -> None:
     paths = [provide.provide_bundle("x86_64", release)[0] for release in releases]
     for time_s, path in enumerate(paths):
         os.utime(path.parents[1], (time_s, time_s))
+    # Reusing the oldest bundle makes the second one the least recently used.
     provide.provide_bundle("x86_64", releases[0])
     provide.provide_bundle("aarch64", RELEASE)
     assert [path for path in paths if not path.exists()] == [paths[1]]
@@ -82,6 +86,7 @@ def test_the_least_recently_used_bundle_is_pruned() -> None:
 def test_preconditions_apply_only_to_a_bundle_that_must_be_built(
     builds: list, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # No disk has enough space for a build. The last check passes because its bundle is cached.
     monkeypatch.setattr(archive, "BUILD_BYTES", 2**70)
     with pytest.raises(StorageError):
         provide.check_bundle("x86_64", RELEASE)
@@ -95,6 +100,7 @@ def test_preconditions_apply_only_to_a_bundle_that_must_be_built(
 def test_extra_disk_space_is_required_only_for_parts_that_compile_go(
     builds: list, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The proxy is written in Go. The base needs Go only where restic is not available prebuilt."""
     monkeypatch.setattr(archive, "BUILD_BYTES", 0)
     monkeypatch.setattr(archive, "FIRST_BUILD_BYTES", 2**70)
     provide.check_bundle("x86_64", RELEASE)
@@ -118,7 +124,7 @@ def test_a_bundle_from_a_build_host_is_reused_only_with_that_host(tmp_path, monk
 
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     monkeypatch.setattr(provide.about, "build", lambda: "build")
-    provide.provide_bundle("x86_64", "1", "base", fetch, "staging")
+    provide.provide_bundle("x86_64", "1", "base", fetch, build_host="staging")
     hosts_with_cache_hit = [
         host for host in ("", "staging", "prod") if provide.find_cached("x86_64", "1", "base", host)
     ]

@@ -59,6 +59,7 @@ def test_an_archive_is_downloaded_again_only_if_it_is_damaged(site: Path) -> Non
 
 @pytest.mark.parametrize(
     "change",
+    # The last change publishes the release again with a different signing key.
     ["echo 1 >RELEASE", f"echo >{ARCHIVE}", "echo >>SHA256SUMS", pytest.param(PUBLISH, id="key")],
 )
 def test_tampered_release_is_rejected(site: Path, change: str) -> None:

@@ -44,4 +44,5 @@ def test_a_clone_its_archive_and_its_wheels_have_the_same_number(tmp_path: Path)
         with zipfile.ZipFile(build(source, "wheel")) as wheel:
             installations.append(tmp_path / f"installed-{source.name}")
             wheel.extractall(installations[-1])
+    # The commit time, 05:04:05+02:00, is 03:04:05 in UTC.
     assert [find_own_release(path) for path in installations] == ["20260102030405"] * 4

@@ -22,6 +22,7 @@ def test_all_architectures_have_the_same_python_and_the_same_libraries() -> None
     """The versions must match because one interpreter compiles the bytecode for all targets."""
 
     def list_packages(target: Target) -> list[list[str]]:
+        """Return [name] for each pinned library, and [name, version] for Python."""
         parts = [Path(name).name.split("-") for name in tools.read_pins("python", target)]
         return [part[:2] if part[0] == "python" else part[:1] for part in parts]
 
@@ -54,6 +55,7 @@ def test_a_mirror_must_serve_the_pinned_go_toolchain(tmp_path: Path) -> None:
     environ = {**os.environ, "GOPROXY": tmp_path.as_uri()}
 
     def provide(content: bytes) -> Path:
+        """Download the toolchain, pinned to the checksum of a `go` program with this content."""
         listing = f"{hashlib.sha256(content).hexdigest()}  {name}\n".encode()
         checksum = "h1:" + base64.b64encode(hashlib.sha256(listing).digest()).decode()
         return go_toolchain.provide_toolchain(version, checksum, tmp_path / "tools", environ)

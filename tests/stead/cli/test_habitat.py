@@ -12,6 +12,7 @@ def test_existing_commands_and_options_have_no_hint() -> None:
         command: {option for parameter in stead.load(command).params for option in parameter.opts}
         for command in stead.VERBS
     }
+    # A key is either "COMMAND --option", or a bare option that no command may have.
     for hinted_option in habitat.OPTIONS:
         command, _, option = hinted_option.rpartition(" ")
         assert not command or option not in options[command], hinted_option
@@ -23,6 +24,7 @@ def test_commands_and_options_mentioned_in_hints_exist() -> None:
         for code_span in hint.split("`")[1::2]:
             words = code_span.split()
             if words[0] == "stead":
+                # Find the longest command name with which the text starts.
                 command = next(
                     command
                     for command in sorted(stead.VERBS, key=len, reverse=True)

@@ -22,6 +22,12 @@ from tests.support import forked
 from tests.support.paths import PROJECT
 
 COMPONENTS = ("builder", "depot", "supervisor")
+EXIT_USAGE = 2
+EXIT_NOT_FOUND = 5
+EXIT_UNAVAILABLE = 7
+EXIT_STORAGE = 9
+EXIT_FLUSH_FAILED = 120  # Python uses this code if it cannot flush stdout at exit.
+EXIT_BROKEN_PIPE = 141  # 128 + SIGPIPE
 
 
 def run_python(code: str) -> subprocess.CompletedProcess[str]:
@@ -59,7 +65,10 @@ def test_every_command_that_prints_data_accepts_json_option() -> None:
     }
     for name in stead.VERBS:
         options = {option for parameter in stead.load(name).params for option in parameter.opts}
-        assert ("--json" in options) != (name in commands_without_json), name
+        if name in commands_without_json:
+            assert "--json" not in options, name
+        else:
+            assert "--json" in options, name
 
 
 def test_every_group_has_commands_and_every_command_has_group() -> None:
@@ -83,7 +92,7 @@ finally:
 """  # noqa: E501
     result = run_python(code)
     assert "Error" not in result.stderr.replace("Usage", ""), result.stderr
-    assert result.returncode in (0, 2)
+    assert result.returncode in (0, EXIT_USAGE)
 
 
 @pytest.mark.parametrize(
@@ -100,7 +109,8 @@ finally:
     assert not (heavy := {{"asyncio", "aiohttp", "importlib.metadata"}} & set(sys.modules)), heavy
 """
     result = run_python(code)
-    assert (result.returncode, "is not running" in result.stderr) == (7, True), result.stderr
+    assert result.returncode == EXIT_UNAVAILABLE, result.stderr
+    assert "is not running" in result.stderr
 
 
 @pytest.fixture(scope="module")
@@ -127,6 +137,7 @@ os.dup2(os.open("/dev/full", os.O_WRONLY), 1)
 stead.main(["pkg", "build", {str(workspace / "app")!r}, "--results", {str(workspace / "other")!r}])
 """
     result = run_python(code)
+    # Exit code 9 is a storage error.
     assert (result.returncode, "error: standard output: no space left" in result.stderr) == (
         9,
         True,
@@ -190,7 +201,7 @@ def test_supervisor_imports_http_libraries_lazily() -> None:
 
 def test_misspelled_command_suggests_closest_match() -> None:
     result = forked.stead("pkg", "instal")
-    assert result.returncode == 2
+    assert result.returncode == EXIT_USAGE
     assert "did you mean `stead pkg install`?" in result.stderr
 
 
@@ -208,7 +219,7 @@ def test_misspelled_command_suggests_closest_match() -> None:
 )
 def test_habitat_command_suggests_stead_equivalent(line: str, message: str) -> None:
     result = forked.stead(*line.split())
-    assert result.returncode == 2
+    assert result.returncode == EXIT_USAGE
     assert message in result.stderr
 
 
@@ -224,7 +235,8 @@ def test_habitat_command_suggests_stead_equivalent(line: str, message: str) -> N
 )
 def test_misplaced_option_or_command_points_to_correct_command(line: str, message: str) -> None:
     result = forked.stead(*line.split())
-    assert (result.returncode, message in result.stderr) == (2, True), result.stderr
+    assert result.returncode == EXIT_USAGE, result.stderr
+    assert message in result.stderr
 
 
 def test_usage_error_is_json_with_json_option() -> None:
@@ -236,18 +248,17 @@ def test_usage_error_is_json_with_json_option() -> None:
         "sup status --wait soon --json",
     ):
         result = forked.stead(*line.split())
-        assert (result.returncode, json.loads(result.stderr)["exit_code"], result.stdout) == (
-            2,
-            2,
-            "",
-        ), line
+        assert result.returncode == EXIT_USAGE, line
+        assert json.loads(result.stderr)["exit_code"] == EXIT_USAGE, line
+        assert result.stdout == "", line
 
 
 def test_short_help_option_works_at_every_level() -> None:
     """Chef Habitat also accepts `-h`."""
     for args in (["-h"], ["pkg", "-h"], ["pkg", "list", "-h"]):
         result = forked.stead(*args)
-        assert (result.returncode, result.stdout.startswith("Usage: ")) == (0, True), args
+        assert result.returncode == 0, args
+        assert result.stdout.startswith("Usage: "), args
 
 
 @pytest.mark.parametrize(
@@ -283,7 +294,8 @@ def test_failed_final_flush_is_an_error(size: int, monkeypatch: pytest.MonkeyPat
         f"import os, stead; {full}; stead.cli.main.run = lambda _: print('a' * {size}) or 0; "
         "stead.main()"
     )
-    assert (result.returncode, "No space left" in result.stderr) == (120, True)
+    assert result.returncode == EXIT_FLUSH_FAILED
+    assert "No space left" in result.stderr
 
 
 def test_broken_pipe_at_final_flush_exits_silently(
@@ -294,7 +306,7 @@ def test_broken_pipe_at_final_flush_exits_silently(
         "import os, stead; r, w = os.pipe(); os.dup2(w, 1); os.close(r); "
         "stead.cli.main.run = lambda _: print('a') or 0; stead.main()"
     )
-    assert (result.returncode, result.stderr) == (141, "")
+    assert (result.returncode, result.stderr) == (EXIT_BROKEN_PIPE, "")
 
 
 def test_error_shows_subject_cause_and_suggested_command(
@@ -307,7 +319,7 @@ def test_error_shows_subject_cause_and_suggested_command(
     )
     with pytest.raises(SystemExit) as exit_info:
         stead.main(["pkg", "list"])
-    assert exit_info.value.code == 5
+    assert exit_info.value.code == EXIT_NOT_FOUND
     assert (
         capsys.readouterr().err
         == "error: package core/x: is not installed\n  next: stead pkg install core/x\n"
@@ -340,9 +352,9 @@ def test_a_bug_is_reported_with_its_traceback(
 @pytest.mark.parametrize(
     ("number", "code"),
     [
-        (errno.EACCES, 9),
-        (errno.ENOSPC, 9),
-        (errno.EIO, 9),
+        (errno.EACCES, EXIT_STORAGE),
+        (errno.ENOSPC, EXIT_STORAGE),
+        (errno.EIO, EXIT_STORAGE),
         (errno.ENOENT, EXIT_BUG),
         (errno.EBADF, EXIT_BUG),
     ],
@@ -383,7 +395,7 @@ def test_closed_stdout_pipe_exits_silently(command_line: str, tmp_path: Path) ->
             timeout=60,
             check=False,
         )
-    assert (result.returncode, result.stderr) == (141, b"")
+    assert (result.returncode, result.stderr) == (EXIT_BROKEN_PIPE, b"")
 
 
 def make_commands_raise(monkeypatch: pytest.MonkeyPatch, error: BaseException) -> None:
@@ -414,9 +426,9 @@ def test_invalid_environment_variable_is_reported_by_name(
 ) -> None:
     """An error about `--format` would confuse a user who did not pass that option."""
     monkeypatch.setenv("STEAD_FORMAT", "JSON")
-    assert stead.run(["svc", "status"]) == 2
+    assert stead.run(["svc", "status"]) == EXIT_USAGE
     assert "STEAD_FORMAT: 'JSON' is not 'habitat'" in capsys.readouterr().err
-    assert stead.run(["svc", "status", "--format", "JSON"]) == 2
+    assert stead.run(["svc", "status", "--format", "JSON"]) == EXIT_USAGE
     assert "'--format'" in capsys.readouterr().err
 
 

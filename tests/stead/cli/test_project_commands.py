@@ -22,6 +22,7 @@ from stead.cli.project_commands import (
         ("--on web1 svc restart shop", ("svc restart shop", "web1", "")),
         ("deploy skip shop.default web2", ("deploy skip shop.default web2", "", "")),
         ("--on web1 svc run-once shop", ("svc run-once shop", "web1", "")),
+        # None means that the command is not forwarded. A restart needs a host from --on.
         ("svc restart shop", None),
         ("--on web1 config apply shop.default local.toml", None),
         ("--on all why", None),
@@ -34,7 +35,11 @@ from stead.cli.project_commands import (
 )
 def test_command_is_forwarded_only_if_it_is_clearly_meant_for_project_hosts(line, expected):
     command = parse_project_command(line.split(), {}, has_local_supervisor=False)
-    assert (command and (" ".join(command.args), *command[1:])) == expected
+    if expected is None:
+        assert command is None
+    else:
+        args, host, environment = command
+        assert (" ".join(args), host, environment) == expected
 
 
 @pytest.mark.parametrize(

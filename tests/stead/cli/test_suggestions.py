@@ -38,6 +38,7 @@ LOCAL_ACTION_WORDS = (
 def list_suggestions(line: str) -> list[str]:
     """Return the commands that are suggested for an unknown command line."""
     words = line.split()
+    # `path` is the command group with which the line starts, such as "origin key".
     path = words[0] if words[0] in stead.GROUPS and len(words) > 1 else ""
     path = " ".join(words[:2]) if " ".join(words[:2]) in stead.GROUPS and len(words) > 2 else path
     return suggest_command(path, words[len(path.split()) :]).split("`stead ")[1:]

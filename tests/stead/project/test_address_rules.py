@@ -40,19 +40,25 @@ def choose_networks(hosts: list[HostAddresses], working=ALL_NETWORKS) -> set[str
 @pytest.mark.parametrize(
     ("options", "working", "expected"),
     [
+        # A private network that SSH uses is preferred. The current, public address is the fallback.
         ({}, ALL_NETWORKS, PRIVATE),
         ({}, [PUBLIC], PUBLIC),
         ({}, [], PUBLIC),
         ({"ssh_network": PUBLIC}, ALL_NETWORKS, PUBLIC),
+        # A VPN or NAT address is used only if nothing else works.
         ({"ssh_network": VPN}, ALL_NETWORKS, PUBLIC),
         ({"ssh_network": VPN}, [VPN], VPN),
         ({"ssh_network": NAT}, ALL_NETWORKS, PRIVATE),
         ({"ssh_network": NAT}, [NAT], NAT),
+        # A configured address takes precedence if it works.
         ({"stated": VPN, "is_settled": True}, ALL_NETWORKS, VPN),
         ({"stated": VPN}, [PRIVATE], PRIVATE),
+        # A host that already runs services keeps its address as long as it works.
         ({"has_services": True}, ALL_NETWORKS, PUBLIC),
         ({"has_services": True}, [PRIVATE], PRIVATE),
+        # A host keeps its address if it has peers that cannot test a new one.
         ({"stated": VPN, "has_other_peers": True}, ALL_NETWORKS, PUBLIC),
+        # `is_settled` means that the cluster already works with the current address.
         ({"is_settled": True}, [PRIVATE], PUBLIC),
     ],
 )
@@ -84,6 +90,7 @@ def test_an_address_that_two_hosts_have_is_not_chosen() -> None:
         'a = "127.0.0.1"',
         "a = 7",
         'a.b = "10.0.0.1"',
+        # Two hosts have the same address.
         'a = "fd00::1", b = "FD00::1"',
     ],
 )

@@ -70,6 +70,7 @@ def test_the_newest_release_wins_and_is_built_only_for_a_host_that_needs_it(
     build_mock: Mock,
     tmp_path: Path,
 ) -> None:
+    """`installed` is the prebuilt release on this machine. An empty string means no release."""
     if installed:
         install_release(tmp_path, installed)
     assert (choose_releases(on_host), build_mock.call_count) == (expected, build_count)
@@ -93,7 +94,8 @@ def test_without_building_prebuilt_release_is_required_only_for_new_hosts(
         choose_releases("")
     assert choose_releases(OLDER) == set()
     install_release(tmp_path, OLDER)
-    assert (choose_releases(""), build_mock.called) == ({OLDER}, False)
+    assert choose_releases("") == {OLDER}
+    assert not build_mock.called
 
 
 def test_failed_build_is_an_error_only_for_new_host(build_mock: Mock) -> None:

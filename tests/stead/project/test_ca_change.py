@@ -34,8 +34,8 @@ def test_only_issued_certificates_that_stay_in_use_are_affected() -> None:
     ]
     affected = find_affected_names(
         certificates,
-        ["shop.test", "new.test", "supplied.test", "*.shop.test", "*"],
-        ["shop.test", "given-up.test"],
+        domains=["shop.test", "new.test", "supplied.test", "*.shop.test", "*"],
+        former_domains=["shop.test", "given-up.test"],
     )
     assert affected == AffectedNames(
         new=("new.test",), existing=("shop.test",), of_other_services=("blog.test",)
@@ -85,6 +85,11 @@ def test_action_depends_on_recorded_ca_and_affected_domains(
     is_configured: bool,
     action: AuthorityAction,
 ) -> None:
+    """The project asks for the CA "new", and `recorded` is the CA that it last applied.
+
+    `has_account` means that the hosts have any CA set up, and `is_configured` means that they
+    already use the new one.
+    """
     assert (
         choose_action(
             affected,

@@ -72,7 +72,7 @@ def test_agent_transfers_files_and_keeps_running_after_errors(tmp_path) -> None:
         with pytest.raises(NotFoundError, match="core/none"):
             agent.call(RunCommand(["pkg", "path", "core/none", f"--root={tmp_path}", "--json"]))
         with pytest.raises(FormatError, match="path"):
-            agent.call(ReadFile(7))
+            agent.call(ReadFile(7))  # The path has the wrong type.
         agent.call(ReadFile(str(tmp_path / "a/file")), sink=received.append)
     finally:
         agent.close()
@@ -82,6 +82,7 @@ def test_agent_transfers_files_and_keeps_running_after_errors(tmp_path) -> None:
 
 @pytest.mark.slow
 def test_agent_exits_after_idle_timeout() -> None:
+    # The channel's idle timeout is 0.1 seconds.
     script = "from stead.project.agent import channel, main\nmain.serve(channel.Channel(0.1), '')"
     with subprocess.Popen(
         [sys.executable, "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE
@@ -113,6 +114,7 @@ def test_a_builder_writes_a_plan_and_builds_it_once(tmp_path, is_old) -> None:
         agent._lacks_typed_commands = is_old
         with pytest.raises(NotFoundError):
             agent.call(build)
+        # The build failed because there was no plan. `told` receives the progress messages.
         agent.call(InitPlan(build.home, build.source), told=lines.append)
         release = agent.call(build, told=lines.append)
         assert agent.call(build) == release

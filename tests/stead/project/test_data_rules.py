@@ -7,10 +7,11 @@ from stead.project.configuration.project_file import Login, Project
 from stead.project.data_rules import find_data_paths, reject_split_data
 from steadlib.errors import ConflictError
 
-TWO_HOSTS = (Login("", "a", ""), Login("", "b", ""))
+TWO_HOSTS = (Login.parse("a"), Login.parse("b"))
 
 
 def test_only_literal_paths_inside_data_directory_count_as_data() -> None:
+    """The directory itself, hidden paths, paths with variables and comments are ignored."""
     hook = """cd {{sh pkg.svc_data_path}}
     export HOME={{sh pkg.svc_data_path}}
     export DATA_DIR={{sh pkg.svc_data_path}}/guests XDG_CACHE_HOME={{sh pkg.svc_data_path}}/.cache/

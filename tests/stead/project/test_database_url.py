@@ -14,8 +14,10 @@ from steadlib.errors import ErrorCode, SteadError
 @pytest.mark.parametrize(
     ("code", "pending", "was_ready", "is_complete"),
     [
+        # Old hosts that cannot confirm the change are tolerated.
         (ErrorCode.CHANGE_UNCONFIRMED, 0, True, True),
         (ErrorCode.CHANGE_UNCONFIRMED, 1, True, None),
+        # An application that was already failing is tolerated.
         (ErrorCode.CHANGE_FAILED, 0, False, False),
         (ErrorCode.CHANGE_FAILED, 0, True, None),
         (ErrorCode.CHANGE_SUPERSEDED, 0, False, None),
@@ -24,10 +26,10 @@ from steadlib.errors import ErrorCode, SteadError
 def test_failed_url_change_stops_deployment_only_if_url_may_be_the_cause(
     monkeypatch, code, pending, was_ready, is_complete
 ):
-    """Old hosts that cannot confirm the change and instances that were already failing are
-    tolerated.
+    """`pending` counts the hosts that have yet to apply the change.
 
-    An `is_complete` of None means that the error is raised.
+    `is_complete` is False if some hosts may still need the old URL, and None if the error is
+    raised.
     """
 
     def store_secret(*_, **__):

@@ -13,12 +13,13 @@ from stead.project.configuration.project_file import Login, Project
 from steadlib.errors import ConflictError, SteadError
 from supervisor.model.messages.service import LoadOptions
 
-ONE_HOST, TWO_HOSTS = (Login("", "a", ""),), (Login("", "a", ""), Login("", "b", ""))
+ONE_HOST, TWO_HOSTS = (Login.parse("a"),), (Login.parse("a"), Login.parse("b"))
 PACKAGE = Package(
     exports={"port": "port"},
     defaults={"port": 8000, "host": "0.0.0.0"},
     variables=["ALLOWED_HOSTS"],
 )
+# Ports are hexadecimal (0016 is SSH), and free space is a block count and a block size.
 FRESH_HOST_SURVEY = "Welcome!\n" + "".join(
     f"stead-survey {line}\n"
     for line in ("system Linux", "systemd /run", "ports 0016", "free 999999 4096")
@@ -39,21 +40,22 @@ def test_removed_limits_and_instance_counts_are_reset() -> None:
 
 def test_hosts_are_updated_together_only_if_all_support_overlap() -> None:
     project = Project(name="s", domains=("s.org",))
+    # The warm-up is 70% of the default health-check period of 10 s.
     assert "--warm-up=7" in desired_state.build_load_options(project)
-    assert desired_state.choose_rollout_options(project, [True] * 3) == {
+    assert desired_state.choose_rollout_options(project, overlaps=[True] * 3) == {
         "max_unavailable": "3",
         "min_healthy_time": "10.000s",
         "count_warm_up": True,
     }
     assert (
-        desired_state.choose_rollout_options(project, [True, False, True])
-        == desired_state.choose_rollout_options(project, [])
+        desired_state.choose_rollout_options(project, overlaps=[True, False, True])
+        == desired_state.choose_rollout_options(project, overlaps=[])
         == {}
     )
     assert (
-        desired_state.choose_rollout_options(Project(name="s", rollout_batch_size=1), [True] * 3)[
-            "max_unavailable"
-        ]
+        desired_state.choose_rollout_options(
+            Project(name="s", rollout_batch_size=1), overlaps=[True] * 3
+        )["max_unavailable"]
         == "1"
     )
 
@@ -62,8 +64,15 @@ def test_hosts_are_updated_together_only_if_all_support_overlap() -> None:
 def test_health_check_period_is_capped_for_hosts_that_cannot_count_warm_up(
     period: str, sent: int
 ) -> None:
+    """Older hosts run the period after the warm-up, which itself takes 70% of the period.
+
+    Both must fit into 180 s, or into the period if that is longer: 180 - 105 = 75 s for "150s", and
+    240 - 168 = 72 s for "4m".
+    """
     project = Project(name="s", domains=("s.org",), health_check_period=period)
-    assert desired_state.choose_rollout_options(project, [True], can_count_warm_up=False) == {
+    assert desired_state.choose_rollout_options(
+        project, overlaps=[True], can_count_warm_up=False
+    ) == {
         "max_unavailable": "1",
         "min_healthy_time": f"{sent}.000s",
     }
@@ -73,6 +82,7 @@ def test_overlap_requires_restart_or_newer_release_with_same_user() -> None:
     current = Package(ident="s/s/2.0/20260101000000", overlap=True, user="hab")
     newer = replace(current, ident="s/s/2.0/20260102000000")
     assert desired_state.can_overlap(current, newer)
+    # None stands for a restart of the same release.
     assert desired_state.can_overlap(current, None)
     for other in ({"ident": "s/s/1.0/20260102000000"}, {"user": "root"}, {"overlap": False}):
         assert not desired_state.can_overlap(current, replace(newer, **other))
@@ -81,7 +91,9 @@ def test_overlap_requires_restart_or_newer_release_with_same_user() -> None:
 
 def test_configuration_is_derived_from_domains_and_hosts_idempotently() -> None:
     project = Project(name="s", hosts=ONE_HOST, domains=("s.org", "*.s.org"))
-    first = desired_state.build_config_changes(project, PACKAGE, {}, {8000, 8001})
+    first = desired_state.build_config_changes(
+        project, PACKAGE, applied={}, taken_ports={8000, 8001}
+    )
     allowed = {"ALLOWED_HOSTS": "s.org,.s.org,localhost,127.0.0.1"}
     assert first == {
         "web": {"domains": ["s.org", "*.s.org"]},
@@ -89,9 +101,12 @@ def test_configuration_is_derived_from_domains_and_hosts_idempotently() -> None:
         "host": "127.0.0.1",
         "env": allowed,
     }
-    assert desired_state.build_config_changes(project, PACKAGE, first, ()) == {}
+    assert desired_state.build_config_changes(project, PACKAGE, applied=first, taken_ports=()) == {}
     two_host_config = desired_state.build_config_changes(
-        Project(name="s", hosts=TWO_HOSTS, domains=("t.org",)), PACKAGE, first, ()
+        Project(name="s", hosts=TWO_HOSTS, domains=("t.org",)),
+        PACKAGE,
+        applied=first,
+        taken_ports=(),
     )
     assert (two_host_config["host"], two_host_config["env"]) == (
         "0.0.0.0",
@@ -100,6 +115,9 @@ def test_configuration_is_derived_from_domains_and_hosts_idempotently() -> None:
 
 
 def test_only_changed_dependencies_or_listen_address_require_full_restart() -> None:
+    """The arguments are each host's current dependencies, the new ones, and the changed
+    settings.
+    """
     redis = ["redis:s-redis.default"]
     assert (
         desired_state.find_restart_reason([redis, redis], redis, {"web": {}})
@@ -120,7 +138,10 @@ def test_values_set_by_user_are_preserved() -> None:
     applied = {"host": "10.0.0.1", "env": {"ALLOWED_HOSTS": "*"}}
     assert set(
         desired_state.build_config_changes(
-            Project(name="s", hosts=ONE_HOST, domains=("s.org",)), PACKAGE, applied, {80}
+            Project(name="s", hosts=ONE_HOST, domains=("s.org",)),
+            PACKAGE,
+            applied,
+            taken_ports={80},
         )
     ) == {"web"}
 
@@ -143,9 +164,11 @@ def test_application_with_local_data_is_limited_to_one_host(
         data_rules.reject_split_data(Project(name="s", hosts=TWO_HOSTS, **settings), package)
         message = ""
     except ConflictError as error:
-        message = error.next
-    assert advice in message
-    assert bool(message) is bool(advice)
+        message = error.next  # This is the suggested next step.
+    if advice:
+        assert advice in message
+    else:
+        assert message == ""
 
 
 @pytest.mark.parametrize(
@@ -175,7 +198,8 @@ def test_only_changes_to_existing_installation_need_confirmation() -> None:
     def describe_changes(survey_line: str) -> str:
         return "".join(
             preflight.describe_changes(
-                preflight.Survey.parse(f"{FRESH_HOST_SURVEY}stead-survey {survey_line}\n"), "2"
+                preflight.Survey.parse(f"{FRESH_HOST_SURVEY}stead-survey {survey_line}\n"),
+                release="2",
             )
         )
 
@@ -191,7 +215,7 @@ def test_only_changes_to_existing_installation_need_confirmation() -> None:
 def test_stored_options_are_parsed_into_load_options() -> None:
     project = Project(name="s", domains=("s.org",), limits={"cpu": "2"}, instances={"worker": 3})
     stored = [
-        "--max-unavailable=9",
+        "--max-unavailable=9",  # A later option overrides this one.
         *desired_state.build_load_options(project),
         "--limit=memory=",
         "--bind=",

@@ -23,6 +23,7 @@ def make_survey(glibc: str) -> Survey:
 
 
 def test_the_survey_reports_glibc() -> None:
+    # Run only the script's output function, `tell`, and the line that reports glibc.
     lines = [
         line for line in SURVEY_SCRIPT.splitlines() if line.startswith(("tell(", "tell glibc"))
     ]
@@ -35,13 +36,14 @@ def test_an_unsupported_host_is_refused() -> None:
         check_host_requirements(
             Login.parse("a"), make_survey("2.31"), runs_services=True, web=False
         )
-    assert raised.value.data["here"] == "2.31"
+    assert raised.value.data["here"] == "2.31"  # "here" is the host's glibc version.
 
 
 @pytest.mark.parametrize("glibc", ["2.34", "2.36", ""])
 def test_required_glibc_is_checked_before_anything_is_installed(
     tmp_path, monkeypatch, glibc
 ) -> None:
+    """The package needs glibc 2.36. Host b has `glibc`, and an unknown version ("") is accepted."""
     make_package(tmp_path, "acme/web", manifest=MANIFEST_LINE.format("2.36"))
     requests = []
 
@@ -73,4 +75,5 @@ def test_required_glibc_is_checked_before_anything_is_installed(
     else:
         deploy()
     assert installer.install.called == (glibc != "2.34")
+    # Either way, the builder is locked only once.
     assert requests.count(Lock) == 1

@@ -42,7 +42,11 @@ def build_history(*changes, by="ann"):
     [(["code"], 1), (["code", "variable"], 2), (["code", "host"], 1), (["restore", "code"], 2)],
 )
 def test_a_rollback_returns_to_the_state_before_the_last_change(changes, target):
-    assert history.choose_rollback_target(PROJECT, build_history(*changes), None).number == target
+    """States are numbered from 1. Adding a host does not count as a change to roll back."""
+    assert (
+        history.choose_rollback_target(PROJECT, build_history(*changes), number=None).number
+        == target
+    )
 
 
 @pytest.mark.parametrize(
@@ -50,32 +54,38 @@ def test_a_rollback_returns_to_the_state_before_the_last_change(changes, target)
 )
 def test_a_rollback_refuses_rather_than_reverting_an_earlier_change(changes):
     with pytest.raises(ConflictError):
-        history.choose_rollback_target(PROJECT, build_history(*changes), None)
+        history.choose_rollback_target(PROJECT, build_history(*changes), number=None)
 
 
 def test_an_interrupted_rollback_is_not_reverted_by_the_next_one():
+    """A state without a command was left by an interrupted command.
+
+    It counts as a rollback if it returns to the earlier state, and as a normal change otherwise.
+    """
     states = history.append_state(build_history("code"), replace(FIRST_STATE, command=""))
     with pytest.raises(ConflictError):
-        history.choose_rollback_target(PROJECT, states, None)
+        history.choose_rollback_target(PROJECT, states, number=None)
     changed = replace(FIRST_STATE, command="", deployment=Deployment(release="new"))
     states = history.append_state(states, changed)
-    assert history.choose_rollback_target(PROJECT, states, None).number == 3
+    assert history.choose_rollback_target(PROJECT, states, number=None).number == 3
 
 
 def test_rollback_to_number_cannot_cross_a_restore():
     states = build_history("restore", "code", "variable")
-    assert history.choose_rollback_target(PROJECT, states, 2).number == 2
+    assert history.choose_rollback_target(PROJECT, states, number=2).number == 2
     with pytest.raises(ConflictError):
-        history.choose_rollback_target(PROJECT, states, 1)
+        history.choose_rollback_target(PROJECT, states, number=1)
     with pytest.raises(NotFoundError):
-        history.choose_rollback_target(PROJECT, states, 9)
+        history.choose_rollback_target(PROJECT, states, number=9)
 
 
 def test_a_long_history_keeps_its_newest_states_linked():
     rng = Random(1)
     states = build_history(*rng.choices(["code", "variable", "host"], k=50))
+    # The last 20 of the 51 states are kept.
     assert [state.number for state in states] == list(range(32, 52))
     assert [state.parent for state in states[1:]] == [*map(history.hash_state, states[:-1])]
+    # A state that changes nothing is not appended.
     assert history.append_state(states, replace(states[-1], by="bob", command="")) == states
     assert Record.from_wire(to_plain(Record(states=states))).states == states
 
@@ -88,6 +98,7 @@ def test_a_host_that_is_behind_is_not_a_fork():
 
 @pytest.mark.parametrize(("command", "url"), [("up", "new"), ("set", "old")])
 def test_a_rollback_keeps_the_managed_keys_unless_the_user_has_set_them(command, url):
+    """Stead manages `host`, `web` and DATABASE_URL. Only a change by `stead set` is the user's."""
     old = {"host": "127.0.0.1", "env": {"MODE": "old", "DATABASE_URL": "old"}, "a.b": {"c": 1}}
     moved = {**old, "host": "::", "web": {"domains": ["shop.test"]}}
     changed = {**moved, "env": {"NEW": "1", "DATABASE_URL": "new"}}
@@ -98,7 +109,7 @@ def test_a_rollback_keeps_the_managed_keys_unless_the_user_has_set_them(command,
     ]
     expected = {**moved, "env": {"MODE": "old", "DATABASE_URL": url}}
     assert history.build_rollback_config(states, states[0]) == expected
-    assert history.choose_rollback_target(PROJECT, states, None).number == 2
+    assert history.choose_rollback_target(PROJECT, states, number=None).number == 2
 
 
 def test_settings_source_is_updated_only_when_settings_change():
@@ -120,6 +131,11 @@ def test_settings_source_is_updated_only_when_settings_change():
     ],
 )
 def test_a_clone_is_outdated_if_it_lacks_a_colleagues_settings(checkout, relation, is_outdated):
+    """Ann deployed the settings from commit a with uncommitted edits (`dirty`).
+
+    A colleague's clean checkout of the same commit cannot have those edits. `relation` says whether
+    commit a is an ancestor of the checkout ("included") or missing from the clone ("unknown").
+    """
     source = Deployment(release="", by="ann", commit="a", dirty=True)
     assert history.is_outdated_clone(Deployment(release="", **checkout), source, relation) is (
         is_outdated
@@ -135,7 +151,9 @@ def test_failed_deployments_are_listed_in_order_but_the_current_state_stays_firs
             for after, by in ((0, "ann"), (2, "bob"), (2, "cay"))
         ),
     )
+    # The newest row is first. A failure has no number, so its author identifies it here.
     rows = build_rows(record, nests_failures=False)
     assert [row.number or row.by for row in rows] == ["cay", "bob", 2, 1, "ann"]
+    # For JSON, each failure is nested in the state that it followed.
     rows = build_rows(record, nests_failures=True)
     assert [(row.number, len(row.failed_after)) for row in rows] == [(2, 2), (1, 0)]

@@ -20,6 +20,7 @@ from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.projects.record import Record
 
 ROLE = "arn:aws:iam::123456789012:role/team=shop"
+# These are service statuses. Only an isolated service has an `isolation` list, even if it is empty.
 SHARED_ROW = ServiceRow(service="shop", state="ready", because="")
 ISOLATED_ROW = ServiceRow(service="shop", state="ready", because="", isolation=[])
 
@@ -61,6 +62,7 @@ def test_existing_project_changes_isolation_only_with_explicit_setting(
 def test_a_new_project_is_isolated_and_uses_the_private_network(
     settings, options, expected, tmp_path
 ) -> None:
+    """`expected` is (isolated, uses the private network). A new project has no stored `options`."""
     hosts = Hosts(read_project(settings), tmp_path)
     hosts.project_record = Record(options=options)
     assert (hosts.is_isolated, hosts.uses_private_network) == expected
@@ -75,6 +77,7 @@ def test_a_new_project_is_isolated_and_uses_the_private_network(
     ],
 )
 def test_the_port_is_public_only_without_domains(settings, sources) -> None:
+    """`sources` are the networks that may connect, and [""] means none."""
     options = desired_state.build_load_options(read_project(settings), isolate=True)
     assert desired_state.read_load_options(options).publish == sources
 
@@ -109,8 +112,10 @@ def test_no_port_closes_before_the_rollout_has_succeeded(old, new, sources) -> N
 def test_an_older_client_cannot_deploy_an_isolated_project(isolate, tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(projects, "PROJECTS_DIR", str(tmp_path))
     record = Record(options=desired_state.build_load_options(read_project(""), isolate=isolate))
+    # The current client can both create and overwrite the record.
     for _ in range(2):
         projects.save_record(SaveRecord("shop", to_plain(record)))
+    # An older client sends a record that lacks the newer fields.
     with pytest.raises(ConflictError) if isolate else nullcontext():
         projects.save_record(SaveRecord("shop", {"revision": 7, "options": record.options}))
     assert projects.load_record("shop").revision == (0 if isolate else 7)

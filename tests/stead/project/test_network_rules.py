@@ -21,6 +21,7 @@ def build_statuses(*names: str) -> dict[str, TunnelStatus]:
 def test_the_range_avoids_the_routes_of_all_hosts_but_not_their_default_routes() -> None:
     vpn = TunnelStatus("a", routes=("0.0.0.0/0", "0.0.0.0/1", "128.0.0.0/1"))
     assert network_rules.choose_range(EMPTY_CONFIG, {"a": vpn}) == network_rules.RANGES[0]
+    # This host's networks overlap every candidate range except the last.
     crowded = TunnelStatus("b", routes=("10.0.0.0/8",), addresses=("192.168.208.7",))
     assert (
         network_rules.choose_range(EMPTY_CONFIG, {"a": vpn, "b": crowded})
@@ -39,6 +40,7 @@ def test_addresses_are_unique_and_survive_new_hosts_and_new_keys() -> None:
     assert second.hosts["d"].public_key == "new key"
     addresses = {IPv4Address(host.address) for host in second.hosts.values()}
     assert addresses == set(IPv4Network(small.range).hosts())
+    # All six addresses of the range are taken.
     assert network_rules.choose_address(second, "g") == ""
 
 
@@ -61,21 +63,26 @@ def test_the_ring_address_is_preferred_and_a_vpn_is_the_last_fallback() -> None:
 
 
 def test_an_endpoint_from_an_interrupted_test_is_chosen_again() -> None:
+    """An endpoint is kept only once the hosts use the tunnel, which `with_users` records."""
     statuses = build_statuses("a", "b")
     interrupted = network_rules.with_peers(EMPTY_CONFIG, "shop", statuses)
     interrupted.hosts["a"] = replace(interrupted.hosts["a"], endpoint="10.0.0.1")
     assert network_rules.with_peers(interrupted, "shop", statuses).hosts["a"].endpoint == ""
-    in_use = network_rules.with_users(interrupted, "shop", statuses, ())
+    in_use = network_rules.with_users(interrupted, "shop", statuses, groups=())
     assert network_rules.with_peers(in_use, "shop", statuses) == in_use
 
 
 def test_failed_endpoint_is_replaced_by_private_address_or_cleared() -> None:
     statuses = build_statuses("a", "b")
     config = network_rules.with_peers(EMPTY_CONFIG, "shop", statuses)
-    config = network_rules.with_users(config, "shop", statuses, ())
+    config = network_rules.with_users(config, "shop", statuses, groups=())
+    # A Link has the endpoint in use and its state. `preferred` is an endpoint that has failed.
     for current, link, expected in (
+        # The VPN address has failed, and the link fell back to the ring address.
         ("100.64.0.1", Link("192.0.2.1", "up", preferred="100.64.0.1"), ""),
+        # No path works, so nothing changes.
         ("10.0.0.1", Link("10.0.0.1", "unreachable"), "10.0.0.1"),
+        # The ring address has failed, and the link fell back to a private address.
         ("", Link("10.0.0.1", "up", preferred="192.0.2.1"), "10.0.0.1"),
     ):
         config.hosts["a"] = replace(config.hosts["a"], endpoint=current)
@@ -98,6 +105,7 @@ def test_a_project_that_leaves_keeps_the_hosts_of_other_projects_connected() -> 
     blog = network_rules.with_peers(EMPTY_CONFIG, "blog", build_statuses("b", "c"))
     both = network_rules.with_peers(blog, "shop", build_statuses("a", "b"))
     assert network_rules.without_peers(both, "shop", ["a", "b"]) == blog
+    # The difference consists of the changed values and the removed keys.
     assert network_rules.diff_configs(both, blog) == ({}, ["hosts.a", "networks.shop"])
     assert network_rules.without_peers(blog, "blog", ["b", "c"]) == NetworkConfig(range=blog.range)
 
@@ -116,7 +124,7 @@ def test_fallbacks_are_unset_when_an_older_tunnel_joins():
         "key", routes=("10.1.0.0/16",), addresses=("10.1.0.1",), has_fallbacks=True
     )
     statuses = {"a": first, "b": replace(first, addresses=("10.1.0.2",))}
-    before = network_rules.with_peers(EMPTY, "shop", statuses)
+    before = network_rules.with_peers(EMPTY_CONFIG, "shop", statuses)
     before = network_rules.with_users(before, "shop", statuses, groups=())
     after = network_rules.with_peers(before, "shop", statuses | {"older": TunnelStatus("key")})
     _, removed = network_rules.diff_configs(before, after)

@@ -55,6 +55,11 @@ class Clone:
 
 @pytest.mark.parametrize("origin", ["commit", "squashed branch", "older Stead", "second time"])
 def test_a_host_can_be_dropped_once_the_clone_has_listed_it(tmp_path, monkeypatch, origin):
+    """Ann has added web2 without committing it. `source` is the checkout from which she did so.
+
+    Its commit is missing after a squash merge, and an older Stead did not record it. In the case
+    "second time", the history has also listed web2 before.
+    """
     clone = Clone(tmp_path, monkeypatch)
     if origin == "second time":
         clone.commit("web1", "web2")
@@ -68,6 +73,7 @@ def test_a_host_can_be_dropped_once_the_clone_has_listed_it(tmp_path, monkeypatc
     clone.commit("web1", "web2")
     clone.commit("web1")
     assert not clone.is_refused(record)
+    # Discard the two commits that added and removed web2.
     clone.git("reset", "--hard", "HEAD~2")
     assert clone.is_refused(record)
 
@@ -76,6 +82,7 @@ def test_an_outdated_clone_does_not_bring_a_removed_host_back(tmp_path, monkeypa
     clone = Clone(tmp_path, monkeypatch)
     source = clone.commit("web1", "web2")
     state = State(deployment=source, at=clone.time + 1, hosts=("web1", "web2"))
+    # Ann has removed web2. Bob must name it, or commit its removal and then add it again.
     record = Record(states=(state, replace(state, hosts=("web1",))))
     clone.commit("web1", "web2")
     assert not clone.is_refused(record, "web2")
@@ -89,4 +96,5 @@ def test_a_shallow_clone_must_name_the_host(tmp_path, monkeypatch):
     clone = Clone(tmp_path, monkeypatch)
     record = Record(hosts={"2": Member(login="web2", source=clone.commit("web1"))})
     (tmp_path / ".git/shallow").write_text(clone.commit("web1").commit + "\n")
+    # The deployment is refused unless it names web2.
     assert (clone.is_refused(record), clone.is_refused(record, "web2")) == (True, False)

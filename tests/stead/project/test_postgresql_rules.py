@@ -30,7 +30,7 @@ def test_version_and_extensions_are_kept_unless_configured(setting, current, exp
 @pytest.mark.parametrize(
     ("setting", "error"),
     [
-        ("postgresql-version = 16", ConflictError),
+        ("postgresql-version = 16", ConflictError),  # It cannot load the data of version 18.
         ("postgresql-version = 12", FormatError),
         ("postgresql-version = 17.2", FormatError),
         ('postgresql-extensions = ["timescaledb"]', FormatError),

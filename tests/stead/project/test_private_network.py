@@ -66,6 +66,7 @@ def deploy(ring: FakeRing, project: Project, configured: list[FakeHost], *binds:
 
 
 def list_clients(ring: FakeRing) -> set[str]:
+    """Return the remote addresses from which PostgreSQL accepts connections."""
     clients = ring.read_config(POSTGRESQL)["clients"]
     return {client.removesuffix("/32") for client in clients} - {"127.0.0.1"}
 
@@ -137,11 +138,14 @@ def test_operator_needs_network_permission_only_if_deployment_changes_network(
     before: tuple[Project, int],
     after: tuple[Project, int],
 ) -> None:
+    """`before` and `after` are the settings and the number of hosts of two deployments."""
     deploy(ring, before[0], ring.hosts[: before[1]])
     hosts = ring.connect(after[0], ring.hosts[: after[1]])
+    # With the network permission, any deployment is allowed.
     lock_ring(ring, monkeypatch, "shop*", NETWORK_GROUP)
     operators.require_key(hosts, is_deployment=True)
     lock_ring(ring, monkeypatch, "shop*")
+    # Without it, commands other than deployments are still allowed.
     operators.require_key(hosts)
     try:
         operators.require_key(hosts, is_deployment=True)
@@ -233,10 +237,11 @@ def test_custom_database_url_keeps_working_as_hosts_change(ring: FakeRing) -> No
         hosts = deploy(ring, TUNNEL_ON, configured)
         assert ring.secrets[URL_KEY] == url
         assert all(can_use_url(ring, host) for host in configured)
-        assert private_network.list_problems(hosts)
+        assert private_network.list_problems(hosts)  # The custom URL bypasses the tunnel.
     ring_ips = {first.ring_ip, third.ring_ip}
     assert list_clients(ring) == ring_ips | list_tunnel_addresses(first, third)
 
+    # Once the custom URL is removed, the database is reachable only through the tunnel.
     del ring.configs[TUNNEL_ON.group][URL_KEY]
     assert private_network.list_problems(deploy(ring, TUNNEL_ON, [first, third])) == []
     assert list_clients(ring) == list_tunnel_addresses(first, third)
@@ -317,6 +322,7 @@ def test_a_deployment_fails_while_a_tunnel_in_use_is_broken(
     with pytest.raises(UnavailableError):
         deploy(ring, TUNNEL_ON, [first, second])
     assert ring.read_config(NETWORK_GROUP) == config
+    # A link that works through a fallback address is sufficient.
     first.links = {second.member_id: Link("10.0.0.2", "up", preferred=second.ring_ip)}
     deploy(ring, TUNNEL_ON, [first, second])
 
@@ -345,6 +351,9 @@ def test_postgresql_admits_new_ring_addresses_before_the_url_is_rolled_out(ring:
 def test_tolerated_broken_link_fails_final_check(
     ring: FakeRing, monkeypatch: pytest.MonkeyPatch, peer: int, force: bool
 ) -> None:
+    """A broken link to the data host (peer 0) is tolerated only with `force`, unlike other
+    links.
+    """
     monkeypatch.setattr(private_network, "HANDSHAKE_TIMEOUT_S", 0)
     monkeypatch.setattr(private_network, "TEST_TIMEOUT_S", 0)
     hosts, third = deploy(ring, TUNNEL_ON, ring.hosts), ring.hosts[2]

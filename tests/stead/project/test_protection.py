@@ -22,8 +22,9 @@ from steadlib.errors import ConflictError, SteadError
     [
         (None, True, (), True),
         (None, True, ("10.0.0.0/8",), True),
-        (None, True, ("0.0.0.0/0",), False),
-        (None, False, (), False),
+        (None, True, ("0.0.0.0/0",), False),  # The port is published to everyone.
+        (None, False, (), False),  # Without isolation, no firewall closes the port.
+        # The host cannot install nftables, or cannot use it.
         ("INSTALL_SCRIPT", True, (), False),
         ("TEST_SCRIPT", True, (), False),
     ],

@@ -32,12 +32,13 @@ def test_only_services_of_the_project_that_should_serve_count_as_down() -> None:
         | make_services("shop-backup", ready=False, schedule="daily")
         | make_services("shop-redis", ready=False, desired="down")
     )
+    # `blog` is another project, the backup is a scheduled job, and Redis was stopped on purpose.
     assert list_down_services("shop", services) == ["shop", "web-server"]
 
 
 def test_a_host_that_is_down_reboots_first_and_the_data_host_last() -> None:
     hosts = {label: make_services("shop", ready=label != "c") for label in "abcd"}
-    assert order_hosts("shop", list(hosts), hosts, "a") == ["c", "b", "d", "a"]
+    assert order_hosts("shop", list(hosts), hosts, data_host="a") == ["c", "b", "d", "a"]
 
 
 def test_services_that_no_other_host_provides_are_interrupted() -> None:
@@ -59,6 +60,7 @@ def test_services_that_no_other_host_provides_are_interrupted() -> None:
         (make_services("shop", health="unknown"), make_services("shop", health="unknown"), []),
         (make_services("shop"), make_services("shop", degraded="x"), ["shop"]),
         (make_services("shop", degraded="x"), make_services("shop", degraded="x"), []),
+        # The project's own service must be ready even if it was down before. Others need not be.
         (make_services("shop", ready=False), make_services("shop", ready=False), ["shop"]),
         (make_services("blog", ready=False), make_services("blog", ready=False), []),
         (make_services("blog"), make_services("blog", ready=False), ["blog"]),
@@ -82,6 +84,7 @@ def test_a_host_recovers_when_its_services_are_as_healthy_as_before(
     ],
 )
 def test_a_shutdown_inhibitor_prevents_a_reboot(output, is_blocked) -> None:
+    """`output` has logind's inhibited actions as a D-Bus string, possibly after a login banner."""
     ssh = SimpleNamespace(run=lambda _: output, login=SimpleNamespace(label="web1"))
     with pytest.raises(ConflictError) if is_blocked else nullcontext():
         require_no_inhibitor(ssh)

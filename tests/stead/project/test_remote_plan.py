@@ -15,6 +15,7 @@ def receive(project: Path, files: dict[str, bytes]) -> None:
     """Apply `files` to the project as if the build host had sent them back."""
     path = write_tar(project.parent / "a.tar", [(member(name), files[name]) for name in files], "w")
     with path.open("rb") as archive:
+        # The dictionary has the files as they were originally sent to the build host.
         update_plan_files(archive, project, {"pylock.toml": b"original"}, sender="builder")
 
 

@@ -26,7 +26,7 @@ from tests.support.projects.fake_ring import FakeRing
 from tests.support.projects.round_trips import ROLLOUT, trace_round_trips
 
 ROUND_TRIPS_MAX = 25
-SSH_COMMANDS = 3  # The fake hosts need no login, survey or start of the agent.
+SSH_COMMANDS = 3  # Real hosts also need a login, an inspection and the start of the agent.
 FIRST, SECOND = f"shop/shop/{FIRST_RELEASE}", "shop/shop/1/20260102000000"
 PROJECT = f"""name = "shop"
 hosts = ["web1", "web2", "web3"]
@@ -73,8 +73,14 @@ def test_snapshots_keep_redeployment_within_round_trip_limit(ring, has_snapshots
     agents = [FakeAgent(host, abilities) for host in ring.hosts]
     deploy(agents, FIRST)
     requests = deploy(agents, SECOND)
-    assert (SSH_COMMANDS + len(requests) <= ROUND_TRIPS_MAX) == has_snapshots, " ".join(requests)
-    assert (requests.count(ROLLOUT), requests.count("save_record")) == (1, 3)
+    round_trips = SSH_COMMANDS + len(requests)
+    if has_snapshots:
+        assert round_trips <= ROUND_TRIPS_MAX, " ".join(requests)
+    else:
+        assert round_trips > ROUND_TRIPS_MAX, " ".join(requests)
+    # The cache must not change the number of writes.
+    assert requests.count(ROLLOUT) == 1
+    assert requests.count("save_record") == 3
     for agent in agents:
         states = Record.from_wire(agent.record).states
         assert [state.deployment.release for state in states] == [FIRST, SECOND]
@@ -101,15 +107,20 @@ def test_host_with_missing_project_record_receives_it(ring):
     ],
 )
 def test_cached_response_is_discarded_when_it_may_be_stale(operation, age_s, kept):
+    """`operation` runs on web1, and `kept` lists the hosts whose cached response stays valid.
+
+    An installation affects only its own host, but the last two operations may affect any host.
+    """
     snapshots, query = Snapshots(), operations.GetInventory()
     for host in ("web1", "web2"):
-        snapshots.store(host, [(query, Response())], 0)
+        snapshots.store(host, [(query, Response())], now_s=0)
     snapshots.discard_outdated("web1", operation)
     assert [host for host in ("web1", "web2") if snapshots.find(host, query, age_s)] == kept
 
 
 @pytest.mark.parametrize(("error", "expected"), [(UnavailableError, 1), (NotFoundError, 3)])
 def test_snapshot_stops_querying_unavailable_supervisor(monkeypatch, error, expected):
+    """`expected` is how many of the three queries are attempted. A failed query yields None."""
     dispatch = Mock(return_value=Response(error=error_to_wire(error("supervisor", "fails"))))
     monkeypatch.setattr(main, "dispatch", dispatch)
     request = operations.ReadSnapshot([operations.ListClaims().to_call()] * 3)

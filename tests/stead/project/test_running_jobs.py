@@ -32,20 +32,22 @@ class JobHost(Host):
 def test_a_stop_waits_until_the_job_has_finished(monkeypatch):
     monkeypatch.setattr(running_jobs, "POLL_S", 0)
     host = JobHost("web1", "shop", polls=5)
-    assert running_jobs.wait({host: ["shop"]}, 60) == []
+    assert running_jobs.wait({host: ["shop"]}, wait_s=60) == []
     assert host.polls == 0
 
 
 def test_job_still_running_after_timeout_is_reported(capsys):
+    # Only `shop` is being stopped, so the job of `forum` is ignored.
     scope = {JobHost("web1", "shop", "forum"): ["shop"]}
-    assert running_jobs.wait(scope, 0) == [RunningJob("web1", "shop", "invoices", "1")]
+    assert running_jobs.wait(scope, wait_s=0) == [RunningJob("web1", "shop", "invoices", "1")]
     assert len(running_jobs.plan(scope)) == 1
-    running_jobs.finish(scope, 3600)  # The same run gets no second wait.
+    running_jobs.finish(scope, wait_s=3600)  # The same run gets no second wait.
     assert "invoices" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("neighbor", "clients"), [("forum", []), ("shop-redis", ["shop"])])
 def test_a_reboot_affects_all_local_jobs_and_the_clients_of_a_database(neighbor, clients):
+    """Host web1 reboots. Jobs on web2 are affected only if their database runs on web1."""
     first, second = JobHost("web1", "shop", neighbor), JobHost("web2", "shop", "forum")
     hosts = SimpleNamespace(project=Project(name="shop"), connected=[first, second])
     jobs = running_jobs.read_running(running_jobs.select_host(hosts, first))

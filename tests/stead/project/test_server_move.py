@@ -31,6 +31,7 @@ def test_a_server_is_built_only_if_the_former_host_lacks_its_package(monkeypatch
         connected=[new_host, other_host, former_host],
     )
     builder, copies = Mock(), []
+    # Record each package transfer as (source, destination hosts).
     for name in ("copy_artifacts", "copy_from_builder"):
         monkeypatch.setattr(
             packages, name, lambda _, source, *rest: copies.append((source, rest[-1]))

@@ -12,6 +12,7 @@ TWO_HOSTS = {name: Member(login=f"me@{name}", member_id=f"id-{name}") for name i
 
 
 def test_a_site_that_needs_a_password_is_closed_until_it_has_one():
+    """The second argument is the proxy's current rules. An empty value removes a rule."""
     project = parse_project("password = true")
     closed = {site_rules.PASSWORD_KEY: site_rules.NO_PASSWORD_YET}
     assert site_rules.build_rule_changes(project, {}) == closed
@@ -49,9 +50,12 @@ def test_an_invalid_setting_is_rejected(line):
         *(({"status": status}, "", False) for status in (200, 302, 401, 403, 404)),
         *(({"status": status}, "", True) for status in (400, 500, 503)),
         ({"status": 500}, "check-home-page = false", False),
+        # A gateway error means that the request did not reach the application.
         ({"status": 503}, "check-home-page = false", True),
+        # `group` is the service to which the proxy has routed the request.
         ({"status": 404, "group": "none"}, "", True),
         ({"status": 200, "group": "shop-staging.default"}, "", True),
+        # An old proxy reports no group, and cannot enforce a password.
         ({"status": 200, "group": ""}, "", False),
         ({"status": 200, "group": ""}, "password = true", True),
         ({"error": "timed out"}, "", True),
@@ -77,6 +81,10 @@ def test_site_check_fails_on_error_or_response_from_other_service(response, sett
     ],
 )
 def test_jobs_run_once_unless_the_project_has_run_them_on_each_host(settings, record, jobs):
+    """A record with options but without `default_jobs` is from an older version of Stead.
+
+    That version ran scheduled jobs on every host.
+    """
     options = desired_state.build_load_options(parse_project(settings), record)
     assert desired_state.read_load_options(options).jobs == jobs
 

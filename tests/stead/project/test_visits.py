@@ -11,6 +11,7 @@ from stead.project import outside_check, visitor
 from stead.project.ssh_transport.ssh import Ssh
 from tests.support.projects.project_files import parse_project
 
+# Each value says whether the domain has HTTPS.
 DOMAINS = {"shop.test": False, "*.shop.test": False}
 CLOSED_ADDRESS = "127.0.0.2"
 
@@ -57,7 +58,7 @@ def check_site(address="127.0.0.1", settings="", domains=DOMAINS):
         ({"/": 404}, "passed"),
         ({"/": "/broken#top"}, "failed"),
         ({"/": "http://www.shop.test/broken"}, "failed"),
-        ({"/": "/"}, "failed"),
+        ({"/": "/"}, "failed"),  # This is a redirect loop.
         ({"/": "/", "with cookie": 200}, "passed"),
         ({"/": "/a b", "/a%20b": 200}, "passed"),
         ({"/": "http://login.other.test/broken"}, "passed"),
@@ -71,6 +72,7 @@ def test_redirects_are_followed_only_within_project_domains(pages, site, result)
 
 def test_a_closed_port_fails_only_if_visitors_take_the_same_route(pages):
     assert check_site(CLOSED_ADDRESS) == ["port failed"]
+    # An empty address means that this machine has no direct route to the host.
     assert check_site("") == ["port unverified"]
     assert check_site(CLOSED_ADDRESS, 'allow-from = ["192.0.2.0/24"]') == ["port unverified"]
     assert check_site(CLOSED_ADDRESS, "check-from-outside = false") == []
@@ -99,5 +101,6 @@ def test_a_protected_site_must_ask_for_its_password(pages):
 )
 def test_jump_host_or_forwarded_port_is_not_a_direct_route(config, address):
     ssh = Mock(_config={"hostname": "web1", **config})
+    # This is $SSH_CONNECTION. The server listens on 2200, so port 2222 must be forwarded.
     ssh.run.return_value = "192.0.2.1 50000 192.0.2.2 2200\n"
     assert Ssh.find_direct_address(ssh) == address

@@ -14,6 +14,7 @@ from steadlib.errors import FormatError
 
 
 def test_cleanup_keeps_latest_build_even_if_others_have_later_timestamps(tmp_path: Path) -> None:
+    """The five newest builds are kept, and so is the one that was just built, dated 2026."""
     (artifacts := tmp_path / "root/cache/artifacts").mkdir(parents=True)
     for year in (2020, 2026, *range(2030, 2035)):
         (artifacts / f"shop-shop-1-{year}0101000000-x86_64-linux.hart").touch()
@@ -32,8 +33,10 @@ def test_upload_and_download_work_after_rejected_upload(tmp_path: Path) -> None:
     remote = str(tmp_path / "remote")
     with closing(Agent(None, as_root=False)) as agent:
         with pytest.raises(FormatError):
+            # The raw content is not a tar archive.
             agent.call(Unpack(remote), source=[content])
         agent.call(Unpack(remote), source=stream_archive(tmp_path, [name]))
+        # `thing` names the transfer in error messages.
         with open_tar_sink(copy, thing="download") as sink:
             agent.call(Pack(remote, [name]), sink=sink)
         with open_tar_sink(copy, thing="empty download") as sink:

@@ -33,6 +33,7 @@ MARIADB_DUMP = (
 @pytest.mark.parametrize(
     ("summarize", "dump", "old", "new", "differences"),
     [
+        # The order of rows and the formatting of a definition do not matter.
         (summarize_postgresql, POSTGRESQL_DUMP, b"41\n42", b"42\n41", []),
         (summarize_postgresql, POSTGRESQL_DUMP, b"(id > 0)", b"((id > 0))", []),
         (
@@ -66,12 +67,14 @@ MARIADB_DUMP = (
         (
             summarize_mariadb,
             MARIADB_DUMP,
+            # The same rows are split across two INSERT statements.
             b"(1,'a'),\n",
             b"(1,'a');\nINSERT INTO `notes` VALUES\n",
             [],
         ),
         (
             summarize_mariadb,
+            # The rows of a table with generated columns are counted but not compared.
             MARIADB_DUMP.replace(b"(\n);", b"(\n `n` int GENERATED ALWAYS AS (1)\n);", 1),
             b"'b'",
             b"'c'",
@@ -98,6 +101,7 @@ def test_only_meaningful_dump_differences_are_reported(
 ) -> None:
     """The restored dump is simulated by replacing `old` with `new` in the saved dump."""
     assert old in dump
+    # Only the PostgreSQL function takes a dictionary in which it records column orders.
     arguments = [{}] if summarize is summarize_postgresql else []
     saved, restored = (
         summarize(text.splitlines(keepends=True), *arguments)
@@ -108,6 +112,7 @@ def test_only_meaningful_dump_differences_are_reported(
 
 @pytest.mark.parametrize(("row", "is_equal"), [(b"1\t7\ta", True), (b"1\ta\t7", False)])
 def test_rows_are_compared_by_column_name(row: bytes, is_equal: bool) -> None:
+    """The restored dump swaps the last two columns, so its values must be swapped too."""
     template = (
         b"-- Data for Name: log (in); Type: TABLE DATA; Schema: public; Owner: app\n"
         b'COPY public."log (in)" (%s) FROM stdin;\n%s\n\\.\n'
@@ -121,7 +126,9 @@ def test_rows_are_compared_by_column_name(row: bytes, is_equal: bool) -> None:
 @pytest.mark.parametrize(
     ("path", "overrides"),
     [
+        # A file in the data directory is read from the restored copy of that directory.
         ("/svc/db/data/pgdata/tls.crt", ["ssl_cert_file=tls.crt"]),
+        # Other files of the service cannot be used until the restored server is live.
         ("/svc/db/files/tls.crt", ["ssl=off"]),
         ("/etc/ssl/tls.crt", []),
         ("tls.crt", []),

@@ -42,12 +42,13 @@ def test_the_replaced_data_is_kept(tmp_path: Path) -> None:
 def test_interrupted_exchange_is_reverted_even_if_first_revert_is_interrupted(
     tmp_path, monkeypatch, apply_renames: int, revert_renames: int
 ) -> None:
+    """The parameters are the numbers of renames that succeed before each interruption."""
     exchange, rename = create_exchange(tmp_path), Path.rename
     before = read_tree(exchange.data)
     for action, limit in (
         (exchange.apply, apply_renames),
         (exchange.revert, revert_renames),
-        (exchange.revert, 99),
+        (exchange.revert, 99),  # This limit is never reached.
     ):
         calls = count()
 
@@ -65,7 +66,7 @@ def test_interrupted_exchange_is_reverted_even_if_first_revert_is_interrupted(
 def test_writes_to_restored_data_can_be_kept_after_a_rollback(tmp_path: Path) -> None:
     (exchange := create_exchange(tmp_path)).apply()
     (exchange.data / "a").write_text("acknowledged")
-    for _ in range(2):
+    for _ in range(2):  # Repeating the steps must not lose the write.
         exchange.revert()
         assert read_tree(exchange.preserve_reverted_data())["former/a"] == "acknowledged"
     assert (exchange.data / "a").read_text() == "data/a"

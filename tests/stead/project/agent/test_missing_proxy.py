@@ -26,12 +26,14 @@ def test_loading_missing_proxy_fails_only_for_old_client(
     monkeypatch.setattr(projects, "InstalledTree", lambda _: tree)
     monkeypatch.setattr(projects, "PROJECTS_DIR", str(tmp_path))
     monkeypatch.setattr(control, "exchange", lambda *_: "loaded")
+    # An old client is recognizable by its project record, which lacks the newer fields.
     record = {"revision": 1} if is_old_client else to_plain(Record())
     channel = Mock()
     channel.receive.side_effect = [
         Call(operation="save_record", fields={"service": "shop", "value": record}),
         Call(operation="inventory"),
         *(
+            # A "question" forwards a command to the supervisor.
             Call(operation="question", fields={"command": "load", "fields": {"ident": ident}})
             for ident in ("acme/shop", "stead/web-server")
         ),
@@ -42,6 +44,7 @@ def test_loading_missing_proxy_fails_only_for_old_client(
     *_, inventory, application, proxy = (call.args[0] for call in channel.send.call_args_list)
     assert application.result == "loaded"
     if is_old_client and not installed:
+        # The agent lists the missing proxy as installed, and reports the error when it is loaded.
         assert inventory.result.installed[0].startswith("stead/web-server/")
         assert isinstance(error_from_wire(proxy.error), ServiceError)
     else:

@@ -23,6 +23,7 @@ def test_a_program_is_stopped_when_the_disk_reaches_its_reserve(
     assert run_guarded(["sh", "-c", "touch $(seq 90); sleep 0.2"], cwd=tmp_path, guard=guard).ok
     with pytest.raises(StorageError, match="does not have enough free space"):
         run_guarded(["sh", "-c", "touch 91; exec sleep 600"], cwd=tmp_path, guard=guard)
+    # A new guard on a nearly full disk allows half of the remaining space to be used.
     assert run_guarded(
         ["sh", "-c", "touch 92; sleep 0.2"], cwd=tmp_path, guard=DiskGuard(tmp_path)
     ).ok, "a small backup still works"

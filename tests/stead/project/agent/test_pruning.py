@@ -28,6 +28,7 @@ def test_a_builder_keeps_only_the_conda_packages_of_its_remaining_builds(tmp_pat
         release: install(root, root.artifacts, str(release))
         for release in (old, runtime, compiler, foreign)
     }
+    # Five builds are kept, so build 0 is deleted. It is the only one that needs `old`.
     for number in range(6):
         newest = f"shop/web/{number}/2026010100000{number}"
         needs = (runtime if number else old,)
@@ -53,9 +54,11 @@ def test_host_prunes_only_unused_packages_uploaded_by_deployments(
     used = install(root, packages_dir, "shop/lib")
     dependency = install(root, packages_dir, "core/zlib")
     unused = install(root, packages_dir, "shop/web", needs=(ident("core/zlib"),))
+    # This package was installed manually, so it stays, and so does its dependency.
     install(root, tmp_path / "own", "shop/tool", needs=(ident("shop/lib"),))
     projects.mark_sent(MarkSent([used.name, dependency.name, unused.name]))
 
+    # `holds` means that the host keeps the archive files of its installed packages.
     projects.prune(Prune(origin="shop", holds=keeps_archives))
     assert InstalledTree(root).list_directories() == {ident("shop/lib"), ident("shop/tool")}
     assert list(packages_dir.glob("*.hart")) == ([used] if keeps_archives else [])

@@ -43,7 +43,9 @@ def test_truncated_file_is_an_error_only_if_it_is_a_known_database(
 ) -> None:
     (data_dir / "cut.bin").write_bytes(truncated := (data_dir / "whole.db").read_bytes()[:8192])
     first = back_up(data_dir)
-    assert ([*first.digests], len(first.warnings), first.errors) == (["whole.db"], 1, {})
+    assert [*first.digests] == ["whole.db"]  # Only intact databases get a checksum.
+    assert len(first.warnings) == 1
+    assert first.errors == {}
     assert [*back_up(data_dir, "cut.bin").errors] == ["cut.bin"]
     assert (data_dir / "cut.bin").read_bytes() == truncated
 
@@ -60,12 +62,17 @@ def test_truncated_file_is_an_error_only_if_it_is_a_known_database(
 def test_application_database_is_recognized_by_path_in_first_backup(
     name: str, known: list[str] | None, expected: bool
 ) -> None:
+    """A file needs a database extension to count.
+
+    If there is a list of known databases (`known` is not None), an unlisted file must also be at
+    the top level of the data directory.
+    """
     assert is_application_database(name, known) is expected
 
 
 def test_a_file_that_was_never_intact_does_not_become_a_known_database() -> None:
     results = CopyResults(digests={"a.db": "0"}, errors={"b.db": "", "uploads/c.db": ""})
-    assert results.list_known(["b.db", "deleted.db"]) == ["a.db", "b.db"]
+    assert results.list_known(previously_known=["b.db", "deleted.db"]) == ["a.db", "b.db"]
 
 
 def test_idle_database_is_copied_byte_for_byte(data_dir: Path) -> None:
@@ -82,6 +89,7 @@ def test_copy_includes_only_committed_wal_transactions(data_dir: Path) -> None:
             "INSERT INTO t VALUES (2);"
         )
         digests = back_up(data_dir).digests
+    # `restore_copies` returns the checksum mismatches.
     assert restore_copies(data_dir.with_name("copies"), data_dir, digests) == []
     with closing(sqlite3.connect(data_dir / "live.db")) as restored:
         assert restored.execute("SELECT n FROM t").fetchall() == [(1,)]

@@ -74,6 +74,7 @@ def set_user(monkeypatch: pytest.MonkeyPatch, comment: str, shell: str = NO_LOGI
 
 
 def remove(system: SystemPaths, *, purge: bool, root: str = "hab") -> list[str]:
+    """Uninstall Stead, and return the paths that could not be deleted."""
     return remove_stead(find_installation(Root(system.prefix / root), system), purge=purge)
 
 
@@ -136,6 +137,7 @@ def test_purge_keeps_unrelated_files(system: SystemPaths) -> None:
 def test_only_a_user_that_stead_created_is_deleted(
     system: SystemPaths, monkeypatch: pytest.MonkeyPatch, comment: str, shell: str, is_deleted: bool
 ) -> None:
+    """A login shell or another program's comment shows that Stead did not create the user."""
     set_user(monkeypatch, comment, shell)
     remove(system, purge=True)
     assert ("userdel hab" in read_commands(system)) == is_deleted
@@ -145,6 +147,7 @@ def test_only_a_user_that_stead_created_is_deleted(
     "name",
     [
         "lib/systemd/system/stead.service",
+        # The next two files belong to Chef Habitat.
         "hab/launcher/PID",
         "hab/pkgs/core/hab/1.6.1243/20241227194506/IDENT",
         "etc/systemd/system/stead-depot.service",
@@ -160,6 +163,7 @@ def test_uninstall_is_refused_if_another_installation_uses_the_files(
 
 
 def test_a_wrong_root_is_refused(system: SystemPaths) -> None:
+    """The root must match the systemd unit. Without a unit, it must contain an installation."""
     write_files(system, {"home/projects/thesis", "home/cache/page"})
     with pytest.raises(ConflictError):
         remove(system, purge=True, root="home")
@@ -175,6 +179,7 @@ def test_nothing_is_deleted_while_services_may_run(
     monkeypatch.setattr(uninstall, "send", lambda *_, **__: None)  # A supervisor responds.
     with pytest.raises(ConflictError):
         remove(system, purge=True)
+    # Now systemd fails to stop the unit.
     system.locate("/programs/systemctl").write_text("#!/bin/sh\nexit 1\n")
     with pytest.raises(ServiceError):
         remove(system, purge=True)
@@ -189,6 +194,7 @@ def test_a_service_that_outlived_its_supervisor_prevents_the_removal(system: Sys
             ["/bin/cat"],
             stdin=subprocess.PIPE,
             cwd=system.locate("/hab/svc/web"),
+            # This variable marks a process as one that a supervisor has started.
             env={"STEAD_START_ID": "0123456789abcdef0123456789abcdef"},
         ),
         pytest.raises(ConflictError),

@@ -42,6 +42,7 @@ def test_unnumbered_backup_with_future_timestamp_is_not_newest() -> None:
         Snapshot(id=str(days), at=NOW - days * DAY_S) for days in (-200, 1, 0)
     )
     assert sort_snapshots([today, future, yesterday], NOW) == [future, yesterday, today]
+    # Any numbered backup, even one from 300 days ago, sorts after the unnumbered ones.
     assert sort_snapshots([*make_snapshots(300), future, today], NOW)[-1].sequence == 1
 
 
@@ -49,6 +50,7 @@ def test_retention_keeps_daily_weekly_and_monthly_backups() -> None:
     # The last backup is from Friday, 4 October 2024.
     snapshots = make_snapshots(*range(365, -1, -1))
     kept = set(snapshots) - set(choose_expired(snapshots, NOW))
+    # The ages in days cover 7 days, 4 weeks (0, 5, 12, 19) and 6 months (0, 4, 34 to 126).
     assert sorted((NOW - snapshot.at) / DAY_S for snapshot in kept) == [
         0,
         1,
@@ -71,10 +73,10 @@ def test_retention_keeps_daily_weekly_and_monthly_backups() -> None:
     [
         ("", False),
         ("aaa", False),
-        ("aabb", False),
-        ("aaba", True),
+        ("aabb", False),  # Host b has replaced host a.
+        ("aaba", True),  # Host a writes again after it was replaced.
         ("abab", True),
-        ("ab" + "a" * 10, False),
+        ("ab" + "a" * 10, False),  # All recent backups are from one host.
     ],
 )
 def test_backups_from_replaced_host_are_detected(writers: str, expected: bool) -> None:
@@ -86,6 +88,7 @@ def test_backups_from_replaced_host_are_detected(writers: str, expected: bool) -
 
 
 def test_wrong_clock_does_not_expire_backups() -> None:
+    # A week of daily backups is followed by 30 backups that are dated in the future.
     history = make_snapshots(*range(6, -1, -1), *range(-200, -230, -1))
     assert choose_expired(history, NOW) == []
     assert choose_expired(make_snapshots(*range(30, 0, -1)), now_s=0) == []
@@ -97,14 +100,20 @@ def test_the_last_complete_backup_outlives_any_number_of_incomplete_ones() -> No
         for day in range(1, 400)
     ]
     expired = choose_expired(snapshots, NOW)
-    assert (snapshots[0] in expired, snapshots[1] in expired) == (True, False)
+    assert snapshots[0] in expired
+    assert snapshots[1] not in expired  # This is the last complete backup.
 
 
 def test_the_last_backup_that_passed_its_test_never_expires() -> None:
-    assert [snapshot.id for snapshot in choose_expired(make_snapshots(*[0] * 7), NOW, "1")] == ["2"]
+    """Of seven simultaneous backups, the last five and the tested one are kept."""
+    assert [
+        snapshot.id
+        for snapshot in choose_expired(make_snapshots(*[0] * 7), NOW, last_passed_id="1")
+    ] == ["2"]
 
 
 def test_tested_backup_is_identified_by_time_of_restore_test() -> None:
+    """The test ran 1.5 days ago, when the second backup was the newest."""
     assert find_last_passed(make_snapshots(3, 2, 1), BackupState(tested=NOW - 1.5 * DAY_S)) == "2"
 
 
@@ -114,6 +123,7 @@ def test_frequent_backups_are_bounded_and_cover_the_last_day(interval_s, days) -
     kept = [manual]
     for number in range(1, int(days * DAY_S / interval_s)):
         now_s = NOW + number * interval_s
+        # One backup per day has a database dump. The others need the write-ahead log.
         needs_log = now_s % DAY_S != 3600
         kept.append(
             Snapshot(
@@ -127,6 +137,7 @@ def test_frequent_backups_are_bounded_and_cover_the_last_day(interval_s, days) -
     times = [now_s - DAY_S, *(item.at for item in kept if item.at > now_s - DAY_S)]
     assert max(later - earlier for earlier, later in pairwise(times)) <= 3600
     assert not any(item.needs_log for item in kept if item.at < now_s - 2 * DAY_S)
+    # A manual backup is kept for seven days.
     assert (manual in kept) is (days < 7)
 
 
@@ -139,6 +150,7 @@ def test_a_copy_that_has_expired_is_not_fetched_again() -> None:
 
 @pytest.mark.parametrize(("days", "is_kept"), [(29, True), (31, False)])
 def test_the_last_dump_before_an_upgrade_is_kept_for_a_month(days, is_kept) -> None:
+    """A database upgrade starts a new generation of the data, which the later backups have."""
     last = Snapshot(id="last", at=NOW + 1, sequence=1)
     later = [
         Snapshot(id=str(day), at=NOW + 2 + day * DAY_S, sequence=2 + day, generation=1)

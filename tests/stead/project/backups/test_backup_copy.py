@@ -14,6 +14,7 @@ from stead.project.backups.backup_copy import read_catalog, update_catalog, upda
 from steadlib.errors import FormatError, ServiceError
 from supervisor.model.projects.backup_state import BackupState
 
+# The values are timestamps: the repository was checked when its last backup was saved.
 CHECKED_STATE = BackupState(saved=1, checked=1)
 
 
@@ -52,6 +53,7 @@ def test_the_copy_loses_a_backup_only_if_it_has_expired(tmp_path, is_expired):
     download = create_repository(tmp_path / "work/shop", b"new")
     update_copy(download, copy, replace(CHECKED_STATE, expired=[backup_id] if is_expired else []))
     assert read_packs(copy) == {b"new"}
+    # If a backup has vanished without expiring, the previous copy is kept under another name.
     kept = [read_packs(path) for path in tmp_path.glob("shop.until-*")]
     assert kept == ([] if is_expired else [{b"old"}])
 
@@ -77,6 +79,7 @@ def test_the_catalog_lists_exactly_the_backups_in_the_copy(tmp_path):
     undescribed_id, described_id = add_backup(copy, b"monday"), add_backup(copy, b"tuesday")
     update_catalog(copy, [ListedBackup(id="deleted", at=1), ListedBackup(id=described_id, at=2)])
     update_catalog(copy, [])
+    # A backup that no update has described gets the timestamp 0.
     assert [(row.id, row.at) for row in read_catalog(copy)] == [
         (undescribed_id, 0),
         (described_id, 2),

@@ -67,10 +67,13 @@ def test_cutover_commits_only_if_expected_release_is_ready(ready_release, outcom
 
 
 def test_a_returning_coordinator_reverts_only_its_own_writes() -> None:
+    # `checkpoint` has the settings from before the restore. Another host changed `token` later.
     checkpoint = Checkpoint(config="old", secrets={"deleted": "old", "token": "old"}, files={})
     current = Checkpoint(config="restored", secrets={"token": "later"}, files={"motd": "restored"})
-    reverted = undo_own_writes(current, checkpoint, ["config", "secret/deleted", "file/motd"])
+    reverted = undo_own_writes(
+        current, checkpoint, own_writes=["config", "secret/deleted", "file/motd"]
+    )
     assert reverted == Checkpoint(
         config="old", secrets={"deleted": "old", "token": "later"}, files={}
     )
-    assert undo_own_writes(current, checkpoint, []) == current
+    assert undo_own_writes(current, checkpoint, own_writes=[]) == current

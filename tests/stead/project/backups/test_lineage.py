@@ -54,17 +54,20 @@ def make_snapshots(history: str) -> list[Snapshot]:
         ("a0 b7 a0 a0", Lineage(generation=7), "2"),
         ("a0 b7 a0", Lineage(), "2"),  # The hosts are new or outdated.
         ("a0 b7", Lineage(unreachable_hosts=["b"]), "2"),
+        # Generation 7 has no backup yet. The newest one qualifies only if it was the one restored.
         ("a0 a0", Lineage(generation=7, base_backup="2"), "2"),
         ("a0 a0", Lineage(generation=7, base_backup="1"), None),
         ("a0 a0", Lineage(generation=7), None),
-        ("a0 a0", Lineage(unreachable_hosts=["b"]), None),
+        ("a0 a0", Lineage(unreachable_hosts=["b"]), None),  # Host b may have newer data.
         ("a0 b7", Lineage(is_in_use=True), None),  # The checkout lists an abandoned host.
-        ("a0 b0 a0", Lineage(), None),
+        ("a0 b0 a0", Lineage(), None),  # Host a wrote again after it was replaced.
         ("a0 b7 c0", Lineage(), None),  # An older version of Stead moved the data to c.
     ],
 )
 def test_the_default_is_the_newest_backup_of_the_current_generation(history, lineage, expected):
+    """Backup IDs count from 1. An `expected` of None means that the user must name a backup."""
     snapshots = make_snapshots(history)
+    # An explicit ID is always accepted. An empty ID asks for the default.
     assert choose_backup("shop", snapshots, "1", lineage).id == "1"
     if expected is None:
         with pytest.raises(ConflictError):
@@ -81,10 +84,12 @@ def test_a_missing_backup_is_not_found(history, backup_id):
 
 def test_backups_of_an_outdated_host_do_not_expire_the_current_ones():
     expired = choose_expired(make_snapshots("a0 b7 b7 a0 a0 a0 a0 a0 a0"), NOW)
+    # Five backups are kept: both of generation 7, and the last three of generation 0.
     assert {snapshot.id for snapshot in expired} == {"1", "4", "5", "6"}
 
 
 def test_new_generation_exceeds_known_ones_even_with_wrong_clock():
+    """A generation number is the current time as YYYYMMDDhhmmss, unless a known one is higher."""
     assert choose_next_generation([0], NOW) == 20241004000000
     assert choose_next_generation([0, 20991231000000], NOW) == 20991231000001
 
@@ -94,7 +99,11 @@ def test_newer_generation_takes_precedence_over_higher_revision():
 
 
 def test_missed_restore_is_detected_from_local_state_or_backups():
-    last, state = LastDeployment(["root@b"], 7), BackupState(newer_generation=7, newer_host="b")
+    """`find_newer_data` returns the newer generation and its host, or (0, "") if there is none."""
+    last, state = (
+        LastDeployment(["root@b"], generation=7),
+        BackupState(newer_generation=7, newer_host="b"),
+    )
     assert find_newer_data(OLD_RECORD, last, BackupState()) == (7, "root@b")
     assert find_newer_data(OLD_RECORD, LastDeployment(), state) == (7, "b")
     assert (
@@ -114,7 +123,7 @@ def test_previous_hosts_are_queried_even_if_target_has_record():
         OLD_RECORD,
         connected_ids={"a"},
         previous_logins=["root@b"],
-        last=LastDeployment(["root@c"], 7),
+        last=LastDeployment(["root@c"], generation=7),
         is_restore=True,
     )
     assert logins == ["root@b", "root@c"]
@@ -123,9 +132,9 @@ def test_previous_hosts_are_queried_even_if_target_has_record():
 @pytest.mark.parametrize(
     ("state", "base_backup"),
     [
-        (BackupState(saved=NOW), "1"),
-        (BackupState(saved=NOW, generation=7), ""),
-        (None, ""),
+        (BackupState(saved=NOW), "1"),  # The last backup predates the restore.
+        (BackupState(saved=NOW, generation=7), ""),  # The restored data has been backed up.
+        (None, ""),  # The data host is unreachable.
     ],
 )
 def test_the_restored_backup_stays_the_default_only_until_a_newer_one_may_exist(state, base_backup):
@@ -133,9 +142,10 @@ def test_the_restored_backup_stays_the_default_only_until_a_newer_one_may_exist(
         replace(NEW_RECORD, restore=RESTORE),
         state,
         LastDeployment(),
-        ["root@b", "root@c"],
+        unreachable_logins=["root@b", "root@c"],
         is_from_copy=False,
     )
+    # Only host c may have a newer generation, because the record already covers host b.
     assert (lineage.base_backup, lineage.unreachable_hosts) == (base_backup, ["root@c"])
 
 
@@ -153,6 +163,7 @@ def test_the_restored_backup_stays_the_default_only_until_a_newer_one_may_exist(
     ],
 )
 def test_only_an_unfinished_restore_without_newer_backups_is_resumed(changes, expected):
+    """Backup 3f9c0a12 was being restored on host b. `has_backup` means that a newer one exists."""
     arguments = {
         "record": replace(
             NEW_RECORD, unfinished_restore="stead restore", restored_backup="3f9c0a12"

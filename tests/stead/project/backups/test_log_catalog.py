@@ -1,7 +1,8 @@
 """Tests of the restorable time ranges and the retention of a write-ahead log (WAL) archive.
 
-An archive consists of base backups and of pieces, each of which holds a range of WAL segments. Each
-restore starts a new generation of the data.
+An archive consists of base backups and of pieces, each of which holds a range of WAL segments. A
+chain is a gapless stretch of WAL. Each restore starts a new generation of the data. A target time
+of None means the end of the log.
 """
 
 import random
@@ -27,43 +28,54 @@ def make_piece(first, last, at, chain="a", **fields):
 
 
 def make_base_backup(first, at, chain="a", **fields):
+    """Return an entry for a base backup that starts in WAL segment `first` and ends at time
+    `at`.
+    """
     return make_piece(first, 0, at, chain, data_id="data", **fields)
 
 
 def test_a_restore_uses_the_last_base_backup_and_only_the_pieces_that_it_needs():
     entries = [
-        make_base_backup(1, 10),
-        make_piece(1, 5, 50),
-        make_base_backup(6, 60),
-        make_piece(5, 7, 70),
+        make_base_backup(1, at=10),
+        make_piece(1, 5, at=50),
+        make_base_backup(6, at=60),
+        make_piece(5, 7, at=70),
     ]
-    entries += [make_piece(5, 9, 90), make_piece(9, 12, 120)]
-    recovery = choose_recovery(entries, 65)
-    assert (recovery.base, recovery.pieces) == (make_base_backup(6, 60), [make_piece(5, 9, 90)])
-    assert choose_recovery(entries, None).base == make_base_backup(6, 60)
-    assert list_ranges(entries) == [LogRange(0, 10, 120)]
+    entries += [make_piece(5, 9, at=90), make_piece(9, 12, at=120)]
+    recovery = choose_recovery(entries, at=65)
+    assert (recovery.base, recovery.pieces) == (
+        make_base_backup(6, at=60),
+        [make_piece(5, 9, at=90)],
+    )
+    assert choose_recovery(entries, at=None).base == make_base_backup(6, at=60)
+    assert list_ranges(entries) == [LogRange(generation=0, since=10, until=120)]
     assert [choose_recovery(entries, at) for at in (9, 121)] == [None, None]
 
 
 def test_a_missing_piece_ends_the_range():
-    entries = [make_base_backup(1, 10), make_piece(1, 5, 50), make_piece(6, 9, 90)]
-    assert list_ranges(entries) == [LogRange(0, 10, 50)]
+    """Consecutive pieces must share a segment, so the second one would have to start at 5."""
+    entries = [make_base_backup(1, at=10), make_piece(1, 5, at=50), make_piece(6, 9, at=90)]
+    assert list_ranges(entries) == [LogRange(generation=0, since=10, until=50)]
 
 
 def test_a_base_backup_is_useless_until_the_log_has_passed_its_end():
-    assert choose_recovery([make_base_backup(1, 10), make_piece(1, 2, 9)], None) is None
+    assert choose_recovery([make_base_backup(1, at=10), make_piece(1, 2, at=9)], at=None) is None
 
 
 def test_older_generation_neither_fills_gap_nor_expires_newer_entries():
-    newer = [make_base_backup(1, 50, "b", generation=1), make_piece(1, 2, 60, "b", generation=1)]
-    entries = [make_base_backup(1, 10), make_piece(1, 9, 90), *newer]
-    assert choose_recovery(entries, 70) is None
-    assert choose_recovery(entries, None).generation == 1
-    assert not choose_expired(entries, 100 * DAY_S, 0, needs_space=True)
+    newer = [
+        make_base_backup(1, at=50, chain="b", generation=1),
+        make_piece(1, 2, at=60, chain="b", generation=1),
+    ]
+    entries = [make_base_backup(1, at=10), make_piece(1, 9, at=90), *newer]
+    assert choose_recovery(entries, at=70) is None
+    assert choose_recovery(entries, at=None).generation == 1
+    assert not choose_expired(entries, 100 * DAY_S, generation=0, needs_space=True)
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_retention_covers_whole_period_and_stays_bounded(seed):
+    """For 20 days, a piece is saved every six hours and a base backup once a day."""
     rng, entries, first = random.Random(seed), [], 0
     for step in range(80):
         now = step * DAY_S / 4
@@ -71,40 +83,50 @@ def test_retention_covers_whole_period_and_stays_bounded(seed):
             make_piece(first, step + 1, now)
         ]
         first = rng.choice([first, step + 1])
-        expired = choose_expired(entries, now, 0)
+        expired = choose_expired(entries, now, generation=0)
         entries = [entry for entry in entries if entry not in expired]
         (period,) = list_ranges(entries)
         assert now - RETENTION_S - DAY_S <= period.since <= max(0, now - RETENTION_S)
         assert period.until == now
-    while expired := choose_expired(entries, now + 100 * DAY_S, 0, needs_space=True):
+    # Even when the disk is full, the last base backup and its WAL remain.
+    while expired := choose_expired(entries, now + 100 * DAY_S, generation=0, needs_space=True):
         entries = [entry for entry in entries if entry not in expired]
-    assert list_ranges(entries) == [LogRange(0, 19 * DAY_S, now)]
+    assert list_ranges(entries) == [LogRange(generation=0, since=19 * DAY_S, until=now)]
 
 
 def test_time_is_restorable_only_after_wal_receiver_confirms_it():
     address = ServerAddress("", 5432, "")
     chain = Chain(id="a", place="", generation=0, identity="1", server=address, base=Mark(1, 1))
     protected = []
+    # At each time, the server has written up to `lsn` and the receiver has up to `received`. Only
+    # the oldest unconfirmed position is tracked: the one from time 10 is confirmed at time 30. At
+    # time 40, the receiver has caught up.
     for at, lsn, received in ((10, 100, 90), (20, 200, 95), (30, 300, 250), (40, 300, 300)):
         chain = chain.with_reading(Reading(identity="1", mark=Mark(at, lsn), received=received))
         protected.append(chain.find_protected_time(counts_spool=True))
     assert protected == [0, 0, 10, 40]
+    # The WAL is only in the spool (the receiver's directory), and not yet in the repository.
     assert chain.find_protected_time(counts_spool=False) == 0
+    # A WAL position that goes backward, or a different database, breaks the chain.
     assert not chain.is_continued_by(Reading(identity="1", mark=Mark(50, 299)))
     assert not chain.is_continued_by(Reading(identity="2", mark=Mark(50, 400)))
 
 
 def test_unconfirmed_piece_does_not_hide_older_generation():
     entries = [
-        make_base_backup(1, 10),
-        make_piece(1, 9, 90),
-        make_piece(1, 1, 0, "b", generation=1),
+        make_base_backup(1, at=10),
+        make_piece(1, 9, at=90),
+        make_piece(1, 1, at=0, chain="b", generation=1),
     ]
-    assert list_ranges(entries) == [LogRange(0, 10, 90)]
+    assert list_ranges(entries) == [LogRange(generation=0, since=10, until=90)]
 
 
 def test_large_recent_archive_is_kept_while_disk_has_space():
-    """The archive is needed to undo a large migration."""
-    assert not is_too_large(30 * GIB, 100 * GIB, 50 * GIB, remaining_s=60)
-    assert is_too_large(30 * GIB, 100 * GIB, 50 * GIB, remaining_s=DAY_S)
-    assert is_too_large(30 * GIB, 100 * GIB, GIB, remaining_s=60)
+    """The archive is needed to undo a large migration.
+
+    `remaining_s` is the period that would stay restorable without the oldest base backup, and
+    `usable` is the free space.
+    """
+    assert not is_too_large(size=30 * GIB, disk_size=100 * GIB, usable=50 * GIB, remaining_s=60)
+    assert is_too_large(size=30 * GIB, disk_size=100 * GIB, usable=50 * GIB, remaining_s=DAY_S)
+    assert is_too_large(size=30 * GIB, disk_size=100 * GIB, usable=GIB, remaining_s=60)

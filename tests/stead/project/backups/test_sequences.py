@@ -18,6 +18,7 @@ SEEDS = range(1000)
 
 def test_no_sequence_loses_data_or_hides_a_failure():
     restores = sum(len(run_sequence(seed).bases) for seed in SEEDS)
+    # Check that the sequences contain enough restores to be meaningful.
     assert restores > 2 * len(SEEDS)
 
 

@@ -41,8 +41,10 @@ def test_only_a_complete_archive_from_a_build_host_is_cached(
     with pytest.raises(BuildError, match="no-space"):
         provide("echo no-space; exit 1")
     with pytest.raises(BuildError):
+        # The truncated archive does not match its checksum.
         provide(f"{PRINT_CHECKSUM}; printf arch")
-    assert provide(f"{PRINT_CHECKSUM}; printf archive") == provide("exit 1") == b"archive"
+    assert provide(f"{PRINT_CHECKSUM}; printf archive") == b"archive"
+    assert provide("exit 1") == b"archive"  # The cached archive needs no worker.
 
 
 @pytest.mark.slow

@@ -22,7 +22,7 @@ OLDER, CURRENT, NEWER = "20260101000000", "20260202000000", "20260303000000"
 
 
 class BuildRecorder:
-    """A fake builder that records started parts, and uploads as (host, part, release)."""
+    """A fake builder that records started parts, and uploads as (host index, part, release)."""
 
     def __init__(self) -> None:
         self.started: list[str] = []
@@ -89,6 +89,7 @@ def test_single_host_without_domain_gets_programs_only_on_demand(recorder: Build
     hosts = run_install(make_survey(), domain=False)
     assert (recorder.started, recorder.sent) == ([BASE], set())
     hosts.install_programs([TUNNEL])
+    # The installation invalidates the cached state of the hosts.
     assert hosts.snapshots.clear.called
     assert recorder.sent == {(0, TUNNEL, CURRENT)}
 
@@ -141,6 +142,7 @@ def test_failed_build_is_fatal_only_if_host_lacks_program(
 
 
 def test_a_program_from_an_old_branch_is_not_installed(recorder: BuildRecorder) -> None:
+    """The local build has a later timestamp than the host's Stead, but a lower version number."""
     with pytest.raises(NotFoundError):
         run_install(make_survey(OLDER, version="99.0.0"))
     assert not recorder.started
@@ -157,6 +159,8 @@ def test_the_tunnel_of_a_single_host_is_upgraded_before_the_locks_are_taken(
 def test_too_little_space_for_a_missing_program_is_reported_before_any_build(
     recorder, without_proxy
 ):
+    """A host that already has an older proxy is upgraded despite the lack of space."""
+
     def check(part=BASE):
         if part != BASE:
             raise StorageError("the cache", "is too small")

@@ -18,6 +18,7 @@ tar -czf archive -C source --remove-files hab"""
 
 @pytest.mark.slow
 def test_installing_one_program_does_not_change_installed_stead(tmp_path: Path) -> None:
+    # Redirect the script from /hab to the temporary directory.
     script = UNPACK_SCRIPT.replace(" /hab", f" {tmp_path}/hab").replace("sync -f", "true")
     script = script.replace("place=", f"place={tmp_path}").replace("#/hab", f"#{tmp_path}/hab")
 
@@ -33,5 +34,6 @@ def test_installing_one_program_does_not_change_installed_stead(tmp_path: Path) 
     assert [install("2", ""), install("1", "web-server")] == [0, 0]
     assert install("1", "private-network") == EXIT_NO_PROGRAM
     installed = {"/".join(path.parts[-3:]) for path in tmp_path.glob("hab/pkgs/*/*/*/*")}
+    # The paths are NAME/VERSION/RELEASE. Only the proxy was installed from release 1.
     assert installed == {"stead/1/2", "web-server/1/2", "web-server/1/1"}
     assert (tmp_path / "hab/projects/.release").read_text() == "2\n"

@@ -1,4 +1,7 @@
-"""Tests of finding, parsing and editing the project file, stead.toml."""
+"""Tests of finding, parsing and editing the project file, stead.toml.
+
+An error's `next` attribute is the next step that it suggests to the user.
+"""
 
 import tomllib
 
@@ -30,7 +33,7 @@ def test_environment_inherits_all_settings_except_hosts_and_domains() -> None:
     staging = parse(PROJECT_FILE, "staging")
     assert (staging.service, staging.hosts, staging.domains) == (
         "shop-staging",
-        (Login("", "test", ""),),
+        (Login(user="", host="test", port=""),),
         (),
     )
     assert (staging.limits, staging.instances) == ({"memory": "512MiB"}, {"worker": 2})
@@ -80,7 +83,10 @@ def test_invalid_value_is_rejected_without_leaking_passwords(line: str, message:
     ("name", "environment"), [("shop-redis", "production"), ("shop", "backup"), ("web", "server")]
 )
 def test_reserved_service_name_is_rejected(name: str, environment: str) -> None:
-    """Another project could otherwise stop this project's service as one of its own."""
+    """A service is named NAME or NAME-ENVIRONMENT. Stead itself uses names such as shop-backup.
+
+    Another project could otherwise stop this project's service as one of its own.
+    """
     with pytest.raises(InputError, match="is reserved for a service"):
         parse(f'name = "{name}"\n[environments.backup]\n[environments.server]\n', environment)
 
@@ -109,6 +115,7 @@ def test_editing_a_value_preserves_other_lines() -> None:
     [
         ("My Shop (2)", "my-shop-2"),
         ("лавка", "app"),
+        # The name "stead" and the suffix "-backup" are reserved.
         ("stead", "app"),
         ("db-backup", "db-backup-app"),
     ],
@@ -118,6 +125,7 @@ def test_valid_project_name_is_derived_from_any_directory_name(name: str, projec
 
 
 def test_search_in_parent_directories_stops_at_repository_root(tmp_path, monkeypatch) -> None:
+    # A byte order mark and CRLF line endings must not count as a change to the file.
     (tmp_path / "stead.toml").write_bytes(
         b"\xef\xbb\xbf" + PROJECT_FILE.replace("\n", "\r\n").encode()
     )

@@ -26,6 +26,7 @@ def test_arguments_are_classified_as_plain_secret_or_prompted() -> None:
 
 @pytest.mark.parametrize("arguments", [["GREETING", "Hi"], ["PORT=5000"]])
 def test_common_mistake_is_rejected(arguments: list[str]) -> None:
+    """The mistakes are a space in place of "=", and setting PORT, which Stead manages."""
     with pytest.raises(UsageError, match=arguments[0].partition("=")[0]):
         variables.classify_assignments(arguments)
 
@@ -65,6 +66,7 @@ def test_syntax_error_shows_line_number_but_not_content() -> None:
 
 
 def test_three_previous_versions_of_secret_are_kept() -> None:
+    """Version 1 is in use, and versions 4 to 6 are the three newest of the others."""
     stored = ["env.OTHER", *(f"env.K.v{number}" for number in range(1, 7))]
     assert variables.find_unused_secrets(
         stored, {"env": {"K": {"secret": "ring:s.default/env.K.v1"}}}
@@ -110,9 +112,12 @@ def test_the_number_of_variables_is_limited_to_what_the_ring_can_store() -> None
     variables.validate_values(values)
     with pytest.raises(LimitError, match=f"the limit is {SET_VARIABLES_MAX}"):
         variables.validate_values({**values, "env.MORE": "x"})
+    # The ring (the cluster) stores one document per value: the kept ones, the current one and a new
+    # one.
     assert SET_VARIABLES_MAX * (variables.KEPT_VALUES + 2) < RING_DOCUMENTS
 
 
 def test_secret_version_increases_even_if_clock_goes_backward() -> None:
-    assert variables.choose_secret_version(["env.KEY", "env.KEY.v5000"], 7.0) == 7000
-    assert variables.choose_secret_version(["env.KEY", "env.KEY.v9000"], 7.0) == 9001
+    """The version is the time in milliseconds, unless a stored version is higher."""
+    assert variables.choose_secret_version(["env.KEY", "env.KEY.v5000"], now_s=7.0) == 7000
+    assert variables.choose_secret_version(["env.KEY", "env.KEY.v9000"], now_s=7.0) == 9001

@@ -15,7 +15,7 @@ TABLE = "CREATE TABLE t (a text);\n"
 
 
 def convert(text):
-    return b"".join(adapt(io.BytesIO(text.encode()), {}, set())).decode()
+    return b"".join(adapt(io.BytesIO(text.encode()), extensions={}, omitted=set())).decode()
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def test_create_database_connect_and_drop_statements_are_removed():
 def test_extension_schema_is_taken_from_dump():
     extensions = {"vector": "public"}
     lines = io.BytesIO(f"CREATE EXTENSION vector WITH SCHEMA e;\n{TABLE}".encode())
-    assert list(adapt(lines, extensions, set())) == [TABLE.encode()]
+    assert list(adapt(lines, extensions, omitted=set())) == [TABLE.encode()]
     assert extensions == {"vector": "e"}
 
 
@@ -82,5 +82,6 @@ def test_truncated_dump_is_rejected():
 
 def test_rows_are_streamed():
     lines = iter([TABLE.encode(), b"COPY t FROM stdin;\n", *[b"1\n"] * 100])
-    list(itertools.islice(adapt(lines, {}, set()), 3))
+    list(itertools.islice(adapt(lines, extensions={}, omitted=set()), 3))
+    # The three output lines have consumed the two statements and only one of the 100 rows.
     assert len(list(lines)) == 99

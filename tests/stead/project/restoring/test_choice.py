@@ -28,17 +28,23 @@ def make_wal_archive(since, until, generation=0):
 
 
 def choose(*sources, **goal):
+    """Return the choice for a restore.
+
+    Its `database_moment` is the time to which the database returns, and `is_short` means that the
+    WAL ends before the time that the backup needs.
+    """
     return choice.choose(sources, Goal(service="shop", **goal))
 
 
 @pytest.mark.parametrize(
     ("goal", "backup", "moment"),
     [
+        # The default is the newest backup. After a host is lost, all later WAL is replayed too.
         ({}, HOURLY, 2000),
         (HOST_LOST, HOURLY, 3000),
         ({"at": LATEST}, HOURLY, 3000),
         ({"at": 1500.25}, DUMP, 1500.25),
-        ({"at": 950}, DUMP, 950),
+        ({"at": 950}, DUMP, 950),  # No backup is this old, but the WAL covers the time.
         ({"backup_id": "dump", **HOST_LOST}, DUMP, 1000),
         ({"backup_id": "hourly", "at": 1500}, HOURLY, 1500),
     ],
@@ -51,6 +57,7 @@ def test_options_select_backup_and_point_in_time(goal, backup, moment):
 
 
 def test_wal_that_ends_during_long_dump_is_newer_than_dump():
+    """A dump contains the data from its start (1000), and not from its end (2200)."""
     dump = Snapshot(id="dump", started_at=1000, at=2200)
     source = Source(name="a", snapshots=[dump], log=make_wal_archive(900, 1900))
     assert [choose(source, **goal).database_moment for goal in (HOST_LOST, {})] == [1900, 1000]
@@ -68,6 +75,7 @@ def test_remote_data_is_transferred_only_if_it_is_newer():
     far = Source(name="far", snapshots=[DUMP], log=make_wal_archive(900, 3000), needs_transfer=True)
     near = Source(name="near", snapshots=[DUMP], log=make_wal_archive(900, 2000))
     chosen = choose(far, near, at=LATEST)
+    # Both sources have the backup, but only `far` has the newest WAL.
     assert (chosen.source, chosen.log.source) == (near, far)
     assert choose(far, near, at=1500).log.source is near
 
@@ -109,6 +117,10 @@ def test_an_earlier_base_backup_replaces_a_damaged_one():
 def test_unmaintained_source_may_be_outdated_if_main_source_is_unreadable(
     is_copy_host, backup_id, expected
 ):
+    """A maintained source is one that Stead keeps up to date. Source a is unreadable.
+
+    A backup that the user has named is never considered outdated.
+    """
     sources = [
         Source(name="a", is_maintained=True),
         Source(name="b", snapshots=[DUMP], is_maintained=is_copy_host),
@@ -140,7 +152,7 @@ def test_time_outside_archive_is_rejected_with_available_ranges(moment):
 
 
 def test_both_printed_ends_of_a_range_are_inside_it():
-    period = LogRange(0, 1_800_000_000.1234, 1_800_000_060.9876)
+    period = LogRange(generation=0, since=1_800_000_000.1234, until=1_800_000_060.9876)
     since, until = (parse_at(end, 2e9) for end in choice.describe_range(period).split(" to "))
     assert period.since <= since < until <= period.until
 

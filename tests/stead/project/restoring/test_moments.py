@@ -17,6 +17,7 @@ def make_deployment(commit, started_at):
 
 
 def make_failure(after, deployment):
+    """Return a failed deployment that followed the history entry with the number `after`."""
     return FailedDeployment(after=after, command="up", by="ann", at=0, deployment=deployment)
 
 
@@ -63,6 +64,7 @@ def test_invalid_or_ambiguous_target_is_rejected(at, release):
 
 def test_before_release_selects_first_deployment_attempt():
     """A failed attempt may already have run the release's migrations."""
+    # Entry 2 deployed commit c, which was first tried at 300. "failed" is the last failure.
     assert [find_start(name) for name in ("1", "2", "failed")] == [100, 300, 700]
 
 
@@ -75,5 +77,8 @@ def test_history_entry_that_is_not_a_deployment_is_rejected(name, error):
 
 
 def test_commit_deployed_at_given_time_is_found():
-    commits = [moments.find_commit_at(RECORD, moment, 0) for moment in (50, 400, 401, 601)]
+    commits = [
+        moments.find_commit_at(RECORD, moment, generation=0) for moment in (50, 400, 401, 601)
+    ]
+    # Commit c counts from just after its deployment began at 400, until the rollback at 600.
     assert commits == ["", "a", "c", "a"]

@@ -38,6 +38,7 @@ def connect(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Connect
 
     def create_ssh(*, config: str = "", login: str = 'exec sh -c "$command"') -> Ssh:
         (tmp_path / "config").write_text(config)
+        # `ssh -G` only prints the options. The empty loop sets $command to the last argument.
         (tmp_path / "ssh").write_text(
             f'#!/bin/sh\ncase " $* " in *" -G "*) exec {real_ssh} -F {tmp_path}/config "$@";; '
             f"esac\nfor command; do :; done\n{login}\n"

@@ -55,6 +55,7 @@ def test_server_requires_backup_key_and_expected_client_address(server, source):
     [
         ("GET", "/config", "", 200),
         ("GET", "/config", "bytes=1-3", 206),
+        # The file has four bytes, so offset 4 is out of range.
         ("GET", "/config", "bytes=1-4", 416),
         ("GET", "/../source/config", "", 404),
         ("GET", f"/data/{'0' * 64}", "", 404),
@@ -78,6 +79,10 @@ def test_server_gives_read_only_access_to_repository_files(
 @pytest.mark.timeout(300)
 @pytest.mark.skipif(not shutil.which("restic"), reason="restic is not installed")
 def test_copies_keep_their_ids_and_outlive_their_source(server, source, tmp_path, monkeypatch):
+    """The second argument of `poll` is the data's generation, which each restore increases.
+
+    `state.saved` is the time of the newest copied backup, or 0 if there is none.
+    """
     original = Repository(
         program=Path(shutil.which("restic")),
         address=str(server.repository),
@@ -118,6 +123,7 @@ def test_copies_keep_their_ids_and_outlive_their_source(server, source, tmp_path
     copier.poll(source, 7)
     assert (copier.state.is_damaged, copier.state.problem) == (False, "")
 
+    # The copy remains restorable after the source is deleted and a new generation begins.
     original.mark_incomplete(backup)
     copier.poll(source, 7)
     shutil.rmtree(server.repository)

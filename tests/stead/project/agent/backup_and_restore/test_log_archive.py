@@ -93,6 +93,7 @@ def test_each_restore_has_exactly_the_rows_committed_before_its_target_time(host
         for generation in range(10):
             await_archived(host)
             for number in range(10 * generation, 10 * generation + 10):
+                # About one insert in ten also starts a new WAL segment.
                 insert(database, number, *[SWITCH_WAL] * (rng.random() < 0.1))
                 rows = [*rows, number]
                 moments.append((clock.wall(), rows))
@@ -102,6 +103,7 @@ def test_each_restore_has_exactly_the_rows_committed_before_its_target_time(host
             result = database.restore(host.repository, recovery)
             assert (read_orders(database), result.at, result.differences) == (rows, at, [])
             earlier_generations += recovery.generation < generation
+    # The random targets must have included times before an earlier restore.
     assert earlier_generations >= 3
 
 
@@ -124,6 +126,7 @@ def test_restarts_of_the_server_and_the_archiver_leave_no_gap(host):
     assert len({entry.chain for entry in entries}) == 1
     result = database.restore(host.repository, choose_recovery(entries, None))
     assert (read_orders(database), database.query("SHOW work_mem")) == ([1, 2, 3], ["7MB"])
+    # The note is about the unlogged table, whose rows are not in the WAL.
     assert (len(result.notes), result.differences) == (1, [])
 
 
@@ -146,6 +149,7 @@ def test_a_repository_with_missing_files_heals_after_the_next_base_backup(host):
     (repository,), spool = host.repository.directories, host.open_spool()
     max(repository.glob("data/*/*"), key=lambda path: path.stat().st_size).unlink()
     chain = spool.read_chain()
+    # Backdate the base backup, so that a new one is due.
     spool.write_chain(replace(chain, base=replace(chain.base, at=1.0)))
     insert(host.database, 1)
 
@@ -170,6 +174,7 @@ def test_corrupt_wal_is_not_mistaken_for_end_of_log(host):
         insert(host.database, 2)
         at = clock.wall()
         await_archived(host)
+    # A trial replay reports no problem until the WAL is damaged between the two inserts.
     assert not replay_own_archive(host, host.database.create_data_dir())
     with host.open_spool().list_segments()[-1].open("r+b") as segment:
         segment.seek(int(position) % SEGMENT_SIZE + 30)
@@ -195,6 +200,7 @@ def test_a_deleted_repository_gets_a_new_base_backup(host, directory):
 
 
 def write_more_than_the_disk_holds(database):
+    """Write 40 WAL segments of 16 MiB on the 500 MiB disk, which must never fill up."""
     for number in range(40):
         insert(database, number, SWITCH_WAL, "CHECKPOINT")
         time.sleep(0.2)
@@ -221,6 +227,7 @@ def test_failing_archive_does_not_fill_disk_and_resumes_automatically(small_disk
         with host.archive():
             await_archived(host)
         entries = host.read_log()
+        # The dropped WAL leaves a gap, in which no time can be restored.
         before, after = list_ranges(entries)
         assert choose_recovery(entries, (before.until + after.since) / 2) is None
         database.directory = directory

@@ -48,6 +48,9 @@ BANNER = b"subprocess ssh: Authorized uses only. A wrong password is logged.\n"
 def test_ssh_banner_does_not_affect_error_classification(
     banner: bytes, code: int, stderr: bytes, error_class: type
 ) -> None:
+    """Newer versions of restic exit with 10 for a missing repository and 12 for a wrong
+    password.
+    """
     assert (
         type(classify_failure("backups", ProgramResult(code=code, error_output=banner + stderr)))
         is error_class
@@ -58,6 +61,7 @@ def test_ssh_banner_does_not_affect_error_classification(
     ("code", "name", "expected"),
     [
         (errno.ENOENT, "upload", True),
+        # This name was not valid UTF-8, so the file may still exist under its real name.
         (errno.ENOENT, "upl\N{REPLACEMENT CHARACTER}ad", False),
         (errno.ENOTCONN, "mount", False),
         (errno.EIO, "upload", False),
