@@ -1,4 +1,8 @@
-"""The build cache reuses only complete builds of the same inputs."""
+"""The build cache reuses only complete builds of the same inputs.
+
+`build_once` takes a category, a function that lists the inputs, and a function that builds into a
+directory. It returns that directory.
+"""
 
 import os
 from concurrent.futures import ThreadPoolExecutor
@@ -23,6 +27,7 @@ def test_concurrent_callers_build_each_input_once():
     builds = []
     with ThreadPoolExecutor(8) as pool:
         entries = set(
+            # Sixteen calls alternate between the inputs "a" and "b".
             pool.map(lambda name: build_once("kind", lambda: [name], builds.append), "ab" * 8)
         )
     assert (len(builds), len(entries)) == (2, 2)
@@ -41,7 +46,9 @@ def test_an_interrupted_build_is_discarded():
 
 def test_a_build_whose_inputs_changed_is_discarded():
     with pytest.raises(AssertionError):
+        # The inputs are "a" before the build, and "edited" after it.
         build_once("kind", iter([["a"], ["edited"]]).__next__, write_result)
+    # The next call must build again. It writes nothing, so its directory is empty.
     assert not list(build_once("kind", lambda: ["a"], lambda entry: None).iterdir())
 
 
@@ -49,6 +56,7 @@ def test_a_new_build_removes_only_unused_entries():
     def build(name):
         return build_once("kind", lambda: [name], write_result)
 
+    # Both entries are backdated, and then one of them is used again.
     for name in ("unused", "used"):
         os.utime(build(name), (0, 0))
     used, new = build("used"), build("new")

@@ -143,6 +143,7 @@ def test_nginx_example_has_every_setting_that_error_messages_recommend() -> None
         (PROJECT / "docs/reference/depot-server.md").read_text(),
         re.MULTILINE | re.DOTALL,
     )
+    # `proxy_said` returns a cause and advice. The advice ends with "(nginx: SETTING)".
     recommended = [
         proxy_said(status, "nginx")[1].partition("(nginx: ")[2].rstrip(")") for status in (413, 504)
     ]
@@ -167,6 +168,7 @@ def test_plan_examples_are_valid_and_every_key_is_documented() -> None:
             is not None
         )
     mentioned = set(re.findall(r"\w+", page + (PROJECT / "docs/reference/building.md").read_text()))
+    # PLACES has an entry for every key that a plan can contain.
     assert not PLACES.keys() - mentioned
 
 
@@ -198,6 +200,7 @@ def test_no_page_or_message_installs_stead_by_its_name() -> None:
             for file in (PROJECT / directory).rglob("*.py")
         ),
     ]
+    # This matches `stead[extra]` without a file URL, and commands that install the bare name.
     by_name = re.compile(
         r"(?<![\w.])stead\[[a-z,]+\](?! @ )|\b(?:pipx?|uv tool|uv pip) install (?:-\S+ "
         r")*stead(?![\w./-])"

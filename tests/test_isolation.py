@@ -59,6 +59,8 @@ def test_a_packet_to_another_host_is_detected(
     assert neighbour.stdin is not None
     assert neighbour.stdout is not None
     assert neighbour.stdout.readline() == "here\n"
+    # `outside` and `nowhere` are the ends of the namespace's veth pair. Give the far end to the
+    # neighbour, and then tell it to configure that interface.
     for command in (f"ip link set nowhere netns {neighbour.pid}", "ip link set outside arp on"):
         subprocess.run(command.split(), check=True, timeout=20)
     neighbour.stdin.write("\n")
@@ -86,6 +88,7 @@ def test_local_traffic_is_not_reported(isolation: Isolation) -> None:
     assert isolation.sent() == []
 
 
+# The first four bits are the IP version: 0x45 starts an IPv4 header, and 0x60 an IPv6 header.
 @pytest.mark.parametrize("packet", [b"", b"\x45", bytes(40), b"\x60" + bytes(39)])
 def test_truncated_and_non_tcp_udp_packets_have_no_destination(packet: bytes) -> None:
     assert parse_destination(packet) == ""

@@ -54,6 +54,7 @@ def test_every_command_can_be_loaded(tmp_path: Path) -> None:
 )
 def test_linux_only_command_reports_that_it_needs_linux(line: str, tmp_path: Path) -> None:
     result = run_on_macos(tmp_path, *line.split())
+    # Exit code 2 is a usage error.
     assert (result.returncode, "needs Linux" in result.stderr) == (2, True), result.stderr
 
 

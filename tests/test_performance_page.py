@@ -42,18 +42,14 @@ def with_median(median, **fields):
 
 
 def test_measurement_is_a_regression_only_outside_the_baseline_range() -> None:
-    assert [with_median(median).is_worse_than(BASELINE) for median in (1.0, 1.55, 1.65)] == [
-        False,
-        False,
-        True,
-    ]
-    assert [
-        with_median(median, at_least=0).is_worse_than(BASELINE) for median in (1.0, 1.25, 1.65)
-    ] == [
-        True,
-        False,
-        False,
-    ]
+    # The baseline's median is 1.4 and its range is 0.2 wide, so 1.2 to 1.6 counts as noise.
+    assert not with_median(1.0).is_worse_than(BASELINE)
+    assert not with_median(1.55).is_worse_than(BASELINE)
+    assert with_median(1.65).is_worse_than(BASELINE)
+    # With an `at_least` goal, higher values are better.
+    assert with_median(1.0, at_least=0).is_worse_than(BASELINE)
+    assert not with_median(1.25, at_least=0).is_worse_than(BASELINE)
+    assert not with_median(1.65, at_least=0).is_worse_than(BASELINE)
 
 
 def test_single_sample_is_compared_with_a_tolerance() -> None:
@@ -91,12 +87,9 @@ def test_record_writes_the_median_and_the_range(tmp_path, monkeypatch) -> None:
     monkeypatch.setenv(OUTPUT_FILE_VARIABLE, str(tmp_path / "figures"))
     record("start", [3.0, 1.0, 11.0], "ms")
     measurement = Measurement(**json.loads((tmp_path / "figures").read_text()))
-    assert (measurement.median, measurement.low, measurement.high, measurement.count) == (
-        3,
-        1,
-        11,
-        3,
-    )
+    assert measurement.median == 3
+    assert (measurement.low, measurement.high) == (1, 11)
+    assert measurement.count == 3
 
 
 @pytest.mark.slow
@@ -104,6 +97,7 @@ def test_record_writes_the_median_and_the_range(tmp_path, monkeypatch) -> None:
     ("goal", "exit_code", "is_accepted"), [(2, 0, True), (2, 1, False), (0.5, 2, True)]
 )
 def test_measurements_of_a_failed_benchmark_are_discarded(goal, exit_code, is_accepted) -> None:
+    """The benchmark measures 1 s. A nonzero exit code is accepted only if it missed its goal."""
     text = (
         f"from benchmarks.report.figure import record; record('a', [1], 's', at_most={goal}); "
         f"exit({exit_code})"
@@ -137,6 +131,7 @@ def test_every_benchmark_program_is_registered() -> None:
 
 @pytest.mark.slow
 def test_a_program_that_misses_a_goal_and_then_crashes_has_failed() -> None:
+    """The crash is detected because the earlier result has a measurement that is now missing."""
     text = (
         "from benchmarks.report.figure import record; record('a', [1], 's', at_most=0.5); exit(1)"
     )
@@ -177,6 +172,8 @@ def test_the_disk_benchmark_refuses_an_unsuitable_directory(
 def test_package_goals_apply_only_on_tmpfs(
     name, filesystem, directory, goals, tmp_path, monkeypatch
 ) -> None:
+    """`goals` has the upper limits for the time ratio and the size ratio."""
+
     def measure(_rows, **options):
         assert str(options["directory"]) == directory
         times = packages.Times(1, 1)

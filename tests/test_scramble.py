@@ -25,4 +25,5 @@ result = {expression}
     original, scrambled = {}, {}
     exec(source, original)
     exec(Scrambler().scramble(source), scrambled)
-    assert (original["result"], scrambled["result"]) == (True, survives)
+    assert original["result"] is True
+    assert scrambled["result"] is survives

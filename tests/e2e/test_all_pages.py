@@ -1,7 +1,8 @@
 """Layout, accessibility and keyboard tests for every page of the supervisor's web UI.
 
 The pages are checked during an incident, so that they have realistic content. The checks are in
-tests/support/page_checks.py.
+tests/support/page_checks.py. The pages are served by the watcher, a supervisor that runs no service
+itself.
 """
 
 from __future__ import annotations
@@ -112,6 +113,7 @@ def failing_fleet(tmp_path: Path) -> Iterator[tuple[Fleet, dict[str, str]]]:
         assert cluster.wait_for_rollout(first)["result"] == "done"
         first.send_command("run once", ident="report", id="firstrun")
         for host in cluster.members:
+            # This file makes the release fail its health checks.
             (host.root.package(Ident.parse(bad_release)) / "sick").touch()
         cluster.until(
             "both incidents are open",
@@ -147,6 +149,7 @@ async def silence_and_find_events(page: Page, cluster: Fleet) -> None:
     await tab_to(page, "select")
     await page.keyboard.press("ArrowDown")
     await press_enter_on(page, "button:text-is('Silence')")
+    # The other silence is the one that the fixture created for the job.
     await expect(page.locator("#silences tbody tr")).to_have_count(2, timeout=TIMEOUT_MS)
     assert ["event=group down", f"group={GROUP}"] in [
         silence["matchers"] for silence in list_incidents(cluster)["silences"]

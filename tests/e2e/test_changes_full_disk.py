@@ -24,6 +24,7 @@ def test_rollout_waits_for_free_disk_space(tmp_path: Path, small_root: Path) -> 
     """A host must persist each step before taking it. Other hosts report why it is waiting."""
     with fleet(tmp_path, 2) as cluster:
         release = cluster.install_release(2)
+        # Freeze the rollout until the disk is full. The watcher is a host without services.
         cluster.watcher.send_command("deploy hold", group=GROUP, by="ann")
         cluster.deploy(release)
         cluster.until(
@@ -36,6 +37,7 @@ def test_rollout_waits_for_free_disk_space(tmp_path: Path, small_root: Path) -> 
             "the status reports the full disk", lambda: "no space left" in cluster.format_status()
         )
         full_host = cluster.members[0]
+        # The service is still ready, and the rollout is still in progress.
         assert (full_host.service_status("web")["state"], cluster.status()["open"]) == (
             "ready",
             True,

@@ -86,6 +86,8 @@ def test_rollout_waits_during_a_partition_and_completes_after_it_heals(tmp_path:
         assert "prepared" in list_steps(hosts[0]), "the rollout finished before the partition"
         net.part([5, 6, 7, 8])
         partitioned_at, max_unavailable, is_reported = time.monotonic(), 0, False
+        # Keep the partition for PARTITION_S, and for up to 90 s more until the status explains it
+        # in its `because` field.
         while (elapsed_s := time.monotonic() - partitioned_at) < PARTITION_S or (
             not is_reported and elapsed_s < PARTITION_S + 90
         ):

@@ -18,6 +18,7 @@ FIRST_RELEASE = "t/web/1.0/20260101000001"
 def test_configuration_applied_during_a_rollback_is_rolled_out_afterwards(tmp_path: Path) -> None:
     """One host crashes while it is being updated. The rollback does not wait for that host."""
     with fleet(tmp_path, 3, deadline="20s", min_healthy_time="0.5s") as cluster:
+        # This release becomes unhealthy four seconds after it starts.
         bad_release = cluster.install_release(2, fails="sickens", after_s=4.0)
         cluster.deploy(bad_release)
         cluster.until(
@@ -35,6 +36,7 @@ def test_configuration_applied_during_a_rollback_is_rolled_out_afterwards(tmp_pa
         response = survivors[0].send_command(
             "config apply", group=GROUP, body=b'word = "later"\n', by="ann", wait_s=0
         )
+        # The rollback is still running, and `next` describes the queued change.
         assert response["change"]["result"] == "turning back"
         assert response["change"]["next"].startswith("configuration 1, requested by ann@")
         with pytest.raises(ConflictError, match="is quarantined"):
@@ -63,4 +65,5 @@ def test_configuration_applied_during_a_rollback_is_rolled_out_afterwards(tmp_pa
             for host in cluster.members
         ] == ["later"] * 3
         history = cluster.watcher.send_command("deploy history", group=GROUP)["rows"]
+        # The newest rollout is listed first.
         assert [row["result"] for row in history] == ["done", "rolled back"]

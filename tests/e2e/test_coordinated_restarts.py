@@ -77,6 +77,7 @@ def test_no_request_fails_for_any_cause_of_a_restart(tmp_path):
             until_applied(hosts, databases=1)
 
         assert hosts.all_serve(release)
+        # Releases 2 and 3 have both served requests, and only one host was down at a time.
         assert traffic.report.releases.keys() == {2, 3}
         assert (traffic.report.failed, traffic.report.max_unavailable) == ([], 1)
 
@@ -103,7 +104,7 @@ def test_secret_reaches_an_older_version_that_does_not_coordinate_restarts(tmp_p
             lambda: first.send_command("deploy status")["groups"][0]["members"] == 3,
         )
         # The first value starts a rollout. The second only causes coordinated restarts, which the
-        # older host h3 cannot confirm.
+        # older host h3 cannot confirm, so the command exits with 7 (unavailable).
         for value, exit_code in (("one", 0), ("two", 7)):
             arguments = ("config", "apply", "--secret", GROUP, "word", "--for", "h1,h2,h3")
             result = stead(first.root, *arguments, stdin=value)

@@ -60,7 +60,7 @@ def test_the_checks_of_both_plans_pass(demo: DemoScenario) -> None:
 def test_upload_without_a_token_is_denied(demo: DemoScenario) -> None:
     anonymous = {name: value for name, value in demo.depot.items() if name != "STEAD_TOKEN"}
     result = stead("pkg", "upload", demo.redis["artifact"], env=anonymous)
-    assert result.code == 8, result.err
+    assert result.code == 8, result.err  # Access is denied.
     assert "token" in result.err
 
 
@@ -77,7 +77,7 @@ def test_a_host_without_the_key_refuses_to_install(demo: DemoScenario, tmp_path:
     assert demo.published_channels
     env = {"STEAD_ROOT": str(tmp_path), "STEAD_DEPOT_URL": demo.depot["STEAD_DEPOT_URL"]}
     result = stead("pkg", "install", "tale/redis", env=env)
-    assert result.code == 4, result.err
+    assert result.code == 4, result.err  # The signature cannot be verified.
     assert "stead origin key download tale" in result.err
     assert not list((tmp_path / "pkgs").glob("*/*/*/*"))
 

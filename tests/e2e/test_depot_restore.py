@@ -95,6 +95,7 @@ def test_the_documented_backup_and_restore_work_for_two_servers(
     locations.save_locations(original_dir, StorageLocations(databases[0], bucket_url))
     package, owner_token = asyncio.run(populate_depot(original_dir, tmp_path / "w"))
 
+    # Run the backup from the documented crontab, whose last line has the command.
     cron = read_code_block("Backup", "0 3 * * *")
     command = cron.pop().partition("/opt/stead/bin/")[2]
     run(
@@ -104,6 +105,7 @@ def test_the_documented_backup_and_restore_work_for_two_servers(
         saved=backup_dir,
     )
 
+    # Restore into an empty database and bucket, once on each server.
     lines = [
         line
         for line in read_code_block("Restore", "createdb")

@@ -66,7 +66,9 @@ async def test_graphs_and_the_form_work_by_keyboard_and_without_scripts(cluster:
         await tab_to(page, '[name="value:word"]')
         await page.keyboard.type("second\n")
         await expect(page.locator("#changes tbody tr")).to_have_text(
-            ['word"first""second"'], timeout=TIMEOUT_MS
+            # The row's cells are the key, the old value and the new value.
+            ['word"first""second"'],
+            timeout=TIMEOUT_MS,
         )
         await tab_to(page, "button:text-is('Apply')")
         await page.keyboard.press("Enter")
@@ -91,4 +93,5 @@ async def test_live_update_keeps_the_text_in_the_log_filter(cluster: Fleet) -> N
         async with page.expect_download() as download:
             await page.keyboard.press("Enter")
         lines = (await (await download.value).path()).read_text().splitlines()
+        # The service logs this line at each of its two starts.
         assert [line.partition(" ")[2] for line in lines] == ["web 1 says first"] * 2

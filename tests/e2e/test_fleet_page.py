@@ -1,6 +1,7 @@
 """Browser tests that find a bad release in the web UI and roll it back.
 
-The pages are served by the watcher, a supervisor that runs no service itself.
+The pages are served by the watcher, a supervisor that runs no service itself. `cluster.gateways`
+has the HTTP port of each supervisor, with the watcher's last.
 """
 
 from __future__ import annotations
@@ -98,6 +99,7 @@ async def test_incident_after_a_rollout_shows_its_cause_and_offers_a_rollback(
         cluster.deploy(bad_release)
         assert cluster.wait_for_rollout()["result"] == "done"
         for host in cluster.members:
+            # This file makes the release fail its health checks with HTTP 500.
             (host.root.package(Ident.parse(bad_release)) / "sick").touch()
         async with signed_in(cluster.gateways[-1], token) as page:
             incident = page.locator("#incidents tbody tr")

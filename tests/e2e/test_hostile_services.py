@@ -173,6 +173,7 @@ def test_daemons_do_not_accumulate_across_restarts(hostile: HostileService) -> N
             "the service has restarted four times",
             lambda: hostile.host.service_status(hostile.name)["restarts"] >= 4,
         )
+        # Only the current instance and its daemon may exist.
         assert len(hostile.list_pids()) <= 2
         hostile.stop()
 
@@ -210,7 +211,7 @@ def test_stop_kills_a_bounded_fork_bomb_without_resource_limits(hostile: Hostile
     hostile.install("import os, time\nfor _ in range(8):\n    os.fork()\ntime.sleep(1000)\n")
     with assert_unaffected(hostile.host):
         hostile.load()
-        hostile.wait_for_processes(256)
+        hostile.wait_for_processes(256)  # Each of the eight forks doubles the count.
         hostile.stop()
 
 
@@ -226,7 +227,7 @@ def test_stop_kills_a_fork_bomb_at_its_pid_limit(hostile: HostileService) -> Non
         unenforced_limits = hostile.host.service_status(hostile.name)["less"]
         if any(word in line for line in unenforced_limits for word in ("pids", "cpu")):
             pytest.skip("; ".join(unenforced_limits))
-        hostile.wait_for_processes(38)
+        hostile.wait_for_processes(38)  # This is close to the limit of 40.
         assert len(hostile.list_pids()) <= 40
         hostile.stop()
 
@@ -382,8 +383,10 @@ def test_host_keeps_running_when_a_service_fills_the_disk(small_root: Root) -> N
             host.until("the disk is full", lambda: os.statvfs(small_root.path).f_bavail == 0)
             with pytest.raises(StorageError, match="no space left") as caught:
                 host.send_command("stop", name=hostile.name)
+            # The error suggests a command that works on a full disk.
             assert "stead svc unload" in caught.value.next
             stead(small_root, "svc", "status", "--json")
+        # The healthy service survives a crash of the supervisor, and then of its parent process.
         pid = host.service_status("calm")["pid"]
         host.kill_supervisor()
         host.until_state("calm", "ready")
@@ -394,6 +397,7 @@ def test_host_keeps_running_when_a_service_fills_the_disk(small_root: Root) -> N
         host.until_state("calm", "ready")
         assert host.service_status("calm")["pid"] == pid
         assert is_healthy_service_up(host)
+        # A killed service cannot restart until there is space again.
         os.kill(pid, signal.SIGKILL)
         host.until(
             "the status reports the full disk",

@@ -50,6 +50,7 @@ async def test_notification_links_to_the_events_and_the_incident_can_be_silenced
         cluster.deploy(bad_release)
         assert cluster.wait_for_rollout()["result"] == "done"
         for host in cluster.members:
+            # This file makes the release fail its health checks with HTTP 500.
             (host.root.package(Ident.parse(bad_release)) / "sick").touch()
         cluster.until(
             "a notification is sent",
@@ -58,6 +59,7 @@ async def test_notification_links_to_the_events_and_the_incident_can_be_silenced
         link = urlsplit(read_incident_notifications()[0]["data"]["page"])
         assert link.port in cluster.gateways
         async with signed_in(cluster.gateways[-1], token) as page:
+            # The linked page leads to the restart, the rollout and the failure.
             await page.goto(link.path)
             await expect(page.locator("#events")).to_contain_text(
                 "is unhealthy", timeout=TIMEOUT_MS
@@ -69,6 +71,7 @@ async def test_notification_links_to_the_events_and_the_incident_can_be_silenced
                 f"/hosts/{cluster.members[0].send_command('sup status')['member_id'][:8]}"
             )
             await expect(page.locator("#events")).to_contain_text("began by ann@")
+            # The incident suggests a rollback, and can be silenced and unsilenced.
             await page.get_by_role("link", name="Incidents").click()
             await expect(page.locator(".command")).to_contain_text(
                 f"stead rollout rollback {GROUP}"

@@ -1,8 +1,8 @@
 """Short runs of the kill loops, which repeatedly kill processes and check the recovery.
 
-A loop raises BrokenError if a service is lost or duplicated, or if an unrelated process is killed.
-The holder is the parent process of the supervisor and its services. `make kill-loops` runs the long
-versions.
+A loop's first argument is the number of kills. It raises BrokenError if a service is lost or
+duplicated, or if an unrelated process is killed. The holder is the parent process of the supervisor
+and its services. `make kill-loops` runs the long versions.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 def test_killing_the_supervisor_loses_no_process_response_or_log_line() -> None:
     report = kill_loops.kill_supervisors(30, services=20, seed=30)
     assert sum(report.kills.values()) == 30
-    assert report.counters["responses"] > 1000
+    assert report.counters["responses"] > 1000  # The services were under load.
 
 
 def test_killing_the_holder_leaves_one_instance_per_service_and_spares_other_processes() -> None:
@@ -40,6 +40,7 @@ def test_checks_detect_an_unexpected_instance_and_a_missing_log_line() -> None:
         )
         host.launch()
         host.load(["s0"])
+        # The dictionary says whether each service should be running.
         kill_loops.check_instances(host, {"s0": True})
         with pytest.raises(kill_host.BrokenError, match="should be down"):
             kill_loops.check_instances(host, {"s0": False})

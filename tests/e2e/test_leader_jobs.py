@@ -49,6 +49,7 @@ def test_new_leader_continues_the_schedule_of_the_killed_leader(tmp_path: Path) 
             "all hosts have joined the ring",
             lambda: all(host.send_command("ring status")["counts"]["alive"] == 3 for host in hosts),
         )
+        # The electorate is the set of hosts that vote for a leader.
         hosts[0].send_command(
             "lease electorate",
             group=GROUP,
@@ -61,6 +62,7 @@ def test_new_leader_continues_the_schedule_of_the_killed_leader(tmp_path: Path) 
         )
         (leader,) = [host for host in hosts if read_runs(host)]
         survivors = [host for host in hosts if host is not leader]
+        # Kill the holder, the parent process that would otherwise restart the supervisor.
         os.kill(leader.send_command("sup status")["holder_pid"], signal.SIGKILL)
         leader.process.wait(timeout=20)
         old_runs = read_runs(leader)

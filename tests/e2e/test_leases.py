@@ -89,6 +89,7 @@ def test_each_change_of_leader_increases_the_fencing_token(tmp_path: Path) -> No
     with ExitStack() as stack:
         hosts = start_ring(tmp_path, stack, 3)
         ids = [host.send_command("sup status")["member_id"] for host in hosts]
+        # No leader is elected until the electorate is configured.
         hosts[0].load("t/web", wait_s=0, topology="leader")
         hosts[0].until(
             "the status reports the missing electorate",
@@ -116,6 +117,7 @@ def test_each_change_of_leader_increases_the_fencing_token(tmp_path: Path) -> No
             "exactly one host is the leader",
             lambda: sorted(read_config(host)["leads"] for host in hosts) == [False, False, True],
         )
+        # The leader steps down.
         hosts[0].send_command("lease step-down", group=GROUP, wait_s=60)
         second_token = get_lease(hosts[0])[1]
         assert second_token > first_token
@@ -124,6 +126,7 @@ def test_each_change_of_leader_increases_the_fencing_token(tmp_path: Path) -> No
             lambda: [read_config(host)["term"] for host in hosts] == [second_token] * 3,
         )
         leader = next(host for host in hosts if read_config(host)["leads"])
+        # The leader's service stops, and its host cannot be promoted until the service runs.
         leader.send_command("stop", name="web")
         hosts[0].until(
             "the stopped leader is replaced", lambda: get_lease(hosts[0])[1] > second_token
@@ -144,12 +147,14 @@ def test_each_change_of_leader_increases_the_fencing_token(tmp_path: Path) -> No
         leader = next(host for host in hosts if read_config(host)["leads"])
         other = next(host for host in hosts if host is not leader)
         killed_id = leader.send_command("sup status")["member_id"]
+        # The leader's host fails.
         kill_host(leader)
         other.until("the killed leader is replaced", lambda: get_lease(other)[1] > second_token)
         survivors = [host for host in hosts if host is not leader]
         with pytest.raises(ConflictError, match="is unreachable"):
             survivors[0].send_command("lease pin", group=GROUP, host=killed_id, wait_s=5)
         third_token = get_lease(survivors[0])[1]
+        # A second failure leaves one host of three, which is not a majority.
         kill_host(survivors[1])
         survivors[0].until(
             "the last host reports no leader", lambda: get_lease(survivors[0])[0] is None

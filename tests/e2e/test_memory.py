@@ -65,6 +65,7 @@ class MemoryMeter:
         return inherited | {"STEAD_ROOT": str(self.home / root)} | variables
 
     def run(self, name: str, *args: str, root: str, stdin: str = "", **env: str) -> str:
+        """Run `stead` with `args`, and record its peak memory under the label `name`."""
         result = subprocess.run(
             self.build_command(name, *args),
             env=self.build_environment(root, **env),

@@ -190,7 +190,7 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]
 
 
 def get_gateway_address(host: RealSupervisor) -> str:
-    """Return the address of the supervisor's HTTP server."""
+    """Return the address of the supervisor's HTTP server, from its journal messages (`because`)."""
     return [
         line["because"]
         for line in read_journal_entries(host)

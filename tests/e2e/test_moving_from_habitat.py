@@ -60,6 +60,7 @@ def test_host_migrates_to_stead_reverts_and_migrates_again(tmp_path: Path) -> No
         run_documented_commands(host, "Migrating a host")
         assert read_starts(host)[start_count:] == ["1.0 first"]
         assert "tls.crt" in host.run("stead file list web.default")
+        # Changes that are made under Stead survive the return to Habitat.
         host.run("stead svc load acme/web/1.5 --force --wait 60")
         host.run("echo 'greeting = \"second\"' | stead config apply web.default")
         assert read_starts(host)[-1] == "1.5 second"
@@ -68,6 +69,7 @@ def test_host_migrates_to_stead_reverts_and_migrates_again(tmp_path: Path) -> No
         host.until(
             "the service uses the configuration", lambda: read_starts(host)[-1] == "1.5 second"
         )
+        # Changes that are then made under Habitat survive the second migration.
         host.install_package(f"acme/web/2.0/{RELEASE}", WEB_FILES)
         host.run("hab svc load acme/web --force")
         host.run("echo 'greeting = \"third\"' | hab config apply web.default $(date +%s)")

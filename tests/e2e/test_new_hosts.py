@@ -52,6 +52,7 @@ def start_bad_rollout(ring: Ring, fault: str) -> None:
 
 
 def join_by_apply(ring: Ring) -> RealSupervisor:
+    """Add a host with `stead apply`, using a file whose configuration is outdated."""
     host, file = ring.start(), ring.tmp_path / "host.toml"
     file.write_text(HOST_FILE)
     result = forked.stead(
@@ -65,6 +66,7 @@ def join_by_apply(ring: Ring) -> RealSupervisor:
 
 def assert_serves_desired_state(host: RealSupervisor) -> None:
     assert host.until_listed("web", "ready")["release"] == FIRST
+    # The service has started exactly once, with the setting word = "desired".
     assert host.recorded_events("web") == ["start desired"]
 
 
@@ -106,6 +108,7 @@ def test_a_rollout_continues_when_its_only_host_is_replaced(tmp_path: Path, comm
     with real_depot.depot(tmp_path / "depot") as depot, ExitStack() as stack:
         depot.publish(FIRST)
         ring = Ring(tmp_path, stack, depot)
+        # The long health-check period keeps the rollout open on the old host.
         old = ring.add(policy={"min_healthy_time": "300s", "deadline": "600s"})
         old.until_listed("web", "ready")
         member = old.send_command("sup status")["member_id"]
@@ -118,5 +121,6 @@ def test_a_rollout_continues_when_its_only_host_is_replaced(tmp_path: Path, comm
             lambda: "was stopped" in new.send_command("deploy status", group=GROUP)["because"],
         )
 
+        # The two commands have different names for the same argument.
         new.send_command(command, group=GROUP, host=member, member=member)
         new.until("the new host is updated", lambda: "start next" in new.recorded_events("web"))

@@ -71,6 +71,7 @@ def read_bound_address(host: RealSupervisor) -> str:
 def test_traffic_moves_into_the_tunnel_and_out_of_it_without_a_failed_request(ring: Ring) -> None:
     front, back, _ = ring.hosts
     front.load("t/client", binds=["shop:shop.default"])
+    # Without the tunnel, all 1,000 marked requests are readable in a packet capture.
     assert ring.count_visible_markers() == 1000
 
     with ring.requests():
@@ -83,14 +84,17 @@ def test_traffic_moves_into_the_tunnel_and_out_of_it_without_a_failed_request(ri
             "shop has the tunnel address",
             lambda: back.service_status("shop")["address"] == TUNNEL_ADDRESSES[1],
         )
+        # Restarting a supervisor or the tunnel services must not fail a request.
         back.kill_supervisor()
         for host in (front, back):
             pid = host.service_status(NETWORK_SERVICE)["pid"]
             host.send_command("restart", name=NETWORK_SERVICE)
             host.until_restarted(NETWORK_SERVICE, pid)
     assert ring.count_visible_markers() == 0
+    # `post` returns the client address that `shop` saw. The outsider still connects directly.
     assert ring.post(OUTSIDER)[0] == ring.net.address(OUTSIDER)
 
+    # A large transfer works on a path with a small MTU.
     ring.set_path_mtu(1280)
     body = random.Random(1).randbytes(100_000_000)
     _, echo = ring.post(FRONT, body, to=(TUNNEL_ADDRESSES[BACK], 8000))
@@ -111,6 +115,7 @@ def test_traffic_moves_into_the_tunnel_and_out_of_it_without_a_failed_request(ri
 def test_a_broken_link_is_diagnosed_and_reported_until_it_is_repaired(ring: Ring) -> None:
     front = ring.hosts[FRONT]
     ring.move_traffic(is_used=True)
+    # This MTU is too small for the tunnel's packets.
     ring.set_path_mtu(1100)
     ring.await_link("mtu")
     ring.set_path_mtu(1500)
@@ -146,14 +151,16 @@ def test_nothing_leaves_unencrypted_after_a_reboot_without_the_tunnel(ring: Ring
     key = ring.read_status(FRONT)["public_key"]
     front.send_command("stop", name=NETWORK_SERVICE)
     front.stop()
+    # Simulate a reboot, which removes the tunnel's interface and its route.
     ring.ip(FRONT, "link del stead0")
     ring.ip(FRONT, "route del unreachable 10.213.0.0/20")
 
     with capture(f"{ring.net.mark}v{FRONT}") as frames:
         front = ring.hosts[FRONT] = ring.start(FRONT)
         front.until_listed("web-server", "ready")
-        with pytest.raises(OSError, match="Errno 113"):
+        with pytest.raises(OSError, match="Errno 113"):  # No route to host
             ring.connect(FRONT, TUNNEL_ADDRESSES[BACK], 8000)
+    # These bytes of an Ethernet frame are the IPv4 destination address.
     assert not any(socket.inet_aton(TUNNEL_ADDRESSES[BACK]) == frame[30:34] for frame in frames)
 
     front.send_command("start", name=NETWORK_SERVICE)
@@ -163,6 +170,7 @@ def test_nothing_leaves_unencrypted_after_a_reboot_without_the_tunnel(ring: Ring
 
 @pytest.mark.parametrize("key", ["endpoint", "fallbacks"])
 def test_a_link_falls_back_while_its_preferred_path_is_broken(ring: Ring, key: str) -> None:
+    """A second address is configured either as the preferred endpoint or as a fallback."""
     front, hosts = ring.hosts[FRONT], {}
     ring.move_traffic(is_used=True)
     for number, address in ((FRONT, "100.64.0.1"), (BACK, "100.64.0.2")):
@@ -173,6 +181,7 @@ def test_a_link_falls_back_while_its_preferred_path_is_broken(ring: Ring, key: s
     preferred, fallback = paths if key == "endpoint" else reversed(paths)
 
     def await_path(endpoint: str, failed: str = "") -> None:
+        # The status names the preferred endpoint only while that endpoint is broken.
         links = {ring.get_id(BACK): {"endpoint": endpoint, "state": "up", "preferred": failed}}
         front.until(f"{endpoint} is used", lambda: ring.read_status(FRONT)["links"] == links)
 

@@ -94,6 +94,7 @@ def test_a_procfile_becomes_one_service(root: Root) -> None:
             == 0
         )
         assert "1 invoices" in (root.service("invoices") / "logs/process-nightly.log").read_text()
+        # The processes survive a crash of the supervisor.
         pids = [process["pid"] for process in host.service_status("invoices")["processes"]]
         host.kill_supervisor()
         host.until(
@@ -101,6 +102,7 @@ def test_a_procfile_becomes_one_service(root: Root) -> None:
             lambda: get_process_states(host) == EXPECTED_STATES,
         )
         assert [process["pid"] for process in host.service_status("invoices")["processes"]] == pids
+        # A configuration change reaches both the web process and the worker.
         host.apply("invoices.default", 1, 'currency = "CHF"')
         host.until(
             "the new currency is applied",
@@ -113,6 +115,7 @@ def test_a_procfile_becomes_one_service(root: Root) -> None:
             "the worker uses the new currency",
             lambda: fetch_page()["invoices"][1:] == [["Bob", "in CHF"]],
         )
+        # A broken worker rolls back the whole service, and the data stays.
         Path("worker.py").write_text("raise SystemExit('no mail server')\n")
         build(root)
         with pytest.raises(ServiceError, match=r"rolled back to me/invoices/.*no mail server"):
@@ -151,6 +154,7 @@ def test_rollout_updates_all_processes_together(tmp_path: Path) -> None:
         cluster.deploy(good_release)
         assert cluster.wait_for_rollout()["result"] == "done", cluster.format_status()
         assert all(get_process_states(host, "web") == EXPECTED_STATES for host in cluster.members)
+        # The file has the release number once for each run of the hook.
         assert (tmp_path / "released").read_text() == "2\n"
         cluster.watcher.apply(GROUP, 1, 'word = "second"')
         cluster.until(
@@ -161,6 +165,7 @@ def test_rollout_updates_all_processes_together(tmp_path: Path) -> None:
                 for host in cluster.members
             ),
         )
+        # Release 3 has a failing worker.
         cluster.deploy(install_with_processes(cluster, 3, "echo no mail server; exit 7"))
         status = cluster.wait_for_rollout()
         assert status["result"] == "rolled back", cluster.format_status()
@@ -175,6 +180,7 @@ def test_rollout_updates_all_processes_together(tmp_path: Path) -> None:
             ),
         )
         assert (tmp_path / "released").read_text() == "2\n3\n"
+        # Release 4 has a failing release hook.
         cluster.deploy(
             install_with_processes(
                 cluster, 4, "exec sleep 1000", release_hook="echo the table is locked; exit 4"

@@ -55,6 +55,7 @@ class Bystander:
         return stat.start_time
 
     def assert_undisturbed(self) -> None:
+        """Assert that the process still runs, and has logged nothing but its startup line."""
         assert (self.process.poll(), self.signal_log.read_text()) == (None, "here\n")
 
 
@@ -122,6 +123,7 @@ def test_stale_records_are_ignored_and_the_service_starts_once(
     with ExitStack() as stack:
         bystanders = []
         for path, record in records.items():
+            # `held` identifies the recorded process. Make it point to a bystander.
             held = record["held"]
             env = {"STEAD_START_ID": held["start_id"]} if mismatch == "boot" else {}
             bystander = stack.enter_context(
@@ -139,6 +141,7 @@ def test_stale_records_are_ignored_and_the_service_starts_once(
         with run_supervisor(root) as host:
             pid = host.until_listed("web", "ready")["pid"]
             assert pid not in [bystander.process.pid for bystander in bystanders]
+            # The service has started once before the power loss, and once after it.
             assert host.recorded_events("web") == ["start first", "start first"]
             os.kill(pid, signal.SIGKILL)
             host.until(

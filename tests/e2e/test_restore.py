@@ -22,11 +22,16 @@ pytestmark = pytest.mark.slow
 
 
 def test_restore_completes_when_the_initiating_host_hangs(tmp_path: Path) -> None:
-    """Another host records the result, and can undo the restore."""
+    """Another host records the result, and can undo the restore.
+
+    The watcher, h2, runs no service and starts the restore. A response is (release number,
+    configured word), and was (1, "then") at the target time `fleet.moment`.
+    """
     with changed_fleet(tmp_path, 2, min_healthy_time="1s") as fleet:
         member, watcher = fleet.members[0], fleet.watcher
         assert fleet.fetch_responses() == [(3, "now")] * 2
         (row,) = watcher.send_command("deploy restore difference", at=fleet.moment)["groups"]
+        # The preview shows the earlier route, and hides configuration values.
         assert (row["routes"]["then"], row["config"]) == (
             ["then.example.org/"],
             [{"key": "word", "now": "***", "then": "***"}],
@@ -83,6 +88,7 @@ async def test_web_ui_previews_and_runs_a_restore_without_javascript(tmp_path: P
             body=b'word = "hidden"\n',
             wait_s=60,
         )
+        # Freeze all rollouts. The page offers no restore until "Ignore freezes" is checked.
         host.send_command("deploy hold")
         async with browser_page(f"http://127.0.0.1:{port}", width=400, scripts=False) as page:
             await page.goto("/groups/web.default")

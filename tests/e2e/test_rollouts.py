@@ -33,6 +33,7 @@ def assert_rolled_back(
     rows = status["rows"]
     assert isinstance(rows, list)
     failed = [row for row in rows if row["step"] == "failed"]
+    # `turn` is the host's position in the rollout.
     assert [row["turn"] for row in failed] == [1], rows
     assert {row["step"] for row in rows} == {"failed", "unchanged"}
     explanation = str(status["because"])
@@ -56,6 +57,7 @@ def test_good_release_rolls_out_to_nine_members_one_at_a_time(tmp_path: Path) ->
         assert traffic.report.failed == []
         assert traffic.report.max_unavailable <= 1
         assert traffic.report.releases.keys() == {1, 2}, "requests went to one release only"
+        # Each release must have served enough requests for the test to be meaningful.
         assert min(traffic.report.releases.values()) > 50
         cluster.wait_for_rollout(
             cluster.members[3]
@@ -162,6 +164,8 @@ def test_invalid_configuration_is_rejected_and_unhealthy_one_is_rolled_back(tmp_
                 ),
             )
             with pytest.raises(ServiceError, match="rolled back"):
+                # This setting fails the health check, so all hosts return to configuration version
+                # 1.
                 send("config apply", group=GROUP, body=b"poison = true\n", by="ann", wait_s=60)
             cluster.until(
                 "all members use the previous configuration",
@@ -181,6 +185,7 @@ def test_invalid_configuration_is_rejected_and_unhealthy_one_is_rolled_back(tmp_
 
 def test_release_and_configuration_roll_out_and_roll_back_together(tmp_path: Path) -> None:
     with fleet(tmp_path, 3, deadline="40s", min_healthy_time="1s") as cluster:
+        # Only the new releases accept the key `colour`.
         text = b'word = "both"\ncolour = "red"\n'
         with pytest.raises(InputError, match="colour"):
             cluster.members[0].send_command("config apply", group=GROUP, body=text, by="ann")
@@ -191,6 +196,7 @@ def test_release_and_configuration_roll_out_and_roll_back_together(tmp_path: Pat
             )
             status = cluster.wait_for_rollout(cluster.members[0])
             assert_rolled_back(cluster, status, traffic, reason="exited with code 1")
+        # Version 0 means that no configuration is applied.
         assert [host.service_status("web")["config"] for host in cluster.members] == [0, 0, 0]
         good_release = cluster.install_release(3, extra_keys=("colour",))
         status = cluster.members[1].send_command(
@@ -227,6 +233,7 @@ def test_rollout_survives_a_killed_supervisor_or_host(tmp_path: Path, victim: st
             )
             if victim == "updating host":
                 service_pid = host.service_status("web")["pid"]
+                # The holder is the parent process that would restart the supervisor.
                 os.kill(host.send_command("sup status")["holder_pid"], signal.SIGKILL)
                 host.process.wait(timeout=DEADLINE_S)
                 # The service may be restarting and have no process.
@@ -258,6 +265,7 @@ def test_rollout_can_be_controlled_from_any_member(tmp_path: Path) -> None:
             cluster.members[0].send_command,
             cluster.members[1].send_command,
         )
+        # A hold blocks the rollout until it is lifted.
         send_to_first("deploy hold", group=GROUP, by="ann", why="a match")
         send_to_first("deploy start", group=GROUP, release=good_release, by="ann")
         cluster.until(
@@ -269,6 +277,7 @@ def test_rollout_can_be_controlled_from_any_member(tmp_path: Path) -> None:
         )
         send_to_second("deploy lift", group=GROUP, by="bob")
         cluster.until("a member is being updated", cluster.get_updating_host)
+        # A pause lets the current host finish, and starts no other.
         send_to_second("deploy pause", group=GROUP, by="bob")
         cluster.until(
             "the rollout is paused",
@@ -283,6 +292,7 @@ def test_rollout_can_be_controlled_from_any_member(tmp_path: Path) -> None:
         assert steps.count("done") == 1, steps
         with pytest.raises(ConflictError, match="already paused"):
             send_to_first("deploy pause", group=GROUP, by="ann")
+        # An abort reverts the updated host, and a retry then completes the rollout.
         send_to_first("deploy abort", group=GROUP, by="ann", why="no")
         status = cluster.wait_for_rollout(cluster.members[0])
         assert (status["result"], "aborted by ann" in status["because"]) == ("aborted", True)

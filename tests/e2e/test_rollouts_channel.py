@@ -68,6 +68,7 @@ def test_group_follows_promotions_and_demotions(tmp_path: Path) -> None:
         ring.until_all_run(FIRST)
         ring.depot.publish(THIRD)
         ring.until_all_run(THIRD)
+        # Newest first: THIRD, the demotion, the retry, the rollback, and the promotion of SECOND.
         expected_results = ["done", "done", "done", "rolled back", "done"]
         ring.hosts[1].until(
             f"the history is replicated: {list_rollout_results(ring.hosts[1])}",
@@ -89,6 +90,7 @@ def test_demotion_during_a_rollout_supersedes_the_rollout(
         ring.depot.demote(SECOND)
         ring.hosts[0].until(
             "the rollout is superseded",
+            # `to` is the target of the latest rollout, and `open` means that it is in progress.
             lambda: ring.status()["to"].startswith(FIRST) and not ring.status()["open"],
         )
         ring.until_all_run(FIRST)
@@ -166,6 +168,7 @@ def test_a_release_that_is_promoted_again_is_tried_again(tmp_path: Path) -> None
 def test_another_host_polls_when_the_first_cannot_reach_the_depot(tmp_path: Path) -> None:
     """One host's broken connection must not block updates for the whole group."""
     with running_ring(tmp_path, 2) as ring:
+        # The host with the lowest ID polls first. Give it a depot URL on which nothing listens.
         first = min(ring.hosts, key=lambda host: host.send_command("sup status")["member_id"])
         first.load("t/web", wait_s=0, force=True, url=f"http://127.0.0.1:{free_port()}")
         ring.depot.publish(SECOND)

@@ -287,6 +287,7 @@ def test_secrets_appear_only_in_the_files_that_need_them(scanner: LeakScanner) -
         == 0
     )
     scanner.collect()
+    # Errors about invalid settings must not quote their values.
     for invalid_config in list_invalid_configs():
         assert scanner.run("config", "apply", "web.default", stdin=invalid_config) != 0, (
             invalid_config
@@ -309,6 +310,7 @@ def test_secrets_appear_only_in_the_files_that_need_them(scanner: LeakScanner) -
     scanner.write_user_config("crash = true")
     host.until_state("web", "crash-looping")
     scanner.collect()
+    # A crashing supervisor must not leave secrets in a traceback or a core dump.
     for number in (signal.SIGKILL, signal.SIGABRT, signal.SIGSEGV, signal.SIGINT):
         pid = host.send_command("sup status")["pid"]
         os.kill(pid, number)
@@ -390,6 +392,7 @@ def generate_malformed_requests() -> Iterator[tuple[str, dict[str, Any]]]:
                     "dry_run": True,
                     field: value,
                 }
+                # Skip requests that would really stop or restart the service.
                 if command not in ("stop", "unload", "start", "restart") or fields["name"] != "web":
                     yield command, fields
 

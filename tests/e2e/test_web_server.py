@@ -286,6 +286,7 @@ def test_requests_and_errors_are_counted_per_service_group(root: Root) -> None:
         )  # The proxy writes its counters on exit.
         (counts,) = read_request_counts(root.service("web-server") / REQUEST_COUNTERS_DIR).values()
         assert {group: counters["errors"] for group, counters in counts.items()} == {
+            # These are /breaks, /truncated, and the client that gave up after 5.5 seconds.
             "shop.default": 3,
             "blog.default": 0,
         }
@@ -332,7 +333,8 @@ def test_restarts_and_configuration_changes_fail_no_request(root: Root) -> None:
             os.kill(host.service_status("web-server")["pid"], signal.SIGKILL)
             wait_for_traffic()
         failed = sum(count for name, count in responses.items() if name not in ("shop", "blog"))
-        # Only the requests that were in progress when the proxy was killed may fail.
+        # Only the requests that were in progress when the proxy was killed may fail. Each domain
+        # has four clients.
         assert failed <= len(clients.domains) * 4, responses
         assert not any("refused" in name for name in responses), responses
 
@@ -367,6 +369,7 @@ def test_expelling_one_of_ten_hosts_fails_no_request(root: Root, tmp_path: Path)
         hosts[0].until("the application is served", lambda: get(port, "shop.example.org")[0] == 200)
         with Clients(port, "shop.example.org").running() as responses:
             started_at = time.monotonic()
+            # Host h2 forwards the command to h1, which removes h9 from the cluster.
             reply = hosts[2].send_command(
                 "remote", call={"token": token, "on": "h1", "id": "0" * 32, "request": request}
             )
@@ -383,6 +386,7 @@ def test_expelling_one_of_ten_hosts_fails_no_request(root: Root, tmp_path: Path)
 def test_upgrades_event_streams_and_large_uploads_pass_through(root: Root) -> None:
     with running_proxy(root) as (host, port, _):
         until_served(host, port)
+        # First upgrade a connection, as a WebSocket client does.
         head = "GET /{} HTTP/1.1\r\nHost: shop.example.org\r\nAccept-Encoding: identity\r\n{}\r\n"
         with (
             socket.create_connection(("127.0.0.1", port), timeout=60) as tcp_socket,
@@ -399,6 +403,7 @@ def test_upgrades_event_streams_and_large_uploads_pass_through(root: Root) -> No
             socket.create_connection(("127.0.0.1", port), timeout=60) as tcp_socket,
             tcp_socket.makefile("rb") as response,
         ):
+            # The first event must arrive while the application is still holding back the last.
             tcp_socket.sendall(head.format("events", "").encode())
             assert any(line == b"data: first\n" for line in iter(response.readline, b""))
             assert get(port, "shop.example.org", "/continue")[0] == 200
@@ -457,6 +462,7 @@ def test_new_certificate_is_used_without_a_restart(root: Root) -> None:
                 b"GET /x HTTP/1.1\r\nHost: shop.example.org\r\nConnection: close\r\n\r\n"
             )
             assert b"".join(iter(lambda: connection.recv(1000), b"")).endswith(b"shop /x https")
+        # The proxy serves its own ACME challenges, and forwards unknown ones.
         challenges = root.service("web-server") / "data" / "challenges"
         challenges.mkdir()
         (challenges / "token_1").write_text("token_1.key")
@@ -520,6 +526,7 @@ def test_error_response_names_the_relevant_setting(root: Root) -> None:
             431,
             True,
         ), text
+        # An upload of exactly 1 MiB passes. One more byte is rejected with the setting's name.
         for size, chunked, status in (
             (1 << 20, False, 200),
             (1 + (1 << 20), False, 413),
@@ -569,6 +576,7 @@ def test_a_request_cannot_leave_the_published_paths(root: Root) -> None:
             assert get(port, "shop.example.org", f"/public/{rest}")[0] == 400, rest
         for path in ("/public/a..b/...", "/public/a%2Fb", "/public?next=/../x"):
             assert get(port, "shop.example.org", path) == (200, f"shop {path} http")
+        # An application that publishes all paths receives them unchanged.
         assert get(port, "blog.example.org", "/a/../b") == (200, "blog /a/../b http")
 
 
@@ -606,6 +614,7 @@ def test_the_etag_of_a_compressed_response_works_in_if_match(root: Root) -> None
             etag, _ = send("GET", {"Accept-Encoding": encoding})
             assert etag == f'"v1-{encoding}"'
             assert send("PUT", {"If-Match": etag})[1] == b'"v1"'
+        # The encoding suffix is removed only from the end of a strong ETag.
         assert (
             send("PUT", {"If-Match": '"a-gzip", W/"b-gzip", "c-gzip-1", "d-zstd"'})[1]
             == b'"a", W/"b-gzip", "c-gzip-1", "d"'
@@ -633,10 +642,12 @@ def test_assets_of_the_previous_release_are_served_for_an_hour(root: Root) -> No
             lambda: "earlier" not in host.service_status("web-server"),
         )
         assert get(port, "shop.example.org", "/js/0.js") == (200, "script 0")
+        # Source maps, hidden files and files outside the asset directory are never served.
         for path in ("0.js.map", ".0.js", "../private.js", "%2e%2e/private.js", "link.js"):
             assert get(port, "shop.example.org", f"/js/{path}")[0] == 404, path
         assert get(port, "blog.example.org", "/js/0.js")[0] == 404
         host.send_command("stop", name="web-server", wait_s=60)
+        # Pretend that the old release was replaced 61 minutes ago.
         record = root.service("web-server") / "data" / "state" / "assets.json"
         earlier = (datetime.fromtimestamp(clock.wall(), UTC) - timedelta(minutes=61)).isoformat()
         record.write_text(
@@ -700,6 +711,7 @@ def test_http3_is_advertised_and_its_requests_survive_a_proxy_restart(
                     host.service_status("web-server").get("earlier", {}).get("state") == "stopping"
                 ),
             )
+            # A new upload and the pending one both complete. The response is the body's size.
             assert subprocess.check_output(command, input=body, text=True) == "connected\n1000000"
             assert (upload.communicate(body)[0], upload.returncode) == ("1000000", 0)
 
@@ -732,6 +744,7 @@ def test_configuration_that_caddy_rejects_is_rolled_back_before_serving(root: Ro
             for line in host.log().splitlines()
             if "rolled back" in line and "10.0.0.0/33" in line
         ], host.log()
+        # Only the original instance has ever become ready.
         assert host.log().count("web-server: ready: the service reported") == 1
 
 
@@ -782,4 +795,5 @@ def test_a_site_has_a_canonical_domain_access_rules_and_a_maintenance_page(root:
         set_rules(host, 'allow-from = ["127.0.0.1"]\nmaintenance = "Back soon"')
         status, page = get(port, "shop.example.org")
         assert (status, "Back soon" in page) == (503, True)
+        # None of the changes has restarted the proxy.
         assert host.service_status("web-server")["pid"] == pid

@@ -74,7 +74,8 @@ def test_downgrade_during_an_update_fails_no_request(
 ) -> None:
     """The downgrade is refused while the old instance serves, because it would stop that one.
 
-    Once the new instance serves, the downgrade succeeds and stops the old instance.
+    Once the new instance serves, the downgrade succeeds and stops the old instance. The old
+    instance responds with "one", and the new one with "two".
     """
     root, port, current_python = (
         Root(tmp_path / "root"),

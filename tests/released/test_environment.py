@@ -69,8 +69,6 @@ def test_options_keep_their_environment_variables(
         if isinstance(candidate, click.Option) and candidate.name == option
     )
     declared = parameter.envvar or ()
-    assert (
-        variables <= {declared, *declared}
-        if isinstance(declared, str)
-        else variables <= set(declared)
-    )
+    if isinstance(declared, str):  # Click accepts either one name or several.
+        declared = [declared]
+    assert variables <= set(declared)

@@ -53,10 +53,12 @@ def test_service_is_isolated_under_an_older_holder(
     with run_supervisor(
         root, stead=(write_python_wrapper(code, tmp_path / "python"), *STEAD)
     ) as host:
+        # Upgrade in place: the holder restarts the killed supervisor from the current code.
         code.unlink()
         code.symlink_to(PROJECT)
         host.kill_supervisor()
         process = Path("/proc", str(host.load(f"t/{BANK}", isolate=True)["pid"]))
         assert get_owner(process) == f"hab-{BANK}"
+        # The service sees its own directory, but not the supervisor's.
         assert Path(f"{process}/root{root.service(BANK)}").exists()
         assert not Path(f"{process}/root{root.sup}").exists()

@@ -75,7 +75,7 @@ def test_older_releases_refuse_a_root_that_the_previous_release_has_locked(launc
     pids = machine.host.send_command("sup status")["pid"], machine.host.service_status("web")["pid"]
     for release in RELEASES_WITHOUT_LOCKING:
         machine.switch(release, client=CURRENT, code=REFUSED)
-    # A released client has only one exit code for all refusals of the holder.
+    # A released client has only one exit code for all refused version changes.
     machine.switch(OLDER, code=ServiceError.exit_code)
     assert (
         machine.host.send_command("sup status")["pid"],
@@ -95,6 +95,7 @@ def test_older_releases_refuse_a_root_that_the_previous_release_has_locked(launc
 def test_older_release_refuses_state_and_snapshots_of_a_formerly_locked_ring(
     launch, operators, tmp_path
 ):
+    """The snapshot "plain" predates the lock, while "proven" contains signed records."""
     machine = launch("a", CURRENT)
     machine.host.apply("db.default", 1, 'word = "plain"', wait_s=0)
     machine.run("ring", "snapshot", "save", tmp_path / "plain")
@@ -138,6 +139,7 @@ def test_locked_host_can_downgrade_to_the_previous_release(launch, operators):
     assert machine.host.service_status("web")["pid"] == pid
     machine.host.stop()
 
+    # A failed start of the current version must leave the state usable by the previous one.
     machine.fail_to_boot(CURRENT)
     machine.boot(PREVIOUS)
     machine.until_serving("web", "current")
@@ -207,6 +209,7 @@ def test_a_locked_ring_is_upgraded_host_by_host_and_keeps_its_permits(launch, op
 
     c.host.stop()
     operators.log_in("ann")
+    # Ann removes Bob while c is down and cannot confirm it. No service may restart.
     pids = list_pids((a, b))
     a.run("ring", "lock", operators.write_file("ann"), code=UnavailableError.exit_code)
     c.boot(CURRENT)
@@ -214,6 +217,7 @@ def test_a_locked_ring_is_upgraded_host_by_host_and_keeps_its_permits(launch, op
     assert list_pids((a, b)) == pids
 
     operators.log_in("bob")
+    # Bob's key and token no longer work, but the existing permits do.
     c.run("config", "apply", GROUP, "word=denied", code=DeniedError.exit_code)
     for name, code in (("ann", 0), ("bob", DeniedError.exit_code)):
         b.run("--on", "c", "svc", "status", code=code, STEAD_SUP_TOKEN=tokens[name])
@@ -230,6 +234,7 @@ def test_a_locked_ring_is_upgraded_host_by_host_and_keeps_its_permits(launch, op
 def test_an_operator_leaves_while_one_host_still_runs_the_previous_release(
     launch, operators, is_other_down
 ):
+    """Bob has signed the permit for `db`, which must stay in the ring after he is removed."""
     a = launch("a", PREVIOUS)
     b = launch("b", PREVIOUS, peer=a)
     b.host.load("t/web", **ROLLING)

@@ -75,6 +75,7 @@ def test_rollout_with_alarms_is_blocked_if_a_member_does_not_support_them(
 
         with pytest.raises(ConflictError, match="which ignores --alarm") as caught:
             new.send_command("deploy start", group="web.default", release=RELEASES[0], by="ann")
+        # `next` is the step that the error suggests.
         assert caught.value.next.startswith("run stead sup upgrade on ")
         with pytest.raises(ConflictError, match="which ignores --alarm"):
             new.apply("web.default", 1, 'word = "second"\n')
@@ -91,6 +92,7 @@ def test_rollout_with_alarms_is_blocked_if_a_member_does_not_support_them(
             "resume web.default" in status["because"]
         )
         assert "alarms errors" in status["policy"]
+        # The newer host still runs the release with which it started.
         assert new.service_status("web")["release"] == RELEASES[1]
         new.until(
             "the older host sees the pause",
@@ -119,6 +121,7 @@ def test_change_requested_during_a_rollback_reaches_older_members(
             install_package(
                 root,
                 bad_release,
+                # The bad release crashes after four seconds.
                 files={"hooks/run": RUN.replace("exec ", "(sleep 4; kill $$) &\nexec ", 1)},
             )
             return host
@@ -202,6 +205,7 @@ def test_tokens_and_configuration_work_on_both_versions(
 
         new, old = start("new", port), start("old", free_port(), older)
         old.load("t/web")
+        # Each version revokes a token that the other one has created.
         first = new.send_command("sup token create", name="ann")
         wait_for_tokens("ann")
         second = old.send_command("sup token create", name="bob")
@@ -219,6 +223,7 @@ def test_tokens_and_configuration_work_on_both_versions(
                 "the configuration is applied",
                 lambda word=word: old.recorded_events("web")[-1] == f"start {word}",
             )
+        # Join tokens and silences also reach the older host.
         new.send_command("ring token create")
         new.send_command("incident silence", matchers=["host=*"], for_s=600)
         old.until(

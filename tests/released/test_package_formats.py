@@ -135,7 +135,7 @@ def test_older_client_shows_how_to_convert_an_unsupported_package(
         )
         for requested in ("t/web", FIRST):
             refused = run_old("pkg", "install", requested)
-            assert refused.returncode == 3
+            assert refused.returncode == 3  # Invalid input
             assert (
                 "is published only in Stead's package format, which this client does not support"
                 in refused.stderr
@@ -203,9 +203,10 @@ def test_upload_to_an_older_depot_uses_the_habitat_format(
         assert run_new("origin", "create", "t").returncode == 0
         depot_server.publish(FIRST, both=True)
         name = Ident.parse(FIRST).archive_name(str(host_target()))
+        # The results are the same once the depot already has the package.
         for _ in range(2):
             refused = run_new("pkg", "upload", str(depot_server.build_root.path / "stead" / name))
-            assert refused.returncode == 3
+            assert refused.returncode == 3  # Invalid input
             assert (
                 f"stead pkg convert {depot_server.build_root.path / 'stead' / name} DIR "
                 "--format habitat" in refused.stderr
@@ -239,4 +240,5 @@ def test_depot_downgrade_and_upgrade_keeps_both_formats(
         pass
     result = run_new("depot", "verify", data, "--json")
     assert result.returncode == 0, result.stdout
+    # The depot still stores one file for each format.
     assert len(list((tmp_path / "depot" / "data" / "blobs").glob("*/*"))) == 2

@@ -46,7 +46,7 @@ def test_released_commands_routes_and_python_api_are_still_compatible(
     release: Path, current_surface: list[Row]
 ) -> None:
     released = [json.loads(line) for line in release.read_text().splitlines()]
-    assert len(released) > 1000
+    assert len(released) > 1000  # An empty recording would pass trivially.
     assert find_breaking_changes(released, current_surface) == []
 
 
@@ -83,7 +83,11 @@ def test_manual_lists_exactly_the_released_public_modules() -> None:
 def test_incompatible_signature_changes_are_detected(
     old: list[object], new: list[object], reason: str
 ) -> None:
-    """Each parameter is written as [name, kind, has_default]."""
+    """Each parameter is written as [name, kind, has_default].
+
+    The kinds are those of `inspect`: 1 is positional or keyword, 2 is *args, 3 is keyword-only, and
+    4 is **kwargs. An empty reason means that the change is compatible.
+    """
     assert describe_signature_change(old, new) == reason
 
 
@@ -150,6 +154,7 @@ def test_each_release_has_all_recordings() -> None:
         ([{"a": 2}, {"a": 1}], {"in_any_order": [{"a": 1}]}, False),
         ([{"a": 2}, {"a": 1}], {"contains": [{"a": 1}]}, True),
         ([3, 2, 1], {"first": [3]}, True),
+        # A text pattern does not match a list.
         ({"rows": ["holidays"]}, {"rows": {"text": "^holi"}}, False),
         ("holidays", {"text": "^holi"}, True),
         (88, {"at_least": 89}, False),

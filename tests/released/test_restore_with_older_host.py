@@ -61,8 +61,10 @@ def test_restore_reverts_rollouts_on_an_older_host(
         (row,) = new.send_command(
             "deploy restore difference", at=clock.format_timestamp(restore_time)
         )["groups"]
+        # The preview warns that the older host reports less information.
         assert any("does not report whether" in note for note in row["notes"])
         new.send_command("deploy restore", at=clock.format_timestamp(restore_time), wait_s=60)
+        # The service has restarted with the first release and the default setting, word = "first".
         assert (old.service_status("web")["release"], old.recorded_events("web")[-1]) == (
             FIRST,
             "start first",

@@ -144,6 +144,8 @@ def test_upgrade_and_downgrade_restart_no_service(
                 cwd=tmp_path,
             )
         )
+        # The holder (the services' parent process) is the same, and no service has exited. The two
+        # additional services are `canary` and `source`.
         assert (change["holder_pid"], change["services"], change["ended"]) == (
             holder_pid,
             len(pids) + 2,
@@ -200,6 +202,7 @@ def test_upgrade_and_downgrade_restart_no_service(
                 pids[job] = host.until_listed(job, "running")["pid"]
         switch_to(CURRENT)
         assert collect_pids() == pids
+        # Restart every third service, so that both versions have started some of them.
         for name in names[::3]:
             host.send_command("restart", name=name)
             pids[name] = host.until_restarted(name, pids[name])["pid"]
